@@ -111,7 +111,7 @@ const modules = {
 const script = {
   ...common,
   plugins: [requiredHttp, parsersAlone, plainOrder],
-  entryPoints: { agent: 'src/agent-command.ts' },
+  entryPoints: { agent: 'src/daemon/agent-command.ts' },
   format: 'cjs',
   define: {
     'import.meta.url': 'importMetaUrl',

@@ -73,20 +73,20 @@ describe('the rules of the architecture', () => {
   it('find a second adapter that parses CNI, and a parser that does I/O', async () => {
     const found = await violationsOf('cni', {
       ...empty,
-      'src/adapters/api/server.ts': `export * from '../../cni/call.ts'\n`,
-      'src/adapters/cni/server.ts': `export * from '../../cni/call.ts'\n`,
-      'src/cni/call.ts': `import { readFileSync } from 'node:fs'\nexport const call = readFileSync\n`,
+      'src/adapters/api/server.ts': `export * from '../../wire/cni/call.ts'\n`,
+      'src/adapters/cni/server.ts': `export * from '../../wire/cni/call.ts'\n`,
+      'src/wire/cni/call.ts': `import { readFileSync } from 'node:fs'\nexport const call = readFileSync\n`,
     })
-    assert.match(found, /has a border: src\/adapters\/api\/server.ts -> src\/cni\/call.ts/)
-    assert.match(found, /\^src\/cni\/ is closed: src\/cni\/call.ts -> fs/)
+    assert.match(found, /has a border: src\/adapters\/api\/server.ts -> src\/wire\/cni\/call.ts/)
+    assert.match(found, /\^src\/wire\/cni\/ is closed: src\/wire\/cni\/call.ts -> fs/)
     assert.doesNotMatch(found, /src\/adapters\/cni/)
   })
 
   it('find a command line that reaches libp2p indirectly', async () => {
     const found = await violationsOf('detour', {
       ...empty,
-      'src/cli/cli.ts': `export * from '../config.ts'\n`,
-      'src/config.ts': `export * from './adapters/libp2p/node.ts'\n`,
+      'src/cli/cli.ts': `export * from '../config/config.ts'\n`,
+      'src/config/config.ts': `export * from '../adapters/libp2p/node.ts'\n`,
       'src/adapters/libp2p/node.ts': 'export const node = 1\n',
     })
     assert.match(found, /out of reach of \^src\/cli\/: src\/cli\/cli.ts -> src\/adapters\/libp2p/)

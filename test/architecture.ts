@@ -11,10 +11,10 @@ interface Rule {
 const closed: readonly Rule[] = [
   { from: '^src/core/(?!ip/)', to: ['^src/core/'] },
   { from: '^src/core/ip/', to: ['^src/core/ip/', folderOf('ip-num')] },
-  { from: '^src/messages/', to: ['^src/core/', '^src/messages/'] },
-  { from: '^src/written/', to: ['^src/written/'] },
+  { from: '^src/messages/(?!status/)', to: ['^src/core/', '^src/messages/'] },
+  { from: '^src/config/files/', to: ['^src/config/files/'] },
   {
-    from: '^src/wire/',
+    from: '^src/wire/(?!cni/)',
     to: [
       '^src/core/',
       '^src/wire/',
@@ -25,14 +25,17 @@ const closed: readonly Rule[] = [
     ],
   },
   { from: '^src/ports/', to: ['^src/core/', '^src/ports/'] },
-  { from: '^src/cni/', to: ['^src/core/', '^src/written/', '^src/cni/'] },
+  { from: '^src/wire/cni/', to: ['^src/core/', '^src/config/files/', '^src/wire/cni/'] },
   { from: '^src/runtime/', to: ['^src/core/', '^src/ports/', '^src/runtime/'] },
-  { from: '^src/words/', to: ['^src/words/', '^src/adapters/api/proto/starling[.]ts$'] },
+  {
+    from: '^src/messages/status/',
+    to: ['^src/messages/status/', '^src/adapters/api/proto/starling[.]ts$'],
+  },
   {
     from: '^src/page/',
     to: [
       '^src/page/',
-      '^src/words/',
+      '^src/messages/status/',
       '^src/core/ip/',
       // Only types of messages.
       '^src/adapters/api/(board|proto/starling|pool-map)[.]ts$',
@@ -45,32 +48,32 @@ const closed: readonly Rule[] = [
 const bordered: readonly Rule[] = [
   {
     from: '^src/adapters/(?!(?:cni|doctor)/)([^/]+)/',
-    to: ['^src/(core|messages|wire|ports|written)/', '^src/adapters/$1/'],
+    to: ['^src/(core|messages|wire(?!/cni)|ports|config/files)/', '^src/adapters/$1/'],
   },
   {
     from: '^src/adapters/doctor/',
     to: [
       '^src/core/',
-      '^src/written/',
+      '^src/(config/files/|ports/thrown[.]ts$)',
       '^src/adapters/doctor/',
       '^src/adapters/firewall/(flavours|forwarded|nft-chains|program)[.]ts$',
     ],
   },
   {
     from: '^src/adapters/cni/',
-    to: ['^src/core/', '^src/ports/', '^src/written/', '^src/cni/', '^src/adapters/cni/'],
+    to: ['^src/core/', '^src/ports/', '^src/config/files/', '^src/wire/cni/', '^src/adapters/cni/'],
   },
   {
     from: '^src/cli/',
     to: [
       '^src/cli/',
-      '^src/(config|version)',
+      '^src/config/',
       '^src/core/ip/',
       '^src/core/(cluster/(digest|paper|record|trust)|failure-code|listed|note|printable|problem|sysctl)[.]ts$',
-      '^src/(messages|words)/',
+      '^src/messages/',
       '^src/wire/(paper|signature)[.]ts$',
-      '^src/written/',
-      '^src/cni/',
+      '^src/ports/thrown[.]ts$',
+      '^src/wire/cni/',
       '^src/adapters/api/(client|definition|proto/starling)[.]ts$',
       '^src/adapters/docker/engine[.]ts$',
       '^src/adapters/cni/installation[.]ts$',

@@ -4,6 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
+import { paperLines } from '../config/files/credentials.ts'
 import { type Certificate, paperLimits, type Revocation } from '../core/cluster/paper.ts'
 import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import { printable } from '../core/printable.ts'
@@ -20,7 +21,6 @@ import {
   tokenText,
 } from '../wire/paper.ts'
 import { isNodeId, keyPairFromSeed, nodeIdOf } from '../wire/signature.ts'
-import { paperLines } from '../written/papers.ts'
 import { type Operator, openOperator, parseTime } from './operator-key.ts'
 import { ask, exitCode, fail, printJson, type Shared, sentence } from './session.ts'
 

@@ -3,9 +3,9 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { LeaseMessage } from '../adapters/api/proto/starling.ts'
+import { writtenText } from '../config/files/text.ts'
 import { parseInterface } from '../core/ip/prefix.ts'
-import { writtenText } from '../written/text.ts'
-import { codeOf } from '../written/thrown.ts'
+import { codeOf } from '../ports/thrown.ts'
 
 export type Found = Pick<LeaseMessage, 'address' | 'door' | 'network' | 'id' | 'interface'>
 

@@ -1,7 +1,7 @@
 /** Defines the commands and their options. */
 
 import { Command, CommanderError } from 'commander'
-import { version } from '../version.ts'
+import { version } from '../config/version.ts'
 import { addAdmin } from './admin-commands.ts'
 import { type CommandRunner, settingsCommands } from './command-runner.ts'
 import { addChange, addSee, addWords } from './commands.ts'

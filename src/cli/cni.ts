@@ -9,9 +9,9 @@ import {
   precedingNetworks,
   uninstall as removeAll,
 } from '../adapters/cni/installation.ts'
-import { isName, nameRule } from '../cni/netconf.ts'
 import { unusualCniSocket } from '../config/socket-path.ts'
 import { printable } from '../core/printable.ts'
+import { isName, nameRule } from '../wire/cni/netconf.ts'
 import { exitCode, fail, printJson, type Shared, statusOf, withAgent } from './session.ts'
 
 interface Places {

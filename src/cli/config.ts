@@ -3,7 +3,7 @@
  * start would use.
  */
 
-import { type EffectiveSetting, loadConfig, printProblems } from '../config.ts'
+import { type EffectiveSetting, loadConfig, printProblems } from '../config/config.ts'
 import { type Column, table } from './layout.ts'
 import { answerMs, exitCode, printJson } from './session.ts'
 

@@ -2,7 +2,7 @@
 
 import type { LeaseMessage } from '../adapters/api/proto/starling.ts'
 import { parseAddress } from '../core/ip/address.ts'
-import { secondText } from '../words/facts.ts'
+import { secondText } from '../messages/status/facts.ts'
 import { readCniResults } from './adopt.ts'
 import { type Column, table } from './layout.ts'
 import { useText } from './lease-text.ts'

@@ -1,8 +1,8 @@
 /** Implements `starling claims`, `routes` and `peers`, which print tables. */
 
 import type { ClaimMessage, PeerMessage, RouteMessage } from '../adapters/api/proto/starling.ts'
-import { dialText, durationText, livenessText, secondText } from '../words/facts.ts'
-import { kernelRouteText, routeStateText, wantedText } from '../words/route.ts'
+import { dialText, durationText, livenessText, secondText } from '../messages/status/facts.ts'
+import { kernelRouteText, routeStateText, wantedText } from '../messages/status/route.ts'
 import { type Column, table, wrap } from './layout.ts'
 import { ask, type Shared } from './session.ts'
 

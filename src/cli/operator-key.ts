@@ -2,9 +2,9 @@
 
 import { readFile, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { writtenLines } from '../config/files/text.ts'
 import { operatorText } from '../wire/paper.ts'
 import { type KeyPair, keyPairFromSeed } from '../wire/signature.ts'
-import { writtenLines } from '../written/text.ts'
 
 export interface Operator {
   readonly cluster: string

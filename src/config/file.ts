@@ -2,9 +2,9 @@
 
 import { readFileSync } from 'node:fs'
 import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml'
-import { writtenLines, writtenText } from '../written/text.ts'
-import { reasonOf } from '../written/thrown.ts'
+import { reasonOf } from '../ports/thrown.ts'
 import { type FieldKey, fieldKeys, fields } from './fields.ts'
+import { writtenLines, writtenText } from './files/text.ts'
 import { nearest } from './names.ts'
 import type { Problem, Reading, Source, WrittenValue } from './source.ts'
 import { key as clusterKey } from './text.ts'

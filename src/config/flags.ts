@@ -1,8 +1,8 @@
 /** Reads settings from command-line flags. */
 
 import { parseArgs } from 'node:util'
-import { unquoted } from '../written/text.ts'
 import { type FieldKey, fieldKeys, fields } from './fields.ts'
+import { unquoted } from './files/text.ts'
 import { fileFlag, flagOf, nearest } from './names.ts'
 import { type Problem, type Reading, type Source, writtenValues } from './source.ts'
 

@@ -4,7 +4,7 @@
  */
 
 import { dirname, join, resolve } from 'node:path'
-import { writtenEnvironment } from '../written/text.ts'
+import { writtenEnvironment } from './files/text.ts'
 
 export const defaultSocket = '/run/starling/starling.sock'
 

@@ -1,7 +1,7 @@
 /** Settings from one source: the written values of each key and where they were written. */
 
-import { unquoted } from '../written/text.ts'
 import type { FieldKey } from './fields.ts'
+import { unquoted } from './files/text.ts'
 
 export type Origin = 'flag' | 'environment' | 'file' | 'default'
 

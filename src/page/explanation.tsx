@@ -2,8 +2,8 @@
 
 import type { ComponentChildren } from 'preact'
 import type * as api from '../adapters/api/proto/starling.ts'
-import { dialText, fenceText, livenessText, standingText } from '../words/facts.ts'
-import { lookupText, routeStateText, wantedText } from '../words/route.ts'
+import { dialText, fenceText, livenessText, standingText } from '../messages/status/facts.ts'
+import { lookupText, routeStateText, wantedText } from '../messages/status/route.ts'
 import { type Explained, explain, explained } from './explained.ts'
 import { nodes, routes } from './follow.ts'
 import { Ask, State } from './lists.tsx'

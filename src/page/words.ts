@@ -1,8 +1,8 @@
 /** Formats facts for the page, with the time of day and grouped digits. */
 
 import type * as api from '../adapters/api/proto/starling.ts'
-import { livenessText } from '../words/facts.ts'
-import { kernelRouteText } from '../words/route.ts'
+import { livenessText } from '../messages/status/facts.ts'
+import { kernelRouteText } from '../messages/status/route.ts'
 
 /** Formats the local time, with the date if it is not today. */
 export function timeText(time: string | number): string {

@@ -1,7 +1,12 @@
 /** Finds out how this host would treat a packet. Changes nothing, and does not block the agent. */
 
 import type { Address, Family } from '../core/ip/address.ts'
-import type { FirewallVerdict, Neighbour, Packet, RouteLookup } from '../core/path/lookup.ts'
+import type {
+  FirewallVerdict,
+  Neighbour,
+  Packet,
+  RouteLookup,
+} from '../core/paths/explain/lookup.ts'
 
 /** Never rejects. Whatever cannot be determined is unknown. */
 export interface Inspection {

@@ -14,6 +14,7 @@ import type { Firewall } from '../ports/firewall.ts'
 import type { Kernel } from '../ports/kernel.ts'
 import type { LeaseStore, Store } from '../ports/store.ts'
 import type { Telemetry } from '../ports/telemetry.ts'
+import { reasonOf } from '../ports/thrown.ts'
 import type { Transport } from '../ports/transport.ts'
 
 export interface RunnerOptions {
@@ -271,6 +272,3 @@ const unwritable = (reason: string): Event => ({
 const isForPeople = ({ type }: Effect): boolean => type === 'note' || type === 'stop'
 
 const ignore = (): void => undefined
-
-const reasonOf = (error: unknown): string =>
-  error instanceof Error ? error.message : String(error)

@@ -26,9 +26,9 @@ import {
   knownVersions,
   ownName,
   unreadable,
-} from '../../src/cni/conflist.ts'
-import { versions } from '../../src/cni/netconf.ts'
-import { fakePlugin, requireNative } from '../cni/plugins.ts'
+} from '../../src/wire/cni/conflist.ts'
+import { versions } from '../../src/wire/cni/netconf.ts'
+import { fakePlugin, requireNative } from '../wire/cni/plugins.ts'
 import { type FakeAgent, healthyView, startFakeAgent } from './fake-agent.ts'
 import { run } from './run.ts'
 

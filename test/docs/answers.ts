@@ -9,7 +9,7 @@ const done = messageShape('CommandResponse')
 const leases = messageShape('LeaseResponse')
 
 export const answers = {
-  'agent --dry-run': printedShape('src/dry-run.ts', 'dryRun'),
+  'agent --dry-run': printedShape('src/daemon/dry-run.ts', 'dryRun'),
   config: printedShape('src/cli/config.ts', 'config'),
   status: messageShape('StatusResponse'),
   claims: messageShape('ClaimsResponse'),

@@ -5,7 +5,7 @@ import type { Field, Shape } from './shape.ts'
 
 const directory = new URL('../../', import.meta.url).pathname
 const files = [
-  'src/dry-run.ts',
+  'src/daemon/dry-run.ts',
   'src/cli/admin.ts',
   'src/cli/cni.ts',
   'src/cli/config.ts',

@@ -15,7 +15,7 @@ import type {
   StatusRequest,
   StatusResponse,
 } from '../../src/adapters/api/proto/starling.ts'
-import { version } from '../../src/version.ts'
+import { version } from '../../src/config/version.ts'
 
 export async function withLab(
   name: string,

@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { foldersNeeded, lockOf } from '../../packaging/lock.ts'
 import { manifestOf } from '../../packaging/manifest.ts'
 import { platforms } from '../../packaging/native.ts'
-import { version } from '../../src/version.ts'
+import { version } from '../../src/config/version.ts'
 import { withLab } from './lab.ts'
 
 const run = promisify(execFile)

@@ -16,17 +16,17 @@ import {
   unframe,
 } from '../../src/adapters/store/frame.ts'
 import { leaseOf } from '../../src/adapters/store/lease-database.ts'
-import { parseCall } from '../../src/cni/call.ts'
-import { parseRequest } from '../../src/cni/request.ts'
 import { type Body, isRecord } from '../../src/core/cluster/record.ts'
 import { type BodyReader, decodeBody, encodeBody } from '../../src/wire/body.ts'
+import { parseCall } from '../../src/wire/cni/call.ts'
+import { parseRequest } from '../../src/wire/cni/request.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
 import { pack, unpack } from '../../src/wire/packing.ts'
 import { papersIn, paperText, parseToken, tokenText } from '../../src/wire/paper.ts'
 import { MalformedError, Parsed } from '../../src/wire/shape.ts'
-import { bodyOf } from '../cni/calls.ts'
 import { byToken, certificateFor, read, revocationOf, tokenOf } from '../core/cluster/operator.ts'
 import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../core/specimens.ts'
+import { bodyOf } from '../wire/cni/calls.ts'
 import { Chance, mutateBytes, mutateValue } from './mutate.ts'
 
 const inputs = Number(process.env.FUZZ ?? 6_000)

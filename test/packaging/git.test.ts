@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { after, before, describe, it } from 'node:test'
 import { promisify } from 'node:util'
-import { version } from '../../src/version.ts'
+import { version } from '../../src/config/version.ts'
 
 const run = promisify(execFile)
 const project = join(import.meta.dirname, '../..')

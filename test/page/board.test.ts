@@ -11,9 +11,9 @@ import {
   printableText,
   wholeBoard,
 } from '../../src/adapters/web/page-changes.ts'
+import { verdictOf } from '../../src/messages/status/verdict.ts'
 import { type Change, changed, nothing, type Shown } from '../../src/page/board.ts'
 import { cellPrefix, cellsOf, cellText } from '../../src/page/cells.ts'
-import { verdictOf } from '../../src/words/verdict.ts'
 import { prefixOf } from '../cli/fake-agent.ts'
 import { clusterView, defaultPool } from './cluster-view.ts'
 

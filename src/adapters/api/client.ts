@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import grpc, { type ClientReadableStream, type ServiceError } from '@grpc/grpc-js'
 import type { FailureCode } from '../../core/failure-code.ts'
-import { CodedError } from '../../written/thrown.ts'
+import { CodedError } from '../../ports/thrown.ts'
 import type { Calls, EventMessage, WatchRequest } from './proto/starling.ts'
 import { codeKey, operatorService } from './service.ts'
 

@@ -3,7 +3,7 @@
 import type { NodeRecord } from '../../core/cluster/record.ts'
 import { exclusionsIn } from '../../core/cluster/subnets.ts'
 import { overlaps, type Prefix } from '../../core/ip/prefix.ts'
-import { recordsIn } from '../../core/path/owner.ts'
+import { recordsIn } from '../../core/paths/explain/owner.ts'
 import type { AgentView, ClaimView, NodeView } from '../../core/view.ts'
 import { Refused } from './answer.ts'
 import { timeText } from './lease-messages.ts'

@@ -5,7 +5,7 @@ import { chownSync, readFileSync } from 'node:fs'
 import { lstat, mkdir, unlink } from 'node:fs/promises'
 import { connect, type Server } from 'node:net'
 import { dirname } from 'node:path'
-import { CodedError, codeOf, reasonOf, unlessAbsent } from '../../written/thrown.ts'
+import { CodedError, codeOf, reasonOf, unlessAbsent } from '../../ports/thrown.ts'
 
 export class SocketError extends CodedError<
   'already-running' | 'not-a-socket' | 'socket-unusable'

@@ -4,9 +4,9 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import type { Server } from 'node:net'
 import grpc from '@grpc/grpc-js'
+import { writtenText } from '../../config/files/text.ts'
 import { unusable } from '../../ports/door.ts'
-import { writtenText } from '../../written/text.ts'
-import { reasonOf } from '../../written/thrown.ts'
+import { reasonOf } from '../../ports/thrown.ts'
 import { SocketError } from './socket.ts'
 
 export interface TcpEndpoint {

@@ -3,6 +3,12 @@
  * undone.
  */
 
+import { type Attachment, attachmentKey, isFound, type Lease } from '../../core/addresses/lease.ts'
+import { unreachable } from '../../core/invariant.ts'
+import type { Millis } from '../../core/rng.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Containers } from '../../ports/containers.ts'
+import type { Operator } from '../../ports/operator.ts'
 import {
   difference,
   isBlind,
@@ -10,12 +16,12 @@ import {
   resultText,
   serviceProblem,
   unusedLeases,
-} from '../../cni/answers.ts'
-import { wrongLength } from '../../cni/asked.ts'
-import { type Call, parseCall } from '../../cni/call.ts'
-import { areDifferent, type CallTime, type HostTime, isNewer } from '../../cni/call-time.ts'
-import { Failure, failureText, refusal } from '../../cni/failure.ts'
-import { versionIn } from '../../cni/netconf.ts'
+} from '../../wire/cni/answers.ts'
+import { wrongLength } from '../../wire/cni/asked.ts'
+import { type Call, parseCall } from '../../wire/cni/call.ts'
+import { areDifferent, type CallTime, type HostTime, isNewer } from '../../wire/cni/call-time.ts'
+import { Failure, failureText, refusal } from '../../wire/cni/failure.ts'
+import { versionIn } from '../../wire/cni/netconf.ts'
 import {
   type AddRequest,
   type CheckRequest,
@@ -23,13 +29,7 @@ import {
   type DelRequest,
   type GcRequest,
   parseRequest,
-} from '../../cni/request.ts'
-import { type Attachment, attachmentKey, isFound, type Lease } from '../../core/addresses/lease.ts'
-import { unreachable } from '../../core/invariant.ts'
-import type { Millis } from '../../core/rng.ts'
-import type { Clock } from '../../ports/clock.ts'
-import type { Containers } from '../../ports/containers.ts'
-import type { Operator } from '../../ports/operator.ts'
+} from '../../wire/cni/request.ts'
 import type { Answer, Caller } from './caller.ts'
 import { DelQueue } from './del-queue.ts'
 

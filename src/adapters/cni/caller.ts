@@ -1,8 +1,8 @@
 /** Handles a plugin's connection: reads its call, sends the answer, and waits for the receipt. */
 
 import type { Socket } from 'node:net'
-import { callBytesMax } from '../../cni/call.ts'
 import type { Clock } from '../../ports/clock.ts'
+import { callBytesMax } from '../../wire/cni/call.ts'
 
 export interface Answer {
   readonly exitCode: 0 | 1

@@ -3,8 +3,8 @@
 import { readdirSync, statSync } from 'node:fs'
 import { readdir, readFile, rename, stat, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { callBytesMax } from '../../cni/call.ts'
-import { unlessAbsent } from '../../written/thrown.ts'
+import { unlessAbsent } from '../../ports/thrown.ts'
+import { callBytesMax } from '../../wire/cni/call.ts'
 
 export class DelQueue {
   readonly #directory: string

@@ -5,6 +5,9 @@ import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { chmod, mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, extname, join, resolve } from 'node:path'
+import { parseJson } from '../../config/files/json.ts'
+import { writtenText } from '../../config/files/text.ts'
+import { CodedError } from '../../ports/thrown.ts'
 import {
   commonVersions,
   conflistText,
@@ -16,11 +19,8 @@ import {
   knownVersions,
   ownName,
   unreadable,
-} from '../../cni/conflist.ts'
-import type { Version } from '../../cni/netconf.ts'
-import { parseJson } from '../../written/json.ts'
-import { writtenText } from '../../written/text.ts'
-import { CodedError } from '../../written/thrown.ts'
+} from '../../wire/cni/conflist.ts'
+import type { Version } from '../../wire/cni/netconf.ts'
 
 export interface Places {
   /** Undefined for the directory of the bridge plugin. */

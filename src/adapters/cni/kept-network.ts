@@ -1,11 +1,11 @@
 /** Writes the CNI network once this node can serve containers, and reports what prevents that. */
 
 import { access, readFile } from 'node:fs/promises'
-import { servesAll } from '../../cni/answers.ts'
 import type { Trouble } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
 import type { Door } from '../../ports/door.ts'
 import type { Operator } from '../../ports/operator.ts'
+import { servesAll } from '../../wire/cni/answers.ts'
 import { type Installed, install, precedingNetworks, type Wanted } from './installation.ts'
 import { troubleReporter } from './trouble-reporter.ts'
 

@@ -5,7 +5,7 @@ import type { Trouble } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
 import type { Door } from '../../ports/door.ts'
 import type { Operator } from '../../ports/operator.ts'
-import { reasonOf } from '../../written/thrown.ts'
+import { reasonOf } from '../../ports/thrown.ts'
 import { type Call, createCalls, type FindSilent, parseBody, Refused } from './driver.ts'
 
 /** Resolves after the first attempt. `listen`: binds the server to the socket. */

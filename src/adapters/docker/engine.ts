@@ -1,7 +1,7 @@
 /** Calls dockerd's API over its unix socket. Every failure is an EngineError that says what to do. */
 
 import { request } from 'node:http'
-import { CodedError } from '../../written/thrown.ts'
+import { CodedError } from '../../ports/thrown.ts'
 
 export class EngineError extends CodedError<'usage' | 'docker-unreachable' | 'docker-refused'> {}
 

@@ -2,8 +2,8 @@
 
 import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
-import { writtenText } from '../../written/text.ts'
-import { codeOf } from '../../written/thrown.ts'
+import { writtenText } from '../../config/files/text.ts'
+import { codeOf } from '../../ports/thrown.ts'
 
 export type Fact<T> =
   | { readonly isKnown: true; readonly value: T }

@@ -2,7 +2,7 @@
 
 import { address } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import type { FirewallVerdict, Packet } from '../../core/path/lookup.ts'
+import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { type Flavour, tablesSeenBy } from '../firewall/flavours.ts'
 import { nftChainsOf } from '../firewall/forwarded.ts'
 import { judgeIn } from '../firewall/nft-chains.ts'

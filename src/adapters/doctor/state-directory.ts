@@ -3,7 +3,7 @@
 import { spawn } from 'node:child_process'
 import { statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { codeOf } from '../../written/thrown.ts'
+import { codeOf } from '../../ports/thrown.ts'
 import { type Fact, known, unknown } from './fact.ts'
 
 export interface StateDirectory {

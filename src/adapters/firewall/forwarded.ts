@@ -4,7 +4,7 @@
  */
 
 import type { Family } from '../../core/ip/address.ts'
-import type { FirewallVerdict, Packet } from '../../core/path/lookup.ts'
+import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { flavoursOf, tablesSeenBy } from './flavours.ts'
 import { parseSaved } from './iptables-chains.ts'
 import { basesIn, type IptablesTables, type NftBaseChain, tableIn } from './nft-chains.ts'

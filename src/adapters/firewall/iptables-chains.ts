@@ -2,7 +2,7 @@
 
 import { parseAddress } from '../../core/ip/address.ts'
 import { holds, parseInterface } from '../../core/ip/prefix.ts'
-import type { Packet } from '../../core/path/lookup.ts'
+import type { Packet } from '../../core/paths/explain/lookup.ts'
 import { savedTable } from './flavours.ts'
 import { type Action, all, type BaseChain, type Chain, type Rule } from './verdict.ts'
 

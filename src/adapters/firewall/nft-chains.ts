@@ -2,7 +2,7 @@
 
 import { type Family, parseAddress } from '../../core/ip/address.ts'
 import { holds, parseInterface } from '../../core/ip/prefix.ts'
-import type { FirewallVerdict, Packet } from '../../core/path/lookup.ts'
+import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { isOfIptables } from './iptables-chains.ts'
 import { ProgramError } from './program.ts'
 import {

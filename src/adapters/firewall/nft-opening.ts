@@ -5,7 +5,7 @@
 
 import type { Opening } from '../../core/host/route.ts'
 import { type Family, parseAddress } from '../../core/ip/address.ts'
-import type { Packet } from '../../core/path/lookup.ts'
+import type { Packet } from '../../core/paths/explain/lookup.ts'
 import { ownRulesOf } from './filter.ts'
 import {
   basesIn,

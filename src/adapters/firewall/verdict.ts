@@ -1,6 +1,6 @@
 /** Determines what chains of rules do with a packet, as far as their conditions are supported. */
 
-import type { FirewallVerdict, Packet } from '../../core/path/lookup.ts'
+import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 
 export interface Rule {
   readonly text: string

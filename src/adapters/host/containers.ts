@@ -4,7 +4,7 @@ import { readdir, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { ContainerAnswer, ContainerQuestion } from '../../core/addresses/lease.ts'
 import type { Containers } from '../../ports/containers.ts'
-import { codeOf } from '../../written/thrown.ts'
+import { codeOf } from '../../ports/thrown.ts'
 
 /** A namespace without a name, found through a process: `/proc/4711/ns/net`. */
 const ofProcess = /^\/proc\/[0-9]+\/ns\/net$/

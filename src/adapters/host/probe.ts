@@ -3,7 +3,7 @@
 import { lookup } from 'node:dns/promises'
 import { connect } from 'node:net'
 import type { Address } from '../../core/ip/address.ts'
-import { codeOf } from '../../written/thrown.ts'
+import { codeOf } from '../../ports/thrown.ts'
 
 export interface Target {
   readonly host: string

@@ -5,7 +5,7 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import type { NodeId } from '../../core/cluster/record.ts'
 import type { ProbeAnswer } from '../../core/cluster/watch.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { codeOf, reasonOf } from '../../written/thrown.ts'
+import { codeOf, reasonOf } from '../../ports/thrown.ts'
 import { notAdmittedBy } from './certified.ts'
 
 export type DialOutcome =

@@ -5,7 +5,7 @@ import { isIP, isIPv4, isIPv6 } from 'node:net'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import type { NodeId } from '../../core/cluster/record.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
-import { codeOf } from '../../written/thrown.ts'
+import { codeOf } from '../../ports/thrown.ts'
 
 export interface Seed {
   /** As written by the operator, and shown in problems. */

@@ -8,7 +8,7 @@ import type { BridgeAnswers, HostAddress, LinkAddress } from '../../core/host/ro
 import { type Address, address as addressWith } from '../../core/ip/address.ts'
 import { overlaps, type Prefix, prefix } from '../../core/ip/prefix.ts'
 import { sysctlName } from '../../core/sysctl.ts'
-import { codeOf } from '../../written/thrown.ts'
+import { codeOf } from '../../ports/thrown.ts'
 import { writeAddress } from './address-message.ts'
 import type { BridgePorts } from './bridge-ports.ts'
 import { distrustPorts, ensure, kernelSettings } from './forwarding.ts'

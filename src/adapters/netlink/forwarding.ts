@@ -3,7 +3,7 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import type { ForwardingAnswer } from '../../core/host/route.ts'
 import { sysctlName } from '../../core/sysctl.ts'
-import { codeOf, unlessAbsent } from '../../written/thrown.ts'
+import { codeOf, unlessAbsent } from '../../ports/thrown.ts'
 
 const families = { 4: 'ipv4', 6: 'ipv6' } as const
 

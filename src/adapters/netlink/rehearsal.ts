@@ -14,7 +14,7 @@ import type {
 import { routeText } from '../../core/host/route-states.ts'
 import { sysctlName } from '../../core/sysctl.ts'
 import type { Kernel } from '../../ports/kernel.ts'
-import { unlessAbsent } from '../../written/thrown.ts'
+import { unlessAbsent } from '../../ports/thrown.ts'
 import { isSameAddress, obsoleteAddresses, proxyChanges, type WantedBridge } from './bridge.ts'
 import {
   checkForwarding,

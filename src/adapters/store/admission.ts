@@ -1,9 +1,11 @@
 /** Collects what admission needs from keys, files and a join token. */
 
 import { readFile } from 'node:fs/promises'
+import { paperLines } from '../../config/files/credentials.ts'
 import type { AdmissionConfig } from '../../core/config.ts'
 import type { OwnState } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
+import { unlessAbsent } from '../../ports/thrown.ts'
 import {
   certifyBy,
   matches,
@@ -13,8 +15,6 @@ import {
   parseToken,
 } from '../../wire/paper.ts'
 import type { KeyPair } from '../../wire/signature.ts'
-import { paperLines } from '../../written/papers.ts'
-import { unlessAbsent } from '../../written/thrown.ts'
 
 interface Settings {
   readonly name: string

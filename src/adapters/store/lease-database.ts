@@ -13,7 +13,7 @@ import type {
 import { unreachable } from '../../core/invariant.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
-import { reasonOf } from '../../written/thrown.ts'
+import { reasonOf } from '../../ports/thrown.ts'
 import { temporaryOf } from './durable-file.ts'
 import { errorName, LeaseFileError, leaseFileError } from './store-error.ts'
 

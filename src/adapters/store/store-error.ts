@@ -1,6 +1,6 @@
 /** Describes problems with the state directory, with the file and a fix. */
 
-import { CodedError } from '../../written/thrown.ts'
+import { CodedError } from '../../ports/thrown.ts'
 
 export type StoreErrorCode =
   /** The file is truncated, altered, or not from an agent. */

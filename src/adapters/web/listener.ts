@@ -8,9 +8,9 @@ import { readFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import { isIP, type Socket } from 'node:net'
+import { writtenText } from '../../config/files/text.ts'
 import { type Door, unusable } from '../../ports/door.ts'
-import { writtenText } from '../../written/text.ts'
-import { CodedError, reasonOf } from '../../written/thrown.ts'
+import { CodedError, reasonOf } from '../../ports/thrown.ts'
 
 export interface WebEndpoint {
   readonly host: string

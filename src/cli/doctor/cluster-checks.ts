@@ -1,7 +1,7 @@
 /** Checks the agent's state and whether other hosts are reachable. */
 
 import { counted, listed } from '../../core/listed.ts'
-import { nestedProblems } from '../../words/problems.ts'
+import { nestedProblems } from '../../messages/status/problems.ts'
 import {
   type AgentFacts,
   type Check,

@@ -1,6 +1,6 @@
 /** Implements `starling doctor`, which checks the host and its view of the cluster, and says how to fix problems. */
 
-import { loadConfig, printProblems, writtenSetting } from '../../config.ts'
+import { loadConfig, printProblems, writtenSetting } from '../../config/config.ts'
 import { exitCode, fail, printJson } from '../session.ts'
 import { setupOf } from './check.ts'
 import { diagnose, verdictOf } from './checks.ts'

@@ -18,11 +18,11 @@ import { isSubnet, type Pool } from '../ip/pool.ts'
 import { contains, holds, hostPrefix, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { Note, OffLink, Refusal, TunnelLack } from '../note.ts'
+import { type Hop, hopsOf, type NextHops } from '../paths/next-hops.ts'
+import type { TunnelEnds, Tunnels } from '../paths/tunnels.ts'
 import type { Wanted } from './kernel-routes.ts'
 import type { Host } from './networks.ts'
-import { type Hop, hopsOf, type NextHops } from './next-hops.ts'
 import type { RouteKey, WrapReason } from './route.ts'
-import type { TunnelEnds, Tunnels } from './tunnels.ts'
 
 /** The parts of the route policy that depend on this host. */
 export type RibSurroundings = Pick<

@@ -9,12 +9,13 @@ import type { Context } from '../context.ts'
 import type { Uplink } from '../event.ts'
 import type { Address } from '../ip/address.ts'
 import { contains, hostPrefix, type Prefix } from '../ip/prefix.ts'
+import { hopsOf, NextHops } from '../paths/next-hops.ts'
+import { type TunnelEnds, Tunnels } from '../paths/tunnels.ts'
 import type { Problem } from '../problem.ts'
 import type { RouteView } from '../view.ts'
 import { type Belief, causesOf, concerns, type Doubts, type Situation } from './doubts.ts'
 import { KernelRoutes, keyText, reconcileKey, sameTarget } from './kernel-routes.ts'
 import { Host, LocalNetworks } from './networks.ts'
-import { hopsOf, NextHops } from './next-hops.ts'
 import type { Selected } from './rib.ts'
 import { Rib, type RouterMode, WantedFib } from './rib.ts'
 import type {
@@ -30,7 +31,6 @@ import type {
   UsageAnswer,
 } from './route.ts'
 import { leftoverView, RouteStates, routeText } from './route-states.ts'
-import { type TunnelEnds, Tunnels } from './tunnels.ts'
 import { isMissing, Usage } from './usage.ts'
 
 export interface RouterWorld {

@@ -5,7 +5,7 @@ import { mkdirSync, rmdirSync, statSync, utimesSync, writeFileSync } from 'node:
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
-import { conf } from '../../cni/calls.ts'
+import { conf } from '../../wire/cni/calls.ts'
 import { Caller, Office, stamped, until, uptimeMs } from './office.ts'
 
 let office: Office

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, before, beforeEach, describe, it } from 'node:test'
 import { installPlugin, uninstall } from '../../../src/adapters/cni/installation.ts'
-import { requireNative } from '../../cni/plugins.ts'
+import { requireNative } from '../../wire/cni/plugins.ts'
 
 let directory: string
 let binary: string

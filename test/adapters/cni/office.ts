@@ -17,9 +17,9 @@ import type { Command } from '../../../src/core/event.ts'
 import type { Door } from '../../../src/ports/door.ts'
 import type { Operator } from '../../../src/ports/operator.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
-import { bodyOf, type Told } from '../../cni/calls.ts'
 import { configOf, nodeOf, prefixOf } from '../../core/specimens.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
+import { bodyOf, type Told } from '../../wire/cni/calls.ts'
 
 export const hostBootId = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim()
 

@@ -5,7 +5,7 @@ import { describe, test } from 'node:test'
 import { parseSaved } from '../../../src/adapters/firewall/iptables-chains.ts'
 import { basesIn, tableIn } from '../../../src/adapters/firewall/nft-chains.ts'
 import { judge } from '../../../src/adapters/firewall/verdict.ts'
-import type { Packet } from '../../../src/core/path/lookup.ts'
+import type { Packet } from '../../../src/core/paths/explain/lookup.ts'
 import { addressOf } from '../../cli/fake-agent.ts'
 
 const packet: Packet = {

@@ -40,7 +40,7 @@ const breaks: Readonly<Record<string, Break>> = {
     fault: 'freeze-agent',
     changes: [
       {
-        file: 'src/core-parts.ts',
+        file: 'src/daemon/wiring.ts',
         from: 'export const wallOffsetMs = Date.now() - systemClock.now()',
         to: 'setTimeout(() => process.exit(1), 20_000)\nexport const wallOffsetMs = Date.now() - systemClock.now()',
       },

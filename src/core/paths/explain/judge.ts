@@ -1,0 +1,202 @@
+/** Predicts what one host does with a packet between two addresses, from the answers of its kernel and its agent. */
+
+import type { Address } from '../../ip/address.ts'
+import { sysctlName } from '../../sysctl.ts'
+import { type FirewallVerdict, isUsable, type Neighbour, type RouteLookup } from './lookup.ts'
+import type { Step, StepVerdict } from './step.ts'
+
+export interface HostFacts {
+  readonly from: Address
+  readonly to: Address
+  /** Which of the two addresses this host has. It may have both. */
+  readonly ends: { readonly from: boolean; readonly to: boolean }
+  /** This host's subnet that contains `to`, or empty. */
+  readonly subnet: string
+  /** True if `to` is behind another node and the agent has a route there. */
+  readonly isRouted: boolean
+  /** The route back to `from`, or to the host in front of it. The packet arrives this way. */
+  readonly back: RouteLookup
+  readonly ahead: RouteLookup
+  /** Why the kernel would not accept the packet from outside, or empty. Undefined if it was not asked. */
+  readonly inputError: string | undefined
+  /** Forwarding on the interface where the packet arrives. */
+  readonly forwarding: 'on' | 'off' | 'unknown'
+  readonly firewall: FirewallVerdict
+  /** State of the next hop, or of `to` if it is on the link. */
+  readonly neighbour: Neighbour
+  readonly lease: string
+  /** What the agent reports about its route to `to`. Both are empty if all is well. */
+  readonly routing: { readonly reason: string; readonly mend: string }
+}
+
+/** Stops at the first step that drops the packet: the steps after it cannot be judged. */
+export function judgeHost(facts: HostFacts): Step[] {
+  const { ends, back, ahead, from, to } = facts
+  if (!ends.from && !ends.to) {
+    const message = `neither ${from.text} nor ${to.text} belongs to this host`
+    return [step('subnet', 'wrong', message, 'starling status there: has it converged?')]
+  }
+  const steps: Step[] = [ends.to ? subnetStep(facts) : sourceStep(facts), routeStep(facts)]
+  if (!isUsable(ahead) || steps.some(({ verdict }) => verdict === 'wrong')) return steps
+  // Packets between ports of one bridge are not forwarded, nor are packets that the host sends or receives itself.
+  const isForwarded = back.type !== 'own' && ahead.type !== 'own' && back.ifindex !== ahead.ifindex
+  if (isForwarded && back.ifindex === 0) {
+    const message = `cannot tell on which link it arrives: no route leads back to ${from.text}`
+    steps.push(step('input', 'unknown', message))
+  } else if (isForwarded) steps.push(forwardingStep(facts), inputStep(facts), firewallStep(facts))
+  if (facts.subnet !== '' && ahead.type !== 'own') steps.push(leaseStep(facts))
+  if (ahead.type !== 'own') steps.push(neighbourStep(facts))
+  return steps
+}
+
+function sourceStep({ from, back }: HostFacts): Step {
+  if (back.type === 'own') return step('source', 'ok', `${from.text} is an address of this host`)
+  if (back.type === 'link' && isUsable(back)) {
+    return step('source', 'ok', `${from.text} is on ${back.interface}`)
+  }
+  const where = back.route === '' ? 'no route of this host leads to it' : `it has ${back.route}`
+  return step(
+    'source',
+    'wrong',
+    `${from.text} is on no link of this host: ${where}`,
+    'check that its container runs and is attached to the bridge: ip link, bridge link',
+  )
+}
+
+function subnetStep({ to, subnet, ahead, lease }: HostFacts): Step {
+  if (ahead.type === 'own') return step('subnet', 'ok', `${to.text} is an address of this host`)
+  if (subnet !== '') return step('subnet', 'ok', `${to.text} lies in its subnet ${subnet}`)
+  // The subnet may belong to another node by now, while the container keeps its address.
+  if (lease !== '') return step('subnet', 'ok', lease)
+  return step('subnet', 'ok', `${to.text} lies in a further prefix that it announces`)
+}
+
+function routeStep(facts: HostFacts): Step {
+  const { ends, to, ahead, routing, isRouted, subnet } = facts
+  if (ahead.type === 'none') {
+    const why = routing.reason === '' ? `the kernel says ${ahead.error}` : routing.reason
+    return step(
+      'route',
+      'wrong',
+      `no route leads to ${to.text}: ${why}`,
+      routing.mend || 'starling resync',
+    )
+  }
+  if (ahead.isDown) {
+    const mend = ends.to
+      ? 'attach a container, or set the link up: ip link, bridge link'
+      : 'plug the cable in, or set the link up: ip link'
+    return step('route', 'wrong', `${ahead.route}: its link is down`, mend)
+  }
+  if (ends.to && subnet !== '' && ahead.type === 'gateway') {
+    const message = `packets for its own subnet leave this host: ${ahead.route}`
+    return step(
+      'route',
+      'wrong',
+      message,
+      'starling resync gives the bridge its address again; starling routes shows what else is in the way',
+    )
+  }
+  if (ends.to || ahead.isOwned || !isRouted) return step('route', 'ok', ahead.route)
+  const why = routing.reason === '' ? '' : ` (${routing.reason})`
+  return step(
+    'route',
+    'wrong',
+    `packets for ${to.text} do not take a route of starling, but ${ahead.route}${why}`,
+    routing.mend || `starling routes shows what is in the way; ip route get ${to.text}`,
+  )
+}
+
+function forwardingStep({ from, back, forwarding }: HostFacts): Step {
+  const setting = sysctlName(`net/ipv${from.family}/conf/${back.interface}/forwarding`)
+  switch (forwarding) {
+    case 'on':
+      return step('forwarding', 'ok', `${back.interface} forwards`)
+    case 'off':
+      return step(
+        'forwarding',
+        'wrong',
+        `${back.interface} does not forward: ${setting} is 0`,
+        `sysctl -w ${setting}=1`,
+      )
+    default:
+      return step('forwarding', 'unknown', `nobody can read ${setting}`)
+  }
+}
+
+function inputStep({ from, back, inputError }: HostFacts): Step {
+  if (inputError === undefined) return step('input', 'unknown', 'the kernel was not asked')
+  if (inputError === '') {
+    return step('input', 'ok', `the kernel takes it in from ${back.interface}`)
+  }
+  if (inputError === 'EXDEV') {
+    return step(
+      'input',
+      'wrong',
+      `the reverse path filter drops packets from ${from.text} that arrive on ${back.interface}`,
+      `sysctl -w ${sysctlName(`net/ipv4/conf/${back.interface}/rp_filter`)}=2`,
+    )
+  }
+  return step(
+    'input',
+    'wrong',
+    `the kernel drops packets from ${from.text} that arrive on ${back.interface}: ${inputError}`,
+    'ip rule and ip route show which table such packets are looked up in',
+  )
+}
+
+function firewallStep({ firewall }: HostFacts): Step {
+  switch (firewall.verdict) {
+    case 'pass':
+      return step('firewall', 'ok', `the firewall lets it pass: ${firewall.by}`)
+    case 'drop':
+      return step(
+        'firewall',
+        'wrong',
+        `the firewall drops it: ${firewall.by}`,
+        firewall.isOpenable
+          ? 'start the agent there with --open-forward, or accept packets from and to the bridge'
+          : 'let it pass there: docs/firewall.md',
+      )
+    default:
+      return step('firewall', 'unknown', `cannot tell what the firewall does: ${firewall.by}`)
+  }
+}
+
+const leaseStep = ({ to, lease }: HostFacts): Step =>
+  lease === ''
+    ? step('lease', 'unknown', `${to.text} has no lease: whatever uses it did not ask the agent`)
+    : step('lease', 'ok', lease)
+
+function neighbourStep({ to, ahead, neighbour, ends }: HostFacts): Step {
+  const who = (ahead.nextHop ?? to).text
+  if (ahead.type === 'tunnel') {
+    return step('neighbour', 'ok', `${ahead.interface} sends it to ${who}, wrapped`)
+  }
+  switch (neighbour) {
+    case 'answers':
+      return step('neighbour', 'ok', `${who} answers on ${ahead.interface}`)
+    case 'stale':
+      return step('neighbour', 'ok', `${who} answered on ${ahead.interface} some time ago`)
+    case 'none':
+      return step('neighbour', 'ok', `${ahead.interface} needs no neighbours`)
+    case 'silent':
+      return step(
+        'neighbour',
+        'wrong',
+        `nobody answers for ${who} on ${ahead.interface}`,
+        ends.to
+          ? 'check that its container runs, and has this address on the bridge'
+          : `check that ${who} is up, and on the same LAN as ${ahead.interface}`,
+      )
+    default:
+      return step('neighbour', 'unknown', `whether ${who} answers on ${ahead.interface}`)
+  }
+}
+
+const step = (code: Step['code'], verdict: StepVerdict, message: string, mend = ''): Step => ({
+  code,
+  verdict,
+  message,
+  mend,
+})

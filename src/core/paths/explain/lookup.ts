@@ -1,0 +1,46 @@
+/** Describes how a host's kernel and firewall treat one packet. */
+
+import type { Address, Family } from '../../ip/address.ts'
+
+/** The packet as the firewall sees it. `reply`: it answers a packet that was let through. */
+export interface Packet {
+  readonly family: Family
+  readonly from: Address
+  readonly to: Address
+  readonly iif: string
+  readonly oif: string
+  readonly isReply: boolean
+}
+
+export interface RouteLookup {
+  /** `own`: this host has the address. `none`: no route, or one that rejects packets. */
+  readonly type: 'link' | 'gateway' | 'tunnel' | 'own' | 'none'
+  /** The matching table entry as `ip route` prints it, or empty. */
+  readonly route: string
+  readonly isOwned: boolean
+  /** The link is down or has no carrier. */
+  readonly isDown: boolean
+  /** 0 and empty if there is none. */
+  readonly ifindex: number
+  readonly interface: string
+  /** The far end, for a tunnel. */
+  readonly nextHop: Address | undefined
+  /** The kernel's error if there is no route, otherwise empty. */
+  readonly error: string
+}
+
+export const isUsable = ({ type, isDown }: RouteLookup): boolean => type !== 'none' && !isDown
+
+/**
+ * State of a neighbour entry. `silent`: nobody answered. `stale`: it answered some time ago. `none`: the link needs no
+ * neighbours, as for the host's own addresses.
+ */
+export type Neighbour = 'answers' | 'stale' | 'silent' | 'none' | 'unknown'
+
+export interface FirewallVerdict {
+  readonly verdict: 'pass' | 'drop' | 'unknown'
+  /** The rule or policy that decides, or why that is unknown. */
+  readonly by: string
+  /** True if `--open-forward` would let the packet pass. */
+  readonly isOpenable?: boolean
+}

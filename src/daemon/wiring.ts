@@ -1,0 +1,119 @@
+/** Prepares the settings for the core and the adapters, for the daemon and a dry run alike. */
+
+import { join } from 'node:path'
+import { seedAddresses } from '../adapters/libp2p/seeds.ts'
+import type { Libp2pOptions } from '../adapters/libp2p/session.ts'
+import type { NetlinkOptions } from '../adapters/netlink/kernel.ts'
+import { type Config, tunnelDevice } from '../config/config.ts'
+import { version } from '../config/version.ts'
+import type { Agent } from '../core/agent.ts'
+import type { AdmissionConfig, CoreConfig } from '../core/config.ts'
+import type { Snapshot } from '../core/effect.ts'
+import type { HostFirewall } from '../core/host/route.ts'
+import type { Traffic } from '../ports/traffic.ts'
+import { systemClock } from '../runtime/system-clock.ts'
+import { type KeyPair, sealer } from '../wire/signature.ts'
+
+export interface CoreParts {
+  readonly config: Config
+  readonly keys: KeyPair
+  readonly admission: AdmissionConfig
+  readonly snapshot: Snapshot
+  readonly bootId: string
+}
+
+export const netlinkOptions = (config: Config, node: string): NetlinkOptions => ({
+  node,
+  scope: {
+    table: config.table,
+    protocol: config.protocol,
+    interest: config.pools.map((pool) => pool.prefix),
+  },
+  uplink: {
+    ...(config.interface === undefined ? {} : { interface: config.interface }),
+    nextHops: config.nextHops,
+    bridge: config.bridge,
+    seedAddresses: () => seedAddresses(config.seeds, config.port),
+  },
+})
+
+export const transportOptions = (
+  { config, keys, admission }: CoreParts,
+  agent: Agent,
+  traffic: Traffic,
+): Libp2pOptions => ({
+  keys,
+  cluster: config.cluster,
+  // The first key is offered. The others are only accepted.
+  clusterKeys: [config.clusterKey ?? [], config.clusterKeysAccepted]
+    .flat()
+    .map((key) => Buffer.from(key, 'hex')),
+  credentials: {
+    required: admission.mode === 'signed',
+    own: () => agent.certificate,
+    refusal: (peer, certificate) => agent.refusal(peer, certificate),
+  },
+  listen: config.listen.map(({ text }) => text),
+  port: config.port,
+  seeds: config.seeds,
+  defaultPort: config.port,
+  dialNetworks: config.dialNetworks,
+  knows: (node) => agent.knows(node),
+  hasMember: (node) => agent.hasMember(node),
+  joins: () => agent.joins,
+  nodesMax: config.limits.nodes,
+  watchMs: config.timing.watchMs,
+  clock: systemClock,
+  rng: Math.random,
+  traffic,
+})
+
+/** Each agent in a network namespace has its own table. */
+export const firewallName = ({ protocol }: Config): string =>
+  protocol === 83 ? 'starling' : `starling-${protocol}`
+
+/** Removes what an earlier run left behind for settings that are now off. */
+export const switchedOff = ({ tunnel }: Config): HostFirewall => ({
+  masquerade: undefined,
+  opening: undefined,
+  ...(tunnel && { tunnel: 'as it is' }),
+})
+
+export const noTunnel = ({ protocol }: Config) => ({
+  name: tunnelDevice(protocol),
+  port: 0,
+  isWanted: false,
+  isOverIpv6: false,
+})
+
+export function coreConfig({ config, keys, snapshot, bootId, admission }: CoreParts): CoreConfig {
+  return {
+    admission,
+    self: keys.id,
+    name: config.name,
+    cluster: config.cluster,
+    software: version,
+    seal: sealer(keys),
+    bootId,
+    wallOffsetMs,
+    pools: config.pools,
+    accept: config.accept,
+    announce: config.announce,
+    reserve: config.reserve,
+    bridge: config.bridge,
+    metric: config.metric,
+    port: config.port,
+    discovers: config.discovers,
+    seeded: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
+    timing: config.timing,
+    limits: config.limits,
+    ...(config.firewall ? { firewall: config.firewall } : {}),
+    ...(config.tunnel ? { tunnel: config.tunnel } : {}),
+    refusesUnclaimed: config.refusesUnclaimed,
+  }
+}
+
+export const markerIn = (stateDir: string): string => join(stateDir, 'firewall')
+
+/** Leases and claims use the wall clock as of the start, so that later changes do not affect them. */
+export const wallOffsetMs = Date.now() - systemClock.now()

@@ -1,0 +1,57 @@
+/** Describes claims, nodes, times and durations. */
+
+import type { ClaimMessage } from '../../adapters/api/proto/starling.ts'
+
+/** Returns `yielding: the claim of h2 was confirmed earlier`, or an empty text for the winner. */
+export const standingText = ({ standing, lostTo, lostBy }: ClaimMessage): string =>
+  standing === 'winner' ? '' : `${standing}: ${stepText(lostBy, lostTo || 'another node')}`
+
+/** Returns `reclaimed twice before`, or an empty text. */
+export const fenceText = ({ fence }: Pick<ClaimMessage, 'fence'>): string =>
+  fence === 0 ? '' : `reclaimed ${fence === 1 ? 'once' : `${fence} times`} before`
+
+function stepText(step: string, winner: string): string {
+  const text = stepTexts.get(step)
+  return text ? text(winner) : `the claim of ${winner} comes first`
+}
+
+const stepTexts: ReadonlyMap<string, (winner: string) => string> = new Map([
+  ['pool', (winner) => `the subnet of ${winner} is in a pool of this node, and this one is not`],
+  ['pinned', (winner) => `the operator gave it to ${winner}`],
+  ['held', (winner) => `this node has routed it to ${winner} for longer`],
+  ['witnesses', (winner) => `more nodes saw ${winner} hold it`],
+  ['fence', (winner) => `it was reclaimed, and ${winner} claimed it after that`],
+  ['confirmed', (winner) => `the claim of ${winner} is confirmed`],
+  ['used', (winner) => `the claim of ${winner} has had leases`],
+  ['earlier', (winner) => `the claim of ${winner} was confirmed earlier`],
+  ['node-id', (winner) => `everything else is equal, and ${winner} has the lower id`],
+  ['prefix', (winner) => `${winner} claims another prefix that comes first`],
+])
+
+export const livenessText = (liveness: string): string => livenessTexts.get(liveness) ?? liveness
+
+const livenessTexts: ReadonlyMap<string, string> = new Map([
+  ['agent-down', 'agent down'],
+  ['host-down', 'host down'],
+])
+
+/** Formats a multiaddr such as `/ip4/10.0.1.71/tcp/7871` for people. */
+export function dialText(multiaddr: string): string {
+  const [, kind, host, port] = /^\/(ip4|ip6)\/([^/]+)\/tcp\/([0-9]+)/.exec(multiaddr) ?? []
+  if (host === undefined) return multiaddr
+  return kind === 'ip6' ? `[${host}]:${port}` : `${host}:${port}`
+}
+
+/** Returns the two largest units: `12 min 3 s`. */
+export function durationText(ms: number): string {
+  const seconds = Math.max(0, Math.floor(ms / 1_000))
+  if (seconds < 60) return `${seconds} s`
+  if (seconds < 3_600) return `${Math.floor(seconds / 60)} min ${seconds % 60} s`
+  if (seconds < 86_400) {
+    return `${Math.floor(seconds / 3_600)} h ${Math.floor((seconds % 3_600) / 60)} min`
+  }
+  return `${Math.floor(seconds / 86_400)} d ${Math.floor((seconds % 86_400) / 3_600)} h`
+}
+
+/** `2026-01-02T03:04:05Z` */
+export const secondText = (time: string): string => time.replace(/[.][0-9]+Z$/, 'Z')

@@ -1,0 +1,53 @@
+/** Describes routes in the notation of `ip route`. */
+
+import type * as api from '../../adapters/api/proto/starling.ts'
+
+export function targetText({ type, nextHop, interface: link }: api.TargetMessage): string {
+  const on = link === '' ? '' : `dev ${link}`
+  if (type === 'tunnel') return `wrapped to ${nextHop} ${on}`.trimEnd()
+  if (type === 'via') return `via ${nextHop} ${on}`.trimEnd()
+  return type === 'unreachable' ? type : on || 'other'
+}
+
+/** Describes the wanted route, and why its packets are wrapped. Empty if no route is wanted. */
+export function wantedText({ wanted, wrapped }: api.RouteMessage): string {
+  if (!wanted) return ''
+  const why = wrapReasons.get(wrapped)
+  // All tunnels share one interface, so its name would say nothing.
+  return why === undefined ? targetText(wanted) : `wrapped to ${wanted.nextHop} (${why})`
+}
+
+const wrapReasons: ReadonlyMap<string, string> = new Map([
+  ['behind-router', 'behind a router'],
+  ['other-family', 'no next hop of this family'],
+  ['always', 'tunnel: always'],
+  ['always-there', 'tunnel: always there'],
+])
+
+/** `alien: via 10.0.1.72 dev eth0 metric 20` */
+export const kernelRouteText = ({ target, owned, metric }: api.KernelRouteMessage): string =>
+  owned ? targetText(target) : `alien: ${targetText(target)} metric ${metric}`
+
+export const routeStateText = (state: string): string => stateTexts.get(state) ?? state
+
+const stateTexts: ReadonlyMap<string, string> = new Map([
+  ['installed', 'in kernel'],
+  ['alien', 'alien in the way'],
+  ['not-on-link', 'not on-link'],
+  ['dead', 'link down'],
+])
+
+/** `takes 172.16.4.0/22 via 10.0.1.72 dev eth0 (ours); 10.0.1.72 answers on eth0` */
+export function lookupText(kernel: api.LookupMessage, address: string): string {
+  const { route, owned, down, error, nextHop, neighbour } = kernel
+  if (error !== '') return `has no way to it: ${[route, error].filter(Boolean).join(', ')}`
+  const who = neighbourTexts.get(neighbour)
+  const beside = who === undefined ? '' : `; ${nextHop || address} ${who} on ${kernel.interface}`
+  return `takes ${route}${owned ? ' (ours)' : ''}${down ? ', whose link is down' : ''}${beside}`
+}
+
+const neighbourTexts: ReadonlyMap<string, string> = new Map([
+  ['answers', 'answers'],
+  ['stale', 'answered some time ago'],
+  ['silent', 'does not answer'],
+])

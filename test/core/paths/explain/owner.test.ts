@@ -1,0 +1,21 @@
+/** Tests which host an address is behind. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ownerOf } from '../../../../src/core/paths/explain/owner.ts'
+import type { AgentView } from '../../../../src/core/view.ts'
+import { addressOf, healthyView } from '../../../cli/fake-agent.ts'
+
+const address = addressOf('172.16.4.9')
+const attachment = { door: 'grpc', network: '', id: 'web-1', ifname: '' } as const
+const keptIn = (lostTo: string): AgentView => ({
+  ...healthyView(),
+  kept: [{ lease: { address, name: '', attachment, sinceMs: 0 }, lostTo }] as never,
+})
+
+test('a lease makes its node the owner of the address, unless another node keeps it', () => {
+  const { self } = healthyView()
+  assert.equal(ownerOf(healthyView(), address)?.name, 'b')
+  assert.equal(ownerOf(keptIn(''), address)?.origin, self)
+  assert.equal(ownerOf(keptIn('b'), address)?.name, 'b')
+})
