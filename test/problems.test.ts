@@ -60,6 +60,7 @@ const causedBy = {
   'pool-full': misconfigured,
   'pool-mismatch': misconfigured,
   purged: 'e2e/firewall.test.ts',
+  'reclaim-held': 'e2e/reclaim.test.ts',
   'record-refused': admission,
   'route-alien': changes,
   'route-dead': causes,

@@ -1,5 +1,6 @@
 /** A process's side of the simulated network: whom it dials, its connections, and the gossip that it has seen. */
 
+import { backoffMs, dialBackoff } from '../../src/core/backoff.ts'
 import type { Entry, NodeId } from '../../src/core/cluster/record.ts'
 import type { Verdict, WantedPeer } from '../../src/core/effect.ts'
 import type { Millis } from '../../src/core/rng.ts'
@@ -35,12 +36,10 @@ export interface Gossip {
 
 interface Target {
   readonly address: string
-  backoffMs: Millis
+  failures: number
   state: 'idle' | 'dialling' | 'waiting' | 'self'
 }
 
-const backoffMsMin = 250
-const backoffMsMax = 10_000
 /** How long gossipsub remembers message ids. */
 const seenMs = 120_000
 
@@ -183,7 +182,7 @@ export class Station {
     const target = this.#targets.get(address)
     if (!target) return
     target.state = answer === 'self' ? 'self' : 'idle'
-    if (answer === 'connected') target.backoffMs = backoffMsMin
+    if (answer === 'connected') target.failures = 0
     if (answer === 'failed') this.#dialLater(address)
     const isAlone =
       answer === 'self' && this.#seeds.every((seed) => this.#targets.get(seed)?.state === 'self')
@@ -227,7 +226,7 @@ export class Station {
     }
     for (const address of wanted) {
       if (this.#targets.has(address)) continue
-      this.#targets.set(address, { address, backoffMs: backoffMsMin, state: 'idle' })
+      this.#targets.set(address, { address, failures: 0, state: 'idle' })
       this.#dial(address)
     }
   }
@@ -245,8 +244,8 @@ export class Station {
     const target = this.#targets.get(address)
     if (target?.state !== 'idle') return
     target.state = 'waiting'
-    const delayMs = target.backoffMs * this.#dialler.jitter()
-    target.backoffMs = Math.min(target.backoffMs * 2, backoffMsMax)
+    target.failures += 1
+    const delayMs = backoffMs(dialBackoff, target.failures) * this.#dialler.jitter()
     this.#dialler.after(delayMs, () => {
       if (this.#targets.get(address) !== target) return
       target.state = 'idle'

@@ -26,7 +26,7 @@ import type { CoreConfig } from './config.ts'
 import type { Deadline, Part } from './context.ts'
 import { Context, parts } from './context.ts'
 import type { Effect, Snapshot } from './effect.ts'
-import type { Event, Trouble, Uplink } from './event.ts'
+import type { Event, Uplink } from './event.ts'
 import { Comparison } from './gossip/comparison.ts'
 import { Hearing } from './gossip/hearing.ts'
 import { Joining } from './gossip/joining.ts'
@@ -37,10 +37,9 @@ import { invariant, unreachable } from './invariant.ts'
 import { isSubnet } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { Millis, Rng } from './rng.ts'
+import { Troubles } from './troubles.ts'
 import type { AgentView } from './view.ts'
 
-/** Delay between attempts, because nothing signals that the disk is writable again. */
-const rememberAgainMs = 5_000
 /** More than any step needs. Reaching it means that parts wake each other forever. */
 const flushesMax = 100
 /** Above the full mesh, members change in bursts. The overlay is computed once per burst. */
@@ -59,6 +58,7 @@ export class Agent {
   readonly #liveness: LivenessJudge
   readonly #endings: Endings
   readonly #members: MemberReport
+  readonly #troubles: Troubles
   readonly #joining: Joining
   readonly #identity: Identity
   readonly #overlay: Overlay
@@ -86,13 +86,14 @@ export class Agent {
     const records = new RecordMap(config.timing.tombstoneMs, limitsOf(config), (change) =>
       this.#changed(change),
     )
-    const cluster = new Cluster(context, records, trust, peers)
+    const isEnding = (node: NodeId) => this.#endings.pending.has(node)
+    const cluster = new Cluster(context, records, trust, peers, isEnding)
     const admission = new Admission(context, trust, { cluster, peers, own, store })
     const liveness = new LivenessJudge(context, {
       records,
       peers,
       own,
-      ending: () => this.#endings.pending,
+      ending: () => this.#endings.pending.keys(),
       reselect: (prefixes) => cluster.touch(prefixes),
       refuteAbsence: (by) => this.#publisher.refuteAbsence(by),
     })
@@ -101,7 +102,8 @@ export class Agent {
     const { tenure } = cluster
     const said = () => this.#settleSaid()
     const publisher = new Publisher(context, own, { records, peers, trust, store, tenure, said })
-    const joining = new Joining(context, records, () => this.#entered())
+    this.#troubles = new Troubles(context)
+    const joining = new Joining(context, records, this.#troubles, () => this.#entered())
     const former = recordIn(restored.own.entry)
     const outdated = () => this.#lookForContainers()
     const identity = new Identity(context, { own, publisher, joining, outdated }, former)
@@ -110,7 +112,9 @@ export class Agent {
     const locals = (pool: Prefix) => this.#kernel.router.locals.inside(pool)
     const claimed = former?.claims ?? []
     const claimant = new Claimant(context, { cluster, trust, store, locals }, claimed)
-    const kernel = new HostKernel(context, { cluster, liveness, peers, own, store, claimant })
+    const isSearching = () => this.#unleased.isLooking
+    const hosted = { cluster, liveness, peers, own, store, claimant, isSearching }
+    const kernel = new HostKernel(context, hosted)
     const ipam = new Ipam(context, restored.leases)
     const leaks = new Leaks(context, ipam)
     const unleased = new Unleased(context, ipam)
@@ -256,7 +260,7 @@ export class Agent {
       case 'addresses-scanned':
         return this.#unleased.scanned(event.answering)
       case 'trouble-reported':
-        return this.#trouble(event.trouble)
+        return this.#troubles.reported(event.trouble)
       default:
         return unreachable(event)
     }
@@ -356,8 +360,9 @@ export class Agent {
     if (isExcluding(before) || isExcluding(after)) context.wake('claims')
     this.#kernel.changed(change)
     if (node === context.config.self) return context.wake('subnets')
-    if (context.hasBegun(`evicting/${node}`)) this.#endings.answered(node)
+    if (this.#endings.pending.has(node)) this.#endings.answered(node)
     this.#members.changed(change)
+    this.#hearing.changed(change)
     const [was, is] = [before, after].map(addressesIn)
     if (is === undefined) this.#peers.forget(node)
     if (is !== undefined && was === undefined && this.#peers.has(node)) {
@@ -381,7 +386,7 @@ export class Agent {
   #peerConnected(peer: NodeId, address: string): void {
     this.#liveness.connected(peer, address)
     this.#overlay.connected()
-    this.#context.end('alone')
+    this.#context.report('alone')
     this.#admission.peerAdmitted(address)
     this.#context.note({ code: 'peer-connected', peer, address })
     this.#comparison.connected(peer)
@@ -419,16 +424,6 @@ export class Agent {
     if (error === '') this.#publisher.stored()
     this.#context.wake('claims', 'subnets')
     if (this.#context.phase === 'left') this.#kernel.look()
-  }
-
-  #trouble({ code, subject, reason, active, heard }: Trouble): void {
-    const context = this.#context
-    const key = `${code}/${subject}`
-    if (active && code === 'store-unwritable') context.dueIn('remember', rememberAgainMs)
-    if (active) return context.begin(key, { code, subject, reason, ...(heard && { heard }) })
-    if (!context.hasBegun(key)) return
-    context.end(key)
-    context.note({ code: 'trouble-over', was: code, subject })
   }
 
   // The order in which parts run
@@ -489,8 +484,7 @@ export class Agent {
 
   /** Passes on the subnets that certainly belong to this node. Only those get a gateway and grant addresses. */
   #serve(): void {
-    const isCopy = this.#context.hasBegun('identity')
-    const claimed = isCopy ? [] : this.#claimant.confirmed
+    const claimed = this.#identity.isYielding ? [] : this.#claimant.confirmed
     const subnets = claimed.map(({ prefix }) => prefix).filter((prefix) => this.#mayServe(prefix))
     this.#kernel.serve(subnets)
     this.#ipam.serve(this.#unleased.isLooking ? [] : subnets)

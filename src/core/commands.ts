@@ -94,7 +94,8 @@ export class Commands {
       case 'leave':
         return this.#leave(id, command.force === true)
       case 'purge':
-        this.#context.begin('purged', { code: 'purged', routes: kernel.router.ownedCount })
+        this.#context.isPurged = true
+        this.#context.report('purged', { code: 'purged', routes: kernel.router.ownedCount })
         kernel.removeRoutes()
         return this.#settle(
           id,
@@ -256,7 +257,7 @@ export class Commands {
     publisher.leave()
     claimant.end()
     ipam.abandon()
-    this.#context.lacks('membership')
+    this.#context.markUnmet('membership')
     kernel.removeRoutes()
     this.#context.wake('leases', 'subnets', 'keeping')
     // Changes that were waiting will never be published.
@@ -268,7 +269,8 @@ export class Commands {
   #resync(): void {
     const { kernel } = this.#world
     if (this.#context.phase === 'purged') {
-      this.#context.end('purged')
+      this.#context.isPurged = false
+      this.#context.report('purged')
       if (this.#context.isInSync) kernel.allowRemovals()
       else kernel.holdRemovals()
     }

@@ -3,9 +3,10 @@
 import type { NodeId } from './cluster/record.ts'
 import type { CoreConfig } from './config.ts'
 import type { Effect } from './effect.ts'
+import { isEqual } from './equal.ts'
 import type { SyncMessage } from './gossip/message.ts'
 import type { Note } from './note.ts'
-import type { Problem, ProblemCode } from './problem.ts'
+import type { Problem } from './problem.ts'
 import type { Millis, Rng } from './rng.ts'
 import type { AgentView } from './view.ts'
 
@@ -80,8 +81,10 @@ export class Context {
   now: Millis
   /** The peer whose message caused this step. */
   from: NodeId | undefined
+  /** True from `starling purge` until the next resync. */
+  isPurged = false
   readonly #deadlines = new Map<Deadline, Millis>()
-  readonly #problems = new Map<string, Problem>()
+  readonly #problems = new Map<string, readonly Problem[]>()
   readonly #woken = new Set<Part>()
   readonly #lacking = new Set<Need>(['cluster', 'kernel', 'uplink'])
   #effects: Effect[] = []
@@ -155,7 +158,7 @@ export class Context {
 
   get phase(): AgentView['phase'] {
     if (!this.isMet('membership')) return 'left'
-    if (this.hasBegun('purged')) return 'purged'
+    if (this.isPurged) return 'purged'
     return this.isInSync ? 'in-sync' : 'joining'
   }
 
@@ -163,11 +166,11 @@ export class Context {
     return !this.#lacking.has(need)
   }
 
-  has(need: Need): void {
+  markMet(need: Need): void {
     if (this.#lacking.delete(need)) this.#readinessChanged()
   }
 
-  lacks(need: Need): void {
+  markUnmet(need: Need): void {
     if (this.#lacking.has(need)) return
     this.#lacking.add(need)
     this.#readinessChanged()
@@ -181,7 +184,10 @@ export class Context {
 
   /** Sets the deadline, unless it is already due earlier. */
   dueIn(deadline: Deadline, delayMs: Millis): void {
-    const at = this.now + delayMs
+    this.dueBy(deadline, this.now + delayMs)
+  }
+
+  dueBy(deadline: Deadline, at: Millis): void {
     if ((this.#deadlines.get(deadline) ?? Number.POSITIVE_INFINITY) > at) this.dueAt(deadline, at)
   }
 
@@ -211,41 +217,19 @@ export class Context {
     return next
   }
 
-  // Lasting problems, which are reported when they begin and shown until they end
+  // Problems are output. A part derives them from its own state, and no decision depends on them.
 
-  /** Reports the problem if it is new or has changed. */
-  begin(key: string, problem: Problem): void {
-    const before = this.#problems.get(key)
-    this.#problems.set(key, problem)
-    if (!before || !isSame(before, problem)) this.note(problem)
+  /** Replaces the problems of a topic, and logs those that are new. Without any, the topic ends. */
+  report(topic: string, ...found: readonly (Problem | false | undefined)[]): void {
+    const before = this.#problems.get(topic) ?? []
+    const problems = found.filter((problem) => typeof problem === 'object')
+    if (problems.length > 0) this.#problems.set(topic, problems)
+    else this.#problems.delete(topic)
+    this.note(...problems.filter((problem) => !before.some((old) => isEqual(old, problem))))
   }
 
-  end(key: string): void {
-    this.#problems.delete(key)
-  }
-
-  hasBegun(key: string): boolean {
-    return this.#problems.has(key)
-  }
-
-  problemsOf<C extends ProblemCode>(code: C): Extract<Problem, { code: C }>[] {
-    return this.problems().filter(
-      (problem): problem is Extract<Problem, { code: C }> => problem.code === code,
-    )
-  }
-
-  countBegun(prefix: string): number {
-    let count = 0
-    for (const key of this.#problems.keys()) if (key.startsWith(prefix)) count += 1
-    return count
-  }
-
+  /** Only for the view. */
   problems(): Problem[] {
-    return [...this.#problems].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, problem]) => problem)
+    return [...this.#problems].sort(([a], [b]) => (a < b ? -1 : 1)).flatMap(([, all]) => all)
   }
-}
-
-function isSame(a: Problem, b: Problem): boolean {
-  const facts = new Map<string, unknown>(Object.entries(a))
-  return Object.entries(b).every(([name, value]) => String(facts.get(name)) === String(value))
 }

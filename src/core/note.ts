@@ -144,6 +144,13 @@ export type Note =
       readonly successorName?: string
       readonly at?: string
     }
+  /** `names`: the nodes that are due for eviction. `living` of the `known` nodes answer. */
+  | {
+      readonly code: 'reclaim-held'
+      readonly names: readonly string[]
+      readonly living: number
+      readonly known: number
+    }
   | { readonly code: 'node-back'; readonly node: NodeId; readonly name: string }
   | {
       readonly code: 'duplicate-identity'
@@ -195,7 +202,7 @@ export type Note =
       readonly pool: string
       readonly via: string
     }
-  /** No other subnet was free, so one that these nodes exclude was chosen. */
+  /** These nodes exclude this node's subnet. */
   | { readonly code: 'exclusions-overridden'; readonly prefix: string; readonly names: string }
   | { readonly code: 'entry-rejected'; readonly from: NodeId; readonly why: string }
   | {

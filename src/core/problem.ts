@@ -46,6 +46,7 @@ export const problemCodes = [
   'pool-full',
   'pool-mismatch',
   'purged',
+  'reclaim-held',
   'record-refused',
   'route-alien',
   'route-dead',

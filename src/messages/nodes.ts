@@ -178,6 +178,17 @@ export const nodeMessages = {
     check: '`starling peers` says since when',
     fix: 'Start the agent, or bring the host back. If it is [gone for good](operations.md#a-node-that-does-not-answer), run `starling evict NODE`.',
   },
+  'reclaim-held': {
+    meaning:
+      'Hosts have been gone long enough to lose their subnets, but this node reaches too few others to evict them: it may be the one that is cut off.',
+    examples: [{ code: 'reclaim-held', names: ['h3', 'h4'], living: 2, known: 4 }],
+    describe: ({ names, living, known }) =>
+      warn(
+        `the subnets of ${listed(names)} are not reclaimed: too few nodes answer (${living} of ${known})`,
+        `for each host that is gone for good, run starling evict ${names.length > 1 ? 'NODE' : names[0]}`,
+      ),
+    check: '`starling peers` shows which hosts are down, and since when',
+  },
   'node-back': {
     meaning: 'A node that was down answers again.',
     examples: [{ code: 'node-back', node, name }],

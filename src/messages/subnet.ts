@@ -85,34 +85,33 @@ export const subnetMessages = {
   },
   'exclusions-too-broad': {
     meaning:
-      "This host's addresses or routes cover more than half of the pool, so it claims no subnet. A route to the whole pool does not count.",
+      "This host's addresses or routes overlap every subnet of the pool, so it claims none. A single route to the whole pool does not count.",
     examples: [{ code: 'exclusions-too-broad', pool }],
     describe: ({ pool }) =>
       error(
-        `local networks cover more than half of pool ${pool}: this node gets no subnet`,
+        `local networks cover all of pool ${pool}: this node gets no subnet`,
         'remove the routes inside the pool or configure another pool',
       ),
     check: '`ip route show root 172.16.0.0/12`',
   },
   'exclusions-ignored': {
-    meaning:
-      'The networks of another host cover more than half of the pool. Only that host gets no subnet.',
+    meaning: 'The networks of another host cover the whole pool. Only that host gets no subnet.',
     examples: [{ code: 'exclusions-ignored', node, name, pool, via: '10.0.1.73:42232' }],
     describe: ({ node, name, pool, via }) =>
       warn(
-        `node ${name} (${node}${via === '' ? '' : ` at ${via}`}) excludes more than half of pool ${pool}: all nodes ignore that`,
+        `node ${name} (${node}${via === '' ? '' : ` at ${via}`}) excludes all of pool ${pool}: all nodes ignore that`,
         'remove the routes inside the pool there; if it is not your host, evict it and change the cluster key',
       ),
     check: '`ip route` and `ip -br address` there',
   },
   'exclusions-overridden': {
     meaning:
-      'Every free subnet overlaps a network of some host, and this node took one anyway. That host may not reach its containers.',
+      "This node's subnet overlaps a network of another host: the network was made later, or no other subnet was free. That host may not reach this one's containers.",
     examples: [{ code: 'exclusions-overridden', prefix, names: 'h1, h2' }],
     describe: ({ prefix, names }) =>
       warn(
-        `every free subnet overlaps a network of some host: this node claims ${prefix}, which overlaps one of ${names}`,
-        `${names} may not reach this node: remove the routes inside the pool there (starling peers names its address)`,
+        `subnet ${prefix} of this node overlaps a network of ${names}`,
+        `${names} may not reach this node: starling status there names the network to remove`,
       ),
     check: '`ip route show root 172.16.0.0/12` there',
     fix: 'Remove those routes, or use a larger pool. Then run `starling leave` here, and start the agent.',

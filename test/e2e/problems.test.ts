@@ -181,15 +181,12 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
       await Promise.all(leases.map(({ address }) => h2.ask('ReleaseLease', { id: '', address })))
       await ends(h2, 'leaks-held-back')
     })
-    await t.test('networks of a host cover more than half of the pool', async () => {
+    await t.test('networks of a host cover the whole pool', async () => {
       await shell(h3, 'ip link add vpn0 type bridge; ip link set vpn0 up')
-      for (const part of ['10.200.0.0/25', '10.200.0.128/26'])
+      for (const part of ['10.200.0.0/25', '10.200.0.128/25'])
         await shell(h3, `ip route add ${part} dev vpn0`)
       assert.match(await shows(h3, 'exclusions-too-broad'), /this node gets no subnet/)
-      assert.match(
-        await shows(h1, 'exclusions-ignored'),
-        /node h3 \(.* excludes more than half of pool/,
-      )
+      assert.match(await shows(h1, 'exclusions-ignored'), /node h3 \(.* excludes all of pool/)
       await shell(h3, 'ip link del vpn0')
       await ends(h3, 'exclusions-too-broad')
       await ends(h1, 'exclusions-ignored')
@@ -210,7 +207,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
           `export LD_PRELOAD=${clockLibrary()} FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME='@2019-06-01 00:00:00'`,
         ])
         await h4.startAgent([...seed, ...options], late)
-        assert.match(await shows(h4, 'exclusions-overridden'), /overlaps one of h[12]/)
+        assert.match(await shows(h4, 'exclusions-overridden'), /overlaps a network of h[12]/)
         assert.match(await shows(h4, 'clock-unset'), /clock of this host was never set/)
         assert.match(await shows(h1, 'clock-unset'), /clock of h4 was never set/)
         assert.match(await shows(h1, 'clock-skew'), /clock of h4 is \d+ s behind/)

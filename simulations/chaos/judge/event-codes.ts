@@ -78,6 +78,7 @@ const codes = Object.keys({
   'pool-mismatch': true,
   pruned: true,
   purged: true,
+  'reclaim-held': true,
   'record-refused': true,
   refuted: true,
   'route-alien': true,

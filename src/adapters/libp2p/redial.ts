@@ -1,5 +1,6 @@
 /** Repeats dialling tasks: at once, then less and less often, down to every 10 s. */
 
+import { backoffMs, dialBackoff } from '../../core/backoff.ts'
 import type { Millis, Rng } from '../../core/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 
@@ -20,8 +21,6 @@ interface Standing {
   woken: boolean
 }
 
-const backoffMsMin = 250
-const backoffMsMax = 10_000
 /**
  * A connection that was lost sooner counts as a failure. Otherwise a peer that disconnects at once would be dialled in
  * a loop.
@@ -104,9 +103,7 @@ export class Redial {
     this.#arm()
   }
 
-  /** The jitter keeps a cluster that lost a node from dialling it in step. */
   #backoffMs(failures: number): number {
-    const base = Math.min(backoffMsMax, backoffMsMin * 2 ** Math.max(0, failures - 1))
-    return base * (0.5 + this.#rng() / 2)
+    return backoffMs(dialBackoff, failures, this.#rng)
   }
 }

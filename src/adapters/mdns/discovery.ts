@@ -1,5 +1,7 @@
 /** Implements `Discovery` by multicast DNS. Asks less and less often and remembers who answered. */
 
+import type { Backoff } from '../../core/backoff.ts'
+import { backoffMs } from '../../core/backoff.ts'
 import type { Millis, Rng } from '../../core/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Discovery, DiscoveryEvent } from '../../ports/discovery.ts'
@@ -20,9 +22,8 @@ export interface MdnsOptions {
   readonly findLink?: typeof multicastLinkOn
 }
 
-/** Interval between the first two questions, as in RFC 6762, 5.2. It doubles each time, up to `pauseMsMax`. */
-const pauseMsMin = 1_000
-const pauseMsMax = 120_000
+/** Intervals between questions, as in RFC 6762, 5.2. */
+const pauses: Backoff = { minMs: 1_000, maxMs: 120_000 }
 /** Random delay, so that hosts do not answer at the same moment (RFC 6762, 6). */
 const answerMs = { least: 20, spread: 100 }
 /** Minimum time between two answers, which limits the cost of questions. */
@@ -46,7 +47,7 @@ export class MdnsDiscovery implements Discovery {
   /** The socket's link and address. Undefined without a socket. */
   #place: MulticastLink | undefined
   #socket: MulticastSocket | undefined
-  #pauseMs = pauseMsMin
+  #questions = 0
   #askAt: Millis = Number.POSITIVE_INFINITY
   #answerAt: Millis = Number.POSITIVE_INFINITY
   #answeredAt: Millis = Number.NEGATIVE_INFINITY
@@ -88,7 +89,7 @@ export class MdnsDiscovery implements Discovery {
     this.#place = place
     if (!place) return this.#told(undefined)
     this.#open(place)
-    this.#pauseMs = pauseMsMin
+    this.#questions = 0
     this.#askAt = this.#soon(clock.now())
     this.#announces = 2
     this.#answerAt = this.#askAt
@@ -140,7 +141,7 @@ export class MdnsDiscovery implements Discovery {
     }
     // This node also hears answers to other nodes' questions (RFC 6762, 7.3), so in a large cluster one question serves
     // all.
-    if (asks && this.#pauseMs >= pauseMsMax) this.#askAt = now + this.#spread(this.#pauseMs)
+    if (asks && this.#pauseMs >= pauses.maxMs) this.#askAt = now + this.#spread(this.#pauseMs)
     this.#answerSoon(now)
     this.#arm()
   }
@@ -183,9 +184,9 @@ export class MdnsDiscovery implements Discovery {
   #ask(now: Millis): void {
     void this.#socket?.send(question(this.#names))
     // The second question shows that the socket works, which ends an earlier problem.
-    if (this.#pauseMs > pauseMsMin) this.#told(undefined)
+    if (this.#questions > 0) this.#told(undefined)
     this.#askAt = now + this.#spread(this.#pauseMs)
-    this.#pauseMs = Math.min(this.#pauseMs * 2, pauseMsMax)
+    this.#questions += 1
   }
 
   #answer(now: Millis): void {
@@ -205,6 +206,10 @@ export class MdnsDiscovery implements Discovery {
 
   #soon(now: Millis): Millis {
     return now + answerMs.least + answerMs.spread * this.#options.rng()
+  }
+
+  get #pauseMs(): number {
+    return backoffMs(pauses, this.#questions + 1)
   }
 
   #spread(pauseMs: number): number {

@@ -3,6 +3,8 @@
 import { existsSync } from 'node:fs'
 import { extname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { Backoff } from '../../core/backoff.ts'
+import { backoffMs } from '../../core/backoff.ts'
 import type { Trouble } from '../../core/event.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import type { Order } from './monitor-order.ts'
@@ -37,7 +39,7 @@ const bytesPerNotification = 1_664
 const lastingMs = 10_000
 /** More quick ends than this are reported as a problem until a monitor lasts. */
 const deathsTolerated = 2
-const restartDelayMsMax = 5_000
+const restartBackoff: Backoff = { minMs: 50, maxMs: 5_000 }
 const pauseMsMax = 100
 
 export class Monitor {
@@ -197,7 +199,7 @@ export class Monitor {
 
 /** The first restart is immediate, because a single overrun should cost as little as possible. */
 const restartDelayMs = (deaths: number): number =>
-  deaths === 1 ? 0 : Math.min(restartDelayMsMax, 50 * 2 ** Math.min(deaths - 2, 10))
+  deaths === 1 ? 0 : backoffMs(restartBackoff, deaths - 1)
 
 function causeOf({ code, signal, lastWords }: End): string {
   const how = signal === null ? `exit code ${code}` : signal

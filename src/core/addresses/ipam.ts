@@ -63,7 +63,7 @@ export class Ipam {
 
   start(): void {
     const reason = this.#unreadable
-    if (reason) this.#context.begin('unreadable', { code: 'leases-unreadable', reason })
+    if (reason) this.#context.report('unreadable', { code: 'leases-unreadable', reason })
     this.#voidFormer()
   }
 
@@ -79,7 +79,7 @@ export class Ipam {
   /** Sets the addresses of these subnets that containers of other nodes have. */
   withhold(addresses: readonly Address[]): void {
     const isLess = addresses.length < this.#withheld.length
-    if (isLess) for (const family of [4, 6] as const) this.#context.end(exhausted(family))
+    if (isLess) for (const family of [4, 6] as const) this.#context.report(exhausted(family))
     this.#withheld = addresses
     for (const free of this.#subnets.values()) free.withhold(within(free.subnet, addresses))
   }
@@ -168,7 +168,7 @@ export class Ipam {
     if (leases.length === 0 && this.#unreadable === '') return this.#writes.answer(id, result)
     const done = () => {
       this.#unreadable = ''
-      this.#context.end('unreadable')
+      this.#context.report('unreadable')
       this.#endGrant(leases)
     }
     const undo = () => this.#cancelGrant(takes)
@@ -356,7 +356,7 @@ export class Ipam {
       const message = `every address of ${within.text} is held: ask for another part of the subnet`
       return refuse('exhausted', message)
     }
-    this.#context.begin(exhausted(family), { code: 'subnet-exhausted', prefix })
+    this.#context.report(exhausted(family), { code: 'subnet-exhausted', prefix })
     const message = `every address of ${prefix} is held: release what is not needed (starling ip list)`
     return refuse('exhausted', message)
   }
@@ -448,7 +448,7 @@ export class Ipam {
     const { config, rng } = this.#context
     const free = new FreeAddresses(subnet, config.reserve, rng)
     this.#subnets.set(family, free)
-    this.#context.end(exhausted(family))
+    this.#context.report(exhausted(family))
     free.withhold(within(subnet, this.#withheld))
     for (const { address } of this.#book.taken()) if (free.holds(address)) free.claim(address)
     const isOfFamily = ({ lease }: RestingAddress) => lease.address.family === family
@@ -470,7 +470,7 @@ export class Ipam {
       return
     }
     const free = this.#free(address)
-    if (free) this.#context.end(exhausted(address.family))
+    if (free) this.#context.report(exhausted(address.family))
     const forgotten = free ? free.release(rest) : address
     if (forgotten) this.#forget(forgotten)
   }

@@ -158,8 +158,7 @@ export class KeptAddresses {
       context.note({ code: 'address-lost', address, ...lease.attachment, node, name })
     }
     const lost = leases.filter(isLost).length
-    if (lost > 0) context.begin('addresses-lost', { code: 'addresses-lost', addresses: lost })
-    else context.end('addresses-lost')
+    context.report('addresses-lost', lost > 0 && { code: 'addresses-lost', addresses: lost })
     const [first] = leases
     if (!first || before.leases.length > 0) return
     const holder = this.#world.cluster.holder(hostPrefix(first.lease.address))?.origin

@@ -38,14 +38,11 @@ export class LeaseWrites {
   #underWay: readonly Write[] = []
   /** The newest pending write of each attachment, by its key. */
   readonly #last = new Map<string, Write>()
+  /** A caller has waited too long, and the store has not answered since. */
+  isSlow = false
 
   constructor(context: Context) {
     this.#context = context
-  }
-
-  /** A caller has waited too long, and the store has not answered since. */
-  get isSlow(): boolean {
-    return this.#context.hasBegun('slow')
   }
 
   add(changes: readonly LeaseChange[], work: Work = {}): void {
@@ -81,10 +78,10 @@ export class LeaseWrites {
     const writes = this.#underWay
     this.#underWay = []
     this.#forget(writes)
-    context.end('slow')
+    this.isSlow = false
+    context.report('slow')
     context.wake('leases')
-    if (error === '') context.end('leases')
-    else context.begin('leases', { code: 'leases-unwritable', reason: error })
+    context.report('leases', error !== '' && { code: 'leases-unwritable', reason: error })
     const unwanted = error === '' ? this.#finish(writes) : this.#fail(writes, error)
     context.dueAt('leases', firstDue(this.#next))
     return unwanted
@@ -93,7 +90,8 @@ export class LeaseWrites {
   /** Answers callers that have waited too long. Their addresses stay reserved until the store answers. */
   expire(): void {
     const context = this.#context
-    context.begin('slow', { code: 'leases-slow' })
+    this.isSlow = true
+    context.report('slow', { code: 'leases-slow' })
     const all = [...this.#underWay, ...this.#next]
     for (const write of all) if (write.dueAt <= context.now) this.#reply(write, slow)
     context.dueAt('leases', firstDue(all))

@@ -29,7 +29,7 @@ export class Unleased {
 
   /** While the search runs, no address is granted and the bridge keeps its addresses. */
   get isLooking(): boolean {
-    return this.#context.hasBegun('unleased')
+    return this.#subnets.length > 0
   }
 
   /** Starts the search in the subnets that containers may still use on the bridge. */
@@ -42,7 +42,7 @@ export class Unleased {
     this.#subnets = small
     this.#open = small.flatMap((subnet) => this.#unknownIn(subnet))
     const prefixes = small.map(({ text }) => text)
-    this.#context.begin('unleased', { code: 'leases-sought', prefixes })
+    this.#context.report('unleased', { code: 'leases-sought', prefixes })
     this.#context.wake('subnets')
     this.#ask()
   }
@@ -57,7 +57,8 @@ export class Unleased {
       this.#ipam.rebuild(found, this.#subnets)
       this.#context.note({ code: 'leases-found', addresses: found.length })
     }
-    this.#context.end('unleased')
+    this.#subnets = []
+    this.#context.report('unleased')
     this.#context.wake('subnets', 'leases', 'host')
   }
 

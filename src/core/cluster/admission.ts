@@ -38,6 +38,8 @@ export class Admission {
   readonly #world: AdmissionWorld
   /** By address, when a peer from there was last refused. */
   readonly #refusedAt = new Map<string, Millis>()
+  /** The two nodes that used each of these join tokens. */
+  readonly #reusedTokens = new Map<NodeId, readonly NodeId[]>()
 
   constructor(context: Context, trust: Trust, world: AdmissionWorld) {
     this.#context = context
@@ -57,7 +59,7 @@ export class Admission {
     for (const [address, at] of this.#refusedAt) {
       if (this.#context.now - at < refusedMs) continue
       this.#refusedAt.delete(address)
-      this.#context.end(`refused/${address}`)
+      this.#context.report(`refused/${address}`)
     }
     this.#context.dueIn('trust', sweepMs)
   }
@@ -137,13 +139,13 @@ export class Admission {
     const paper = this.trust.certificateOf(peer, shown)
     const name = typeof paper === 'object' ? paper.name : ''
     const problem = { code: 'peer-refused', node: peer, name, address, why } as const
-    this.#context.begin(`refused/${host}`, problem)
+    this.#context.report(`refused/${host}`, problem)
   }
 
   /** Clears the problem: a peer from this address is admitted. */
   peerAdmitted(address: string): void {
     const host = hostOf(address)
-    if (this.#refusedAt.delete(host)) this.#context.end(`refused/${host}`)
+    if (this.#refusedAt.delete(host)) this.#context.report(`refused/${host}`)
   }
 
   /** Explains why the node with this certificate is refused, or returns an empty text. */
@@ -182,8 +184,8 @@ export class Admission {
     ]
     const open = reachable.filter((address) => !isPrivate(address)).map(({ text }) => text)
     if (this.trust.mode === 'open' && admission && open.length > 0) {
-      this.#context.begin('open', { code: 'open-admission', addresses: [...new Set(open)] })
-    } else this.#context.end('open')
+      this.#context.report('open', { code: 'open-admission', addresses: [...new Set(open)] })
+    } else this.#context.report('open')
   }
 
   #installOne(bytes: Uint8Array): CommandResult {
@@ -254,7 +256,8 @@ export class Admission {
     const { token, node, name } = loser
     const holder = this.trust.holderOf(loser)
     if (!token || !holder || this.trust.isRevoked(holder)) return
-    this.#context.begin(`token/${token}`, {
+    this.#reusedTokens.set(token, [holder.node, node])
+    this.#context.report(`token/${token}`, {
       code: 'token-used-twice',
       token,
       admitted: holder.node,
@@ -266,8 +269,10 @@ export class Admission {
 
   /** Called when the operator revokes a node or a token. What it held becomes free. */
   #revoked(subject: NodeId): void {
-    for (const { token, admitted, refused } of this.#context.problemsOf('token-used-twice')) {
-      if ([token, admitted, refused].includes(subject)) this.#context.end(`token/${token}`)
+    for (const [token, users] of this.#reusedTokens) {
+      if (token !== subject && !users.includes(subject)) continue
+      this.#reusedTokens.delete(token)
+      this.#context.report(`token/${token}`)
     }
     this.#world.cluster.judge(this.trust.pins)
   }
@@ -293,12 +298,12 @@ export class Admission {
     const { self: node, name } = this.#context.config
     const why = this.trust.ownFault(this.#context.wallMs)
     if (!why) {
-      this.#context.has('admission')
-      return this.#context.end('admission')
+      this.#context.markMet('admission')
+      return this.#context.report('admission')
     }
-    this.#context.lacks('admission')
+    this.#context.markUnmet('admission')
     const certified = this.trust.own?.name ?? ''
-    this.#context.begin('admission', { code: 'not-admitted-self', node, name, why, certified })
+    this.#context.report('admission', { code: 'not-admitted-self', node, name, why, certified })
   }
 }
 

@@ -9,7 +9,7 @@ import type { Cluster } from './cluster.ts'
 import type { OwnStore } from './own-state.ts'
 import { type Claim, type NodeRecord, recordLimits } from './record.ts'
 import {
-  coversMoreThanHalf,
+  excludedShare,
   exclusionsOf,
   exclusionTrie,
   freeSubnet,
@@ -44,6 +44,11 @@ const latenessMsMax = 50
 const settleTimesMax = 5
 /** Time for all nodes to report what they saw of a contested subnet. The first reports may be from a minority. */
 const heardMs = 1_000
+/**
+ * A node avoids the exclusions of all others while that leaves room. Then it avoids only those of nodes that exclude at
+ * most the next of these shares of the pool, so a greedy node neither starves the cluster nor exposes modest ones.
+ */
+const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 
 export class Claimant {
   readonly #context: Context
@@ -55,6 +60,8 @@ export class Claimant {
   readonly #outvotedAt = new Map<Family, Millis>()
   /** Families in which the operator told this node to claim nothing. */
   readonly #resigned = new Set<Family>()
+  /** Families in which the last search found no subnet. */
+  readonly #full = new Set<Family>()
   /** How far this host's clock is ahead of most others. Claims are stamped with the time that most clocks show. */
   clockAheadMs = 0
   #exclusions: readonly Prefix[] = []
@@ -110,9 +117,6 @@ export class Claimant {
     for (const pool of context.config.pools) {
       const held = this.confirmed.map(({ prefix }) => prefix)
       const found = exclusionsOf(pool, this.#world.locals(pool.prefix), held)
-      const key = tooBroad(pool)
-      if (!coversMoreThanHalf(found, pool)) context.end(key)
-      else context.begin(key, { code: 'exclusions-too-broad', pool: poolText(pool) })
       exclusions.push(...found)
     }
     context.wake('claims')
@@ -170,7 +174,7 @@ export class Claimant {
     if (isDue) this.#rechooseAt = Number.POSITIVE_INFINITY
     for (const pool of context.config.pools) {
       if (this.#reviewPool(pool, isDue)) context.wake('record', 'subnets')
-      this.#tellOverridden(pool)
+      this.#report(pool)
     }
     context.dueAt('claim', this.#dueAt)
   }
@@ -181,7 +185,7 @@ export class Claimant {
     if (!own && this.#resigned.has(family)) return false
     if (!own) {
       // Searching a full pool takes long, so a burst of news leads to one search.
-      if (this.#context.hasBegun(full(pool)) && !isDue) return this.#rechooseSoon()
+      if (this.#full.has(family) && !isDue) return this.#rechooseSoon()
       return this.#choose(pool)
     }
     const { claim } = own
@@ -234,14 +238,13 @@ export class Claimant {
   #choose(pool: Pool): boolean {
     const { family } = pool.prefix
     const had = this.#claims.delete(family)
-    if (this.#context.hasBegun(tooBroad(pool))) return had
     const rank = this.#rank(pool)
     const prefix = this.#free(pool, rank)
     if (!prefix) {
       this.#wait(pool, rank)
       return had
     }
-    this.#context.end(full(pool))
+    this.#full.delete(family)
     this.#waitingFrom.delete(family)
     const fence = this.#world.cluster.records.fenceOf(prefix)
     this.#set({ prefix, fence, state: 'tentative', used: false, confirmedAtMs: 0 })
@@ -266,7 +269,7 @@ export class Claimant {
       return
     }
     this.#waitingFrom.delete(family)
-    this.#context.begin(full(pool), { code: 'pool-full', pool: poolText(pool) })
+    this.#full.add(family)
   }
 
   /** The settling time of a tentative claim starts here. */
@@ -324,19 +327,18 @@ export class Claimant {
     return true
   }
 
-  /**
-   * Subnets that other nodes exclude or cut from another pool are chosen last. Otherwise a node could deny the whole
-   * pool to others.
-   */
+  /** Subnets that other nodes exclude or cut from another pool are chosen last. */
   #free(pool: Pool, rank: number): Prefix | undefined {
-    return this.#freeAmong(pool, rank, 'preferred') ?? this.#freeAmong(pool, rank, 'any')
+    for (const shareMax of respectedShares) {
+      const free = this.#freeAmong(pool, rank, shareMax)
+      if (free) return free
+    }
+    return undefined
   }
 
-  #freeAmong(pool: Pool, rank: number, which: 'preferred' | 'any'): Prefix | undefined {
-    const avoided = exclusionTrie(this.#ownExclusions(pool))
-    if (which === 'preferred') {
-      for (const exclusion of this.#exclusionsOfOthers(pool)) avoided.set(exclusion, exclusion)
-    }
+  #freeAmong(pool: Pool, rank: number, shareMax: number): Prefix | undefined {
+    const ofOthers = this.#exclusionsOfOthers(pool, shareMax)
+    const avoided = exclusionTrie([...this.#ownExclusions(pool), ...ofOthers])
     const { cluster, trust } = this.#world
     const { self } = this.#context.config
     const holder = (subnet: Prefix): Prefix | undefined => {
@@ -346,7 +348,7 @@ export class Claimant {
       const winner = cluster.holder(subnet)
       if (!winner || winner.origin === self) return undefined
       const { prefix } = winner.claim
-      return which === 'preferred' || isSubnet(pool, prefix) ? prefix : undefined
+      return shareMax > 0 || isSubnet(pool, prefix) ? prefix : undefined
     }
     const pinned = trust.pinned(pool.prefix.family)
     if (!pinned) return freeSubnet(pool, rank, { holder })
@@ -355,19 +357,23 @@ export class Claimant {
     return trust.pinnedTo(pinned) === self || !holder(pinned) ? pinned : undefined
   }
 
-  /** Reports a subnet that had to be chosen although other hosts cannot route it. */
-  #tellOverridden(pool: Pool): void {
-    const key = `overridden/${pool.prefix.family}`
-    const chosen = this.#claims.get(pool.prefix.family)?.claim.prefix
+  #report(pool: Pool): void {
+    const { family } = pool.prefix
+    const chosen = this.#claims.get(family)?.claim.prefix
     const names = this.#excludingOthers
       .filter(({ exclusions }) =>
         respectedExclusions(exclusions, pool).some((each) => chosen && overlaps(each, chosen)),
       )
       .map(({ name }) => name)
-    if (!chosen || names.length === 0) return this.#context.end(key)
     const shown = names.slice(0, 3).join(', ') + (names.length > 3 ? ' …' : '')
-    const facts = { prefix: chosen.text, names: shown }
-    this.#context.begin(key, { code: 'exclusions-overridden', ...facts })
+    const isCovered = excludedShare(this.#exclusions, pool) >= 1
+    this.#context.report(
+      `claim/${family}`,
+      isCovered && { code: 'exclusions-too-broad', pool: poolText(pool) },
+      !isCovered && this.#full.has(family) && { code: 'pool-full', pool: poolText(pool) },
+      chosen &&
+        names.length > 0 && { code: 'exclusions-overridden', prefix: chosen.text, names: shown },
+    )
   }
 
   get #excludingOthers(): NodeRecord[] {
@@ -379,11 +385,11 @@ export class Claimant {
     return exclusionsOf(pool, this.#world.locals(pool.prefix), [])
   }
 
-  #exclusionsOfOthers(pool: Pool): Prefix[] {
+  #exclusionsOfOthers(pool: Pool, shareMax: number): Prefix[] {
     return this.#excludingOthers.flatMap(({ exclusions, kept }) => {
       // These nodes' containers still have addresses there.
       const inUse = kept.map(({ prefix }) => prefix)
-      return [...respectedExclusions(exclusions, pool), ...respectedExclusions(inUse, pool)]
+      return [exclusions, inUse].flatMap((each) => respectedExclusions(each, pool, shareMax))
     })
   }
 
@@ -391,15 +397,12 @@ export class Claimant {
   #isExcluded(pool: Pool, prefix: Prefix): boolean {
     const isHere = (exclusion: Prefix) => overlaps(exclusion, prefix)
     if (this.#ownExclusions(pool).some(isHere)) return true
-    return (
-      this.#exclusionsOfOthers(pool).some(isHere) &&
-      this.#freeAmong(pool, 0, 'preferred') !== undefined
+    return respectedShares.some(
+      (shareMax) =>
+        this.#exclusionsOfOthers(pool, shareMax).some(isHere) && this.#freeAmong(pool, 0, shareMax),
     )
   }
 }
-
-const full = ({ prefix }: Pool): string => `full/${prefix.family}`
-const tooBroad = ({ prefix }: Pool): string => `too-broad/${prefix.family}`
 
 export const poolText = (pool: Pool): string =>
   `${pool.prefix.text} divided into /${pool.subnetLength}`

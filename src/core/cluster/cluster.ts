@@ -12,7 +12,7 @@ import { Keepers } from './keepers.ts'
 import type { OwnedClaim, Standing } from './ownership.ts'
 import { Ownership } from './ownership.ts'
 import type { Peers } from './peers.ts'
-import type { Claim, Entry, NodeRecord } from './record.ts'
+import type { Claim, Entry, NodeId, NodeRecord } from './record.ts'
 import { recordIn } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 import type { Contest } from './tenure.ts'
@@ -39,7 +39,13 @@ export class Cluster implements ExtraWorld {
   /** When contested prefixes were last checked because of time alone. */
   #lookedAt = Number.NEGATIVE_INFINITY
 
-  constructor(context: Context, records: RecordMap, trust: Trust, peers: Peers) {
+  constructor(
+    context: Context,
+    records: RecordMap,
+    trust: Trust,
+    peers: Peers,
+    isEnding: (node: NodeId) => boolean,
+  ) {
     const { config } = context
     this.#context = context
     this.#trust = trust
@@ -62,7 +68,7 @@ export class Cluster implements ExtraWorld {
       witnesses: this.#witnesses,
       rules,
       isEnded: ({ origin, claim }) => records.isEnded(origin, claim),
-      isEnding: (node) => context.hasBegun(`evicting/${node}`),
+      isEnding,
     })
   }
 
@@ -162,7 +168,7 @@ export class Cluster implements ExtraWorld {
     if (judged.length === 0) return { prefixes: this.#withInner(touched), isContested: false }
     const { changed, begun, over } = this.tenure.review(judged, now)
     for (const contest of begun) this.#tellContested(contest)
-    for (const { text } of over) this.#context.end(`contested/${text}`)
+    for (const { text } of over) this.#context.report(`contested/${text}`)
     this.#context.dueAt('contest', this.tenure.nextDeadline(now))
     return { prefixes: this.#withInner(touched), isContested: changed }
   }
@@ -189,7 +195,7 @@ export class Cluster implements ExtraWorld {
 
   #tellContested({ prefix, holder, rival }: Contest): void {
     const { from } = this.#context
-    this.#context.begin(`contested/${prefix.text}`, {
+    this.#context.report(`contested/${prefix.text}`, {
       code: 'claim-contested',
       prefix: prefix.text,
       holder,

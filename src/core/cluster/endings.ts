@@ -11,7 +11,7 @@ import type { Millis } from '../rng.ts'
 import type { LivenessJudge, Missed } from './liveness.ts'
 import { isDown } from './observations.ts'
 import type { Peers } from './peers.ts'
-import type { Entry, NodeId, Tombstone } from './record.ts'
+import type { Entry, NodeId, NodeRecord, Tombstone } from './record.ts'
 import { compareVersions, isRecord, recordLimits, tombstoneOf } from './record.ts'
 import { placeOf, type RecordMap } from './record-map.ts'
 import type { Trust } from './trust.ts'
@@ -43,15 +43,12 @@ export class Endings {
   readonly #context: Context
   readonly #world: EndingsWorld
   readonly #pending = new Map<NodeId, PendingEviction>()
+  /** Nodes that will be ended unless they answer. */
+  readonly pending: ReadonlyMap<NodeId, unknown> = this.#pending
 
   constructor(context: Context, world: EndingsWorld) {
     this.#context = context
     this.#world = world
-  }
-
-  /** Nodes that will be ended unless they answer. */
-  get pending(): Iterable<NodeId> {
-    return this.#pending.keys()
   }
 
   /**
@@ -97,10 +94,9 @@ export class Endings {
     this.#context.wake('liveness')
     const name = records.nameOf(node)
     const via = from ? peers.addressOf(from) : ''
-    // A host that was set up again is no loss worth a report.
-    if (this.#isReplaced(node)) return true
     const problem = { code: 'eviction-pending', node, name, author, inMs, via } as const
-    this.#context.begin(`evicting/${node}`, problem)
+    // A host that was set up again is no loss worth a report.
+    this.#context.report(`evicting/${node}`, !this.#isReplaced(node) && problem)
     return true
   }
 
@@ -145,12 +141,20 @@ export class Endings {
    * a minority.
    */
   reclaim(): void {
-    const { peers, records, liveness } = this.#world
-    const { isReady, phase } = this.#context
+    const { peers, records, liveness, trust } = this.#world
+    const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
     const isBlind = isCutOff || liveness.observed.length >= recordLimits.observed
     // A purged node is about to be removed from the cluster itself.
-    if (isReady && phase === 'in-sync' && !isBlind) this.#evictGone()
+    const overdue = isReady && phase === 'in-sync' ? this.#overdue() : []
+    const census = overdue.length > 0 ? this.#census() : undefined
+    const isHeld = census && (isBlind || census.living * 2 <= census.known)
+    const names = overdue.map(({ body }) => records.nameOf(body.origin)).sort()
+    this.#context.report('reclaim', isHeld && { code: 'reclaim-held', names, ...census })
+    for (const ended of isHeld ? [] : overdue) {
+      if (this.#successorOf(ended.body.origin) !== config.self) continue
+      this.evict(tombstoneOf(ended, { reason: 'evicted', author: config.self, ...trust.shown }))
+    }
     let nextMs = Number.POSITIVE_INFINITY
     for (const missed of liveness.missed) {
       const leftMs = this.#leftMs(missed)
@@ -159,17 +163,14 @@ export class Endings {
     if (Number.isFinite(nextMs)) this.#context.dueIn('reclaim', nextMs)
   }
 
-  #evictGone(): void {
-    const { records, peers, trust, liveness } = this.#world
-    const { self } = this.#context.config
-    for (const missed of [...liveness.missed]) {
-      if (this.#leftMs(missed) > 0) continue
-      const [node] = missed
-      const ended = records.get(node)
-      if (!ended || !isRecord(ended) || peers.has(node) || this.#pending.has(node)) continue
-      if (this.#successorOf(node) !== self || !this.#isMajority()) continue
-      this.evict(tombstoneOf(ended, { reason: 'evicted', author: self, ...trust.shown }))
-    }
+  /** Returns the records of nodes that have been gone long enough. */
+  #overdue(): Entry<NodeRecord>[] {
+    const { records, peers, liveness } = this.#world
+    return [...liveness.missed]
+      .filter((missed) => this.#leftMs(missed) <= 0)
+      .filter(([node]) => !peers.has(node) && !this.#pending.has(node))
+      .flatMap(([node]) => records.get(node) ?? [])
+      .filter(isRecord)
   }
 
   /**
@@ -208,12 +209,12 @@ export class Endings {
   }
 
   /** Counts all known nodes except those that another one has replaced. */
-  #isMajority(): boolean {
+  #census(): { readonly living: number; readonly known: number } {
     const { records, liveness } = this.#world
     const states = records.members.map((node) => liveness.of(node))
     const living = states.filter((state) => !isDown(state)).length
     const replaced = states.filter((state) => state === 'displaced').length
-    return living * 2 > states.length - replaced
+    return { living, known: states.length - replaced }
   }
 
   /**
@@ -233,7 +234,7 @@ export class Endings {
 
   #settle(node: NodeId): void {
     if (!this.#pending.delete(node)) return
-    this.#context.end(`evicting/${node}`)
+    this.#context.report(`evicting/${node}`)
     this.#schedule()
   }
 

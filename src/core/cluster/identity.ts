@@ -41,6 +41,8 @@ export class Identity {
   /** The record of another host that may use this identity. */
   #rival: NodeRecord | undefined
   #looks = 0
+  /** True while this host leaves the identity to the other one. */
+  isYielding = false
   /** Undefined until the transport has been told. */
   #isOnline: boolean | undefined
   /** Copies of this node by address, and when each was last met. */
@@ -92,7 +94,7 @@ export class Identity {
     const rival = this.#rival
     if (!rival) return
     const { own, publisher } = this.#world
-    const isKnown = this.#context.hasBegun('identity')
+    const isKnown = this.isYielding
     if (type === 'connected') {
       this.#looks = 0
       if (this.#isCopyOf(rival) ?? own.isYoungerThan(rival)) return this.#giveWay(rival)
@@ -115,11 +117,11 @@ export class Identity {
 
   met(address: Address): void {
     const { now, config } = this.#context
-    if (this.#context.hasBegun('identity')) return
+    if (this.isYielding) return
     const { text: at } = address
     this.#copies.set(at, { address, at: now })
     const facts = { name: config.name, at, here: this.#here, yielding: false }
-    this.#context.begin(`copy/${at}`, { code: 'duplicate-identity', ...facts })
+    this.#context.report(`copy/${at}`, { code: 'duplicate-identity', ...facts })
     this.#context.dueIn('copies', metMs)
     this.#tell()
   }
@@ -133,7 +135,7 @@ export class Identity {
         continue
       }
       this.#copies.delete(text)
-      this.#context.end(`copy/${text}`)
+      this.#context.report(`copy/${text}`)
     }
     this.#tell()
   }
@@ -161,7 +163,7 @@ export class Identity {
   #lookFor(rival: NodeRecord): void {
     const isNew = this.#rival === undefined
     this.#rival = rival
-    this.#context.lacks('identity')
+    this.#context.markUnmet('identity')
     if (!isNew) return
     this.#looks = 0
     this.lookAgain()
@@ -170,24 +172,26 @@ export class Identity {
   #giveWay(rival: NodeRecord): void {
     const context = this.#context
     this.#rival = rival
+    this.isYielding = true
     const at = hopsText(rival.nextHops)
     const facts = { name: context.config.name, at, here: this.#here, yielding: true }
-    context.begin('identity', { code: 'duplicate-identity', ...facts })
-    context.lacks('identity')
+    context.report('identity', { code: 'duplicate-identity', ...facts })
+    context.markUnmet('identity')
     context.dueIn('identity', laterMs)
     context.wake('subnets')
     if (this.#isOnline === false) return
     this.#isOnline = false
     // This node's records will be outdated when it goes online again.
-    context.lacks('cluster')
+    context.markUnmet('cluster')
     context.emit({ type: 'go-online', isOnline: false })
     this.#world.joining.discover({ ifindex: 0, name: '', nextHops: [] })
   }
 
   #goOn(): void {
     this.#rival = undefined
-    this.#context.end('identity')
-    this.#context.has('identity')
+    this.isYielding = false
+    this.#context.report('identity')
+    this.#context.markMet('identity')
     this.#context.wake('subnets')
     this.#goOnline()
     this.#world.joining.discover(this.#world.own.uplink)

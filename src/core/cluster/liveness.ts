@@ -3,6 +3,8 @@
  * connections.
  */
 
+import type { Backoff } from '../backoff.ts'
+import { backoffMs } from '../backoff.ts'
 import type { Context } from '../context.ts'
 import { addressesIn } from '../ip/address-list.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -30,8 +32,7 @@ const rememberMs = 100
 /** Withdrawing a report is not urgent, because no route depends on it. */
 const unsayMs = 5_000
 /** Minimum time between two answers to nodes that miss this one: initially, and after repeated reports. */
-const refuteMsMin = 1_000
-const refuteMsMax = 60_000
+const refuteBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 
 export interface LivenessWorld {
   readonly records: RecordMap
@@ -61,8 +62,8 @@ export class LivenessJudge {
   readonly #doubted = new Set<NodeId>()
   /** When this node last answered reports about itself. */
   #answeredAt: Millis = Number.NEGATIVE_INFINITY
-  /** Minimum time before a single report is answered again. */
-  #refuteMs = refuteMsMin
+  /** Answers since the last calm minute. */
+  #answers = 0
 
   constructor(context: Context, world: LivenessWorld) {
     const { records, peers, own, ending } = world
@@ -222,8 +223,8 @@ export class LivenessJudge {
   #answer(): void {
     const { now, config } = this.#context
     if (!this.#context.isReady) return
-    const isCalm = now - this.#answeredAt > refuteMsMax
-    this.#refuteMs = isCalm ? refuteMsMin : Math.min(this.#refuteMs * 2, refuteMsMax)
+    const isCalm = now - this.#answeredAt > refuteBackoff.maxMs
+    this.#answers = isCalm ? 1 : this.#answers + 1
     this.#answeredAt = now
     this.#watch.lookAgain(now)
     this.#context.wake('liveness')
@@ -247,9 +248,9 @@ export class LivenessJudge {
     if (is === was) return
     if (is === 'alive') this.#missed.delete(node)
     else this.#missed.set(node, { state: is, since: context.now })
-    if (isGone(is)) context.dueIn('reclaim', 0)
+    if (isGone(is) || isGone(was)) context.dueIn('reclaim', 0)
     if (record) this.#tell(record, is, was)
-    else context.end(`missed/${node}`)
+    else context.report(`missed/${node}`)
     if (isDown(is) !== isDown(was)) context.dueIn('overlay', 0)
     if (record && isGone(is) !== isGone(was)) {
       context.dueIn('remember', rememberMs)
@@ -281,7 +282,7 @@ export class LivenessJudge {
     const words = this.#observations.about(config.self).length
     if (words === 0) return
     // Two reports turn routes away. A single one costs only a message per answer.
-    const spacingMs = words > 1 ? refuteMsMin : this.#refuteMs
+    const spacingMs = backoffMs(refuteBackoff, words > 1 ? 1 : this.#answers)
     this.#context.dueIn('refute', Math.max(0, this.#answeredAt + spacingMs - now))
   }
 
@@ -293,7 +294,7 @@ export class LivenessJudge {
       const by = this.missersOf(node)
       const successor = is === 'displaced' ? records.successorOf(record) : undefined
       const name = successor ? record.name : records.nameOf(node)
-      return this.#context.begin(key, {
+      return this.#context.report(key, {
         ...{ code: 'node-down', node, name, state: is, by },
         ...(successor && {
           successor: successor.record.origin,
@@ -302,7 +303,7 @@ export class LivenessJudge {
         }),
       })
     }
-    this.#context.end(key)
+    this.#context.report(key)
     if (isDown(was)) this.#context.note({ code: 'node-back', node, name: records.nameOf(node) })
   }
 }

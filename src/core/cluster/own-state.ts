@@ -68,7 +68,7 @@ export class OwnStore {
       this.#failReplies(error, this.#context.now)
       return this.#context.dueIn('own-state', againMs)
     }
-    this.#context.end('own-state')
+    this.#context.report('own-state')
     this.#stored = written.own
     this.#storedRevision = written.revision
     const ready = this.#held.filter(({ revision }) => revision <= written.revision)
@@ -90,7 +90,7 @@ export class OwnStore {
 
   #tell(reason: string): void {
     const subject = "node's own state"
-    this.#context.begin('own-state', { code: 'store-unwritable', subject, reason })
+    this.#context.report('own-state', { code: 'store-unwritable', subject, reason })
   }
 
   /**

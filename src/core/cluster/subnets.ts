@@ -2,7 +2,7 @@
 
 import { bitsOf } from '../ip/address.ts'
 import { isSubnet, type Pool, subnetAt, subnetCount, subnetIndex } from '../ip/pool.ts'
-import { comparePrefixes, contains, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
+import { contains, outermost, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NodeId } from './record.ts'
 
@@ -47,9 +47,14 @@ export function exclusionTrie(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> 
   return trie
 }
 
-/** Returns the exclusions of one node that others respect: none if they cover more than half of the pool. */
-export function respectedExclusions(exclusions: readonly Prefix[], pool: Pool): readonly Prefix[] {
-  return coversMoreThanHalf(exclusions, pool)
+/** Returns the exclusions of one node that others respect: none if they cover the whole pool, or more than `shareMax`. */
+export function respectedExclusions(
+  exclusions: readonly Prefix[],
+  pool: Pool,
+  shareMax = 1,
+): readonly Prefix[] {
+  const share = excludedShare(exclusions, pool)
+  return share >= 1 || share > shareMax
     ? []
     : exclusions.filter((exclusion) => overlaps(exclusion, pool.prefix))
 }
@@ -60,14 +65,12 @@ export const exclusionsIn = (
   exclusions: readonly Prefix[],
 ): readonly Prefix[] => [...new Set(pools.flatMap((pool) => respectedExclusions(exclusions, pool)))]
 
-export function coversMoreThanHalf(prefixes: readonly Prefix[], pool: Pool): boolean {
-  const whole = 1n << BigInt(bitsOf(pool.prefix.family) - pool.prefix.length)
-  let covered = 0n
-  for (const prefix of prefixes) {
-    if (contains(prefix, pool.prefix)) return true
-    if (overlaps(prefix, pool.prefix)) covered += prefix.last - prefix.first + 1n
-  }
-  return covered * 2n > whole
+/** Returns how much of the pool the prefixes take away: 1 or more for all of it. A single address takes its whole subnet. */
+export function excludedShare(prefixes: readonly Prefix[], pool: Pool): number {
+  const shares = prefixes
+    .filter((each) => overlaps(each, pool.prefix))
+    .map(({ length }) => 2 ** (pool.prefix.length - Math.min(length, pool.subnetLength)))
+  return shares.reduce((sum, share) => sum + share, 0)
 }
 
 /**
@@ -80,24 +83,14 @@ export function exclusionsOf(
   locals: Iterable<Prefix>,
   held: readonly Prefix[],
 ): Prefix[] {
-  const subnets = new Map<string, Prefix>()
+  const subnets: Prefix[] = []
   for (const local of locals) {
     if (!overlaps(local, pool.prefix) || contains(local, pool.prefix)) continue
     const widened = prefix(local.family, local.first, Math.min(local.length, pool.subnetLength))
     if (held.some((own) => contains(own, widened))) continue
-    subnets.set(widened.text, widened)
+    subnets.push(widened)
   }
-  return joinSiblings(dropCovered([...subnets.values()].sort(comparePrefixes)))
-}
-
-/** `sorted` must list covering prefixes before covered ones. */
-function dropCovered(sorted: readonly Prefix[]): Prefix[] {
-  const kept: Prefix[] = []
-  for (const candidate of sorted) {
-    const last = kept.at(-1)
-    if (!last || !contains(last, candidate)) kept.push(candidate)
-  }
-  return kept
+  return joinSiblings(outermost(subnets))
 }
 
 function joinSiblings(sorted: readonly Prefix[]): Prefix[] {

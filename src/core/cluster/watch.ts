@@ -1,5 +1,7 @@
 /** Watches the neighbours on the ring: dials silent ones and reports what it finds. */
 
+import type { Backoff } from '../backoff.ts'
+import { backoffMs, dialBackoff } from '../backoff.ts'
 import type { Millis, Rng } from '../rng.ts'
 import { type Failing, type NodeId, type Observed, recordLimits } from './record.ts'
 import { placeOf } from './record-map.ts'
@@ -51,7 +53,7 @@ interface Target {
 
 interface Detour {
   readonly until: Millis
-  readonly lastMs: Millis
+  readonly count: number
 }
 
 /** How many attempts must agree. */
@@ -69,16 +71,13 @@ const hasteMs = 5_000
 /** A restarting agent is back within this time. Waiting costs nothing, because its routes stay. */
 const restartMs = 1_000
 const silentAgainMs = 100
-const backoffMsMin = 250
-const backoffMsMax = 10_000
 const probesMax = 16
 /** A returned node refutes reports at once. If it does not within this time, the report is withdrawn. */
 const refutationMs = 10_000
 /** Other nodes may not have ended the missing node yet, and need the report to do so. */
 const endedMs = 120_000
 /** A node that refuted a report is reachable for others. This node waits before it reports the same again. */
-const detourMsMin = 5_000
-const detourMsMax = 600_000
+const detourBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
 /** How many other nodes must report it before a node that no longer watches it withdraws its own report. */
 const successors = 3
 
@@ -240,7 +239,7 @@ export class Watch {
     if (!target?.probing) return
     target.probing = false
     target.failures += 1
-    target.dueAt = now + this.#backoffMs(target.failures)
+    target.dueAt = now + backoffMs(dialBackoff, target.failures, this.#rng)
     if (answer.type !== 'silent' && answer.type !== 'unknown') this.#isDeaf = false
     // The node was connected and is not any more, but nobody knows an address to dial.
     const isNowhere = answer.type === 'unknown' && !this.#world.isDialable(node)
@@ -330,20 +329,14 @@ export class Watch {
 
   /** The node is alive and others reach it. It is dialled at once, but not reported again so soon. */
   #detour(node: NodeId, now: Millis): void {
-    const lastMs = this.#detours.get(node)?.lastMs ?? detourMsMin / 2
-    const nextMs = Math.min(lastMs * 2, detourMsMax)
-    this.#detours.set(node, { until: now + nextMs, lastMs: nextMs })
+    const count = (this.#detours.get(node)?.count ?? 0) + 1
+    this.#detours.set(node, { until: now + backoffMs(detourBackoff, count), count })
     const target = this.#targets.get(node)
     if (!target) return
     target.failing = undefined
     target.evidence = 0
     target.failures = 0
     target.dueAt = now
-  }
-
-  #backoffMs(failures: number): Millis {
-    const base = Math.min(backoffMsMax, backoffMsMin * 2 ** Math.max(0, failures - 1))
-    return base * (0.5 + this.#rng() / 2)
   }
 }
 

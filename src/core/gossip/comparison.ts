@@ -41,6 +41,7 @@ export class Comparison {
   #rootTold = ''
   /** Delay before peers that still differ are asked again. */
   #agreementMs = agreementMs
+  readonly #skewed = new Set<string>()
 
   constructor(context: Context, world: ComparisonWorld) {
     this.#context = context
@@ -59,7 +60,7 @@ export class Comparison {
 
   disconnected(peer: NodeId): void {
     this.#clocks.disconnected(peer)
-    this.#context.end(`clock/${peer}`)
+    this.#tellClock(`clock/${peer}`, 0, { node: peer, name: '' })
     this.tellClocks()
   }
 
@@ -206,9 +207,9 @@ export class Comparison {
     aheadMs: Millis,
     whose: { readonly node: NodeId | undefined; readonly name: string },
   ): void {
-    if (aheadMs === 0) this.#context.end(key)
-    else if (!this.#context.hasBegun(key)) {
-      this.#context.begin(key, { code: 'clock-skew', ...whose, aheadMs })
-    }
+    if (aheadMs !== 0 && this.#skewed.has(key)) return
+    if (aheadMs === 0) this.#skewed.delete(key)
+    else this.#skewed.add(key)
+    this.#context.report(key, aheadMs !== 0 && { code: 'clock-skew', ...whose, aheadMs })
   }
 }

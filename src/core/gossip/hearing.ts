@@ -12,7 +12,8 @@ import { isDown } from '../cluster/observations.ts'
 import type { TrustFault } from '../cluster/paper.ts'
 import type { Peers } from '../cluster/peers.ts'
 import type { Entry, NodeId, NodeRecord } from '../cluster/record.ts'
-import { compareVersions } from '../cluster/record.ts'
+import { compareVersions, recordIn } from '../cluster/record.ts'
+import type { RecordChange } from '../cluster/record-map.ts'
 import { type RecordMap, supersedes } from '../cluster/record-map.ts'
 import type { Context } from '../context.ts'
 import type { Verdict } from '../effect.ts'
@@ -52,6 +53,9 @@ export class Hearing {
   #credit = { news: 0, at: 0 }
   /** The last eviction that each connected node was told about. */
   readonly #evictionsTold = new Map<NodeId, string>()
+  readonly #distrusted = new Set<NodeId>()
+  /** An entry was ignored for lack of room, and there is still none. */
+  #isFull = false
 
   constructor(context: Context, world: HearingWorld) {
     this.#context = context
@@ -124,10 +128,18 @@ export class Hearing {
     return credit < 1
   }
 
+  changed({ node, after }: RecordChange): void {
+    const { records } = this.#world
+    this.#isFull &&= !(records.hasRoom('record') && records.hasRoom('tombstone'))
+    if (!this.#isFull) this.#context.report('full')
+    if (recordIn(after) && this.#distrusted.delete(node)) this.#context.report(`distrusted/${node}`)
+    this.#context.report(`evicted/${node}`)
+  }
+
   disconnected(peer: NodeId): void {
     this.#evictionsTold.delete(peer)
-    this.#context.end(`rejected/${peer}`)
-    this.#context.end(`evicted/${peer}`)
+    this.#context.report(`rejected/${peer}`)
+    this.#context.report(`evicted/${peer}`)
   }
 
   /**
@@ -167,16 +179,17 @@ export class Hearing {
     const { body, hash } = entry
     const via = this.#world.peers.addressOf(from)
     if (why === 'no-room') {
-      if (this.#context.hasBegun('full')) return
+      if (this.#isFull) return
+      this.#isFull = true
       const { nodes: most } = this.#context.config.limits
       const problem = { code: 'nodes-full', most, node: body.origin, from, via } as const
-      return this.#context.begin('full', problem)
+      return this.#context.report('full', problem)
     }
     if (why !== 'evicts-the-living' || body.kind !== 'tombstone') {
-      return this.#context.begin(`rejected/${from}`, { code: 'entry-rejected', from, why })
+      return this.#context.report(`rejected/${from}`, { code: 'entry-rejected', from, why })
     }
     const { origin: node, author } = body
-    this.#context.begin(`evicted/${node}`, { code: 'eviction-refused', node, author, via })
+    this.#context.report(`evicted/${node}`, { code: 'eviction-refused', node, author, via })
     if (this.#evictionsTold.get(node) === hash) return
     // The evicted node must hear of this, so that it can answer nodes that it is not connected to.
     this.#evictionsTold.set(node, hash)
@@ -186,12 +199,12 @@ export class Hearing {
 
   #tellDistrusted({ body }: Entry, why: TrustFault, from: NodeId): void {
     const node = body.kind === 'record' ? body.origin : body.author
+    if (this.#distrusted.size >= distrustedMax && !this.#distrusted.has(node)) return
+    this.#distrusted.add(node)
     const key = `distrusted/${node}`
-    const isFull = this.#context.countBegun('distrusted/') >= distrustedMax
-    if (isFull && !this.#context.hasBegun(key)) return
     const name = body.kind === 'record' ? body.name : ''
     const via = this.#world.peers.addressOf(from)
-    this.#context.begin(key, { code: 'record-refused', node, name, why, from, via })
+    this.#context.report(key, { code: 'record-refused', node, name, why, from, via })
   }
 }
 

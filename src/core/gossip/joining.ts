@@ -5,6 +5,7 @@ import type { Context } from '../context.ts'
 import type { Neighbour, Uplink } from '../event.ts'
 import type { InSyncBy } from '../note.ts'
 import type { Millis } from '../rng.ts'
+import type { Troubles } from '../troubles.ts'
 
 /**
  * Gives newcomers time to join and to become known through others. Without this delay a whole cluster would dial them
@@ -17,6 +18,7 @@ const lookAgainMs = 500
 export class Joining {
   readonly #context: Context
   readonly #records: RecordMap
+  readonly #troubles: Troubles
   readonly #entered: () => void
   #neighbours: readonly Neighbour[] = []
   /** Those of them that this node dials. */
@@ -26,9 +28,10 @@ export class Joining {
   #remembersOthers = false
 
   /** `entered` is called once enough is known to claim, to publish and to remove routes that nobody announces. */
-  constructor(context: Context, records: RecordMap, entered: () => void) {
+  constructor(context: Context, records: RecordMap, troubles: Troubles, entered: () => void) {
     this.#context = context
     this.#records = records
+    this.#troubles = troubles
     this.#entered = entered
   }
 
@@ -52,11 +55,11 @@ export class Joining {
   enter(by: InSyncBy): void {
     if (this.#context.isInSync) return
     const { joinTimeoutMs } = this.#context.config.timing
-    this.#context.has('cluster')
+    this.#context.markMet('cluster')
     this.#context.dueAt('join', Number.POSITIVE_INFINITY)
-    this.#context.end('join-held')
+    this.#context.report('join-held')
     if (by === 'timeout') {
-      this.#context.begin('alone', { code: 'joined-alone', waitedMs: joinTimeoutMs })
+      this.#context.report('alone', { code: 'joined-alone', waitedMs: joinTimeoutMs })
     }
     this.#context.note({ code: 'in-sync', by })
     this.#entered()
@@ -123,7 +126,7 @@ export class Joining {
     const { joinTimeoutMs, discoveryMs } = config.timing
     if (config.seeded || now - startedAt >= joinTimeoutMs) return false
     if (this.#discoversAt === undefined || now - this.#discoversAt < discoveryMs) return true
-    const failing = this.#context.problemsOf('handshake-failed').filter(({ heard }) => heard)
+    const failing = this.#troubles.of('handshake-failed').filter(({ heard }) => heard)
     return this.#neighbours.length > failing.length
   }
 
@@ -134,15 +137,13 @@ export class Joining {
   #enterAlone(): void {
     const { config } = this.#context
     // Anybody on the LAN can answer discovery, so that alone must not delay the start beyond the normal waiting time.
-    const seeds = [
-      ...this.#context.problemsOf('handshake-failed'),
-      ...this.#context.problemsOf('not-admitted'),
-    ].flatMap(({ heard, subject }) => (heard ? [] : [subject]))
+    const failing = this.#troubles.of('handshake-failed', 'not-admitted')
+    const seeds = failing.flatMap(({ heard, subject }) => (heard ? [] : [subject])).sort()
     if (seeds.length === 0) {
       const isFirst = !config.seeded && this.#neighbours.length === 0
       return this.enter(isFirst ? 'nobody-heard' : 'timeout')
     }
-    this.#context.begin('join-held', { code: 'join-held', seeds })
+    this.#context.report('join-held', { code: 'join-held', seeds })
     this.#context.dueIn('join', config.timing.joinTimeoutMs)
   }
 }

@@ -75,9 +75,8 @@ export class Publisher {
     const isMoved = this.own.relocate(uplink)
     const { name, lack = { type: 'none' } } = uplink
     const nextHops = uplink.nextHops.map(({ text }) => text)
-    this.#context.has('uplink')
-    if (nextHops.length === 0) this.#context.begin('uplink', { code: 'uplink-missing', lack })
-    else this.#context.end('uplink')
+    this.#context.markMet('uplink')
+    this.#context.report('uplink', nextHops.length === 0 && { code: 'uplink-missing', lack })
     if (!isMoved) return
     this.#context.wake('record')
     if (nextHops.length > 0) this.#context.note({ code: 'uplink-located', name, nextHops })

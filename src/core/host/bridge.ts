@@ -139,9 +139,9 @@ export class Bridge {
     if (error) {
       for (const [ifindex, port] of this.#returning) this.#strays.set(ifindex, port)
       this.#backOff()
-      return context.begin('bridge', { code: 'bridge-failed', name, error })
+      return context.report('bridge', { code: 'bridge-failed', name, error })
     }
-    context.end('bridge')
+    context.report('bridge')
     this.#unread = true
     this.#answered = this.#answering
     if (!name) return

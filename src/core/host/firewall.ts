@@ -1,7 +1,7 @@
 /** Keeps starling's part of the host's firewall in line with the cluster. */
 
 import type { Context } from '../context.ts'
-import { comparePrefixes, contains, type Prefix } from '../ip/prefix.ts'
+import { outermost, type Prefix } from '../ip/prefix.ts'
 import type { Millis } from '../rng.ts'
 import type { FirewallAnswer, HostFirewall } from './route.ts'
 
@@ -89,8 +89,8 @@ export class Firewall {
     this.guardsTunnel = this.#isGuarding ? !isUnguarded : undefined
     for (const part of ['masquerade', 'opening', 'tunnel'] as const) {
       const error = failed.find((each) => each.part === part)?.error
-      if (error === undefined) context.end(`firewall/${part}`)
-      else context.begin(`firewall/${part}`, { code: 'firewall-failed', part, error })
+      if (error === undefined) context.report(`firewall/${part}`)
+      else context.report(`firewall/${part}`, { code: 'firewall-failed', part, error })
     }
   }
 
@@ -170,15 +170,6 @@ export class Firewall {
 }
 
 const nothing: HostFirewall = { masquerade: undefined, opening: undefined }
-
-export function outermost(prefixes: readonly Prefix[]): Prefix[] {
-  const kept: Prefix[] = []
-  for (const prefix of [...prefixes].sort(comparePrefixes)) {
-    const last = kept.at(-1)
-    if (!last || !contains(last, prefix)) kept.push(prefix)
-  }
-  return kept
-}
 
 const wantedText = ({ masquerade, opening, tunnel }: HostFirewall): string => {
   const inside = masquerade ? textOf(masquerade.inside) : 'none'

@@ -35,6 +35,7 @@ export interface HostWorld extends RouterWorld {
   readonly own: OwnRecord
   readonly store: OwnStore
   readonly claimant: Claimant
+  isSearching(): boolean
 }
 
 export class HostKernel {
@@ -194,7 +195,7 @@ export class HostKernel {
         return this.#dumped(event.dump)
       case 'kernel-unreadable':
         this.router.dumpFailed()
-        this.#context.begin('kernel', { code: 'kernel-unreadable', reason: event.reason })
+        this.#context.report('kernel', { code: 'kernel-unreadable', reason: event.reason })
         return this.#context.dueIn('kernel', retryMsMin)
       case 'kernel-changed':
         return this.#changedByOthers(event.changes)
@@ -246,7 +247,7 @@ export class HostKernel {
     if (!this.#isKnown) return
     this.#askDoubted()
     // While containers without a lease are being searched for, the bridge must keep its addresses.
-    const isLooking = this.#context.hasBegun('unleased') && this.#context.phase !== 'left'
+    const isLooking = this.#world.isSearching() && this.#context.phase !== 'left'
     if (!isLooking) this.#bridge.flush()
     this.#firewall.flush(this.#firewallSituation())
     if (this.#context.isInSync) this.router.flushTunnels(this.#firewall.guardsTunnel)
@@ -263,8 +264,8 @@ export class HostKernel {
     this.#doubts.settle('fib')
     this.#doubts.raise('dumped')
     this.#bridge.read()
-    this.#context.end('kernel')
-    this.#context.has('kernel')
+    this.#context.report('kernel')
+    this.#context.markMet('kernel')
     if (isFirst) {
       // Requests that had to wait for the first dump.
       this.router.ask('next-hops')
@@ -328,9 +329,9 @@ export class HostKernel {
     this.#forwards = true
     if (!error) {
       this.#forwardingRetryMs = retryMsMin
-      return this.#context.end('forwarding')
+      return this.#context.report('forwarding')
     }
-    this.#context.begin('forwarding', { code: 'forwarding-off', error })
+    this.#context.report('forwarding', { code: 'forwarding-off', error })
     this.#context.dueIn('forwarding', this.#forwardingRetryMs)
     this.#forwardingRetryMs = Math.min(this.#forwardingRetryMs * 2, forwardingRetryMsMax)
   }

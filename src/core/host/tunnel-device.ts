@@ -91,10 +91,10 @@ export class TunnelDevice {
     this.#hasFailed = error !== ''
     if (!error) {
       this.#retryMs = retryMsMin
-      return this.#context.end('tunnel')
+      return this.#context.report('tunnel')
     }
     this.#setUp = ''
-    this.#context.begin('tunnel', { code: 'tunnel-failed', error })
+    this.#context.report('tunnel', { code: 'tunnel-failed', error })
     this.#retryAt = this.#context.now + this.#retryMs
     this.#retryMs = Math.min(this.#retryMs * 2, retryMsMax)
   }

@@ -63,3 +63,13 @@ export function comparePrefixes(a: Prefix, b: Prefix): number {
   if (a.first !== b.first) return a.first < b.first ? -1 : 1
   return a.length - b.length
 }
+
+/** Returns the prefixes that lie in no other one, in ascending order. */
+export function outermost(prefixes: readonly Prefix[]): Prefix[] {
+  const kept: Prefix[] = []
+  for (const prefix of [...prefixes].sort(comparePrefixes)) {
+    const last = kept.at(-1)
+    if (!last || !contains(last, prefix)) kept.push(prefix)
+  }
+  return kept
+}

@@ -1,15 +1,16 @@
 /** Finds tunnels to hosts behind routers, tests whether they work, and decides who may use them. */
 
+import type { Backoff } from '../backoff.ts'
+import { backoffMs } from '../backoff.ts'
 import type { NodeRecord } from '../cluster/record.ts'
 import type { TunnelConfig } from '../config.ts'
 import type { Context } from '../context.ts'
-import { outermost } from '../host/firewall.ts'
 import type { Host } from '../host/networks.ts'
 import type { HostFirewall, RouteTarget } from '../host/route.ts'
 import { TunnelDevice } from '../host/tunnel-device.ts'
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { gatewayOf, isSubnet } from '../ip/pool.ts'
-import { hostPrefix, type Prefix, prefix } from '../ip/prefix.ts'
+import { hostPrefix, outermost, type Prefix, prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { TunnelLack } from '../note.ts'
 import type { Millis } from '../rng.ts'
@@ -37,8 +38,7 @@ interface Way {
 
 /** After this many unanswered tests the host counts as silent. */
 const silencesMax = 4
-const againMsMin = 100
-const againMsMax = 30_000
+const probeBackoff: Backoff = { minMs: 200, maxMs: 30_000 }
 /** A host that has no subnet after this time may not get one, for example because the pool is full. */
 const claimMs = 5_000
 /**
@@ -310,7 +310,7 @@ export class Tunnels {
         )
       if (gateway) gateways.push(gateway)
       // Writing the gateway's route leads back here.
-      else if (way.isOpen) way.askAt = now + againMsMax
+      else if (way.isOpen) way.askAt = now + probeBackoff.maxMs
     }
     if (gateways.length === 0) return
     this.#isAsking = true
@@ -332,7 +332,7 @@ export class Tunnels {
       } else {
         way.silences += 1
         way.isOpen &&= way.silences < silencesMax
-        way.askAt = now + Math.min(againMsMin * 2 ** way.silences, againMsMax)
+        way.askAt = now + backoffMs(probeBackoff, way.silences)
       }
       const isNews = way.isOpen !== was || way.silences === silencesMax
       if (isNews) moved.push(...gatewaysOf(way), ...this.#behind(way))

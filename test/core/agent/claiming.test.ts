@@ -329,11 +329,30 @@ describe('local networks inside the pool', () => {
     assert.deepEqual(host.agent.view().own.exclusions, [])
   })
 
-  it('that cover more than half of it are reported, and leave this node without a subnet', () => {
+  it('that cover most of it leave the rest, also if a member excludes that', () => {
+    const table = new Table()
+    const host = table.host(a)
+    for (const text of ['172.16.0.0/13', '172.24.0.0/14']) host.kernel.putRoute(alien(text))
+    host.start()
+    table.pass(2_000)
+    assert.deepEqual(host.claims, ['172.28.0.0/22'])
+    assert.deepEqual(host.agent.view().problems, [])
+    // Leaves only the first subnet, which lies in a network of the host.
+    const exclusions = Array.from({ length: 10 }, (_, bit) =>
+      prefixOf(subnet(2 ** bit).replace('/22', `/${22 - bit}`)),
+    )
+    host.hear(nodeOf(60).seal(recordOf(nodeOf(60), { exclusions })))
+    const other = table.running(b, { seeded: true })
+    table.connectAll()
+    table.pass(2_000)
+    assert.deepEqual(other.claims, ['172.28.4.0/22'])
+  })
+
+  it('that cover all of it are reported, and leave this node without a subnet', () => {
     const table = new Table()
     const host = table.host(a)
     host.kernel.putRoute(alien('172.16.0.0/13'))
-    host.kernel.putRoute(alien('172.24.0.0/14'))
+    host.kernel.putRoute(alien('172.24.0.0/13'))
     host.start()
     table.pass(5_000)
     assert.deepEqual(host.claims, [])

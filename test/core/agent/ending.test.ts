@@ -476,3 +476,45 @@ it('nodes with the same name are distinguished by address, which commands accept
   assert.equal(codeOf(asked(table, host, { type: 'evict', node: 'localhost' })), 'ambiguous-node')
   assert.equal(codeOf(asked(table, host, { type: 'evict', node: b.nextHop.text })), true)
 })
+
+it('an eviction after a reinstall under the same name ends when its node answers from elsewhere', () => {
+  const { table, hosts } = cluster([a, b, c])
+  const [first, second, third] = hosts as [Host, Host, Host]
+  const { own } = second.agent.view()
+  second.end()
+  const anew = table.running({ ...d, nextHop: b.nextHop, name: b.name }, { seeded: true })
+  for (const host of [first, third]) table.connect(anew, host)
+  table.pass(12_000)
+  assert.ok(third.of('publish').some(({ entry }) => entry.body.kind === 'tombstone'))
+  third.hear(
+    b.seal({
+      ...own,
+      version: { incarnation: 99, seqno: 1 },
+      nextHops: [nodeOf(77).nextHop],
+      addresses: [],
+    }),
+  )
+  table.pass(30_000)
+  for (const host of [first, third]) {
+    assert.equal(host.agent.view().fences, 0, 'the eviction never takes effect')
+    assert.ok(host.agent.view().nodes.some(({ record }) => record.origin === b.id))
+  }
+})
+
+it('half of a cluster reclaims nothing and says so, until an eviction makes it the majority', () => {
+  const { table, hosts } = cluster([a, b, c, d], { timing: { reclaimMs: 100_000 } })
+  const [first] = hosts as [Host]
+  for (const near of hosts.slice(0, 2)) for (const far of hosts.slice(2)) table.cut(near, far)
+  table.pass(90_000)
+  assert.deepEqual(first.problems('reclaim-held'), [])
+  table.pass(200_000)
+  const names = [c.name, d.name].sort()
+  assert.deepEqual(first.problems('reclaim-held'), [
+    { code: 'reclaim-held', names, living: 2, known: 4 },
+  ])
+  assert.equal(first.agent.view().nodes.length, 4)
+  asked(table, first, { type: 'evict', node: c.name })
+  table.pass(60_000)
+  assert.deepEqual(first.agent.view().problems, [])
+  assert.equal(first.agent.view().nodes.length, 2)
+})

@@ -51,7 +51,7 @@ class Derived {
     this.trust = new Trust(config, own)
     this.records =
       records ?? new RecordMap(tombstoneMs, limits, (change) => this.cluster.changed(change))
-    this.cluster = new Cluster(this.context, this.records, this.trust, new Peers())
+    this.cluster = new Cluster(this.context, this.records, this.trust, new Peers(), () => false)
   }
 
   hear(entry: Entry): void {

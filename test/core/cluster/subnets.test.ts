@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import fc from 'fast-check'
 import {
-  coversMoreThanHalf,
+  excludedShare,
   exclusionsOf,
   exclusionTrie,
   freeSubnet,
@@ -172,9 +172,10 @@ describe('the exclusions of another host', () => {
     assert.deepEqual(texts('172.17.0.0/16', '10.0.0.0/8'), ['172.17.0.0/16'])
   })
 
-  it('count up to half of the pool', () => {
+  it('count unless they cover the whole pool', () => {
     assert.deepEqual(texts('172.16.0.0/13'), ['172.16.0.0/13'])
-    assert.deepEqual(texts('172.16.0.0/13', '172.24.0.0/22'), [])
+    assert.deepEqual(texts('172.16.0.0/13', '172.24.0.0/22'), ['172.16.0.0/13', '172.24.0.0/22'])
+    assert.deepEqual(texts('172.16.0.0/13', '172.24.0.0/13'), [])
     assert.deepEqual(texts('172.16.0.0/12'), [])
     assert.deepEqual(texts('0.0.0.0/0'), [])
   })
@@ -182,8 +183,8 @@ describe('the exclusions of another host', () => {
   it('are compared to the exact address', () => {
     const pool = poolOf('10.0.0.0/30', 32)
     const addresses = ['10.0.0.0/32', '10.0.0.1/32', '10.0.0.2/32'].map(prefixOf)
-    assert.equal(coversMoreThanHalf(addresses.slice(0, 2), pool), false)
-    assert.equal(coversMoreThanHalf(addresses, pool), true)
+    assert.equal(excludedShare(addresses.slice(0, 2), pool), 0.5)
+    assert.equal(excludedShare(addresses, pool), 0.75)
   })
 })
 
@@ -207,8 +208,8 @@ describe('the use of a pool', () => {
     })
   })
 
-  it('ignores a host that excludes more than half of the pool', () => {
-    assert.deepEqual(usage([], ['172.16.0.0/21', '172.16.8.0/22']), {
+  it('ignores a host that excludes the whole pool', () => {
+    assert.deepEqual(usage([], ['172.16.0.0/21', '172.16.8.0/21']), {
       claimed: 0n,
       excluded: 0n,
       free: 4n,

@@ -1,0 +1,16 @@
+/** Exponential backoff, for everything that is tried again. */
+
+import type { Rng } from './rng.ts'
+
+export interface Backoff {
+  readonly minMs: number
+  readonly maxMs: number
+}
+
+/** The delay after this many failures in a row. With `rng` it is up to half shorter, so that nodes fall out of step. */
+export function backoffMs({ minMs, maxMs }: Backoff, failures: number, rng?: Rng): number {
+  const delayMs = Math.min(maxMs, minMs * 2 ** Math.max(0, failures - 1))
+  return rng ? delayMs * (0.5 + rng() / 2) : delayMs
+}
+
+export const dialBackoff: Backoff = { minMs: 250, maxMs: 10_000 }

@@ -1,0 +1,19 @@
+/** Tests the majority rule for reclaiming subnets. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { LabHost } from '../../simulations/lab/host.ts'
+import { isWell, ready, startHosts, until, withLab } from './lab.ts'
+
+test('status says that half of a cluster reclaims nothing, and its advice frees the subnet', () =>
+  withLab('reclaim', async (lab) => {
+    const options = ['--reclaim-after', '5s', '--displaced-after', '5s', '--tenure-ms', '3000']
+    const [host, gone] = (await ready(await startHosts(lab, 2, options))) as [LabHost, LabHost]
+    await gone.cutOff()
+    await host.note('reclaim-held')
+    const { stdout } = await host.cli('status')
+    assert.match(stdout.replace(/\s+/g, ' '), /h2 are not reclaimed.*1 of 2.*starling evict h2/)
+    await host.cli('evict', 'h2')
+    await until('all is well', () => isWell(host))
+    assert.deepEqual(await host.routes(), [])
+  }))
