@@ -104,8 +104,8 @@ class Station {
           type: 'routes-applied',
           results: effect.changes.map((change) => ({ change, outcome: 'done', error: '' })),
         }
-      case 'check-forwarding':
-        return { type: 'forwarding-checked', answer: { restored: [], error: '' } }
+      case 'reconcile':
+        return { type: 'reconciled', resource: effect.resource, outcome: { error: '' } }
       default:
         return undefined
     }

@@ -130,7 +130,7 @@ function agentOn(kernel: Kernel, entries: ReturnType<typeof entriesOf>) {
     containers: { look: () => Promise.resolve([]) },
     leases: { commit: () => Promise.resolve(), replace: () => Promise.resolve() },
     firewall: {
-      configure: () => Promise.resolve({ restored: [], failed: [] }),
+      reconcile: () => Promise.resolve({ error: '' }),
     },
     transport: {
       goOnline: () => undefined,

@@ -2,6 +2,7 @@
 
 import { prefixOf } from '../literal.ts'
 import type { Host } from './host.ts'
+import { portNames } from './host-ports.ts'
 import { onlyFirst, ownedBy, type Scenario, wide } from './scenario.ts'
 import type { Swarm } from './swarm.ts'
 
@@ -65,6 +66,14 @@ export const changes: readonly Scenario[] = [
     seeds: onlyFirst,
     pool: wide,
     play: copiedIdentity,
+  },
+  {
+    name: 'ports-fail',
+    promise: 'traffic goes on while any port of an agent fails, hangs or is slow',
+    nodesMin: 3,
+    seeds: onlyFirst,
+    pool: wide,
+    play: portsFail,
   },
 ]
 
@@ -248,4 +257,25 @@ function copiedIdentity(swarm: Swarm): void {
   swarm.stayQuiet('the copy is gone')
   before.expectSubnets()
   swarm.expect(ownedBy(original).length === routes, 'it has all of its routes', original.name)
+}
+
+function portsFail(swarm: Swarm): void {
+  const host = swarm.host(1)
+  swarm.readdress(host, 1)
+  swarm.start(swarm.hosts, 500)
+  swarm.settle('before')
+  swarm.allocate(host, 2)
+  swarm.world.runFor(5_000)
+  swarm.keepTraffic(() => {
+    for (const port of portNames) {
+      for (const fault of ['failing', 'hung', 'slow'] as const) {
+        host.portFaults.set(port, fault)
+        swarm.crash(host)
+        swarm.start([host], 0)
+        swarm.world.runFor(8_000)
+      }
+      host.portFaults.clear()
+    }
+    swarm.settle('mended')
+  })
 }

@@ -16,6 +16,8 @@ import { EffectRunner } from '../../src/runtime/effect-runner.ts'
 import { EventLoop } from '../../src/runtime/event-loop.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { HostClock } from './host-clock.ts'
+import type { PortCall, PortName } from './host-ports.ts'
+import { hostPorts } from './host-ports.ts'
 import type { FakeKernel } from './kernel.ts'
 import { Later } from './later.ts'
 import type { Network } from './network.ts'
@@ -24,6 +26,7 @@ import type { Random } from './random.ts'
 import type { Station } from './station.ts'
 import type { FakeStore } from './store.ts'
 import { summary } from './summary.ts'
+import { exchange } from './traffic.ts'
 import type { World } from './world.ts'
 
 /** Called by a host for the checkers. */
@@ -33,7 +36,8 @@ export interface Watcher {
   published(host: Host, entry: Entry): void
   /** Called with the effects of one event, in order. */
   decided(host: Host, effects: readonly Effect[]): void
-  applied(host: Host): void
+  /** Called when a port has acted on the kernel. */
+  called(host: Host, port: PortName): void
   /** Called when a command was answered. */
   replied(host: Host, id: number, result: CommandResult): void
   noted(host: Host, note: Note): void
@@ -61,6 +65,8 @@ export interface HostOptions {
   readonly clockSkewMs: Millis
 }
 
+export type PortFault = 'failing' | 'slow' | 'hung'
+
 interface Process {
   readonly agent: Agent
   readonly station: Station
@@ -71,6 +77,7 @@ interface Process {
 const syncMs: readonly [Millis, Millis] = [0.3, 4]
 const callMs: readonly [Millis, Millis] = [0.1, 1.5]
 const routeMs = 0.005
+const slowMs = 2_000
 const alarmMsMin = 0.001
 /** The maximum relative error of clocks. */
 const driftMax = 0.002
@@ -98,8 +105,7 @@ export class Host {
   #certificate: Uint8Array | undefined
   /** The next start uses a later version of the agent. */
   isUpgraded = false
-  /** Additional delay of each kernel call. */
-  kernelDelayMs: Millis = 0
+  readonly portFaults = new Map<PortName, PortFault>()
   /** Ends the next process before or after its n-th write. */
   crashAt: { readonly write: number; readonly moment: 'before' | 'after' } | undefined
   #writes = 0
@@ -261,7 +267,7 @@ export class Host {
     const clock = this.#clockFor(hostClock)
     const runner = new EffectRunner({
       clock,
-      kernel: this.#kernelPort(),
+      ...hostPorts(this.kernel, this.#call, this.#isReached),
       store: {
         persistOwn: (own) => {
           if (own.entry) watcher.wrote(this, own.entry)
@@ -272,14 +278,6 @@ export class Host {
       leases: {
         commit: (changes) => this.#write(() => this.store.persistLeases(changes)),
         replace: (changes) => this.#write(() => this.store.persistLeases(changes)),
-      },
-      // There are no simulated containers to observe, so none is ever missed.
-      containers: {
-        look: () => this.#call(1, () => []),
-      },
-      reach: (gateways) => this.#call(1, () => gateways.filter(this.#isReached)),
-      firewall: {
-        configure: () => this.#call(1, () => ({ restored: [], failed: [] })),
       },
       transport: this.#transportPort(station),
       telemetry: { note: (note) => watcher.noted(this, note) },
@@ -318,10 +316,12 @@ export class Host {
 
   /** True if wrapped packets reach the gateway's host and the answer can return. */
   #isReached = (gateway: Address): boolean => {
-    const way = this.kernel.wayTo(gateway)
-    const other = way && this.#options.kernelAt(way.far)
-    const back = way?.source && other?.wayTo(way.source)
-    return other?.has(gateway) === true && back !== undefined && back.far.text === way?.near.text
+    const target = this.kernel.routeTo(gateway)
+    if (target?.type !== 'tunnel' || !target.source) return false
+    const kernel = this.#options.kernelAt(target.far)
+    if (!kernel?.has(gateway)) return false
+    const here = { kernel: this.kernel, address: target.source }
+    return exchange(here, { kernel, address: gateway })
   }
 
   /** Callbacks are dropped if the process has ended, and delayed while it is frozen. */
@@ -351,28 +351,6 @@ export class Host {
     }
   }
 
-  #kernelPort(): RunnerOptions['kernel'] {
-    const { kernel } = this
-    const call = <T>(extraMs: Millis, value: () => T): Answer<T> => this.#call(extraMs, value)
-    return {
-      dump: () => call(1, () => kernel.dump()),
-      apply: (changes) => {
-        this.#options.watcher.applied(this)
-        return call(changes.length * routeMs, () => kernel.apply(changes))
-      },
-      lookUpNextHops: (questions) =>
-        call(questions.length * routeMs, () => kernel.lookUpNextHops(questions)),
-      lookUpUsage: (questions) =>
-        call(questions.length * routeMs, () => kernel.lookUpUsage(questions)),
-      locateUplink: () => call(0, () => kernel.locateUplink()),
-      configureBridge: (bridge) => call(1, () => kernel.configureBridge(bridge)),
-      checkForwarding: () => call(0, () => kernel.checkForwarding()),
-      configureTunnel: (tunnel) => call(1, () => kernel.configureTunnel(tunnel)),
-      forgetNeighbours: () => call(0, () => undefined),
-      probeNeighbours: () => call(1, () => ({ silent: [], answering: [] })),
-    }
-  }
-
   #transportPort(station: Station): RunnerOptions['transport'] {
     const { network, watcher } = this.#options
     return {
@@ -398,9 +376,26 @@ export class Host {
   }
 
   /** The kernel acts and answers at the same moment, so later notifications follow the answer. */
-  #call<T>(extraMs: Millis, value: () => T): Answer<T> {
-    const delayMs = this.#random.between(...callMs) + extraMs + this.kernelDelayMs
-    return new Later((callback) => this.#after(delayMs, callback), value)
+  readonly #call: PortCall = (port, act, items = 0) => {
+    const fault = this.portFaults.get(port)
+    const delayMs =
+      this.#random.between(...callMs) + items * routeMs + (fault === 'slow' ? slowMs : 0)
+    const answer = (callback: () => void): void => {
+      if (this.portFaults.get(port) === 'hung') this.#after(slowMs, () => answer(callback))
+      else callback()
+    }
+    return new Later(
+      (callback) => this.#after(delayMs, () => answer(callback)),
+      () => {
+        // A program that times out may or may not have done its work.
+        if (fault === 'failing' && !(port === 'firewall' && this.#random.chance(0.5)))
+          throw new Error('EIO')
+        const value = act()
+        this.#options.watcher.called(this, port)
+        if (fault === 'failing') throw new Error('timed out')
+        return value
+      },
+    )
   }
 
   /** Ends the process before or after a write, if that was requested. */

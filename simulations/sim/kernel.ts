@@ -2,13 +2,21 @@
 
 import type { Uplink } from '../../src/core/event.ts'
 import type {
+  BridgeState,
+  FirewallResource,
+  ResourceOutcome,
+  ResourceRequest,
+  Resources,
+  TunnelState,
+} from '../../src/core/host/resources.ts'
+import { tunnelDevice } from '../../src/core/host/resources.ts'
+import type {
   ForwardingAnswer,
   HostAddress,
   KernelChange,
   KernelDump,
   KernelRoute,
   Link,
-  LinkAddress,
   NextHopAnswer,
   NextHopQuestion,
   RouteChange,
@@ -48,6 +56,7 @@ export class FakeKernel {
   readonly #rules = new Set<number>()
   /** Why forwarding cannot be switched on. Empty if it can. */
   forwardingError = ''
+  firewall: Partial<Pick<Resources, FirewallResource>> = {}
   #forwards = false
   #answers = noAnswers
   readonly #links = new Map<number, Interface>()
@@ -154,12 +163,7 @@ export class FakeKernel {
     return { ifindex: uplinkIndex, name: link.name, nextHops }
   }
 
-  configureBridge(bridge: {
-    readonly name: string
-    readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
-    readonly former: readonly LinkAddress[]
-    readonly answers: BridgeAnswers
-  }): string {
+  configureBridge(bridge: BridgeState): string {
     this.#answers = bridge.answers
     for (const held of [...this.#addresses]) {
       const name = this.#links.get(held.ifindex)?.name
@@ -178,14 +182,14 @@ export class FakeKernel {
     return ''
   }
 
-  configureTunnel({
-    name,
-    isWanted,
-  }: {
-    readonly name: string
-    readonly isWanted: boolean
-  }): string {
-    if (!isWanted) this.removeLink(name)
+  configureFirewall({ resource, desired }: ResourceRequest<FirewallResource>): ResourceOutcome {
+    this.firewall = { ...this.firewall, [resource]: desired }
+    return { error: '' }
+  }
+
+  configureTunnel(tunnel: TunnelState | undefined): string {
+    const name = tunnelDevice(this.#scope.protocol)
+    if (!tunnel) this.removeLink(name)
     else if (!this.#linkNamed(name)) {
       const link = this.#makeLink(name, 'tunnel')
       this.#tell({ type: 'link-changed', link: linkOf(link) })
@@ -193,10 +197,8 @@ export class FakeKernel {
     return ''
   }
 
-  /** Returns the tunnel for packets to `destination`, if any. */
-  wayTo(destination: Address): Extract<RouteTarget, { type: 'tunnel' }> | undefined {
-    const target = this.#match(destination, 0)?.target
-    return target?.type === 'tunnel' && this.isUp(target.ifindex) ? target : undefined
+  routeTo(destination: Address): RouteTarget | undefined {
+    return this.#match(destination, 0)?.target
   }
 
   // Changes by other programs, which the agent sees as drift or alien routes

@@ -57,6 +57,7 @@ export function makeHost(
     bridge: 'starling0',
     metric: { 4: 0, 6: 1024 },
     port,
+    firewall: { masquerades: true, opens: true, inside: [], accepted: [] },
     tunnel: { device: 'starling-x', id: 83, port: 4790, isAlways: false },
     timing: { ...defaultTiming, ...timing },
     limits: defaultLimits,

@@ -5,6 +5,7 @@ import { type FaultName, kindOf } from '../chaos/plan/catalogue.ts'
 import { isApart } from '../chaos/plan/ring.ts'
 import type { Fault, Round, Schedule } from '../chaos/plan/schedule.ts'
 import { prefixOf } from '../literal.ts'
+import { faults, nothing, start } from './faults.ts'
 import type { Host } from './host.ts'
 import { onlyFirst, ownedBy, type Scenario, wide } from './scenario.ts'
 import type { Swarm } from './swarm.ts'
@@ -33,14 +34,14 @@ type Mend = () => void
 type Play = (victims: Victims) => Mend | undefined
 
 const rightMs = 30_000
-const starvedMs = 500
 const turnMs = 1_000
-const nothing: Mend = () => undefined
-const crash: Play = ({ swarm, hosts }) => {
-  const hit = hosts.filter((host) => host.isRunning)
-  for (const host of hit) swarm.crash(host)
-  return () => start(swarm, hit)
-}
+
+const like =
+  (name: keyof typeof faults): Play =>
+  ({ swarm, hosts }) =>
+    faults[name](swarm, hosts)
+
+const crash = like('crash')
 
 const crashAtOnce: Play = (victims) => {
   crash(victims)?.()
@@ -49,8 +50,7 @@ const crashAtOnce: Play = (victims) => {
 
 const cut: Play = ({ swarm, hosts }) => {
   if (swarm.hosts.some(({ config }) => swarm.network.groupOf(config.self) !== 0)) return undefined
-  swarm.partition([swarm.hosts.filter((host) => !hosts.includes(host)), hosts])
-  return () => swarm.heal()
+  return faults.partition(swarm, hosts)
 }
 
 const mute =
@@ -64,18 +64,12 @@ const mute =
     return () => swarm.network.unmute()
   }
 
-const drift: Play = ({ hosts }) => {
-  for (const host of hosts) for (const route of ownedBy(host)) host.kernel.removeRoute(route)
-  return nothing
-}
+const drift = like('drift')
 
 /** Excludes faults that have no equivalent in the simulator. */
 const plays: Readonly<Partial<Record<FaultName, Play>>> = {
   'kill-agent': crashAtOnce,
-  'kill-reader': ({ hosts }) => {
-    for (const host of hosts) host.kernel.overrun('simulated')
-    return nothing
-  },
+  'kill-reader': like('overrun'),
   'kill-at-sync': ({ swarm, fault, hosts }) => {
     const hit = hosts.filter((host) => host.isRunning)
     const write = 1 + Math.floor(fault.share * 4)
@@ -90,26 +84,9 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
     }
   },
   'stop-agent': crash,
-  'freeze-agent': ({ hosts }) => {
-    const hit = hosts.filter((host) => host.isRunning)
-    for (const host of hit) host.freeze()
-    return () => {
-      for (const host of hit) host.thaw()
-    }
-  },
-  'starve-agent': ({ hosts }) => {
-    for (const host of hosts) host.kernelDelayMs = starvedMs
-    return () => {
-      for (const host of hosts) host.kernelDelayMs = 0
-    }
-  },
-  'kill-all-agents': (victims) => {
-    const hit = victims.swarm.running
-    for (const host of hit) victims.swarm.crash(host)
-    victims.swarm.forgetUnstored()
-    start(victims.swarm, hit)
-    return nothing
-  },
+  'freeze-agent': like('freeze'),
+  'starve-agent': like('slow-kernel'),
+  'kill-all-agents': like('mass-restart'),
   'restart-in-turn': ({ swarm, hosts }) => {
     for (const host of hosts) {
       if (host.isRunning) swarm.crash(host)
@@ -128,12 +105,7 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
     swarm.setUpAnew(host)
     return nothing
   },
-  'power-off': ({ swarm, hosts }) => {
-    for (const host of hosts) if (host.isRunning) swarm.powerOff(host)
-    return () => {
-      for (const host of hosts) if (swarm.network.isDark(host.config.self)) swarm.powerOn(host)
-    }
-  },
+  'power-off': like('power-off'),
   'replace-host': ({ swarm, hosts: [host] }) => {
     if (!host?.isRunning || !swarm.isHeard(host)) return undefined
     swarm.powerOff(host)
@@ -174,12 +146,7 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
       mend?.()
     }
   },
-  'carrier-lost': ({ hosts }) => {
-    for (const host of hosts) host.kernel.setLink('eth0', 'down')
-    return () => {
-      for (const host of hosts) host.kernel.setLink('eth0', 'up')
-    }
-  },
+  'carrier-lost': like('link-flap'),
   'delete-routes': drift,
   'flush-routes': drift,
   'replace-routes': ({ swarm, hosts: [host] }) => {
@@ -239,11 +206,4 @@ function playRound(swarm: Swarm, { faults, forMs }: Round, absentees: Set<FaultN
     next.act()
   }
   world.runFor(Math.max(0, from + forMs - world.now))
-}
-
-function start(swarm: Swarm, hosts: readonly Host[]): void {
-  swarm.start(
-    hosts.filter((host) => swarm.hosts.includes(host) && !host.isRunning),
-    0,
-  )
 }

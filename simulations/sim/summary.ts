@@ -43,8 +43,10 @@ export function summary(item: Event | Effect): string {
       return `${item.type} ${Object.values(item.note).map(String).join(' ')}`
     case 'stop':
       return `${item.type} ${item.exitCode}`
-    case 'configure-bridge':
-      return `${item.type} ${item.addresses.map(({ address }) => address.text).join(' ')}`
+    case 'reconcile':
+      return `${item.type} ${item.resource} ${item.desired ? 'present' : 'absent'}`
+    case 'reconciled':
+      return `${item.type} ${item.resource} ${item.outcome.error}`
     default:
       return item.type
   }

@@ -14,6 +14,7 @@ import { fullMeshMax } from '../../src/core/gossip/overlay.ts'
 import type { KernelRoute } from '../../src/core/host/route.ts'
 import { invariant } from '../../src/core/invariant.ts'
 import type { Address } from '../../src/core/ip/address.ts'
+import { address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { Note } from '../../src/core/note.ts'
@@ -36,6 +37,7 @@ import {
 } from './checkers.ts'
 import { Expectation } from './expectation.ts'
 import type { Host, Watcher } from './host.ts'
+import type { PortName } from './host-ports.ts'
 import { Insider } from './insider.ts'
 import { uplinkIndex } from './kernel.ts'
 import { leasesLive } from './lease-checkers.ts'
@@ -48,6 +50,8 @@ import { Operator } from './operator.ts'
 import { type Phase, PhaseInProgress, sum, type Work } from './phase.ts'
 import { keyText } from './route-table.ts'
 import { type Mark, type Sample, sampleOf } from './sampling.ts'
+import type { Endpoint } from './traffic.ts'
+import { traffic } from './traffic.ts'
 import type { World } from './world.ts'
 
 export interface SwarmOptions {
@@ -112,6 +116,8 @@ export class Swarm implements Watcher {
   /** For processes that have not published anything yet. */
   readonly #bootedWith = new Map<Host, Entry>()
   readonly #pool: Pool
+  /** The hosts whose traffic must not be interrupted. */
+  readonly #flowing = new Map<Host, Endpoint>()
   #published = 0
   #moves = 0
   #phase: PhaseInProgress
@@ -412,6 +418,23 @@ export class Swarm implements Watcher {
     this.#phase = this.#newPhase()
   }
 
+  /** Checks after every call of a port during `play` that all containers still reach one another. */
+  keepTraffic(play: () => void): void {
+    for (const host of this.hosts) {
+      const { name, kernel } = host
+      for (const { prefix: subnet } of ownRecord(host)?.claims ?? []) {
+        this.#flowing.set(host, {
+          name,
+          kernel,
+          subnet,
+          address: address(subnet.family, subnet.last - 1n),
+        })
+      }
+    }
+    play()
+    this.#flowing.clear()
+  }
+
   /** Adds a member that is not an agent. */
   insider(): Insider {
     const addresses = this.hosts.flatMap((host) => host.addresses.slice(0, 1))
@@ -498,7 +521,12 @@ export class Swarm implements Watcher {
     }
   }
 
-  applied(host: Host): void {
+  called(host: Host, port: PortName): void {
+    const endpoint = this.#flowing.get(host)
+    const cut = endpoint ? traffic(endpoint, this.#flowing.values()) : []
+    this.violations.push(...cut)
+    if (cut.length > 0) throw new NotSettled('traffic')
+    if (port !== 'routes') return
     this.#phase.applied(this.world.now)
     this.violations.push(...aliensUntouched([this.#observe(host)]))
   }

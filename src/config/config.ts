@@ -11,6 +11,7 @@ import {
   type FirewallConfig,
   type TunnelConfig,
 } from '../core/config.ts'
+import { tunnelDevice } from '../core/host/resources.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
@@ -255,10 +256,6 @@ function firewallOf(settings: Settings, accepted: readonly Prefix[]): FirewallCo
   if (!masquerade && !openForward) return undefined
   return { masquerades: masquerade, inside: noMasquerade, accepted, opens: openForward }
 }
-
-/** Each agent in a network namespace has its own device. */
-export const tunnelDevice = (protocol: number): string =>
-  protocol === 83 ? 'starling-x' : `starling-x${protocol}`
 
 function tunnelOf({ tunnel, tunnelPort: port, protocol }: Settings): TunnelConfig | undefined {
   if (tunnel === 'never') return undefined

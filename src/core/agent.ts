@@ -112,9 +112,7 @@ export class Agent {
     const locals = (pool: Prefix) => this.#kernel.router.locals.inside(pool)
     const claimed = former?.claims ?? []
     const claimant = new Claimant(context, { cluster, trust, store, locals }, claimed)
-    const isSearching = () => this.#unleased.isLooking
-    const hosted = { cluster, liveness, peers, own, store, claimant, isSearching }
-    const kernel = new HostKernel(context, hosted)
+    const kernel = new HostKernel(context, { cluster, liveness, peers, own, store, claimant })
     const ipam = new Ipam(context, restored.leases)
     const leaks = new Leaks(context, ipam)
     const unleased = new Unleased(context, ipam)
@@ -240,11 +238,8 @@ export class Agent {
       case 'routes-applied':
       case 'next-hops-looked-up':
       case 'usage-looked-up':
-      case 'bridge-configured':
-      case 'firewall-configured':
+      case 'reconciled':
       case 'firewall-changed':
-      case 'forwarding-checked':
-      case 'tunnel-configured':
       case 'gateways-reached':
         return this.#kernel.heard(event)
       case 'uplink-located':
@@ -279,9 +274,8 @@ export class Agent {
         return this.#comparison.seekAgreement()
       case 'anti-entropy':
         return this.#comparison.compare()
-      case 'bridge':
       case 'doubts':
-      case 'firewall':
+      case 'resources':
       case 'tunnels':
         return this.#kernel.look()
       case 'claim':
@@ -296,8 +290,6 @@ export class Agent {
         return this.#endings.endDue()
       case 'exclusions':
         return this.#kernel.exclude()
-      case 'forwarding':
-        return this.#kernel.checkForwarding()
       case 'identity':
         return this.#identity.lookAgain()
       case 'join':
@@ -486,7 +478,8 @@ export class Agent {
   #serve(): void {
     const claimed = this.#identity.isYielding ? [] : this.#claimant.confirmed
     const subnets = claimed.map(({ prefix }) => prefix).filter((prefix) => this.#mayServe(prefix))
-    this.#kernel.serve(subnets)
+    const searched = this.#context.phase === 'left' ? [] : this.#unleased.subnets
+    this.#kernel.serve({ subnets, searched })
     this.#ipam.serve(this.#unleased.isLooking ? [] : subnets)
     this.#context.wake('leases')
   }

@@ -5,10 +5,8 @@ import type { Entry, NodeId } from './cluster/record.ts'
 import type { Neighbour } from './event.ts'
 import type { FailureCode } from './failure-code.ts'
 import type { Carried, SyncMessage } from './gossip/message.ts'
+import type { ResourceRequest } from './host/resources.ts'
 import type {
-  BridgeAnswers,
-  HostAddress,
-  HostFirewall,
   LinkAddress,
   NeighbourQuestion,
   NextHopQuestion,
@@ -126,40 +124,12 @@ export type Effect =
   | { readonly type: 'look-up-next-hops'; readonly questions: readonly NextHopQuestion[] }
   /** Answered by `usage-looked-up`. */
   | { readonly type: 'look-up-usage'; readonly questions: readonly UsageQuestion[] }
-  /** Answered by `uplink-located`. Addresses inside `subnets`, this node's own, are never next hops. */
+  /** Answered by `uplink-located` or `kernel-unreadable`. Addresses inside `subnets`, this node's own, are never next hops. */
   | { readonly type: 'locate-uplink'; readonly subnets: readonly Prefix[] }
-  /**
-   * Creates the bridge `name`, switches it on and gives it `addresses`. Removes other addresses with our protocol
-   * number, and `former` ones that this agent had added on any link. Leaves all others alone. The bridge answers for
-   * `answers` and nobody else. With an empty name only `former` matters. Answered by `bridge-configured`.
-   */
-  | {
-      readonly type: 'configure-bridge'
-      readonly name: string
-      readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
-      readonly former: readonly LinkAddress[]
-      readonly answers: BridgeAnswers
-    }
-  /** Switches on forwarding where it is off, globally and for `links`. Answered by `forwarding-checked`. */
-  | {
-      readonly type: 'check-forwarding'
-      readonly families: readonly (4 | 6)[]
-      /** Names of interfaces. */
-      readonly links: readonly string[]
-    }
-  /** Creates or removes the interface that wraps and unwraps packets. Answered by `tunnel-configured`. */
-  | {
-      readonly type: 'configure-tunnel'
-      readonly name: string
-      readonly port: number
-      readonly isWanted: boolean
-      /** The outer packets are IPv6, which needs more room. */
-      readonly isOverIpv6: boolean
-    }
+  /** Only one at a time for each resource. Answered by `reconciled`. */
+  | ({ readonly type: 'reconcile' } & ResourceRequest)
   /** Asks whether anybody answers at these addresses. Answered by `gateways-reached`. */
   | { readonly type: 'reach-gateways'; readonly gateways: readonly Address[] }
-  /** Sets starling's part of the host's firewall. Answered by `firewall-configured`. */
-  | { readonly type: 'configure-firewall'; readonly wanted: HostFirewall }
   | { readonly type: 'reply'; readonly id: number; readonly result: CommandResult }
   | { readonly type: 'note'; readonly note: Note }
   /** Ends the process after all earlier effects: with 0 after a leave, otherwise a note says why. */

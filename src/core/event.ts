@@ -4,9 +4,8 @@ import type { Attachment, ContainerAnswer, HeldAddress, LeaseRequest } from './a
 import type { Entry, NodeId } from './cluster/record.ts'
 import type { ProbeAnswer } from './cluster/watch.ts'
 import type { SyncMessage } from './gossip/message.ts'
+import type { ResourceName, ResourceOutcome } from './host/resources.ts'
 import type {
-  FirewallAnswer,
-  ForwardingAnswer,
   KernelChange,
   KernelDump,
   NextHopAnswer,
@@ -91,9 +90,11 @@ export type Event =
   | { readonly type: 'next-hops-looked-up'; readonly answers: readonly NextHopAnswer[] }
   | { readonly type: 'usage-looked-up'; readonly answers: readonly UsageAnswer[] }
   | { readonly type: 'uplink-located'; readonly uplink: Uplink }
-  | { readonly type: 'bridge-configured'; readonly error: string }
-  | { readonly type: 'firewall-configured'; readonly answer: FirewallAnswer }
-  | { readonly type: 'tunnel-configured'; readonly error: string }
+  | {
+      readonly type: 'reconciled'
+      readonly resource: ResourceName
+      readonly outcome: ResourceOutcome
+    }
   | {
       readonly type: 'gateways-reached'
       readonly gateways: readonly Address[]
@@ -101,7 +102,6 @@ export type Event =
     }
   /** Another program changed the host's firewall and may have removed our part. */
   | { readonly type: 'firewall-changed' }
-  | { readonly type: 'forwarding-checked'; readonly answer: ForwardingAnswer }
   /** The last `persist-own` is stored, unless there is an `error`. */
   | { readonly type: 'own-persisted'; readonly error: string }
   /** All changes of the last `persist-leases` are stored, or none because of `error`. */

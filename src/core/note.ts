@@ -4,10 +4,12 @@ import type { Attachment } from './addresses/lease.ts'
 import type { TrustFault } from './cluster/paper.ts'
 import type { Failing, NodeId } from './cluster/record.ts'
 import type { UplinkLack } from './event.ts'
-import type { FirewallPart } from './host/route.ts'
 
 /** `nobody-heard`: no other node was discovered on the LAN. */
 export type InSyncBy = 'peer' | 'no-seeds' | 'seeds-are-self' | 'nobody-heard' | 'timeout'
+
+/** `tunnel`: the guard of the tunnel. */
+export type FirewallPart = 'masquerade' | 'opening' | 'tunnel'
 
 export type Note =
   | { readonly code: 'in-sync'; readonly by: InSyncBy }
@@ -215,7 +217,13 @@ export type Note =
   | { readonly code: 'bridge-failed'; readonly name: string; readonly error: string }
   | { readonly code: 'tunnel-failed'; readonly error: string }
   | { readonly code: 'forwarding-off'; readonly error: string }
-  | { readonly code: 'firewall-failed'; readonly part: FirewallPart; readonly error: string }
+  | {
+      readonly code: 'firewall-failed'
+      readonly part: FirewallPart
+      readonly error: string
+      readonly isProgramMissing?: true
+    }
+  | { readonly code: 'sweep-failed'; readonly resource: string; readonly error: string }
   | { readonly code: 'firewall-restored'; readonly part: FirewallPart }
   /** `again`: another program had switched it off. */
   | {

@@ -10,7 +10,6 @@ import { keepNetwork } from '../adapters/cni/kept-network.ts'
 import { openDockerDoor } from '../adapters/docker/door.ts'
 import { programFirewall } from '../adapters/firewall/firewall.ts'
 import { judgeForwarded } from '../adapters/firewall/forwarded.ts'
-import { mayExist } from '../adapters/firewall/remains.ts'
 import { hasNetAdmin, readInabilities } from '../adapters/host/abilities.ts'
 import { readBootId } from '../adapters/host/boot.ts'
 import { hostContainers } from '../adapters/host/containers.ts'
@@ -49,10 +48,7 @@ import {
   type CoreParts,
   coreConfig,
   firewallName,
-  markerIn,
   netlinkOptions,
-  noTunnel,
-  switchedOff,
   transportOptions,
   wallOffsetMs,
 } from './wiring.ts'
@@ -154,11 +150,7 @@ class Daemon {
     const netlink = netlinkOptions(config, keys.id)
     this.#inspection = inspectKernel(netlink.scope)
     this.#kernel = new NetlinkKernel(netlink)
-    this.#firewall = programFirewall({
-      name: firewallName(config),
-      marker: markerIn(config.stateDir),
-      clock: systemClock,
-    })
+    this.#firewall = programFirewall({ name: firewallName(config), clock: systemClock })
     const agent = new Agent(coreConfig(parts), snapshot, Math.random, systemClock.now())
     const options = transportOptions(parts, agent, this.#traffic)
     this.#transport = libp2pTransport(options)
@@ -223,7 +215,8 @@ class Daemon {
     try {
       doors.push(await this.#servePage(api), await this.#serveMetrics())
       await this.#kernel.start(this.#deliver)
-      await Promise.all([this.#transport.start(this.#deliver), this.#watchFirewall()])
+      await this.#transport.start(this.#deliver)
+      this.#firewall.watch(() => this.#deliver({ type: 'firewall-changed' }))
       this.#discovery?.start(this.#deliver)
       this.#deliver({ type: 'started' })
       docker = await this.#serveDocker()
@@ -279,19 +272,6 @@ class Daemon {
       `the page is at ${tls ? 'https' : 'http'}://${isIPv6(host) ? `[${host}]` : host}:${port}/`,
     )
     return page
-  }
-
-  /** Removes rules that belong to disabled settings. */
-  async #watchFirewall(): Promise<void> {
-    const { config, log } = this.#parts
-    this.#firewall.watch(() => this.#deliver({ type: 'firewall-changed' }))
-    // The tunnel must go before the rules that protect it.
-    if (!config.tunnel) await this.#kernel.configureTunnel(noTunnel(config))
-    if (config.firewall) return
-    if (!(await mayExist({ name: firewallName(config), marker: markerIn(config.stateDir) }))) return
-    const { failed } = await this.#firewall.configure(switchedOff(config))
-    for (const { part, error } of failed)
-      log.warn(`cannot remove what a former run left (${part}): ${error}`)
   }
 
   /** The agent runs even if this socket is unavailable. */

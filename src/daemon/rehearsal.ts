@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { rehearsedFirewall } from '../adapters/firewall/rehearsal.ts'
+import { programFirewall } from '../adapters/firewall/firewall.ts'
 import { listeningTransport } from '../adapters/libp2p/listener.ts'
 import { libp2pTransport } from '../adapters/libp2p/transport.ts'
 import { RehearsedKernel } from '../adapters/netlink/rehearsal.ts'
@@ -20,10 +20,7 @@ import {
   type CoreParts,
   coreConfig,
   firewallName,
-  markerIn,
   netlinkOptions,
-  noTunnel,
-  switchedOff,
   transportOptions,
 } from './wiring.ts'
 
@@ -68,10 +65,12 @@ export async function rehearse(
   const kernel: Kernel = new RehearsedKernel(netlinkOptions(config, keys.id), (line, isUndone) =>
     isUndone ? void commands.delete(line) : record(line, line),
   )
-  const firewall = rehearsedFirewall({
+  const firewall = programFirewall({
     name: firewallName(config),
-    marker: markerIn(config.stateDir),
-    record,
+    clock: systemClock,
+    // The first line names the table or chain, whose latest change replaces earlier ones.
+    write: async (words, input = '') =>
+      record([...words, input.split('\n')[0]].join(' '), commandText(words, input)),
   })
   const options = transportOptions(parts, agent, noTraffic())
   const transport = listeningTransport(
@@ -141,8 +140,6 @@ export async function rehearse(
     await transport.start(deliver)
     if (asks && config.seeds.length === 0) transport.seek(remembered(snapshot))
     discovery?.start(deliver)
-    if (!config.tunnel) await kernel.configureTunnel(noTunnel(config))
-    if (!config.firewall) await firewall.configure(switchedOff(config))
     deliver({ type: 'started' })
     while (!isOver()) await sleep(lookMs)
   } finally {
@@ -153,6 +150,9 @@ export async function rehearse(
   const heard = !asks ? 'not-asked' : metPeer ? 'peers' : 'nobody'
   return { view: agent.view(), heard, commands: [...commands.values()] }
 }
+
+const commandText = (words: readonly string[], input: string): string =>
+  input === '' ? words.join(' ') : `${words.join(' ')} <<'EOF'\n${input.trimEnd()}\nEOF`
 
 /** Enough to find a living one. */
 const rememberedMax = 16

@@ -1,15 +1,11 @@
-/** Prepares the settings for the core and the adapters, for the daemon and a dry run alike. */
-
-import { join } from 'node:path'
 import { seedAddresses } from '../adapters/libp2p/seeds.ts'
 import type { Libp2pOptions } from '../adapters/libp2p/session.ts'
 import type { NetlinkOptions } from '../adapters/netlink/kernel.ts'
-import { type Config, tunnelDevice } from '../config/config.ts'
+import type { Config } from '../config/config.ts'
 import { version } from '../config/version.ts'
 import type { Agent } from '../core/agent.ts'
 import type { AdmissionConfig, CoreConfig } from '../core/config.ts'
 import type { Snapshot } from '../core/effect.ts'
-import type { HostFirewall } from '../core/host/route.ts'
 import type { Traffic } from '../ports/traffic.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { type KeyPair, sealer } from '../wire/signature.ts'
@@ -72,20 +68,6 @@ export const transportOptions = (
 export const firewallName = ({ protocol }: Config): string =>
   protocol === 83 ? 'starling' : `starling-${protocol}`
 
-/** Removes what an earlier run left behind for settings that are now off. */
-export const switchedOff = ({ tunnel }: Config): HostFirewall => ({
-  masquerade: undefined,
-  opening: undefined,
-  ...(tunnel && { tunnel: 'as it is' }),
-})
-
-export const noTunnel = ({ protocol }: Config) => ({
-  name: tunnelDevice(protocol),
-  port: 0,
-  isWanted: false,
-  isOverIpv6: false,
-})
-
 export function coreConfig({ config, keys, snapshot, bootId, admission }: CoreParts): CoreConfig {
   return {
     admission,
@@ -112,8 +94,6 @@ export function coreConfig({ config, keys, snapshot, bootId, admission }: CorePa
     refusesUnclaimed: config.refusesUnclaimed,
   }
 }
-
-export const markerIn = (stateDir: string): string => join(stateDir, 'firewall')
 
 /** Leases and claims use the wall clock as of the start, so that later changes do not affect them. */
 export const wallOffsetMs = Date.now() - systemClock.now()

@@ -1,9 +1,9 @@
 /** Messages about the host: its uplink, kernel, bridge, forwarding, firewall and disk. */
 
 import type { UplinkLack } from '../core/event.ts'
-import type { FirewallPart } from '../core/host/route.ts'
 import { unreachable } from '../core/invariant.ts'
 import { listed } from '../core/listed.ts'
+import type { FirewallPart } from '../core/note.ts'
 import { type Description, error, info, type Messages, warn } from './message.ts'
 
 export const hostMessages = {
@@ -90,12 +90,15 @@ export const hostMessages = {
     fix: 'Remove what has the name (`ip link delete starling0`), or set another `--bridge`.',
   },
   'tunnel-failed': {
-    meaning: 'There is no interface for tunnels. This host reaches no hosts behind routers.',
+    meaning:
+      'The agent cannot set up the interface for tunnels. Without it, this host reaches no hosts behind routers.',
     examples: [{ code: 'tunnel-failed', error: 'cannot create starling-x: EEXIST' }],
     describe: ({ error }) =>
       warn(
-        `cannot reach hosts behind routers: ${error}`,
-        'fix the cause, or set another tunnelPort on all hosts; the agent tries again',
+        `cannot set up the tunnel to hosts behind routers: ${error}`,
+        /EEXIST|EADDRINUSE/.test(error)
+          ? 'free its UDP port, or set another tunnelPort on all hosts; the agent tries again'
+          : 'the agent tries again; dmesg may say more',
       ),
     check: '`ip -d link show type vxlan`; `modprobe vxlan`',
     fix: 'Another VXLAN interface may have the port. Give all hosts another `tunnelPort`.',
@@ -130,15 +133,41 @@ export const hostMessages = {
   },
   'firewall-failed': {
     meaning:
-      '`nft` or `iptables` is missing or fails, or [firewalld](firewall.md#firewalld) keeps its table to itself. Containers may not reach the outside, or one another.',
+      '`nft` or `iptables` is missing or fails, or [firewalld](firewall.md#firewalld) keeps its table to itself. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
     examples: [
-      { code: 'firewall-failed', part: 'masquerade', error: 'nft is not there' },
-      { code: 'firewall-failed', part: 'opening', error: 'iptables is not there' },
-      { code: 'firewall-failed', part: 'tunnel', error: 'nft is not there' },
+      {
+        code: 'firewall-failed',
+        part: 'masquerade',
+        error: 'nft is not there',
+        isProgramMissing: true,
+      },
+      {
+        code: 'firewall-failed',
+        part: 'opening',
+        error: 'iptables is not there',
+        isProgramMissing: true,
+      },
+      { code: 'firewall-failed', part: 'tunnel', error: 'nft did not end within 10 s' },
     ],
-    describe: ({ part, error }) => warn(`${unkept[part]}: ${error}`, firewallMends[part]),
+    describe: ({ part, error, isProgramMissing }) =>
+      warn(
+        `cannot update ${rules[part]}: ${error}`,
+        isProgramMissing
+          ? firewallMends[part]
+          : 'the agent tries again; nft list ruleset shows which rules are in force',
+      ),
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
-    fix: 'Install `nftables` and `iptables`, or start without the setting.',
+    fix: 'If the message says that a program is not there, install it or start without the setting. The agent tries again by itself.',
+  },
+  'sweep-failed': {
+    meaning:
+      'A feature is not in use, and the agent could not make sure that no earlier run left its rules or device.',
+    examples: [{ code: 'sweep-failed', resource: 'guard', error: 'nft did not end within 10 s' }],
+    describe: ({ resource, error }) =>
+      warn(
+        `cannot remove what an earlier run may have left (${resource}): ${error}`,
+        'the agent tries again',
+      ),
   },
   'firewall-restored': {
     meaning: 'Another process changed our part of the firewall. The agent put it back at once.',
@@ -149,7 +178,7 @@ export const hostMessages = {
     ],
     describe: ({ part }) =>
       warn(
-        `another process ${harms[part]}: put back`,
+        `another process ${part === 'opening' ? 'removed' : 'changed'} ${rules[part]}: put back`,
         'find what writes to the firewall: nft monitor',
       ),
   },
@@ -163,16 +192,18 @@ export const hostMessages = {
     describe: ({ subject, reason }) =>
       warn(
         `cannot store the ${subject}: ${reason}`,
-        'make the state directory writable, and free space on its filesystem',
+        /ENOSPC|EDQUOT|space|full/.test(reason)
+          ? 'free space on the filesystem of the state directory'
+          : 'make the state directory writable; dmesg shows errors of its disk',
       ),
     check: '`df /var/lib/starling`',
   },
 } satisfies Partial<Messages>
 
-const unkept: Readonly<Record<FirewallPart, string>> = {
-  masquerade: 'traffic of containers to the outside is not masqueraded',
-  opening: 'the firewall is not opened for containers',
-  tunnel: 'hosts behind routers are not reached, for nothing keeps strangers out of the tunnel',
+const rules: Readonly<Record<FirewallPart, string>> = {
+  masquerade: 'the rules that masquerade',
+  opening: 'the rule that opens the firewall',
+  tunnel: 'the rules that keep strangers out of the tunnel',
 }
 
 const firewallMends: Readonly<Record<FirewallPart, string>> = {
@@ -182,12 +213,6 @@ const firewallMends: Readonly<Record<FirewallPart, string>> = {
     'apt-get install iptables brings iptables, and the agent tries again; or start without --open-forward',
   tunnel:
     'apt-get install nftables brings nft, and the agent tries again; or start with --tunnel never',
-}
-
-const harms: Readonly<Record<FirewallPart, string>> = {
-  masquerade: 'changed the rules that masquerade',
-  opening: 'removed the rule that opens the firewall',
-  tunnel: 'changed the rules that keep strangers out of the tunnel',
 }
 
 function uplinkMissing(lack: UplinkLack): Description {

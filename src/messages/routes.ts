@@ -54,7 +54,8 @@ export const routeMessages = {
     fix: 'ENOMEM means memory or `net.ipv6.route.max_size`, EPERM the capability NET_ADMIN.',
   },
   'route-off-link': {
-    meaning: 'The next hop of the route is behind a router, and no tunnel leads there.',
+    meaning:
+      'The next hop of the route is behind a router, and no tunnel leads there, or nothing answers through it. A route that once worked stays.',
     examples: (['not-offered', 'silent', 'behind-nat'] as const).map((lack) => ({
       code: 'route-off-link',
       prefix,
@@ -65,7 +66,7 @@ export const routeMessages = {
     })),
     describe: ({ prefix, nextHop, lack, port }) =>
       warn(
-        `route ${prefix} is not installed: next hop ${nextHop} is not on-link${lackText(lack, port)}`,
+        `route ${prefix} ${lack === 'silent' || lack === 'behind-nat' ? 'does not work' : 'is not installed'}: next hop ${nextHop} is not on-link${lackText(lack, port)}`,
         lackMend(lack, port),
       ),
     check: '`ip route get 192.0.2.9` names a gateway',

@@ -1,6 +1,6 @@
 /** Manages starling's table and rule in the host's firewall. */
 
-import type { FirewallAnswer, HostFirewall } from '../core/host/route.ts'
+import type { FirewallResource, ResourceOutcome, ResourceRequest } from '../core/host/resources.ts'
 import type { Answer } from './answer.ts'
 
 export interface Firewall {
@@ -8,9 +8,9 @@ export interface Firewall {
    * Writes only differences, all at once. Changes nothing of other programs, except for one rule with a comment in one
    * of their chains. Never rejects.
    */
-  configure(wanted: HostFirewall): Answer<FirewallAnswer>
+  reconcile(request: ResourceRequest<FirewallResource>): Answer<ResourceOutcome>
   /**
-   * Calls back when another program changed what `configure` maintains, as far as that can be noticed. A burst of
+   * Calls back when another program changed what `reconcile` maintains, as far as that can be noticed. A burst of
    * changes leads to one call.
    */
   watch(changed: () => void): void

@@ -1,12 +1,10 @@
 /** The host's network stack. Adapters read, write and watch it, but make no decisions. */
 
 import type { Event, Uplink } from '../core/event.ts'
+import type { BridgeState, TunnelState } from '../core/host/resources.ts'
 import type {
-  BridgeAnswers,
   ForwardingAnswer,
-  HostAddress,
   KernelDump,
-  LinkAddress,
   NeighbourAnswers,
   NeighbourQuestion,
   NextHopAnswer,
@@ -56,22 +54,12 @@ export interface Kernel {
    * and `former` ones on any link, but no others. The bridge answers for `answers` on its link. Returns an error text,
    * or an empty one.
    */
-  configureBridge(bridge: {
-    readonly name: string
-    readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
-    readonly former: readonly LinkAddress[]
-    readonly answers: BridgeAnswers
-  }): Answer<string>
+  configureBridge(bridge: BridgeState): Answer<string>
   /**
    * Idempotent. Creates or removes the interface that wraps and unwraps packets. Returns an error text, or an empty
    * one.
    */
-  configureTunnel(tunnel: {
-    readonly name: string
-    readonly port: number
-    readonly isWanted: boolean
-    readonly isOverIpv6: boolean
-  }): Answer<string>
+  configureTunnel(tunnel: TunnelState | undefined): Answer<string>
   /** Switches on forwarding where it is off, globally and for each existing link in `links`. */
   checkForwarding(families: readonly (4 | 6)[], links: readonly string[]): Answer<ForwardingAnswer>
   forgetNeighbours(addresses: readonly Address[]): Answer<void>

@@ -2,6 +2,7 @@
 
 import type { CommandResult, Effect } from '../core/effect.ts'
 import type { Event } from '../core/event.ts'
+import type { ResourceOutcome, ResourceRequest } from '../core/host/resources.ts'
 import type { RouteChange } from '../core/host/route.ts'
 import { unreachable } from '../core/invariant.ts'
 import type { Address } from '../core/ip/address.ts'
@@ -25,7 +26,7 @@ export interface RunnerOptions {
   readonly containers: Containers
   /** Returns the gateways at which anybody answers. Takes seconds if one is silent. Never rejects. */
   readonly reach: (gateways: readonly Address[]) => Answer<readonly Address[]>
-  readonly firewall: Pick<Firewall, 'configure'>
+  readonly firewall: Pick<Firewall, 'reconcile'>
   readonly transport: Omit<Transport, 'start' | 'stop'>
   /** Absent if discovery is off. */
   readonly discovery?: Pick<Discovery, 'follow'>
@@ -58,7 +59,7 @@ export class EffectRunner {
   }
 
   #perform(effect: Effect): void {
-    const { kernel, transport, store, containers, firewall } = this.#options
+    const { kernel, transport, store, containers } = this.#options
     switch (effect.type) {
       case 'persist-own':
         return this.#write(store.persistOwn(effect.own), 'own-persisted')
@@ -141,23 +142,10 @@ export class EffectRunner {
         return this.#ask(
           kernel.locateUplink(effect.subnets),
           (uplink) => ({ type: 'uplink-located', uplink }),
-          (reason) => {
-            this.#options.deliver({ type: 'kernel-overrun', reason })
-            return { type: 'uplink-located', uplink: { ifindex: 0, name: '', nextHops: [] } }
-          },
+          unreadable,
         )
-      case 'configure-bridge':
-        return this.#askKernel(
-          () => kernel.configureBridge(effect),
-          (error) => ({ type: 'bridge-configured', error }),
-          (error) => ({ type: 'bridge-configured', error }),
-        )
-      case 'configure-tunnel':
-        return this.#askKernel(
-          () => kernel.configureTunnel(effect),
-          (error) => ({ type: 'tunnel-configured', error }),
-          (error) => ({ type: 'tunnel-configured', error }),
-        )
+      case 'reconcile':
+        return this.#reconcile(effect)
       case 'reach-gateways': {
         const { gateways } = effect
         return this.#ask(
@@ -166,22 +154,6 @@ export class EffectRunner {
           () => ({ type: 'gateways-reached', gateways, answering: [] }),
         )
       }
-      case 'check-forwarding':
-        return this.#askKernel(
-          () => kernel.checkForwarding(effect.families, effect.links),
-          (answer) => ({ type: 'forwarding-checked', answer }),
-          (error) => ({ type: 'forwarding-checked', answer: { restored: [], error } }),
-        )
-      case 'configure-firewall':
-        // nft takes its time, so kernel requests do not wait for it.
-        return this.#ask(
-          firewall.configure(effect.wanted),
-          (answer) => ({ type: 'firewall-configured', answer }),
-          (error) => ({
-            type: 'firewall-configured',
-            answer: { restored: [], failed: [{ part: 'masquerade', error }] },
-          }),
-        )
       case 'reply':
         return this.#options.reply(effect.id, effect.result)
       case 'note':
@@ -190,6 +162,30 @@ export class EffectRunner {
         return this.#options.stop(effect.exitCode)
       default:
         return unreachable(effect)
+    }
+  }
+
+  #reconcile(request: ResourceRequest): void {
+    const { kernel, firewall } = this.#options
+    const { resource, desired } = request
+    const answered = (outcome: ResourceOutcome): Event => ({
+      type: 'reconciled',
+      resource,
+      outcome,
+    })
+    const ended = (error: string): Event => answered({ error })
+    switch (resource) {
+      case 'bridge':
+        return this.#askKernel(() => kernel.configureBridge(desired), ended, ended)
+      case 'tunnel':
+        return this.#askKernel(() => kernel.configureTunnel(desired), ended, ended)
+      case 'forwarding': {
+        const { families, links } = desired
+        return this.#askKernel(() => kernel.checkForwarding(families, links), answered, ended)
+      }
+      default:
+        // nft takes its time, so kernel requests do not wait for it.
+        return this.#ask(firewall.reconcile(request), answered, ended)
     }
   }
 

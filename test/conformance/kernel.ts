@@ -162,10 +162,10 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
       const device = { name: 'starling-x', port: 4790, isOverIpv6: false }
       const indexOf = async () =>
         (await host.kernel.dump()).links.find(({ name, up }) => up && name === device.name)?.ifindex
-      assert.equal(await host.kernel.configureTunnel({ ...device, isWanted: true }), '')
+      assert.equal(await host.kernel.configureTunnel(device), '')
       const tunnel = await indexOf()
       assert.ok(tunnel)
-      assert.equal(await host.kernel.configureTunnel({ ...device, isWanted: true }), '')
+      assert.equal(await host.kernel.configureTunnel(device), '')
       assert.equal(await indexOf(), tunnel, 'it is left as it is')
       const ends = [
         {
@@ -204,7 +204,7 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
         assert.deepEqual(await routesTo(text), [{ ...key, target, owned: true }])
       }
       assert.deepEqual(await outcomes(remove('172.16.4.0/22')), ['done'])
-      assert.equal(await host.kernel.configureTunnel({ ...device, isWanted: false }), '')
+      assert.equal(await host.kernel.configureTunnel(undefined), '')
       assert.equal(await indexOf(), undefined)
       for (const { text } of ends) await noRouteTo(text)
     })

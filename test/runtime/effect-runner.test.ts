@@ -30,17 +30,16 @@ const apply: Effect = { type: 'apply-routes', changes: [change] }
 const question = { nextHop: addressOf('10.0.0.1'), ifindex: 0 }
 const lookUp: Effect = { type: 'look-up-next-hops', questions: [question] }
 const bridge: Effect = {
-  type: 'configure-bridge',
-  name: 'br0',
-  addresses: [],
-  former: [],
-  answers: noAnswers,
+  type: 'reconcile',
+  resource: 'bridge',
+  desired: { name: 'br0', addresses: [], former: [], answers: noAnswers },
 }
-const forwarding: Effect = { type: 'check-forwarding', families: [4], links: [] }
-const firewall: Effect = {
-  type: 'configure-firewall',
-  wanted: { masquerade: undefined, opening: undefined },
+const forwarding: Effect = {
+  type: 'reconcile',
+  resource: 'forwarding',
+  desired: { families: [4], links: [] },
 }
+const firewall: Effect = { type: 'reconcile', resource: 'guard', desired: undefined }
 const locate: Effect = { type: 'locate-uplink', subnets: [] }
 
 /** Ports that record requests, and answer when the test lets them. */
@@ -84,7 +83,7 @@ class Ports {
       replace: (changes) => this.#asked(`leases anew ${changes.length}`, undefined),
     }
     const firewall: Firewall = {
-      configure: () => this.#asked('firewall', { restored: [], failed: [] }),
+      reconcile: () => this.#asked('firewall', { error: '' }),
       watch: () => undefined,
       stop: () => Promise.resolve(),
     }
@@ -191,7 +190,7 @@ describe('the firewall', () => {
     assert.deepEqual(ports.types, ['routes-applied'])
     ports.answer('firewall')
     await quiet()
-    assert.deepEqual(ports.types, ['routes-applied', 'firewall-configured'])
+    assert.deepEqual(ports.types, ['routes-applied', 'reconciled'])
   })
 })
 
@@ -219,8 +218,8 @@ describe('kernel work', () => {
     assert.deepEqual(ports.types, [
       'routes-applied',
       'kernel-dumped',
-      'bridge-configured',
-      'forwarding-checked',
+      'reconciled',
+      'reconciled',
       'next-hops-looked-up',
     ])
   })
@@ -261,25 +260,14 @@ describe('kernel work', () => {
       ports.answer(what, new Error(`${what} failed`))
     }
     await quiet()
-    const found = new Map(ports.events.map((event) => [event.type, event]))
-    assert.deepEqual(found.get('routes-applied'), {
-      type: 'routes-applied',
-      results: [{ change, outcome: 'failed', error: 'apply failed' }],
-    })
-    assert.deepEqual(found.get('kernel-unreadable'), {
-      type: 'kernel-unreadable',
-      reason: 'dump failed',
-    })
-    assert.deepEqual(found.get('bridge-configured'), {
-      type: 'bridge-configured',
-      error: 'bridge failed',
-    })
-    assert.deepEqual(found.get('forwarding-checked'), {
-      type: 'forwarding-checked',
-      answer: { restored: [], error: 'forwarding failed' },
-    })
-    const located = found.get('uplink-located')
-    assert.deepEqual(located?.type === 'uplink-located' && located.uplink.nextHops, [])
+    assert.deepEqual(ports.events, [
+      { type: 'routes-applied', results: [{ change, outcome: 'failed', error: 'apply failed' }] },
+      { type: 'kernel-unreadable', reason: 'dump failed' },
+      { type: 'reconciled', resource: 'bridge', outcome: { error: 'bridge failed' } },
+      { type: 'reconciled', resource: 'forwarding', outcome: { error: 'forwarding failed' } },
+      // An uplink without addresses would make all other hosts drop their routes to this one.
+      { type: 'kernel-unreadable', reason: 'locate failed' },
+    ])
     ports.runner.perform([publish])
     assert.ok(ports.log.includes('publish'))
   })

@@ -165,9 +165,19 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     scenario: 'crash-restart',
     changes: one(
       'src/core/host/router.ts',
-      "this.#wanted.mode === 'held' ? 'held' : 'allowed'",
-      "this.#wanted.mode === 'held' ? 'allowed' : 'allowed'",
+      "isHeld ? 'held' : 'allowed'",
+      "isHeld ? 'allowed' : 'allowed'",
     ),
+  },
+  'a failed check counts as absence': {
+    checker: 'traffic',
+    scenario: 'ports-fail',
+    changes: one('src/core/host/reconciler.ts', "isAbsent ? 'absent' : 'unknown'", "'absent'"),
+  },
+  'routes are removed before the uplink is known': {
+    checker: 'traffic',
+    scenario: 'ports-fail',
+    changes: one('src/core/host/router.ts', "'active' && this.#uplink === undefined", "'held'"),
   },
   'everybody is wanted': {
     checker: 'few-connections',

@@ -94,6 +94,7 @@ const codes = Object.keys({
   'seed-unresolvable': true,
   'store-unwritable': true,
   'subnet-exhausted': true,
+  'sweep-failed': true,
   'token-used-twice': true,
   'trouble-over': true,
   'tunnel-failed': true,

@@ -3,7 +3,7 @@
  * one's addresses.
  */
 
-import type { TunnelGuard } from '../../core/host/route.ts'
+import type { TunnelGuard } from '../../core/host/resources.ts'
 import { bitsOf, type Family } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { TableContents } from './table.ts'

@@ -3,7 +3,7 @@
  * them.
  */
 
-import type { Opening } from '../../core/host/route.ts'
+import type { Opening } from '../../core/host/resources.ts'
 import { type Family, parseAddress } from '../../core/ip/address.ts'
 import type { Packet } from '../../core/paths/explain/lookup.ts'
 import { ownRulesOf } from './filter.ts'

@@ -1,23 +1,15 @@
 /** Finds out whether rules of an earlier run may still exist. */
 
-import { existsSync } from 'node:fs'
-import type { FirewallPart } from '../../core/host/route.ts'
+import type { FirewallResource } from '../../core/host/resources.ts'
 import { ownRulesOf } from './filter.ts'
 import { legacyTables } from './flavours.ts'
 import { openingChain } from './nft-opening.ts'
 import { attempt, ProgramError } from './program.ts'
 
-export interface FirewallNames {
-  readonly name: string
-  /** A file that exists as long as any of our rules may exist. */
-  readonly marker: string
-}
-
-/**
- * The file may be missing if rules were saved while an agent ran and restored at boot, so the kernel is asked as well.
- */
-export async function mayExist({ name, marker }: FirewallNames): Promise<boolean> {
-  return existsSync(marker) || (await isInLegacy()) || (await partsInNftables(name)).length > 0
+/** Asks the kernel, because rules also come back when another program restores a saved rule set. */
+export async function remainsOf(name: string): Promise<FirewallResource[]> {
+  const found = await inNftables(name)
+  return (await isInLegacy()) ? [...found, 'opening'] : found
 }
 
 export const guardName = (name: string): string => `${name}-tunnel`
@@ -29,10 +21,10 @@ async function isInLegacy(): Promise<boolean> {
 }
 
 /** Reads only the names of chains, which is fast even for a large firewall. */
-export async function partsInNftables(name: string): Promise<FirewallPart[]> {
-  const signs: readonly (readonly [FirewallPart, string])[] = [
+async function inNftables(name: string): Promise<FirewallResource[]> {
+  const signs: readonly (readonly [FirewallResource, string])[] = [
     ['masquerade', `table inet ${name} {`],
-    ['tunnel', `table inet ${guardName(name)} {`],
+    ['guard', `table inet ${guardName(name)} {`],
     ['opening', `chain ${ownRulesOf(name).chain} {`],
     ['opening', `chain ${openingChain(name)} {`],
   ]
@@ -41,8 +33,8 @@ export async function partsInNftables(name: string): Promise<FirewallPart[]> {
     const lines = new Set(stdout.split('\n').map((line) => line.trim()))
     return signs.flatMap(([part, line]) => (lines.has(line) ? [part] : []))
   } catch (thrown) {
-    if (!(thrown instanceof ProgramError)) throw thrown
+    if (!(thrown instanceof ProgramError && thrown.isAbsent)) throw thrown
     // iptables may be installed without nft.
-    return thrown.isAbsent ? ['opening'] : []
+    return ['opening']
   }
 }

@@ -1,5 +1,6 @@
 /** Keeps one nftables table in its wanted state. */
 
+import { reasonOf } from '../../ports/thrown.ts'
 import { attempt, complaint, ProgramError, run, type Write } from './program.ts'
 
 export type TableOutcome = 'as it was' | 'written' | 'restored'
@@ -16,6 +17,9 @@ export interface TableContents {
   readonly rules: readonly string[]
 }
 
+/** The table was seen to be missing or without its last rule, and could not be written. */
+export class AbsentTable extends Error {}
+
 export class KeptTable {
   readonly #name: string
   readonly #write: Write
@@ -27,7 +31,7 @@ export class KeptTable {
     this.#write = write
   }
 
-  /** Rejects with a ProgramError. */
+  /** Rejects with a ProgramError or an AbsentTable. */
   async keep(contents: TableContents): Promise<TableOutcome> {
     const before = this.#written
     const listing = await this.#list()
@@ -37,7 +41,13 @@ export class KeptTable {
     if (changes === '') return 'as it was'
     // If this fails, the next call writes the whole table.
     this.#written = undefined
-    await this.#write(['nft', '-f', '-'], changes || replacingTable(this.#name, contents))
+    await this.#write(['nft', '-f', '-'], changes || replacingTable(this.#name, contents)).catch(
+      (thrown) => {
+        // nft prints rules in its own words, but keeps their verdict.
+        const verdict = contents.rules.at(-1)?.split(' ').at(-1)
+        throw listing?.includes(` ${verdict}\n`) ? thrown : new AbsentTable(reasonOf(thrown))
+      },
+    )
     const stands = await this.#list()
     // If another program removes the table right now, the next call writes it again.
     this.#written = stands === undefined ? undefined : { contents, listing: stands }

@@ -4,7 +4,8 @@
  */
 
 import { createHash } from 'node:crypto'
-import type { BridgeAnswers, HostAddress, LinkAddress } from '../../core/host/route.ts'
+import type { BridgeState } from '../../core/host/resources.ts'
+import type { BridgeAnswers, HostAddress } from '../../core/host/route.ts'
 import { type Address, address as addressWith } from '../../core/ip/address.ts'
 import { overlaps, type Prefix, prefix } from '../../core/ip/prefix.ts'
 import { sysctlName } from '../../core/sysctl.ts'
@@ -13,7 +14,6 @@ import { writeAddress } from './address-message.ts'
 import type { BridgePorts } from './bridge-ports.ts'
 import { distrustPorts, ensure, kernelSettings } from './forwarding.ts'
 import { type LinkFacts, writeBridge, writeLinkChange } from './link-message.ts'
-import type { MessageWriter } from './message.ts'
 import {
   type ProxiedNeighbour,
   writeNeighbourRequest,
@@ -23,16 +23,8 @@ import {
 } from './neighbour-message.ts'
 import type { KernelAddress, Reader } from './reader.ts'
 import { writeLearnedRemoval } from './route-message.ts'
-import { failureOf, NetlinkError, type RequestSocket } from './socket.ts'
+import { NetlinkError, type RequestSocket } from './socket.ts'
 import { isLanBridge } from './uplink.ts'
-
-export interface WantedBridge {
-  readonly name: string
-  readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
-  /** Addresses that this agent had added on any link. */
-  readonly former: readonly LinkAddress[]
-  readonly answers: BridgeAnswers
-}
 
 type Addressed = Omit<HostAddress, 'ifindex'>
 
@@ -64,7 +56,7 @@ export class BridgeKeeper {
   }
 
   /** Returns an error text, or an empty one. */
-  async configure(wanted: WantedBridge): Promise<string> {
+  async configure(wanted: BridgeState): Promise<string> {
     try {
       const links = await this.#reader.links()
       const found = links.find(({ name }) => name === wanted.name)
@@ -81,7 +73,7 @@ export class BridgeKeeper {
       if (!isLanBridge(bridge, links)) await this.#isolate(bridge)
       const { ifindex } = bridge
       if (!bridge.up) {
-        await this.#perform(`cannot set ${wanted.name} up`, (writer, seq) =>
+        await this.#socket.perform(`cannot set ${wanted.name} up`, (writer, seq) =>
           writeLinkChange(writer, { up: true }, { ifindex, seq }),
         )
       }
@@ -114,7 +106,7 @@ export class BridgeKeeper {
   }
 
   async #create(name: string): Promise<LinkFacts> {
-    await this.#perform(`cannot create bridge ${name}`, (writer, seq) =>
+    await this.#socket.perform(`cannot create bridge ${name}`, (writer, seq) =>
       writeBridge(writer, { name, mac: macOf(this.#marks.node), seq }),
     )
     const bridge = (await this.#reader.links()).find((link) => link.name === name)
@@ -127,7 +119,7 @@ export class BridgeKeeper {
   async #isolate({ ifindex, name, mac }: LinkFacts): Promise<void> {
     if (await distrustPorts(name, kernelSettings)) await this.#forgetLearned(ifindex)
     if (this.#fixed === ifindex) return
-    await this.#perform(`cannot fix the hardware address of ${name}`, (writer, seq) =>
+    await this.#socket.perform(`cannot fix the hardware address of ${name}`, (writer, seq) =>
       writeLinkChange(writer, { mac }, { ifindex, seq }),
     )
     this.#fixed = ifindex
@@ -140,8 +132,9 @@ export class BridgeKeeper {
     }
     for (const route of await this.#reader.learned()) {
       if (route.ifindex !== ifindex) continue
-      await this.#perform('cannot remove a route that a container advertised', (writer, seq) =>
-        writeLearnedRemoval(writer, route, seq),
+      await this.#socket.perform(
+        'cannot remove a route that a container advertised',
+        (writer, seq) => writeLearnedRemoval(writer, route, seq),
       )
     }
   }
@@ -152,7 +145,7 @@ export class BridgeKeeper {
     if (loose.length === 0) return
     for (const { ifindex, name, master: other } of await this.#reader.links()) {
       if (other !== 0 || !loose.includes(ifindex)) continue
-      await this.#perform(`cannot attach ${name}`, (writer, seq) =>
+      await this.#socket.perform(`cannot attach ${name}`, (writer, seq) =>
         writeLinkChange(writer, { master }, { ifindex, seq }),
       )
     }
@@ -164,7 +157,7 @@ export class BridgeKeeper {
    * addresses come first, because a link that loses its last IPv4 address also loses all its routes. In the same subnet,
    * however, a second address would be secondary to the first and disappear with it.
    */
-  async #readdress(wanted: WantedBridge, links: readonly LinkFacts[], ifindex = 0): Promise<void> {
+  async #readdress(wanted: BridgeState, links: readonly LinkFacts[], ifindex = 0): Promise<void> {
     const addresses = await this.#reader.addresses()
     const obsolete = obsoleteAddresses(wanted, { addresses, links }, this.#marks.protocol)
     const isHeld = (each: Addressed) =>
@@ -183,15 +176,17 @@ export class BridgeKeeper {
     ifindex: number,
     { address, length }: Addressed,
   ): Promise<void> {
-    return this.#perform(`cannot ${action} address ${address.text}/${length}`, (writer, seq) =>
-      writeAddress(writer, action, {
-        family: address.family,
-        value: address.value,
-        length,
-        ifindex,
-        protocol: this.#marks.protocol,
-        seq,
-      }),
+    return this.#socket.perform(
+      `cannot ${action} address ${address.text}/${length}`,
+      (writer, seq) =>
+        writeAddress(writer, action, {
+          family: address.family,
+          value: address.value,
+          length,
+          ifindex,
+          protocol: this.#marks.protocol,
+          seq,
+        }),
     )
   }
 
@@ -203,7 +198,7 @@ export class BridgeKeeper {
     const isWanted = arp || neighbours.length > 0
     if (!isWanted && !this.#answers && !afresh) return
     this.#answers = isWanted
-    await this.#perform(`cannot set proxy ARP on ${name}`, (writer, seq) =>
+    await this.#socket.perform(`cannot set proxy ARP on ${name}`, (writer, seq) =>
       writeProxyArp(writer, { ifindex, on: arp, seq }),
     )
     if (neighbours.length > 0) await switchOnProxies(name)
@@ -211,13 +206,13 @@ export class BridgeKeeper {
       ...(arp ? [4 as const] : []),
       ...(neighbours.length > 0 ? [6 as const] : []),
     ]) {
-      await this.#perform(`cannot set the delay of proxies on ${name}`, (writer, seq) =>
+      await this.#socket.perform(`cannot set the delay of proxies on ${name}`, (writer, seq) =>
         writePromptProxy(writer, { family, ifindex, seq }),
       )
     }
     const held = (await this.#reader.proxied()).filter((one) => one.ifindex === ifindex)
     const write = (action: 'add' | 'remove', address: Address) =>
-      this.#perform(`cannot ${action} the proxy of ${address.text}`, (writer, seq) =>
+      this.#socket.perform(`cannot ${action} the proxy of ${address.text}`, (writer, seq) =>
         writeProxiedNeighbour(writer, action, {
           address,
           ifindex,
@@ -228,17 +223,6 @@ export class BridgeKeeper {
     const { add, remove } = proxyChanges(held, neighbours, this.#marks.protocol)
     for (const address of remove) await write('remove', address)
     for (const address of add) await write('add', address)
-  }
-
-  async #perform(
-    failing: string,
-    write: (writer: MessageWriter, seq: number) => void,
-  ): Promise<void> {
-    let failure: string | undefined
-    await this.#socket.ask(1, write, (message) => {
-      failure = failureOf(message)
-    })
-    if (failure !== undefined) throw new NetlinkError(failure, failing)
   }
 }
 
@@ -272,7 +256,7 @@ function macOf(node: string): Uint8Array {
 
 /** Returns addresses that this agent added anywhere and no longer needs. Never includes another program's. */
 export function obsoleteAddresses(
-  { name, addresses, former }: WantedBridge,
+  { name, addresses, former }: BridgeState,
   held: { readonly addresses: readonly KernelAddress[]; readonly links: readonly LinkFacts[] },
   ours: number,
 ): readonly KernelAddress[] {

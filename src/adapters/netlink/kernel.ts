@@ -1,6 +1,7 @@
 /** Implements the Kernel port with rtnetlink. */
 
 import { keyText } from '../../core/host/kernel-routes.ts'
+import { tunnelDevice } from '../../core/host/resources.ts'
 import type {
   HostAddress,
   KernelChange,
@@ -131,7 +132,11 @@ export class NetlinkKernel implements Kernel {
   configureBridge: Kernel['configureBridge'] = (bridge) => this.#bridges.configure(bridge)
 
   configureTunnel: Kernel['configureTunnel'] = (tunnel) =>
-    configureTunnel({ socket: this.#socket, reader: this.#reader, uplink: this.#located }, tunnel)
+    configureTunnel(
+      { socket: this.#socket, reader: this.#reader, uplink: this.#located },
+      tunnelDevice(this.#scope.protocol),
+      tunnel,
+    )
 
   checkForwarding: Kernel['checkForwarding'] = (families, links) => {
     const uplinks = async () => uplinkNames(await this.#reader.links(), this.#located)

@@ -1,6 +1,8 @@
 /** A Kernel port for dry runs, which reads the real kernel and records writes as commands of iproute2. */
 
 import { keyText } from '../../core/host/kernel-routes.ts'
+import type { BridgeState, TunnelState } from '../../core/host/resources.ts'
+import { tunnelDevice } from '../../core/host/resources.ts'
 import type {
   HostAddress,
   KernelDump,
@@ -15,7 +17,7 @@ import { routeText } from '../../core/host/route-states.ts'
 import { sysctlName } from '../../core/sysctl.ts'
 import type { Kernel } from '../../ports/kernel.ts'
 import { unlessAbsent } from '../../ports/thrown.ts'
-import { isSameAddress, obsoleteAddresses, proxyChanges, type WantedBridge } from './bridge.ts'
+import { isSameAddress, obsoleteAddresses, proxyChanges } from './bridge.ts'
 import {
   checkForwarding,
   distrustPorts,
@@ -28,7 +30,6 @@ import { hostAddressOf, type NetlinkOptions } from './kernel.ts'
 import { Reader } from './reader.ts'
 import { byteScope, ScopeFilter } from './scope.ts'
 import { RequestSocket } from './socket.ts'
-import type { WantedTunnel } from './tunnel.ts'
 import { isLanBridge, locateUplink, uplinkNames } from './uplink.ts'
 
 /** The kernel's limit on one part of a dump. */
@@ -127,7 +128,7 @@ export class RehearsedKernel implements Kernel {
     return located
   }
 
-  async configureBridge(wanted: WantedBridge): Promise<string> {
+  async configureBridge(wanted: BridgeState): Promise<string> {
     const { name, addresses, answers } = wanted
     const { protocol } = this.#options.scope
     const links = await this.#reader.links()
@@ -171,14 +172,15 @@ export class RehearsedKernel implements Kernel {
     return ''
   }
 
-  async configureTunnel({ name, port, isWanted }: WantedTunnel): Promise<string> {
+  async configureTunnel(wanted: TunnelState | undefined): Promise<string> {
+    const name = tunnelDevice(this.#options.scope.protocol)
     const isThere = (await this.dump()).links.some((link) => link.name === name)
-    if (isWanted && !isThere) {
+    if (wanted && !isThere) {
       this.#tunnel = { ifindex: tunnelIndex, name, up: true, carrier: true }
-      this.#record(`ip link add ${name} type vxlan dstport ${port} external gpe`)
+      this.#record(`ip link add ${name} type vxlan dstport ${wanted.port} external gpe`)
       this.#record(`ip link set ${name} up`)
     }
-    if (!isWanted && isThere) this.#record(`ip link del ${name}`)
+    if (!wanted && isThere) this.#record(`ip link del ${name}`)
     return ''
   }
 

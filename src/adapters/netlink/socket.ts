@@ -61,6 +61,18 @@ export class RequestSocket {
     this.port = this.#socket.address().port
   }
 
+  /** Sends one request. If the kernel refuses it, rejects with a NetlinkError that says `failing`. */
+  async perform(
+    failing: string,
+    write: (writer: MessageWriter, seq: number) => void,
+  ): Promise<void> {
+    let failure: string | undefined
+    await this.ask(1, write, (message) => {
+      failure = failureOf(message)
+    })
+    if (failure !== undefined) throw new NetlinkError(failure, failing)
+  }
+
   /** Never changes, even if the socket is opened again, because notifications of our own writes contain it. */
   readonly port: number
 

@@ -18,7 +18,7 @@ const sizeMax = 4_096n
 export class Unleased {
   readonly #context: Context
   readonly #ipam: Ipam
-  #subnets: readonly Prefix[] = []
+  subnets: readonly Prefix[] = []
   #open: { readonly address: Address; readonly from: Address }[] = []
   #found: Address[] = []
 
@@ -29,7 +29,7 @@ export class Unleased {
 
   /** While the search runs, no address is granted and the bridge keeps its addresses. */
   get isLooking(): boolean {
-    return this.#subnets.length > 0
+    return this.subnets.length > 0
   }
 
   /** Starts the search in the subnets that containers may still use on the bridge. */
@@ -39,7 +39,7 @@ export class Unleased {
       (subnet) => subnet.family === 4 && usableAddresses(subnet) <= sizeMax,
     )
     if (small.length === 0 || this.isLooking || this.#ipam.isUnreadable) return
-    this.#subnets = small
+    this.subnets = small
     this.#open = small.flatMap((subnet) => this.#unknownIn(subnet))
     const prefixes = small.map(({ text }) => text)
     this.#context.report('unleased', { code: 'leases-sought', prefixes })
@@ -54,10 +54,10 @@ export class Unleased {
     if (this.#open.length > 0) return this.#ask()
     const found = this.#found.splice(0)
     if (found.length > 0) {
-      this.#ipam.rebuild(found, this.#subnets)
+      this.#ipam.rebuild(found, this.subnets)
       this.#context.note({ code: 'leases-found', addresses: found.length })
     }
-    this.#subnets = []
+    this.subnets = []
     this.#context.report('unleased')
     this.#context.wake('subnets', 'leases', 'host')
   }

@@ -1,4 +1,4 @@
-/** Stores what must survive a restart, and delays effects until that is on the disk. */
+/** Stores what must survive a restart, and delays replies until that is on the disk. */
 
 import type { Context } from '../context.ts'
 import type { Effect, OwnState } from '../effect.ts'
@@ -11,8 +11,10 @@ const againMs = 5_000
 interface Held {
   readonly revision: number
   readonly since: Millis
-  readonly effect: Effect
+  readonly reply: Reply
 }
+
+type Reply = Extract<Effect, { type: 'reply' }>
 
 export class OwnStore {
   readonly #context: Context
@@ -44,12 +46,11 @@ export class OwnStore {
     this.#context.wake('own-state')
   }
 
-  /** Emits the effect once all changes made so far are on the disk. */
-  emitOnceStored(effect: Effect): void {
-    if (this.isStored) return this.#context.emit(effect)
-    const { now } = this.#context
-    this.#held.push({ revision: this.#revision, since: now, effect })
-    if (effect.type === 'reply') this.#context.dueIn('own-state', patienceMs)
+  /** Emits the reply once all changes made so far are on the disk. */
+  emitOnceStored(reply: Reply): void {
+    if (this.isStored) return this.#context.emit(reply)
+    this.#held.push({ revision: this.#revision, since: this.#context.now, reply })
+    this.#context.dueIn('own-state', patienceMs)
   }
 
   flush(): void {
@@ -73,7 +74,7 @@ export class OwnStore {
     this.#storedRevision = written.revision
     const ready = this.#held.filter(({ revision }) => revision <= written.revision)
     this.#held = this.#held.filter(({ revision }) => revision > written.revision)
-    for (const { effect } of ready) this.#context.emit(effect)
+    for (const { reply } of ready) this.#context.emit(reply)
     this.#context.wake('own-state')
   }
 
@@ -83,9 +84,7 @@ export class OwnStore {
     const error = 'the disk does not answer'
     this.#tell(error)
     this.#failReplies(error, this.#context.now - patienceMs)
-    if (this.#held.some(({ effect }) => effect.type === 'reply')) {
-      this.#context.dueIn('own-state', patienceMs)
-    }
+    if (this.#held.length > 0) this.#context.dueIn('own-state', patienceMs)
   }
 
   #tell(reason: string): void {
@@ -97,11 +96,10 @@ export class OwnStore {
    * Answers callers that have waited too long with an error. Their changes have been made and will still be written.
    */
   #failReplies(error: string, since: Millis): void {
-    const isLate = (held: Held) => held.effect.type === 'reply' && held.since <= since
-    for (const { effect } of this.#held.filter(isLate)) {
-      if (effect.type !== 'reply') continue
+    const isLate = (held: Held) => held.since <= since
+    for (const { reply } of this.#held.filter(isLate)) {
       const message = `it is done, but may be forgotten at a restart, because the state directory cannot be written: ${error}`
-      this.#context.emit({ ...effect, result: { ok: false, code: 'unwritable', message } })
+      this.#context.emit({ ...reply, result: { ok: false, code: 'unwritable', message } })
     }
     this.#held = this.#held.filter((held) => !isLate(held))
   }

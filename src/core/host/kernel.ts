@@ -1,33 +1,29 @@
 /** Reads this host's kernel, checks it when something makes it doubtful, and keeps it as the cluster requires. */
 
+import type { Backoff } from '../backoff.ts'
+import { backoffMs } from '../backoff.ts'
 import type { Claimant } from '../cluster/claimant.ts'
 import type { OwnRecord } from '../cluster/own-record.ts'
 import type { OwnStore } from '../cluster/own-state.ts'
 import { recordIn } from '../cluster/record.ts'
 import type { RecordChange } from '../cluster/record-map.ts'
 import type { Context } from '../context.ts'
+import { isEqual } from '../equal.ts'
 import type { Event } from '../event.ts'
 import { unreachable } from '../invariant.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Millis } from '../rng.ts'
 import { Bridge } from './bridge.ts'
 import { Doubts } from './doubts.ts'
-import type { FirewallSituation } from './firewall.ts'
-import { Firewall } from './firewall.ts'
-import type {
-  BridgeAnswers,
-  ForwardingAnswer,
-  KernelChange,
-  KernelDump,
-  LinkAddress,
-  RouteResult,
-} from './route.ts'
+import { guardResource, masqueradeResource, openingResource } from './firewall.ts'
+import { ForwardingSwitch } from './forwarding.ts'
+import { Reconciler } from './reconciler.ts'
+import type { BridgeAnswers, KernelChange, KernelDump, LinkAddress, RouteResult } from './route.ts'
 import { Router, type RouterWorld } from './router.ts'
+import { tunnelResource } from './tunnel-device.ts'
 
-const retryMsMin = 1_000
-const retryMsMax = 60_000
-/** Nothing signals when forwarding can be switched on again, for example after a shortage of open files. */
-const forwardingRetryMsMax = 8_000
+const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
+const firewallResources = ['masquerade', 'opening', 'guard'] as const
 /** Number of changes to assume when notifications were lost. More than a quiet kernel has. */
 const lostChanges = 1_000
 
@@ -35,7 +31,6 @@ export interface HostWorld extends RouterWorld {
   readonly own: OwnRecord
   readonly store: OwnStore
   readonly claimant: Claimant
-  isSearching(): boolean
 }
 
 export class HostKernel {
@@ -44,15 +39,14 @@ export class HostKernel {
   readonly #world: HostWorld
   readonly #doubts: Doubts
   readonly #bridge: Bridge
-  readonly #firewall: Firewall
+  readonly #forwarding: ForwardingSwitch
+  readonly #reconciler: Reconciler
   /** The revision of `reachable` that the firewall knows. */
   #reachableRevision = 0
   #subnets: readonly Prefix[] = []
   /** Lost subnets whose addresses containers still use. */
   #kept: readonly Prefix[] = []
-  #forwards = false
-  #retryMs = retryMsMin
-  #forwardingRetryMs = retryMsMin
+  #failedWrites = 0
   #excludedAt: Millis = Number.NEGATIVE_INFINITY
 
   constructor(context: Context, world: HostWorld) {
@@ -61,26 +55,33 @@ export class HostKernel {
     this.#doubts = new Doubts(context)
     this.router = new Router(context, world, this.#doubts)
     this.#bridge = new Bridge(context, world.store, this.router.host)
-    this.#firewall = new Firewall(context)
+    this.#forwarding = new ForwardingSwitch(context)
+    const { router } = this
+    const subnets = () => [...this.#subnets, ...this.#kept]
+    this.#reconciler = new Reconciler(context, {
+      bridge: this.#bridge,
+      forwarding: this.#forwarding,
+      masquerade: masqueradeResource(context, { router, subnets, extras: () => world.own.extras }),
+      opening: openingResource(context, router),
+      guard: guardResource(context, router),
+      tunnel: tunnelResource(context, router),
+    })
   }
 
   /** True if the kernel has and uses exactly the wanted routes. A confirmed subnet counts only once it is served. */
   get isEqual(): boolean {
     const isServed = this.#subnets.length === this.#world.claimant.confirmed.length
-    return isServed && this.router.kernelEqual && this.#bridge.settled
+    return isServed && this.router.kernelEqual && this.isBridgeSettled
   }
 
   /** Nothing is due or in progress, or it has failed. */
   get isSettled(): boolean {
-    const { router } = this
-    return (
-      this.#isKnown && router.settled && router.tunnels.device.isSettled && this.#firewall.settled
-    )
+    return this.#isKnown && this.router.settled && this.#reconciler.isSettled
   }
 
   /** True if the bridge is as it should be. After the node has left, it must be gone. */
   get isBridgeSettled(): boolean {
-    return this.#bridge.settled
+    return this.#reconciler.isMet('bridge')
   }
 
   get gateways(): readonly LinkAddress[] {
@@ -101,7 +102,8 @@ export class HostKernel {
   /** Called for a periodic full check and to retry failed writes. */
   resync(): void {
     this.router.wantDump()
-    this.router.tunnels.device.recheck()
+    // The MTU of the uplink may have changed.
+    if (this.#reconciler.isDesired('tunnel')) this.#reconciler.markDirty('tunnel')
     this.#doubtAll(1)
     this.#context.dueIn('kernel', this.#context.config.timing.resyncMs)
   }
@@ -135,7 +137,7 @@ export class HostKernel {
   changed({ node, before, after }: RecordChange): void {
     if (node === this.#context.config.self) {
       const [was = [], is = []] = [before, after].map((entry) => recordIn(entry)?.extras)
-      if (is.length > 0 && textOf(is) !== textOf(was)) this.checkForwarding()
+      if (is.length > 0 && textOf(is) !== textOf(was)) this.#checkForwarding()
       // The firewall admits packets to announced prefixes.
       return this.#context.wake('host')
     }
@@ -148,10 +150,13 @@ export class HostKernel {
     this.#context.wake('kernel')
   }
 
-  serve(subnets: readonly Prefix[]): void {
-    if (textOf(subnets) === textOf(this.#subnets)) return
+  /** `searched`: the subnets in which the agent looks for containers without a lease. */
+  serve({ subnets, searched }: Record<'subnets' | 'searched', readonly Prefix[]>): void {
+    if (textOf(subnets) === textOf(this.#subnets) && isEqual(searched, this.#bridge.searched))
+      return
     this.#subnets = subnets
-    this.#bridge.subnets = subnets
+    this.#bridge.searched = searched
+    this.#bridge.serve({ subnets, kept: this.#kept })
     this.look()
   }
 
@@ -161,8 +166,8 @@ export class HostKernel {
    */
   keep(subnets: readonly Prefix[], answers: BridgeAnswers): void {
     this.#kept = subnets
-    this.#bridge.kept = subnets
-    this.#bridge.answers = answers
+    this.#bridge.serve({ subnets: this.#subnets, kept: subnets })
+    this.#bridge.answerFor(answers)
     this.look()
   }
 
@@ -176,14 +181,12 @@ export class HostKernel {
     this.#context.emit({ type: 'locate-uplink', subnets })
   }
 
-  /** The host's settings stay as they are until it has to forward packets for others. */
-  checkForwarding(): void {
+  #checkForwarding(): void {
     const { claimant, own } = this.#world
     if (claimant.confirmed.length === 0 && own.extras.length === 0) return
     this.#doubts.settle('forwarding')
-    const families = this.#context.config.pools.map(({ prefix }) => prefix.family)
-    const links = this.router.passages
-    this.#context.emit({ type: 'check-forwarding', families, links })
+    this.#forwarding.links = this.router.passages
+    this.#reconciler.markDirty('forwarding')
   }
 
   // Handles notifications and answers of the kernel and the firewall.
@@ -196,7 +199,7 @@ export class HostKernel {
       case 'kernel-unreadable':
         this.router.dumpFailed()
         this.#context.report('kernel', { code: 'kernel-unreadable', reason: event.reason })
-        return this.#context.dueIn('kernel', retryMsMin)
+        return this.#context.dueIn('kernel', writeBackoff.minMs)
       case 'kernel-changed':
         return this.#changedByOthers(event.changes)
       case 'kernel-overrun':
@@ -208,21 +211,15 @@ export class HostKernel {
         return this.router.lookedUp(event.answers)
       case 'usage-looked-up':
         return this.router.used(event.answers)
-      case 'bridge-configured':
-        this.#bridge.configured(event.error)
-        this.checkForwarding()
-        // Only a dump shows the result.
-        return this.router.wantDump()
-      case 'firewall-configured':
-        return this.#firewall.configured(event.answer)
+      case 'reconciled':
+        if (this.#reconciler.answered(event.resource, event.outcome)) this.router.wantDump()
+        if (event.resource === 'bridge') this.#checkForwarding()
+        return
       case 'firewall-changed':
-        return this.#firewall.changed()
-      case 'forwarding-checked':
-        return this.#forwardingChecked(event.answer)
-      case 'tunnel-configured':
-        this.router.tunnels.device.configured(event.error)
-        // Only a dump shows the result.
-        return this.router.wantDump()
+        // A saved rule set that is restored may also bring back parts that are off.
+        if (!firewallResources.some((name) => this.#reconciler.isDesired(name))) return
+        for (const name of firewallResources) this.#reconciler.markDirty(name)
+        return
       case 'gateways-reached':
         return this.router.gatewaysReached(event.gateways, event.answering)
       default:
@@ -239,18 +236,15 @@ export class HostKernel {
     const { firewall } = this.#context.config
     if (!firewall || reachableRevision === this.#reachableRevision) return
     this.#reachableRevision = reachableRevision
-    this.#firewall.flush(this.#firewallSituation())
+    this.#context.wake('host')
   }
 
   /** Keeps the bridge and the firewall up to date, and checks doubtful assumptions. */
   flushHost(): void {
     if (!this.#isKnown) return
     this.#askDoubted()
-    // While containers without a lease are being searched for, the bridge must keep its addresses.
-    const isLooking = this.#world.isSearching() && this.#context.phase !== 'left'
-    if (!isLooking) this.#bridge.flush()
-    this.#firewall.flush(this.#firewallSituation())
-    if (this.#context.isInSync) this.router.flushTunnels(this.#firewall.guardsTunnel)
+    this.#reconciler.flush()
+    if (this.#context.isInSync) this.router.flushTunnels()
   }
 
   /** Wakes up all parts that depend on the kernel. */
@@ -263,7 +257,8 @@ export class HostKernel {
     this.router.dumped(dump)
     this.#doubts.settle('fib')
     this.#doubts.raise('dumped')
-    this.#bridge.read()
+    this.#bridge.dumped()
+    this.#reconciler.dumped()
     this.#context.report('kernel')
     this.#context.markMet('kernel')
     if (isFirst) {
@@ -278,17 +273,14 @@ export class HostKernel {
   #applied(results: readonly RouteResult[]): void {
     this.router.applied(results)
     if (results.some(({ outcome }) => outcome === 'failed' || outcome === 'forbidden')) {
-      this.#context.dueIn('kernel', this.#retryMs)
-      this.#retryMs = Math.min(this.#retryMs * 2, retryMsMax)
-    } else if (results.length > 0) this.#retryMs = retryMsMin
+      this.#failedWrites += 1
+      this.#context.dueIn('kernel', backoffMs(writeBackoff, this.#failedWrites))
+    } else if (results.length > 0) this.#failedWrites = 0
   }
 
   #changedByOthers(changes: readonly KernelChange[]): void {
     const { config, now } = this.#context
-    for (const change of changes) {
-      if (change.type === 'port-left') this.#bridge.portLeft(change)
-      if (change.type === 'link-removed') this.#bridge.linkRemoved(change.ifindex)
-    }
+    for (const change of changes) this.#bridge.changed(change)
     this.router.changed(changes)
     if (this.#context.isDue('exclusions')) return
     if (!changes.some((change) => this.#maySurround(change))) return
@@ -309,7 +301,7 @@ export class HostKernel {
     if (doubted.length > 0) this.#context.wake('kernel')
     for (const belief of doubted) {
       if (belief === 'uplink') this.locateUplink()
-      else if (belief === 'forwarding') this.checkForwarding()
+      else if (belief === 'forwarding') this.#checkForwarding()
       else this.router.ask(belief)
       if (belief === 'usage') this.router.askUsage()
     }
@@ -319,38 +311,6 @@ export class HostKernel {
     this.#doubts.raise('unknown', changes)
     this.look()
   }
-
-  /** Reports forwarding that this agent had to switch on again. */
-  #forwardingChecked({ restored, error }: ForwardingAnswer): void {
-    if (restored.length > 0) {
-      const how = this.#forwards ? 'again' : 'first'
-      this.#context.note({ code: 'forwarding-restored', settings: restored, how })
-    }
-    this.#forwards = true
-    if (!error) {
-      this.#forwardingRetryMs = retryMsMin
-      return this.#context.report('forwarding')
-    }
-    this.#context.report('forwarding', { code: 'forwarding-off', error })
-    this.#context.dueIn('forwarding', this.#forwardingRetryMs)
-    this.#forwardingRetryMs = Math.min(this.#forwardingRetryMs * 2, forwardingRetryMsMax)
-  }
-
-  #firewallSituation(): FirewallSituation {
-    const { router } = this
-    const { phase, isInSync } = this.#context
-    const isGone = phase === 'purged' || phase === 'left'
-    return {
-      mode: isGone ? 'gone' : isInSync ? 'active' : 'held',
-      subnets: this.#kept.length === 0 ? this.#subnets : [...this.#subnets, ...this.#kept],
-      extras: this.#world.own.extras,
-      revision: router.reachableRevision,
-      reachable: () => router.reachable,
-      tunnelRevision: router.tunnels.revision,
-      tunnel: () => router.guard(isGone),
-      isLocal: (prefix) => router.locals.touches(prefix),
-    }
-  }
 }
 
 export type KernelReport = Extract<
@@ -358,13 +318,11 @@ export type KernelReport = Extract<
   {
     type:
       | `kernel-${string}`
-      | `firewall-${string}`
+      | 'firewall-changed'
       | 'routes-applied'
       | 'next-hops-looked-up'
       | 'usage-looked-up'
-      | 'bridge-configured'
-      | 'forwarding-checked'
-      | 'tunnel-configured'
+      | 'reconciled'
       | 'gateways-reached'
   }
 >

@@ -19,7 +19,6 @@ import { Host, LocalNetworks } from './networks.ts'
 import type { Selected } from './rib.ts'
 import { Rib, type RouterMode, WantedFib } from './rib.ts'
 import type {
-  HostFirewall,
   KernelChange,
   KernelDump,
   KernelRoute,
@@ -66,7 +65,8 @@ export class Router {
   }
   readonly #dirty = new Map<string, RouteKey>()
   readonly #unreported = new Set<string>()
-  #uplink = 0
+  /** Undefined until the kernel has said which interface it is. */
+  #uplink: number | undefined
   #reachableRevision = 0
   /** Keys of routes that the kernel did not use, as if they did not exist. */
   readonly #missed = new Set<string>()
@@ -124,6 +124,7 @@ export class Router {
 
   /** Sets where tunnels start, and the link of link-local next hops without an IPv4 next hop beside them. */
   set uplink({ ifindex, nextHops }: Uplink) {
+    if (this.#uplink === undefined) this.#markOwned()
     this.#uplink = ifindex
     this.#nextHops.uplink = ifindex
     if (this.tunnels.relocate(nextHops)) this.#reselectAll()
@@ -151,7 +152,7 @@ export class Router {
     if (this.#config.bridge && this.host.linkNamed(this.#config.bridge)) {
       names.push(this.#config.bridge)
     }
-    const { link } = this.tunnels.device
+    const { link } = this.tunnels
     names.push(link?.up ? link.name : undefined)
     return [...new Set(names.filter((name) => name !== undefined))].sort()
   }
@@ -317,14 +318,14 @@ export class Router {
     for (const prefix of this.tunnels.reached(asked, answering)) this.#touch(prefix)
   }
 
-  guard(isEnding: boolean): HostFirewall['tunnel'] {
-    return this.tunnels.guard({ isEnding, isKnown: this.#nextHops.areKnown })
+  /** False until it is known which hosts are behind routers. */
+  get knowsPaths(): boolean {
+    return this.#context.isInSync && this.#uplink !== undefined && this.#nextHops.areKnown
   }
 
-  /** Keeps the tunnel device as needed, and checks the hosts behind it. */
-  flushTunnels(isGuarded: boolean | undefined): void {
+  /** Probes the hosts behind the tunnel. */
+  flushTunnels(): void {
     const moved = this.tunnels.flush(
-      this.mode === 'purged' ? false : isGuarded,
       (gateway) => this.#kernel.fib.owned(this.#wanted.keyOf(gateway)) !== undefined,
     )
     if (moved.length === 0) return
@@ -450,7 +451,9 @@ export class Router {
 
   #pendingChanges(): RouteChange[] {
     const changes: RouteChange[] = []
-    const removals = this.#wanted.mode === 'held' ? 'held' : 'allowed'
+    // Without the uplink, tunnels and link-local next hops only seem to lead nowhere.
+    const isHeld = this.mode === 'held' || (this.mode === 'active' && this.#uplink === undefined)
+    const removals = isHeld ? 'held' : 'allowed'
     for (const [text, key] of this.#dirty) {
       // Its result will mark the key as dirty again.
       if (this.#kernel.isInFlight(key)) continue
@@ -503,7 +506,6 @@ export class Router {
 
   #linkMoved(name: string): void {
     if (!this.tunnels.isDevice(name)) return
-    this.tunnels.deviceMoved()
     for (const prefix of this.tunnels.prefixes) this.#mark(this.#wanted.keyOf(prefix))
   }
 

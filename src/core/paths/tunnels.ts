@@ -6,8 +6,8 @@ import type { NodeRecord } from '../cluster/record.ts'
 import type { TunnelConfig } from '../config.ts'
 import type { Context } from '../context.ts'
 import type { Host } from '../host/networks.ts'
-import type { HostFirewall, RouteTarget } from '../host/route.ts'
-import { TunnelDevice } from '../host/tunnel-device.ts'
+import type { TunnelGuard } from '../host/resources.ts'
+import type { Link, RouteTarget } from '../host/route.ts'
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { gatewayOf, isSubnet } from '../ip/pool.ts'
 import { hostPrefix, outermost, type Prefix, prefix } from '../ip/prefix.ts'
@@ -36,7 +36,7 @@ interface Way {
   unaskedAt: Millis
 }
 
-/** After this many unanswered tests the host counts as silent. */
+/** After this many unanswered tests the host counts as silent. That is a problem, but its routes stay. */
 const silencesMax = 4
 const probeBackoff: Backoff = { minMs: 200, maxMs: 30_000 }
 /** A host that has no subnet after this time may not get one, for example because the pool is full. */
@@ -50,7 +50,6 @@ const recheckedMax = 16
 const askedMax = 64
 
 export class Tunnels {
-  readonly device: TunnelDevice
   readonly #context: Context
   readonly #config: TunnelConfig | undefined
   readonly #host: Host
@@ -70,7 +69,6 @@ export class Tunnels {
     this.#context = context
     this.#config = context.config.tunnel
     this.#host = host
-    this.device = new TunnelDevice(context, host)
   }
 
   get revision(): number {
@@ -81,10 +79,12 @@ export class Tunnels {
     return name === this.#config?.device
   }
 
-  /** Called when the device was added or removed, or went up or down. */
-  deviceMoved(): void {
-    this.#revision += 1
-    this.#context.wake('host')
+  get link(): Link | undefined {
+    return this.#config && this.#host.linkNamed(this.#config.device)
+  }
+
+  get isOverIpv6(): boolean {
+    return [...this.#ways.values()].some(({ ends }) => ends.far.family === 6)
   }
 
   /** Sets the addresses at which routers know this host. Returns true if that changes anything. */
@@ -219,14 +219,14 @@ export class Tunnels {
 
   isSilent({ far }: TunnelEnds): boolean {
     const way = this.#ways.get(far.text)
-    return !way || (!way.isOpen && way.silences >= silencesMax)
+    return !way || way.silences >= silencesMax
   }
 
   /** Undefined if no tunnel leads to the prefix, or not yet. */
   target(to: Prefix): RouteTarget | undefined {
     const routed = this.#routed.get(to.text)
     const way = routed ? this.#ways.get(routed.ends.far.text) : this.#gateways.get(to.text)
-    const { link } = this.device
+    const { link } = this
     // Once the tunnel works, the route to the subnet includes the gateway.
     const isRouted = routed ? way?.isOpen === true : way?.isOpen === false
     if (!way || !link?.up || !isRouted) return undefined
@@ -236,37 +236,18 @@ export class Tunnels {
     return { type: 'tunnel', id, near, far, ifindex: link.ifindex, source }
   }
 
-  /**
-   * Returns who may send to the port, as long as a device listens there or soon will. `isKnown`: it is known which
-   * hosts are behind routers. Until then earlier senders remain permitted.
-   */
-  guard({
-    isEnding,
-    isKnown,
-  }: {
-    readonly isEnding: boolean
-    readonly isKnown: boolean
-  }): HostFirewall['tunnel'] {
-    const { link, isFree } = this.device
-    if (!this.#config || !((this.isUsed && !isEnding) || link)) return undefined
-    const isCertain = isEnding || (isKnown && (this.isUsed || isFree))
-    if (link && !isCertain) return 'as it is'
+  /** The hosts that may send into the tunnel, each with its prefixes. */
+  get senders(): TunnelGuard['senders'] {
     const sent = Map.groupBy(this.#routed.values(), ({ ends }) => ends.far.text)
-    const senders = [...sent.values()].flatMap((all) =>
+    return [...sent.values()].flatMap((all) =>
       outermost(all.map((one) => one.prefix)).flatMap((inner) =>
         all.slice(0, 1).map(({ ends }) => ({ address: ends.far, prefix: inner })),
       ),
     )
-    return { port: this.#config.port, senders }
   }
 
-  /**
-   * `isGuarded`: strangers' packets cannot come out of the device. Undefined while unknown. Returns the prefixes whose
-   * routes change.
-   */
-  flush(isGuarded: boolean | undefined, isRouted: (gateway: Prefix) => boolean): Prefix[] {
-    const isOverIpv6 = [...this.#ways.values()].some(({ ends }) => ends.far.family === 6)
-    this.device.flush({ isUsed: this.isUsed, isGuarded, isOverIpv6 })
+  /** Returns the prefixes whose routes change. */
+  flush(isRouted: (gateway: Prefix) => boolean): Prefix[] {
     const moved = this.#openUnasked()
     this.#ask(isRouted)
     this.#context.dueAt('tunnels', this.#dueAt)
@@ -274,7 +255,7 @@ export class Tunnels {
   }
 
   get #dueAt(): Millis {
-    let next = this.device.dueAt
+    let next = Number.POSITIVE_INFINITY
     for (const way of this.#ways.values()) {
       const at = this.#isUnasked(way) ? way.unaskedAt : way.askAt
       if (at > this.#context.now && at < next) next = at
@@ -297,7 +278,7 @@ export class Tunnels {
 
   #ask(isRouted: (gateway: Prefix) => boolean): void {
     const { now } = this.#context
-    if (this.#isAsking || !this.device.link?.up || this.#sources.length === 0) return
+    if (this.#isAsking || !this.link?.up || this.#sources.length === 0) return
     const gateways: Address[] = []
     for (const way of this.#ways.values()) {
       if (way.askAt > now || !way.ends.hasGateway || gateways.length >= askedMax) continue
@@ -324,17 +305,16 @@ export class Tunnels {
     for (const gateway of asked) {
       const way = this.#gateways.get(hostPrefix(gateway).text)
       if (!way) continue
-      const was = way.isOpen
+      const wasWorking = way.isOpen && way.silences < silencesMax
       if (answering.some(({ text }) => text === gateway.text)) {
         way.isOpen = true
         way.silences = 0
         way.askAt = now + recheckMs * Math.max(1, this.#ways.size / recheckedMax)
       } else {
         way.silences += 1
-        way.isOpen &&= way.silences < silencesMax
         way.askAt = now + backoffMs(probeBackoff, way.silences)
       }
-      const isNews = way.isOpen !== was || way.silences === silencesMax
+      const isNews = way.silences === 0 ? !wasWorking : way.silences === silencesMax
       if (isNews) moved.push(...gatewaysOf(way), ...this.#behind(way))
     }
     return moved

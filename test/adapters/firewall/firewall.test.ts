@@ -6,19 +6,34 @@
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { programFirewall } from '../../../src/adapters/firewall/firewall.ts'
 import { masqueradeContents } from '../../../src/adapters/firewall/masquerade.ts'
 import { attempt, ProgramError, run } from '../../../src/adapters/firewall/program.ts'
-import { mayExist } from '../../../src/adapters/firewall/remains.ts'
+import { remainsOf } from '../../../src/adapters/firewall/remains.ts'
 import { KeptTable } from '../../../src/adapters/firewall/table.ts'
-import type { HostFirewall, Masquerade } from '../../../src/core/host/route.ts'
+import type { FirewallResource, Masquerade, Resources } from '../../../src/core/host/resources.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
 import { addressOf, prefixOf, realClock } from '../../cli/fake-agent.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
+
+type HostFirewall = Partial<Pick<Resources, FirewallResource>>
+
+/** Reconciles all resources together, as the agent does. */
+async function configure(wanted: HostFirewall, port: Firewall = firewall) {
+  const outcomes = await Promise.all([
+    port.reconcile({ resource: 'masquerade', desired: wanted.masquerade }),
+    port.reconcile({ resource: 'opening', desired: wanted.opening }),
+    port.reconcile({ resource: 'guard', desired: wanted.guard }),
+  ])
+  return {
+    restored: outcomes.flatMap(({ restored = [] }) => restored),
+    failed: outcomes.filter(({ error }) => error !== ''),
+  }
+}
 
 const fine = { restored: [], failed: [] }
 const nothing: HostFirewall = { masquerade: undefined, opening: undefined }
@@ -52,11 +67,10 @@ const pools = ['172.16.0.0/12', 'fd00:10::/40']
 
 let directory = ''
 let firewall: Firewall
-const marker = () => join(directory, 'firewall')
 
 function setUp(): void {
   directory = mkdtempSync(join(tmpdir(), 'starling-firewall-'))
-  firewall = programFirewall({ name: 'starling', marker: marker(), clock: realClock })
+  firewall = programFirewall({ name: 'starling', clock: realClock })
 }
 
 async function tearDown(): Promise<void> {
@@ -84,7 +98,7 @@ function guard(): void {
   const listed = () => sh('nft -a list table inet starling-tunnel')
   const letting = (...senders: readonly (readonly [string, string])[]): HostFirewall => ({
     ...nothing,
-    tunnel: {
+    guard: {
       port: 4790,
       senders: senders.map(([address, prefix]) => ({
         address: addressOf(address),
@@ -99,7 +113,7 @@ function guard(): void {
       ['10.9.0.1', 'fd00:10:0:4::/64'],
       ['fd00:9::2', '172.16.8.7/32'],
     ] as const
-    assert.deepEqual(await firewall.configure(letting(...some)), fine)
+    assert.deepEqual(await configure(letting(...some)), fine)
     const rules = () => listed().match(/udp dport 4790.*/g)
     const before = rules()
     assert.match(listed(), /10\.9\.0\.1 \. 0xac100400-0xac1007ff/)
@@ -109,22 +123,34 @@ function guard(): void {
     )
     assert.match(listed(), /fd00:9::2 \. 0xac100807/)
     assert.match(before?.at(-1) ?? '', /dport 4790 drop/)
-    await firewall.configure(letting(...some, ['10.9.0.3', '172.16.12.0/22']))
+    await configure(letting(...some, ['10.9.0.3', '172.16.12.0/22']))
     assert.match(listed(), /10\.9\.0\.3/)
     assert.deepEqual(rules(), before, 'it is never open meanwhile')
   })
 
-  test('is restored, and removed without a tunnel', async () => {
-    await firewall.configure(letting(['10.9.0.1', '172.16.4.0/22']))
+  test('that cannot be written counts as absent only if nft shows that', async () => {
+    const wanted = letting(['10.9.0.1', '172.16.4.0/22'])
+    const broken = programFirewall({
+      name: 'starling',
+      clock: realClock,
+      write: () => run(['false']),
+    })
+    const absences = async () =>
+      (await configure(wanted, broken)).failed.map(({ isAbsent }) => isAbsent)
+    assert.deepEqual(await absences(), [true])
+    await configure(wanted)
+    assert.deepEqual(await absences(), [false])
     sh('nft flush chain inet starling-tunnel input')
-    const answer = await firewall.configure(letting(['10.9.0.1', '172.16.4.0/22']))
-    assert.deepEqual(answer, { restored: ['tunnel'], failed: [] })
-    // A restarted agent does not know yet which rules are needed.
-    const restarted = programFirewall({ name: 'starling', marker: marker(), clock: realClock })
-    const before = listed()
-    assert.deepEqual(await restarted.configure({ ...nothing, tunnel: 'as it is' }), fine)
-    assert.equal(listed(), before)
-    assert.deepEqual(await restarted.configure(nothing), fine)
+    assert.deepEqual(await absences(), [true])
+  })
+
+  test('is restored, and removed without a tunnel', async () => {
+    await configure(letting(['10.9.0.1', '172.16.4.0/22']))
+    sh('nft flush chain inet starling-tunnel input')
+    const answer = await configure(letting(['10.9.0.1', '172.16.4.0/22']))
+    assert.deepEqual(answer, { restored: ['guard'], failed: [] })
+    const restarted = programFirewall({ name: 'starling', clock: realClock })
+    assert.deepEqual(await configure(nothing, restarted), fine)
     assert.equal(sh('nft list tables'), '')
   })
 }
@@ -134,27 +160,26 @@ function table(): void {
   afterEach(tearDown)
 
   test('covers both families, and is not written again without a change', async () => {
-    assert.deepEqual(await firewall.configure(masquerade(pools)), fine)
+    assert.deepEqual(await configure(masquerade(pools)), fine)
     const written = ours()
     assert.match(written, /saddr @sources4 .*daddr != @inside4 .*oifname != .*masquerade/)
     assert.match(written, /ip6 saddr @sources6 .*masquerade/)
     assert.match(written, /elements = \{ 172\.16\.8\.0\/22 \}/)
-    assert.deepEqual(await firewall.configure(masquerade(pools)), fine)
+    assert.deepEqual(await configure(masquerade(pools)), fine)
     assert.equal(ours(), written)
-    assert.ok(existsSync(marker()))
   })
 
   test('changes the elements of its sets, and leaves its rules', async () => {
     const rules = () => ours().match(/masquerade # handle \d+/g)
-    await firewall.configure(masquerade(pools))
+    await configure(masquerade(pools))
     const before = rules()
     const many = Array.from({ length: 500 }, (_, index) => `10.${index >> 8}.${index & 255}.0/24`)
     for (const inside of [[...pools, '192.168.7.0/24'], [...many, ...pools], pools, []]) {
-      assert.deepEqual(await firewall.configure(masquerade(inside)), fine)
+      assert.deepEqual(await configure(masquerade(inside)), fine)
       assert.deepEqual(rules(), before)
       assert.equal(ours().includes('192.168.7.0/24'), inside.includes('192.168.7.0/24'))
     }
-    await firewall.configure(masquerade(pools, { bridge: 'br7' }))
+    await configure(masquerade(pools, { bridge: 'br7' }))
     assert.match(ours(), /"br7"/)
   })
 
@@ -182,7 +207,7 @@ function table(): void {
   })
 
   test('is restored after others flush, empty or change it', async () => {
-    await firewall.configure(masquerade(pools))
+    await configure(masquerade(pools))
     for (const harm of [
       'nft flush ruleset',
       'nft flush set inet starling inside4',
@@ -192,38 +217,37 @@ function table(): void {
     ]) {
       const before = sh('nft list table inet starling')
       sh(harm)
-      const answer = await firewall.configure(masquerade(pools))
+      const answer = await configure(masquerade(pools))
       assert.deepEqual(answer, { restored: ['masquerade'], failed: [] }, harm)
       assert.equal(sh('nft list table inet starling'), before, harm)
     }
   })
 
   test('left by an earlier run is taken over, or removed if it is not wanted', async () => {
-    await firewall.configure(masquerade(pools))
-    const other = programFirewall({ name: 'starling', marker: marker(), clock: realClock })
-    assert.deepEqual(await other.configure(masquerade(pools)), fine)
-    const third = programFirewall({ name: 'starling', marker: marker(), clock: realClock })
-    assert.deepEqual(await third.configure(nothing), fine)
+    await configure(masquerade(pools))
+    const other = programFirewall({ name: 'starling', clock: realClock })
+    assert.deepEqual(await configure(masquerade(pools), other), fine)
+    const third = programFirewall({ name: 'starling', clock: realClock })
+    assert.deepEqual(await configure(nothing, third), fine)
     assert.equal(sh('nft list ruleset'), '')
-    assert.ok(!existsSync(marker()))
   })
 
   test('is noticed if it was saved and restored, as with the rule', async () => {
-    const place = { name: 'starling', marker: marker() }
+    const mayExist = async () => (await remainsOf('starling')).length > 0
     const before =
       'table inet starling-90 { chain a { }; }; table ip filter { chain STARLING-90 { }; }'
     sh(`nft '${before}'`)
-    assert.equal(await mayExist(place), false)
+    assert.equal(await mayExist(), false)
     for (const wanted of [masquerade(pools), opening(4)]) {
       sh('iptables-nft -P FORWARD DROP')
-      await firewall.configure(wanted)
+      await configure(wanted)
       sh(`nft list ruleset > ${directory}/saved`)
-      await firewall.configure(nothing)
-      assert.equal(await mayExist(place), false)
+      await configure(nothing)
+      assert.equal(await mayExist(), false)
       sh(`nft -f ${directory}/saved`)
-      assert.equal(await mayExist(place), true)
-      await programFirewall({ ...place, clock: realClock }).configure(nothing)
-      assert.equal(await mayExist(place), false)
+      assert.equal(await mayExist(), true)
+      await configure(nothing, programFirewall({ name: 'starling', clock: realClock }))
+      assert.equal(await mayExist(), false)
     }
   })
 
@@ -233,15 +257,18 @@ function table(): void {
     )
     sh('nft "table ip nat { chain b { type nat hook postrouting priority 100; }; }"')
     const before = sh('nft list ruleset')
-    await firewall.configure(masquerade(pools))
-    await firewall.configure(masquerade([]))
-    await firewall.configure(nothing)
+    await configure(masquerade(pools))
+    await configure(masquerade([]))
+    await configure(nothing)
     assert.equal(sh('nft list ruleset'), before)
   })
 
   test('is not written for a bridge whose name does not fit into a rule', async () => {
-    const { failed } = await firewall.configure(masquerade(pools, { bridge: 'a"b' }))
-    assert.deepEqual(failed, [{ part: 'masquerade', error: 'no rule can name the bridge "a\\"b"' }])
+    const { failed } = await configure(masquerade(pools, { bridge: 'a"b' }))
+    assert.deepEqual(
+      failed.map(({ error }) => error),
+      ['no rule can name the bridge "a\\"b"'],
+    )
     assert.equal(sh('nft list ruleset'), '')
   })
 }
@@ -261,7 +288,7 @@ function rule(): void {
     for (const program of ['iptables-nft', 'ip6tables-nft']) sh(`${program} -P FORWARD DROP`)
     sh('iptables-nft -A FORWARD -i eth9 -j ACCEPT')
     const before = sh('iptables-nft-save -t filter | grep -v "^#"')
-    assert.deepEqual(await firewall.configure(opening(4, 6)), fine)
+    assert.deepEqual(await configure(opening(4, 6)), fine)
     assert.equal(forward(), `-P FORWARD DROP\n-A FORWARD ${jump}\n-A FORWARD -i eth9 -j ACCEPT\n`)
     assert.equal(forward('ip6tables-nft'), `-P FORWARD DROP\n-A FORWARD ${jump}\n`)
     assert.equal(
@@ -269,27 +296,27 @@ function rule(): void {
       '-N STARLING\n-A STARLING -i starling0 -j ACCEPT\n-A STARLING -o starling0 -j ACCEPT\n',
     )
     const written = sh('nft -a list ruleset')
-    assert.deepEqual(await firewall.configure(opening(4, 6)), fine)
+    assert.deepEqual(await configure(opening(4, 6)), fine)
     assert.equal(sh('nft -a list ruleset'), written, 'nothing is written twice')
-    assert.deepEqual(await firewall.configure(nothing), fine)
+    assert.deepEqual(await configure(nothing), fine)
     assert.equal(sh('iptables-nft-save -t filter | grep -v "^#"'), before)
     assert.doesNotMatch(sh('ip6tables-nft -S'), /starling/i)
   })
 
   test('is not added without restrictions, and removed once there are none', async () => {
-    assert.deepEqual(await firewall.configure(opening(4)), fine)
+    assert.deepEqual(await configure(opening(4)), fine)
     assert.equal(sh('nft list ruleset'), '')
     sh('iptables-nft -P FORWARD DROP')
-    await firewall.configure(opening(4))
+    await configure(opening(4))
     assert.match(forward(), /STARLING/)
     sh('iptables-nft -P FORWARD ACCEPT')
-    await firewall.configure(opening(4))
+    await configure(opening(4))
     assert.equal(forward(), '-P FORWARD ACCEPT\n')
   })
 
   test('returns complete after it was removed, and only once', async () => {
     sh('iptables-nft -P FORWARD DROP')
-    await firewall.configure(opening(4))
+    await configure(opening(4))
     const before = sh('iptables-nft -S')
     for (const [harm, restored] of [
       [`iptables-nft -D FORWARD ${jump}; iptables-nft -F STARLING; iptables-nft -X STARLING`, true],
@@ -299,7 +326,7 @@ function rule(): void {
       [`iptables-nft -I FORWARD -j DROP`, false],
     ] as const) {
       sh(harm)
-      const answer = await firewall.configure(opening(4))
+      const answer = await configure(opening(4))
       assert.deepEqual(answer.failed, [])
       assert.deepEqual(answer.restored, restored ? ['opening'] : [], harm)
       sh('iptables-nft -D FORWARD -j DROP 2> /dev/null || true')
@@ -309,16 +336,16 @@ function rule(): void {
 
   test("goes into Docker's chain for users if asked, after the operator's rules", async () => {
     sh('iptables-nft -P FORWARD DROP')
-    await firewall.configure(opening(4))
+    await configure(opening(4))
     sh('iptables-nft -N DOCKER-USER; iptables-nft -I FORWARD -j DOCKER-USER')
     sh('iptables-nft -A DOCKER-USER -s 192.0.2.1/32 -j DROP; iptables-nft -A DOCKER-USER -j RETURN')
-    assert.deepEqual(await firewall.configure(opening(4)), fine)
+    assert.deepEqual(await configure(opening(4)), fine)
     assert.equal(
       sh('iptables-nft -S DOCKER-USER'),
       `-N DOCKER-USER\n-A DOCKER-USER -s 192.0.2.1/32 -j DROP\n-A DOCKER-USER ${jump}\n-A DOCKER-USER -j RETURN\n`,
     )
     assert.equal(forward(), '-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n')
-    await firewall.configure(nothing)
+    await configure(nothing)
     assert.doesNotMatch(sh('iptables-nft -S'), /starling/i)
   })
 
@@ -335,14 +362,14 @@ function rule(): void {
       'iptables-nft -A THEIRS -i eth7 -g STARLING',
     ]
     for (const restore of restoring) {
-      await firewall.configure(opening(4))
+      await configure(opening(4))
       const opened = rules()
       sh(`cd ${directory}; ${restore}`)
-      assert.deepEqual(await firewall.configure(opening(4)), fine, restore)
+      assert.deepEqual(await configure(opening(4)), fine, restore)
       assert.deepEqual(rules(), opened, restore)
       assert.equal(sh('iptables-nft -S | grep -c -- "-j STARLING"'), '1\n')
       sh(`cd ${directory}; ${restore}`)
-      assert.deepEqual(await firewall.configure(nothing), fine, restore)
+      assert.deepEqual(await configure(nothing), fine, restore)
       assert.deepEqual(rules(), before, restore)
     }
   })
@@ -355,7 +382,7 @@ function rule(): void {
         chain f { type filter hook forward priority 10; jump zones; reject with icmpx admin-prohibited; }; }
       table inet calm { chain f { type filter hook forward priority 0; tcp flags syn counter; }; }'`)
     const before = sh('nft -s list ruleset')
-    assert.deepEqual(await firewall.configure(opening(4, 6)), fine)
+    assert.deepEqual(await configure(opening(4, 6)), fine)
     const opened = sh('nft -s list ruleset')
     for (const place of ['ip filter forward', 'inet wall f']) {
       assert.match(sh(`nft list chain ${place}`), /policy [a-z]+;\n\s+jump starling-opening\n/)
@@ -363,7 +390,7 @@ function rule(): void {
     assert.match(opened, /chain starling-opening {\n\s+iifname "starling0" accept\n\s+oifname "st/)
     assert.doesNotMatch(sh('nft list table inet calm'), /starling/)
     const written = sh('nft -a list ruleset')
-    assert.deepEqual(await firewall.configure(opening(4, 6)), fine)
+    assert.deepEqual(await configure(opening(4, 6)), fine)
     assert.equal(sh('nft -a list ruleset'), written, 'nothing is written twice')
 
     for (const [harm, restored] of [
@@ -373,32 +400,32 @@ function rule(): void {
       [`nft list ruleset > ${directory}/saved; nft -f ${directory}/saved`, false],
     ] as const) {
       sh(harm)
-      const answer = await firewall.configure(opening(4, 6))
+      const answer = await configure(opening(4, 6))
       assert.deepEqual(answer, { failed: [], restored: restored ? ['opening'] : [] }, harm)
       assert.equal(sh('nft list ruleset | grep -c "jump starling-opening"'), '2\n', harm)
       assert.match(sh('nft list chain ip filter forward'), /drop;\n\s+jump starling-opening\n/)
     }
     sh('nft flush chain inet wall f')
-    await firewall.configure(opening(4, 6))
+    await configure(opening(4, 6))
     assert.doesNotMatch(sh('nft list table inet wall'), /opening/, 'nothing drops there any more')
     sh(`nft flush ruleset; nft '${before}'`)
-    await firewall.configure(opening(4, 6))
+    await configure(opening(4, 6))
     assert.equal(sh('nft -s list ruleset'), opened)
     sh(`nft list ruleset > ${directory}/saved`)
-    assert.deepEqual(await firewall.configure(nothing), fine)
+    assert.deepEqual(await configure(nothing), fine)
     assert.equal(sh('nft -s list ruleset'), before)
     sh(`nft flush ruleset; nft -f ${directory}/saved`)
-    assert.deepEqual(await firewall.configure(nothing), fine)
+    assert.deepEqual(await configure(nothing), fine)
     assert.equal(sh('nft -s list ruleset'), before, 'restored, it goes again')
   })
 
   test('is removed once iptables no longer sees its own chain', async () => {
     sh('iptables-nft -P FORWARD DROP')
-    await firewall.configure(opening(4))
+    await configure(opening(4))
     sh("nft 'add rule ip filter FORWARD ct state vmap { new : drop }'")
     assert.doesNotMatch(sh('iptables-nft-save'), /STARLING/)
-    assert.deepEqual(await firewall.configure(opening(4)), fine)
-    await firewall.configure(nothing)
+    assert.deepEqual(await configure(opening(4)), fine)
+    await configure(nothing)
     assert.doesNotMatch(sh('nft list ruleset'), /starling/i)
   })
 
@@ -409,24 +436,24 @@ function rule(): void {
       owner.stdin.write(`add table inet a { flags owner; }\nadd chain inet a f { ${hook} }\n`)
       while (!sh('nft list ruleset').includes('policy drop')) sh('sleep 0.05')
       sh(`nft 'table inet b { chain f { ${hook} }; }'`)
-      const { failed } = await firewall.configure(opening(4))
+      const { failed } = await configure(opening(4))
       assert.match(failed[0]?.error ?? '', /^table inet a stays as it is/)
       assert.match(sh('nft list table inet b'), /jump starling-opening/)
     } finally {
       owner.stdin.end()
       await once(owner, 'exit')
     }
-    assert.deepEqual(await firewall.configure(opening(4)), fine)
+    assert.deepEqual(await configure(opening(4)), fine)
   })
 
   test('goes into the flavour of iptables that restricts', async () => {
     sh('iptables-legacy -P FORWARD DROP')
-    assert.deepEqual(await firewall.configure(opening(4, 6)), fine)
+    assert.deepEqual(await configure(opening(4, 6)), fine)
     assert.equal(forward('iptables-legacy'), `-P FORWARD DROP\n-A FORWARD ${jump}\n`)
     assert.equal(sh('nft list ruleset'), '')
     sh(`iptables-legacy -D FORWARD 1`)
-    assert.deepEqual((await firewall.configure(opening(4))).restored, ['opening'])
-    await firewall.configure(nothing)
+    assert.deepEqual((await configure(opening(4))).restored, ['opening'])
+    await configure(nothing)
     assert.equal(sh('iptables-legacy -S'), '-P INPUT ACCEPT\n-P FORWARD DROP\n-P OUTPUT ACCEPT\n')
   })
 }
@@ -436,7 +463,7 @@ function changes(): void {
   afterEach(tearDown)
 
   test('is reported whichever program made it, unless it is in an irrelevant table', async () => {
-    await firewall.configure(masquerade(pools))
+    await configure(masquerade(pools))
     let told = Promise.withResolvers<void>()
     let times = 0
     firewall.watch(() => {

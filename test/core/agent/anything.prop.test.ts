@@ -5,6 +5,7 @@ import { describe, it } from 'node:test'
 import fc from 'fast-check'
 import type { Entry, NodeId } from '../../../src/core/cluster/record.ts'
 import type { Command, Event } from '../../../src/core/event.ts'
+import type { ResourceName } from '../../../src/core/host/resources.ts'
 import type { KernelDump, KernelRoute, RouteTarget } from '../../../src/core/host/route.ts'
 import { message } from '../../wire/arbitraries.ts'
 import { anyEntry, anyPrefix, crowdedSubnet, plainRecord } from '../arbitraries.ts'
@@ -101,12 +102,17 @@ const event = fc.oneof<fc.Arbitrary<Event>[]>(
     reason: fc.constant('test'),
   }),
   plainRecord({
-    type: fc.constant('bridge-configured' as const),
-    error: fc.constantFrom('', 'EPERM'),
-  }),
-  plainRecord({
-    type: fc.constant('forwarding-checked' as const),
-    answer: plainRecord({
+    type: fc.constant('reconciled' as const),
+    resource: fc.constantFrom<ResourceName>(
+      'bridge',
+      'forwarding',
+      'masquerade',
+      'opening',
+      'guard',
+      'tunnel',
+    ),
+    outcome: plainRecord({
+      isAbsent: fc.boolean(),
       restored: fc.constantFrom([], ['net.ipv4.ip_forward']),
       error: fc.constantFrom('', 'EROFS'),
     }),

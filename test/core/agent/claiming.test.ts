@@ -48,8 +48,12 @@ describe('an agent alone', () => {
     const confirmed = host.effects.findIndex(
       (effect) => effect.type === 'persist-own' && isConfirmed(effect.own.entry?.body),
     )
-    assert.ok(types.indexOf('configure-bridge') > types.indexOf('publish', confirmed))
-    const [{ addresses } = { addresses: [] }] = host.of('configure-bridge')
+    assert.ok(
+      host.effects.findIndex(
+        (effect) => effect.type === 'reconcile' && effect.resource === 'bridge',
+      ) > types.indexOf('publish', confirmed),
+    )
+    const [{ addresses } = { addresses: [] }] = host.desired('bridge')
     assert.deepEqual(
       addresses.map(({ address, length }) => `${address.text}/${length}`),
       ['172.16.0.1/22'],

@@ -55,8 +55,9 @@ export class Contract {
         assert.ok(origin !== this.#self || isStored, 'published before its incarnation was stored')
         return
       }
-      case 'configure-bridge':
-        for (const { address, length } of effect.addresses) {
+      case 'reconcile':
+        if (effect.resource !== 'bridge') return
+        for (const { address, length } of effect.desired.addresses) {
           assert.ok(this.#holds(address, length), 'a gateway before its claim was stored')
         }
         return

@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { FirewallConfig } from '../../../src/core/config.ts'
-import type { HostFirewall } from '../../../src/core/host/route.ts'
 import {
   claimOf,
   nodeOf,
@@ -36,11 +35,13 @@ function pair(options: HostOptions): { table: Table; first: Host; second: Host }
   return { table, first, second }
 }
 
-const wantedBy = (host: Host): HostFirewall | undefined =>
-  host.of('configure-firewall').at(-1)?.wanted
+const wantedBy = (host: Host) => ({
+  masquerade: host.desired('masquerade').at(-1),
+  opening: host.desired('opening').at(-1),
+})
 
 function masqueradeOf(host: Host): string {
-  const { masquerade } = wantedBy(host) ?? {}
+  const { masquerade } = wantedBy(host)
   if (!masquerade) return 'nothing'
   const [sources, inside] = [masquerade.sources, masquerade.inside].map((all) =>
     all.map(({ text }) => text).join(', '),
@@ -49,13 +50,14 @@ function masqueradeOf(host: Host): string {
 }
 
 describe('a firewall that is not configured', () => {
-  it('is not touched, whatever happens', () => {
+  it('is swept once, and not touched again whatever happens', () => {
     const { table, first, second } = pair({})
     second.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
     first.push({ type: 'firewall-changed' })
     first.command({ type: 'purge' })
     table.pass(100_000)
-    assert.deepEqual(first.of('configure-firewall'), [])
+    for (const name of ['masquerade', 'opening', 'guard'] as const)
+      assert.deepEqual(first.desired(name), [undefined])
   })
 })
 
@@ -68,7 +70,7 @@ describe('masquerading', () => {
     })
     const before = '10.8.0.0/16, 172.16.0.0/22, 172.16.4.0/22, 192.168.1.0/24'
     assert.equal(masqueradeOf(first), `172.16.0.0/22 but to ${before}`)
-    assert.equal(wantedBy(first)?.opening, undefined)
+    assert.equal(wantedBy(first).opening, undefined)
     second.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
     table.pass(1_000)
     assert.equal(masqueradeOf(first), `172.16.0.0/22 but to ${before}, 192.168.7.0/24`)
@@ -97,7 +99,7 @@ describe('masquerading', () => {
   it('follows a thousand new nodes in few steps, and forgets those that are gone', () => {
     const { table, first } = pair({ firewall: masquerading })
     table.pass(2_000)
-    const before = first.of('configure-firewall').length
+    const before = first.desired('masquerade').length
     const others = Array.from({ length: 1_000 }, (_, index) => {
       // The first two subnets belong to the hosts.
       const number = index + 2
@@ -110,9 +112,9 @@ describe('masquerading', () => {
       table.pass(3)
     }
     table.pass(1_000)
-    const inside = () => wantedBy(first)?.masquerade?.inside ?? []
+    const inside = () => wantedBy(first).masquerade?.inside ?? []
     assert.equal(inside().length, 1_002)
-    const times = first.of('configure-firewall').length - before
+    const times = first.desired('masquerade').length - before
     assert.ok(times <= 5, `${times} times in 4 s`)
     for (const { node, record } of others.slice(10)) first.hear(node.seal(tombstoneOf(record)))
     table.pass(2_000)
@@ -129,19 +131,19 @@ describe('masquerading', () => {
   it('is requested only when something relevant changes', () => {
     const { table, first, second } = pair({ firewall: masquerading })
     table.pass(1_000)
-    const asked = first.of('configure-firewall').length
+    const asked = first.desired('masquerade').length
     second.command({ type: 'resync' })
     second.command({ type: 'announce', prefix: prefixOf('172.31.0.0/24') })
     table.pass(5_000)
-    assert.equal(first.of('configure-firewall').length, asked)
+    assert.equal(first.desired('masquerade').length, asked)
   })
 
   it('is not touched by a restarted agent before it is in sync', () => {
     const { table, first } = pair({ firewall: masquerading })
-    const asked = first.of('configure-firewall').length
+    const asked = first.desired('masquerade').length
     first.restart({ seeded: true })
     table.pass(10_000)
-    assert.equal(first.of('configure-firewall').length, asked)
+    assert.equal(first.desired('masquerade').length, asked)
     first.push({ type: 'firewall-changed' })
     table.connectAll()
     table.pass(2_000)
@@ -158,9 +160,9 @@ describe('masquerading', () => {
     first.kernelIsSlow = false
     table.pass(1_000)
     assert.equal(first.replies.get(purge)?.ok, true)
-    const asked = first.of('configure-firewall').length
+    const asked = first.desired('masquerade').length
     table.pass(100_000)
-    assert.equal(first.of('configure-firewall').length, asked, 'what is gone is not looked after')
+    assert.equal(first.desired('masquerade').length, asked, 'what is gone is not looked after')
     first.command({ type: 'resync' })
     table.pass(1_000)
     assert.equal(masqueradeOf(first), '172.16.0.0/22 but to 172.16.0.0/22, 172.16.4.0/22')
@@ -173,7 +175,7 @@ describe('masquerading', () => {
   it('is checked when others change the firewall, with limited frequency, and now and then', () => {
     const { table, first } = pair({ firewall: masquerading })
     table.pass(1_000)
-    const count = () => first.of('configure-firewall').length
+    const count = () => first.desired('masquerade').length
     const before = count()
     for (let ms = 0; ms < 1_000; ms += 10) {
       first.push({ type: 'firewall-changed' })
@@ -191,22 +193,22 @@ describe('masquerading', () => {
     const table = new Table()
     const first = table.host(a, { firewall: masquerading })
     const error = 'the program nft is not there'
-    first.firewallAnswer = { restored: [], failed: [{ part: 'masquerade', error }] }
+    first.firewallAnswers = { masquerade: { error } }
     first.start()
     table.pass(100_000)
     const codes = () => first.agent.view().problems.map(({ code }) => code)
     assert.deepEqual(codes(), ['firewall-failed'])
     assert.equal(first.notes('firewall-failed').length, 1, 'told once')
-    const tries = first.of('configure-firewall').length
+    const tries = first.desired('masquerade').length
     assert.ok(tries > 5 && tries < 12, `${tries}`)
-    first.firewallAnswer = { restored: [], failed: [] }
+    first.firewallAnswers = {}
     table.pass(61_000)
     assert.deepEqual(codes(), [])
   })
 
   it('that cannot be removed does not prevent a leave', () => {
     const { table, first } = pair({ firewall: masquerading })
-    first.firewallAnswer = { restored: [], failed: [{ part: 'masquerade', error: 'EPERM' }] }
+    first.firewallAnswers = { masquerade: { error: 'EPERM' } }
     first.command({ type: 'purge' })
     table.pass(1_000)
     // The host still has the rules, and a failed write waits for its retry.
@@ -218,7 +220,7 @@ describe('masquerading', () => {
 
   it('that others removed is reported', () => {
     const { table, first } = pair({ firewall: masquerading })
-    first.firewallAnswer = { restored: ['masquerade'], failed: [] }
+    first.firewallAnswers = { masquerade: { restored: ['masquerade'], error: '' } }
     first.push({ type: 'firewall-changed' })
     table.pass(1_000)
     assert.deepEqual(first.notes('firewall-restored'), [
@@ -241,6 +243,6 @@ describe('opening the firewall', () => {
       bridge: '',
       firewall: opening,
     })
-    assert.equal(wantedBy(first)?.opening, undefined)
+    assert.equal(wantedBy(first).opening, undefined)
   })
 })

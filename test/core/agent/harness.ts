@@ -1,6 +1,8 @@
 /** Runs agents together, each with a fake kernel, all with one clock that moves only when told to. */
 
 import assert from 'node:assert/strict'
+import type { PortCall, PortName } from '../../../simulations/sim/host-ports.ts'
+import { hostPorts } from '../../../simulations/sim/host-ports.ts'
 import { FakeKernel } from '../../../simulations/sim/kernel.ts'
 import { Later } from '../../../simulations/sim/later.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
@@ -13,7 +15,13 @@ import type { CoreConfig, CoreLimits, CoreTiming } from '../../../src/core/confi
 import { defaultLimits, defaultTiming } from '../../../src/core/config.ts'
 import type { CommandResult, Effect, Snapshot, Verdict } from '../../../src/core/effect.ts'
 import type { Command, Event } from '../../../src/core/event.ts'
-import type { FirewallAnswer, KernelChange, RouteChange } from '../../../src/core/host/route.ts'
+import type {
+  FirewallResource,
+  ResourceName,
+  ResourceOutcome,
+  Resources,
+} from '../../../src/core/host/resources.ts'
+import type { KernelChange, RouteChange } from '../../../src/core/host/route.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { Problem } from '../../../src/core/problem.ts'
@@ -93,7 +101,9 @@ export class Host {
   kernelIsSlow = false
   /** `full`: every write fails. `hung`: no write is answered. */
   disk: 'well' | 'full' | 'hung' = 'well'
-  firewallAnswer: FirewallAnswer = { restored: [], failed: [] }
+  /** Answers that replace those of a working firewall. */
+  firewallAnswers: Partial<Record<FirewallResource, ResourceOutcome>> = {}
+  readonly failing = new Set<PortName>()
   disorder: Disorder = {}
 
   constructor(table: Table, node: Specimen, options: HostOptions) {
@@ -222,6 +232,12 @@ export class Host {
     return this.effects.filter((effect) => effect.type === type) as Extract<Effect, { type: T }>[]
   }
 
+  /** The states that the agent has requested for a resource, in order. */
+  desired<Name extends ResourceName>(name: Name): Resources[Name][] {
+    const requests = this.of('reconcile').filter(({ resource }) => resource === name)
+    return requests.map(({ desired }) => desired as Resources[Name])
+  }
+
   /** Gateways that answer through a tunnel. */
   readonly answering = new Set<string>()
 
@@ -269,7 +285,7 @@ export class Host {
     }
     const runner = new EffectRunner({
       clock,
-      kernel: this.#kernelPort(),
+      ...hostPorts(this.kernel, this.#call, ({ text }) => this.answering.has(text)),
       store: {
         persistOwn: (own) => this.#written(() => ({ ...this.stored, own })),
         persistKnown: (known) => this.#written(() => ({ ...this.stored, known })),
@@ -278,10 +294,13 @@ export class Host {
         commit: (changes) => this.#written(() => this.#withLeases(changes)),
         replace: (changes) => this.#written(() => this.#withLeases(changes)),
       },
-      containers: { look: () => never },
-      reach: (gateways) =>
-        this.#asked(() => gateways.filter(({ text }) => this.answering.has(text))),
-      firewall: { configure: () => this.#asked(() => this.firewallAnswer) },
+      firewall: {
+        reconcile: (request) =>
+          this.#call(
+            'firewall',
+            () => this.firewallAnswers[request.resource] ?? this.kernel.configureFirewall(request),
+          ),
+      },
       transport: this.#transportPort(),
       telemetry: { note: () => undefined },
       deliver: (event) => this.push(event),
@@ -305,22 +324,6 @@ export class Host {
         throw error
       },
     })
-  }
-
-  #kernelPort(): RunnerOptions['kernel'] {
-    const { kernel } = this
-    return {
-      dump: () => this.#asked(() => kernel.dump()),
-      apply: (changes) => this.#asked(() => kernel.apply(changes)),
-      lookUpNextHops: (questions) => this.#asked(() => kernel.lookUpNextHops(questions)),
-      lookUpUsage: (questions) => this.#asked(() => kernel.lookUpUsage(questions)),
-      locateUplink: () => this.#asked(() => kernel.locateUplink()),
-      configureBridge: (bridge) => this.#asked(() => kernel.configureBridge(bridge)),
-      configureTunnel: (tunnel) => this.#asked(() => kernel.configureTunnel(tunnel)),
-      checkForwarding: () => this.#asked(() => kernel.checkForwarding()),
-      forgetNeighbours: () => never,
-      probeNeighbours: () => never,
-    }
   }
 
   #transportPort(): RunnerOptions['transport'] {
@@ -350,9 +353,14 @@ export class Host {
     }
   }
 
-  #asked<T>(value: () => T): Answer<T> {
-    return new Later((answer) => this.#kernelWork.push(answer), value)
-  }
+  readonly #call: PortCall = (port, act) =>
+    new Later(
+      (answer) => this.#kernelWork.push(answer),
+      () => {
+        if (this.failing.has(port)) throw new Error('EIO')
+        return act()
+      },
+    )
 
   #written(change: () => Snapshot): Answer<void> {
     return new Later(
@@ -426,12 +434,6 @@ export class Host {
     })
   }
 }
-
-/** Nobody answers. */
-const never = new Later<never>(
-  () => undefined,
-  () => assert.fail('it is never asked for'),
-)
 
 export class Table {
   readonly random: Random

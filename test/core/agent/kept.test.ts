@@ -126,7 +126,7 @@ describe('an address of a lost subnet', () => {
     for (const host of [holder, loser, third]) assert.deepEqual(keptBy(host), [])
     assert.deepEqual(
       loser
-        .of('configure-bridge')
+        .desired('bridge')
         .at(-1)
         ?.addresses.map(({ address }) => address.text),
       loser.agent.view().ipam.subnets.map(({ gateway }) => gateway.text),

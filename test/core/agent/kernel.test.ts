@@ -61,10 +61,10 @@ it('a host without a subnet forwards once it announces a prefix', () => {
   const table = new Table()
   const host = table.running(a, { timing: { settleMs: 60_000 } })
   table.pass(5_000)
-  assert.equal(host.of('check-forwarding').length, 0)
+  assert.equal(host.desired('forwarding').length, 0)
   host.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
   table.pass(1_000)
-  assert.equal(host.of('check-forwarding').length, 1)
+  assert.equal(host.desired('forwarding').length, 1)
 })
 
 describe('forwarding that cannot be switched on', () => {
@@ -75,7 +75,7 @@ describe('forwarding that cannot be switched on', () => {
     host.kernel.switchForwardingOff()
     table.pass(60_000)
     assert.deepEqual([isOff(), host.kernel.forwards], [true, false])
-    const tries = () => host.of('check-forwarding').length
+    const tries = () => host.desired('forwarding').length
     const before = tries()
     table.pass(24_000)
     assert.equal(tries() - before, 3)
@@ -486,35 +486,35 @@ describe('the bridge', () => {
 
   it('is not touched if none is wanted', () => {
     const { host } = settled({ bridge: '' })
-    assert.deepEqual(host.of('configure-bridge'), [])
+    assert.deepEqual(host.desired('bridge'), [])
     assert.ok(host.agent.view().convergence.kernelEqual)
   })
 
   it('gets back ports that another program detached, which is reported, but not those of ended containers', () => {
     const { table, host } = settled()
-    const before = host.of('configure-bridge').length
+    const before = host.desired('bridge').length
     host.kernelTells({ type: 'port-left', ifindex: 40, name: 'veth40' })
     table.settle()
     host.kernelTells({ type: 'link-removed', ifindex: 40, name: 'veth40' })
     table.pass(5_000)
-    assert.equal(host.of('configure-bridge').length, before)
+    assert.equal(host.desired('bridge').length, before)
     host.kernelTells({ type: 'port-left', ifindex: 41, name: 'veth41' })
     table.pass(900)
-    assert.equal(host.of('configure-bridge').length, before, 'somebody may be moving it')
+    assert.equal(host.desired('bridge').length, before, 'somebody may be moving it')
     table.pass(200)
-    assert.equal(host.of('configure-bridge').length, before + 1)
+    assert.equal(host.desired('bridge').length, before + 1)
     const ports = { code: 'ports-restored', name: 'starling0', ports: ['veth41'] }
     assert.deepEqual(host.notes('ports-restored'), [ports])
     table.pass(60_000)
-    assert.equal(host.of('configure-bridge').length, before + 1)
+    assert.equal(host.desired('bridge').length, before + 1)
   })
 
   it('is set up by every new process, because another program may have created it', () => {
     const { table, host } = settled()
-    assert.equal(host.of('configure-bridge').length, 1)
+    assert.equal(host.desired('bridge').length, 1)
     host.restart()
     table.pass(65_000)
-    assert.equal(host.of('configure-bridge').length, 2)
+    assert.equal(host.desired('bridge').length, 2)
   })
 })
 
@@ -654,9 +654,9 @@ describe('a host in steady state', () => {
   it('writes nothing', () => {
     const { table, host } = settled()
     const writes = host.writes.length
-    const bridges = host.of('configure-bridge').length
+    const bridges = host.desired('bridge').length
     table.pass(3_600_000)
     assert.equal(host.writes.length, writes)
-    assert.equal(host.of('configure-bridge').length, bridges)
+    assert.equal(host.desired('bridge').length, bridges)
   })
 })

@@ -40,6 +40,8 @@ function eventText(event: Event): string {
       return `routes applied: ${event.results.map(({ outcome }) => outcome).join(', ')}`
     case 'next-hops-looked-up':
       return `looked up: ${event.answers.map((a) => `${a.question.nextHop.text} dev ${a.ifindex}`).join(', ')}`
+    case 'reconciled':
+      return `reconciled ${event.resource}`
     case 'uplink-located':
       return `uplink located: ${event.uplink.name}`
     default:
@@ -65,9 +67,13 @@ function effectText(effect: Effect): string {
       return `apply-routes ${effect.changes.map(changeText).join(', ')}`
     case 'look-up-next-hops':
       return `look-up-next-hops ${effect.questions.map(({ nextHop }) => nextHop.text).join(', ')}`
-    case 'configure-bridge': {
-      const addresses = effect.addresses.map(({ address, length }) => `${address.text}/${length}`)
-      return `configure-bridge ${effect.name} ${addresses.join(', ')}`
+    case 'reconcile': {
+      if (effect.resource !== 'bridge')
+        return `reconcile ${effect.resource}${effect.desired ? '' : ' absent'}`
+      const addresses = effect.desired.addresses.map(
+        ({ address, length }) => `${address.text}/${length}`,
+      )
+      return `reconcile bridge ${effect.desired.name} ${addresses.join(', ')}`
     }
     case 'note':
       return `note ${Object.values(effect.note).map(String).join(' ')}`

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
+import { portNames } from '../../../simulations/sim/host-ports.ts'
 import type { Entry, NodeRecord } from '../../../src/core/cluster/record.ts'
 import { routeText } from '../../../src/core/host/route-states.ts'
 import { describe as describeNote } from '../../../src/messages/messages.ts'
@@ -49,7 +50,7 @@ const routes = ({ kernel }: Host): string[] =>
     .filter(({ owned }) => owned)
     .map((route) => routeText(route, (index) => (index === 2 ? 'eth0' : 'starling-x')))
 
-const guardOf = (host: Host) => host.of('configure-firewall').at(-1)?.wanted.tunnel
+const guardOf = (host: Host) => host.kernel.firewall.guard
 
 describe('a host behind a router', () => {
   it('is asked only through its gateway, and has the route to its subnet once it answers', () => {
@@ -69,14 +70,16 @@ describe('a host behind a router', () => {
       port: 4790,
       senders: [{ address: outer, prefix: prefixOf('172.16.20.0/22') }],
     })
-    const kinds = host.effects.map(({ type }) => type)
-    assert.ok(kinds.indexOf('configure-firewall') < kinds.indexOf('configure-tunnel'))
+    const created = host
+      .of('reconcile')
+      .flatMap(({ resource, desired }) => (desired ? resource : []))
+    assert.ok(created.indexOf('guard') < created.indexOf('tunnel'))
   })
 
   it('is not reached if nothing can keep strangers out', () => {
     const table = new Table()
     const host = table.host(a, { tunnel })
-    host.firewallAnswer = { restored: [], failed: [{ part: 'tunnel', error: 'nft is not there' }] }
+    host.firewallAnswers = { guard: { error: 'nft is not there' } }
     host.start()
     table.pass(2_000)
     host.hear(wordOf())
@@ -101,13 +104,14 @@ describe('a host behind a router', () => {
     assert.equal(problem && 'lack' in problem && problem.lack, 'behind-nat')
   })
 
-  it('that falls silent for long is reported', () => {
+  it('that falls silent for long is reported, and keeps its route', () => {
     const { table, host } = apart()
     host.answering.add(gateway)
     table.pass(5_000)
     host.answering.clear()
     table.pass(70_000)
     assert.equal(host.problems('route-off-link').length, 1)
+    assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
     host.answering.add(gateway)
     table.pass(31_000)
     assert.equal(host.problems('route-off-link').length, 0)
@@ -153,17 +157,67 @@ describe('a host behind a router', () => {
     host.answering.add(gateway)
     table.pass(5_000)
     const { writes } = host.kernel
-    const before = host.of('configure-firewall').length
+    const before = host.desired('guard').length
     host.restart()
     host.hear(wordOf())
     table.pass(20_000)
     assert.equal(host.kernel.writes, writes)
     // Nobody is locked out meanwhile either.
-    for (const { wanted } of host.of('configure-firewall').slice(before)) {
-      const { tunnel: guard } = wanted
-      assert.ok(guard === 'as it is' || guard?.senders.length === 1)
-    }
+    for (const guard of host.desired('guard').slice(before)) assert.equal(guard?.senders.length, 1)
   })
+
+  for (const port of portNames) {
+    it(`keeps its route, device and guard while the port fails: ${port}`, () => {
+      const { table, host } = apart()
+      host.answering.add(gateway)
+      table.pass(5_000)
+      const state = () => [
+        routes(host),
+        host.kernel.writes,
+        guardOf(host),
+        host.kernel.linkIndex('starling-x'),
+        host.stored.own.entry?.body.kind === 'record' && host.stored.own.entry.body.nextHops,
+      ]
+      const before = state()
+      host.failing.add(port)
+      host.command({ type: 'resync' })
+      table.pass(100_000)
+      host.restart()
+      table.pass(100_000)
+      assert.deepEqual(state(), before)
+      host.failing.clear()
+      table.pass(61_000)
+      assert.deepEqual(state(), before)
+      assert.ok(host.agent.view().convergence.kernelEqual)
+    })
+  }
+
+  it('loses the device while the guard is seen to be absent', () => {
+    const { table, host } = apart()
+    host.answering.add(gateway)
+    host.firewallAnswers = { guard: { error: 'EPERM', isAbsent: true } }
+    host.push({ type: 'firewall-changed' })
+    table.pass(1_000)
+    assert.equal(host.kernel.linkIndex('starling-x'), undefined)
+    host.firewallAnswers = {}
+    table.pass(10_000)
+    assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
+  })
+
+  for (const disk of ['hung', 'full'] as const) {
+    it(`is reached, and the bridge repaired, while the disk is ${disk}`, () => {
+      const table = new Table()
+      const host = table.running(a, { tunnel })
+      table.pass(2_000)
+      host.disk = disk
+      host.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
+      host.kernel.removeLink('starling0')
+      host.answering.add(gateway)
+      host.hear(wordOf())
+      table.pass(5_000)
+      assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
+    })
+  }
 
   it('is reached from the new place after this host has moved', () => {
     const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
@@ -223,7 +277,7 @@ describe('a host behind a router', () => {
       const [problem] = host.problems('route-off-link')
       assert.equal(problem && 'lack' in problem && problem.lack, why)
       assert.deepEqual(routes(host), [])
-      assert.equal(host.of('configure-tunnel').length, 0)
+      assert.equal(host.desired('tunnel').filter(Boolean).length, 0)
     })
   }
 })
@@ -231,7 +285,7 @@ describe('a host behind a router', () => {
 it('on this LAN is reached by a plain route, unless one of the two says always', () => {
   const { table, host } = apart(wordOf({ nextHops: [far.nextHop] }))
   assert.deepEqual(routes(host), [`172.16.20.0/22 via ${far.nextHop.text} dev eth0`])
-  assert.equal(host.of('configure-tunnel').length, 0)
+  assert.equal(host.desired('tunnel').filter(Boolean).length, 0)
   host.answering.add(gateway)
   const version = { incarnation: 1, seqno: 9 }
   host.hear(wordOf({ nextHops: [far.nextHop], tunnel: { ...offer, isAlways: true }, version }))

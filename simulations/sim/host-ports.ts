@@ -1,0 +1,51 @@
+/** Connects the effect runner to a simulated kernel. All calls pass one place, which can delay, fail or hang them. */
+
+import type { Address } from '../../src/core/ip/address.ts'
+import type { Answer } from '../../src/ports/answer.ts'
+import type { RunnerOptions } from '../../src/runtime/effect-runner.ts'
+import type { FakeKernel } from './kernel.ts'
+
+export const portNames = [
+  'dump',
+  'routes',
+  'next-hops',
+  'usage',
+  'uplink',
+  'bridge',
+  'tunnel',
+  'forwarding',
+  'neighbours',
+  'firewall',
+  'gateways',
+  'containers',
+] as const
+
+export type PortName = (typeof portNames)[number]
+
+/** Decides when and whether `act` runs. `items`: how many routes or questions the call has. */
+export type PortCall = <T>(port: PortName, act: () => T, items?: number) => Answer<T>
+
+export function hostPorts(
+  kernel: FakeKernel,
+  call: PortCall,
+  answers: (gateway: Address) => boolean,
+): Pick<RunnerOptions, 'kernel' | 'firewall' | 'reach' | 'containers'> {
+  return {
+    kernel: {
+      dump: () => call('dump', () => kernel.dump()),
+      apply: (changes) => call('routes', () => kernel.apply(changes), changes.length),
+      lookUpNextHops: (all) => call('next-hops', () => kernel.lookUpNextHops(all), all.length),
+      lookUpUsage: (all) => call('usage', () => kernel.lookUpUsage(all), all.length),
+      locateUplink: () => call('uplink', () => kernel.locateUplink()),
+      configureBridge: (bridge) => call('bridge', () => kernel.configureBridge(bridge)),
+      configureTunnel: (tunnel) => call('tunnel', () => kernel.configureTunnel(tunnel)),
+      checkForwarding: () => call('forwarding', () => kernel.checkForwarding()),
+      forgetNeighbours: () => call('neighbours', () => undefined),
+      probeNeighbours: () => call('neighbours', () => ({ silent: [], answering: [] })),
+    },
+    firewall: { reconcile: (request) => call('firewall', () => kernel.configureFirewall(request)) },
+    reach: (gateways) => call('gateways', () => gateways.filter(answers)),
+    // Simulated containers have no namespaces, so none is ever missed.
+    containers: { look: () => call('containers', () => []) },
+  }
+}

@@ -1,0 +1,46 @@
+/** Follows packets through simulated kernels, whether or not their agents run. */
+
+import type { Address } from '../../src/core/ip/address.ts'
+import { gatewayOf } from '../../src/core/ip/pool.ts'
+import type { Prefix } from '../../src/core/ip/prefix.ts'
+import { holds } from '../../src/core/ip/prefix.ts'
+import type { FakeKernel } from './kernel.ts'
+import type { Violation } from './observed.ts'
+
+/** A container of the host with this name. */
+export interface Endpoint extends Socket {
+  readonly name: string
+  readonly subnet: Prefix
+}
+
+/** Returns what keeps the containers of `host` from reaching those of `others` and the outside, or from being reached. */
+export function traffic(host: Endpoint, others: Iterable<Endpoint>): Violation[] {
+  const { kernel, subnet } = host
+  const { masquerade, opening } = kernel.firewall
+  const isCut = (other: Endpoint) => other !== host && !exchange(host, other)
+  return [
+    !kernel.has(gatewayOf(subnet)) && 'its containers have no gateway',
+    !(kernel.forwards && opening) && 'it does not forward',
+    !masquerade?.sources.some(({ text }) => text === subnet.text) && 'it does not masquerade',
+    ...[...others].filter(isCut).map(({ name }) => `no packets pass to or from ${name}`),
+  ].flatMap((what) => (what ? { checker: 'traffic', host: host.name, what } : []))
+}
+
+interface Socket {
+  readonly kernel: FakeKernel
+  readonly address: Address
+}
+
+export const exchange = (a: Socket, b: Socket): boolean => delivers(a, b) && delivers(b, a)
+
+/** True if the sender's route leads to the other host, and that host lets the packet in. */
+function delivers(from: Socket, to: Socket): boolean {
+  const target = from.kernel.routeTo(to.address)
+  if (target?.type === 'via') return to.kernel.has(target.nextHop)
+  if (target?.type !== 'tunnel' || !to.kernel.has(target.far)) return false
+  if (to.kernel.linkIndex('starling-x') === undefined) return false
+  const { senders = [] } = to.kernel.firewall.guard ?? {}
+  return senders.some(
+    (one) => one.address.text === target.near.text && holds(one.prefix, from.address),
+  )
+}

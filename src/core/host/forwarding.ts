@@ -1,0 +1,33 @@
+/** The resource that switches on IP forwarding. The host's settings stay as they are until it forwards for others. */
+
+import type { Context } from '../context.ts'
+import type { Problem } from '../problem.ts'
+import type { Resource } from './reconciler.ts'
+import type { Forwarding, ResourceOutcome } from './resources.ts'
+
+export class ForwardingSwitch implements Resource<Forwarding> {
+  readonly backoff = { minMs: 1_000, maxMs: 8_000 }
+  /** The interfaces that routed traffic passes through. Undefined until there is any. */
+  links: readonly string[] | undefined
+  readonly #context: Context
+  #how: 'first' | 'again' = 'first'
+
+  constructor(context: Context) {
+    this.#context = context
+  }
+
+  desired(): Forwarding | 'undecided' {
+    const families = this.#context.config.pools.map(({ prefix }) => prefix.family)
+    return this.links ? { families, links: this.links } : 'undecided'
+  }
+
+  applied(_: Forwarding, { restored: settings = [], error }: ResourceOutcome): void {
+    const how = this.#how
+    if (settings.length > 0) this.#context.note({ code: 'forwarding-restored', settings, how })
+    if (!error) this.#how = 'again'
+  }
+
+  problem({ error }: ResourceOutcome): Problem {
+    return { code: 'forwarding-off', error }
+  }
+}

@@ -1,0 +1,185 @@
+/**
+ * Keeps all kernel state except routes as desired: observes, compares, applies and backs off. A failure makes a
+ * resource unknown, and nothing is removed because something is unknown.
+ */
+
+import type { Backoff } from '../backoff.ts'
+import { backoffMs } from '../backoff.ts'
+import type { Context } from '../context.ts'
+import { isEqual } from '../equal.ts'
+import { invariant } from '../invariant.ts'
+import type { Problem } from '../problem.ts'
+import type { Millis } from '../rng.ts'
+import type { ResourceName, ResourceOutcome, ResourceRequest, Resources } from './resources.ts'
+
+export type Observed<T> =
+  | { readonly state: 'present'; readonly value: T }
+  | { readonly state: 'absent' }
+  | { readonly state: 'unknown' }
+
+export interface Resource<T> {
+  readonly backoff: Backoff
+  /** These are created first and removed last. If one is seen to be absent, this resource is removed. */
+  readonly needs?: readonly ResourceName[]
+  /** Minimum time between two requests. */
+  readonly spacingMs?: Millis
+  /** Interval between checks, for state that can change without a notification. */
+  readonly recheckMs?: Millis
+  /** `undecided` leaves the last decision in force, or the kernel as an earlier run left it. */
+  desired(): T | 'undecided'
+  /** For state that dumps show: compares the kernel itself. Otherwise the last answer counts. */
+  isInKernel?(desired: T, observed: Observed<T>): boolean
+  /** Called with each outcome. If `isInKernel` exists, a success waits for the dump that shows it. */
+  applied?(desired: T, outcome: ResourceOutcome): void
+  problem(failure: ResourceOutcome): Problem
+}
+
+interface Slot {
+  readonly name: ResourceName
+  readonly resource: Resource<unknown>
+  desired: unknown
+  observed: Observed<unknown>
+  /** The request in progress. With an `outcome` it waits for a dump. */
+  pending?: { readonly desired: unknown; outcome?: ResourceOutcome } | undefined
+  /** When to apply it again although nothing is known to differ. */
+  dirtyAt: Millis
+  readyAt: Millis
+  failures: number
+  /** False while this run only sweeps what an earlier one may have left. */
+  wasDesired: boolean
+}
+
+const never = Number.POSITIVE_INFINITY
+
+export class Reconciler {
+  readonly #context: Context
+  readonly #slots: readonly Slot[]
+
+  constructor(context: Context, resources: { [Name in ResourceName]: Resource<Resources[Name]> }) {
+    this.#context = context
+    this.#slots = Object.entries(resources).map(([name, resource]) => ({
+      name: name as ResourceName,
+      resource,
+      desired: 'undecided',
+      observed: { state: 'unknown' },
+      dirtyAt: never,
+      readyAt: 0,
+      failures: 0,
+      wasDesired: false,
+    }))
+  }
+
+  /** True if each resource is as desired, has failed, or waits for one that has. */
+  get isSettled(): boolean {
+    const isDone = (slot: Slot) =>
+      slot.failures > 0 || this.#dueAt(slot) === never || this.isMet(slot.name)
+    return this.#slots.every((slot) => !slot.pending && isDone(slot))
+  }
+
+  isMet(name: ResourceName): boolean {
+    const slot = this.#slot(name)
+    return !slot.pending && slot.desired !== 'undecided' && matches(slot, slot.desired)
+  }
+
+  isDesired(name: ResourceName): boolean {
+    return typeof this.#slot(name).desired === 'object'
+  }
+
+  /** Called when a resource may have changed behind the agent's back. */
+  markDirty(name: ResourceName): void {
+    this.#slot(name).dirtyAt = 0
+    this.#context.wake('host')
+  }
+
+  /** Must be called only once the kernel has been read. */
+  flush(): void {
+    for (const slot of this.#slots) {
+      slot.desired = this.#decide(slot)
+      const dueAt = this.#dueAt(slot)
+      if (dueAt <= this.#context.now) this.#request(slot)
+      else this.#context.dueBy('resources', dueAt)
+    }
+  }
+
+  /** Returns true if only a dump shows the result. */
+  answered(name: ResourceName, outcome: ResourceOutcome): boolean {
+    const slot = this.#slot(name)
+    if (!slot.pending) return false
+    const needsDump = outcome.error === '' && slot.resource.isInKernel !== undefined
+    if (needsDump) slot.pending.outcome = outcome
+    else this.#conclude(slot, outcome)
+    return needsDump
+  }
+
+  dumped(): void {
+    for (const slot of this.#slots) {
+      if (slot.pending?.outcome) this.#conclude(slot, slot.pending.outcome)
+    }
+  }
+
+  #decide(slot: Slot): unknown {
+    if (this.#needsOf(slot).some(({ observed }) => observed.state === 'absent')) return undefined
+    const desired = slot.resource.desired()
+    const isUser = (other: Slot) =>
+      other.resource.needs?.includes(slot.name) && (other.pending || !matches(other, undefined))
+    const isHeld = desired === 'undecided' || (!desired && this.#slots.some(isUser))
+    return isHeld ? slot.desired : desired
+  }
+
+  #dueAt(slot: Slot): Millis {
+    const { desired, pending, dirtyAt, readyAt } = slot
+    if (pending || desired === 'undecided') return never
+    const isMissing = (need: Slot) =>
+      need.observed.state !== 'present' || (need.pending && !need.pending.desired)
+    if (desired && this.#needsOf(slot).some(isMissing)) return never
+    return Math.max(readyAt, matches(slot, desired) ? dirtyAt : 0)
+  }
+
+  #request(slot: Slot): void {
+    const { now } = this.#context
+    const { name: resource, desired } = slot
+    const { spacingMs = 0, recheckMs = never } = slot.resource
+    slot.pending = { desired }
+    slot.wasDesired ||= desired !== undefined
+    slot.readyAt = now + spacingMs
+    slot.dirtyAt = desired ? now + recheckMs : never
+    this.#context.emit({ type: 'reconcile', ...({ resource, desired } as ResourceRequest) })
+  }
+
+  #conclude(slot: Slot, outcome: ResourceOutcome): void {
+    const { name, resource, wasDesired } = slot
+    const { error, isAbsent } = outcome
+    const value = slot.pending?.desired
+    slot.pending = undefined
+    if (error) slot.observed = { state: isAbsent ? 'absent' : 'unknown' }
+    else slot.observed = value ? { state: 'present', value } : { state: 'absent' }
+    resource.applied?.(value, outcome)
+    this.#context.report(`host/${name}`, wasDesired && error !== '' && resource.problem(outcome))
+    if (error && !wasDesired && slot.failures === 0) {
+      this.#context.note({ code: 'sweep-failed', resource: name, error })
+    }
+    // A change that another program undoes at once is repeated as slowly as one that fails.
+    slot.failures = error || !matches(slot, value) ? slot.failures + 1 : 0
+    if (slot.failures === 0) return
+    slot.dirtyAt = 0
+    slot.readyAt = this.#context.now + backoffMs(resource.backoff, slot.failures)
+  }
+
+  #needsOf({ resource }: Slot): Slot[] {
+    return (resource.needs ?? []).map((name) => this.#slot(name))
+  }
+
+  #slot(name: ResourceName): Slot {
+    const slot = this.#slots.find((each) => each.name === name)
+    invariant(slot !== undefined, 'every resource has a slot')
+    return slot
+  }
+}
+
+const matches = ({ resource, observed }: Slot, desired: unknown): boolean =>
+  resource.isInKernel?.(desired, observed) ?? isObserved(desired, observed)
+
+export const isObserved = <T>(desired: T, observed: Observed<T>): boolean =>
+  observed.state === 'present'
+    ? isEqual(observed.value, desired)
+    : observed.state === 'absent' && !desired
