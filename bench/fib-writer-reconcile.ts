@@ -95,6 +95,7 @@ function count(kernel: Kernel): Counted {
       configureBridge: (bridge) => kernel.configureBridge(bridge),
       configureTunnel: (tunnel) => kernel.configureTunnel(tunnel),
       checkForwarding: (families, links) => kernel.checkForwarding(families, links),
+      scanBridge: (questions) => kernel.scanBridge(questions),
       probeNeighbours: (questions) => kernel.probeNeighbours(questions),
       forgetNeighbours: (addresses) => kernel.forgetNeighbours(addresses),
       stop: () => kernel.stop(),

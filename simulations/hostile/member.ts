@@ -65,7 +65,7 @@ export class Member {
       port: 0,
       topic: topicOf(facts),
       gater: {},
-      reached: () => undefined,
+      handshakes: { reached: () => undefined, keyRefused: () => undefined },
       refused: () => undefined,
       selfMet: () => undefined,
     }

@@ -41,6 +41,7 @@ export function hostPorts(
       configureTunnel: (tunnel) => call('tunnel', () => kernel.configureTunnel(tunnel)),
       checkForwarding: () => call('forwarding', () => kernel.checkForwarding()),
       forgetNeighbours: () => call('neighbours', () => undefined),
+      scanBridge: (all) => call('neighbours', () => kernel.scanBridge(all)),
       probeNeighbours: () => call('neighbours', () => ({ silent: [], answering: [] })),
     },
     firewall: { reconcile: (request) => call('firewall', () => kernel.configureFirewall(request)) },

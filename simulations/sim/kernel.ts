@@ -11,12 +11,14 @@ import type {
 } from '../../src/core/host/resources.ts'
 import { tunnelDevice } from '../../src/core/host/resources.ts'
 import type {
+  BridgeScan,
   ForwardingAnswer,
   HostAddress,
   KernelChange,
   KernelDump,
   KernelRoute,
   Link,
+  NeighbourQuestion,
   NextHopAnswer,
   NextHopQuestion,
   RouteChange,
@@ -27,7 +29,7 @@ import type {
   UsageQuestion,
 } from '../../src/core/host/route.ts'
 import { type BridgeAnswers, noAnswers } from '../../src/core/host/route.ts'
-import { routeText } from '../../src/core/host/route-states.ts'
+import { routeText } from '../../src/core/host/route-text.ts'
 import { type Address, bitsOf, isUnroutable } from '../../src/core/ip/address.ts'
 import { contains, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelEvent, KernelScope } from '../../src/ports/kernel.ts'
@@ -57,6 +59,8 @@ export class FakeKernel {
   /** Why forwarding cannot be switched on. Empty if it can. */
   forwardingError = ''
   firewall: Partial<Pick<Resources, FirewallResource>> = {}
+  /** The addresses of running containers, each behind its own port of the bridge. */
+  #containers: readonly Address[] = []
   #forwards = false
   #answers = noAnswers
   readonly #links = new Map<number, Interface>()
@@ -195,6 +199,19 @@ export class FakeKernel {
       this.#tell({ type: 'link-changed', link: linkOf(link) })
     }
     return ''
+  }
+
+  scanBridge(questions: readonly NeighbourQuestion[]): BridgeScan {
+    const asked = new Set(questions.map(({ address }) => address.text))
+    return {
+      answering: this.#containers.filter(({ text }) => asked.has(text)),
+      silentPorts: this.#containers.flatMap(({ text }, port) => (asked.has(text) ? [] : port)),
+    }
+  }
+
+  attach(bridge: string, containers: readonly Address[]): void {
+    this.#containers = containers
+    this.setCarrier(bridge, containers.length > 0 ? 'on' : 'off')
   }
 
   routeTo(destination: Address): RouteTarget | undefined {

@@ -555,6 +555,8 @@ export class Swarm implements Watcher {
     this.#inSync.delete(host)
     const { entry } = host.store.load().own
     if (entry) this.#bootedWith.set(host, entry)
+    const containers = leasesOf(host).map((lease) => lease.address)
+    host.kernel.attach(host.config.bridge, containers)
     host.start()
   }
 

@@ -105,8 +105,7 @@ export class Agent {
     this.#troubles = new Troubles(context)
     const joining = new Joining(context, records, this.#troubles, () => this.#entered())
     const former = recordIn(restored.own.entry)
-    const outdated = () => this.#lookForContainers()
-    const identity = new Identity(context, { own, publisher, joining, outdated }, former)
+    const identity = new Identity(context, { own, publisher, joining, peers }, former)
     const spoken = { records, peers, admission, endings, liveness, members, identity }
     const hearing = new Hearing(context, spoken)
     const locals = (pool: Prefix) => this.#kernel.router.locals.inside(pool)
@@ -140,7 +139,8 @@ export class Agent {
     this.#leaks = leaks
     this.#unleased = unleased
     this.#keeping = keeping
-    this.#commands = new Commands(context, { ...shared, trust, endings, comparison, store })
+    const commanded = { ...shared, trust, endings, comparison, store, unleased }
+    this.#commands = new Commands(context, commanded)
     const viewed = { ...shared, liveness, leaks, keeping, said: () => this.#said }
     this.#view = viewOf(context, viewed)
     this.#restore(restored)
@@ -215,7 +215,6 @@ export class Agent {
       case 'neighbours-heard':
         return this.#joining.neighboursHeard(event.neighbours)
       case 'self-met':
-        if (this.#kernel.router.host.has(event.address)) return
         return this.#identity.met(event.address)
       case 'seeds-are-self':
         return this.#joining.seedsAreSelf()
@@ -252,8 +251,8 @@ export class Agent {
         return this.#leaks.looked(event.answers)
       case 'addresses-probed':
         return this.#leaks.probed(event.silent)
-      case 'addresses-scanned':
-        return this.#unleased.scanned(event.answering)
+      case 'bridge-scanned':
+        return this.#unleased.scanned(event.scan)
       case 'trouble-reported':
         return this.#troubles.reported(event.trouble)
       default:
@@ -297,11 +296,14 @@ export class Agent {
       case 'kernel':
         return this.#kernel.resync()
       case 'leaks':
+      case 'search':
         return context.wake('leases')
       case 'leases':
         return this.#ipam.expire()
       case 'leave':
         return this.#commands.stopAnyway()
+      case 'move':
+        return this.#identity.completeMove()
       case 'overlay':
         return this.#overlay.draw()
       case 'own-state':
@@ -400,15 +402,10 @@ export class Agent {
     this.#admission.judgeOpenness()
   }
 
-  /** A host that lost its state may still run containers from before. */
   #kernelDumped(event: Extract<Event, { type: 'kernel-dumped' }>): void {
     const isFirst = !this.#context.isMet('kernel')
     this.#kernel.heard(event)
-    if (isFirst && !this.#store.stored.entry) this.#lookForContainers()
-  }
-
-  #lookForContainers(): void {
-    this.#unleased.look(this.#kernel.router.locals.served)
+    if (isFirst) this.#unleased.start(this.#kernel.router.locals.served)
   }
 
   #ownPersisted(error: string): void {
@@ -480,7 +477,7 @@ export class Agent {
     const subnets = claimed.map(({ prefix }) => prefix).filter((prefix) => this.#mayServe(prefix))
     const searched = this.#context.phase === 'left' ? [] : this.#unleased.subnets
     this.#kernel.serve({ subnets, searched })
-    this.#ipam.serve(this.#unleased.isLooking ? [] : subnets)
+    this.#ipam.serve(subnets)
     this.#context.wake('leases')
   }
 
@@ -501,6 +498,7 @@ export class Agent {
 
   #flushLeases(): void {
     for (const prefix of this.#ipam.used) this.#claimant.use(prefix)
+    this.#unleased.flush()
     this.#leaks.flush()
     this.#ipam.flush()
     this.#keeping.flush()

@@ -1,6 +1,7 @@
 /** Carries out the operator's commands and answers each once it is done. */
 
 import type { Ipam } from './addresses/ipam.ts'
+import type { Unleased } from './addresses/unleased.ts'
 import type { Admission } from './cluster/admission.ts'
 import type { Claimant } from './cluster/claimant.ts'
 import type { Cluster } from './cluster/cluster.ts'
@@ -37,6 +38,7 @@ export interface CommandWorld {
   readonly claimant: Claimant
   readonly kernel: HostKernel
   readonly ipam: Ipam
+  readonly unleased: Unleased
 }
 
 interface Pending {
@@ -80,7 +82,7 @@ export class Commands {
   }
 
   perform(id: number, command: Command): void {
-    const { joining, ipam, kernel, comparison, claimant } = this.#world
+    const { joining, ipam, kernel, comparison, claimant, unleased } = this.#world
     if (this.#context.phase === 'left') return this.#reply(id, hasLeft)
     switch (command.type) {
       case 'announce':
@@ -117,14 +119,18 @@ export class Commands {
         return this.#replyOnceStored(id, result)
       }
       case 'allocate':
-        return ipam.allocate(id, command.request)
+        return this.#grant(id, () => ipam.allocate(id, command.request))
       case 'release':
-        return ipam.release(id, command.attachment, command.address)
+        return unleased.whenKnown(() => ipam.release(id, command.attachment, command.address))
       case 'adopt':
-        return ipam.adopt(id, command.held)
+        return this.#grant(id, () => ipam.adopt(id, command.held))
       default:
         return unreachable(command)
     }
+  }
+
+  #grant(id: number, grant: () => void): void {
+    this.#world.unleased.whenKnown((refusal) => (refusal ? this.#reply(id, refusal) : grant()))
   }
 
   #reply(id: number, result: CommandResult): void {

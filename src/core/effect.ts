@@ -88,8 +88,8 @@ export type Effect =
   | { readonly type: 'look-for-containers'; readonly questions: readonly ContainerQuestion[] }
   /** Asks whether neighbours on the bridge answer for these addresses. Answered by `addresses-probed`. */
   | { readonly type: 'probe-addresses'; readonly questions: readonly NeighbourQuestion[] }
-  /** Finds out which of these addresses are in use on the bridge. Answered by `addresses-scanned`. */
-  | { readonly type: 'scan-addresses'; readonly questions: readonly NeighbourQuestion[] }
+  /** Finds out which of these addresses are in use on the bridge. Answered by `bridge-scanned`. */
+  | { readonly type: 'scan-bridge'; readonly questions: readonly NeighbourQuestion[] }
   /** Forgets the hardware addresses of these neighbours, because new containers get their IP addresses. */
   | { readonly type: 'forget-neighbours'; readonly addresses: readonly Address[] }
   /** Whether this node connects to others. It is offline until it is told otherwise, but always listens. */

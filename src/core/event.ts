@@ -6,6 +6,7 @@ import type { ProbeAnswer } from './cluster/watch.ts'
 import type { SyncMessage } from './gossip/message.ts'
 import type { ResourceName, ResourceOutcome } from './host/resources.ts'
 import type {
+  BridgeScan,
   KernelChange,
   KernelDump,
   NextHopAnswer,
@@ -67,7 +68,7 @@ export type Event =
     }
   /** The complete list of nodes heard on the LAN recently. This is hearsay, good only for dialling them. */
   | { readonly type: 'neighbours-heard'; readonly neighbours: readonly Neighbour[] }
-  /** A peer at this address has this node's own identity. It may be this node itself. */
+  /** Another process at this address has this node's own identity. */
   | { readonly type: 'self-met'; readonly address: Address }
   /** All configured seeds are this node itself, so there is nobody to wait for. */
   | { readonly type: 'seeds-are-self' }
@@ -109,8 +110,8 @@ export type Event =
   | { readonly type: 'containers-looked-for'; readonly answers: readonly ContainerAnswer[] }
   /** The addresses that nobody answered for. */
   | { readonly type: 'addresses-probed'; readonly silent: readonly Address[] }
-  /** The addresses that are in use. */
-  | { readonly type: 'addresses-scanned'; readonly answering: readonly Address[] }
+  /** Without a result if the scan failed. */
+  | { readonly type: 'bridge-scanned'; readonly scan?: BridgeScan }
   /** An adapter reports a condition that becomes a problem until it ends. */
   | { readonly type: 'trouble-reported'; readonly trouble: Trouble }
 
@@ -157,4 +158,6 @@ export interface Trouble {
   readonly active: boolean
   /** The subject was discovered on the LAN, not configured. */
   readonly heard?: true
+  /** The handshake showed that the two hosts do not have the same cluster key. */
+  readonly keysDiffer?: true
 }

@@ -56,6 +56,7 @@ export type Note =
       readonly origin: NodeId
       readonly kind: 'claim' | 'extra' | 'kept'
       readonly why: Refusal
+      readonly name?: string
       /** What the route would conflict with. */
       readonly by?: string
       readonly via?: string
@@ -73,6 +74,7 @@ export type Note =
    */
   | {
       readonly code: 'route-shadowed'
+      readonly name?: string
       readonly prefix: string
       readonly by: string
       readonly part: 'all' | 'some'
@@ -241,6 +243,7 @@ export type Note =
       readonly subject: string
       readonly reason: string
       readonly heard?: true
+      readonly keysDiffer?: true
     }
   /** `subject`: the interface used for discovery. */
   | { readonly code: 'discovery-failed'; readonly subject: string; readonly reason: string }

@@ -31,11 +31,11 @@ export const addressMessages = {
   },
   'leases-sought': {
     meaning:
-      "This host's state is lost, or older than what the cluster knows of it: an old copy was restored. Its containers may have addresses of which no lease is left. The agent looks for them on the bridge before it grants anything, which takes up to 15 seconds.",
+      "A port of the bridge answers for no leased address, as when this host's state was lost or restored from a copy. The agent searches the subnet before it grants anything: about 2 seconds for a /22.",
     examples: [{ code: 'leases-sought', prefixes: [prefix] }],
     describe: ({ prefixes }) =>
       warn(
-        `looking for containers without a lease in ${prefixes.join(' and ')}: no address is granted meanwhile`,
+        `looking for containers without a lease in ${prefixes.join(' and ')}: requests for addresses wait meanwhile`,
         'wait some seconds',
       ),
     check: '`starling ip list`',

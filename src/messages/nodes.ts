@@ -18,9 +18,8 @@ import {
   warn,
 } from './message.ts'
 
-/** An agent cannot always tell which machine is the copy. */
-const copyMend =
-  'on the one that was cloned from the other, stop the agent, remove its whole state directory and start it again'
+const copyMend = (where: string): string =>
+  `on ${where}, stop the agent, remove its whole state directory and start it again`
 
 export const nodeMessages = {
   'in-sync': {
@@ -42,12 +41,12 @@ export const nodeMessages = {
   },
   'join-held': {
     meaning:
-      'No seed accepts this node, usually because the cluster keys differ. A new node claims no subnet meanwhile; one with a subnet keeps it.',
+      'A seed accepts TCP, but no handshake has succeeded. A new node claims no subnet meanwhile; one with a subnet keeps it.',
     examples: [{ code: 'join-held', seeds: ['10.0.1.71', '10.0.1.72'] }],
     describe: ({ seeds }) =>
       warn(
         `no handshake succeeds with ${seeds.join(', ')}: no new subnet is claimed until one does, because the cluster may be there`,
-        'give this node the key of that cluster; if no agent runs there, remove the seed',
+        'starling status says how each handshake failed; if no agent runs there, remove the seed',
       ),
     check: '`starling status` on a seed',
   },
@@ -86,21 +85,29 @@ export const nodeMessages = {
   },
   'handshake-failed': {
     meaning:
-      'Something answers at that address, but with another cluster key, or it is no starling agent.',
+      'Something accepts TCP at that address, but the handshake is slow or fails. The message says what the agent saw. Timeouts are common while many agents start on busy hosts.',
     examples: [
       {
         code: 'handshake-failed',
         subject,
-        reason:
-          'the host answers, but has not answered the handshake yet: its cluster key may be another one, or it is not a starling agent',
+        reason: 'the host answers, but the handshake timed out',
+      },
+      {
+        code: 'handshake-failed',
+        subject,
+        reason: 'it asks for a cluster key, and this node has none',
+        keysDiffer: true,
       },
     ],
-    describe: ({ subject, reason }) =>
+    describe: ({ subject, reason, keysDiffer }) =>
       warn(
         `no handshake with ${subject}: ${reason}`,
-        'give both hosts the same cluster key, and restart the agent that had the wrong one; if no agent belongs there, remove the seed',
+        keysDiffer
+          ? 'give both hosts the same cluster key, and restart the agent that had the wrong one; if no agent belongs there, remove the seed'
+          : 'the agent tries again; if this stays, run starling status there, or remove the seed',
       ),
-    check: '`sha256sum /etc/starling/cluster.key` on both hosts',
+    check: '`starling status` and `sha256sum /etc/starling/cluster.key` on both hosts',
+    fix: 'If the message names the cluster key, give both hosts the same one. If no agent belongs there, remove the seed.',
   },
   'dial-forbidden': {
     meaning:
@@ -220,7 +227,7 @@ export const nodeMessages = {
   },
   'duplicate-identity': {
     meaning:
-      'Two hosts have one identity, because a state directory was copied, as with a cloned disk. One of them goes on, and the other takes no part in the cluster until it is mended. The host that had the identity first goes on, as far as its addresses tell; otherwise the one whose agent was started first.',
+      'Two hosts have one identity, because a state directory was copied, as with a cloned disk. One of them goes on, and the other takes no part in the cluster until it is mended. The host that the cluster [has long known](design.md#copied-identities) as the node goes on.',
     examples: [
       { code: 'duplicate-identity', name, at: '10.0.1.79', here: '10.0.1.73', yielding: false },
       { code: 'duplicate-identity', name, at: '10.0.1.73', here: '10.0.1.79', yielding: true },
@@ -229,10 +236,11 @@ export const nodeMessages = {
       yielding
         ? error(
             `${at} runs with the identity of this host (${here}), which takes no part in the cluster`,
-            copyMend,
+            copyMend('this host'),
           )
-        : warn(`${at} has a copy of the identity of this host (${here})`, copyMend),
+        : warn(`${at} has a copy of the identity of this host (${here})`, copyMend(at)),
     check: '`starling status` on both hosts',
+    fix: 'On the host that takes no part, stop the agent, remove its whole state directory and start it again.',
   },
   'node-twice': {
     meaning:
@@ -241,7 +249,7 @@ export const nodeMessages = {
     describe: ({ name, at }) =>
       warn(
         `node ${name} runs twice with one identity, at ${at}: a copied state directory`,
-        copyMend,
+        copyMend('the host whose status says that it takes no part'),
       ),
     check: '`starling status` on both hosts',
   },

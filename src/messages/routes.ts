@@ -84,12 +84,20 @@ export const routeMessages = {
         why: 'accept-list',
         via: '10.0.1.73:42232',
       },
-      { code: 'route-refused', prefix, origin: node, kind: 'claim', why: 'local-network' },
+      {
+        code: 'route-refused',
+        prefix,
+        origin: node,
+        name,
+        kind: 'claim',
+        why: 'local-network',
+        by: '172.16.0.0/16 dev br-3f2a9c41d7e0',
+      },
     ],
     describe: (note) =>
       warn(
-        `route ${note.prefix} of ${note.origin}${note.via ? ` at ${note.via}` : ''} is refused: ${refusalText(note.why, note.by)}`,
-        refusalMend(note),
+        `route ${note.prefix} of ${note.name ? `${note.name} (${note.origin})` : note.origin}${note.via ? ` at ${note.via}` : ''} is refused: ${refusalText(note.why, note.by)}`,
+        dockerMend(note.by) ?? refusalMend(note),
       ),
     check: '`starling routes` gives the reason',
     fix: 'Accept the prefix, or run `starling withdraw PREFIX` on its node. If a subnet overlaps a network of this host, renumber that, or run `starling leave` on its node and start it again.',
@@ -101,6 +109,7 @@ export const routeMessages = {
       {
         code: 'route-shadowed',
         prefix,
+        name,
         by: '172.16.9.0/24 via 10.0.1.72 dev eth0',
         part: 'some',
         isInPool: true,
@@ -117,8 +126,8 @@ export const routeMessages = {
       warn(
         note.part === 'all'
           ? `route ${note.prefix} is in the kernel, which uses another one: ${note.by}`
-          : `a more specific route takes part of ${note.prefix}: ${note.by}`,
-        shadowMend(note),
+          : `a more specific route takes part of ${note.prefix}${note.name ? ` of ${note.name}` : ''}: ${note.by}`,
+        dockerMend(note.by) ?? shadowMend(note),
       ),
     check: '`ip route get 172.16.9.1` and `ip rule`',
     fix: 'Remove that route or the rule, unless it is meant to have these packets, as a VPN may be.',
@@ -208,6 +217,15 @@ function lackMend(lack?: TunnelLack, port?: number): string {
     default:
       return unreachable(lack)
   }
+}
+
+/** Docker names the bridge of a network after its id, which its commands accept. */
+function dockerMend(route = ''): string | undefined {
+  const [, link, id] = / dev (docker0|br-([0-9a-f]{12}))$/.exec(route) ?? []
+  if (!link) return undefined
+  return id
+    ? `docker network rm ${id}, and create it again with a --subnet outside the pool; default-address-pools in /etc/docker/daemon.json keeps new networks out`
+    : 'set bip in /etc/docker/daemon.json to a network outside the pool, and restart dockerd'
 }
 
 /** Only a route inside a pool may safely be removed. Others may lead to half of the world. */

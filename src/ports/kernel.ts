@@ -3,6 +3,7 @@
 import type { Event, Uplink } from '../core/event.ts'
 import type { BridgeState, TunnelState } from '../core/host/resources.ts'
 import type {
+  BridgeScan,
   ForwardingAnswer,
   KernelDump,
   NeighbourAnswers,
@@ -65,5 +66,7 @@ export interface Kernel {
   forgetNeighbours(addresses: readonly Address[]): Answer<void>
   /** Finds out which addresses nobody answers for. Takes seconds, but blocks nothing. */
   probeNeighbours(questions: readonly NeighbourQuestion[]): Answer<NeighbourAnswers>
+  /** Finds out which addresses answer, and behind which ports. Takes milliseconds if one answers behind each port. */
+  scanBridge(questions: readonly NeighbourQuestion[]): Answer<BridgeScan>
   stop(): Promise<void>
 }

@@ -87,11 +87,11 @@ export class EffectRunner {
           ({ silent }) => ({ type: 'addresses-probed', silent }),
           () => ({ type: 'addresses-probed', silent: [] }),
         )
-      case 'scan-addresses':
+      case 'scan-bridge':
         return this.#ask(
-          kernel.probeNeighbours(effect.questions),
-          ({ answering }) => ({ type: 'addresses-scanned', answering }),
-          () => ({ type: 'addresses-scanned', answering: [] }),
+          kernel.scanBridge(effect.questions),
+          (scan) => ({ type: 'bridge-scanned', scan }),
+          () => ({ type: 'bridge-scanned' }),
         )
       case 'forget-neighbours':
         // If this fails, the kernel notices the change itself after half a minute.

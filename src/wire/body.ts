@@ -124,6 +124,7 @@ const packedRecord = (record: NodeRecord) => ({
   ...(record.awarded.length > 0 ? { awarded: record.awarded.map(packedAward) } : {}),
   draining: record.draining,
   software: record.software,
+  ...(record.moves === undefined ? {} : { moves: record.moves }),
   ...(record.formerly ? { formerly: record.formerly.map((hop) => hop.text) } : {}),
   ...(record.copies ? { copies: record.copies.map((copy) => copy.text) } : {}),
   ...(record.tunnel ? { tunnel: packedOffer(record.tunnel) } : {}),
@@ -193,14 +194,14 @@ function recordFrom(fields: Record<string, unknown>, author: NodeId, parsed: Par
   }
 }
 
-/** Both fields are absent in most records. */
 function placesFrom(
-  { formerly, copies }: Record<string, unknown>,
+  { moves, formerly, copies }: Record<string, unknown>,
   parsed: Parsed,
-): Pick<NodeRecord, 'formerly' | 'copies'> {
+): Pick<NodeRecord, 'moves' | 'formerly' | 'copies'> {
   const read = (value: unknown, most: number, what: string) =>
     list(value, most, what, (place) => parsed.address(place, `an address of ${what}`))
   return {
+    ...(moves !== undefined && { moves: natural(moves, 'moves') }),
     ...(formerly !== undefined && { formerly: read(formerly, recordLimits.nextHops, 'formerly') }),
     ...(copies !== undefined && { copies: read(copies, recordLimits.copies, 'copies') }),
   }

@@ -169,6 +169,8 @@ test('containers get addresses through the bridge plugin, reach each other, and 
       assert.equal(exitCode, 1)
       assert.match(stdout, /10\.99\.0\.0/)
       assert.deepEqual(await leasedTo(h1, 'failing'), [])
+      // As a runtime does. The interface still has its address, and the agent's next start would find it.
+      assert.equal(await one.del(attachment), undefined)
     })
     await t.test('DEL frees the address of a container whose namespace is gone', async () => {
       const attachment = await namespaceFor(h1, 'gone')

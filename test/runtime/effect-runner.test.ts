@@ -69,6 +69,7 @@ class Ports {
       configureBridge: () => this.#asked('bridge', ''),
       configureTunnel: () => this.#asked('tunnel', ''),
       lookUpUsage: () => this.#asked('usage', []),
+      scanBridge: () => this.#asked('scan', { answering: [], silentPorts: [] }),
       probeNeighbours: () => this.#asked('probe', { silent: [], answering: [] }),
       forgetNeighbours: (addresses) => this.#asked(`forget ${addresses.length}`, undefined),
       checkForwarding: () => this.#asked('forwarding', { restored: [], error: '' }),

@@ -97,6 +97,7 @@ function portOf(kernel: FakeKernel): Kernel {
     configureBridge: async (bridge) => kernel.configureBridge(bridge),
     configureTunnel: async (tunnel) => kernel.configureTunnel(tunnel),
     checkForwarding: async () => kernel.checkForwarding(),
+    scanBridge: async (questions) => kernel.scanBridge(questions),
     probeNeighbours: async () => ({ silent: [], answering: [] }),
     forgetNeighbours: async () => undefined,
     stop: async () => kernel.unwatch(),

@@ -116,11 +116,15 @@ export const mutations: Readonly<Record<string, Mutation>> = {
   'leases are not read back': {
     checker: 'durable',
     scenario: 'small-subnets',
-    changes: one(
-      'src/core/addresses/ipam.ts',
-      'for (const lease of leases) this.#book.hold(lease)',
-      'void leases',
-    ),
+    changes: [
+      ...one(
+        'src/core/addresses/ipam.ts',
+        'for (const lease of leases) this.#book.hold(lease)',
+        'void leases',
+      ),
+      // The search would find the containers again.
+      ...one('src/core/addresses/unleased.ts', 'found.length > 0', 'false'),
+    ],
   },
   'an address is answered before it is durable': {
     checker: 'durable',

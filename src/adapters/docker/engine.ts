@@ -17,21 +17,23 @@ export interface Network {
 export interface Engine {
   version(): Promise<string>
   networks(): Promise<readonly Network[]>
+  nameOf(id: string): Promise<string>
   create(network: Network): Promise<void>
 }
 
 /** `host` has the format of DOCKER_HOST. Throws an EngineError if it is not a unix socket. */
-export function engineAt(host: string): Engine {
+export function engineAt(host: string, withinMs = answerMs): Engine {
   const path = /^unix:\/\/(\/.+)$/.exec(host)?.[1]
   if (path === undefined) {
     const message = `Docker at ${JSON.stringify(host)} is not on this host: write --docker-host unix:///var/run/docker.sock`
     throw new EngineError('usage', message)
   }
   const call = (method: 'GET' | 'POST', url: string, body?: unknown) =>
-    exchange({ path, method, url, body })
+    exchange({ path, method, url, body, withinMs })
   return {
     version: async () => textOf(objectOf(await call('GET', '/version')).Version),
     networks: async () => listOf(await call('GET', '/networks')).map(networkOf),
+    nameOf: async (id) => networkOf(await call('GET', `/networks/${id}`)).name,
     create: async (network) => {
       await call('POST', '/networks/create', bodyOf(network))
     },
@@ -47,6 +49,7 @@ interface Exchange {
   readonly method: 'GET' | 'POST'
   readonly url: string
   readonly body: unknown
+  readonly withinMs: number
 }
 
 async function exchange(asked: Exchange): Promise<unknown> {
@@ -64,7 +67,7 @@ function transfer(asked: Exchange): Promise<{ status: number; text: string }> {
         socketPath: path,
         path: url,
         method,
-        signal: AbortSignal.timeout(answerMs),
+        signal: AbortSignal.timeout(asked.withinMs),
         headers: { host: 'docker', 'content-type': 'application/json' },
       },
       (answer) => {

@@ -1,10 +1,10 @@
 /** Noise encryption followed by an exchange of certificates. A peer that is not admitted is told why. */
 
-import type { ConnectionEncrypter, MultiaddrConnection, SecuredConnection } from '@libp2p/interface'
-import { noise } from '@libp2p/noise'
+import type { MultiaddrConnection, SecuredConnection } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { paperLimits } from '../../core/cluster/paper.ts'
 import type { NodeId } from '../../core/cluster/record.ts'
+import type { Encrypter } from './own-identity.ts'
 import { remoteAddress } from './remote-address.ts'
 
 export interface Credentials {
@@ -27,16 +27,15 @@ export interface Refused {
 /** Marks the other side's reason in an error message. */
 const notAdmitted = 'not admitted: '
 
-export type Encrypter = (components: Parameters<ReturnType<typeof noise>>[0]) => ConnectionEncrypter
-
 /** Returns the protocols in order of preference. Nodes that need no certificates still show theirs to nodes that do. */
 export function encrypters(
+  noise: Encrypter,
   credentials: Credentials | undefined,
   refused: (refused: Refused) => void,
 ): Encrypter[] {
-  if (!credentials) return [noise()]
+  if (!credentials) return [noise]
   const certified: Encrypter = (components) => {
-    const inner = noise()(components)
+    const inner = noise(components)
     const prove = prover(credentials, refused)
     return {
       protocol: '/starling/certified/1.0.0',
@@ -46,7 +45,7 @@ export function encrypters(
         prove(await inner.secureOutbound(below, options), addressBelow(below), options?.signal),
     }
   }
-  return credentials.required ? [certified] : [noise(), certified]
+  return credentials.required ? [certified] : [noise, certified]
 }
 
 /** Extracts the peer's reason from the error of a refused connection. */

@@ -7,6 +7,7 @@ import type { ProbeAnswer } from '../../core/cluster/watch.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { codeOf, reasonOf } from '../../ports/thrown.ts'
 import { notAdmittedBy } from './certified.ts'
+import { ownProcess } from './own-identity.ts'
 
 export type DialOutcome =
   | { readonly type: 'connected'; readonly peer: NodeId }
@@ -18,6 +19,7 @@ export interface DialFailure {
   /** `handshake-failed`: the TCP connection worked, so the host exists. */
   readonly code: 'seed-unreachable' | 'handshake-failed' | 'not-admitted'
   readonly reason: string
+  readonly keysDiffer?: true
 }
 
 export interface DialHost {
@@ -44,6 +46,7 @@ export class Dialler {
   readonly #host: DialHost
   /** The peer found at each dialled address, known before the connection is complete. */
   readonly #identified = new Map<string, NodeId>()
+  readonly #keyRefusals = new Map<string, string>()
   readonly #answers = new Map<string, () => void>()
   readonly #waiting: (() => void)[] = []
   readonly #probed = new Set<NodeId>()
@@ -109,6 +112,7 @@ export class Dialler {
       const found = await this.#reach([address], answers, { signal: abort.signal, force: true })
       return { type: found === peer ? 'connected' : 'displaced' }
     } catch (thrown) {
+      if (isOwnProcess(thrown)) return { type: 'displaced' }
       if (isSelf(thrown)) return { type: peer === this.#host.self ? 'connected' : 'displaced' }
       return isLate ? { type: 'unknown' } : answerOf(thrown, answered)
     } finally {
@@ -123,6 +127,10 @@ export class Dialler {
   /** Called when TCP is connected and the handshake starts. */
   reached(address: Multiaddr): void {
     this.#answers.get(address.toString())?.()
+  }
+
+  keyRefused(address: Multiaddr, evidence: string): void {
+    if (this.#answers.has(`${address}`)) this.#keyRefusals.set(`${address}`, evidence)
   }
 
   /** Called when the handshake has revealed the peer. The connection may still be refused. */
@@ -142,7 +150,7 @@ export class Dialler {
         ? { type: 'connected', peer }
         : { type: 'failed', code: 'handshake-failed', reason: fault }
     } catch (thrown) {
-      return isSelf(thrown) ? { type: 'self' } : failure(thrown, isReached)
+      return isSelf(thrown) || isOwnProcess(thrown) ? { type: 'self' } : failure(thrown, isReached)
     }
   }
 
@@ -168,7 +176,8 @@ export class Dialler {
       // This node refused the connection because it already has one.
       const isDenied = !isSelf(thrown) && hasName(thrown, 'ConnectionInterceptedError')
       if (found && isDenied) return found
-      throw thrown
+      const evidence = keys.map((key) => this.#keyRefusals.get(key)).find(Boolean)
+      throw evidence ? new KeyRefused(evidence) : thrown
     } finally {
       this.#forget(keys)
     }
@@ -178,9 +187,12 @@ export class Dialler {
     for (const key of keys) {
       this.#identified.delete(key)
       this.#answers.delete(key)
+      this.#keyRefusals.delete(key)
     }
   }
 }
+
+class KeyRefused extends Error {}
 
 function failure(thrown: unknown, reached: boolean): DialFailure {
   const error = rootOf(thrown)
@@ -188,12 +200,10 @@ function failure(thrown: unknown, reached: boolean): DialFailure {
   if (verdict !== undefined) return { type: 'failed', code: 'not-admitted', reason: verdict }
   if (!reached)
     return { type: 'failed', code: 'seed-unreachable', reason: unreachableReason(error) }
-  const how = isTimeout(error) ? 'is not answered' : `fails (${messageOf(error)})`
-  return {
-    type: 'failed',
-    code: 'handshake-failed',
-    reason: `the host answers, but the handshake ${how}: its cluster key is another one, or it is not a starling agent`,
-  }
+  const failed = { type: 'failed', code: 'handshake-failed' } as const
+  if (error instanceof KeyRefused) return { ...failed, reason: error.message, keysDiffer: true }
+  const how = isTimeout(error) ? 'timed out' : `failed (${messageOf(error)})`
+  return { ...failed, reason: `the host answers, but the handshake ${how}` }
 }
 
 /** The best result first. A peer that answers at one address is alive, even if other addresses are silent. */
@@ -228,6 +238,9 @@ function rootOf(thrown: unknown): unknown {
     : thrown
 }
 
+const isOwnProcess = (thrown: unknown): boolean => messageOf(rootOf(thrown)).includes(ownProcess)
+
+/** True if the peer has this node's identity. */
 const isSelf = (thrown: unknown): boolean =>
   thrown instanceof AggregateError
     ? thrown.errors.some(isSelf)

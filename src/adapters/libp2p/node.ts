@@ -6,20 +6,20 @@ import {
   type ConnectionGater,
   type Libp2pEvents,
   type Logger,
-  type MultiaddrConnection,
   serviceCapabilities,
   type TypedEventTarget,
 } from '@libp2p/interface'
 import type { Registrar } from '@libp2p/interface-internal'
 import { tcp } from '@libp2p/tcp'
-import type { Multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
-import { type Address, parseAddress } from '../../core/ip/address.ts'
+import type { Address } from '../../core/ip/address.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import type { KeyPair } from '../../wire/signature.ts'
-import { type Credentials, type Encrypter, encrypters, type Refused } from './certified.ts'
+import { type Credentials, encrypters, type Refused } from './certified.ts'
 import { gossipProtocol, gossipService } from './gossip.ts'
 import { thriftyYamux } from './muxer.ts'
+import { selfAwareNoise } from './own-identity.ts'
+import type { HandshakeWatcher } from './protector.ts'
 import { clusterKeyProtector } from './protector.ts'
 import { addressOf } from './seeds.ts'
 
@@ -40,10 +40,9 @@ export interface NodeSetting {
 interface NodeOptions extends NodeSetting {
   readonly topic: string
   readonly gater: ConnectionGater
-  /** Called when a dialled TCP connection starts its handshake. Only with a cluster key. */
-  readonly reached: (address: Multiaddr) => void
+  readonly handshakes: HandshakeWatcher
   readonly refused: (refused: Refused) => void
-  /** Called when a peer at that address has this node's own identity. */
+  /** Called when another process at that address has this node's own identity. */
   readonly selfMet: (address: Address) => void
 }
 
@@ -69,11 +68,11 @@ export function createNode(options: NodeOptions) {
       announceFilter: () => [],
     },
     transports: [tcp({ backlog: 1_024 })],
-    ...(clusterKeys.length > 0 && {
-      connectionProtector: clusterKeyProtector(clusterKeys, options.reached),
-    }),
-    connectionEncrypters: encrypters(options.credentials, options.refused).map((make) =>
-      noticingSelf(make, options.selfMet),
+    connectionProtector: clusterKeyProtector(clusterKeys, options.handshakes),
+    connectionEncrypters: encrypters(
+      selfAwareNoise(options.selfMet),
+      options.credentials,
+      options.refused,
     ),
     streamMuxers: [
       thriftyYamux({
@@ -114,26 +113,6 @@ export function createNode(options: NodeOptions) {
     },
   })
 }
-
-/** libp2p silently closes a connection from a peer with this node's own identity. */
-const noticingSelf =
-  (make: Encrypter, met: (address: Address) => void): Encrypter =>
-  (components) => {
-    const inner = make(components)
-    return {
-      protocol: inner.protocol,
-      async secureInbound(below, options) {
-        const secured = await inner.secureInbound(below, options)
-        // The upgrader passes a connection with an address, although the type does not say so.
-        const { remoteAddr } = below as unknown as MultiaddrConnection
-        const ip = remoteAddr.getComponents().find(({ name }) => name === 'ip4' || name === 'ip6')
-        const address = parseAddress(ip?.value ?? '')
-        if (address && secured.remotePeer.equals(components.peerId)) met(address)
-        return secured
-      },
-      secureOutbound: (below, options) => inner.secureOutbound(below, options),
-    }
-  }
 
 /** Rejects with a ListenError. Without IPv6 the host listens on IPv4 only. */
 export async function startNode(node: Node, { listen, port }: NodeOptions): Promise<void> {

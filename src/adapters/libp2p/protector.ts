@@ -1,6 +1,7 @@
 /** libp2p's pre-shared key (pnet 1.0.0 on the wire) with several keys at once, so that a cluster can change its key. */
 
 import { randomBytes } from 'node:crypto'
+import type { Socket } from 'node:net'
 import type { AbortOptions, ConnectionProtector, MultiaddrConnection } from '@libp2p/interface'
 import { AbstractMultiaddrConnection, byteStream, type SendResult } from '@libp2p/utils'
 import type { Multiaddr } from '@multiformats/multiaddr'
@@ -11,10 +12,20 @@ const nonceBytes = 24
 /** Both sides start with this header of multistream-select, which shows whether the key is right. */
 const header = Buffer.from('\x13/multistream/1.0.0\n')
 
-/** Offers the first key and accepts any of them. There must be at least one. */
+/** A peer that closes a connection later than this may only have reached its time limit. */
+const refusalMsMax = 3_000
+
+/** Follows the handshakes of dialled connections. */
+export interface HandshakeWatcher {
+  reached(address: Multiaddr): void
+  /** Called with what showed that the other side has another cluster key, or none. */
+  keyRefused(address: Multiaddr, evidence: string): void
+}
+
+/** Offers the first key and accepts any of them. Without keys it only notices peers that have one. */
 export function clusterKeyProtector(
   keys: readonly Uint8Array[],
-  reached: (address: Multiaddr) => void,
+  watcher: HandshakeWatcher,
 ): () => ConnectionProtector {
   // The dialling side speaks first, so it must guess which key the other side accepts. It remembers the last one per
   // address.
@@ -23,27 +34,46 @@ export function clusterKeyProtector(
     async protect(connection, options) {
       // The upgrader passes the connection itself, although the type does not say so.
       const whole = connection as MultiaddrConnection
-      if (connection.direction === 'inbound') return accept(whole, keys, options)
-      reached(whole.remoteAddr)
+      if (connection.direction === 'inbound')
+        return keys.length > 0 ? accept(whole, keys, options) : whole
+      watcher.reached(whole.remoteAddr)
+      if (keys.length === 0) return plain(whole, watcher)
       const address = whole.remoteAddr.toString()
       const index = offers.get(address) ?? 0
       const offered = keys[index % keys.length] as Uint8Array
       // Until the other side answers, the key counts as refused, so that the next attempt uses another one.
       offers.set(address, (index + 1) % keys.length)
-      return offer(whole, offered, () => offers.set(address, index), options)
+      let refusableUntil = performance.now() + refusalMsMax
+      socketOf(whole)?.prependOnceListener('end', refused).prependOnceListener('error', refused)
+      function refused(): void {
+        if (performance.now() > refusableUntil) return
+        watcher.keyRefused(
+          whole.remoteAddr,
+          "it hangs up when it is offered this node's cluster key",
+        )
+      }
+      const taken = () => {
+        refusableUntil = 0
+        offers.set(address, index)
+      }
+      const { nonces, stream } = await exchangeNonces(whole, options)
+      return new Sealed(stream.unwrap(), { ...nonces, key: offered, taken })
     },
   })
 }
 
-async function offer(
-  connection: MultiaddrConnection,
-  key: Uint8Array,
-  taken: () => void,
-  options?: AbortOptions,
-): Promise<MultiaddrConnection> {
-  const { nonces, stream } = await exchangeNonces(connection, options)
-  return new Sealed(stream.unwrap(), { ...nonces, key, taken })
+/** An agent with a key opens with its nonce, and would then wait for ours until its time is up. */
+function plain(connection: MultiaddrConnection, watcher: HandshakeWatcher): MultiaddrConnection {
+  socketOf(connection)?.prependOnceListener('data', (first: Buffer) => {
+    if (first.length !== nonceBytes || first.includes(header)) return
+    watcher.keyRefused(connection.remoteAddr, 'it asks for a cluster key, and this node has none')
+    queueMicrotask(() => connection.abort(new Error('no cluster key')))
+  })
+  return connection
 }
+
+const socketOf = (connection: MultiaddrConnection): Socket | undefined =>
+  (connection as unknown as { socket?: Socket }).socket
 
 /** Waits for the first bytes and finds the key that decrypts them. */
 async function accept(
@@ -61,7 +91,8 @@ async function accept(
 }
 
 async function exchangeNonces(connection: MultiaddrConnection, options?: AbortOptions) {
-  const local = randomBytes(nonceBytes)
+  // An agent without a key takes the first two bytes for too great a length, and hangs up at once.
+  const local = Buffer.concat([Uint8Array.of(0xff, 0x7f), randomBytes(nonceBytes - 2)])
   const stream = byteStream(connection)
   const [remote] = await Promise.all([
     stream.read({ bytes: nonceBytes, ...options }),

@@ -22,10 +22,7 @@ export interface SeekerHost {
   readonly isSelf: () => void
 }
 
-interface Fault {
-  readonly code: Trouble['code']
-  readonly reason: string
-}
+type Fault = Pick<Trouble, 'code' | 'reason' | 'keysDiffer'>
 
 /** Shorter problems are not reported, because hosts that start together need some time to find each other. */
 const toleranceMs = 1_000
@@ -137,7 +134,8 @@ export class SeedSeeker implements RedialTask {
     const before = this.#reported
     const isSame = before?.code === fault?.code
     // The result of the handshake is more informative than its slowness, so it is reported too.
-    const isExplained = before === unanswered && fault !== unanswered
+    const isExplained =
+      before === unanswered ? fault !== unanswered : before?.keysDiffer !== fault?.keysDiffer
     if (this.#ended || (isSame && !isExplained)) return
     this.#reported = fault
     const subject = this.#seed.text
@@ -148,8 +146,7 @@ export class SeedSeeker implements RedialTask {
 
 const unanswered: Fault = {
   code: 'handshake-failed',
-  reason:
-    'the host answers, but has not answered the handshake yet: its cluster key may be another one, or it is not a starling agent',
+  reason: 'the host answers, but has not answered the handshake yet',
 }
 
 /** True if `ip` is an address of this host and covered by `listen`. */
@@ -163,5 +160,6 @@ export function isListening(ip: string, listen: readonly string[]): boolean {
 function mostTelling(failures: readonly DialFailure[]): Fault {
   const failure = failures.find(({ code }) => code !== 'seed-unreachable') ?? failures[0]
   if (!failure) return { code: 'seed-unreachable', reason: 'nobody else is there' }
-  return { code: failure.code, reason: failure.reason }
+  const { type: _, ...fault } = failure
+  return fault
 }

@@ -118,7 +118,7 @@ export async function openSession(
     ...(setting.dialsOnly && { listen: [] }),
     topic,
     gater,
-    reached: (at: Multiaddr) => dialler.reached(at),
+    handshakes: dialler,
     refused: (refused: Refused) => deliver({ type: 'peer-refused', ...refused }),
     selfMet: (address: Address) => deliver({ type: 'self-met', address }),
   }

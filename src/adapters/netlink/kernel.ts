@@ -9,6 +9,7 @@ import type {
   NeighbourQuestion,
   RouteKey,
 } from '../../core/host/route.ts'
+import type { Address } from '../../core/ip/address.ts'
 import { contains } from '../../core/ip/prefix.ts'
 import type { Kernel, KernelEvent, KernelScope } from '../../ports/kernel.ts'
 import { BridgeKeeper } from './bridge.ts'
@@ -18,7 +19,7 @@ import { Interner, linkOf } from './interner.ts'
 import { Ledger } from './ledger.ts'
 import { Monitor, nativeReader } from './monitor.ts'
 import type { News } from './monitor-queue.ts'
-import { probeNeighbours } from './neighbours.ts'
+import { probeNeighbours, scanBridge } from './neighbours.ts'
 import { readNotifications } from './notification.ts'
 import { type KernelAddress, Reader } from './reader.ts'
 import { RouteWriter, type WriteOutcome } from './route-writer.ts'
@@ -64,7 +65,14 @@ export class NetlinkKernel implements Kernel {
 
   constructor({ scope, uplink, node, reader = nativeReader() }: NetlinkOptions) {
     this.#scope = scope
-    this.#uplink = uplink
+    let seeds: readonly Address[] = []
+    // A name server that fails must not move the uplink to another interface.
+    const seedAddresses = async () => {
+      const found = await uplink.seedAddresses()
+      if (found.length > 0) seeds = found
+      return seeds
+    }
+    this.#uplink = { ...uplink, seedAddresses }
     this.#filter = new ScopeFilter(byteScope(scope))
     this.#writer = new RouteWriter(this.#routeSocket, scope)
     const { protocol } = scope
@@ -150,6 +158,12 @@ export class NetlinkKernel implements Kernel {
     await this.#bridges.forget(questions.map(({ address }) => address))
     return probeNeighbours(questions, this.#reader)
   }
+
+  scanBridge: Kernel['scanBridge'] = (questions) =>
+    scanBridge(questions, this.#reader, {
+      ifindex: this.#ports.bridge,
+      forget: (addresses) => this.#bridges.forget(addresses),
+    })
 
   async stop(): Promise<void> {
     this.#deliver = undefined

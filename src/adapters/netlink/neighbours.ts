@@ -2,7 +2,7 @@
 
 import { createSocket, type Socket } from 'node:dgram'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { NeighbourAnswers, NeighbourQuestion } from '../../core/host/route.ts'
+import type { BridgeScan, NeighbourAnswers, NeighbourQuestion } from '../../core/host/route.ts'
 import type { Address } from '../../core/ip/address.ts'
 import type { Reader } from './reader.ts'
 import { neighbourState } from './rtnetlink.ts'
@@ -17,18 +17,64 @@ const port = 9
  * kernel doubles this value, which is enough for about 500 packets.
  */
 const sendBufferBytes = 212_992
+/** Waits after each question of a scan. A container's kernel answers at once; a virtual machine may take longer. */
+const scanWaitsMs = [5, 150, 400]
 
-export async function probeNeighbours(
+export function probeNeighbours(
   questions: readonly NeighbourQuestion[],
   reader: Reader,
 ): Promise<NeighbourAnswers> {
+  return withSenders(questions, reader, (askable) => ask(askable, reader))
+}
+
+export function scanBridge(
+  questions: readonly NeighbourQuestion[],
+  reader: Reader,
+  bridge: { readonly ifindex: number; forget(addresses: readonly Address[]): Promise<void> },
+): Promise<BridgeScan> {
+  return withSenders(questions, reader, async (askable) => {
+    const ports = (await reader.links()).filter(
+      ({ master, carrier, kind }) =>
+        master === bridge.ifindex && carrier && ['veth', 'tun'].includes(kind),
+    )
+    const silentPorts = new Set(ports.map(({ ifindex }) => ifindex))
+    const open = new Set(askable)
+    const read = async (): Promise<void> => {
+      const find = await neighboursBy(reader)
+      for (const question of open) {
+        const port = find(question)?.port
+        if (port === undefined) continue
+        open.delete(question)
+        silentPorts.delete(port)
+      }
+      // The kernel would wait a second before it asks again, and unanswered entries fill its table.
+      await bridge.forget([...open].map(({ address }) => address))
+    }
+    await read()
+    for (const waitMs of scanWaitsMs) {
+      if (open.size === 0) break
+      await Promise.all([...open].map(provoke))
+      await sleep(waitMs)
+      await read()
+      if (silentPorts.size === 0) break
+    }
+    const answering = askable.filter((each) => !open.has(each)).map(({ address }) => address)
+    return { answering, silentPorts: [...silentPorts] }
+  })
+}
+
+async function withSenders<T>(
+  questions: readonly NeighbourQuestion[],
+  reader: Reader,
+  use: (askable: readonly Asked[]) => Promise<T>,
+): Promise<T> {
   const senders = await openSenders(questions, reader)
   const askable = questions.flatMap(({ address, from }): Asked[] => {
     const sender = senders.get(from.text)
     return sender ? [{ ...sender, address }] : []
   })
   try {
-    return await ask(askable, reader)
+    return await use(askable)
   } finally {
     for (const { socket } of senders.values()) socket.close()
   }
@@ -69,11 +115,8 @@ async function ask(questions: readonly Asked[], reader: Reader): Promise<Neighbo
   for (let waitedMs = 0; open.length > 0 && waitedMs < patienceMs; waitedMs += everyMs) {
     await Promise.all(idle.map(provoke))
     await sleep(everyMs)
-    const judge = await judgeBy(reader)
-    const judged = open.map((question) => ({
-      question,
-      verdict: judge(question.address, question.ifindex),
-    }))
+    const find = await neighboursBy(reader)
+    const judged = open.map((question) => ({ question, verdict: verdictOf(find(question)) }))
     for (const { question, verdict } of judged) {
       if (verdict === 'answers' || verdict === 'silent') found[verdict].push(question.address)
     }
@@ -112,21 +155,30 @@ function provoke({ socket, address }: Asked): Promise<void> {
 
 /** `asking`: the kernel is looking for the neighbour. `idle`: it will, once it has a packet. */
 type Verdict = 'answers' | 'silent' | 'asking' | 'idle'
-type Judge = (address: Address, ifindex: number) => Verdict
 
 const askingStates = neighbourState.incomplete | neighbourState.delay | neighbourState.probe
 
-/** Uses the neighbour table and the forwarding tables of bridges. */
-async function judgeBy(reader: Reader): Promise<Judge> {
+interface Neighbour {
+  readonly state: number
+  /** The port of a bridge that has recently seen its hardware address. */
+  readonly port: number | undefined
+}
+
+/** Reads the neighbour table and the forwarding tables of bridges. */
+async function neighboursBy(reader: Reader): Promise<(asked: Asked) => Neighbour | undefined> {
   const neighbours = [...(await reader.neighbours(4)), ...(await reader.neighbours(6))]
-  const behindPorts = new Set((await reader.neighbours('bridge')).map(({ mac }) => mac))
-  return ({ value }, ifindex) => {
+  const ports = new Map(
+    (await reader.neighbours('bridge')).map(({ mac, ifindex }) => [mac, ifindex]),
+  )
+  return ({ address: { value }, ifindex }) => {
     const facts = neighbours.find((each) => each.value === value && each.ifindex === ifindex)
-    if (!facts) return 'idle'
-    // A port of a bridge has recently seen the hardware address.
-    if (facts.mac !== '' && behindPorts.has(facts.mac)) return 'answers'
-    if ((facts.state & neighbourState.failed) !== 0) return 'silent'
-    if ((facts.state & neighbourState.reachable) !== 0) return 'answers'
-    return (facts.state & askingStates) !== 0 ? 'asking' : 'idle'
+    return facts && { state: facts.state, port: facts.mac ? ports.get(facts.mac) : undefined }
   }
+}
+
+function verdictOf(neighbour: Neighbour | undefined): Verdict {
+  const { state = 0, port } = neighbour ?? {}
+  if (port !== undefined || (state & neighbourState.reachable) !== 0) return 'answers'
+  if ((state & neighbourState.failed) !== 0) return 'silent'
+  return (state & askingStates) !== 0 ? 'asking' : 'idle'
 }

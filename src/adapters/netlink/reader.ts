@@ -9,7 +9,7 @@ import type {
   UsageAnswer,
   UsageQuestion,
 } from '../../core/host/route.ts'
-import { routeText } from '../../core/host/route-states.ts'
+import { routeText } from '../../core/host/route-text.ts'
 import { type Address, isLinkLocal } from '../../core/ip/address.ts'
 import { readAddress } from './address-message.ts'
 import type { Interner } from './interner.ts'

@@ -4,6 +4,7 @@ import { keyText } from '../../core/host/kernel-routes.ts'
 import type { BridgeState, TunnelState } from '../../core/host/resources.ts'
 import { tunnelDevice } from '../../core/host/resources.ts'
 import type {
+  BridgeScan,
   HostAddress,
   KernelDump,
   KernelRoute,
@@ -13,7 +14,7 @@ import type {
   RouteResult,
   RouteTarget,
 } from '../../core/host/route.ts'
-import { routeText } from '../../core/host/route-states.ts'
+import { routeText } from '../../core/host/route-text.ts'
 import { sysctlName } from '../../core/sysctl.ts'
 import type { Kernel } from '../../ports/kernel.ts'
 import { unlessAbsent } from '../../ports/thrown.ts'
@@ -197,6 +198,10 @@ export class RehearsedKernel implements Kernel {
   /** A dry run sends no packets. */
   probeNeighbours(): Promise<NeighbourAnswers> {
     return Promise.resolve({ silent: [], answering: [] })
+  }
+
+  scanBridge(): Promise<BridgeScan> {
+    return Promise.resolve({ answering: [], silentPorts: [] })
   }
 
   async stop(): Promise<void> {

@@ -93,6 +93,10 @@ export class Ipam {
     return this.#unreadable !== ''
   }
 
+  get isWriting(): boolean {
+    return this.#writes.isBusy
+  }
+
   /** True if a container has the address, is getting it or is returning it. */
   isTaken({ text }: Address): boolean {
     return this.#book.holder(text) !== undefined

@@ -45,6 +45,10 @@ export class LeaseWrites {
     this.#context = context
   }
 
+  get isBusy(): boolean {
+    return this.#next.length + this.#underWay.length > 0
+  }
+
   add(changes: readonly LeaseChange[], work: Work = {}): void {
     const dueAt = this.#context.now + patienceMs
     const write = { ...work, changes, waiting: [...(work.waiting ?? [])], dueAt }

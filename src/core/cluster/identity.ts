@@ -11,6 +11,7 @@ import { type Address, compareAddresses } from '../ip/address.ts'
 import type { Millis } from '../rng.ts'
 import type { OwnRecord } from './own-record.ts'
 import { hopsText } from './own-record.ts'
+import type { Peers } from './peers.ts'
 import type { Body, NodeRecord } from './record.ts'
 import { recordLimits } from './record.ts'
 import type { ProbeAnswer } from './watch.ts'
@@ -24,13 +25,14 @@ const looksMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as
 const looksAfterwards = 6
 /** A copy keeps asking. One that has been silent for this long is gone. */
 const metMs = 3 * laterMs
+/** How many tenures a host must be the node at new addresses before it outranks a host at the old ones. */
+const moveTenures = 10
 
 export interface IdentityWorld {
   readonly own: OwnRecord
   readonly publisher: Publisher
   readonly joining: Joining
-  /** Called if this host's state is older than what it has published: an old copy of it was restored. */
-  outdated(): void
+  readonly peers: Peers
 }
 
 export class Identity {
@@ -40,6 +42,8 @@ export class Identity {
   #former: NodeRecord | undefined
   /** The record of another host that may use this identity. */
   #rival: NodeRecord | undefined
+  /** The host's last known addresses in this run. */
+  #place: readonly Address[] = []
   #looks = 0
   /** True while this host leaves the identity to the other one. */
   isYielding = false
@@ -64,9 +68,11 @@ export class Identity {
     const former = this.#former
     if (former && nextHops.length > 0) this.#former = undefined
     if (former && areApart(former.nextHops, nextHops)) {
-      own.movedFrom(former.nextHops)
+      own.formerly = former.nextHops
       this.#lookFor(former)
     } else if (former) this.#goOnline()
+    if (areApart(this.#place, nextHops)) this.#beginMove()
+    if (nextHops.length > 0) this.#place = nextHops
     if (this.#isOnline) joining.discover(own.uplink)
   }
 
@@ -74,7 +80,10 @@ export class Identity {
   heard(foreign: Body): void {
     const { own, publisher } = this.#world
     const { nextHops } = own.uplink
-    if (foreign.kind === 'tombstone') return publisher.refute(foreign, 'eviction')
+    if (foreign.kind === 'tombstone') {
+      this.#succeed(foreign.ended.body)
+      return publisher.refute(foreign, 'eviction')
+    }
     if (areApart(foreign.nextHops, nextHops)) {
       // That host is a copy of this one, and gives way once it hears from this node.
       if (this.#isCopyOf(foreign) === false) return publisher.refute(foreign, 'twin')
@@ -82,7 +91,7 @@ export class Identity {
     }
     // Two agents run on one host.
     if (!own.isOutbidBy(foreign)) {
-      this.#world.outdated()
+      this.#succeed(foreign)
       return publisher.refute(foreign, 'older-self')
     }
     if (own.isYoungerThan(foreign)) this.#giveWay(foreign)
@@ -106,7 +115,17 @@ export class Identity {
     const most = isKnown && type !== 'displaced' ? looksAfterwards : looksMin[type]
     if (this.#looks < most) return this.#context.dueIn('identity', isKnown ? laterMs : soonMs)
     this.#goOn()
+    this.#succeed(rival)
     if (rival.version.incarnation >= own.incarnation) publisher.refute(rival, 'older-self')
+  }
+
+  /** Called when the cluster has long known this host as the node. A host that is alone or stays out gains nothing. */
+  completeMove(): void {
+    const { own, peers } = this.#world
+    if (!this.#context.isReady || peers.size === 0) return this.#beginMove()
+    own.formerly = []
+    own.moves += 1
+    this.#context.wake('record')
   }
 
   lookAgain(): void {
@@ -152,9 +171,25 @@ export class Identity {
     own.copies = copies.slice(0, recordLimits.copies)
   }
 
-  /** True if this host got the identity later than the other one. Undefined if that cannot be told. */
+  #beginMove(): void {
+    const { now, config } = this.#context
+    this.#context.dueAt('move', now + moveTenures * config.timing.tenureMs)
+  }
+
+  /** Takes the place of an absent host that outranks this one, as a fresh copy of it would. */
+  #succeed({ moves = 0, nextHops }: NodeRecord): void {
+    const { own } = this.#world
+    if (moves <= own.moves) return
+    own.moves = moves
+    if (!areApart(nextHops, own.uplink.nextHops)) return
+    own.formerly = nextHops
+    this.#beginMove()
+  }
+
+  /** True if the other host has the better right to the identity. Undefined if that cannot be told. */
   #isCopyOf(rival: NodeRecord): boolean | undefined {
-    const { formerly, uplink } = this.#world.own
+    const { moves, formerly, uplink } = this.#world.own
+    if (rival.moves !== undefined && rival.moves !== moves) return rival.moves > moves
     const wasThere = meet(formerly, rival.nextHops)
     const wasHere = meet(rival.formerly ?? [], uplink.nextHops)
     return wasThere === wasHere ? undefined : wasThere
@@ -200,6 +235,7 @@ export class Identity {
   #goOnline(): void {
     if (this.#isOnline) return
     this.#isOnline = true
+    if (this.#world.own.formerly.length > 0) this.#beginMove()
     this.#context.emit({ type: 'go-online', isOnline: true })
     this.#world.joining.start()
   }

@@ -40,7 +40,9 @@ export class OwnRecord {
   #incarnationsUntil = 0
   #seqno = 0
   #entry: Entry | undefined
-  #formerly: readonly Address[]
+  /** Addresses that this host had before its present ones. */
+  formerly: readonly Address[]
+  moves: number
   /** Addresses of other hosts that use this node's identity. */
   copies: readonly Address[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
@@ -54,22 +56,14 @@ export class OwnRecord {
     this.#bootedAtMs = Math.round(now + config.wallOffsetMs)
     this.#entry = restored.entry
     const { entry, incarnation } = restored
-    this.#formerly = recordIn(entry)?.formerly ?? []
+    this.formerly = recordIn(entry)?.formerly ?? []
+    this.moves = recordIn(entry)?.moves ?? 0
     this.#raise(Math.max(incarnation, entry?.body.version.incarnation ?? 0) + 1)
     for (const prefix of restored.announced) this.#announced.set(prefix.text, prefix)
   }
 
   get incarnation(): number {
     return this.#incarnation
-  }
-
-  /** Addresses that this host had before its present ones. */
-  get formerly(): readonly Address[] {
-    return this.#formerly
-  }
-
-  movedFrom(nextHops: readonly Address[]): void {
-    this.#formerly = nextHops
   }
 
   get uplink(): Uplink {
@@ -148,7 +142,8 @@ export class OwnRecord {
       awarded,
       draining: false,
       software: this.#config.software,
-      ...(this.#formerly.length > 0 && { formerly: this.#formerly }),
+      moves: this.moves,
+      ...(this.formerly.length > 0 && { formerly: this.formerly }),
       ...(this.copies.length > 0 && { copies: this.copies }),
       ...(this.#config.tunnel && { tunnel: offerOf(this.#config, this.#config.tunnel) }),
       ...this.#trust.shown,

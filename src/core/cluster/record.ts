@@ -98,7 +98,9 @@ export interface NodeRecord {
   readonly awarded: readonly Award[]
   readonly draining: boolean
   readonly software: string
-  /** The host's previous addresses, which tell an original from its copy. Usually absent. */
+  /** How often the node has settled at new addresses. Absent in records of agents that do not count that. */
+  readonly moves?: number
+  /** The host's previous addresses, until it has settled at the new ones. They tell an original from its copy. */
   readonly formerly?: readonly Address[]
   /** Addresses of other hosts that use this node's identity. Usually absent. */
   readonly copies?: readonly Address[]

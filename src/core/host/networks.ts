@@ -7,6 +7,7 @@ import { contains, holds, hostPrefix, overlaps, type Prefix, prefix } from '../i
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { FibView } from './kernel-routes.ts'
 import type { HostAddress, Link, RouteTarget } from './route.ts'
+import { routeText } from './route-text.ts'
 
 export class Host {
   readonly #links = new Map<number, Link>()
@@ -125,6 +126,15 @@ export class LocalNetworks {
       if (overlaps(networkOf(address, length), route)) return true
     }
     return false
+  }
+
+  /** Returns a network of this host inside the pools that overlaps the prefix, as `ip route` prints it. */
+  overlapping(candidate: Prefix): string | undefined {
+    const found = [...this.#fib().aliensOverlapping(candidate)].find(
+      ({ prefix, target, otherTable }) =>
+        !otherTable && this.isInPools(prefix) && !this.#isOverBridge(target),
+    )
+    return found && routeText(found, this.#host.nameOf)
   }
 
   /** True if this agent gave the bridge this network. If another node has it now, it will soon be removed. */

@@ -10,9 +10,11 @@ export function refusalText(why: Refusal, by = ''): string {
     case 'other-pool':
       return "it is not a subnet of this node's pool"
     case 'own-address':
-      return "it would take this host's own addresses or next hops"
+      return by
+        ? `it overlaps a network of this host: ${by}`
+        : "it would take this host's own addresses or next hops"
     case 'local-network':
-      return 'it lies in a network of this host'
+      return `it lies in a network of this host${by && `: ${by}`}`
     case 'no-next-hop':
       return 'its node announces no next hop of this family'
     case 'inside-subnet':

@@ -1,7 +1,6 @@
 /** Determines the state of each wanted route, for the operator. */
 
 import type { NodeId } from '../cluster/record.ts'
-import { unreachable } from '../invariant.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { OffLink } from '../note.ts'
 import type { Problem } from '../problem.ts'
@@ -9,13 +8,7 @@ import type { RouteState, RouteView } from '../view.ts'
 import type { Failure } from './kernel-routes.ts'
 import { sameTarget, type Wanted } from './kernel-routes.ts'
 import { isLeftOut, type Selected } from './rib.ts'
-import {
-  type KernelRoute,
-  type RouteKey,
-  type RouteTarget,
-  tunnelTtl,
-  type WrapReason,
-} from './route.ts'
+import type { KernelRoute, RouteKey, WrapReason } from './route.ts'
 import type { Bypass } from './usage.ts'
 
 export interface RouteFacts {
@@ -23,6 +16,7 @@ export interface RouteFacts {
   wanted(key: RouteKey): Wanted | undefined
   owned(key: RouteKey): KernelRoute | undefined
   alien(key: RouteKey): KernelRoute | undefined
+  localNetwork(prefix: Prefix): string | undefined
   wrapped(prefix: Prefix): WrapReason | undefined
   /** Why the next hop is out of reach. Undefined if it is reachable. */
   offLink(prefix: Prefix): OffLink | undefined
@@ -79,10 +73,11 @@ export class RouteStates {
     switch (this.of(selected)) {
       case 'refused': {
         if (!('refusal' in outcome) || isLeftOut(selected) || isOneOfMany) return undefined
-        const { refusal: why, by } = outcome
+        const { kind, name } = selected
+        const by = this.#refusedFor(selected)
         const via = this.#facts.connectionOf(origin)
         return {
-          ...{ code: 'route-refused', ...route, kind: selected.kind, why },
+          ...{ code: 'route-refused', ...route, name, kind, why: outcome.refusal },
           ...(by !== undefined && { by }),
           ...(via !== undefined && { via }),
         }
@@ -118,12 +113,18 @@ export class RouteStates {
       kernel: this.#facts.owned(key) ?? this.#facts.alien(key),
       state: this.of(selected),
       refusal: 'refusal' in outcome ? outcome.refusal : undefined,
-      refusedFor: 'refusal' in outcome ? (outcome.by ?? '') : '',
+      refusedFor: this.#refusedFor(selected) ?? '',
       wrapped: this.#facts.wrapped(prefix),
       offLink: this.of(selected) === 'not-on-link' ? this.#offLink(selected) : undefined,
       shadow: this.#bypass(prefix),
       error: this.#errorOf(prefix),
     }
+  }
+
+  #refusedFor({ prefix, outcome }: Selected): string | undefined {
+    if (!('refusal' in outcome)) return undefined
+    const isLocal = outcome.refusal === 'own-address' || outcome.refusal === 'local-network'
+    return isLocal ? this.#facts.localNetwork(prefix) : outcome.by
   }
 
   #offLink({ prefix, origin, outcome }: Selected): OffLink | undefined {
@@ -137,11 +138,11 @@ export class RouteStates {
     return isItsOwn ? offLink : { ...offLink, lack: 'behind-nat' }
   }
 
-  #shadowNote({ prefix }: Selected): Problem | undefined {
+  #shadowNote({ prefix, name }: Selected): Problem | undefined {
     const bypass = this.#bypass(prefix)
     if (bypass?.type !== 'shadowed') return undefined
     const { by, part, isInPool } = bypass
-    return { code: 'route-shadowed', prefix: prefix.text, by, part, isInPool }
+    return { code: 'route-shadowed', prefix: prefix.text, name, by, part, isInPool }
   }
 
   #bypass(prefix: Prefix): Bypass | undefined {
@@ -167,47 +168,3 @@ export const leftoverView = (kernel: KernelRoute): RouteView => ({
   shadow: undefined,
   error: '',
 })
-
-export function routeText(
-  { prefix, target, metric, otherTable }: KernelRoute,
-  nameOf: (ifindex: number) => string,
-): string {
-  const to = targetText(target, nameOf)
-  const words = saysNo.has(to) ? [to, prefix.text] : [prefix.text, to]
-  if (otherTable !== undefined) words.push(`table ${otherTable}`)
-  if (metric !== 0) words.push(`metric ${metric}`)
-  return words.filter((word) => word !== '').join(' ')
-}
-
-const saysNo: ReadonlySet<string> = new Set(['blackhole', 'unreachable', 'prohibit', 'throw'])
-
-function tunnelText(
-  { id, near, far, source }: Extract<RouteTarget, { type: 'tunnel' }>,
-  link: string,
-): string {
-  const ends = `id ${id} src ${near.text} dst ${far.text}`
-  const wrapped =
-    far.family === 4
-      ? `encap ip ${ends} ttl ${tunnelTtl}`
-      : `encap ip6 ${ends} hoplimit ${tunnelTtl} csum`
-  return `${wrapped} dev ${link}${source ? ` src ${source.text}` : ''}`
-}
-
-function targetText(target: RouteTarget, nameOf: (ifindex: number) => string): string {
-  switch (target.type) {
-    case 'via':
-      return `via ${target.nextHop.text} dev ${nameOf(target.ifindex)}`
-    case 'unreachable':
-      return 'unreachable'
-    case 'on-link':
-      return `dev ${nameOf(target.ifindex)}`
-    case 'tunnel':
-      return tunnelText(target, nameOf(target.ifindex))
-    case 'other':
-      return target.ifindex === undefined
-        ? target.text
-        : `${target.text} dev ${nameOf(target.ifindex)}`.trim()
-    default:
-      return unreachable(target)
-  }
-}

@@ -188,6 +188,12 @@ export interface NeighbourAnswers {
   readonly answering: readonly Address[]
 }
 
+export interface BridgeScan {
+  readonly answering: readonly Address[]
+  /** Indexes of the bridge's ports behind which none of the addresses answered. */
+  readonly silentPorts: readonly number[]
+}
+
 /** Addresses that the bridge answers for, because packets to them pass through this host. */
 export interface BridgeAnswers {
   /** Answer ARP for everything that is routed over another link. */

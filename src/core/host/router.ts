@@ -29,7 +29,8 @@ import type {
   RouteResult,
   UsageAnswer,
 } from './route.ts'
-import { leftoverView, RouteStates, routeText } from './route-states.ts'
+import { leftoverView, RouteStates } from './route-states.ts'
+import { routeText } from './route-text.ts'
 import { isMissing, Usage } from './usage.ts'
 
 export interface RouterWorld {
@@ -109,6 +110,7 @@ export class Router {
       wanted: this.#wanted.of,
       owned: (key) => this.#kernel.fib.owned(key),
       alien: (key) => (this.locals.isLeaving(key.prefix) ? undefined : this.#kernel.fib.alien(key)),
+      localNetwork: (prefix) => this.locals.overlapping(prefix),
       wrapped: this.#wanted.wrapped,
       offLink: this.#wanted.offLink,
       failure: (key) => this.#kernel.failure(key),

@@ -49,7 +49,7 @@ export async function stranger(
     port: await freePort(),
     topic,
     gater: {},
-    reached: () => undefined,
+    handshakes: { reached: () => undefined, keyRefused: () => undefined },
     refused: () => undefined,
     selfMet: () => undefined,
   }

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { beforeEach, describe, it } from 'node:test'
 import { Unleased } from '../../../src/core/addresses/unleased.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
-import { addressOf, prefixOf } from '../specimens.ts'
+import { prefixOf } from '../specimens.ts'
 import { Desk } from './desk.ts'
 
 describe('the search for containers without a lease', () => {
@@ -20,17 +20,18 @@ describe('the search for containers without a lease', () => {
 
   /** The addresses that were probed since the last call. */
   const asked = (): Address[] => {
+    unleased.flush()
     desk.perform()
     return desk.others
       .splice(0)
-      .flatMap((effect) => (effect.type === 'scan-addresses' ? effect.questions : []))
+      .flatMap((effect) => (effect.type === 'scan-bridge' ? effect.questions : []))
       .map(({ address }) => address)
   }
   const look = (subnet: string, ...answering: readonly string[]): void => {
-    unleased.look([prefixOf(subnet)])
-    while (unleased.isLooking) {
-      const questions = asked()
-      unleased.scanned(questions.filter(({ text }) => answering.includes(text)))
+    unleased.start([prefixOf(subnet)])
+    while (unleased.subnets.length > 0) {
+      const found = asked().filter(({ text }) => answering.includes(text))
+      unleased.scanned({ answering: found, silentPorts: [7] })
     }
     desk.perform()
     desk.writeAll()
@@ -67,15 +68,13 @@ describe('the search for containers without a lease', () => {
   })
 
   it('asks for a few hundred at a time, and for none in a subnet that is too large', () => {
-    unleased.look([prefixOf('172.16.0.0/22')])
-    assert.equal(asked().length, 400)
-    unleased.scanned([addressOf('172.16.0.2')])
-    assert.equal(asked().length, 400)
-    unleased.scanned([])
-    assert.equal(asked().length, 221)
-    unleased.scanned([])
-    assert.ok(!unleased.isLooking)
-    unleased.look([prefixOf('172.16.0.0/16'), prefixOf('fd00::/64')])
-    assert.ok(!unleased.isLooking)
+    unleased.start([prefixOf('172.16.0.0/22')])
+    for (const count of [0, 400, 400, 221]) {
+      assert.equal(asked().length, count)
+      unleased.scanned({ answering: [], silentPorts: [7] })
+    }
+    assert.deepEqual(unleased.subnets, [])
+    unleased.start([prefixOf('172.16.0.0/16'), prefixOf('fd00::/64')])
+    assert.deepEqual(unleased.subnets, [])
   })
 })

@@ -83,6 +83,17 @@ describe('a cloned host', () => {
     assert.equal(original.problems('duplicate-identity').length, 1)
   })
 
+  it('gains no right by running alone for an hour', () => {
+    const { table, witness, other, original, copy } = cloned()
+    table.cut(original, copy)
+    table.pass(3_600_000)
+    table.connect(original, copy)
+    table.close(original, copy)
+    table.connect(other, copy)
+    table.pass(60_000)
+    assert.deepEqual([isOnline(original), gatewayOf(witness)], [true, home.text])
+  })
+
   it("does not take the identity while the original's agent restarts", () => {
     const { table, original, copy } = cloned()
     table.pass(15_000)
@@ -104,6 +115,49 @@ describe('a cloned host', () => {
     assert.deepEqual(copy.problems('duplicate-identity'), [])
     assert.equal(gatewayOf(witness), away.text)
   })
+})
+
+describe('a template whose clone has been the node for hours', () => {
+  function settled() {
+    const scene = cloned({ isStarted: false })
+    const { table, other, original, copy } = scene
+    original.end()
+    for (let starts = 0; starts < 3; starts += 1) {
+      copy.restart()
+      table.pass(10_000)
+      table.connect(other, copy)
+      table.pass(3_600_000)
+    }
+    return scene
+  }
+
+  it('stays out when it boots, even if its clock says that it started first', () => {
+    const { table, witness, original, copy } = settled()
+    const { writes } = witness.kernel
+    original.restart({ wallOffsetMs: 1_600_000_000_000 })
+    table.connect(witness, original)
+    table.pass(3_600_000)
+    assert.deepEqual([isOnline(copy), isOnline(original)], [true, false])
+    assert.equal(witness.kernel.writes, writes)
+    assert.equal(gatewayOf(witness), away.text)
+  })
+
+  for (const [absentMs, place] of [
+    [60_000, away],
+    [3_600_000, home],
+  ] as const) {
+    it(`and was then down for ${absentMs} ms leaves the node at ${place.text}`, () => {
+      const { table, witness, other, original, copy } = settled()
+      copy.end()
+      table.connect(witness, original.restart())
+      table.pass(absentMs)
+      assert.equal(gatewayOf(witness), home.text)
+      table.connect(other, copy.restart())
+      table.pass(60_000)
+      assert.equal(gatewayOf(witness), place.text)
+      assert.notEqual(isOnline(copy), isOnline(original))
+    })
+  }
 })
 
 describe('a host with a new address', () => {

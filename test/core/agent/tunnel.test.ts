@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { portNames } from '../../../simulations/sim/host-ports.ts'
 import type { Entry, NodeRecord } from '../../../src/core/cluster/record.ts'
-import { routeText } from '../../../src/core/host/route-states.ts'
+import { routeText } from '../../../src/core/host/route-text.ts'
 import { describe as describeNote } from '../../../src/messages/messages.ts'
 import {
   addressOf,

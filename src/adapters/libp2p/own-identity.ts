@@ -1,0 +1,54 @@
+/** Tells this process from a copy when a peer shows this node's own identity. Addresses cannot: NAT changes them. */
+
+import { randomBytes } from 'node:crypto'
+import type {
+  ConnectionEncrypter,
+  MultiaddrConnection,
+  PeerId,
+  SecuredConnection,
+} from '@libp2p/interface'
+import { type NoiseExtensions, noise } from '@libp2p/noise'
+import QuickLRU from 'quick-lru'
+import type { Address } from '../../core/ip/address.ts'
+import { parseAddress } from '../../core/ip/address.ts'
+
+export type Encrypter = (components: Parameters<ReturnType<typeof noise>>[0]) => ConnectionEncrypter
+
+/** The message of the error that ends a connection of this process to itself. */
+export const ownProcess = 'this process has reached itself'
+
+/**
+ * Each Noise handshake carries a nonce, in an extension that peers over TCP ignore. A fixed one would not do, because
+ * the snapshot of a running machine copies it.
+ */
+export function selfAwareNoise(copyMet: (address: Address) => void): Encrypter {
+  // Room for all handshakes that can be open at once.
+  const sent = new QuickLRU<string, true>({ maxSize: 1_024 })
+  const nonces: Uint8Array[] = []
+  const shake = async (secure: () => Promise<SecuredConnection<NoiseExtensions>>, self: PeerId) => {
+    nonces[0] = randomBytes(16)
+    sent.set(nonces[0].join(), true)
+    const secured = await secure()
+    const nonce = secured.remoteExtensions?.webtransportCerthashes[0]?.join() ?? ''
+    if (secured.remotePeer.equals(self) && sent.has(nonce)) throw new Error(ownProcess)
+    return secured
+  }
+  return (components) => {
+    const { peerId } = components
+    const inner = noise({ extensions: { webtransportCerthashes: nonces } })(components)
+    return {
+      protocol: inner.protocol,
+      async secureInbound(below, options) {
+        const secured = await shake(() => inner.secureInbound(below, options), peerId)
+        // The upgrader passes a connection with an address, although the type does not say so.
+        const { remoteAddr } = below as unknown as MultiaddrConnection
+        const ip = remoteAddr.getComponents().find(({ name }) => name === 'ip4' || name === 'ip6')
+        const address = parseAddress(ip?.value ?? '')
+        // libp2p closes such a connection without a word.
+        if (address && secured.remotePeer.equals(peerId)) copyMet(address)
+        return secured
+      },
+      secureOutbound: (below, options) => shake(() => inner.secureOutbound(below, options), peerId),
+    }
+  }
+}
