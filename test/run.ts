@@ -1,70 +1,99 @@
-/** Runs `npm test`: says what the tests lack, then starts Node's test runner. */
+/** Implements `npm test` and, with `--system`, `npm run test:system`. Other options go to Node. */
 
-import { spawn } from 'node:child_process'
-import { statSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { join } from 'node:path'
 import { lacking, textOf } from '../setup/machine.ts'
+import { cleanup, interrupted, runCommand } from '../simulations/lab/command.ts'
+import { type FileResult, runFile } from './file-run.ts'
+import { needOf, project, select, type Tier, testsIn, tierOf } from './tiers.ts'
 
 /** Three at a time are hardly faster on two cores, and starve agents that must answer in time. */
 const concurrency = 2
+/** For each file. Several times what the slowest one takes on two cores. */
+const limitsMs: Readonly<Record<Tier, number>> = { quick: 5 * 60_000, system: 15 * 60_000 }
+const isRoot = process.getuid?.() === 0
 
-/**
- * A test that fails half-way may leave a socket open, so that its file never ends. The runner then names the file and
- * fails.
- */
-const patienceMs = 24 * 60_000
+await runCommand(() => main(process.argv.slice(2)))
 
-const program = new URL('../dist/starling.js', import.meta.url).pathname
-/** Hundreds of processes read the same sources. */
-const compileCache = new URL('../node_modules/.cache/starling-test', import.meta.url).pathname
-
-const hindrances = [
-  ...(process.getuid?.() === 0
-    ? []
-    : ['not root, and the tests make network namespaces: sudo npm test']),
-  ...lacking().map((lack) => `missing ${textOf(lack)}: npm run setup`),
-]
-
-if (hindrances.length > 0) {
+async function main(args: readonly string[]): Promise<number> {
+  process.chdir(project)
+  const tier = args.includes('--system') ? 'system' : 'quick'
+  const flags = args.filter((arg) => arg.startsWith('-') && arg !== '--system')
+  const named = args.filter((arg) => !arg.startsWith('-'))
+  const paths = named.length > 0 ? named : ['test']
+  const files = new Set(paths.flatMap((path) => select(path, tier)))
+  const hindrances = [
+    ...paths.filter((path) => testsIn(path).length === 0).map((path) => `no tests in ${path}`),
+    ...(files.values().some((file) => tierOf(file) === 'system') ? unmetNeeds() : []),
+  ]
   for (const line of hindrances) console.error(`cannot test: ${line}`)
-  process.exitCode = 1
-} else {
-  // The agents of the end-to-end tests run the built program, which starts in half the time.
+  if (hindrances.length > 0) return 1
+
+  await build()
+  const results = await runAll(files, flags)
+  printSummary(results)
+  printLeft(new Set(paths.flatMap(testsIn).filter((file) => !files.has(file))))
+  return results.some(({ failure }) => failure) ? 1 : 0
+}
+
+function unmetNeeds(): string[] {
+  return [
+    ...(isRoot
+      ? []
+      : ['not root, and the tests make network namespaces: sudo npm run test:system']),
+    ...lacking().map((lack) => `missing ${textOf(lack)}: npm run setup`),
+  ]
+}
+
+async function build(): Promise<void> {
   await import('../build.ts')
-  const { flags, globs } = selection(process.argv.slice(2))
-  const runner = spawn(
-    process.execPath,
-    [
-      '--test',
-      '--test-reporter=spec',
-      `--test-concurrency=${concurrency}`,
-      ...flags,
-      ...(globs.length > 0 ? globs : ['test/**/*.test.ts']),
-    ],
-    {
-      stdio: 'inherit',
-      env: { NODE_COMPILE_CACHE: compileCache, ...process.env, LAB_PROGRAM: program },
-    },
+  // After a run with sudo, the clone's owner must still be able to build.
+  if (isRoot) cleanup(async () => void execFileSync('chown', ['-R', '--reference=.', 'dist']))
+  // Agents and commands run the built program, which starts in half the time.
+  process.env.LAB_PROGRAM = join(project, 'dist/starling.js')
+  // Hundreds of processes read the same sources.
+  process.env.NODE_COMPILE_CACHE ??= join(project, 'node_modules/.cache/starling-test')
+}
+
+async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Promise<FileResult[]> {
+  const results: FileResult[] = []
+  const queue = files.values()
+  const work = async (): Promise<void> => {
+    for (const file of queue) {
+      const fromMs = performance.now()
+      const result = await runFile(file, limitsMs[tierOf(file)], flags)
+      interrupted.throwIfAborted()
+      results.push(result)
+      const progress = `[${results.length}/${files.size}]`
+      console.log(`\n${progress} ${file} ${result.failure ?? 'passed'} (${secondsSince(fromMs)} s)`)
+      console.log(result.report)
+    }
+  }
+  await Promise.all(Array.from({ length: concurrency }, work))
+  return results
+}
+
+function printSummary(results: readonly FileResult[]): void {
+  const passed = results.reduce((sum, result) => sum + result.passed, 0)
+  const failed = results.filter(({ failure }) => failure)
+  for (const { report } of failed) console.log(/\n✖ failing tests:.*/s.exec(report)?.[0] ?? '')
+  console.log(
+    `\n${passed} tests passed in ${secondsSince(0)} s; ${failed.length} of ${results.length} files failed`,
   )
-  // Ctrl-C in a terminal reaches the runner, too. This process ends after the runner has cleaned up.
-  process.on('SIGINT', () => undefined)
-  process.on('SIGTERM', () => runner.kill('SIGTERM'))
-  // `--test-force-exit` would not do: a file that ends before its report was read counts as passed, without its tests.
-  const patience = setTimeout(() => runner.kill('SIGTERM'), patienceMs)
-  runner.on('exit', (code) => {
-    clearTimeout(patience)
-    process.exitCode = code ?? 1
-  })
+  for (const { file, failure } of failed) console.log(`✖ ${file} ${failure}`)
+  for (const { file, skipped } of results) {
+    for (const test of skipped) console.log(`SKIPPED in ${file}: ${test}`)
+  }
 }
 
-/** A folder stands for all tests in it. Options go to Node. */
-function selection(args: readonly string[]): { flags: string[]; globs: string[] } {
-  const flags = args.filter((arg) => arg.startsWith('-'))
-  const globs = args
-    .filter((arg) => !arg.startsWith('-'))
-    .map((arg) => (isFolder(arg) ? `${arg.replace(/\/$/, '')}/**/*.test.ts` : arg))
-  return { flags, globs }
+function printLeft(files: ReadonlySet<string>): void {
+  for (const [need, { length }] of Map.groupBy(files, needOf)) {
+    const count = length === 1 ? '1 file' : `${length} files`
+    if (need === undefined) console.log(`left to npm test: ${count}`)
+    else console.log(`left to npm run test:system: ${count} with ${need}`)
+  }
 }
 
-function isFolder(path: string): boolean {
-  return statSync(path, { throwIfNoEntry: false })?.isDirectory() === true
+function secondsSince(fromMs: number): string {
+  return ((performance.now() - fromMs) / 1_000).toFixed(1)
 }

@@ -21,7 +21,7 @@ export async function extractEarlier(place: string): Promise<boolean> {
   try {
     // The clone may belong to another user.
     const git = ['-c', 'safe.directory=*', 'archive', '--output', archive, earlierCommit]
-    await run('git', git, { cwd: repository })
+    await run('git', git, { cwd: repository, env: { ...process.env, LC_ALL: 'C' } })
     await run('tar', ['--extract', '--file', archive, '--directory', place])
     return true
   } catch (error) {
@@ -46,4 +46,5 @@ export async function buildEarlierImage(docker: Docker, tag: string): Promise<bo
 }
 
 const isUnknown = (error: unknown): boolean =>
-  error instanceof Error && /not a valid object name|not a git repository/.test(error.message)
+  error instanceof Error &&
+  /not a valid object name|not a tree object|not a git repository/.test(error.message)

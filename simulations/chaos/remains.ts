@@ -93,9 +93,9 @@ async function readPresent(file: string): Promise<string> {
   }
 }
 
-export function kill(pid: number): void {
+export function kill(pid: number, signal: NodeJS.Signals = 'SIGKILL'): void {
   try {
-    process.kill(pid, 'SIGKILL')
+    process.kill(pid, signal)
   } catch (error) {
     // The process has already ended.
     if (!isGone(error)) throw error

@@ -3,8 +3,6 @@
 import { styleText } from 'node:util'
 
 export class Screen {
-  readonly #startedAt = performance.now()
-
   title(text: string): void {
     console.log(`\n${styleText('bold', text)}`)
   }
@@ -28,7 +26,7 @@ export class Screen {
   }
 
   #time(): string {
-    const seconds = ((performance.now() - this.#startedAt) / 1000).toFixed(2)
+    const seconds = (performance.now() / 1000).toFixed(2)
     return styleText('dim', `${seconds.padStart(6)}s`)
   }
 }

@@ -57,20 +57,24 @@ export class BareMachine {
     return readFileSync(this.#file('/usr/bin/apt-log'), 'utf8').split('\n').filter(Boolean)
   }
 
-  /** Runs a file of the project there. `options` go to Node. */
-  start(file: string, options: readonly string[] = []): ChildProcess {
+  /** Runs a file of the project there. `options` go to Node, `args` to the file. */
+  start(file: string, options: readonly string[] = [], args: readonly string[] = []): ChildProcess {
     const mounts = folders
       .map((folder) => `mount --bind ${this.#file(folder)} ${folder}`)
       .join(' && ')
     const words = ['--mount', 'sh', '-c', `${mounts} && exec "$@"`, 'sh', process.execPath]
-    return spawn('unshare', [...words, ...options, join(project, file)], {
+    return spawn('unshare', [...words, ...options, join(project, file), ...args], {
       stdio: ['ignore', 'pipe', 'pipe'],
       env: { PATH: '/usr/sbin:/usr/bin' },
     })
   }
 
-  async run(file: string, options: readonly string[] = []): Promise<Ended> {
-    return ended(this.start(file, options))
+  async run(
+    file: string,
+    options: readonly string[] = [],
+    args: readonly string[] = [],
+  ): Promise<Ended> {
+    return ended(this.start(file, options, args))
   }
 
   remove(): void {

@@ -1,17 +1,15 @@
 /**
- * Tests that `npm run setup` installs everything that the tests need, and that `npm test` names what is missing until
- * then.
+ * Tests that `npm run setup` installs everything that the tests need, and that the system tier names what is missing
+ * until then.
  */
 
 import assert from 'node:assert/strict'
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import { BareMachine, ended } from './bare-machine.ts'
 
-const project = join(import.meta.dirname, '../..')
 const setup = 'setup/setup.ts'
 
 /** For each package, the names under which its contents are reported missing. */
@@ -195,13 +193,13 @@ describe('npm run setup', () => {
   })
 })
 
-describe('npm test', () => {
+describe('the system tier', () => {
   it('names each missing thing once, says how to get it, and runs nothing', async () => {
     const machine = new BareMachine()
     try {
-      const { exitCode, stdout, stderr } = await machine.run('test/run.ts', nobody)
+      const { exitCode, stdout, stderr } = await machine.run('test/run.ts', nobody, ['--system'])
       const lines = stderr.trim().split('\n')
-      assert.match(lines[0] ?? '', /^cannot test: not root, .*: sudo npm test$/)
+      assert.match(lines[0] ?? '', /^cannot test: not root, .*: sudo npm run test:system$/)
       assert.deepEqual(
         lines.slice(1),
         all.split(/(?<=\)), /).map((lack) => `cannot test: missing ${lack}: npm run setup`),
@@ -214,22 +212,12 @@ describe('npm test', () => {
   })
 })
 
-describe('a fresh machine', () => {
-  it("needs only README's one line, which CI runs unchanged", () => {
-    const [line] = /npm ci && .*npm test/.exec(read('README.md')) ?? []
-    assert.equal(line, 'npm ci && npm run setup && npm test')
-    assert.match(read('.ci/run'), new RegExp(`^${line} `, 'm'))
-  })
-})
-
 /** Fails if the process ends first. The test would otherwise wait for ever. */
 const installs = (child: ChildProcess): Promise<unknown> =>
   Promise.race([
     once(child.stdout ?? child, 'data'),
     once(child, 'exit').then(() => assert.fail('it ended before it installed')),
   ])
-
-const read = (name: string): string => readFileSync(join(project, name), 'utf8')
 
 /** With these options, Node does not report root as its user. */
 const nobody = ['--import', 'data:text/javascript,process.getuid = () => 65534']

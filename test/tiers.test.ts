@@ -1,0 +1,81 @@
+/** Tests that every test file runs in one tier, and that none fails, hangs or skips unnoticed. */
+
+import assert from 'node:assert/strict'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, describe, it } from 'node:test'
+import { type FileResult, runFile } from './file-run.ts'
+import { project, select, systemTests, testsIn, tierOf } from './tiers.ts'
+
+const tests = join(project, 'test')
+const read = (file: string): string => readFileSync(join(project, file), 'utf8')
+
+describe('the tiers', () => {
+  it('together hold each file once', () => {
+    assert.deepEqual([...select(tests, 'quick'), ...select(tests, 'system')].sort(), testsIn(tests))
+  })
+
+  it('take in new files', () => {
+    assert.equal(tierOf('test/new/new.test.ts'), 'quick')
+    assert.equal(tierOf('test/e2e/new/new.test.ts'), 'system')
+  })
+
+  it('have no pattern that matches nothing', () => {
+    for (const glob of [...systemTests.values()].flat()) {
+      assert.notDeepEqual(testsIn(join(project, glob)), [], glob)
+    }
+  })
+
+  it('leave namespaces and browsers to the system tier', () => {
+    const needsSystem = /from '.*\/(in-namespace|lab|iproute|topology|dockerd|browser)\.ts'/
+    const misplaced = select(tests, 'quick').filter((file) => needsSystem.test(read(file)))
+    assert.deepEqual(misplaced, [], 'add these to test/tiers.ts')
+  })
+
+  it('let either command run a single file of the other', () => {
+    assert.deepEqual(select(join(tests, 'bench.test.ts'), 'quick'), ['test/bench.test.ts'])
+    assert.deepEqual(select(import.meta.filename, 'system'), ['test/tiers.test.ts'])
+  })
+
+  it("both run in CI, with README's commands", () => {
+    for (const command of ['npm ci && npm test', 'npm run test:system']) {
+      assert.match(read('README.md'), new RegExp(`^ {4}${command}( |$)`, 'm'))
+      assert.match(read('.ci/run'), new RegExp(`^${command}( |$)`, 'm'))
+    }
+  })
+})
+
+describe('a test file', () => {
+  const directory = mkdtempSync(join(tmpdir(), 'starling-tiers-'))
+  after(() => rmSync(directory, { recursive: true }))
+
+  function run(source: string, limitMs = 120_000): Promise<FileResult> {
+    const file = join(directory, 'one.test.mjs')
+    writeFileSync(file, `import { test } from 'node:test'\n${source}`)
+    return runFile(file, limitMs)
+  }
+
+  it('reports its skipped tests with their reasons', async () => {
+    const { failure, passed, skipped } = await run(
+      `test('one', () => {}); test('two', (t) => t.skip('no history'))`,
+    )
+    assert.deepEqual([failure, passed], [undefined, 1])
+    assert.match(skipped.join('\n'), /^two .* # no history$/)
+  })
+
+  it('fails if a test does', async () => {
+    const { failure, report } = await run(`test('one', () => { throw new Error('broken') })`)
+    assert.equal(failure, 'failed')
+    assert.match(report, /✖ failing tests:.*broken/s)
+  })
+
+  for (const [how, source] of [
+    ['stays open after its last test', `test('one', () => { setInterval(() => {}, 100) })`],
+    ['spins and ignores signals', `process.on('SIGTERM', () => {}); for (;;);`],
+  ] as const) {
+    it(`fails at its time limit if it ${how}`, async () => {
+      assert.equal((await run(source, 1_000)).failure, 'did not end within 1 s')
+    })
+  }
+})

@@ -1,0 +1,70 @@
+/** Divides the test files between `npm test` and `npm run test:system`. */
+
+import { globSync, statSync } from 'node:fs'
+import { join, matchesGlob, relative } from 'node:path'
+
+export type Tier = 'quick' | 'system'
+
+export const project = join(import.meta.dirname, '..')
+
+/** The system tier, by what its files need. Every other file is in the quick tier. */
+export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
+  [
+    'real hosts (root, Docker, containerd, Chromium)',
+    [
+      'test/{e2e,image}/**',
+      'test/{bench,weight}.test.ts',
+      'test/deploy/{debian,kubernetes}.test.ts',
+      'test/simulations/chaos/programs.test.ts',
+    ],
+  ],
+  [
+    'the real kernel (root)',
+    [
+      'test/adapters/api/server.test.ts',
+      'test/adapters/firewall/firewall.test.ts',
+      'test/adapters/host/{abilities,containers}.test.ts',
+      'test/adapters/netlink/{conformance,host,monitor,neighbours,routes}.test.ts',
+      'test/adapters/store/faults.test.ts',
+      'test/cli/doctor/bundle.test.ts',
+      'test/setup/**',
+    ],
+  ],
+  [
+    'the CNI plugin and the packages (gcc, git, lintian)',
+    [
+      'test/{adapters/cni,native}/**',
+      'test/cli/{cni,docs}.test.ts',
+      'test/packaging/{deb,git}.test.ts',
+    ],
+  ],
+  [
+    'other programs (protoc, openssl, promtool, zsh, fish)',
+    [
+      'test/adapters/api/{descriptor,tcp}.test.ts',
+      'test/adapters/web/metrics.test.ts',
+      'test/cli/completion.test.ts',
+      'test/deploy/alerts.test.ts',
+    ],
+  ],
+])
+
+export const tierOf = (file: string): Tier => (needOf(file) === undefined ? 'quick' : 'system')
+
+/** Returns the key in `systemTests`, or undefined for a file of the quick tier. */
+export const needOf = (file: string): string | undefined =>
+  [...systemTests].find(([, globs]) => globs.some((glob) => matchesGlob(file, glob)))?.[0]
+
+/** Returns the tests of a file, folder or glob, relative to the project. */
+export function testsIn(path: string): string[] {
+  const isFolder = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true
+  const files = globSync(isFolder ? join(path, '**/*.test.ts') : path)
+  return files.map((file) => relative(project, file)).sort()
+}
+
+/** Returns the path's tests of this tier. If it has none, the user means those of the other tier. */
+export function select(path: string, tier: Tier): string[] {
+  const all = testsIn(path)
+  const own = all.filter((file) => tierOf(file) === tier)
+  return own.length > 0 ? own : all
+}
