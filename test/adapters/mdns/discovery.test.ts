@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { describe, it } from 'node:test'
+import { Random } from '../../../simulations/sim/random.ts'
 import { MdnsDiscovery, type MdnsOptions } from '../../../src/adapters/mdns/discovery.ts'
 import { isOnLink, multicastLinkOn } from '../../../src/adapters/mdns/link.ts'
 import { answer, clusterNames, question, read } from '../../../src/adapters/mdns/packet.ts'
@@ -111,8 +112,9 @@ describe('agents on one LAN', () => {
 
   it('ask less and less often, and one question serves all', async () => {
     const { on, clock } = lan()
+    const random = new Random(1)
     for (let number = 1; number <= 10; number += 1)
-      new Node(on, clock, number, { rng: Math.random })
+      new Node(on, clock, number, { rng: () => random.next() })
     await clock.advance(600_000)
     const before = on.packets.length
     await clock.advance(1_200_000)
@@ -165,14 +167,19 @@ describe('what others send on the LAN', () => {
     // An agent cannot be dialled at this address.
     on.say('fe80::2%eth0', said(7005))
     for (let length = 0; length < 100; length += 1) on.say('10.0.1.3', randomBytes(length))
-    // The header claims a quarter of a million records.
-    const vast = Buffer.from(said(7003)).fill(255, 4, 12)
-    const began = performance.now()
-    for (let count = 0; count < 5_000; count += 1) assert.equal(read(vast, names), undefined)
-    assert.ok(performance.now() - began < 2_000, 'none is made room for')
     const whole = said(7004)
     for (let end = 0; end < whole.length; end += 3) on.say('10.0.1.4', whole.subarray(0, end))
     assert.deepEqual(node.heard, [])
+  })
+
+  it('allocates nothing for the quarter of a million records that a header claims', (t) => {
+    const [honest, vast] = [said(7003), Buffer.from(said(7003)).fill(255, 4, 12)]
+    // The decoder calls `new Array(count)` for each section.
+    const arrays = t.mock.method(globalThis, 'Array').mock
+    assert.equal(read(vast, names), undefined)
+    assert.equal(arrays.callCount(), 0)
+    assert.ok(read(honest, names))
+    assert.ok(arrays.callCount() > 0, 'the test sees what the decoder allocates')
   })
 
   it('is what was written', () => {
