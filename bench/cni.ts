@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
 import { compiled } from '../simulations/lab/compiler.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { ip } from '../simulations/lab/iproute.ts'
+import { addNamespace } from '../simulations/lab/iproute.ts'
 import { connectApi } from '../src/adapters/api/client.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { noObserver, startAgents, withCluster } from './cluster.ts'
@@ -93,7 +93,7 @@ async function measure(
   const words: string[] = []
   for (const name of contestants) {
     const namespace = `${host.namespace}-${plugin ? 'b' : 'a'}-${name}`
-    await ip(`netns add ${namespace}`)
+    await addNamespace(namespace)
     const configuration = join(host.directory, `${namespace}.json`)
     await writeFile(configuration, JSON.stringify(runtime.bridgeConf({ ipam: ipams[name] })))
     const own = join(name === 'starling-ipam' ? binDir : debianDir, name)

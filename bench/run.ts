@@ -1,6 +1,7 @@
 /** Implements `npm run bench [-- NAME ...]`: runs some or all benchmarks and prints a table or JSON. */
 
 import { parseArgs } from 'node:util'
+import { interrupted, runCommand } from '../simulations/lab/command.ts'
 import type { Benchmark, Report } from './benchmark.ts'
 import { machine } from './machine.ts'
 import { tableOf } from './table.ts'
@@ -26,7 +27,7 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   peers: async () => (await import('./peers.ts')).peers,
 }
 
-process.exitCode = await main()
+await runCommand(main)
 
 async function main(): Promise<number> {
   const names = Object.keys(benchmarks)
@@ -63,6 +64,7 @@ async function main(): Promise<number> {
       const run = await benchmarks[name]?.()
       if (run) reports[name] = await run({ quick: values.quick, say, hosts })
     } catch (error) {
+      interrupted.throwIfAborted()
       // Goes on with the other benchmarks.
       failures += 1
       console.error(error)

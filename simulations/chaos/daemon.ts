@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { lacking, path, textOf } from '../../setup/machine.ts'
-import { ip } from '../lab/iproute.ts'
+import { addNamespace } from '../lab/iproute.ts'
 import { Docker, DockerError } from './docker.ts'
 import { type Place, removeRemains } from './remains.ts'
 
@@ -41,8 +41,7 @@ export class Daemon {
     const place = placeOf(name)
     await removeRemains(place)
     await mkdir(place.directory, { recursive: true })
-    await ip(`netns add ${place.namespace}`)
-    await ip(`-n ${place.namespace} link set lo up`)
+    await addNamespace(place.namespace)
     const daemon = new Daemon(place)
     try {
       await daemon.startAgain()

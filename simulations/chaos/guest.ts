@@ -1,7 +1,7 @@
 /** A container behind a host: a network namespace with an address from a CNI runtime. */
 
 import type { CniHost, CniResult, CniRuntime } from '../lab/cni-runtime.ts'
-import { ip } from '../lab/iproute.ts'
+import { addNamespace } from '../lab/iproute.ts'
 
 const ifname = 'eth0'
 
@@ -19,8 +19,7 @@ export class Guest {
   }
 
   async create(): Promise<void> {
-    await ip(`netns add ${this.namespace}`)
-    await ip(`-n ${this.namespace} link set lo up`)
+    await addNamespace(this.namespace)
   }
 
   /** Replaces the previous address. */

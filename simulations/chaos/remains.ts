@@ -37,10 +37,13 @@ async function processes(place: Place, isThere: boolean): Promise<number[]> {
 
 /** Removes all namespaces with this prefix and their processes, including those of killed runs. */
 export async function removeNamespaces(prefix: string): Promise<void> {
-  for (const namespace of await namespacesNamed(prefix)) {
+  const found = await namespacesNamed(prefix)
+  for (const namespace of found) {
     for (const pid of await pidsIn(namespace)) kill(pid)
     await ip(`netns del ${namespace}`)
   }
+  // New ones may have appeared meanwhile.
+  if (found.length > 0) await removeNamespaces(prefix)
 }
 
 /** Unmounts everything below the directory. */

@@ -1,10 +1,10 @@
 /** Implements `npm run chaos`: plays random faults on real containers and prints the verdict. */
 
 import { createWriteStream, readFileSync, writeFileSync } from 'node:fs'
+import { cleanup, interrupted, runCommand } from '../lab/command.ts'
 import { requireLabMachine } from '../lab/iproute.ts'
 import { Screen } from '../lab/screen.ts'
 import { requireDocker } from './daemon.ts'
-import { DockerError } from './docker.ts'
 import { judge, type Verdict } from './judge/judge.ts'
 import { type Line, parsed, printed } from './judge/record.ts'
 import { reportPage } from './judge/report-page.ts'
@@ -16,8 +16,7 @@ import { Session } from './session.ts'
 import { shrink } from './shrink.ts'
 import { verdictText } from './verdict-text.ts'
 
-// Ends everything that an interrupted run still waits for.
-process.exit(await main(process.argv.slice(2)))
+await runCommand(() => main(process.argv.slice(2)))
 
 async function main(args: string[]): Promise<number> {
   const request = requestOf(args)
@@ -54,31 +53,19 @@ function check({ file, report }: { file: string; report: string | undefined }): 
 async function perform(request: Play): Promise<number> {
   const screen = new Screen()
   console.log(scheduleText(request.schedule))
-  try {
-    requireLabMachine()
-    await requireDocker()
-    const interrupted = new Promise<'interrupted'>((resolve) => {
-      for (const signal of ['SIGINT', 'SIGTERM'] as const)
-        process.on(signal, () => resolve('interrupted'))
-    })
-    const session = await Session.open(screen)
-    const outcome = await Promise.race([playAll(session, screen, request), interrupted]).catch(
-      (error: unknown) => error,
+  requireLabMachine()
+  await requireDocker()
+  const opening = Session.open(screen)
+  cleanup(async () => {
+    // A session that fails to open has closed itself.
+    const left = await opening.then(
+      (session) => session.close(),
+      () => [],
     )
-    // Pending operations fail when their hosts are removed, and nobody waits for them any more.
-    if (outcome === 'interrupted') process.on('unhandledRejection', () => undefined)
-    const left = await session.close()
-    if (outcome instanceof Error) throw outcome
-    if (left.length > 0)
-      throw new DockerError('not-seen', `the machine is not as it was:\n${left.join('\n')}`)
-    return typeof outcome === 'number' ? outcome : 130
-  } catch (error) {
-    screen.bad(error instanceof Error ? error.message : String(error))
-    return 1
-  }
-}
-
-async function playAll(session: Session, screen: Screen, request: Play): Promise<number> {
+    if (left.length > 0) throw new Error(`the machine is not as it was:\n${left.join('\n')}`)
+  })
+  const session = await opening
+  interrupted.throwIfAborted()
   const { schedule, times, shrinkMs, out, report } = request
   let failed = 0
   for (let time = 1; time <= times; time += 1) {

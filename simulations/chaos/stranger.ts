@@ -1,6 +1,6 @@
 /** A foreign device on the hosts' network: a network namespace on their switch. */
 
-import { ip } from '../lab/iproute.ts'
+import { addNamespace, ip } from '../lab/iproute.ts'
 import { execute, printed } from './docker.ts'
 import type { Site } from './site.ts'
 
@@ -16,11 +16,10 @@ export class Stranger {
     const namespace = `${site.project.name}-h-stranger${id}`
     const { daemonNamespace } = site
     const port = `stranger${id}`
-    await ip(`netns add ${namespace}`)
+    await addNamespace(namespace)
     const stranger = new Stranger(namespace)
     await ip(`-n ${daemonNamespace} link add ${port} type veth peer name eth0 netns ${namespace}`)
     await ip(`-n ${daemonNamespace} link set ${port} master ${await site.switchName()} up`)
-    await ip(`-n ${namespace} link set lo up`)
     const notify = ['ip', 'netns', 'exec', namespace, 'sysctl', '-qw'] as const
     const command = [...notify, 'net.ipv4.conf.eth0.arp_notify=1'] as const
     printed(command, await execute(command))

@@ -1,11 +1,12 @@
 /** Implements `node simulations/hostile/run.ts --list | --case NAME | --all`, which attacks real agents in a lab. */
 
 import { parseArgs } from 'node:util'
+import { runCommand } from '../lab/command.ts'
 import { requireLabMachine } from '../lab/iproute.ts'
 import { attackAgents, type Outcome } from './arena.ts'
 import { byArena, cases } from './cases.ts'
 
-process.exitCode = await main()
+await runCommand(main)
 
 async function main(): Promise<number> {
   const { values } = parseArgs({

@@ -7,7 +7,7 @@ import { isThere, lacking, textOf } from '../../setup/machine.ts'
 import { type CniResult, CniRuntime } from './cni-runtime.ts'
 import { Container } from './container.ts'
 import type { LabHost } from './host.ts'
-import { ip, LabError } from './iproute.ts'
+import { addNamespace, LabError } from './iproute.ts'
 import type { Screen } from './screen.ts'
 
 export interface Attachments {
@@ -45,7 +45,7 @@ class ByPlugin implements Attachments {
   async attach(host: LabHost, id: string): Promise<Container> {
     const runtime = await this.#runtime(host)
     const namespace = `${host.namespace}-${id}`
-    await ip(`netns add ${namespace}`)
+    await addNamespace(namespace)
     const result = await runtime.add(attachmentOf(namespace, id))
     this.#results.set(id, result)
     const [address = ''] = result.ips.map((each) => each.address)

@@ -3,6 +3,7 @@
 import { once } from 'node:events'
 import { Screen } from './screen.ts'
 
+const hostsMax = 64
 const interruption = new AbortController()
 const cleanups = new Set<() => Promise<void>>()
 
@@ -33,6 +34,13 @@ export function cleanup(remove: () => Promise<void>): () => Promise<void> {
   }
   cleanups.add(removeOnce)
   return removeOnce
+}
+
+/** Parses the value of `--hosts`. */
+export function hostCount(text: string, least: number): number {
+  const count = Number(text)
+  if (Number.isInteger(count) && count >= least && count <= hostsMax) return count
+  throw new Error(`--hosts ${text}: give a whole number from ${least} to ${hostsMax}`)
 }
 
 function failed(error: unknown): number {

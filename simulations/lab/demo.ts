@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { buildPage } from '../../packaging/page.ts'
 import { type Attachments, chooseAttachments } from './attachments.ts'
+import { runCommand } from './command.ts'
 import type { Container } from './container.ts'
 import { Forward } from './forward.ts'
 import type { LabHost, LogLine } from './host.ts'
@@ -25,44 +26,15 @@ const screen = new Screen()
 const { values: options } = parseArgs({ options: { ui: { type: 'boolean', default: false } } })
 /** The port of the page, in each host's namespace and on this machine. */
 const uiPort = 7_880
-let forward: Forward | undefined
 const lab = new Lab({ name: 'starling-demo' })
 
-// Ends everything that an interrupted demo still waits for.
-process.exit(await main())
+await runCommand(main)
 
-async function main(): Promise<number> {
-  try {
-    requireLabMachine()
-  } catch (error) {
-    console.error(error instanceof Error ? error.message : error)
-    return 1
-  }
-  // Ctrl-C removes the namespaces. After a kill, the next run does.
-  const interrupted = new Promise<'interrupted'>((resolve) => {
-    for (const signal of ['SIGINT', 'SIGTERM'] as const)
-      process.on(signal, () => resolve('interrupted'))
-  })
-  try {
-    await lab.up()
-    // Builds the page from the present sources.
-    if (options.ui) await buildPage(join(import.meta.dirname, '../..'))
-    if ((await Promise.race([demonstrate(), interrupted])) === 'interrupted') return 130
-    screen.title('All of it was seen.')
-    if (!options.ui) return 0
-    screen.title('The page stays until Ctrl-C.')
-    await interrupted
-    return 0
-  } catch (error) {
-    screen.bad(error instanceof Error ? error.message : String(error))
-    return 1
-  } finally {
-    await forward?.stop()
-    await lab.down()
-  }
-}
-
-async function demonstrate(): Promise<void> {
+async function main(): Promise<number | 'stay'> {
+  requireLabMachine()
+  await lab.up()
+  // Builds the page from the present sources.
+  if (options.ui) await buildPage(join(import.meta.dirname, '../..'))
   const hosts = await gather()
   screen.title(
     "A container on each host gets an address of its host's subnet, and reaches the others.",
@@ -71,6 +43,10 @@ async function demonstrate(): Promise<void> {
   const containers = await connect(hosts, attachments)
   await crash(hosts, containers)
   await leave(hosts, attachments)
+  screen.title('All of it was seen.')
+  if (!options.ui) return 0
+  screen.title('The page stays until Ctrl-C.')
+  return 'stay'
 }
 
 async function gather(): Promise<[LabHost, LabHost, LabHost]> {
@@ -94,7 +70,7 @@ async function gather(): Promise<[LabHost, LabHost, LabHost]> {
 }
 
 async function showPage({ name, namespace }: LabHost): Promise<void> {
-  forward = await Forward.start(namespace, uiPort, uiPort)
+  const forward = await Forward.start(namespace, uiPort, uiPort)
   screen.title(`The page of ${name}: http://127.0.0.1:${forward.port}/`)
 }
 

@@ -7,8 +7,9 @@ import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { connectApi } from '../../src/adapters/api/client.ts'
 import type { Calls } from '../../src/adapters/api/proto/starling.ts'
+import { interrupted } from './command.ts'
 import { Container } from './container.ts'
-import { ip, LabError, routesIn, type ShownRoute } from './iproute.ts'
+import { addNamespace, ip, LabError, routesIn, type ShownRoute } from './iproute.ts'
 
 export interface LogLine {
   readonly level: string
@@ -79,6 +80,7 @@ export class LabHost {
 
   /** Starts the agent. `options`: more command-line arguments. `program`: another version of starling. */
   async startAgent(options: readonly string[] = [], program = executable): Promise<void> {
+    interrupted.throwIfAborted()
     await mkdir(this.directory, { recursive: true })
     const flags = [
       ...['--name', this.name, '--state-dir', join(this.directory, 'state')],
@@ -210,10 +212,9 @@ export class LabHost {
     const name = `c${this.containers.length + 1}`
     const namespace = `${this.namespace}-${name}`
     const [plain] = address.split('/')
-    await ip(`netns add ${namespace}`)
+    await addNamespace(namespace)
     await ip(`-n ${this.namespace} link add v-${name} type veth peer name eth0 netns ${namespace}`)
     await ip(`-n ${this.namespace} link set v-${name} master starling0 up`)
-    await ip(`-n ${namespace} link set lo up`)
     await ip(`-n ${namespace} link set eth0 up`)
     await ip(`-n ${namespace} addr add ${address} dev eth0`)
     await ip(`-n ${namespace} route add default via ${gateway}`)

@@ -1,8 +1,9 @@
 /** Runs iproute2. Every call starts one `ip` process. */
 
-import { execFile } from 'node:child_process'
+import { execFile, execFileSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import { lacking } from '../../setup/machine.ts'
+import { interrupted } from './command.ts'
 
 const run = promisify(execFile)
 
@@ -43,6 +44,14 @@ export async function ip(command: string): Promise<string> {
       error instanceof Error && 'stderr' in error ? String(error.stderr).trim() : String(error)
     throw new LabError('ip-failed', `ip ${command}: ${reason}`)
   }
+}
+
+/** Creates a network namespace with a working loopback interface. */
+export async function addNamespace(name: string): Promise<void> {
+  // In one synchronous step, so that no namespace appears after the cleanup has looked for them.
+  interrupted.throwIfAborted()
+  execFileSync('ip', ['netns', 'add', name], { stdio: 'pipe' })
+  await ip(`-n ${name} link set lo up`)
 }
 
 export interface ShownRoute {

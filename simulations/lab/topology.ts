@@ -5,8 +5,10 @@
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { removeNamespaces } from '../chaos/remains.ts'
+import { cleanup } from './command.ts'
 import { LabHost } from './host.ts'
-import { ip, namespacesNamed, pidsIn } from './iproute.ts'
+import { addNamespace, ip } from './iproute.ts'
 
 export interface LabOptions {
   /** Prefix of all namespaces, so that labs with different names do not interfere. */
@@ -21,6 +23,7 @@ export class Lab {
   readonly hosts: LabHost[] = []
   readonly #lan: string
   readonly #switch: string
+  #down: (() => Promise<void>) | undefined
 
   constructor({ name, lan = '10.0.1' }: LabOptions) {
     this.name = name
@@ -31,8 +34,9 @@ export class Lab {
 
   /** Removes the remains of an earlier run, and creates the switch. */
   async up(): Promise<void> {
-    await this.down()
-    await ip(`netns add ${this.#switch}`)
+    await this.#remove()
+    this.#down = cleanup(() => this.#remove())
+    await addNamespace(this.#switch)
     await ip(`-n ${this.#switch} link add br0 type bridge`)
     await ip(`-n ${this.#switch} link set br0 up`)
   }
@@ -68,10 +72,9 @@ export class Lab {
     const number = this.hosts.length + 1
     const namespace = `${this.name}-${name}`
     const address = this.#addressOf(number)
-    await ip(`netns add ${namespace}`)
+    await addNamespace(namespace)
     await ip(`-n ${this.#switch} link add p-${name} type veth peer name eth0 netns ${namespace}`)
     await ip(`-n ${this.#switch} link set p-${name} master br0 up`)
-    await ip(`-n ${namespace} link set lo up`)
     await ip(`-n ${namespace} link set eth0 up`)
     await ip(`-n ${namespace} addr add ${address}/16 dev eth0`)
     const directory = join(this.directory, name)
@@ -87,10 +90,6 @@ export class Lab {
     return host
   }
 
-  #left(): Promise<string[]> {
-    return namespacesNamed(`${this.name}-`)
-  }
-
   #addressOf(number: number): string {
     const [first, second, third = 0] = this.#lan.split('.').map(Number)
     const perBlock = 180
@@ -99,25 +98,14 @@ export class Lab {
   }
 
   /** Ends all processes in its namespaces and removes those, including remains of a killed run. */
-  async down(): Promise<void> {
+  down(): Promise<void> {
+    return this.#down?.() ?? this.#remove()
+  }
+
+  async #remove(): Promise<void> {
     await Promise.all(this.hosts.map((host) => host.end()))
-    // Repeats until none is left, because new ones may appear meanwhile.
-    for (let left = await this.#left(); left.length > 0; left = await this.#left()) {
-      for (const namespace of left) {
-        for (const pid of await pidsIn(namespace)) kill(pid)
-        await ip(`netns del ${namespace}`)
-      }
-    }
+    await removeNamespaces(`${this.name}-`)
     this.hosts.length = 0
     await rm(this.directory, { recursive: true, force: true })
-  }
-}
-
-function kill(pid: number): void {
-  try {
-    process.kill(pid, 'SIGKILL')
-  } catch (error) {
-    // The process has already ended.
-    if (!(error instanceof Error && 'code' in error && error.code === 'ESRCH')) throw error
   }
 }

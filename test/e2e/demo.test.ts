@@ -50,6 +50,18 @@ test('Ctrl-C ends the demo and removes everything that it created', async () => 
   assert.deepEqual(await remains(), [])
 })
 
+for (const last of ['Three hosts', 'is ours']) {
+  test(`a pipe that is closed after "${last}", as by head, ends the demo, which cleans up`, async () => {
+    requireLabMachine()
+    const demo = start()
+    await lineWith(demo, last)
+    demo.stdout?.destroy()
+    const [exitCode] = await once(demo, 'exit')
+    assert.deepEqual(await remains(), [])
+    assert.equal(exitCode, 141)
+  })
+}
+
 const start = (...options: readonly string[]): ChildProcess =>
   spawn(process.execPath, [script, ...options], { stdio: ['ignore', 'pipe', 'inherit'] })
 

@@ -9,7 +9,7 @@ import { Stage } from '../../simulations/lab/stage.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 
 describe('four hosts with failures', () => {
-  const lab = new Lab({ name: 'starling-failures-test' })
+  const lab = new Lab({ name: 'starling-staged' })
   let stage: Stage | undefined
 
   before(async () => {
