@@ -2,11 +2,12 @@
 
 import { Cluster } from '../simulations/chaos/cluster.ts'
 import { Daemon, requireDocker } from '../simulations/chaos/daemon.ts'
-import { type Docker, DockerError, execute } from '../simulations/chaos/docker.ts'
+import type { Docker } from '../simulations/chaos/docker.ts'
 import type { Host } from '../simulations/chaos/host.ts'
 import { buildImage } from '../simulations/chaos/image.ts'
 import { settle } from '../simulations/chaos/settle.ts'
 import { now, Observer } from '../simulations/lab/observer.ts'
+import { execute } from '../simulations/lab/programs.ts'
 import { type Benchmark, figure, type Report } from './benchmark.ts'
 import { noObserver, owned } from './cluster.ts'
 
@@ -36,7 +37,7 @@ export async function lackingDocker(): Promise<string | undefined> {
     await requireDocker()
     return undefined
   } catch (error) {
-    if (error instanceof DockerError) return error.message
+    if (error instanceof Error) return error.message
     throw error
   }
 }

@@ -5,6 +5,7 @@ import { Daemon } from '../simulations/chaos/daemon.ts'
 import type { Docker } from '../simulations/chaos/docker.ts'
 import { settle } from '../simulations/chaos/settle.ts'
 import { now, Observer } from '../simulations/lab/observer.ts'
+import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { noObserver, owned } from './cluster.ts'
 import { lackingDocker, withImage } from './container.ts'
@@ -48,11 +49,8 @@ async function startAtOnce(docker: Docker, cluster: Cluster, hosts: number): Pro
     if (protocol === owned) changedMs = at - fromMs
   })
   try {
-    const end = performance.now() + patienceMs
-    while (!(await isComplete(cluster, hosts))) {
-      if (performance.now() > end) throw new Error(`${hosts} containers: not all have all routes`)
-      await new Promise((resolve) => setTimeout(resolve, lookMs))
-    }
+    const look = () => isComplete(cluster, hosts)
+    await until(`${hosts} containers have all routes`, look, patienceMs, { pauseMs: lookMs })
     const completeMs = changedMs
     await settle(await cluster.hosts())
     return [

@@ -5,10 +5,10 @@ import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
 import { isThere } from '../setup/machine.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { ip } from '../simulations/lab/iproute.ts'
+import { until } from '../simulations/lab/poll.ts'
 import { childrenOf } from '../simulations/lab/processes.ts'
 import { type ApiClient, connectApi } from '../src/adapters/api/client.ts'
 import { owned, program, removeBridge } from './cluster.ts'
@@ -196,7 +196,9 @@ class Frr extends Configured {
     }
     // ospfd would try again only after 10 s if zebra were not ready.
     for (const host of hosts) {
-      while (!existsSync(this.#socketOf(host))) await pause(5)
+      await until('the daemon listens', () => existsSync(this.#socketOf(host)), 60_000, {
+        pauseMs: 5,
+      })
       this.#run(host, 'ospfd')
     }
   }

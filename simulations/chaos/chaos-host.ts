@@ -1,23 +1,18 @@
 /** One host of a chaos run: a namespace on the shared network with an agent and containers behind it. */
 
-import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { type ApiClient, connectApi } from '../../src/adapters/api/client.ts'
 import type { StatusResponse } from '../../src/adapters/api/proto/starling.ts'
-import { type CniHost, CniRuntime } from '../lab/cni-runtime.ts'
-import { type CliResult, executable } from '../lab/host.ts'
-import { ip, routesIn, type ShownRoute } from '../lab/iproute.ts'
-import type { Observed } from '../lab/observed.ts'
-import { childrenOf } from '../lab/processes.ts'
+import { AgentHost } from '../lab/agent-host.ts'
+import { CniRuntime } from '../lab/cni-runtime.ts'
+import { ip, type ShownRoute } from '../lab/iproute.ts'
+import { until } from '../lab/poll.ts'
+import { childrenOf, measure } from '../lab/processes.ts'
 import { addressOf, agentService, holderService } from './compose-file.ts'
-import { type Docker, execute } from './docker.ts'
+import type { Docker } from './docker.ts'
 import { Guest } from './guest.ts'
 import { pool } from './pool.ts'
 
-const callMs = 5_000
 /** How long an agent may take to start. */
 const answersWithinMs = 60_000
-const againMs = 200
 /** How long an agent may take to converge. */
 const waitMs = 20_000
 
@@ -32,29 +27,24 @@ export interface ChaosHostOptions {
   readonly state: string
 }
 
-export class ChaosHost implements CniHost {
+export class ChaosHost extends AgentHost {
   readonly number: number
-  readonly name: string
-  readonly namespace: string
-  readonly directory: string
   readonly state: string
-  readonly address: string
   /** Exchanges echoes with the containers of all other hosts. */
   readonly guest: Guest
   /** Sends packets that must be answered by an error. */
   readonly prober: Guest
   /** Hardware address of its interface. Docker derives it from the IP address, so it survives a restart. */
   mac = ''
+  protected override readonly callMs = 5_000
   readonly #docker: Docker
   readonly #project: string
   readonly #runtime: CniRuntime<ChaosHost>
 
   constructor({ number, docker, project, directory, state }: ChaosHostOptions) {
+    const namespace = `${project}-h${number}`
+    super({ name: `host${number}`, namespace, address: addressOf(number), directory })
     this.number = number
-    this.name = `host${number}`
-    this.namespace = `${project}-h${number}`
-    this.address = addressOf(number)
-    this.directory = directory
     this.state = state
     this.#docker = docker
     this.#project = project
@@ -72,103 +62,48 @@ export class ChaosHost implements CniHost {
     return `${this.#project}_${holderService(this.number)}_1`
   }
 
-  get socket(): string {
-    return join(this.directory, 'starling.sock')
-  }
-
   // Observations
-
-  status(): Promise<StatusResponse> {
-    return this.withApi((api) => api.call('Status', { wait: false, timeoutMs: 0 }, callMs))
-  }
 
   /** Process id of the agent on this machine, or 0. */
   async agentPid(): Promise<number> {
-    return Number(await this.#inspect(this.agent, '{{.State.Pid}}'))
+    return Number(await this.#docker.inspect(this.agent, '{{.State.Pid}}'))
   }
 
   async agentId(): Promise<string> {
-    return this.#inspect(this.agent, '{{.Id}}')
+    return this.#docker.inspect(this.agent, '{{.Id}}')
   }
 
   /** Process id of the agent's kernel monitor, or 0. */
   async readerPid(): Promise<number> {
-    const pid = await this.agentPid()
-    if (pid === 0) return 0
-    try {
-      return childrenOf(pid)[0] ?? 0
-    } catch {
-      // The process has just ended.
-      return 0
-    }
+    return measure(await this.agentPid(), (pid) => childrenOf(pid)[0] ?? 0)
   }
 
   /** Returns the owned routes to other hosts. */
-  async routes(): Promise<ShownRoute[]> {
-    const owned = await routesIn(this.namespace, 'proto 83')
+  override async routes(): Promise<ShownRoute[]> {
+    const owned = await super.routes()
     return owned.filter(({ dst }) => dst !== pool)
   }
 
-  /** Rejects if no agent answers. `problems`: from its status. */
-  observe(): Promise<Observed & { readonly problems: readonly string[] }> {
-    return this.withApi(async (api) => {
-      const status = await api.call('Status', { wait: false, timeoutMs: 0 }, callMs)
-      const { routes } = await api.call('Routes', {}, callMs)
-      return {
-        name: this.name,
-        address: this.address,
-        status,
-        kernel: await this.routes(),
-        told: routes,
-        problems: status.problems.map(({ message }) => message),
-      }
-    })
-  }
-
   /** Resolves once the agent has converged or has had enough time to. Rejects if none answers. */
-  async converged(): Promise<StatusResponse> {
-    const end = performance.now() + answersWithinMs
-    for (;;) {
-      try {
-        return await this.withApi((api) =>
-          api.call('Status', { wait: true, timeoutMs: waitMs }, waitMs + callMs),
-        )
-      } catch (error) {
-        if (performance.now() > end) throw error
-      }
-      await sleep(againMs)
-    }
-  }
-
-  async withApi<T>(use: (api: ApiClient) => Promise<T>): Promise<T> {
-    const api = await connectApi(this.socket)
-    try {
-      return await use(api)
-    } finally {
-      api.close()
-    }
+  converged(): Promise<StatusResponse> {
+    const request = { wait: true, timeoutMs: waitMs }
+    const ask = () => this.ask('Status', request, waitMs + this.callMs).catch(() => undefined)
+    return until(`the agent of ${this.name} answers`, ask, answersWithinMs)
   }
 
   // Actions
 
-  ip(command: string): Promise<string> {
-    return ip(`-n ${this.namespace} ${command}`)
-  }
-
   /** Gives the network namespace its name. Needed after each start of the holder. */
   async attach(): Promise<void> {
-    await ip(`netns attach ${this.namespace} ${await this.#inspect(this.holder, '{{.State.Pid}}')}`)
+    await ip(
+      `netns attach ${this.namespace} ${await this.#docker.inspect(this.holder, '{{.State.Pid}}')}`,
+    )
     const [link] = JSON.parse(await this.ip('-j link show dev eth0')) as { address: string }[]
     this.mac = link?.address ?? ''
   }
 
   async detach(): Promise<void> {
     await ip(`netns del ${this.namespace}`)
-  }
-
-  cliInside(...words: string[]): Promise<CliResult> {
-    const program = [process.execPath, executable, ...words, '--socket', this.socket]
-    return execute(['ip', 'netns', 'exec', this.namespace, ...program])
   }
 
   /** Gives the containers addresses of the host's subnet through CNI. */
@@ -181,9 +116,5 @@ export class ChaosHost implements CniHost {
   async unhang(): Promise<void> {
     await this.guest.unhang()
     await this.prober.unhang()
-  }
-
-  #inspect(container: string, format: string): Promise<string> {
-    return this.#docker.run('inspect', container, '--format', format).then((text) => text.trim())
   }
 }

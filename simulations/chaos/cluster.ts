@@ -1,6 +1,6 @@
 /** The hosts of a Compose project. By default those of the repository's docker-compose.yml, a single scaled service. */
 
-import { type Docker, DockerError } from './docker.ts'
+import type { Docker } from './docker.ts'
 import { Host } from './host.ts'
 
 export interface ClusterOptions {
@@ -83,11 +83,11 @@ export class Cluster {
   }
 }
 
-/** Rejects with a DockerError if there is no such host. */
+/** Rejects if there is no such host. */
 export async function hostAt(cluster: Cluster, index: number): Promise<Host> {
   const host = (await cluster.hosts())[index]
   if (host) return host
-  throw new DockerError('not-seen', `${cluster.project} has no host number ${index + 1}`)
+  throw new Error(`${cluster.project} has no host number ${index + 1}`)
 }
 
 /** Includes all volumes, because Compose does not label anonymous ones. */

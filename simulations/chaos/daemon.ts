@@ -6,23 +6,19 @@ import { mkdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { lacking, path, textOf } from '../../setup/machine.ts'
+import { path } from '../../setup/machine.ts'
 import { addNamespace } from '../lab/iproute.ts'
-import { Docker, DockerError } from './docker.ts'
+import { end, requirePackages } from '../lab/programs.ts'
+import { Docker } from './docker.ts'
 import { type Place, removeRemains } from './remains.ts'
 
 const readyWithinMs = 120_000
 /** The latest lines of output to keep. */
 const linesMax = 200
 
-/** Rejects with a DockerError that names what is missing. */
+/** Rejects with an error that names what is missing. */
 export async function requireDocker(): Promise<void> {
-  const missing = lacking(['docker.io', 'docker-compose', 'util-linux'])
-  if (missing.length === 0) return
-  throw new DockerError(
-    'not-installed',
-    `containers need what this machine lacks, ${missing.map(textOf).join(', ')}: npm run setup`,
-  )
+  requirePackages(['docker.io', 'docker-compose', 'util-linux'])
 }
 
 /** Runs in its own network namespace, so that its bridges, firewall and sysctls are separate from the machine's. */
@@ -122,7 +118,7 @@ function daemonWords(place: Place): string[] {
 
 /** Resolves once the daemon listens. Rejects with its last output. */
 export async function ready(child: ChildProcess): Promise<void> {
-  if (!child.stderr) throw new DockerError('daemon-failed', 'dockerd has no output')
+  if (!child.stderr) throw new Error('dockerd has no output')
   const lines: string[] = []
   const reader = createInterface({ input: child.stderr })
   const listening = new Promise<void>((resolve) => {
@@ -139,12 +135,5 @@ export async function ready(child: ChildProcess): Promise<void> {
   ])
   const reason = await Promise.race([listening, failed])
   if (reason === undefined) return
-  throw new DockerError('daemon-failed', `dockerd: ${reason}\n${lines.slice(-10).join('\n')}`)
-}
-
-export async function end(child: ChildProcess): Promise<void> {
-  if (child.exitCode !== null || child.signalCode !== null) return
-  const exited = once(child, 'exit')
-  child.kill('SIGTERM')
-  await exited
+  throw new Error(`dockerd: ${reason}\n${lines.slice(-10).join('\n')}`)
 }

@@ -1,14 +1,12 @@
 /** Provides an earlier version of starling for upgrades and downgrades under traffic. */
 
-import { execFile } from 'node:child_process'
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
+import { run } from '../lab/programs.ts'
 import type { Docker } from './docker.ts'
 import { buildImage } from './image.ts'
 
-const run = promisify(execFile)
 const repository = new URL('../..', import.meta.url).pathname
 
 /** The released 0.2.0. Each release must update this to the previous one. */
@@ -21,8 +19,8 @@ export async function extractEarlier(place: string): Promise<boolean> {
   try {
     // The clone may belong to another user.
     const git = ['-c', 'safe.directory=*', 'archive', '--output', archive, earlierCommit]
-    await run('git', git, { cwd: repository, env: { ...process.env, LC_ALL: 'C' } })
-    await run('tar', ['--extract', '--file', archive, '--directory', place])
+    await run(['git', ...git], { cwd: repository, variables: { LC_ALL: 'C' } })
+    await run(['tar', '--extract', '--file', archive, '--directory', place])
     return true
   } catch (error) {
     if (isUnknown(error)) return false

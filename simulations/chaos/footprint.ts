@@ -2,9 +2,9 @@
 
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { path } from '../../setup/machine.ts'
+import { isThere } from '../../setup/machine.ts'
 import { namespacesNamed } from '../lab/iproute.ts'
-import { DockerError, execute } from './docker.ts'
+import { execute } from '../lab/programs.ts'
 
 /** Directories of settings that containers can change. */
 const sysctlFolders = ['/proc/sys/net/ipv4', '/proc/sys/net/ipv6', '/proc/sys/net/bridge']
@@ -37,18 +37,14 @@ export function changes(before: Footprint, after: Footprint): string[] {
 }
 
 async function shown(kind: string, command: readonly [string, ...string[]]): Promise<string[]> {
-  try {
-    // iptables complains on standard error if there are no tables, which does not matter here.
-    const { stdout } = await execute(command, { env: { ...process.env, PATH: path } })
-    return stdout
-      .split('\n')
-      .filter((line) => line !== '' && !line.startsWith('#'))
-      .map((line) => `${kind} ${steady(line)}`)
-  } catch (error) {
-    // Without the tool there is nothing to compare.
-    if (error instanceof DockerError && error.code === 'not-installed') return []
-    throw error
-  }
+  // Without the tool there is nothing to compare.
+  if (!isThere(command[0])) return []
+  // iptables complains on standard error if there are no tables, which does not matter here.
+  const { stdout } = await execute(command)
+  return stdout
+    .split('\n')
+    .filter((line) => line !== '' && !line.startsWith('#'))
+    .map((line) => `${kind} ${steady(line)}`)
 }
 
 /** Removes counters and lifetimes, which always change. */

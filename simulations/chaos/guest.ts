@@ -1,6 +1,7 @@
 /** A container behind a host: a network namespace with an address from a CNI runtime. */
 
-import type { CniHost, CniResult, CniRuntime } from '../lab/cni-runtime.ts'
+import type { AgentHost } from '../lab/agent-host.ts'
+import type { CniResult, CniRuntime } from '../lab/cni-runtime.ts'
 import { addNamespace } from '../lab/iproute.ts'
 
 const ifname = 'eth0'
@@ -9,11 +10,11 @@ export class Guest {
   readonly namespace: string
   /** Undefined while it has none. */
   address: string | undefined
-  readonly #runtime: CniRuntime<CniHost>
+  readonly #runtime: CniRuntime<AgentHost>
   #hung: { readonly id: string; readonly result: CniResult } | undefined
   #hangings = 0
 
-  constructor(namespace: string, runtime: CniRuntime<CniHost>) {
+  constructor(namespace: string, runtime: CniRuntime<AgentHost>) {
     this.namespace = namespace
     this.#runtime = runtime
   }

@@ -1,16 +1,13 @@
 /** Builds starling's image with the repository's Dockerfile but without a registry. */
 
-import { execFile } from 'node:child_process'
 import { cp, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { promisify } from 'node:util'
 import { foldersNeeded, lockOf } from '../../packaging/lock.ts'
 import { printed as printedManifest, shippedManifest } from '../../packaging/manifest.ts'
-import { path } from '../../setup/machine.ts'
-import { type Docker, execute, printed } from './docker.ts'
+import { execute, run } from '../lab/programs.ts'
+import type { Docker } from './docker.ts'
 
-const run = promisify(execFile)
 const repository = new URL('../..', import.meta.url).pathname
 
 /** Programs that the Dockerfile uses in its build stage. */
@@ -35,22 +32,15 @@ export async function buildImage(
   }: { readonly builder?: Builder; readonly sources?: string } = {},
 ): Promise<void> {
   const directory = await mkdtemp(join(tmpdir(), 'starling-image-'))
+  const context = join(directory, 'context')
   const base = `${tag}-base`
   try {
     await importBase(docker, base, join(directory, 'root'))
-    await prepareContext(join(directory, 'context'), sources)
+    await prepareContext(context, sources)
     const settings = ['--build-arg', `BASE=${base}`, '--build-arg', 'PREPARED=1']
-    const words = [
-      'build',
-      '--tag',
-      tag,
-      '--network',
-      'none',
-      ...settings,
-      join(directory, 'context'),
-    ]
+    const command = ['docker', 'build', '--tag', tag, '--network', 'none', ...settings, context]
     const variables = builder === 'buildkit' ? { DOCKER_BUILDKIT: '1' } : {}
-    printed(['docker', 'build'], await docker.attempt(words, { variables }))
+    await run(command, { variables: { ...docker.variables, ...variables } })
   } finally {
     await docker.attempt(['image', 'rm', base])
     await rm(directory, { recursive: true, force: true })
@@ -80,19 +70,16 @@ async function importBase(docker: Docker, tag: string, root: string): Promise<vo
 export async function copyPrograms(root: string, names: readonly string[]): Promise<void> {
   await mergeUsr(root)
   const files = new Set<string>()
-  for (const name of names) files.add(await pathOf(name))
-  const { stdout } = await run('ldd', [...files], { env: { PATH: path } }).catch(
-    // ldd fails if one of them is a script, but still prints the others.
-    (error: { stdout: string }) => error,
-  )
+  for (const name of names) files.add((await run(['sh', '-c', `command -v ${name}`])).trim())
+  // ldd fails if one of them is a script, but still prints the others.
+  const { stdout } = await execute(['ldd', ...files])
   for (const [library] of stdout.matchAll(/\/[^ :]+\.so[^ :\n]*/g)) files.add(library)
   for (const file of files) await copy(file, join(root, file))
 }
 
 async function importRoot(docker: Docker, tag: string, root: string): Promise<void> {
   const archive = `${root}.tar`
-  const command = ['tar', '--create', '--file', archive, '--directory', root, '.'] as const
-  printed(command, await execute(command))
+  await run(['tar', '--create', '--file', archive, '--directory', root, '.'])
   await docker.run('import', archive, tag)
 }
 
@@ -112,7 +99,7 @@ export async function prepareContext(context: string, checkout: string): Promise
     await cp(join(checkout, file), join(context, file), { recursive: true })
   // Built separately, because others may use the repository's dist at the same time.
   await symlink(join(repository, 'node_modules'), join(context, 'node_modules'))
-  await run(process.execPath, ['build.ts'], { cwd: context })
+  await run([process.execPath, 'build.ts'], { cwd: context })
   await rm(join(context, 'node_modules'))
   const manifest = await shippedManifest(checkout)
   await writeFile(join(context, 'package.json'), printedManifest(manifest))
@@ -126,11 +113,6 @@ async function mergeUsr(root: string): Promise<void> {
     await mkdir(join(root, 'usr', name), { recursive: true })
     await symlink(`usr/${name}`, join(root, name))
   }
-}
-
-async function pathOf(program: string): Promise<string> {
-  const command = ['sh', '-c', `command -v ${program}`] as const
-  return printed(command, await execute(command)).trim()
 }
 
 async function copy(from: string, to: string): Promise<void> {

@@ -1,6 +1,6 @@
 /** Grants and releases leases on one host all the time, and checks them against the agent's answers. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
+import { repeat } from '../lab/poll.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import type { Line } from './judge/record.ts'
 
@@ -16,15 +16,17 @@ export class LeaseBook {
   readonly #held = new Map<string, string>()
   /** Ids whose release was confirmed. */
   readonly #ended = new Set<string>()
-  #turns = 0
-  #isOver = false
-  readonly #writing: Promise<void>
+  readonly stop: () => Promise<void>
   #turn: Promise<void> = Promise.resolve()
 
   constructor(host: ChaosHost, tell: (line: Line) => void) {
     this.#host = host
     this.#tell = tell
-    this.#writing = this.#write()
+    this.stop = repeat((turn) => {
+      // A failed request got no answer, so it proves nothing.
+      this.#turn = this.#oneTurn(`book-${turn}`).catch(() => undefined)
+      return this.#turn
+    }, turnMs)
   }
 
   /** Called when another node answers, so that earlier answers no longer apply. */
@@ -38,7 +40,7 @@ export class LeaseBook {
     // Waits until no request is in progress.
     await this.#turn
     const [held, ended] = [new Map(this.#held), new Set(this.#ended)]
-    const { leases } = await this.#host.withApi((api) => api.call('Leases', {}, callMs))
+    const { leases } = await this.#host.ask('Leases', {}, callMs)
     const wrong = (what: string) => {
       this.#tell({ type: 'lease', host: this.#host.number, atMs, what })
     }
@@ -57,37 +59,15 @@ export class LeaseBook {
     this.#ended.clear()
   }
 
-  async stop(): Promise<void> {
-    this.#isOver = true
-    await this.#writing
-  }
-
-  async #write(): Promise<void> {
-    while (!this.#isOver) {
-      // A failed request got no answer, so it proves nothing.
-      this.#turn = this.#oneTurn().catch(() => undefined)
-      await this.#turn
-      await sleep(turnMs)
-    }
-  }
-
-  async #oneTurn(): Promise<void> {
-    this.#turns += 1
-    const id = `book-${this.#turns}`
-    await this.#host.withApi(async (api) => {
-      const granted = await api.call(
-        'AllocateLease',
-        { id, name: '', addresses: [], families: [] },
-        callMs,
-      )
-      const address = granted.leases[0]?.address
-      if (address) this.#held.set(id, address)
-      const [oldest] = this.#held.keys()
-      if (oldest === undefined || this.#held.size <= heldMax) return
-      // Until the release is confirmed, the state is unknown.
-      this.#held.delete(oldest)
-      await api.call('ReleaseLease', { id: oldest, address: '' }, callMs)
-      this.#ended.add(oldest)
-    })
+  async #oneTurn(id: string): Promise<void> {
+    const granted = await this.#host.ask('AllocateLease', { id }, callMs)
+    const address = granted.leases[0]?.address
+    if (address) this.#held.set(id, address)
+    const [oldest] = this.#held.keys()
+    if (oldest === undefined || this.#held.size <= heldMax) return
+    // Until the release is confirmed, the state is unknown.
+    this.#held.delete(oldest)
+    await this.#host.ask('ReleaseLease', { id: oldest }, callMs)
+    this.#ended.add(oldest)
   }
 }

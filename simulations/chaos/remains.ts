@@ -3,7 +3,7 @@
 import { readdir, readFile, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { ip, namespacesNamed, pidsIn } from '../lab/iproute.ts'
-import { execute, printed } from './docker.ts'
+import { run } from '../lab/programs.ts'
 
 export interface Place {
   /** Also the name of its containers' control group. */
@@ -49,8 +49,7 @@ export async function removeNamespaces(prefix: string): Promise<void> {
 /** Unmounts everything below the directory. */
 export async function removeMounts(directory: string): Promise<void> {
   for (const mounted of await mountsBelow(directory)) {
-    const command = ['umount', '--lazy', mounted] as const
-    printed(command, await execute(command))
+    await run(['umount', '--lazy', mounted])
   }
 }
 

@@ -1,76 +1,73 @@
 /** Observes all hosts once a second, and measures what the observation costs. */
 
-import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { StatusResponse } from '../../src/adapters/api/proto/starling.ts'
 import { now } from '../lab/observer.ts'
-import { cpuMs } from '../lab/processes.ts'
+import { repeat } from '../lab/poll.ts'
+import { cpuMs, descriptorCount, measure, residentBytes } from '../lab/processes.ts'
 import type { ChaosHost } from './chaos-host.ts'
-import { Sentinel } from './sentinel.ts'
+import { addCounters, type Counters } from './counters.ts'
+import { pool } from './pool.ts'
 import type { Site } from './site.ts'
 
 const everyMs = 1_000
-const pageBytes = 4_096
+const port = 7871
 
 export class Sampler {
   readonly #site: Site
-  readonly #sentinel: Sentinel
-  #isOver = false
-  /** Resolves with the error that stopped it, if any. */
-  readonly #sampling: Promise<unknown>
+  /** Rejects if a sample has failed. */
+  readonly stop: () => Promise<void>
+  #runnerCpu = process.cpuUsage()
   readonly #cpu = new Map<ChaosHost, number>()
   readonly #told = new Map<ChaosHost, string>()
   /** When each agent last answered. */
   readonly #heardAtMs = new Map<ChaosHost, number>()
 
-  private constructor(site: Site, sentinel: Sentinel) {
+  private constructor(site: Site, leaked: Counters, said: Counters) {
     this.#site = site
-    this.#sentinel = sentinel
-    this.#sampling = this.#sample().catch((error: unknown) => error)
+    this.stop = repeat(() => sleep(everyMs).then(() => this.#sample(leaked, said)), 0)
   }
 
   static async start(site: Site): Promise<Sampler> {
-    return new Sampler(site, await Sentinel.post(site))
-  }
-
-  async stop(): Promise<void> {
-    this.#isOver = true
-    const error = await this.#sampling
-    if (error !== undefined) throw error
-  }
-
-  async #sample(): Promise<void> {
-    const site = this.#site
-    let runner = process.cpuUsage()
-    while (!this.#isOver) {
-      await sleep(everyMs)
-      const pids = await site.agentPids()
-      const answers = await Promise.all(
-        site.hosts.map((host) => this.#look(host, pids.get(host.agent) ?? 0)),
+    const count = (hook: string, ...rules: readonly string[]): Promise<Counters> =>
+      addCounters(
+        site.daemonNamespace,
+        { table: `bridge sampled_${hook}`, hook: `${hook} priority 0` },
+        rules,
       )
-      const used = process.cpuUsage(runner)
-      runner = process.cpuUsage()
-      site.tell({
-        type: 'sample',
-        atMs: now(),
-        complete: site.hosts.filter((host) => site.routesOf(host) >= site.hosts.length - 1).length,
-        digests: new Set(answers.flatMap(({ digest }) => digest ?? [])).size,
-        agentsCpuMs: answers.reduce((sum, { cpuMs }) => sum + cpuMs, 0),
-        runnerCpuMs: (used.user + used.system) / 1_000,
-        ...(await this.#sentinel.look()),
-      })
-    }
+    // Only packets to the switch itself, which is the gateway, pass the input hook. Hosts should reject these.
+    const leaked = await count('input', `ip daddr ${pool} counter`)
+    const said = await count('forward', `tcp dport ${port} counter`, `tcp sport ${port} counter`)
+    return new Sampler(site, leaked, said)
+  }
+
+  async #sample(leaked: Counters, said: Counters): Promise<void> {
+    const site = this.#site
+    const pids = await site.agentPids()
+    const answers = await Promise.all(
+      site.hosts.map((host) => this.#look(host, pids.get(host.agent) ?? 0)),
+    )
+    const used = process.cpuUsage(this.#runnerCpu)
+    this.#runnerCpu = process.cpuUsage()
+    site.tell({
+      type: 'sample',
+      atMs: now(),
+      complete: site.hosts.filter((host) => site.routesOf(host) >= site.hosts.length - 1).length,
+      digests: new Set(answers.flatMap(({ digest }) => digest ?? [])).size,
+      agentsCpuMs: answers.reduce((sum, { cpuMs }) => sum + cpuMs, 0),
+      runnerCpuMs: (used.user + used.system) / 1_000,
+      leaked: await leaked.read(),
+      said: await said.read(),
+    })
   }
 
   async #look(
     host: ChaosHost,
     pid: number,
   ): Promise<{ digest: string | undefined; cpuMs: number }> {
-    const status = await host
-      .withApi((api) => api.call('Status', { wait: false, timeoutMs: 0 }, everyMs))
-      .catch(() => undefined)
+    const status = await host.ask('Status', {}, everyMs).catch(() => undefined)
     if (status && pid !== 0) this.#tellNode(host, pid, status)
-    const usedMs = cpuSoFar(pid)
+    const usedMs = measure(pid, cpuMs)
     const before = this.#cpu.get(host) ?? usedMs
     this.#cpu.set(host, usedMs)
     // A new process starts from zero.
@@ -83,8 +80,8 @@ export class Sampler {
     this.#heardAtMs.set(host, atMs)
     const { node, incarnation } = status
     const claims = status.claims.map(({ prefix }) => prefix)
-    const residentMb = residentMbOf(pid)
-    const descriptors = descriptorsOf(pid)
+    const residentMb = Math.round(measure(pid, residentBytes) / 1e6)
+    const descriptors = measure(pid, descriptorCount)
     const said = JSON.stringify([node, incarnation, claims, pid, residentMb >> 5, descriptors >> 6])
     if (this.#told.get(host) === said) return
     this.#told.set(host, said)
@@ -100,33 +97,5 @@ export class Sampler {
       residentMb,
       descriptors,
     })
-  }
-}
-
-/** Returns 0 if the process does not exist. */
-function cpuSoFar(pid: number): number {
-  try {
-    return pid === 0 ? 0 : cpuMs(pid)
-  } catch {
-    return 0
-  }
-}
-
-/** Returns 0 if the process has just ended. */
-function residentMbOf(pid: number): number {
-  try {
-    const [, pages] = readFileSync(`/proc/${pid}/statm`, 'utf8').split(' ')
-    return Math.round((Number(pages) * pageBytes) / 1e6)
-  } catch {
-    return 0
-  }
-}
-
-/** Returns 0 if the process has just ended. */
-function descriptorsOf(pid: number): number {
-  try {
-    return readdirSync(`/proc/${pid}/fd`).length
-  } catch {
-    return 0
   }
 }

@@ -3,13 +3,13 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { execute } from '../lab/programs.ts'
 import type { Screen } from '../lab/screen.ts'
 import { clockLibrary } from './clock-library.ts'
 import { Daemon, removeDaemon } from './daemon.ts'
-import { execute } from './docker.ts'
 import { buildEarlierImage } from './earlier-version.ts'
-import { Events } from './events.ts'
-import { changes, footprint } from './footprint.ts'
+import { collectEvents } from './events.ts'
+import { changes, type Footprint, footprint } from './footprint.ts'
 import { buildImage, importPrograms } from './image.ts'
 import type { Line } from './judge/record.ts'
 import { kindOf } from './plan/catalogue.ts'
@@ -31,14 +31,10 @@ const directory = join(tmpdir(), name)
 export class Session {
   readonly #daemon: Daemon
   readonly #screen: Screen
-  readonly #before: Awaited<ReturnType<typeof footprint>>
+  readonly #before: Footprint
   #earlierImage: Promise<boolean> | undefined
 
-  private constructor(
-    daemon: Daemon,
-    screen: Screen,
-    before: Awaited<ReturnType<typeof footprint>>,
-  ) {
+  private constructor(daemon: Daemon, screen: Screen, before: Footprint) {
     this.#daemon = daemon
     this.#screen = screen
     this.#before = before
@@ -101,12 +97,12 @@ export class Session {
       await site.up()
       const { wrong } = await site.settle()
       if (wrong.length > 0) throw new Error(`the hosts do not come up: ${wrong.join('; ')}`)
-      const statuses = await Promise.all(site.hosts.map((host) => host.status()))
+      const statuses = await Promise.all(site.hosts.map((host) => host.ask('Status')))
       await site.mesh.start(statuses.flatMap(({ claims }) => claims.map(({ prefix }) => prefix)))
       this.#screen.good(
         `all are up, and a container behind each sends echoes to ${schedule.hosts - 1} others`,
       )
-      const events = new Events(site)
+      const stopEvents = collectEvents(site)
       const sampler = await Sampler.start(site)
       try {
         const sabotaging = sabotage?.(site)
@@ -115,7 +111,7 @@ export class Session {
         await site.mesh.sum()
       } finally {
         await sampler.stop()
-        await events.stop()
+        await stopEvents()
       }
     } finally {
       await site.down()

@@ -2,10 +2,11 @@
 
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { check } from '../lab/checkers.ts'
+import { inspect } from '../lab/checkers.ts'
 import { ip, namespacesNamed } from '../lab/iproute.ts'
 import { now, Observer } from '../lab/observer.ts'
+import { poll } from '../lab/poll.ts'
+import { run } from '../lab/programs.ts'
 import { ChaosHost } from './chaos-host.ts'
 import {
   agentService,
@@ -17,7 +18,7 @@ import {
   stateOf,
 } from './compose-file.ts'
 import type { Daemon } from './daemon.ts'
-import { type Docker, execute, printed } from './docker.ts'
+import type { Docker } from './docker.ts'
 import type { Line } from './judge/record.ts'
 import { Mesh } from './mesh.ts'
 import { pool } from './pool.ts'
@@ -38,8 +39,6 @@ const stateMb = 32
 /** Routes of another program, one outside and one inside the pool. Nobody may change them. */
 export const aliens = ['203.0.113.0/24', '172.31.254.0/24'] as const
 
-/** Interval between checks of all kernels. */
-const lookMs = 100
 const patienceMs = 60_000
 const ownProtocol = 83
 
@@ -101,7 +100,8 @@ export class Site {
       await mkdir(host.directory, { recursive: true })
       await this.setClock(host, '+0')
       await mkdir(host.state, { recursive: true })
-      await mount('-t', 'tmpfs', '-o', `size=${stateMb}m,mode=0700`, 'starling-chaos', host.state)
+      const options = `size=${stateMb}m,mode=0700`
+      await run(['mount', '-t', 'tmpfs', '-o', options, 'starling-chaos', host.state])
     }
     await this.#describe()
     await this.compose('up', '--detach', '--no-build')
@@ -202,20 +202,16 @@ export class Site {
 
   /** Returns when everything became right or, after the time limit, what is still wrong. */
   async settle(): Promise<{ rightAtMs: number | undefined; wrong: readonly string[] }> {
-    const end = performance.now() + patienceMs
-    let wereRoutes = true
-    for (;;) {
+    let last = { wrong: [] as readonly string[], areRoutes: true }
+    const rightAtMs = await poll(async () => {
       const askedAtMs = now()
-      const { wrong, areRoutes } = await this.#wrong()
-      if (wrong.length === 0) {
-        // If only routes were wrong, everything is right since the last change of a route.
-        const rightAtMs = wereRoutes ? Math.min(askedAtMs, this.changedAtMs) : askedAtMs
-        return { rightAtMs, wrong }
-      }
-      wereRoutes = areRoutes
-      if (performance.now() > end) return { rightAtMs: undefined, wrong }
-      await sleep(lookMs)
-    }
+      const wereRoutes = last.areRoutes
+      last = await this.#wrong()
+      if (last.wrong.length > 0) return undefined
+      // If only routes were wrong, everything is right since the last change of a route.
+      return wereRoutes ? Math.min(askedAtMs, this.changedAtMs) : askedAtMs
+    }, patienceMs)
+    return { rightAtMs, wrong: last.wrong }
   }
 
   /** `areRoutes`: the number of routes in a kernel is wrong. */
@@ -228,21 +224,11 @@ export class Site {
         return { wrong: [what], areRoutes: true }
       }
     }
-    const answers = await Promise.allSettled(this.hosts.map((host) => host.observe()))
-    const silent = answers.flatMap((answer, number) =>
-      answer.status === 'rejected' ? [`host${number}: its agent does not answer`] : [],
+    const { observed, wrong } = await inspect(this.hosts)
+    const problems = observed.flatMap(({ name, status }) =>
+      status.problems.map(({ message }) => `problem: ${name}: ${message}`),
     )
-    if (silent.length > 0) return { wrong: silent, areRoutes: false }
-    const observed = answers.flatMap((answer) =>
-      answer.status === 'fulfilled' ? [answer.value] : [],
-    )
-    const wrong = [
-      ...check(observed).map(({ checker, host, what }) => `${checker}: ${host}: ${what}`),
-      ...observed.flatMap(({ name, problems }) =>
-        problems.map((what) => `problem: ${name}: ${what}`),
-      ),
-    ]
-    return { wrong, areRoutes: false }
+    return { wrong: [...wrong, ...problems], areRoutes: false }
   }
 
   /** Removes everything that was created. */
@@ -257,9 +243,4 @@ export class Site {
     await removeMounts(this.project.directory)
     await rm(this.project.directory, { recursive: true, force: true })
   }
-}
-
-async function mount(...words: readonly string[]): Promise<void> {
-  const command = ['mount', ...words] as const
-  printed(command, await execute(command))
 }

@@ -1,7 +1,6 @@
 /** A foreign device on the hosts' network: a network namespace on their switch. */
 
-import { addNamespace, ip } from '../lab/iproute.ts'
-import { execute, printed } from './docker.ts'
+import { addNamespace, ip, runIn } from '../lab/iproute.ts'
 import type { Site } from './site.ts'
 
 export class Stranger {
@@ -20,9 +19,7 @@ export class Stranger {
     const stranger = new Stranger(namespace)
     await ip(`-n ${daemonNamespace} link add ${port} type veth peer name eth0 netns ${namespace}`)
     await ip(`-n ${daemonNamespace} link set ${port} master ${await site.switchName()} up`)
-    const notify = ['ip', 'netns', 'exec', namespace, 'sysctl', '-qw'] as const
-    const command = [...notify, 'net.ipv4.conf.eth0.arp_notify=1'] as const
-    printed(command, await execute(command))
+    await runIn(namespace, 'sysctl', '-qw', 'net.ipv4.conf.eth0.arp_notify=1')
     for (const address of addresses) {
       await ip(`-n ${namespace} address add ${address}/24 dev eth0`)
     }

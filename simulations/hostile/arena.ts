@@ -2,15 +2,18 @@
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { overlaps } from '../../src/core/ip/prefix.ts'
 import { makeToken, operatorText, tokenText } from '../../src/wire/paper.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import type { LabHost, LogLine } from '../lab/host.ts'
 import { ip, type ShownRoute } from '../lab/iproute.ts'
+import { poll } from '../lab/poll.ts'
+import { cpuMs, measure, residentBytes } from '../lab/processes.ts'
 import { RouteMonitor } from '../lab/route-monitor.ts'
 import { Lab } from '../lab/topology.ts'
+import { prefixOf } from '../literal.ts'
 import type { Aftermath, Case } from './cases.ts'
 import { doneLine, type Facts, hitLine } from './facts.ts'
 
@@ -34,8 +37,6 @@ const growthMbMax = 80
 const attackMsMax = 90_000
 /** Time for agents to read everything that was sent. */
 const settleMs = 1_000
-/** Interval between questions, each of which starts a process. */
-const pauseMs = 100
 const tenureMs = 3_000
 /** Time for other nodes to report what they saw. */
 const decidedMs = tenureMs + 2_000
@@ -148,7 +149,7 @@ class Arena implements Aftermath {
     await host.agentEnded()
     const after = host.lines.length
     await host.startAgent(this.#options)
-    const back = await until(joinMsMax, async () => (await subnetsOf(host)).length > 0)
+    const back = await poll(async () => (await subnetsOf(host)).length > 0, joinMsMax)
     const last = host.lines.slice(after).at(-1)?.msg ?? ''
     return back ? [] : [`${host.name} does not come back after a leave: ${last}`]
   }
@@ -290,16 +291,12 @@ class Arena implements Aftermath {
     )
     if (!(await isConfirmed)) return ['a newcomer gets no subnet']
     // An agent may still be busy with the attack and answer late.
-    let subnet: string | undefined
-    await until(newcomerMsMax, async () => {
-      subnet = (await subnetsOf(host))[0]
-      return subnet !== undefined
-    })
+    const subnet = await poll(async () => (await subnetsOf(host))[0], newcomerMsMax)
     // The new host must learn about all others before it claims, whatever the attacker invented.
     if ([...subnets.values()].includes(subnet ?? '')) return [`the newcomer takes ${subnet}`]
     const [first] = this.#honest
     const isRouted = async () => first !== undefined && (await routesBy(first)).has(subnet ?? '')
-    const routed = await until(newcomerMsMax, isRouted)
+    const routed = await poll(isRouted, newcomerMsMax)
     return routed ? [] : [`the newcomer's subnet ${subnet} gets no route`]
   }
 
@@ -309,7 +306,7 @@ class Arena implements Aftermath {
     const look = async (host: LabHost) => {
       const subnet = subnets.get(host) ?? ''
       if (host.agentPid === undefined) faults.push(`the agent of ${host.name} ended`)
-      const kept = await until(10_000, async () => (await subnetsOf(host)).includes(subnet))
+      const kept = await poll(async () => (await subnetsOf(host)).includes(subnet), 10_000)
       if (!kept) faults.push(`${host.name} lost ${subnet}`)
       const routes = await routesBy(host)
       for (const [other, theirs] of subnets) {
@@ -349,20 +346,11 @@ class Arena implements Aftermath {
     await host.startAgent(this.#options)
     await host.note('in-sync', { after, timeoutMs: joinMsMax }).catch(() => undefined)
     const subnet = subnets.get(host) ?? ''
-    const back = await until(joinMsMax, async () => (await subnetsOf(host)).includes(subnet))
+    const back = await poll(async () => (await subnetsOf(host)).includes(subnet), joinMsMax)
     if (back) return []
     const last = host.lines.slice(after).at(-1)?.msg ?? ''
     return [`${host.name} does not come back with ${subnet} after a restart: ${last}`]
   }
-}
-
-async function until(timeoutMs: number, holds: () => Promise<boolean>): Promise<boolean> {
-  const end = performance.now() + timeoutMs
-  while (!(await holds())) {
-    if (performance.now() > end) return false
-    await sleep(pauseMs)
-  }
-  return true
 }
 
 /** Returns confirmed subnets, or none if the agent does not answer. */
@@ -375,26 +363,14 @@ async function routesBy(host: LabHost): Promise<ReadonlyMap<string, ShownRoute>>
   return new Map((await host.routes()).map((route) => [route.dst, route]))
 }
 
-function isPart(prefix: string, held: string): boolean {
-  const [inner, outer] = [boundsOf(prefix), boundsOf(held)]
-  return prefix !== held && inner.first >= outer.first && inner.last <= outer.last
+function isPart(destination: string, held: string): boolean {
+  if (destination === 'default') return false
+  const inner = prefixOf(destination.includes('/') ? destination : `${destination}/32`)
+  const outer = prefixOf(held)
+  return inner.length > outer.length && overlaps(inner, outer)
 }
 
-function boundsOf(prefix: string): { first: number; last: number } {
-  const [address = '', length = '32'] = prefix.split('/')
-  const first = address.split('.').reduce((sum, octet) => sum * 256 + Number(octet), 0)
-  return { first, last: first + 2 ** (32 - Number(length)) - 1 }
-}
+const residentMbOf = ({ agentPid }: LabHost): number =>
+  Math.round(measure(agentPid, residentBytes) / 2 ** 20)
 
-function residentMbOf({ agentPid }: LabHost): number {
-  if (agentPid === undefined) return 0
-  const status = readFileSync(`/proc/${agentPid}/status`, 'latin1')
-  return Math.round(Number(/VmRSS:\s+(\d+)/.exec(status)?.[1]) / 1_024)
-}
-
-/** User and system time are in ticks of 10 ms. */
-function cpuSecondsOf({ agentPid }: LabHost): number {
-  if (agentPid === undefined) return 0
-  const fields = readFileSync(`/proc/${agentPid}/stat`, 'latin1').split(') ')[1]?.split(' ') ?? []
-  return (Number(fields[11]) + Number(fields[12])) / 100
-}
+const cpuSecondsOf = ({ agentPid }: LabHost): number => measure(agentPid, cpuMs) / 1_000

@@ -11,6 +11,7 @@ import { syncLimits } from '../../src/core/gossip/message.ts'
 import { decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
 import { certifyBy, parseToken } from '../../src/wire/paper.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
+import { poll } from '../lab/poll.ts'
 import type { Facts } from './facts.ts'
 
 type Frames = ReturnType<typeof lpStream>
@@ -142,8 +143,7 @@ export class Member {
     const buckets = Array.from({ length: syncLimits.buckets }, (_, index) => index)
     const message = { type: 'summary', buckets, stamps: [], last: true } as const
     await this.send(connection, encodeMessage(message))
-    const end = performance.now() + patienceMs
-    while (this.#told === before && performance.now() < end) await pause(20)
+    await poll(() => this.#told > before, patienceMs, { pauseMs: 20 })
     return [...this.heard.values()].flatMap(({ body }) => (body.kind === 'record' ? [body] : []))
   }
 
@@ -153,12 +153,11 @@ export class Member {
 
   /** Waits until gossip has attached to the connection. Returns if the member was disconnected. */
   async #subscribed(): Promise<void> {
-    const end = performance.now() + patienceMs
     const { gossip } = this.node.services
     const isAwaited = () =>
       gossip.getSubscribers(topicOf(this.facts)).length === 0 &&
       this.node.getConnections().length > 0
-    while (isAwaited() && performance.now() < end) await pause(20)
+    await poll(() => !isAwaited(), patienceMs, { pauseMs: 20 })
   }
 
   #listen(stream: Stream, connection: Connection): void {
@@ -176,9 +175,6 @@ export class Member {
     })
   }
 }
-
-export const pause = (ms: number): Promise<void> =>
-  new Promise((resolve) => setTimeout(resolve, ms))
 
 export const syncProtocolOf = ({ cluster }: Facts): string => `/starling/${cluster}/sync/1.0.0`
 export const callProtocolOf = ({ cluster }: Facts): string => `/starling/${cluster}/call/1.0.0`

@@ -7,7 +7,7 @@ import { isThere, lacking, textOf } from '../../setup/machine.ts'
 import { type CniResult, CniRuntime } from './cni-runtime.ts'
 import { Container } from './container.ts'
 import type { LabHost } from './host.ts'
-import { addNamespace, LabError } from './iproute.ts'
+import { addNamespace } from './iproute.ts'
 import type { Screen } from './screen.ts'
 
 export interface Attachments {
@@ -63,7 +63,7 @@ class ByPlugin implements Attachments {
       attachmentOf(`${host.namespace}-${id}`, id),
       this.#results.get(id),
     )
-    if (failure) throw new LabError('cni-failed', `DEL ${id}: ${failure.stdout}${failure.stderr}`)
+    if (failure) throw new Error(`DEL ${id}: ${failure.stdout}${failure.stderr}`)
     this.#screen.good(`CNI DEL ${id}: its interface is gone, and its lease`)
   }
 
@@ -87,7 +87,7 @@ class ByApi implements Attachments {
 
   async attach(host: LabHost, id: string): Promise<Container> {
     const { stdout, stderr, exitCode } = await host.cli('ip', 'allocate', id, '--json')
-    if (exitCode !== 0) throw new LabError('not-seen', `starling ip allocate ${id}: ${stderr}`)
+    if (exitCode !== 0) throw new Error(`starling ip allocate ${id}: ${stderr}`)
     const [lease] = (JSON.parse(stdout) as { leases: { address: string; subnet: string }[] }).leases
     const { subnets } = await host.ask('Leases')
     const length = lease?.subnet.split('/')[1] ?? ''
@@ -97,7 +97,7 @@ class ByApi implements Attachments {
 
   async detach(host: LabHost, id: string): Promise<void> {
     const { stdout, stderr, exitCode } = await host.cli('ip', 'release', id)
-    if (exitCode !== 0) throw new LabError('not-seen', `starling ip release ${id}: ${stderr}`)
+    if (exitCode !== 0) throw new Error(`starling ip release ${id}: ${stderr}`)
     this.#screen.good(`starling ip release ${id}: ${stdout.trim()}`)
   }
 }

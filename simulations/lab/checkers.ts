@@ -1,11 +1,33 @@
 /** Checks a settled cluster of real hosts, like the simulator's checkers. */
 
 import { overlaps, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
-import type { Violation } from '../sim/observed.ts'
 import type { ShownRoute } from './iproute.ts'
 import type { Absent, Observed } from './observed.ts'
 
-export function check(hosts: readonly Observed[], absent: Absent = {}): Violation[] {
+interface Observable<Seen extends Observed> {
+  readonly name: string
+  observe(): Promise<Seen>
+}
+
+/** Asks all agents and describes what is wrong. Nothing is observed unless all of them answer. */
+export async function inspect<Seen extends Observed>(
+  hosts: readonly Observable<Seen>[],
+  absent: Absent = {},
+): Promise<{ readonly observed: readonly Seen[]; readonly wrong: readonly string[] }> {
+  const answers = await Promise.allSettled(hosts.map((host) => host.observe()))
+  const silent = answers.flatMap((answer, index) =>
+    'reason' in answer ? `${hosts[index]?.name}: its agent does not answer: ${answer.reason}` : [],
+  )
+  if (silent.length > 0) return { observed: [], wrong: silent }
+  const observed = answers.flatMap((answer) => ('value' in answer ? answer.value : []))
+  return { observed, wrong: check(observed, absent) }
+}
+
+export function expect(found: unknown, wanted: unknown, what: string): void {
+  if (found !== wanted) throw new Error(`${what}: expected ${wanted}, saw ${found}`)
+}
+
+function check(hosts: readonly Observed[], absent: Absent = {}): string[] {
   return [
     ...[agreement, uniqueness, claiming].flatMap((checker) => checker(hosts)),
     ...convergence(hosts, absent),
@@ -13,7 +35,7 @@ export function check(hosts: readonly Observed[], absent: Absent = {}): Violatio
 }
 
 /** All nodes have the same digest. */
-export function agreement(hosts: readonly Observed[]): Violation[] {
+function agreement(hosts: readonly Observed[]): string[] {
   const [first, ...others] = hosts
   if (!first) return []
   return others
@@ -24,7 +46,7 @@ export function agreement(hosts: readonly Observed[]): Violation[] {
 }
 
 /** No two confirmed claims overlap. */
-export function uniqueness(hosts: readonly Observed[]): Violation[] {
+function uniqueness(hosts: readonly Observed[]): string[] {
   const held = hosts.flatMap((host) => confirmed(host).map((prefix) => ({ host, prefix })))
   return held.flatMap(({ host, prefix }, index) =>
     held
@@ -35,14 +57,14 @@ export function uniqueness(hosts: readonly Observed[]): Violation[] {
 }
 
 /** Every node has a confirmed claim. */
-export function claiming(hosts: readonly Observed[]): Violation[] {
+function claiming(hosts: readonly Observed[]): string[] {
   return hosts
     .filter((host) => confirmed(host).length === 0)
     .map((host) => violation('claiming', host, 'it has no confirmed claim'))
 }
 
 /** Every kernel has exactly the owned routes that follow from all claims, and `starling routes` agrees. */
-export function convergence(hosts: readonly Observed[], absent: Absent = {}): Violation[] {
+function convergence(hosts: readonly Observed[], absent: Absent = {}): string[] {
   return hosts.flatMap((host) => {
     const told = host.told.map(({ prefix, state }) => `${prefix} ${state}`)
     const installed = host.kernel.map(({ dst }) => `${dst} installed`)
@@ -83,8 +105,5 @@ const confirmed = ({ status }: Observed): Prefix[] =>
     .filter(({ state }) => state === 'confirmed')
     .flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
 
-const violation = (checker: string, host: Observed, what: string): Violation => ({
-  checker,
-  host: host.name,
-  what,
-})
+const violation = (checker: string, host: Observed, what: string): string =>
+  `${checker}: ${host.name}: ${what}`

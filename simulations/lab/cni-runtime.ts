@@ -5,9 +5,9 @@ import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { setTimeout as sleep } from 'node:timers/promises'
-import type { CliResult, LabHost } from './host.ts'
-import { LabError } from './iproute.ts'
+import type { AgentHost } from './agent-host.ts'
+import type { LabHost } from './host.ts'
+import { poll } from './poll.ts'
 
 /** The directory of Debian's containernetworking-plugins. */
 const debianDir = '/usr/lib/cni'
@@ -53,16 +53,7 @@ export interface CniResult {
   readonly routes?: readonly { readonly dst: string; readonly gw?: string }[]
 }
 
-export interface CniHost {
-  /** The network namespace in which plugins run. */
-  readonly namespace: string
-  /** The directory for plugins and networks. */
-  readonly directory: string
-  /** Runs `starling WORDS` in that namespace. */
-  cliInside(...words: string[]): Promise<CliResult>
-}
-
-export class CniRuntime<Host extends CniHost = LabHost> {
+export class CniRuntime<Host extends AgentHost = LabHost> {
   readonly host: Host
   readonly binDir: string
   readonly confDir: string
@@ -78,7 +69,7 @@ export class CniRuntime<Host extends CniHost = LabHost> {
   async install(...words: string[]): Promise<void> {
     const places = ['--bin-dir', this.binDir, '--conf-dir', this.confDir]
     const { exitCode, stderr } = await this.host.cliInside('cni', 'install', ...places, ...words)
-    if (exitCode !== 0) throw new LabError('cni-failed', `cni install: ${stderr}`)
+    if (exitCode !== 0) throw new Error(`cni install: ${stderr}`)
     const file = join(this.confDir, '10-starling.conflist')
     this.conflist = JSON.parse(await readFile(file, 'utf8')) as Conflist
   }
@@ -90,20 +81,18 @@ export class CniRuntime<Host extends CniHost = LabHost> {
   }
 
   /**
-   * If a plugin fails, calls DEL like a runtime, and tries again if the plugin asks for that. Otherwise throws a
-   * LabError with the plugin's output.
+   * If a plugin fails, calls DEL like a runtime, and tries again if the plugin asks for that. Otherwise rejects
+   * with the plugin's output.
    */
   async add(attachment: CniAttachment, patienceMs = triesMs): Promise<CniResult> {
-    const end = performance.now() + patienceMs
-    for (;;) {
-      try {
-        return await this.#tryToAdd(attachment)
-      } catch (error) {
-        await this.del(attachment)
-        if (!tryAgainLater.test(String(error)) || performance.now() > end) throw error
-      }
-      await sleep(betweenTriesMs)
+    let failure: unknown
+    const undo = async (error: unknown): Promise<undefined> => {
+      failure = error
+      await this.del(attachment)
+      if (!tryAgainLater.test(String(error))) throw error
     }
+    const attempt = () => this.#tryToAdd(attachment).catch(undo)
+    return (await poll(attempt, patienceMs, { pauseMs: betweenTriesMs })) ?? Promise.reject(failure)
   }
 
   async #tryToAdd(attachment: CniAttachment): Promise<CniResult> {
@@ -111,7 +100,7 @@ export class CniRuntime<Host extends CniHost = LabHost> {
     for (const plugin of this.conflist.plugins) {
       const conf = this.#confOf(plugin, attachment, prevResult)
       const { exitCode, stdout, stderr } = await this.call('ADD', plugin.type, conf, attachment)
-      if (exitCode !== 0) throw new LabError('cni-failed', `${plugin.type} ADD: ${stdout}${stderr}`)
+      if (exitCode !== 0) throw new Error(`${plugin.type} ADD: ${stdout}${stderr}`)
       prevResult = JSON.parse(stdout)
     }
     return prevResult as CniResult

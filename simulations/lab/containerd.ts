@@ -1,17 +1,15 @@
 /** Runs containerd in the network namespace of a lab host, with its own directories and CNI networks. */
 
-import { type ChildProcess, execFile, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { type ChildProcess, spawn } from 'node:child_process'
 import { cp, mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
 import { path } from '../../setup/machine.ts'
-import { end } from '../chaos/daemon.ts'
 import { copyPrograms } from '../chaos/image.ts'
 import { removeRemains } from '../chaos/remains.ts'
 import { Container } from './container.ts'
 import type { LabHost } from './host.ts'
-import { ip, LabError } from './iproute.ts'
+import { ip } from './iproute.ts'
+import { end, run } from './programs.ts'
 
 /** CRI needs a plugin for the loopback interface. */
 const plugins = ['bridge', 'portmap', 'bandwidth', 'loopback'] as const
@@ -99,7 +97,7 @@ export class LabContainerd {
         said += chunk
         if (said.includes('containerd successfully booted')) resolve()
       })
-      daemon.once('exit', () => reject(new LabError('not-seen', `containerd ended:\n${said}`)))
+      daemon.once('exit', () => reject(new Error(`containerd ended:\n${said}`)))
     })
   }
 
@@ -114,10 +112,8 @@ export class LabContainerd {
     })
   }
 
-  async ctr(...words: readonly string[]): Promise<string> {
-    const env = { ...process.env, PATH: path }
-    const { stdout } = await promisify(execFile)('nsenter', this.#words(words), { env })
-    return stdout
+  ctr(...words: readonly string[]): Promise<string> {
+    return run(['nsenter', ...this.#words(words)])
   }
 
   /** Process id of the container's first process, if any. */
@@ -165,10 +161,4 @@ export class LabContainerd {
       ...words,
     ]
   }
-}
-
-/** Resolves with the exit code. */
-export async function ended(child: ChildProcess): Promise<number | null> {
-  if (child.exitCode === null && child.signalCode === null) await once(child, 'exit')
-  return child.exitCode
 }

@@ -7,11 +7,12 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { buildPage } from '../../packaging/page.ts'
 import { type Attachments, chooseAttachments } from './attachments.ts'
+import { expect } from './checkers.ts'
 import { runCommand } from './command.ts'
 import type { Container } from './container.ts'
 import { Forward } from './forward.ts'
 import type { LabHost, LogLine } from './host.ts'
-import { ip, LabError, requireLabMachine } from './iproute.ts'
+import { ip, requireLabMachine } from './iproute.ts'
 import { RouteMonitor } from './route-monitor.ts'
 import { Screen } from './screen.ts'
 import { Lab } from './topology.ts'
@@ -55,7 +56,7 @@ async function gather(): Promise<[LabHost, LabHost, LabHost]> {
   const subnets = ['172.16.0.0/22', '172.16.4.0/22', '172.16.8.0/22']
   for (const [index, host] of [h1, h2, h3].entries()) {
     await start(host, h1)
-    check(await subnetOf(host), subnets[index], `${host.name}'s subnet`)
+    expect(await subnetOf(host), subnets[index], `${host.name}'s subnet`)
     if (options.ui && host === h1) await showPage(host)
   }
   screen.title('Every kernel has a route to every other subnet.')
@@ -63,7 +64,7 @@ async function gather(): Promise<[LabHost, LabHost, LabHost]> {
     await converged(host)
     const routes = await ip(`-n ${host.namespace} route show proto 83`)
     screen.shown(`ip route show proto 83   # on ${host.name}`, routes)
-    check((await host.routes()).length, 2, `routes on ${host.name}`)
+    expect((await host.routes()).length, 2, `routes on ${host.name}`)
   }
   screen.shown('starling status          # on h1', (await h1.cli('status')).stdout)
   return [h1, h2, h3]
@@ -81,7 +82,7 @@ async function connect(hosts: readonly LabHost[], attachments: Attachments): Pro
     for (const to of containers) {
       if (from === to) continue
       const { sent, received, medianMs } = await from.ping(to, 3)
-      check(received, sent, `echoes ${from.name} -> ${to.name}`)
+      expect(received, sent, `echoes ${from.name} -> ${to.name}`)
       screen.good(
         `${from.name} ${from.address} -> ${to.name} ${to.address}: ${received}/${sent}, ${medianMs?.toFixed(2)} ms`,
       )
@@ -108,18 +109,18 @@ async function crash(hosts: readonly LabHost[], containers: readonly Container[]
   const stop = await c1.stream(c3, 20)
   await h3.stopAgent('SIGKILL')
   screen.event('h3', 'agent killed')
-  check((await h3.routes()).length, 2, 'routes on h3 without an agent')
+  expect((await h3.routes()).length, 2, 'routes on h3 without an agent')
   await c1.ping(c3, 25)
   screen.title('It is started again: the same subnet, and not one route changes.')
   await start(h3, h1)
-  check(await subnetOf(h3), '172.16.8.0/22', "h3's subnet after the restart")
+  expect(await subnetOf(h3), '172.16.8.0/22', "h3's subnet after the restart")
   await converged(h3)
   const { sent, received } = await stop()
-  check(received, sent, 'echoes over kill and restart')
+  expect(received, sent, 'echoes over kill and restart')
   screen.good(`${received} of ${sent} echoes at 20 ms arrived over kill and restart`)
   for (const monitor of monitors) {
     const changes = await monitor.stop()
-    check(changes.join('; '), '', `route changes seen by ip monitor on ${monitor.namespace}`)
+    expect(changes.join('; '), '', `route changes seen by ip monitor on ${monitor.namespace}`)
   }
   screen.good('ip monitor route: no change on h1 and h3')
 }
@@ -131,28 +132,28 @@ async function leave(hosts: readonly LabHost[], attachments: Attachments): Promi
   await attachments.detach(h2, webOn(h2))
   const { stdout: leases } = await h2.cli('ip', 'list')
   screen.shown('starling ip list        # on h2', leases)
-  check(leases.startsWith('nobody holds an address'), true, 'no lease is left on h2')
+  expect(leases.startsWith('nobody holds an address'), true, 'no lease is left on h2')
   screen.title('h2 leaves: its subnet is free at once, its routes vanish everywhere.')
   const before = [h1, h3].map((host) => host.lines.length)
   const left = await h2.cli('leave')
   screen.shown('starling leave            # on h2', left.stdout || left.stderr)
-  check(left.exitCode, 0, 'exit code of starling leave')
-  check(await h2.agentEnded(), 0, "exit code of h2's agent")
-  check((await h2.routes()).length, 0, 'owned routes left on h2')
+  expect(left.exitCode, 0, 'exit code of starling leave')
+  expect(await h2.agentEnded(), 0, "exit code of h2's agent")
+  expect((await h2.routes()).length, 0, 'owned routes left on h2')
   for (const [index, host] of [h1, h3].entries()) {
     await host.note('routes-written', { after: before[index] ?? 0 })
     await converged(host)
     const routes = await ip(`-n ${host.namespace} route show proto 83`)
     screen.shown(`ip route show proto 83   # on ${host.name}`, routes)
-    check(routes.includes('172.16.4.0/22'), false, `the route to 172.16.4.0/22 on ${host.name}`)
+    expect(routes.includes('172.16.4.0/22'), false, `the route to 172.16.4.0/22 on ${host.name}`)
   }
   screen.title('The next one to join takes the free subnet.')
   const h4 = await lab.addHost()
   await start(h4, h1)
-  check(await subnetOf(h4), '172.16.4.0/22', "h4's subnet")
+  expect(await subnetOf(h4), '172.16.4.0/22', "h4's subnet")
   for (const host of [h1, h3, h4]) {
     await converged(host)
-    check((await host.routes()).length, 2, `routes on ${host.name}`)
+    expect((await host.routes()).length, 2, `routes on ${host.name}`)
   }
 }
 
@@ -168,8 +169,7 @@ async function start(host: LabHost, seed: LabHost): Promise<void> {
 
 async function converged(host: LabHost): Promise<void> {
   const { exitCode, stdout } = await host.cli('status', '--wait', '--timeout', '30')
-  if (exitCode !== 0)
-    throw new LabError('not-seen', `${host.name} did not converge:\n${stdout}\n${host.tail()}`)
+  if (exitCode !== 0) throw new Error(`${host.name} did not converge:\n${stdout}\n${host.tail()}`)
 }
 
 async function subnetOf(host: LabHost): Promise<string> {
@@ -187,9 +187,4 @@ function show(host: LabHost, line: LogLine): void {
   else if (line.level === 'warn' || line.level === 'error')
     screen.event(host.name, `${line.level}: ${line.msg}`)
   else if (shownCodes.has(line.code ?? '')) screen.event(host.name, line.msg)
-}
-
-function check(seen: unknown, wanted: unknown, what: string): void {
-  if (seen === wanted) return
-  throw new LabError('not-seen', `${what}: expected ${String(wanted)}, saw ${String(seen)}`)
 }

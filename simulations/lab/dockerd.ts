@@ -5,12 +5,13 @@ import { once } from 'node:events'
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { path } from '../../setup/machine.ts'
-import { end, ready } from '../chaos/daemon.ts'
+import { ready } from '../chaos/daemon.ts'
 import { Docker } from '../chaos/docker.ts'
 import { removeRemains } from '../chaos/remains.ts'
 import { Container } from './container.ts'
 import type { LabHost } from './host.ts'
 import { ip } from './iproute.ts'
+import { end } from './programs.ts'
 
 export class LabDockerd {
   readonly docker: Docker

@@ -1,7 +1,8 @@
 /** Failures of real hosts and what must hold during and after them. They have the same names as in the simulator. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ip, LabError } from './iproute.ts'
+import { expect } from './checkers.ts'
+import { ip } from './iproute.ts'
 import type { Stage } from './stage.ts'
 
 export interface FailureScenario {
@@ -153,7 +154,7 @@ async function addressChanges(stage: Stage): Promise<void> {
   await stage.settle('it is elsewhere')
   await stage.readdress(victim, victim.address)
   await stage.settle('it is where it was')
-  expect(`the subnet of ${victim.name}`, stage.subnetOf(victim), subnet)
+  expect(stage.subnetOf(victim), subnet, `the subnet of ${victim.name}`)
 }
 
 async function setUpAnew(stage: Stage): Promise<void> {
@@ -164,10 +165,5 @@ async function setUpAnew(stage: Stage): Promise<void> {
     await seed.note('node-evicted', { after, timeoutMs: 90_000 })
     await stage.settle(`set up anew, ${round === 1 ? 'once' : 'twice'}`)
   }
-  expect('claims', (await seed.ask('Claims')).claims.length, hosts.length)
-}
-
-function expect(what: string, found: unknown, wanted: unknown): void {
-  if (found === wanted) return
-  throw new LabError('not-seen', `${what}: expected ${String(wanted)}, saw ${String(found)}`)
+  expect((await seed.ask('Claims')).claims.length, hosts.length, 'claims')
 }

@@ -3,6 +3,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer, type Server, type Socket } from 'node:net'
+import { end } from './programs.ts'
 
 const inside = new URL('./forward-inside.ts', import.meta.url).pathname
 
@@ -35,9 +36,6 @@ export class Forward {
 
   async stop(): Promise<void> {
     this.#server.close()
-    if (this.#child.exitCode !== null || this.#child.signalCode !== null) return
-    const ended = once(this.#child, 'exit')
-    this.#child.kill()
-    await ended
+    await end(this.#child)
   }
 }

@@ -1,15 +1,15 @@
 /** One host of the lab: its agent, its kernel's routes and its containers. */
 
-import { type ChildProcess, execFile, spawn } from 'node:child_process'
-import { EventEmitter, once } from 'node:events'
+import { type ChildProcess, spawn } from 'node:child_process'
+import { EventEmitter } from 'node:events'
 import { mkdir } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { connectApi } from '../../src/adapters/api/client.ts'
-import type { Calls } from '../../src/adapters/api/proto/starling.ts'
+import { AgentHost, env, executable, type HostPlace } from './agent-host.ts'
 import { interrupted } from './command.ts'
 import { Container } from './container.ts'
-import { addNamespace, ip, LabError, routesIn, type ShownRoute } from './iproute.ts'
+import { addNamespace, ip } from './iproute.ts'
+import { end, ended, isRunning } from './programs.ts'
 
 export interface LogLine {
   readonly level: string
@@ -18,64 +18,33 @@ export interface LogLine {
   readonly [field: string]: unknown
 }
 
-export interface CliResult {
-  readonly exitCode: number
-  readonly stdout: string
-  readonly stderr: string
-}
-
-interface LabHostOptions {
-  readonly name: string
-  readonly namespace: string
-  readonly address: string
+interface LabHostOptions extends HostPlace {
   /** Its port on the switch. */
   readonly port: string
   readonly switch: string
-  readonly directory: string
 }
 
-/** Compiled code is shared, so that sixteen agents do not compile it sixteen times. */
-const env = {
-  NODE_COMPILE_CACHE: new URL('../../node_modules/.cache/starling-lab', import.meta.url).pathname,
-  ...process.env,
-  // Programs find the same Node that runs this.
-  PATH: `${dirname(process.execPath)}:${process.env.PATH}`,
-}
-
-/** Uses the sources unless a test run selects the built program. */
-export const executable =
-  process.env.LAB_PROGRAM ?? new URL('../../src/starling.ts', import.meta.url).pathname
+export { executable }
 
 /** The latest lines of an agent's log to keep. */
 const linesMax = 20_000
 
-export class LabHost {
-  readonly name: string
-  readonly namespace: string
-  readonly address: string
+export class LabHost extends AgentHost {
   readonly port: string
   readonly switch: string
-  readonly directory: string
-  readonly socket: string
   readonly containers: Container[] = []
   readonly lines: LogLine[] = []
   readonly #news = new EventEmitter().setMaxListeners(0)
   #agent: ChildProcess | undefined
 
   constructor(options: LabHostOptions) {
-    this.name = options.name
-    this.namespace = options.namespace
-    this.address = options.address
+    super(options)
     this.port = options.port
     this.switch = options.switch
-    this.directory = options.directory
-    this.socket = join(options.directory, 'starling.sock')
   }
 
   get agentPid(): number | undefined {
-    return this.#agent?.exitCode === null && this.#agent.signalCode === null
-      ? this.#agent.pid
-      : undefined
+    return this.#agent && isRunning(this.#agent) ? this.#agent.pid : undefined
   }
 
   /** Starts the agent. `options`: more command-line arguments. `program`: another version of starling. */
@@ -90,7 +59,7 @@ export class LabHost {
     const words = ['netns', 'exec', this.namespace, program, 'agent', ...flags]
     const agent = spawn('ip', words, { env, stdio: ['ignore', 'inherit', 'pipe'] })
     this.#agent = agent
-    createInterface({ input: agent.stderr }).on('line', (line) => this.#read(line))
+    createInterface({ input: agent.stderr }).on('line', (line) => this.#add(parseLogLine(line)))
     agent.once('exit', (code, signal) =>
       this.#add({ level: 'exit', msg: `agent ended: ${code ?? signal}` }),
     )
@@ -98,21 +67,13 @@ export class LabHost {
 
   /** Resolves with the exit code or the signal's name. */
   async stopAgent(signal: NodeJS.Signals = 'SIGTERM'): Promise<number | string> {
-    const agent = this.#agent
-    if (!agent) return 0
-    if (agent.exitCode !== null || agent.signalCode !== null)
-      return agent.exitCode ?? agent.signalCode ?? 0
-    const exited = once(agent, 'exit')
-    agent.kill(signal)
-    await exited
-    return agent.exitCode ?? agent.signalCode ?? 0
+    await end(this.#agent, signal)
+    return this.#agent?.exitCode ?? this.#agent?.signalCode ?? 0
   }
 
   /** Resolves with the exit code when the agent ends by itself. */
   async agentEnded(): Promise<number> {
-    const agent = this.#agent
-    if (agent && agent.exitCode === null && agent.signalCode === null) await once(agent, 'exit')
-    return agent?.exitCode ?? -1
+    return (this.#agent && (await ended(this.#agent))) ?? -1
   }
 
   /** Drops its frames, but keeps its carrier, like a failing switch. */
@@ -124,47 +85,7 @@ export class LabHost {
     await ip(`-n ${this.switch} link set ${this.port} master ${bridge}`)
   }
 
-  /** Calls the agent directly, which is faster than a command. Rejects with an ApiError. */
-  async ask<Name extends keyof Calls>(
-    name: Name,
-    request: Partial<Calls[Name][0]> = {},
-    timeoutMs = 10_000,
-  ): Promise<Calls[Name][1]> {
-    const agent = await connectApi(this.socket)
-    try {
-      return await agent.call(name, request as Calls[Name][0], timeoutMs)
-    } finally {
-      agent.close()
-    }
-  }
-
-  /** Runs a starling command against this agent. */
-  cli(...words: string[]): Promise<CliResult> {
-    return this.#client(process.execPath, [executable, ...words])
-  }
-
-  /** Runs it in the host's network namespace, for commands that look at interfaces. */
-  cliInside(...words: string[]): Promise<CliResult> {
-    const inside = ['netns', 'exec', this.namespace, process.execPath, executable]
-    return this.#client('ip', [...inside, ...words])
-  }
-
-  #client(program: string, words: readonly string[]): Promise<CliResult> {
-    const args = [...words, '--socket', this.socket]
-    return new Promise((resolve) => {
-      execFile(program, args, { env }, (error, stdout, stderr) => {
-        const exitCode = typeof error?.code === 'number' ? error.code : error ? -1 : 0
-        resolve({ exitCode, stdout, stderr })
-      })
-    })
-  }
-
-  /** Returns its owned routes from `ip route`. */
-  routes(family: 4 | 6 = 4): Promise<ShownRoute[]> {
-    return routesIn(this.namespace, 'proto 83', family)
-  }
-
-  /** Resolves with the first matching log line from line `after` on. Rejects with a LabError after `timeoutMs`. */
+  /** Resolves with the first matching log line from line `after` on. Rejects after `timeoutMs`. */
   async seen(
     what: string,
     fits: (line: LogLine) => boolean,
@@ -182,12 +103,7 @@ export class LabHost {
       this.#news.on('line', look)
       timeout.addEventListener('abort', () => {
         this.#news.off('line', look)
-        reject(
-          new LabError(
-            'not-seen',
-            `${this.name}: not seen within ${timeoutMs} ms: ${what}\n${this.tail()}`,
-          ),
-        )
+        reject(new Error(`${this.name}: not seen within ${timeoutMs} ms: ${what}\n${this.tail()}`))
       })
     })
   }
@@ -230,18 +146,18 @@ export class LabHost {
     await this.stopAgent('SIGKILL')
   }
 
-  #read(line: string): void {
-    try {
-      this.#add(JSON.parse(line) as LogLine)
-    } catch {
-      // Node's own output, such as a crash or a warning, is not JSON.
-      this.#add({ level: 'raw', msg: line })
-    }
-  }
-
   #add(line: LogLine): void {
     this.lines.push(line)
     if (this.lines.length > linesMax) this.lines.shift()
     this.#news.emit('line', line)
+  }
+}
+
+export function parseLogLine(line: string): LogLine {
+  try {
+    return JSON.parse(line) as LogLine
+  } catch {
+    // Node's own output, such as a crash or a warning, is not JSON.
+    return { level: 'raw', msg: line }
   }
 }

@@ -1,49 +1,25 @@
 /** Runs iproute2. Every call starts one `ip` process. */
 
-import { execFile, execFileSync } from 'node:child_process'
-import { promisify } from 'node:util'
-import { lacking } from '../../setup/machine.ts'
+import { execFileSync } from 'node:child_process'
 import { interrupted } from './command.ts'
+import { requirePackages, run } from './programs.ts'
 
-const run = promisify(execFile)
-
-export class LabError extends Error {
-  readonly code:
-    | 'not-root'
-    | 'no-iproute2'
-    | 'ip-failed'
-    | 'not-seen'
-    | 'cni-failed'
-    | 'prometheus-failed'
-  constructor(code: LabError['code'], message: string) {
-    super(message)
-    this.code = code
-  }
-}
-
-/** Throws a LabError that names what is missing. */
+/** Throws an error that names what is missing. */
 export function requireLabMachine(): void {
-  if (process.getuid?.() !== 0) {
-    throw new LabError('not-root', 'network namespaces need root: run this as root (sudo)')
-  }
-  if (lacking(['iproute2']).length > 0) {
-    throw new LabError(
-      'no-iproute2',
-      'the command ip is missing: apt-get install iproute2, or npm run setup for all that tests need',
-    )
-  }
+  if (process.getuid?.() !== 0)
+    throw new Error('network namespaces need root: run this as root (sudo)')
+  requirePackages(['iproute2'])
 }
 
 /** Runs an `ip` command whose words are separated by blanks. Resolves with its output. */
-export async function ip(command: string): Promise<string> {
-  try {
-    const { stdout } = await run('ip', command.split(' '), { maxBuffer: 64 * 1024 * 1024 })
-    return stdout
-  } catch (error) {
-    const reason =
-      error instanceof Error && 'stderr' in error ? String(error.stderr).trim() : String(error)
-    throw new LabError('ip-failed', `ip ${command}: ${reason}`)
-  }
+export const ip = (command: string): Promise<string> => run(['ip', ...command.split(' ')])
+
+export const runIn = (namespace: string, ...command: readonly string[]): Promise<string> =>
+  run(['ip', 'netns', 'exec', namespace, ...command])
+
+/** Returns the present IPv4 address of the host's eth0. */
+export async function addressIn(host: { readonly ip: typeof ip }): Promise<string> {
+  return /inet ([\d.]+)/.exec(await host.ip('-4 address show dev eth0'))?.[1] ?? ''
 }
 
 /** Creates a network namespace with a working loopback interface. */

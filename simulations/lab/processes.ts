@@ -28,6 +28,22 @@ export function memoryMb(pid: number): { readonly rss: number; readonly own: num
   return { rss: kilobytes('Rss') / 1_024, own: own / 1_024 }
 }
 
+export function residentBytes(pid: number): number {
+  const status = readFileSync(`/proc/${pid}/status`, 'latin1')
+  return Number(/VmRSS:\s+(\d+)/.exec(status)?.[1] ?? 0) * 1_024
+}
+
+export const descriptorCount = (pid: number): number => readdirSync(`/proc/${pid}/fd`).length
+
+/** Returns 0 if there is no such process, which may have just ended. */
+export function measure(pid: number | undefined, read: (pid: number) => number): number {
+  try {
+    return pid ? read(pid) : 0
+  } catch {
+    return 0
+  }
+}
+
 export function childrenOf(pid: number): number[] {
   const tasks = readdirSync(`/proc/${pid}/task`)
   return tasks.flatMap((task) =>

@@ -6,7 +6,6 @@ import { join } from 'node:path'
 import { stringify } from 'yaml'
 import { Forward } from './forward.ts'
 import type { LabHost } from './host.ts'
-import { LabError } from './iproute.ts'
 
 /** A result of an instant query. */
 export interface Sample {
@@ -66,7 +65,7 @@ export class LabPrometheus {
       error?: string
       data: { result: { metric: Record<string, string>; value: [number, string] }[] }
     }
-    if (status !== 'success') throw new LabError('prometheus-failed', `${error}: ${expression}`)
+    if (status !== 'success') throw new Error(`${error}: ${expression}`)
     return data.result.map(({ metric, value: [, text] }) => ({ metric, value: Number(text) }))
   }
 }

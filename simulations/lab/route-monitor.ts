@@ -1,9 +1,10 @@
 /** Watches the owned routes of a namespace with `ip monitor route`. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { ip } from './iproute.ts'
+import { until } from './poll.ts'
+import { end } from './programs.ts'
 
 /** The monitor adds and removes this route to test itself. It is outside every pool. */
 const probe = '192.0.2.1/32'
@@ -12,18 +13,20 @@ export class RouteMonitor {
   readonly namespace: string
   readonly #process: ChildProcess
   readonly #changes: string[] = []
+  #probesSeen = 0
 
-  private constructor(namespace: string, child: ChildProcess) {
+  private constructor(namespace: string) {
+    const words = ['netns', 'exec', namespace, 'ip', '-o', 'monitor', 'route']
+    const child = spawn('ip', words, { stdio: ['ignore', 'pipe', 'inherit'] })
+    createInterface({ input: child.stdout }).on('line', (line) => this.#read(line))
     this.namespace = namespace
     this.#process = child
   }
 
   /** Resolves once it observes changes. */
   static async start(namespace: string): Promise<RouteMonitor> {
-    const words = ['netns', 'exec', namespace, 'ip', '-o', 'monitor', 'route']
-    const child = spawn('ip', words, { stdio: ['ignore', 'pipe', 'inherit'] })
-    const monitor = new RouteMonitor(namespace, child)
-    await monitor.#ready(child)
+    const monitor = new RouteMonitor(namespace)
+    await monitor.#catchUp()
     return monitor
   }
 
@@ -33,40 +36,24 @@ export class RouteMonitor {
 
   /** Stops the monitor and resolves with a line for each change of an owned route. */
   async stop(): Promise<readonly string[]> {
-    const seen = new Promise<void>((resolve) => this.#onProbe(resolve))
-    await this.#probe()
-    await seen
-    this.#process.kill('SIGTERM')
-    await once(this.#process, 'exit')
+    await this.#catchUp()
+    await end(this.#process)
     return this.#changes
   }
 
-  #probed: () => void = () => undefined
-
-  #onProbe(callback: () => void): void {
-    this.#probed = callback
-  }
-
-  async #ready(child: ChildProcess): Promise<void> {
-    if (!child.stdout) throw new Error('the monitor has no output')
-    const seen = new Promise<void>((resolve) => this.#onProbe(resolve))
-    createInterface({ input: child.stdout }).on('line', (line) => this.#read(line))
-    // The first probes may come before the subscription, so they are repeated until one is seen.
-    let isSeen = false
-    void seen.then(() => {
-      isSeen = true
+  /** The first probes may come before the subscription, so they are repeated until one is seen. */
+  async #catchUp(): Promise<void> {
+    const before = this.#probesSeen
+    await until(`ip monitor follows ${this.namespace}`, async () => {
+      await ip(`-n ${this.namespace} route add blackhole ${probe}`)
+      await ip(`-n ${this.namespace} route del blackhole ${probe}`)
+      return this.#probesSeen > before
     })
-    while (!isSeen) await this.#probe()
-  }
-
-  async #probe(): Promise<void> {
-    await ip(`-n ${this.namespace} route add blackhole ${probe}`)
-    await ip(`-n ${this.namespace} route del blackhole ${probe}`)
   }
 
   #read(line: string): void {
     if (line.includes(probe.slice(0, -3))) {
-      if (line.startsWith('Deleted')) this.#probed()
+      if (line.startsWith('Deleted')) this.#probesSeen += 1
     } else if (/ proto 83 /.test(`${line} `)) this.#changes.push(line.trim())
   }
 }

@@ -2,13 +2,12 @@
 
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { ApiError } from '../../src/adapters/api/client.ts'
-import { check, expectedRoutes, routeText } from './checkers.ts'
+import { expectedRoutes, inspect, routeText } from './checkers.ts'
 import type { Container } from './container.ts'
 import type { LabHost } from './host.ts'
-import { ip, LabError, type ShownRoute } from './iproute.ts'
+import { ip } from './iproute.ts'
 import type { Absent, Observed } from './observed.ts'
+import { until } from './poll.ts'
 import { RouteMonitor } from './route-monitor.ts'
 import type { Screen } from './screen.ts'
 import type { Lab } from './topology.ts'
@@ -19,17 +18,8 @@ export interface Away {
   readonly silent?: readonly LabHost[]
 }
 
-interface ShownLink {
-  readonly addr_info?: readonly { readonly local: string }[]
-}
-
 /** Long enough to evict a displaced node, which has a minute to answer. */
 const settledWithinMs = 120_000
-/** Intervals between checks of all kernels and of all agents. */
-const kernelsMs = 100
-const agentsMs = 500
-/** How many agents are asked at once, with two processes each. */
-const atOnce = 4
 /** Interval between echoes. */
 const intervalMs = 20
 
@@ -102,7 +92,7 @@ export class Stage {
     await this.start(host)
   }
 
-  /** Resolves once all checks of the remaining hosts succeed. Rejects with a LabError otherwise. */
+  /** Resolves once all checks of the remaining hosts succeed. Rejects otherwise. */
   async settle(what: string, away: Away = {}): Promise<void> {
     const from = performance.now()
     const hosts = this.except(...(away.gone ?? []), ...(away.silent ?? []))
@@ -111,15 +101,15 @@ export class Stage {
       silent: (away.silent ?? []).map((host) => this.#last(host)),
     }
     let rightAfterMs: number | undefined
-    for (;;) {
+    let wrong: readonly string[] = []
+    const isSettled = async (): Promise<boolean> => {
       // Kernels are checked first, because asking an agent is more expensive.
       const isRight = await this.#areKernelsRight(hosts, absent)
       if (isRight) rightAfterMs ??= performance.now() - from
-      const wrong = isRight ? await this.#look(hosts, absent) : ['the kernels are not complete']
-      if (wrong.length === 0) break
-      if (performance.now() - from > settledWithinMs) throw unsettled(what, wrong)
-      await sleep(isRight ? agentsMs : kernelsMs)
+      wrong = isRight ? await this.#look(hosts, absent) : ['the kernels are not complete']
+      return wrong.length === 0
     }
+    await until(() => `${what}:\n  ${wrong.join('\n  ')}`, isSettled, settledWithinMs)
     const seconds = ((rightAfterMs ?? 0) / 1_000).toFixed(1)
     this.screen?.good(`${what}: all ${hosts.length} kernels right within ${seconds} s`)
   }
@@ -134,12 +124,12 @@ export class Stage {
   /** Checks that no echo between two unaffected hosts is lost during `story`. */
   async undisturbed(story: () => Promise<void>): Promise<void> {
     const [here, there] = this.#containers ?? []
-    if (!here || !there) throw new LabError('not-seen', 'the stage is not set')
+    if (!here || !there) throw new Error('the stage is not set')
     const stop = await here.stream(there, intervalMs)
     await story()
     const { sent, received } = await stop()
     if (sent === 0 || received < sent) {
-      throw new LabError('not-seen', `${received} of ${sent} echoes arrived`)
+      throw new Error(`${received} of ${sent} echoes arrived`)
     }
     this.screen?.good(`${received} of ${sent} echoes between unaffected hosts arrived`)
   }
@@ -149,22 +139,20 @@ export class Stage {
     const monitors = await Promise.all(this.hosts.map((host) => RouteMonitor.start(host.namespace)))
     await story()
     const changes = (await Promise.all(monitors.map((monitor) => monitor.stop()))).flat()
-    if (changes.length > 0) throw new LabError('not-seen', `routes changed: ${changes.join('; ')}`)
+    if (changes.length > 0) throw new Error(`routes changed: ${changes.join('; ')}`)
     this.screen?.good(`ip monitor route: no change on ${monitors.length} hosts`)
   }
 
   /** Repeats a command until its output matches. */
   async shows(host: LabHost, words: readonly string[], fits: RegExp): Promise<void> {
-    const from = performance.now()
-    for (;;) {
-      const { stdout } = await host.cli(...words)
-      const found = stdout.split('\n').find((line) => fits.test(line))
-      if (found !== undefined) return this.screen?.event(host.name, found.trim())
-      if (performance.now() - from > settledWithinMs) {
-        const asked = `starling ${words.join(' ')}`
-        throw new LabError('not-seen', `${asked} on ${host.name} never shows ${fits}:\n${stdout}`)
-      }
+    let shown = ''
+    const find = async (): Promise<string | undefined> => {
+      shown = (await host.cli(...words)).stdout
+      return shown.split('\n').find((line) => fits.test(line))
     }
+    const what = () => `starling ${words.join(' ')} on ${host.name} shows ${fits}:\n${shown}`
+    const found = await until(what, find, settledWithinMs)
+    this.screen?.event(host.name, found.trim())
   }
 
   /** Returns the last known subnet. */
@@ -174,13 +162,13 @@ export class Stage {
 
   #at(index: number): LabHost {
     const host = this.hosts[index]
-    if (!host) throw new LabError('not-seen', 'a stage has four hosts at the least')
+    if (!host) throw new Error('a stage has four hosts at the least')
     return host
   }
 
   #last(host: LabHost): Observed {
     const seen = this.#seen.get(host)
-    if (!seen) throw new LabError('not-seen', `${host.name} was not seen yet`)
+    if (!seen) throw new Error(`${host.name} was not seen yet`)
     return seen
   }
 
@@ -202,46 +190,12 @@ export class Stage {
   }
 
   /** Describes what is wrong. */
-  async #look(hosts: readonly LabHost[], absent: Absent): Promise<string[]> {
-    const observed: Observed[] = []
-    for (let at = 0; at < hosts.length; at += atOnce) {
-      const some = hosts.slice(at, at + atOnce)
-      const looks = await Promise.all(some.map(observe))
-      for (const [index, seen] of looks.entries()) {
-        if (typeof seen === 'string') return [`${some[index]?.name}: ${seen}`]
-        observed.push(seen)
-      }
-    }
-    const wrong = check(observed, absent)
+  async #look(hosts: readonly LabHost[], absent: Absent): Promise<readonly string[]> {
+    const { observed, wrong } = await inspect(hosts, absent)
     for (const [index, host] of hosts.entries()) {
       const seen = observed[index]
       if (seen) this.#seen.set(host, seen)
     }
-    return wrong.map(({ checker, host, what }) => `${checker}: ${host}: ${what}`)
+    return wrong
   }
 }
-
-/** Returns the observed state, or an error text. */
-async function observe(host: LabHost): Promise<Observed | string> {
-  try {
-    const [status, { routes }] = await Promise.all([host.ask('Status'), host.ask('Routes')])
-    const kernel: ShownRoute[] = await host.routes()
-    return { name: host.name, address: await addressOf(host), status, kernel, told: routes }
-  } catch (error) {
-    if (error instanceof ApiError) return error.message
-    throw error
-  }
-}
-
-/** Returns the present address of the host's uplink. */
-async function addressOf(host: LabHost): Promise<string> {
-  const shown = await ip(`-j -4 -n ${host.namespace} address show dev eth0`)
-  const links = JSON.parse(shown) as ShownLink[]
-  return links.flatMap(({ addr_info }) => addr_info ?? [])[0]?.local ?? ''
-}
-
-const unsettled = (what: string, wrong: readonly string[]): LabError =>
-  new LabError(
-    'not-seen',
-    `${what}: not settled within ${settledWithinMs / 1_000} s:\n  ${wrong.join('\n  ')}`,
-  )

@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs'
 import { cp, mkdir, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import type { Outcome } from '../../simulations/chaos/docker.ts'
+import type { Outcome } from '../../simulations/lab/programs.ts'
 
 const run = promisify(execFile)
 

@@ -18,7 +18,7 @@ import {
 } from '../../simulations/lab/cni-runtime.ts'
 import { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { ip, type LabError } from '../../simulations/lab/iproute.ts'
+import { ip } from '../../simulations/lab/iproute.ts'
 import { holds, parseInterface, parsePrefix } from '../../src/core/ip/prefix.ts'
 import {
   converged,
@@ -403,7 +403,7 @@ async function askedFor(context: TestContext, runtime: CniRuntime): Promise<void
       assert.equal(v4, address)
       assert.ok(v6, 'the other family comes by itself')
       const thief = { ...(await namespaceFor(host, `${way}2`)), ...told }
-      await assert.rejects(runtime.add(thief, 0), (error: LabError) =>
+      await assert.rejects(runtime.add(thief, 0), (error: Error) =>
         error.message.includes(`${address} is held by ${way}`),
       )
       assert.deepEqual(await leasedTo(host, thief.id), [], 'not even the other family')

@@ -1,10 +1,9 @@
 /** Starts two hosts with an agent and a containerd each, and installs the network for CNI. */
 
 import assert from 'node:assert/strict'
-import { lacking, textOf } from '../../setup/machine.ts'
 import { LabContainerd } from '../../simulations/lab/containerd.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { LabError } from '../../simulations/lab/iproute.ts'
+import { requirePackages } from '../../simulations/lab/programs.ts'
 import { ready, startHosts, withLab } from './lab.ts'
 
 export async function withContainerds(
@@ -12,9 +11,7 @@ export async function withContainerds(
   options: readonly string[],
   use: (hosts: readonly LabHost[], containerds: readonly LabContainerd[]) => Promise<void>,
 ): Promise<void> {
-  const missing = lacking(['containerd', 'containernetworking-plugins', 'util-linux'])
-  if (missing.length > 0)
-    throw new LabError('not-seen', `missing ${missing.map(textOf).join(', ')}`)
+  requirePackages(['containerd', 'containernetworking-plugins', 'util-linux'])
   await withLab(name, async (lab) => {
     const hosts = await startHosts(lab, 2, options)
     const containerds = hosts.map((host) => new LabContainerd(host))

@@ -1,13 +1,12 @@
 /** Provides a lab that is always removed, and functions that wait, for end-to-end tests. */
 
-import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { cp, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { requireLabMachine } from '../../simulations/lab/iproute.ts'
+import { until } from '../../simulations/lab/poll.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 import { ApiError } from '../../src/adapters/api/client.ts'
 import type {
@@ -16,6 +15,8 @@ import type {
   StatusResponse,
 } from '../../src/adapters/api/proto/starling.ts'
 import { version } from '../../src/config/version.ts'
+
+export { until }
 
 export async function withLab(
   name: string,
@@ -47,24 +48,6 @@ export async function startHosts(
   const seed = hosts[0]?.address ?? ''
   for (const host of hosts) await host.startAgent(['--seed', seed, ...options])
   return hosts
-}
-
-/** Asking may start a process, and others need the CPU as well. */
-const pauseMs = 100
-
-/** Asks until the answer is neither undefined nor false. */
-export async function until<T>(
-  what: string,
-  ask: () => Promise<T | undefined | false>,
-  timeoutMs = 30_000,
-): Promise<T> {
-  const end = performance.now() + timeoutMs
-  for (;;) {
-    const answer = await ask()
-    if (answer !== undefined && answer !== false) return answer
-    assert.ok(performance.now() < end, `not within ${timeoutMs} ms: ${what}`)
-    await sleep(pauseMs)
-  }
 }
 
 export async function converged(...hosts: readonly LabHost[]): Promise<void> {

@@ -1,18 +1,17 @@
 /** Faults of agents: killed, stopped, frozen, starved or recreated, while their hosts go on. */
 
-import { readdir, readFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { type ClientHttp2Session, connect as openSession } from 'node:http2'
 import { connect, type Socket } from 'node:net'
 import { availableParallelism } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { poll } from '../../lab/poll.ts'
+import { descriptorCount } from '../../lab/processes.ts'
+import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import { execute, printed } from '../docker.ts'
 import type { Witness } from '../judge/record.ts'
-import { NotNow, type Play } from './fault.ts'
+import { effectMs, NotNow, type Play } from './fault.ts'
 
-/** Docker restarts a container after a pause that doubles each time. */
-const startedWithinMs = 60_000
-const lookMs = 50
 const starvedCpus = '0.05'
 const stepBytes = 2 << 20
 const limitsMax = 30
@@ -44,13 +43,7 @@ export const killReader: Play = async ({ host }) => {
   const before = await host.readerPid()
   if (before === 0) throw new NotNow('its agent has no reader')
   process.kill(before, 'SIGKILL')
-  return async () => {
-    const after = await until(async () => {
-      const pid = await host.readerPid()
-      return pid !== 0 && pid !== before ? pid : undefined
-    })
-    return { what: 'another process reads the kernel', count: after === undefined ? 0 : 1 }
-  }
+  return () => newProcess('another process reads the kernel', () => host.readerPid(), before)
 }
 
 export const stopAgent: Play = async ({ site, host }) => {
@@ -67,9 +60,7 @@ export const freezeAgent: Play = async ({ host }) => {
   const pid = await pidOf(host)
   const pids = [pid, await host.readerPid()].filter((each) => each !== 0)
   for (const each of pids) process.kill(each, 'SIGSTOP')
-  const stopped = await Promise.all(
-    pids.map((each) => until(async () => (await isStopped(each)) || undefined)),
-  )
+  const stopped = await Promise.all(pids.map((each) => poll(() => isStopped(each), effectMs)))
   return async () => {
     for (const each of pids) process.kill(each, 'SIGCONT')
     return { what: 'processes in state T', count: stopped.filter(Boolean).length }
@@ -123,8 +114,8 @@ export const otherVersion: Play = async ({ site, hosts }) => {
   for (const host of hosts) {
     await site.change(host, { image: earlierImage })
     await host.converged()
-    const image = await site.docker.run('inspect', host.agent, '--format', '{{.Config.Image}}')
-    if (image.trim() === earlierImage) replaced += 1
+    const image = await site.docker.inspect(host.agent, '{{.Config.Image}}')
+    if (image === earlierImage) replaced += 1
   }
   return async () => {
     for (const host of hosts) {
@@ -176,11 +167,11 @@ export const littleMemory: Play = async ({ site, host }) => {
 
 export const fewFiles: Play = async ({ host }) => {
   const pid = await pidOf(host)
-  const open = (await readdir(`/proc/${pid}/fd`)).length
+  const open = descriptorCount(pid)
   const before = await filesLimit(pid)
   await limitFiles(pid, open)
   const sockets = await connections(host)
-  const left = open - (await readdir(`/proc/${pid}/fd`)).length
+  const left = open - descriptorCount(pid)
   return async () => {
     for (const socket of sockets) socket.destroy()
     await limitFiles(pid, before).catch(() => undefined)
@@ -195,22 +186,16 @@ export async function pidOf(host: ChaosHost): Promise<number> {
   return pid
 }
 
-export async function restarted(host: ChaosHost, before: number): Promise<Witness> {
-  const after = await until(async () => {
-    const pid = await host.agentPid()
-    return pid !== 0 && pid !== before ? pid : undefined
-  })
-  return { what: 'another process of its agent', count: after === undefined ? 0 : 1 }
-}
+export const restarted = (host: ChaosHost, before: number): Promise<Witness> =>
+  newProcess('another process of its agent', () => host.agentPid(), before)
 
-/** Returns undefined at the time limit. */
-export async function until<T>(look: () => Promise<T | undefined>): Promise<T | undefined> {
-  const end = performance.now() + startedWithinMs
-  for (;;) {
-    const found = await look()
-    if (found !== undefined || performance.now() > end) return found
-    await sleep(lookMs)
-  }
+async function newProcess(
+  what: string,
+  pid: () => Promise<number>,
+  before: number,
+): Promise<Witness> {
+  const isAnother = await poll(async () => ![0, before].includes(await pid()), effectMs)
+  return { what, count: isAnother ? 1 : 0 }
 }
 
 async function isStopped(pid: number): Promise<boolean> {
@@ -240,8 +225,7 @@ async function filesLimit(pid: number): Promise<number> {
 }
 
 async function limitFiles(pid: number, count: number): Promise<void> {
-  const command = ['prlimit', `--pid=${pid}`, `--nofile=${count}:`] as const
-  printed(command, await execute(command))
+  await run(['prlimit', `--pid=${pid}`, `--nofile=${count}:`])
 }
 
 /** Creates a separate connection, because the client would share one per process. */

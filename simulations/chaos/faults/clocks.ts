@@ -2,9 +2,9 @@
 
 import { pidOf, restartAgent } from './agents.ts'
 import type { Play, Victims } from './fault.ts'
+import { leaseBriefly } from './writes.ts'
 
 const hourMs = 3_600_000
-const callMs = 5_000
 
 export const clockAhead: Play = (victims) => jump(victims, '+1h')
 export const clockBehind: Play = (victims) => jump(victims, '-1h')
@@ -18,18 +18,7 @@ async function jump(victims: Victims, ahead: string) {
   return async () => {
     await restarted()
     await host.converged()
-    const since = await host
-      .withApi(async (api) => {
-        const id = 'clock'
-        const granted = await api.call(
-          'AllocateLease',
-          { id, name: '', addresses: [], families: [] },
-          callMs,
-        )
-        await api.call('ReleaseLease', { id, address: '' }, callMs)
-        return granted.leases[0]?.since ?? ''
-      })
-      .catch(() => '')
+    const since = await leaseBriefly(host, 'clock').catch(() => '')
     await site.setClock(host, '+0')
     await (await restartAgent(victims))()
     const wrongMs = Math.abs(Date.parse(since) - Date.now())

@@ -1,10 +1,10 @@
 /** Faults of disks: slow, failing, or lost during a write, by changing what the kernel returns for fsync. */
 
-import { type ChildProcess, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { spawn } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import { createInterface } from 'node:readline'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { poll } from '../../lab/poll.ts'
+import { end } from '../../lab/programs.ts'
 import { pidOf, restarted } from './agents.ts'
 import { NotNow, type Play } from './fault.ts'
 import { writes } from './writes.ts'
@@ -63,30 +63,15 @@ async function traced(pid: number, what: string): Promise<Tracer> {
   createInterface({ input: child.stderr }).on('line', (line) => {
     if (/INJECTED|DELAYED|killed by SIGKILL/.test(line)) injected += 1
   })
-  await attached(child, pid)
+  const isAttached = await poll(async () => {
+    const status = await readFile(`/proc/${pid}/status`, 'utf8').catch(() => '')
+    return /^TracerPid:\s+[1-9]/m.test(status)
+  }, attachedWithinMs)
+  if (!isAttached) throw new NotNow('its agent cannot be traced')
   return {
     get injected() {
       return injected
     },
-    stop: () => ended(child),
+    stop: () => end(child, 'SIGINT'),
   }
-}
-
-/** Resolves once all threads of the process are traced. */
-async function attached(child: ChildProcess, pid: number): Promise<void> {
-  const end = performance.now() + attachedWithinMs
-  while (performance.now() < end) {
-    const status = await readFile(`/proc/${pid}/status`, 'utf8').catch(() => '')
-    if (/^TracerPid:\s+[1-9]/m.test(status)) return
-    if (child.exitCode !== null) break
-    await sleep(20)
-  }
-  throw new NotNow('its agent cannot be traced')
-}
-
-async function ended(child: ChildProcess): Promise<void> {
-  if (child.exitCode !== null || child.signalCode !== null) return
-  const exited = once(child, 'exit')
-  child.kill('SIGINT')
-  await exited
 }

@@ -19,5 +19,12 @@ export type Mend = () => Promise<Witness>
 /** Resolves once the fault has an effect, as far as that is visible at once. Rejects if it is impossible. */
 export type Play = (victims: Victims) => Promise<Mend>
 
+/** How long an effect may take to show. Docker restarts a container after a pause that doubles each time. */
+export const effectMs = 60_000
+
 /** The fault is impossible at the moment, which is not an error. */
 export class NotNow extends Error {}
+
+export function unanswered(): never {
+  throw new NotNow('its agent does not answer')
+}

@@ -1,15 +1,14 @@
 /** Faults of whole hosts: they lose power, leave for good, or are set up again without their state. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
+import { poll } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import { agentService } from '../compose-file.ts'
 import type { Site } from '../site.ts'
-import { NotNow, type Play } from './fault.ts'
+import { type Play, unanswered } from './fault.ts'
 
 const callMs = 10_000
 /** How long other hosts may take to learn that one has left. */
 const heardMs = 10_000
-const lookMs = 50
 
 /** The host's namespace and all kernel state disappear. */
 export const powerOff: Play = async ({ site, host }) => {
@@ -46,15 +45,13 @@ export const setUpAnew: Play = async ({ site, host }) => {
 
 /** Ends the containers first, as when a host is drained. */
 export const leaveAndJoin: Play = async ({ site, host }) => {
-  const status = await host.status().catch(() => {
-    throw new NotNow('its agent does not answer')
-  })
+  const status = await host.ask('Status').catch(unanswered)
   await host.unhang()
   site.mesh.tellAll(host)
-  await host.withApi((api) => api.call('Leave', { force: true }, callMs))
+  await host.ask('Leave', { force: true }, callMs)
   const prefixes = status.claims.map(({ prefix }) => prefix)
   const heard = await withoutRoutes(site, host, prefixes)
-  await stopped(host)
+  await poll(async () => (await host.agentPid()) === 0, heardMs)
   await site.clearState(host)
   return async () => {
     await site.docker.run('start', host.agent)
@@ -84,15 +81,7 @@ async function withoutRoutes(
   prefixes: readonly string[],
 ): Promise<number> {
   const others = site.hosts.filter((other) => other !== host)
-  const end = performance.now() + heardMs
-  for (;;) {
-    const left = others.filter((other) => !prefixes.some((prefix) => site.hasRoute(other, prefix)))
-    if (left.length === others.length || performance.now() > end) return left.length
-    await sleep(lookMs)
-  }
-}
-
-async function stopped(host: ChaosHost): Promise<void> {
-  const end = performance.now() + heardMs
-  while ((await host.agentPid()) !== 0 && performance.now() < end) await sleep(lookMs)
+  const hasHeard = (other: ChaosHost) => !prefixes.some((prefix) => site.hasRoute(other, prefix))
+  await poll(() => others.every(hasHeard), heardMs)
+  return others.filter(hasHeard).length
 }

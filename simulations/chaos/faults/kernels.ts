@@ -2,10 +2,10 @@
 
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { ip } from '../../lab/iproute.ts'
+import { ip, runIn } from '../../lab/iproute.ts'
+import { poll } from '../../lab/poll.ts'
 import { pool } from '../pool.ts'
-import { until } from './agents.ts'
-import { NotNow, type Play } from './fault.ts'
+import { effectMs, NotNow, type Play } from './fault.ts'
 
 const bridge = 'starling0'
 const foreignTable = 1_000
@@ -44,25 +44,13 @@ export const dropBridgeAddress: Play = async ({ host }) => {
 }
 
 /** An agent in a container cannot switch it on again, because /proc/sys is read-only there. */
-export const stopForwarding: Play = async ({ host }) => {
-  const set = (value: 0 | 1) =>
-    ip(`netns exec ${host.namespace} sysctl -w net.ipv4.ip_forward=${value}`)
-  const shown = await set(0)
-  return async () => {
-    await set(1)
-    return { what: 'switches', count: shown.includes('= 0') ? 1 : 0 }
-  }
-}
+export const stopForwarding: Play = switching('net.ipv4.ip_forward', 0)
 
 export const deleteBridge: Play = async ({ host }) => {
   await host.ip(`link del ${bridge}`)
   return async () => {
-    const isBack = await until(async () =>
-      host.ip(`link show dev ${bridge}`).then(
-        () => true,
-        () => undefined,
-      ),
-    )
+    const look = () => host.ip(`link show dev ${bridge}`).catch(() => undefined)
+    const isBack = await poll(look, effectMs)
     return { what: 'bridges that came back', count: isBack ? 1 : 0 }
   }
 }
@@ -92,15 +80,7 @@ export const foreignRule: Play = async ({ host, fault }) => {
   }
 }
 
-export const strictSource: Play = async ({ host }) => {
-  const set = (value: 0 | 1) =>
-    ip(`netns exec ${host.namespace} sysctl -w net.ipv4.conf.all.rp_filter=${value}`)
-  const shown = await set(1)
-  return async () => {
-    await set(0)
-    return { what: 'switches', count: shown.includes('= 1') ? 1 : 0 }
-  }
-}
+export const strictSource: Play = switching('net.ipv4.conf.all.rp_filter', 1)
 
 /** Restores rules that do not belong to the agent, because Docker's name resolution needs them. */
 export const flushFirewall: Play = async ({ site, host }) => {
@@ -131,5 +111,15 @@ export const manyForeignRoutes: Play = async ({ site, host }) => {
     await writeFile(file, lines('del'))
     await host.ip(`-batch ${file}`)
     return { what: 'routes', count: manyRoutes }
+  }
+}
+
+function switching(sysctl: string, value: 0 | 1): Play {
+  return async ({ host }) => {
+    const shown = await runIn(host.namespace, 'sysctl', '-w', `${sysctl}=${value}`)
+    return async () => {
+      await runIn(host.namespace, 'sysctl', '-w', `${sysctl}=${1 - value}`)
+      return { what: 'switches', count: shown.includes(`= ${value}`) ? 1 : 0 }
+    }
   }
 }

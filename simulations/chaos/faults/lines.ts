@@ -2,13 +2,13 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ip } from '../../lab/iproute.ts'
+import { repeat } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import { execute, printed } from '../docker.ts'
-import type { Witness } from '../judge/record.ts'
+import { addCounters } from '../counters.ts'
 import { LineProgram } from '../line-program.ts'
 import { isApart } from '../plan/ring.ts'
 import type { Site } from '../site.ts'
-import type { Play } from './fault.ts'
+import type { Mend, Play } from './fault.ts'
 
 const flapMs = 1_000
 const stepMs = 300
@@ -16,14 +16,8 @@ const nobodysMac = '02:00:00:00:00:fe'
 /** Minimum and maximum. */
 const delayMs = [20, 120] as const
 
-export const cutOff: Play = (victims) => cutAcross(victims)
-export const cutMinority: Play = (victims) => cutAcross(victims)
-export const cutHalves: Play = (victims) => cutAcross(victims)
-
-const cutAcross: Play = async ({ site, fault, hosts }) => {
-  const others = site.hosts.filter((host) => !hosts.includes(host))
-  return cut(site, fault.id, [...apart(macs(hosts), macs(others))])
-}
+export const cutAcross: Play = ({ site, fault, hosts }) =>
+  cut(site, fault.id, isolating(site, hosts))
 
 export const cutPair: Play = async ({ site, fault, hosts }) => {
   const [one, other] = macs(hosts) as [string, string]
@@ -45,14 +39,12 @@ export const cutRing: Play = async ({ site, fault, hosts }) => {
 /** Switches the links off one after the other and on again in reverse order. */
 export const swizzle: Play = async ({ site, fault, hosts }) => {
   const each = Math.max(stepMs, fault.forMs / (2 * hosts.length))
-  const mends: (() => Promise<Witness>)[] = []
+  const mends: Mend[] = []
   let isOver = false
   let count = 0
   const swizzling = (async () => {
     for (const [at, host] of hosts.entries()) {
-      const others = site.hosts.filter((other) => other !== host)
-      const rules = [...apart(macs([host]), macs(others))]
-      mends.push(await cut(site, `${fault.id}_${at}`, rules))
+      mends.push(await cut(site, `${fault.id}_${at}`, isolating(site, [host])))
       if (isOver) break
       await sleep(each)
     }
@@ -96,22 +88,11 @@ export const delay: Play = async ({ site, fault, host }) => {
 
 export const slowLine: Play = async ({ site, host }) => {
   const port = await portOf(site, host)
-  const tc = async (...words: readonly string[]) => {
-    const command = ['ip', 'netns', 'exec', site.daemonNamespace, 'tc', ...words] as const
-    return printed(command, await execute(command))
-  }
-  await tc(
-    'qdisc',
-    'add',
-    'dev',
-    port,
-    'root',
-    'tbf',
-    ...'rate 100kbit burst 8kb latency 200ms'.split(' '),
-  )
+  const tc = (command: string) => ip(`netns exec ${site.daemonNamespace} tc ${command}`)
+  await tc(`qdisc add dev ${port} root tbf rate 100kbit burst 8kb latency 200ms`)
   return async () => {
-    const shown = await tc('-s', '-j', 'qdisc', 'show', 'dev', port)
-    await tc('qdisc', 'del', 'dev', port, 'root')
+    const shown = await tc(`-s -j qdisc show dev ${port}`)
+    await tc(`qdisc del dev ${port} root`)
     const [qdisc] = JSON.parse(shown) as { overlimits: number }[]
     return { what: 'times over its limit', count: qdisc?.overlimits ?? 0 }
   }
@@ -129,15 +110,10 @@ export const smallFrames: Play = async ({ host }) => {
 /** An unused address. */
 export const otherAddress: Play = async ({ fault, host }) => {
   const other = `192.168.77.${60 + (fault.id % 60)}`
-  const change = async (from: string, to: string) => {
-    await host.ip(`address del ${from}/24 dev eth0`)
-    await host.ip(`address add ${to}/24 dev eth0`)
-    await host.ip('route replace default via 192.168.77.1')
-  }
-  await change(host.address, other)
+  await readdress(host, { from: host.address, to: other })
   return async () => {
     const shown = await host.ip('-j address show dev eth0')
-    await change(other, host.address)
+    await readdress(host, { from: other, to: host.address })
     return { what: 'another address', count: shown.includes(other) ? 1 : 0 }
   }
 }
@@ -151,14 +127,10 @@ export const otherLan: Play = async ({ site, fault, host }) => {
     ip(`netns exec ${site.daemonNamespace} sysctl -qw net.ipv4.ip_forward=${on}`)
   await ip(`${inSwitch} add ${lan}.1/24 ${router}`)
   await forward(1)
-  await host.ip(`address del ${host.address}/24 dev eth0`)
-  await host.ip(`address add ${lan}.2/24 dev eth0`)
-  await host.ip(`route replace default via ${lan}.1`)
+  await readdress(host, { from: host.address, to: `${lan}.2` })
   return async () => {
     const routes = await host.ip('route show proto 83')
-    await host.ip(`address del ${lan}.2/24 dev eth0`)
-    await host.ip(`address add ${host.address}/24 dev eth0`)
-    await host.ip('route replace default via 192.168.77.1')
+    await readdress(host, { from: `${lan}.2`, to: host.address })
     await ip(`${inSwitch} del ${lan}.1/24 ${router}`)
     // Another host may still be behind the router.
     if (!(await ip(`${inSwitch} show ${router}`)).includes(' 10.77.')) await forward(0)
@@ -180,35 +152,25 @@ export const wrongNeighbour: Play = async ({ hosts }) => {
 }
 
 export const oneWay: Play = async ({ site, fault, host }) => {
-  const [mac] = macs([host])
-  return cut(site, fault.id, [`ether saddr ${mac} counter drop`])
+  return cut(site, fault.id, [`ether saddr ${host.mac} counter drop`])
 }
 
 /** Repeats as often as time allows, and ends in the mended state. */
-export const flap: Play = async ({ site, fault, hosts }) => {
-  const others = site.hosts.filter((host) => !hosts.includes(host))
-  const rules = [...apart(macs(hosts), macs(others))]
-  let isOver = false
+export const flap: Play = async (victims) => {
   let count = 0
-  const flapping = (async () => {
-    while (!isOver) {
-      const mend = await cut(site, fault.id, rules)
-      await sleep(flapMs)
-      count += (await mend()).count
-      if (!isOver) await sleep(flapMs)
-    }
-  })()
-  return async () => {
-    isOver = true
-    await flapping
-    return { what: frames, count }
-  }
+  const stop = repeat(async () => {
+    const mend = await cutAcross(victims)
+    await sleep(flapMs)
+    count += (await mend()).count
+  }, flapMs)
+  return () => stop().then(() => ({ what: frames, count }))
 }
 
 export const loss: Play = async ({ site, fault, host }) => {
-  const [mac] = macs([host])
   const percent = 10 + Math.round(fault.share * 20)
-  return cut(site, fault.id, [`ether saddr ${mac} numgen random mod 100 < ${percent} counter drop`])
+  return cut(site, fault.id, [
+    `ether saddr ${host.mac} numgen random mod 100 < ${percent} counter drop`,
+  ])
 }
 
 export const carrierLost: Play = async ({ site, host }) => {
@@ -225,20 +187,15 @@ export const carrierLost: Play = async ({ site, host }) => {
 const frames = 'frames that were dropped'
 
 /** Matches hosts by their Ethernet addresses, because frames of containers contain other IP addresses. */
-async function cut(
-  site: Site,
-  id: number | string,
-  rules: readonly string[],
-): Promise<() => Promise<Witness>> {
-  const table = `bridge chaos${id}`
-  const chain = `chain lost { type filter hook forward priority 0; ${rules.join('; ')}; }`
-  await nft(site, `table ${table} {\n${chain}\n}\n`)
-  return async () => {
-    const shown = await nft(site, `list table ${table}`)
-    await nft(site, `delete table ${table}`)
-    const counts = [...shown.matchAll(/counter packets (\d+)/g)].map(([, count]) => Number(count))
-    return { what: frames, count: counts.reduce((sum, count) => sum + count, 0) }
-  }
+async function cut(site: Site, id: number | string, rules: readonly string[]): Promise<Mend> {
+  const chain = { table: `bridge chaos${id}`, hook: 'forward priority 0' }
+  const counters = await addCounters(site.daemonNamespace, chain, rules)
+  return async () => ({ what: frames, count: await counters.remove() })
+}
+
+function isolating(site: Site, hosts: readonly ChaosHost[]): string[] {
+  const others = site.hosts.filter((host) => !hosts.includes(host))
+  return [...apart(macs(hosts), macs(others))]
 }
 
 function* apart(some: readonly string[], others: readonly string[]): Generator<string> {
@@ -257,7 +214,12 @@ async function portOf(site: Site, host: ChaosHost): Promise<string> {
   return ports.find(({ ifindex }) => ifindex === link?.link_index)?.ifname ?? ''
 }
 
-async function nft({ daemonNamespace }: Site, script: string): Promise<string> {
-  const command = ['ip', 'netns', 'exec', daemonNamespace, 'nft', script] as const
-  return printed(command, await execute(command))
+/** The router has the first address of each /24. */
+async function readdress(
+  host: ChaosHost,
+  { from, to }: Record<'from' | 'to', string>,
+): Promise<void> {
+  await host.ip(`address del ${from}/24 dev eth0`)
+  await host.ip(`address add ${to}/24 dev eth0`)
+  await host.ip(`route replace default via ${to.replace(/\d+$/, '1')}`)
 }

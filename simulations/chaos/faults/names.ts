@@ -1,9 +1,10 @@
 /** Faults of name resolution: the seeds' name gets no answer or a wrong one. */
 
 import { appendFile, readFile, writeFile } from 'node:fs/promises'
-import { execute, printed } from '../docker.ts'
-import { restartAgent, until } from './agents.ts'
-import type { Play, Victims } from './fault.ts'
+import { poll } from '../../lab/poll.ts'
+import { addCounters } from '../counters.ts'
+import { restartAgent } from './agents.ts'
+import { effectMs, type Play, type Victims } from './fault.ts'
 
 /** Docker's resolver in every container. */
 const resolver = '127.0.0.11'
@@ -20,8 +21,7 @@ export const noNames: Play = async (victims) => {
 export const oldName: Play = async (victims) => {
   const { site, host } = victims
   const counted = await counting(victims, `ip daddr ${old} counter`)
-  const format = '{{.HostsPath}}'
-  const file = (await site.docker.run('inspect', host.holder, '--format', format)).trim()
+  const file = await site.docker.inspect(host.holder, '{{.HostsPath}}')
   const before = await readFile(file, 'utf8')
   await appendFile(file, `${old} host\n`)
   await restartAgent(victims)
@@ -36,18 +36,10 @@ export const oldName: Play = async (victims) => {
  * may need some time after its restart.
  */
 async function counting({ fault, host }: Victims, rule: string): Promise<() => Promise<number>> {
-  const table = `ip chaos${fault.id}`
-  const nft = async (script: string) => {
-    const command = ['ip', 'netns', 'exec', host.namespace, 'nft', script] as const
-    return printed(command, await execute(command))
-  }
-  await nft(`table ${table} {\nchain seen { type filter hook output priority -300; ${rule}; }\n}\n`)
+  const chain = { table: `ip chaos${fault.id}`, hook: 'output priority -300' }
+  const counters = await addCounters(host.namespace, chain, [rule])
   return async () => {
-    const hits = await until(async () => {
-      const shown = await nft(`list table ${table}`)
-      return Number(/counter packets (\d+)/.exec(shown)?.[1] ?? 0) || undefined
-    })
-    await nft(`delete table ${table}`)
-    return hits ?? 0
+    await poll(async () => (await counters.read()) > 0, effectMs)
+    return counters.remove()
   }
 }

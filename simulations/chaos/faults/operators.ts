@@ -1,50 +1,39 @@
 /** Valid commands of operators at inconvenient times. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { NotNow, type Play } from './fault.ts'
+import { repeat } from '../../lab/poll.ts'
+import { NotNow, type Play, unanswered } from './fault.ts'
 
 const callMs = 5_000
 
 export const announceStorm: Play = async ({ host }) => {
-  let isOver = false
   let count = 0
-  const storming = (async () => {
-    for (let turn = 0; !isOver; turn += 1) {
-      const prefix = `10.200.${turn & 255}.0/24`
-      await host
-        .withApi(async (api) => {
-          await api.call('Announce', { prefix }, callMs)
-          await api.call('Withdraw', { prefix }, callMs)
-          count += 1
-        })
-        .catch(() => sleep(100))
-    }
-  })()
-  return async () => {
-    isOver = true
-    await storming
-    return { what: 'prefixes announced and withdrawn', count }
-  }
+  const stop = repeat(async (turn) => {
+    const prefix = `10.200.${turn & 255}.0/24`
+    await host
+      .withApi(async (api) => {
+        await api.call('Announce', { prefix }, callMs)
+        await api.call('Withdraw', { prefix }, callMs)
+        count += 1
+      })
+      .catch(() => sleep(100))
+  }, 0)
+  return () => stop().then(() => ({ what: 'prefixes announced and withdrawn', count }))
 }
 
 /** An operator of another host does it. */
 export const evictLiving: Play = async ({ site, host }) => {
   const other = site.hosts[(host.number + 1) % site.hosts.length]
   if (!other) throw new NotNow('there is no other host')
-  const node = await host
-    .withApi((api) => api.call('Status', { wait: false, timeoutMs: 0 }, callMs))
-    .then((status) => status.node)
-    .catch(() => {
-      throw new NotNow('its agent does not answer')
-    })
+  const { node } = await host.ask('Status', {}, callMs).catch(unanswered)
   const isReached = await other
-    .withApi((api) => api.call('Peers', {}, callMs))
+    .ask('Peers', {}, callMs)
     .then(({ peers }) => peers.some((peer) => peer.node === node && peer.connected))
     .catch(() => false)
   // A host that was cut off long enough may be evicted, and refutes that later.
   if (!isReached) throw new NotNow('the other host does not reach it')
   const isRefused = await other
-    .withApi((api) => api.call('Evict', { node }, callMs))
+    .ask('Evict', { node }, callMs)
     .then(() => false)
     .catch(() => true)
   return async () => ({ what: 'refusals', count: isRefused ? 1 : 0 })
@@ -66,15 +55,11 @@ export const changeSettings: Play = async ({ site, host }) => {
 /** Removes all our routes from the kernel until a resync. */
 export const purge: Play = async ({ host }) => {
   const count = (await host.routes()).length
-  await host
-    .withApi((api) => api.call('Purge', {}, callMs))
-    .catch(() => {
-      throw new NotNow('its agent does not answer')
-    })
+  await host.ask('Purge', {}, callMs).catch(unanswered)
   const left = (await host.routes()).length
   return async () => {
     // If the agent was restarted meanwhile, the purge has already ended.
-    await host.withApi((api) => api.call('Resync', {}, callMs))
+    await host.ask('Resync', {}, callMs)
     return { what: 'routes that were purged', count: count - left }
   }
 }

@@ -3,8 +3,9 @@
 import { copyFile, cp, mkdir, readFile, rm, statfs, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { poll } from '../../lab/poll.ts'
+import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import { execute, printed } from '../docker.ts'
 import type { Site } from '../site.ts'
 import { pidOf } from './agents.ts'
 import { NotNow, type Play } from './fault.ts'
@@ -14,7 +15,6 @@ import { writes } from './writes.ts'
 const refusedMs = 10_000
 /** Long enough for several versions of the node's record to be stored. */
 const oldMs = 4_000
-const lookMs = 100
 
 export const fullDisk: Play = async ({ host }) => {
   await pidOf(host)
@@ -111,23 +111,18 @@ async function again(site: Site, host: ChaosHost): Promise<void> {
 }
 
 /** True if the agent ended with an error since its start or reports a problem with its store. */
-async function refuses(site: Site, host: ChaosHost): Promise<boolean> {
-  const end = performance.now() + refusedMs
-  while (performance.now() < end) {
+function refuses(site: Site, host: ChaosHost): Promise<true | undefined> {
+  return poll(async () => {
     // 0 while the container is running.
-    const shown = await site.docker.run('inspect', host.agent, '--format', '{{.State.ExitCode}}')
-    if (shown.trim() !== '0') return true
-    const status = await host.status().catch(() => undefined)
-    if (status?.problems.some(({ code }) => /store|state|disk|lease/.test(code))) return true
-    await sleep(lookMs)
-  }
-  return false
+    if ((await site.docker.inspect(host.agent, '{{.State.ExitCode}}')) !== '0') return true
+    const status = await host.ask('Status').catch(() => undefined)
+    return status?.problems.some(({ code }) => /store|state|disk|lease/.test(code))
+  }, refusedMs)
 }
 
 const incarnationOf = async (host: ChaosHost): Promise<number> =>
   (await host.converged()).incarnation
 
 async function mounted({ state }: ChaosHost, how: 'ro' | 'rw'): Promise<void> {
-  const command = ['mount', '-o', `remount,${how}`, state] as const
-  printed(command, await execute(command))
+  await run(['mount', '-o', `remount,${how}`, state])
 }

@@ -1,15 +1,15 @@
 /** Faults by other devices on the network: taken addresses, copied identities, and attacks. */
 
 import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { lstatSync } from 'node:fs'
 import { cp, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { doneLine, type Facts } from '../../hostile/facts.ts'
+import { poll } from '../../lab/poll.ts'
+import { end } from '../../lab/programs.ts'
 import { Stranger } from '../stranger.ts'
-import type { Play } from './fault.ts'
+import { effectMs, type Play } from './fault.ts'
 
 const port = 7871
 const attackProgram = new URL('../../hostile/attack.ts', import.meta.url).pathname
@@ -24,9 +24,6 @@ const attacks = [
   'idle-sockets',
   'socket-storm',
 ]
-/** How long two agents may take to notice that they share an identity. */
-const twinSeesMs = 60_000
-const lookMs = 200
 /** Addresses on the hosts' network. */
 const twinAddress = (id: number): string => `192.168.77.${120 + (id % 60)}`
 const attackerAddress = (id: number): string => `192.168.77.${180 + (id % 60)}`
@@ -62,11 +59,7 @@ export const hostileMember: Play = async ({ site, fault, hosts }) => {
   })
   return async () => {
     const count = await attacker.sent()
-    if (child.exitCode === null && child.signalCode === null) {
-      const exited = once(child, 'exit')
-      child.kill('SIGKILL')
-      await exited
-    }
+    await end(child, 'SIGKILL')
     await attacker.leave()
     return { what: `frames of ${facts.attack}${isDone ? '' : ', not done'}`, count }
   }
@@ -88,20 +81,10 @@ export const copiedIdentity: Play = async ({ site, fault, host }) => {
   const options = [...network, ...rights, ...places, ...settings, ...sysctl]
   await site.docker.run('run', '--detach', '--name', twin, ...options, site.project.image)
   return async () => {
-    const gaveWay = await becomesTrue(async () =>
-      (await site.docker.run('logs', twin)).includes('duplicate-identity'),
-    )
+    const log = () => site.docker.run('logs', twin)
+    const gaveWay = await poll(async () => (await log()).includes('duplicate-identity'), effectMs)
     await site.docker.run('rm', '--force', twin)
     await rm(copy, { recursive: true })
     return { what: 'the twin gave way', count: gaveWay ? 1 : 0 }
   }
-}
-
-async function becomesTrue(look: () => Promise<boolean>): Promise<boolean> {
-  const end = performance.now() + twinSeesMs
-  while (performance.now() < end) {
-    if (await look()) return true
-    await sleep(lookMs)
-  }
-  return false
 }

@@ -1,6 +1,6 @@
 /** Makes an agent write to its disk all the time. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
+import { repeat } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 
 const leaseMs = 250
@@ -8,31 +8,18 @@ const leaseCallMs = 2_000
 
 /** Grants and releases leases, each of which is a write. `stop` resolves with the number of refused ones. */
 export function writes(host: ChaosHost): { stop(): Promise<number> } {
-  let isOver = false
   let refused = 0
-  const writing = (async () => {
-    for (let turn = 0; !isOver; turn += 1) {
-      const id = `write-${turn}`
-      await host
-        .withApi(async (api) => {
-          await api.call(
-            'AllocateLease',
-            { id, name: '', addresses: [], families: [] },
-            leaseCallMs,
-          )
-          await api.call('ReleaseLease', { id, address: '' }, leaseCallMs)
-        })
-        .catch(() => {
-          refused += 1
-        })
-      await sleep(leaseMs)
-    }
-  })()
-  return {
-    stop: async () => {
-      isOver = true
-      await writing
-      return refused
-    },
-  }
+  const stop = repeat(async (turn) => {
+    await leaseBriefly(host, `write-${turn}`, leaseCallMs).catch(() => {
+      refused += 1
+    })
+  }, leaseMs)
+  return { stop: () => stop().then(() => refused) }
+}
+
+/** Grants a lease and releases it. Resolves with the time of the grant on the agent's clock. */
+export async function leaseBriefly(host: ChaosHost, id: string, callMs?: number): Promise<string> {
+  const { leases } = await host.ask('AllocateLease', { id }, callMs)
+  await host.ask('ReleaseLease', { id }, callMs)
+  return leases[0]?.since ?? ''
 }

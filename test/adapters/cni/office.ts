@@ -6,6 +6,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { connect, type Socket } from 'node:net'
 import { uptime } from 'node:os'
 import { join } from 'node:path'
+import { until as pollUntil } from '../../../simulations/lab/poll.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
 import { openCniDoor } from '../../../src/adapters/cni/door.ts'
 import { hostContainers } from '../../../src/adapters/host/containers.ts'
@@ -245,11 +246,6 @@ export class Caller {
 
 const wallOffsetMs = Date.now() - performance.now()
 
-/** Waits until `holds` returns true. Other pending work runs between the checks. */
-export async function until(what: string, holds: () => boolean): Promise<void> {
-  const end = performance.now() + 10_000
-  while (!holds()) {
-    assert.ok(performance.now() < end, `not within 10 s: ${what}`)
-    await new Promise((resolve) => setImmediate(resolve))
-  }
-}
+/** Looks after each turn of the event loop, so that no step of the door is missed. */
+export const until = (what: string, holds: () => boolean): Promise<true> =>
+  pollUntil(what, holds, 10_000, { pauseMs: 0 })

@@ -10,6 +10,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
+import { until } from '../../../simulations/lab/poll.ts'
 import { programFirewall } from '../../../src/adapters/firewall/firewall.ts'
 import { masqueradeContents } from '../../../src/adapters/firewall/masquerade.ts'
 import { attempt, ProgramError, run } from '../../../src/adapters/firewall/program.ts'
@@ -434,7 +435,7 @@ function rule(): void {
     try {
       const hook = 'type filter hook forward priority 0; policy drop;'
       owner.stdin.write(`add table inet a { flags owner; }\nadd chain inet a f { ${hook} }\n`)
-      while (!sh('nft list ruleset').includes('policy drop')) sh('sleep 0.05')
+      await until('the table is there', () => sh('nft list ruleset').includes('policy drop'))
       sh(`nft 'table inet b { chain f { ${hook} }; }'`)
       const { failed } = await configure(opening(4))
       assert.match(failed[0]?.error ?? '', /^table inet a stays as it is/)

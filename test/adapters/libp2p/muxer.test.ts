@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 import type { Stream } from '@libp2p/interface'
 import { multiaddrConnectionPair } from '@libp2p/utils'
+import { until } from '../../../simulations/lab/poll.ts'
 import { thriftyYamux } from '../../../src/adapters/libp2p/muxer.ts'
 
 /** Returns a stream between two muxers, and the number of frames that its receiver has sent back. */
@@ -27,10 +28,6 @@ async function world() {
   return { stream, answers: () => answers, received: () => bytes }
 }
 
-async function until(fits: () => boolean): Promise<void> {
-  while (!fits()) await new Promise((resolve) => setTimeout(resolve, 1))
-}
-
 async function send(stream: Stream, count: number, bytes: number): Promise<void> {
   for (let sent = 0; sent < count; sent += 1) {
     if (!stream.send(new Uint8Array(bytes))) await once(stream, 'drain')
@@ -40,13 +37,13 @@ async function send(stream: Stream, count: number, bytes: number): Promise<void>
 test('messages are not acknowledged one by one', async () => {
   const { stream, answers, received } = await world()
   await send(stream, 100, 400)
-  await until(() => received() === 40_000)
+  await until('all bytes arrive', () => received() === 40_000)
   assert.equal(answers(), 0)
 })
 
 test('a stream carries more than one window', async () => {
   const { stream, answers, received } = await world()
   await send(stream, 64, 32_768)
-  await until(() => received() === 2_097_152)
+  await until('all bytes arrive', () => received() === 2_097_152)
   assert.ok(answers() > 0 && answers() <= 16, `${answers()}`)
 })

@@ -5,6 +5,7 @@
 import { execFile } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { promisify } from 'node:util'
+import { until } from '../../../simulations/lab/poll.ts'
 import { NetlinkKernel } from '../../../src/adapters/netlink/kernel.ts'
 import { RouteWriter } from '../../../src/adapters/netlink/route-writer.ts'
 import { RequestSocket } from '../../../src/adapters/netlink/socket.ts'
@@ -74,17 +75,9 @@ export function hostKeys(count: number, metric = 0): RouteKey[] {
   }))
 }
 
-/** Asks again until `holds` returns true, for facts that no event reports. */
-export async function eventually(
-  what: string,
-  holds: () => boolean | Promise<boolean>,
-): Promise<void> {
-  const deadline = performance.now() + 60_000
-  while (!(await holds())) {
-    if (performance.now() > deadline) throw new Error(`not within 10 s: ${what}`)
-    await new Promise((resolve) => setTimeout(resolve, 5))
-  }
-}
+/** Looks often, because these facts are cheap to read. */
+export const eventually = (what: string, holds: () => boolean | Promise<boolean>): Promise<true> =>
+  until(what, holds, 60_000, { pauseMs: 5 })
 
 /** Runs many commands in one process, and skips those that fail. */
 export async function ipBatch(commands: readonly string[], family: 4 | 6 = 4): Promise<void> {

@@ -7,6 +7,7 @@ import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { describe, it } from 'node:test'
+import { until } from '../../../simulations/lab/poll.ts'
 import { openIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { selfKeys } from '../../conformance/store.ts'
@@ -37,7 +38,9 @@ describe('store under kill -9', () => {
       for (let round = 0; round < 6; round += 1) {
         const directory = join(scratch, String(round))
         const writer = spawnWriter('loop', directory)
-        await untilPresent(scratch, String(round))
+        // No pause, so that the writer is killed while it is still starting.
+        const hasBegun = async () => (await readdir(scratch)).includes(String(round))
+        await until('the writer makes its directory', hasBegun, 60_000, { pauseMs: 0 })
         writer.kill('SIGKILL')
         await once(writer, 'close')
         assert.equal((await openIdentity(directory, () => selfKeys.seed)).id, selfKeys.id)
@@ -91,11 +94,4 @@ async function killAfter(
   }
   await ended
   return last
-}
-
-/** Resolves when `name` appears in the directory, while the writer is still starting. */
-async function untilPresent(directory: string, name: string): Promise<void> {
-  while (!(await readdir(directory)).includes(name)) {
-    // Reads the directory again each time. The test's own time limit ends the loop.
-  }
 }

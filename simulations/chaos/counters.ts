@@ -1,0 +1,26 @@
+/** Adds a table of nftables rules to a namespace, and counts the packets that they match. */
+
+import { runIn } from '../lab/iproute.ts'
+
+export interface Counters {
+  /** The sum of all counters. */
+  read(): Promise<number>
+  /** Resolves with the last sum. */
+  remove(): Promise<number>
+}
+
+/** `table`: family and name. `hook`: with its priority. Replaces a table of an earlier run. */
+export async function addCounters(
+  namespace: string,
+  { table, hook }: { readonly table: string; readonly hook: string },
+  rules: readonly string[],
+): Promise<Counters> {
+  const nft = (script: string): Promise<string> => runIn(namespace, 'nft', script)
+  const chain = `chain counted { type filter hook ${hook}; ${rules.join('; ')}; }`
+  await nft(`add table ${table}\ndelete table ${table}\ntable ${table} {\n${chain}\n}\n`)
+  const read = async (): Promise<number> => {
+    const counters = (await nft(`list table ${table}`)).matchAll(/counter packets (\d+)/g)
+    return counters.reduce((sum, [, count]) => sum + Number(count), 0)
+  }
+  return { read, remove: () => read().finally(() => nft(`delete table ${table}`)) }
+}

@@ -1,0 +1,85 @@
+/** A network namespace with an agent that answers on a socket, whoever started it. */
+
+import { dirname, join } from 'node:path'
+import { type ApiClient, connectApi } from '../../src/adapters/api/client.ts'
+import type { Calls, StatusResponse } from '../../src/adapters/api/proto/starling.ts'
+import { addressIn, ip, routesIn, type ShownRoute } from './iproute.ts'
+import type { Observed } from './observed.ts'
+import { execute, type Outcome } from './programs.ts'
+
+export type HostPlace = Pick<AgentHost, 'name' | 'namespace' | 'address' | 'directory'>
+
+/** Compiled code is shared, so that sixteen agents do not compile it sixteen times. */
+export const env: NodeJS.ProcessEnv = {
+  NODE_COMPILE_CACHE: new URL('../../node_modules/.cache/starling-lab', import.meta.url).pathname,
+  ...process.env,
+  // Programs find the same Node that runs this.
+  PATH: `${dirname(process.execPath)}:${process.env.PATH}`,
+}
+
+/** Uses the sources unless a test run selects the built program. */
+export const executable =
+  process.env.LAB_PROGRAM ?? new URL('../../src/starling.ts', import.meta.url).pathname
+
+export class AgentHost {
+  readonly name: string
+  readonly namespace: string
+  readonly address: string
+  readonly directory: string
+  readonly socket: string
+  /** The default time limit of `ask`. */
+  protected readonly callMs: number = 10_000
+
+  constructor({ name, namespace, address, directory }: HostPlace) {
+    this.name = name
+    this.namespace = namespace
+    this.address = address
+    this.directory = directory
+    this.socket = join(directory, 'starling.sock')
+  }
+
+  /** Calls the agent directly, which is faster than a command. Rejects with an ApiError. */
+  ask<Name extends keyof Calls>(
+    name: Name,
+    request: Partial<Calls[Name][0]> = {},
+    timeoutMs = this.callMs,
+  ): Promise<Calls[Name][1]> {
+    return this.withApi((api) => api.call(name, request as Calls[Name][0], timeoutMs))
+  }
+
+  async withApi<T>(use: (api: ApiClient) => Promise<T>): Promise<T> {
+    const api = await connectApi(this.socket)
+    return use(api).finally(() => api.close())
+  }
+
+  /** Runs a starling command against this agent. */
+  cli(...words: string[]): Promise<Outcome> {
+    return this.#client([], words)
+  }
+
+  /** Runs it in the host's network namespace, for commands that look at interfaces. */
+  cliInside(...words: string[]): Promise<Outcome> {
+    return this.#client(['ip', 'netns', 'exec', this.namespace], words)
+  }
+
+  ip(command: string): Promise<string> {
+    return ip(`-n ${this.namespace} ${command}`)
+  }
+
+  /** Returns its owned routes from `ip route`. */
+  routes(family: 4 | 6 = 4): Promise<ShownRoute[]> {
+    return routesIn(this.namespace, 'proto 83', family)
+  }
+
+  /** Rejects if no agent answers. */
+  async observe(): Promise<Observed & { readonly status: StatusResponse }> {
+    const [status, { routes }] = await Promise.all([this.ask('Status'), this.ask('Routes')])
+    const [kernel, address] = await Promise.all([this.routes(), addressIn(this)])
+    return { name: this.name, address, status, kernel, told: routes }
+  }
+
+  #client(wrapper: readonly string[], words: readonly string[]): Promise<Outcome> {
+    const command = [...wrapper, process.execPath, executable, ...words, '--socket', this.socket]
+    return execute(command, { variables: env })
+  }
+}

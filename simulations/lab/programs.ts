@@ -1,0 +1,60 @@
+/** Runs and ends other programs. */
+
+import { type ChildProcess, execFile } from 'node:child_process'
+import { once } from 'node:events'
+import { lacking, type Package, path, textOf } from '../../setup/machine.ts'
+
+export interface Outcome {
+  readonly exitCode: number
+  readonly stdout: string
+  readonly stderr: string
+}
+
+export interface RunOptions {
+  /** Added to the environment of this process. */
+  readonly variables?: NodeJS.ProcessEnv
+  readonly timeoutMs?: number
+  readonly cwd?: string
+}
+
+export function requirePackages(packages: readonly Package[]): void {
+  const missing = lacking(packages).map(textOf).join(', ')
+  if (missing !== '') throw new Error(`this machine lacks ${missing}: npm run setup`)
+}
+
+/** Resolves with the output. Rejects with the program's last words if it fails. */
+export async function run(command: readonly string[], options?: RunOptions): Promise<string> {
+  const { exitCode, stdout, stderr } = await execute(command, options)
+  if (exitCode === 0) return stdout
+  const complaint = (stderr.trim() || stdout.trim()).split('\n').slice(-20)
+  throw new Error(`${command.join(' ')}: exit code ${exitCode}: ${complaint.join('\n')}`)
+}
+
+/** Resolves whatever the exit code. Rejects if the program does not exist. */
+export function execute(
+  [program = '', ...words]: readonly string[],
+  { variables, timeoutMs = 300_000, cwd }: RunOptions = {},
+): Promise<Outcome> {
+  const env = { ...process.env, PATH: path, ...variables }
+  const options = { env, cwd, timeout: timeoutMs, maxBuffer: 64 * 1024 * 1024 }
+  return new Promise((resolve, reject) => {
+    execFile(program, words, options, (error, stdout, stderr) => {
+      if (error?.code === 'ENOENT') return reject(new Error(`the command ${program} is missing`))
+      const exitCode = typeof error?.code === 'number' ? error.code : error ? -1 : 0
+      resolve({ exitCode, stdout, stderr })
+    })
+  })
+}
+
+export const isRunning = (child: ChildProcess): boolean =>
+  child.exitCode === null && child.signalCode === null
+
+/** Resolves with the exit code, or null after a signal. */
+export async function ended(child: ChildProcess): Promise<number | null> {
+  if (isRunning(child)) await once(child, 'exit')
+  return child.exitCode
+}
+
+export async function end(child: ChildProcess | undefined, signal?: NodeJS.Signals): Promise<void> {
+  if (child?.kill(signal)) await ended(child)
+}
