@@ -2,6 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
+import { canCompile } from '../simulations/lab/compiler.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { ip, namespacesNamed } from '../simulations/lab/iproute.ts'
 import { now, Observer, type RouteChange } from '../simulations/lab/observer.ts'
@@ -31,6 +32,7 @@ export async function withCluster<T>(
   count: number,
   use: (cluster: Cluster) => Promise<T>,
 ): Promise<T | undefined> {
+  if (!canCompile()) return undefined
   await sweep()
   const lab = new Lab({ name: `${labName}-${process.pid}` })
   let observer: Observer | undefined
@@ -38,7 +40,6 @@ export async function withCluster<T>(
     await lab.up()
     for (let index = 0; index < count; index += 1) await lab.addHost()
     observer = await Observer.start(lab.hosts.map(({ namespace }) => namespace))
-    if (observer === undefined) return undefined
     return await use({ lab, hosts: lab.hosts, observer })
   } finally {
     // Must stop before the lab, which ends every process in its namespaces.

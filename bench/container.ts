@@ -6,6 +6,7 @@ import type { Docker } from '../simulations/chaos/docker.ts'
 import type { Host } from '../simulations/chaos/host.ts'
 import { buildImage } from '../simulations/chaos/image.ts'
 import { settle } from '../simulations/chaos/settle.ts'
+import { canCompile } from '../simulations/lab/compiler.ts'
 import { now, Observer } from '../simulations/lab/observer.ts'
 import { execute } from '../simulations/lab/programs.ts'
 import { type Benchmark, figure, type Report } from './benchmark.ts'
@@ -16,7 +17,7 @@ const image = `${name}:latest`
 const patienceMs = 60_000
 
 export const container: Benchmark = async ({ quick, say }) => {
-  const lacking = (await lackingDocker()) ?? (Observer.isAvailable ? undefined : noObserver)
+  const lacking = (await lackingDocker()) ?? (canCompile() ? undefined : noObserver)
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const hosts = quick ? 2 : 3
   const rounds = quick ? 1 : 9
@@ -106,7 +107,6 @@ async function untilFirstRoute(docker: Docker, host: Host): Promise<number> {
   await docker.run('start', host.id)
   const namespace = `/proc/${await host.pid()}/ns/net`
   const observer = await Observer.start([namespace])
-  if (!observer) throw new Error(noObserver)
   try {
     return (await firstRoute(observer, namespace)) - startedAt
   } finally {

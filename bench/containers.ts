@@ -4,6 +4,7 @@ import type { Cluster } from '../simulations/chaos/cluster.ts'
 import { Daemon } from '../simulations/chaos/daemon.ts'
 import type { Docker } from '../simulations/chaos/docker.ts'
 import { settle } from '../simulations/chaos/settle.ts'
+import { canCompile } from '../simulations/lab/compiler.ts'
 import { now, Observer } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
@@ -14,7 +15,7 @@ const patienceMs = 180_000
 const lookMs = 500
 
 export const containers: Benchmark = async ({ quick, say }) => {
-  const lacking = (await lackingDocker()) ?? (Observer.isAvailable ? undefined : noObserver)
+  const lacking = (await lackingDocker()) ?? (canCompile() ? undefined : noObserver)
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const daemon = await Daemon.start('starling-bench')
   try {
@@ -43,7 +44,6 @@ async function startAtOnce(docker: Docker, cluster: Cluster, hosts: number): Pro
   const startedMs = now() - fromMs
   const pids = await Promise.all((await cluster.hosts()).map((host) => host.pid()))
   const observer = await Observer.start(pids.map((pid) => `/proc/${pid}/ns/net`))
-  if (!observer) throw new Error(noObserver)
   let changedMs = startedMs
   const stop = observer.listen(({ protocol, at }) => {
     if (protocol === owned) changedMs = at - fromMs

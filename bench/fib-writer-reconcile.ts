@@ -1,6 +1,7 @@
 /** Measures a complete agent with 10,000 routes, without a network, when it reads an unchanged kernel again. */
 
 import { setTimeout as pause } from 'node:timers/promises'
+import { canCompile } from '../simulations/lab/compiler.ts'
 import { now, Observer } from '../simulations/lab/observer.ts'
 import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { NetlinkKernel } from '../src/adapters/netlink/kernel.ts'
@@ -47,7 +48,7 @@ export async function reconcile({
   )
   const { loop, operator } = agentOn(counted.kernel, entriesOf(routes, gateway))
   await counted.kernel.start((event) => loop.push(event))
-  const observer = await Observer.start(['-'])
+  const observer = canCompile() ? await Observer.start(['-']) : undefined
   try {
     loop.push({ type: 'started' })
     await installed(operator, routes)

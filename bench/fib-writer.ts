@@ -1,6 +1,6 @@
 /** Measures how fast 10,000 routes are added to and removed from a kernel, in turn with `ip -batch` and a C program. */
 
-import { compiled } from '../simulations/lab/compiler.ts'
+import { canCompile, compiled } from '../simulations/lab/compiler.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { inNamespace } from './namespace.ts'
 
@@ -32,7 +32,7 @@ export const fibWriter: Benchmark = async ({ quick, say }) => {
   const routes = quick ? 200 : 10_000
   const rounds = quick ? 2 : 11
   say(`${routes} routes, ${rounds} rounds each in turns`)
-  const program = compiled(new URL('./fib-writer.c', import.meta.url))
+  const program = canCompile() ? compiled(new URL('./fib-writer.c', import.meta.url)) : undefined
   const taken = await inNamespace<Taken>(script, [routes, rounds, program ?? ''].map(String))
   const figures: Figure[] = []
   for (const [verb, key] of [

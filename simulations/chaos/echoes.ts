@@ -1,11 +1,14 @@
-/** Runs the program that sends and answers echoes in one container, and reports lost ones. */
+/** Runs the program that sends and answers echoes in one container, and reports lost ones and TCP's troubles. */
 
+import { echoProgram } from '../lab/container.ts'
+import { LineProgram } from '../lab/line-program.ts'
 import type { Line, LossKind } from './judge/record.ts'
-import { LineProgram } from './line-program.ts'
 
 export interface EchoOptions {
   /** Number of the host. */
   readonly self: number
+  /** Number of the host that its TCP connection leads to. */
+  readonly next: number
   /** Namespace of the container. */
   readonly namespace: string
   /** Expects errors instead of echoes. See `probePace`. */
@@ -20,28 +23,31 @@ const probePace = { everyMs: 4_000, fullMs: 0 }
 
 export class Echoes {
   readonly #program: LineProgram
-  readonly #summed: { now: () => void }
+  readonly #summed: Promise<void>
+  #connected = ''
 
-  private constructor(program: LineProgram, summed: { now: () => void }) {
+  private constructor(program: LineProgram, summed: Promise<void>) {
     this.#program = program
     this.#summed = summed
   }
 
   /** Resolves once it answers. */
-  static async start({ self, namespace, isProbe, tell }: EchoOptions): Promise<Echoes> {
-    const { everyMs, fullMs } = isProbe ? probePace : pace
-    const summed: { now: () => void } = { now: () => undefined }
-    const words = [self, everyMs, fullMs].map(String)
-    const program = await LineProgram.start(
-      new URL('./echo.c', import.meta.url),
-      namespace,
-      words,
-      (said) => {
-        if (said[0] === 'summed') summed.now()
-        else tell(lineOf(said, self, isProbe))
-      },
-    )
-    return new Echoes(program, summed)
+  static async start(options: EchoOptions): Promise<Echoes> {
+    const { everyMs, fullMs } = options.isProbe ? probePace : pace
+    const summed = Promise.withResolvers<void>()
+    const command = [echoProgram(), 'serve', options.self, everyMs, fullMs].map(String)
+    const program = await LineProgram.startIn(options.namespace, command, (words) => {
+      if (words[0] === 'summed') summed.resolve()
+      else options.tell(lineOf(words, options))
+    })
+    return new Echoes(program, summed.promise)
+  }
+
+  /** Keeps a TCP connection between the same two addresses. Undefined if a container has none. */
+  connect(own: string | undefined, peer: string | undefined): void {
+    const ends = own && peer ? `${own} ${peer}` : ''
+    if (ends !== this.#connected) this.#program.say(ends === '' ? 'stream' : `stream ${peer}`)
+    this.#connected = ends
   }
 
   /** Starts or continues to send to this address. */
@@ -53,13 +59,10 @@ export class Echoes {
     this.#program.say(`drop ${peer}`)
   }
 
-  /** Resolves once the totals were reported. */
+  /** Asks for the totals, and resolves once the first ones were reported. */
   async sum(): Promise<void> {
-    const summed = new Promise<void>((resolve) => {
-      this.#summed.now = resolve
-    })
     this.#program.say('sum')
-    await Promise.race([summed, this.#program.ended()])
+    await Promise.race([this.#summed, this.#program.closed])
   }
 
   stop(): Promise<void> {
@@ -67,7 +70,12 @@ export class Echoes {
   }
 }
 
-function lineOf([what, ...words]: readonly string[], self: number, isProbe: boolean): Line {
+function lineOf([what, ...words]: readonly string[], { self, next, isProbe }: EchoOptions): Line {
+  if (what === 'moved') return { type: 'moved', from: self, to: next, count: Number(words[0]) }
+  if (what === 'stalled' || what === 'broken' || what === 'disordered') {
+    const [fromMs, toMs] = words.map(Number) as [number, number]
+    return { type: 'stream', from: self, to: next, kind: what, fromMs, toMs, why: words[2] ?? '-' }
+  }
   if (what === 'dropped') return { type: 'dropped', host: self, count: Number(words[0]) }
   const to = Number(words[0])
   if (what === 'total') {
@@ -85,6 +93,6 @@ function lineOf([what, ...words]: readonly string[], self: number, isProbe: bool
     firstMs: Number(first),
     lastMs: Number(last),
     count: Number(count),
-    detail,
+    detail: detail.replace('::ffff:', ''),
   }
 }

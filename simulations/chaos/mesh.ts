@@ -5,7 +5,6 @@ import type { ChaosHost } from './chaos-host.ts'
 import { Echoes } from './echoes.ts'
 import { type Line, nobody } from './judge/record.ts'
 import { LeaseBook } from './lease-book.ts'
-import { TcpStream } from './streams.ts'
 
 /** Subnets at the end of the default pool. The last unclaimed one is probed. */
 const freePrefixes = ['172.31.248.0/22', '172.31.244.0/22', '172.31.240.0/22']
@@ -13,7 +12,6 @@ const freePrefixes = ['172.31.248.0/22', '172.31.244.0/22', '172.31.240.0/22']
 interface Ends {
   readonly echoes: Echoes
   readonly probes: Echoes
-  readonly stream: TcpStream
   readonly book: LeaseBook
 }
 
@@ -47,11 +45,10 @@ export class Mesh {
     const tell = this.#tell
     await guest.create()
     await prober.create()
-    const to = this.#next(host).number
+    const options = { self, next: this.#next(host).number, tell }
     this.#ends.set(host, {
-      echoes: await Echoes.start({ self, namespace: guest.namespace, isProbe: false, tell }),
-      probes: await Echoes.start({ self, namespace: prober.namespace, isProbe: true, tell }),
-      stream: await TcpStream.start({ self, to, namespace: guest.namespace }, tell),
+      echoes: await Echoes.start({ ...options, namespace: guest.namespace, isProbe: false }),
+      probes: await Echoes.start({ ...options, namespace: prober.namespace, isProbe: true }),
       book: new LeaseBook(host, tell),
     })
     await host.hang()
@@ -71,8 +68,8 @@ export class Mesh {
         sender?.towards(other.number, other.guest.address)
       }
     }
-    for (const [from, { stream }] of this.#ends) {
-      stream.between(from.guest.address, this.#next(from).guest.address)
+    for (const [from, { echoes }] of this.#ends) {
+      echoes.connect(from.guest.address, this.#next(from).guest.address)
     }
   }
 
@@ -95,9 +92,9 @@ export class Mesh {
 
   async stop(): Promise<void> {
     this.#isOver = true
-    for (const { echoes, probes, stream, book } of this.#ends.values()) {
+    for (const { echoes, probes, book } of this.#ends.values()) {
       await book.stop()
-      await Promise.all([echoes.stop(), probes.stop(), stream.stop()])
+      await Promise.all([echoes.stop(), probes.stop()])
     }
     this.#ends.clear()
   }

@@ -7,6 +7,7 @@
  * hardware (checksums, segments): PACKET_VNET_HDR, packet(7). Ends with its standard input.
  */
 #define _GNU_SOURCE
+#include <err.h>
 #include <errno.h>
 #include <linux/if_packet.h>
 #include <linux/virtio_net.h>
@@ -36,11 +37,6 @@ struct frame {
 static struct frame heap[WAITING_MAX];
 static size_t waiting;
 
-static void fail(const char *what) {
-    fprintf(stderr, "relay: %s: %s\n", what, strerror(errno));
-    exit(1);
-}
-
 static double now(void) {
     struct timespec time;
     clock_gettime(CLOCK_MONOTONIC, &time);
@@ -52,12 +48,12 @@ static int opened(const char *name) {
     struct sockaddr_ll address = {.sll_family = AF_PACKET, .sll_protocol = htons(ETH_P_ALL),
                                   .sll_ifindex = (int)if_nametoindex(name)};
     struct packet_mreq all = {.mr_ifindex = address.sll_ifindex, .mr_type = PACKET_MR_PROMISC};
-    if (made < 0 || address.sll_ifindex == 0) fail(name);
-    if (setsockopt(made, SOL_PACKET, PACKET_VNET_HDR, &on, sizeof on) < 0) fail("PACKET_VNET_HDR");
-    if (setsockopt(made, SOL_PACKET, PACKET_IGNORE_OUTGOING, &on, sizeof on) < 0) fail("PACKET_IGNORE_OUTGOING");
-    if (setsockopt(made, SOL_SOCKET, SO_RCVBUFFORCE, &bytes, sizeof bytes) < 0) fail("SO_RCVBUFFORCE");
-    if (bind(made, (struct sockaddr *)&address, sizeof address) < 0) fail("bind");
-    if (setsockopt(made, SOL_PACKET, PACKET_ADD_MEMBERSHIP, &all, sizeof all) < 0) fail("promiscuous");
+    if (made < 0 || address.sll_ifindex == 0) err(1, "%s", name);
+    if (setsockopt(made, SOL_PACKET, PACKET_VNET_HDR, &on, sizeof on) < 0) err(1, "PACKET_VNET_HDR");
+    if (setsockopt(made, SOL_PACKET, PACKET_IGNORE_OUTGOING, &on, sizeof on) < 0) err(1, "PACKET_IGNORE_OUTGOING");
+    if (setsockopt(made, SOL_SOCKET, SO_RCVBUFFORCE, &bytes, sizeof bytes) < 0) err(1, "SO_RCVBUFFORCE");
+    if (bind(made, (struct sockaddr *)&address, sizeof address) < 0) err(1, "bind");
+    if (setsockopt(made, SOL_PACKET, PACKET_ADD_MEMBERSHIP, &all, sizeof all) < 0) err(1, "promiscuous");
     return made;
 }
 
@@ -98,12 +94,12 @@ int main(int count, char **words) {
     while (!watched[0].revents) {
         double wait = waiting > 0 ? heap[0].due - now() : 1000;
         struct timespec timeout = {(time_t)(wait > 0 ? wait / 1e3 : 0), (long)(wait > 0 ? (long)(wait * 1e6) % 1000000000L : 0)};
-        if (ppoll(watched, 3, &timeout, NULL) < 0 && errno != EINTR) fail("poll");
+        if (ppoll(watched, 3, &timeout, NULL) < 0 && errno != EINTR) err(1, "poll");
         for (int at = 1; at <= 2; at++) {
             ssize_t length;
             while (waiting < WAITING_MAX && (length = recv(watched[at].fd, bytes, sizeof bytes, 0)) > 0) {
                 struct frame frame = {now() + least + spread * drand48(), watched[3 - at].fd, (size_t)length, malloc((size_t)length)};
-                if (frame.bytes == NULL) fail("malloc");
+                if (frame.bytes == NULL) err(1, "malloc");
                 memcpy(frame.bytes, bytes, frame.length);
                 push(frame);
             }

@@ -146,7 +146,6 @@ export class Site {
   async attach(host: ChaosHost): Promise<void> {
     await host.attach()
     const observer = await Observer.start([host.namespace])
-    if (!observer) throw new Error('no C compiler: npm run setup')
     const routes = new Set((await host.routes()).map(({ dst, metric = 0 }) => `${dst} ${metric}`))
     this.#routes.set(host, routes)
     observer.listen(({ at, protocol, type, destination, metric }) => {

@@ -3,9 +3,9 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { compileNative } from '../../packaging/native.ts'
-import { isThere, lacking, textOf } from '../../setup/machine.ts'
+import { lacking, textOf } from '../../setup/machine.ts'
 import { type CniResult, CniRuntime } from './cni-runtime.ts'
-import { Container } from './container.ts'
+import type { Container } from './container.ts'
 import type { LabHost } from './host.ts'
 import { addNamespace } from './iproute.ts'
 import type { Screen } from './screen.ts'
@@ -23,12 +23,11 @@ const project = join(import.meta.dirname, '../..')
 export async function chooseAttachments(screen: Screen): Promise<Attachments> {
   const missing = lacking(['containernetworking-plugins'])
   const program = join(project, 'dist/native', `linux-${process.arch}`, 'starling-ipam')
-  const canCompile = existsSync(program) || isThere('cc')
-  if (missing.length === 0 && canCompile) {
+  if (missing.length === 0) {
     if (!existsSync(program)) await compileNative(project, join(project, 'dist/native'))
     return new ByPlugin(screen)
   }
-  const packages = [...missing.map(textOf), ...(canCompile ? [] : ['gcc (cc)'])].join(', ')
+  const packages = missing.map(textOf).join(', ')
   screen.title(`Without CNI's plugins, which ${packages} would bring (npm run setup), by the API:`)
   return new ByApi(screen)
 }
@@ -50,11 +49,7 @@ class ByPlugin implements Attachments {
     this.#results.set(id, result)
     const [address = ''] = result.ips.map((each) => each.address)
     this.#screen.good(`CNI ADD ${id}: bridge and starling-ipam gave it ${address} on ${host.name}`)
-    const [plain = ''] = address.split('/')
-    const container = new Container(`${host.name}/${id}`, namespace, plain)
-    await container.start()
-    host.containers.push(container)
-    return container
+    return host.joinContainer(id, address)
   }
 
   async detach(host: LabHost, id: string): Promise<void> {

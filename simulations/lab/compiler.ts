@@ -1,22 +1,27 @@
 /** Compiles C programs for benchmarks and simulations. */
 
-import { spawnSync } from 'node:child_process'
-import { mkdirSync, statSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { mkdirSync, renameSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { lacking } from '../../setup/machine.ts'
+import { requirePackages } from './programs.ts'
 
 const directory = new URL('../../node_modules/.cache/starling-programs', import.meta.url).pathname
 
-/** Returns the program's path, or undefined without a compiler. Throws if compilation fails. */
-export function compiled(url: URL): string | undefined {
-  const source = fileURLToPath(url)
-  const program = join(directory, basename(source, '.c'))
-  if (changedAt(program) > changedAt(source)) return program
-  const compiler = ['cc', 'gcc'].find((command) => spawnSync(command, ['--version']).status === 0)
-  if (compiler === undefined) return undefined
+export const canCompile = (): boolean => lacking(['gcc', 'libc6-dev']).length === 0
+
+/** Returns the path of the program, which is named after the first source. Throws if it cannot be compiled. */
+export function compiled(...urls: readonly URL[]): string {
+  const sources = urls.map((url) => fileURLToPath(url))
+  const program = join(directory, basename(sources[0] ?? '', '.c'))
+  if (sources.every((source) => changedAt(program) > changedAt(source))) return program
+  requirePackages(['gcc', 'libc6-dev'])
   mkdirSync(directory, { recursive: true })
-  const { status, stderr } = spawnSync(compiler, ['-O2', '-o', program, source])
-  if (status !== 0) throw new Error(`${compiler} ${source}: ${stderr}`)
+  // Another test may run the program meanwhile, and must not find half of it.
+  const draft = `${program}.${process.pid}`
+  execFileSync('cc', ['-O2', '-o', draft, ...sources.filter((source) => source.endsWith('.c'))])
+  renameSync(draft, program)
   return program
 }
 

@@ -1,17 +1,25 @@
-/** A container of the lab: a network namespace with a process that sends and answers echoes. */
+/** A container of the lab: a network namespace that sends and answers echoes. */
 
-import { type ChildProcess, spawn } from 'node:child_process'
-import { once } from 'node:events'
-import type { EchoAnswer, EchoRequest, PingResult } from './echo-message.ts'
+import { median } from '../statistics.ts'
+import { compiled } from './compiler.ts'
+import { LineProgram } from './line-program.ts'
 
-const script = new URL('./echo.ts', import.meta.url).pathname
+export interface PingResult {
+  readonly sent: number
+  readonly received: number
+  /** Median round trip in ms. Undefined if there was no answer. */
+  readonly medianMs: number | undefined
+}
+
+/** Returns the program's path. echo.c describes its use. */
+export const echoProgram = (): string =>
+  compiled(...['echo.c', 'stream.c', 'echo.h'].map((name) => new URL(name, import.meta.url)))
 
 export class Container {
   readonly name: string
   readonly namespace: string
   readonly address: string
-  #process: ChildProcess | undefined
-  #nextId = 1
+  #server: LineProgram | undefined
 
   constructor(name: string, namespace: string, address: string) {
     this.name = name
@@ -20,54 +28,49 @@ export class Container {
   }
 
   async start(): Promise<void> {
-    const words = ['netns', 'exec', this.namespace, process.execPath, script]
-    this.#process = spawn('ip', words, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
-    await once(this.#process, 'message')
+    this.#server = await LineProgram.startIn(this.namespace, [
+      echoProgram(),
+      'serve',
+      '0',
+      '0',
+      '0',
+    ])
   }
 
   /** Sends `count` echoes at an interval of `intervalMs` and waits up to 1 s for the last answer. */
-  ping(to: Container | string, count = 3, intervalMs = 20): Promise<PingResult> {
-    return this.#ask({ type: 'ping', to: addressOf(to), count, intervalMs })
+  async ping(to: Container | string, count = 3, intervalMs = 20): Promise<PingResult> {
+    return (await this.#send(to, count, intervalMs)).result()
   }
 
   /** Keeps sending until the returned function is called. */
   async stream(to: Container | string, intervalMs = 20): Promise<() => Promise<PingResult>> {
-    const id = this.#nextId
-    const result = this.#ask({ type: 'ping', to: addressOf(to), count: 1_000_000, intervalMs })
+    const { program, result } = await this.#send(to, 1_000_000, intervalMs)
     return () => {
-      this.#process?.send({ id, type: 'stop' } satisfies EchoRequest)
-      return result
+      program.say('drop 0')
+      return result()
     }
   }
 
   async stop(): Promise<void> {
-    const running = this.#process
-    if (!running || running.exitCode !== null || running.signalCode !== null) return
-    const exited = once(running, 'exit')
-    running.kill('SIGKILL')
-    await exited
+    await this.#server?.stop()
   }
 
-  #ask(request: {
-    type: 'ping'
-    to: string
-    count: number
-    intervalMs: number
-  }): Promise<PingResult> {
-    const id = this.#nextId
-    this.#nextId += 1
-    const running = this.#process
-    return new Promise((resolve, reject) => {
-      if (!running) return reject(new Error(`${this.name} is not started`))
-      const answered = (answer: EchoAnswer) => {
-        if (answer.id !== id) return
-        running.off('message', answered)
-        resolve(answer.result)
-      }
-      running.on('message', answered)
-      running.send({ id, ...request } satisfies EchoRequest)
+  /** Starts a process with a port of its own, so that firewalls see a new flow. */
+  async #send(to: Container | string, count: number, intervalMs: number) {
+    const address = typeof to === 'string' ? to : to.address
+    const command = [echoProgram(), 'ping', address, `${intervalMs}`, `${count}`]
+    const tripsMs = new Map<string | undefined, number>()
+    let sent = 0
+    const program = await LineProgram.startIn(this.namespace, command, ([what, number, value]) => {
+      if (what === 'answer') tripsMs.set(number, Number(value))
+      if (what === 'total') sent = Number(value)
     })
+    const result = async (): Promise<PingResult> => {
+      await program.closed
+      if (sent === 0) throw new Error(`the echoes from ${this.name} to ${address} were cut short`)
+      const medianMs = tripsMs.size > 0 ? median([...tripsMs.values()]) : undefined
+      return { sent, received: tripsMs.size, medianMs }
+    }
+    return { program, result }
   }
 }
-
-const addressOf = (to: Container | string): string => (typeof to === 'string' ? to : to.address)

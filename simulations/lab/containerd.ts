@@ -6,9 +6,8 @@ import { join } from 'node:path'
 import { path } from '../../setup/machine.ts'
 import { copyPrograms } from '../chaos/image.ts'
 import { removeRemains } from '../chaos/remains.ts'
-import { Container } from './container.ts'
+import type { Container } from './container.ts'
 import type { LabHost } from './host.ts'
-import { ip } from './iproute.ts'
 import { end, run } from './programs.ts'
 
 /** CRI needs a plugin for the loopback interface. */
@@ -133,12 +132,7 @@ export class LabContainerd {
 
   /** Joins the network namespace of a container. */
   async join(id: string, address: string): Promise<Container> {
-    const namespace = `${this.#host.namespace}-${id}`
-    await ip(`netns attach ${namespace} ${await this.pidOf(id)}`)
-    const container = new Container(`${this.#host.name}/${id}`, namespace, address)
-    await container.start()
-    this.#host.containers.push(container)
-    return container
+    return this.#host.joinContainer(id, address, await this.pidOf(id))
   }
 
   /** Ends containerd and removes everything, including the host's namespace. */

@@ -13,6 +13,7 @@ import type { Container } from './container.ts'
 import { Forward } from './forward.ts'
 import type { LabHost, LogLine } from './host.ts'
 import { ip, requireLabMachine } from './iproute.ts'
+import { requirePackages } from './programs.ts'
 import { RouteMonitor } from './route-monitor.ts'
 import { Screen } from './screen.ts'
 import { Lab } from './topology.ts'
@@ -33,6 +34,7 @@ await runCommand(main)
 
 async function main(): Promise<number | 'stay'> {
   requireLabMachine()
+  requirePackages(['gcc', 'libc6-dev'])
   await lab.up()
   // Builds the page from the present sources.
   if (options.ui) await buildPage(join(import.meta.dirname, '../..'))

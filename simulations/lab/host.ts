@@ -127,14 +127,20 @@ export class LabHost extends AgentHost {
   async addContainer(address: string, gateway: string): Promise<Container> {
     const name = `c${this.containers.length + 1}`
     const namespace = `${this.namespace}-${name}`
-    const [plain] = address.split('/')
     await addNamespace(namespace)
     await ip(`-n ${this.namespace} link add v-${name} type veth peer name eth0 netns ${namespace}`)
     await ip(`-n ${this.namespace} link set v-${name} master starling0 up`)
     await ip(`-n ${namespace} link set eth0 up`)
     await ip(`-n ${namespace} addr add ${address} dev eth0`)
     await ip(`-n ${namespace} route add default via ${gateway}`)
-    const container = new Container(`${this.name}/${name}`, namespace, plain ?? '')
+    return this.joinContainer(name, address)
+  }
+
+  /** Answers echoes in a container's namespace. `pid`: a process in it, if the namespace has no name yet. */
+  async joinContainer(name: string, address: string, pid?: number): Promise<Container> {
+    const namespace = `${this.namespace}-${name}`
+    if (pid !== undefined) await ip(`netns attach ${namespace} ${pid}`)
+    const container = new Container(`${this.name}/${name}`, namespace, address.replace(/\/.*/, ''))
     await container.start()
     this.containers.push(container)
     return container

@@ -12,6 +12,7 @@
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
+#include <err.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/netlink.h>
@@ -30,26 +31,21 @@
 /* Lines wait so long for quiet, in ms. */
 #define QUIET_MS 5
 
-static void fail(const char *what) {
-    fprintf(stderr, "observer: %s: %s\n", what, strerror(errno));
-    exit(1);
-}
-
 static int watch(const char *name) {
     if (strcmp(name, "-") != 0) {
         char path[256];
         snprintf(path, sizeof path, name[0] == '/' ? "%s" : "/run/netns/%s", name);
         int namespace = open(path, O_RDONLY | O_CLOEXEC);
-        if (namespace < 0 || setns(namespace, CLONE_NEWNET) < 0) fail(path);
+        if (namespace < 0 || setns(namespace, CLONE_NEWNET) < 0) err(1, "%s", path);
         close(namespace);
     }
     /* A socket stays in the namespace that it was made in. */
     int watcher = socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, NETLINK_ROUTE);
     struct sockaddr_nl address = {.nl_family = AF_NETLINK, .nl_groups = RTMGRP_IPV4_ROUTE};
     int bytes = RECEIVE_BYTES;
-    if (watcher < 0) fail("socket");
-    if (setsockopt(watcher, SOL_SOCKET, SO_RCVBUFFORCE, &bytes, sizeof bytes) < 0) fail("SO_RCVBUFFORCE");
-    if (bind(watcher, (struct sockaddr *)&address, sizeof address) < 0) fail("bind");
+    if (watcher < 0) err(1, "socket");
+    if (setsockopt(watcher, SOL_SOCKET, SO_RCVBUFFORCE, &bytes, sizeof bytes) < 0) err(1, "SO_RCVBUFFORCE");
+    if (bind(watcher, (struct sockaddr *)&address, sizeof address) < 0) err(1, "bind");
     return watcher;
 }
 
@@ -81,7 +77,7 @@ static void drain(int watcher, int index) {
     for (;;) {
         ssize_t length = recv(watcher, buffer, sizeof buffer, 0);
         if (length < 0 && errno == EAGAIN) return;
-        if (length < 0) fail("recv");
+        if (length < 0) err(1, "recv");
         long long at = now();
         struct nlmsghdr *message = (struct nlmsghdr *)buffer;
         for (; NLMSG_OK(message, (size_t)length); message = NLMSG_NEXT(message, length)) print(index, message, at);
@@ -108,7 +104,7 @@ int main(int count, char **words) {
     int waiting = 0;
     for (;;) {
         int ready = poll(watchers, namespaces + 1, waiting ? QUIET_MS : -1);
-        if (ready < 0 && errno != EINTR) fail("poll");
+        if (ready < 0 && errno != EINTR) err(1, "poll");
         if (ready == 0) {
             fflush(stdout);
             waiting = 0;

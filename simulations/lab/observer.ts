@@ -1,9 +1,7 @@
 /** Observes the route tables of namespaces with a separate program. */
 
-import { type ChildProcess, spawn } from 'node:child_process'
-import { once } from 'node:events'
-import { createInterface } from 'node:readline'
 import { compiled } from './compiler.ts'
+import { LineProgram } from './line-program.ts'
 
 export interface RouteChange {
   /** Index of the namespace in the observed list. */
@@ -20,31 +18,14 @@ export interface RouteChange {
 export const now = (): number => Number(process.hrtime.bigint()) / 1e6
 
 export class Observer {
-  readonly #child: ChildProcess
+  #program: LineProgram | undefined
   readonly #listeners = new Set<(change: RouteChange) => void>()
 
-  private constructor(child: ChildProcess) {
-    this.#child = child
-  }
-
-  /** True if its program can be compiled here. */
-  static get isAvailable(): boolean {
-    return program() !== undefined
-  }
-
-  /** Resolves once it observes. Undefined if its program cannot be compiled. */
-  static async start(namespaces: readonly string[]): Promise<Observer | undefined> {
-    const path = program()
-    if (path === undefined) return undefined
-    const child = spawn(path, namespaces, { stdio: ['pipe', 'pipe', 'inherit'] })
-    const observer = new Observer(child)
-    await new Promise<void>((resolve, reject) => {
-      child.once('exit', (code) => reject(new Error(`the observer ended: ${code}`)))
-      createInterface({ input: child.stdout }).on('line', (line) => {
-        if (line === 'ready') resolve()
-        else observer.#read(line)
-      })
-    })
+  /** Resolves once it observes. */
+  static async start(namespaces: readonly string[]): Promise<Observer> {
+    const observer = new Observer()
+    const command = [compiled(new URL('./observer.c', import.meta.url)), ...namespaces]
+    observer.#program = await LineProgram.start(command, (words) => observer.#read(words))
     return observer
   }
 
@@ -55,14 +36,11 @@ export class Observer {
   }
 
   async stop(): Promise<void> {
-    if (this.#child.exitCode !== null || this.#child.signalCode !== null) return
-    const ended = once(this.#child, 'exit')
-    this.#child.stdin?.end()
-    await ended
+    await this.#program?.stop()
   }
 
-  #read(line: string): void {
-    const [place, sign, destination = '', metric, protocol, nanoseconds] = line.split(' ')
+  #read(words: readonly string[]): void {
+    const [place, sign, destination = '', metric, protocol, nanoseconds] = words
     const change: RouteChange = {
       place: Number(place),
       type: sign === '+' ? 'added' : 'removed',
@@ -74,5 +52,3 @@ export class Observer {
     for (const listener of this.#listeners) listener(change)
   }
 }
-
-const program = (): string | undefined => compiled(new URL('./observer.c', import.meta.url))

@@ -1,11 +1,12 @@
 /** Faults of the network between hosts: connectivity, losses, and links without a carrier. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { compiled } from '../../lab/compiler.ts'
 import { ip } from '../../lab/iproute.ts'
+import { LineProgram } from '../../lab/line-program.ts'
 import { repeat } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import { addCounters } from '../counters.ts'
-import { LineProgram } from '../line-program.ts'
 import { isApart } from '../plan/ring.ts'
 import type { Site } from '../site.ts'
 import type { Mend, Play } from './fault.ts'
@@ -68,14 +69,11 @@ export const delay: Play = async ({ site, fault, host }) => {
   await inside(`link add ${near} type veth peer name ${far}`)
   await inside(`link set ${near} up`)
   let passed = 0
-  const relay = await LineProgram.start(
-    new URL('../relay.c', import.meta.url),
-    site.daemonNamespace,
-    [port, near, ...delayMs.map(String)],
-    ([count]) => {
-      passed = Number(count)
-    },
-  )
+  const program = compiled(new URL('../relay.c', import.meta.url))
+  const command = [program, port, near, ...delayMs.map(String)]
+  const relay = await LineProgram.startIn(site.daemonNamespace, command, ([count]) => {
+    passed = Number(count)
+  })
   await inside(`link set ${port} nomaster`)
   await inside(`link set ${far} master ${await site.switchName()} up`)
   return async () => {

@@ -3,12 +3,15 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { addCounters } from '../../../simulations/chaos/counters.ts'
 import { Echoes } from '../../../simulations/chaos/echoes.ts'
 import type { Line } from '../../../simulations/chaos/judge/record.ts'
-import { LineProgram } from '../../../simulations/chaos/line-program.ts'
-import { TcpStream } from '../../../simulations/chaos/streams.ts'
-import { ip, requireLabMachine } from '../../../simulations/lab/iproute.ts'
+import { compiled } from '../../../simulations/lab/compiler.ts'
+import { Container } from '../../../simulations/lab/container.ts'
+import { ip, requireLabMachine, runIn } from '../../../simulations/lab/iproute.ts'
+import { LineProgram } from '../../../simulations/lab/line-program.ts'
 import { now } from '../../../simulations/lab/observer.ts'
+import { until } from '../../../simulations/lab/poll.ts'
 
 const [here, there] = ['starling-programs-a', 'starling-programs-b'] as const
 const [own, peer] = ['10.9.0.1', '10.9.0.2'] as const
@@ -40,7 +43,7 @@ describe('between two containers', () => {
   const echoing = () =>
     Promise.all(
       [here, there].map((namespace, self) =>
-        Echoes.start({ self, namespace, isProbe: false, tell }),
+        Echoes.start({ self, next: 1 - self, namespace, isProbe: false, tell }),
       ),
     )
 
@@ -62,20 +65,14 @@ describe('between two containers', () => {
 
   it('the effects of a cut are reported: lost echoes, and a connection that stopped and continued', async () => {
     const echoes = await echoing()
-    const streams = await Promise.all(
-      [here, there].map((namespace, self) =>
-        TcpStream.start({ self, to: 1 - self, namespace }, tell),
-      ),
-    )
     echoes[0]?.towards(1, peer)
-    streams[0]?.between(own, peer)
+    echoes[0]?.connect(own, peer)
     await sleep(1_000)
     await ip(`-n ${there} link set eth0 down`)
     await sleep(cutMs)
     await ip(`-n ${there} link set eth0 up`)
     await sleep(2_000)
     await ended(echoes)
-    for (const stream of streams) await stream.stop()
     const { sent, good, lost } = counts()
     assert.ok(sent > 40 && good > 0 && lost.length > 0, JSON.stringify(lines))
     assert.equal(
@@ -92,6 +89,50 @@ describe('between two containers', () => {
     assert.ok((moved[0] ?? 0) > 20, `${moved}`)
   })
 
+  it('a ping counts its answers in both families, and none of a container that has stopped', async (t) => {
+    await ip(`-n ${here} address add fd00:9::1/64 dev eth0 nodad`)
+    await ip(`-n ${there} address add fd00:9::2/64 dev eth0 nodad`)
+    const [from, to] = [new Container('a', here, own), new Container('b', there, peer)]
+    await to.start()
+    t.after(() => to.stop())
+    for (const address of [peer, 'fd00:9::2']) {
+      await until(`${address} answers`, async () => (await from.ping(address, 5)).received === 5)
+    }
+    await to.stop()
+    assert.deepEqual(await from.ping(to, 2), { sent: 2, received: 0, medianMs: undefined })
+  })
+
+  it('errors, wrong responders and changed sources are told apart', async (t) => {
+    const [refusing, translated] = ['10.9.0.3', '10.9.0.4']
+    await ip(`-n ${there} address add ${refusing}/24 dev eth0`)
+    await ip(`-n ${here} address add ${translated}/24 dev eth0`)
+    await addCounters(there, { table: 'ip t', hook: 'input priority 0' }, [
+      `ip daddr ${refusing} reject`,
+    ])
+    const nat = `type nat hook postrouting priority 100; snat to ${translated};`
+    await runIn(here, 'nft', `table ip t { chain c { ${nat} }; }`)
+    const echoes = await echoing()
+    t.after(() => Promise.all(echoes.map((each) => each.stop())))
+    for (const [index, address] of [peer, peer, refusing].entries())
+      echoes[0]?.towards(index + 1, address)
+    const wanted = [
+      `1 source-changed ${translated}`,
+      '2 wrong-responder 1',
+      '3 unreachable ECONNREFUSED',
+    ]
+    const seen = () =>
+      lines.flatMap((line) =>
+        line.type === 'lost' ? `${line.to} ${line.kind} ${line.detail}` : [],
+      )
+    await until(
+      () => `${wanted} among ${seen()}`,
+      async () => {
+        await echoes[0]?.sum()
+        return wanted.every((each) => seen().includes(each))
+      },
+    )
+  })
+
   it('the relay delays frames, and all of them arrive once the neighbour is known', async () => {
     // Adds another namespace behind the first one, with the relay in between.
     await ip(`-n ${here} link add near type veth peer name eth1`)
@@ -100,10 +141,10 @@ describe('between two containers', () => {
     await ip(`-n ${here} address add ${own}/24 dev eth1`)
     await ip(`-n ${here} link set eth1 up`)
     let passed = ''
-    const relay = await LineProgram.start(
-      new URL('../../../simulations/chaos/relay.c', import.meta.url),
+    const program = compiled(new URL('../../../simulations/chaos/relay.c', import.meta.url))
+    const relay = await LineProgram.startIn(
       here,
-      ['eth0', 'near', '60', '80'],
+      [program, 'eth0', 'near', '60', '80'],
       ([count = '']) => {
         passed = count
       },

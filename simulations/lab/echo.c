@@ -1,13 +1,15 @@
 /*
- * A container's part of the mesh of echoes: answers those of others, sends its own, and says which were not answered
- * as they should be.
+ * The echo program of all test rigs. It runs in a container's network namespace, with IPv4 and IPv6.
  *
- *     echo SELF INTERVAL_MS FULL_MS       (in the container's network namespace)
+ *     echo serve SELF INTERVAL_MS FULL_MS     answers echoes, and sends its own to the peers that it is given
+ *     echo ping ADDRESS INTERVAL_MS COUNT     sends to this address as peer 0, then prints the totals and ends
  *
- * SELF is the number of this container. FULL_MS: between two echoes to a peer that fill a frame; 0: none does. Standard input, a line each:
+ * SELF is the number of this container. FULL_MS: between two echoes to a peer that fill a frame; 0: none does.
+ * Standard input, a line each:
  *
  *     to PEER ADDRESS             echoes to this container from now on
  *     drop PEER                   no more
+ *     stream [ADDRESS]            a TCP connection to this container from now on, or none
  *     sum                         asks for the totals
  *
  * Standard output, a line each; times are milliseconds of CLOCK_MONOTONIC, which process.hrtime reads, at which echoes
@@ -18,26 +20,21 @@
  *     total PEER SENT GOOD WORST               WORST: the longest round trip, in ms
  *     dropped COUNT                            answers that this program was too slow for, no fault of the network
  *     summed
+ *     answer NUMBER MS                         of ping: the round trip of each answer, also after NAT
+ *     stalled FROM TO                          what TCP sent at FROM was answered at TO, more than a second later
+ *     broken FROM TO WHY                       the connection ended at TO; its oldest unanswered number is of FROM
+ *     disordered FROM TO                       other numbers came back by TCP than were sent
+ *     moved COUNT                              numbers that came back by TCP, as the last line
  *
  * KIND is silence, unreachable (DETAIL: the error), wrong-responder (DETAIL: who it says it is), source-changed (DETAIL:
  * the address that the peer saw) or late; the same with "full-" before it for the echoes that fill an Ethernet frame and
  * may not be fragmented. Ends with its standard input.
  */
-#define _GNU_SOURCE
-#include <arpa/inet.h>
-#include <errno.h>
+#include "echo.h"
 #include <linux/errqueue.h>
-#include <netinet/in.h>
-#include <poll.h>
-#include <stdarg.h>
-#include <stdbool.h>
-#include <stdint.h>
-#include <stdio.h>
+#include <netdb.h>
 #include <stdlib.h>
-#include <string.h>
-#include <sys/socket.h>
 #include <time.h>
-#include <unistd.h>
 
 /* The echo service's, RFC 862. */
 #define PORT 7
@@ -58,8 +55,8 @@ struct message {
     uint32_t number;
     /* These belong to the answer. */
     uint16_t responder, is_full;
-    uint32_t seen_from;
-} __attribute__((packed));
+    struct in6_addr seen_from;
+};
 
 struct echo {
     uint32_t number;
@@ -70,7 +67,7 @@ struct echo {
 struct run {
     double first, last;
     unsigned count;
-    char detail[32];
+    char detail[INET6_ADDRSTRLEN];
 };
 
 /* One stream of echoes: the small ones of a peer, or its full ones. */
@@ -86,7 +83,7 @@ struct stream {
 
 struct peer {
     bool is_there;
-    struct sockaddr_in address;
+    struct sockaddr_in6 address;
     struct stream small, full;
 };
 
@@ -94,15 +91,12 @@ static const uint32_t magic = 0x73746172;
 static struct peer peers[PEERS_MAX];
 static unsigned self;
 static double interval, full_interval;
-static int client;
-static uint32_t dropped, own_address;
+/* How many echoes ping sends; 0 while serving. */
+static unsigned ping_count;
+static struct in6_addr own_address;
+struct pollfd watched[WATCHED];
 
-static void fail(const char *what) {
-    fprintf(stderr, "echo: %s: %s\n", what, strerror(errno));
-    exit(1);
-}
-
-static double now(void) {
+double now(void) {
     struct timespec time;
     clock_gettime(CLOCK_MONOTONIC, &time);
     return (double)time.tv_sec * 1e3 + (double)time.tv_nsec / 1e6;
@@ -152,31 +146,38 @@ static struct echo *waiting(struct stream *stream, uint32_t number) {
 static void send_echo(unsigned number, struct stream *stream, double time) {
     struct peer *peer = &peers[number];
     char bytes[FULL_BYTES] = {0};
-    struct message message = {magic, (uint16_t)self, (uint16_t)number, ++stream->number, 0, stream->is_full, 0};
+    struct message message = {magic, (uint16_t)self, (uint16_t)number, ++stream->number, 0, stream->is_full, in6addr_any};
     memcpy(bytes, &message, sizeof message);
     struct echo *echo = &stream->waiting[message.number % WAITING_MAX];
     if (echo->waits) bad(number, stream, SILENCE, echo->sent_at, "-");
     *echo = (struct echo){message.number, true, time};
     stream->sent += 1;
+    if (stream->sent == ping_count) peer->is_there = false;
     size_t length = stream->is_full ? FULL_BYTES : sizeof message;
     /* The error of an earlier echo, to any peer, makes the next call fail without sending. */
     for (int tries = 0; tries < 3; tries++) {
-        if (sendto(client, bytes, length, MSG_DONTWAIT, (struct sockaddr *)&peer->address, sizeof peer->address) >= 0) return;
+        if (sendto(watched[CLIENT].fd, bytes, length, 0, (struct sockaddr *)&peer->address, sizeof peer->address) >= 0) return;
     }
     echo->waits = false;
     bad(number, stream, UNREACHABLE, time, strerrorname_np(errno));
 }
 
 /* Returns the source address of packets to this peer. */
-static uint32_t address_towards(const struct sockaddr_in *peer) {
-    int probe = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-    struct sockaddr_in mine = {0};
+static struct in6_addr address_towards(const struct sockaddr_in6 *peer) {
+    int probe = socket(AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    struct sockaddr_in6 mine = {0};
     socklen_t length = sizeof mine;
     if (connect(probe, (const struct sockaddr *)peer, sizeof *peer) == 0) {
         getsockname(probe, (struct sockaddr *)&mine, &length);
     }
     close(probe);
-    return mine.sin_addr.s_addr;
+    return mine.sin6_addr;
+}
+
+static bool is_own(const struct in6_addr *seen, const struct peer *peer) {
+    if (IN6_ARE_ADDR_EQUAL(seen, &own_address)) return true;
+    struct in6_addr present = address_towards(&peer->address);
+    return IN6_ARE_ADDR_EQUAL(seen, &present);
 }
 
 static void answered(const struct message *message, double time) {
@@ -187,7 +188,8 @@ static void answered(const struct message *message, double time) {
     struct echo *echo = waiting(stream, message->number);
     if (echo == NULL) return;
     double took = time - echo->sent_at;
-    char detail[32];
+    char detail[INET6_ADDRSTRLEN];
+    if (ping_count > 0) printf("answer %u %.4f\n", message->number, took);
     if (!echo->waits || took >= ANSWER_MS) {
         /* Silence is told of each that is late, before it came or now. */
         if (echo->waits) bad(from, stream, SILENCE, echo->sent_at, "-");
@@ -195,9 +197,9 @@ static void answered(const struct message *message, double time) {
     } else if (message->responder != from) {
         snprintf(detail, sizeof detail, "%u", message->responder);
         bad(from, stream, WRONG_RESPONDER, echo->sent_at, detail);
-    } else if (message->seen_from != own_address && message->seen_from != address_towards(&peers[from].address)) {
-        struct in_addr seen = {message->seen_from};
-        bad(from, stream, SOURCE_CHANGED, echo->sent_at, inet_ntoa(seen));
+    } else if (!is_own(&message->seen_from, &peers[from])) {
+        inet_ntop(AF_INET6, &message->seen_from, detail, sizeof detail);
+        bad(from, stream, SOURCE_CHANGED, echo->sent_at, detail);
     } else {
         stream->good += 1;
         if (took > stream->worst) stream->worst = took;
@@ -205,91 +207,66 @@ static void answered(const struct message *message, double time) {
     echo->waits = false;
 }
 
-static ssize_t receive(int socket, void *bytes, size_t length, int flags, struct msghdr *header, void *control,
-                       size_t control_length, struct sockaddr_in *from) {
-    static struct iovec vector;
-    vector = (struct iovec){bytes, length};
-    *header = (struct msghdr){.msg_name = from, .msg_namelen = sizeof *from, .msg_iov = &vector, .msg_iovlen = 1,
-                              .msg_control = control, .msg_controllen = control_length};
-    return recvmsg(socket, header, flags | MSG_DONTWAIT);
-}
-
-static void note_overflow(struct msghdr *header, uint32_t *known) {
-    for (struct cmsghdr *each = CMSG_FIRSTHDR(header); each != NULL; each = CMSG_NXTHDR(header, each)) {
-        if (each->cmsg_level == SOL_SOCKET && each->cmsg_type == SO_RXQ_OVFL) memcpy(known, CMSG_DATA(each), sizeof *known);
-    }
-}
-
-/* A socket, and how many datagrams it had no room for so far. */
-struct end {
-    int socket;
-    uint32_t overflow;
+struct datagram {
+    union {
+        struct message message;
+        char bytes[2048];
+    };
+    ssize_t length;
+    struct sockaddr_in6 peer;
+    /* Of one from the queue of errors. */
+    struct sock_extended_err error;
 };
 
-/* The next echo or answer that waits at one end; 0: none does, else its length. */
-static size_t next_message(struct end *end, char *bytes, size_t room, struct message *message, struct sockaddr_in *from) {
-    char control[64];
-    struct msghdr header;
-    ssize_t length;
-    while ((length = receive(end->socket, bytes, room, 0, &header, control, sizeof control, from)) >= 0) {
-        uint32_t before = end->overflow;
-        note_overflow(&header, &end->overflow);
-        dropped += end->overflow - before;
-        if ((size_t)length < sizeof *message) continue;
-        memcpy(message, bytes, sizeof *message);
-        if (message->magic == magic) return (size_t)length;
-    }
-    return 0;
+/* How many datagrams each socket had no room for so far. */
+static uint32_t overflows[CLIENT + 1];
+
+/* Reads the next echo or answer at a place of `watched`. False: none waits. */
+static bool receive(int place, int flags, struct datagram *got) {
+    do {
+        char control[512];
+        struct iovec vector = {got->bytes, sizeof got->bytes};
+        struct msghdr header = {.msg_name = &got->peer, .msg_namelen = sizeof got->peer, .msg_iov = &vector,
+                                .msg_iovlen = 1, .msg_control = control, .msg_controllen = sizeof control};
+        got->length = recvmsg(watched[place].fd, &header, flags);
+        if (got->length < 0) return false;
+        for (struct cmsghdr *each = CMSG_FIRSTHDR(&header); each != NULL; each = CMSG_NXTHDR(&header, each)) {
+            if (each->cmsg_type == SO_RXQ_OVFL) memcpy(&overflows[place], CMSG_DATA(each), sizeof *overflows);
+            if (each->cmsg_type == IPV6_RECVERR) memcpy(&got->error, CMSG_DATA(each), sizeof got->error);
+        }
+    } while ((size_t)got->length < sizeof got->message || got->message.magic != magic);
+    return true;
 }
 
-static void serve(struct end *server) {
-    char bytes[2048];
-    struct message message;
-    struct sockaddr_in from;
-    size_t length;
-    while ((length = next_message(server, bytes, sizeof bytes, &message, &from)) > 0) {
-        message.responder = (uint16_t)self;
-        message.seen_from = from.sin_addr.s_addr;
-        memcpy(bytes, &message, sizeof message);
-        sendto(server->socket, bytes, length, MSG_DONTWAIT, (struct sockaddr *)&from, sizeof from);
-    }
-}
-
-static void collect(struct end *client) {
-    char bytes[2048];
-    struct message message;
-    struct sockaddr_in from;
-    while (next_message(client, bytes, sizeof bytes, &message, &from) > 0) answered(&message, now());
+static void serve(struct datagram *got) {
+    got->message.responder = (uint16_t)self;
+    got->message.seen_from = got->peer.sin6_addr;
+    sendto(watched[SERVER].fd, got->bytes, (size_t)got->length, 0, (struct sockaddr *)&got->peer, sizeof got->peer);
 }
 
 /* The queue of errors gives back what was sent, as far as the router quoted it. */
-static void collect_errors(void) {
-    char bytes[2048], control[512];
-    struct msghdr header;
-    struct sockaddr_in to;
-    ssize_t length;
-    while ((length = receive(client, bytes, sizeof bytes, MSG_ERRQUEUE, &header, control, sizeof control, &to)) >= 0) {
-        struct message message;
-        if ((size_t)length < sizeof message) continue;
-        memcpy(&message, bytes, sizeof message);
-        if (message.magic != magic || message.to >= PEERS_MAX) continue;
-        struct stream *stream = message.is_full ? &peers[message.to].full : &peers[message.to].small;
-        struct echo *echo = waiting(stream, message.number);
-        if (echo == NULL || !echo->waits) continue;
-        for (struct cmsghdr *each = CMSG_FIRSTHDR(&header); each != NULL; each = CMSG_NXTHDR(&header, each)) {
-            if (each->cmsg_level != IPPROTO_IP || each->cmsg_type != IP_RECVERR) continue;
-            struct sock_extended_err error;
-            memcpy(&error, CMSG_DATA(each), sizeof error);
-            echo->waits = false;
-            bad(message.to, stream, UNREACHABLE, echo->sent_at, strerrorname_np((int)error.ee_errno));
-        }
-    }
+static void refused(const struct message *message, int error) {
+    if (message->to >= PEERS_MAX) return;
+    struct stream *stream = message->is_full ? &peers[message->to].full : &peers[message->to].small;
+    struct echo *echo = waiting(stream, message->number);
+    if (echo == NULL || !echo->waits) return;
+    echo->waits = false;
+    bad(message->to, stream, UNREACHABLE, echo->sent_at, strerrorname_np(error));
+}
+
+/* An IPv4 address is mapped into IPv6, so that one socket serves both. The result lasts until the next call. */
+static const struct sockaddr_in6 *parsed(const char *text) {
+    static struct sockaddr_in6 address;
+    struct addrinfo hints = {.ai_family = AF_INET6, .ai_flags = AI_NUMERICHOST | AI_V4MAPPED}, *found;
+    if (getaddrinfo(text, NULL, &hints, &found) != 0) errx(2, "%s is not an address", text);
+    memcpy(&address, found->ai_addr, sizeof address);
+    freeaddrinfo(found);
+    address.sin6_port = htons(PORT);
+    return &address;
 }
 
 static void begin(unsigned number, const char *text) {
     struct peer *peer = &peers[number];
-    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(PORT)};
-    if (inet_pton(AF_INET, text, &address.sin_addr) != 1) return;
     double time = now();
     /* Spread evenly: all of a mesh at one moment would lose echoes by itself. */
     double phase = (double)((self * 7 + number * 13) % 64) / 64;
@@ -298,9 +275,9 @@ static void begin(unsigned number, const char *text) {
         peer->full.next_at = time + phase * full_interval;
     }
     peer->full.is_full = true;
-    peer->address = address;
+    peer->address = *parsed(text);
     peer->is_there = true;
-    own_address = address_towards(&address);
+    own_address = address_towards(&peer->address);
 }
 
 static void total(void) {
@@ -315,7 +292,7 @@ static void total(void) {
         printf("total %u %u %u %.1f\n", number, peer->small.sent + peer->full.sent, peer->small.good + peer->full.good,
                worst);
     }
-    printf("dropped %u\nsummed\n", dropped);
+    printf("dropped %u\nsummed\n", overflows[SERVER] + overflows[CLIENT]);
 }
 
 static void command(const char *line) {
@@ -323,30 +300,23 @@ static void command(const char *line) {
     char text[64];
     if (sscanf(line, "to %u %63s", &number, text) == 2 && number < PEERS_MAX) begin(number, text);
     else if (sscanf(line, "drop %u", &number) == 1 && number < PEERS_MAX) peers[number].is_there = false;
+    else if (sscanf(line, "stream %63s", text) == 1) stream_to(parsed(text));
+    else if (strncmp(line, "stream", 6) == 0) stream_to(NULL);
     else if (strncmp(line, "sum", 3) == 0) total();
 }
 
-/* False: its standard input ended. */
-static bool read_commands(void) {
-    static char line[256];
-    static size_t length;
-    char bytes[256];
-    ssize_t count = read(STDIN_FILENO, bytes, sizeof bytes);
-    if (count <= 0) return false;
-    for (ssize_t at = 0; at < count; at++) {
-        if (bytes[at] != '\n') {
-            if (length < sizeof line - 1) line[length++] = bytes[at];
-            continue;
-        }
-        line[length] = '\0';
-        length = 0;
-        command(line);
+/* True once ping has sent its last echo and waits for no answer. */
+static bool has_pinged(void) {
+    if (ping_count == 0 || peers[0].is_there) return false;
+    for (unsigned at = 0; at < WAITING_MAX; at++) {
+        if (peers[0].small.waiting[at].waits) return false;
     }
     return true;
 }
 
 static double send_due(double time) {
-    double next = time + 100;
+    double next = stream_send(time);
+    if (next > time + 100) next = time + 100;
     for (unsigned number = 0; number < PEERS_MAX; number++) {
         struct peer *peer = &peers[number];
         if (peer->small.sent > 0 || peer->is_there) {
@@ -369,41 +339,66 @@ static double send_due(double time) {
     return next;
 }
 
-static int opened(int port) {
-    int made = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-    int bytes = BUFFER_BYTES, on = 1, whole = IP_PMTUDISC_PROBE;
-    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons((uint16_t)port)};
-    if (made < 0) fail("socket");
-    if (setsockopt(made, SOL_SOCKET, SO_RCVBUFFORCE, &bytes, sizeof bytes) < 0) fail("SO_RCVBUFFORCE");
-    if (setsockopt(made, SOL_SOCKET, SO_RXQ_OVFL, &on, sizeof on) < 0) fail("SO_RXQ_OVFL");
-    if (setsockopt(made, IPPROTO_IP, IP_MTU_DISCOVER, &whole, sizeof whole) < 0) fail("IP_MTU_DISCOVER");
-    if (bind(made, (struct sockaddr *)&address, sizeof address) < 0) fail("bind");
+static void set_option(int socket, int level, int name, int value) {
+    if (setsockopt(socket, level, name, &value, sizeof value) < 0) err(1, "option %d of level %d", name, level);
+}
+
+static int opened(int type, int port) {
+    int made = socket(AF_INET6, type | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    struct sockaddr_in6 address = {.sin6_family = AF_INET6, .sin6_port = htons((uint16_t)port)};
+    if (made < 0) err(1, "socket");
+    if (type == SOCK_DGRAM) {
+        set_option(made, SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_BYTES);
+        set_option(made, SOL_SOCKET, SO_RXQ_OVFL, 1);
+        set_option(made, IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE);
+    } else {
+        set_option(made, SOL_SOCKET, SO_REUSEADDR, 1);
+    }
+    if (bind(made, (struct sockaddr *)&address, sizeof address) < 0) err(1, "bind");
     return made;
 }
 
-int main(int count, char **words) {
-    if (count != 4) {
-        fprintf(stderr, "usage: echo SELF INTERVAL_MS FULL_MS\n");
-        return 2;
+static void set_up(char **words) {
+    for (int at = 0; at < WATCHED; at++) watched[at] = (struct pollfd){-1, POLLIN, 0};
+    watched[INPUT].fd = STDIN_FILENO;
+    watched[CLIENT].fd = opened(SOCK_DGRAM, 0);
+    interval = atof(words[3]);
+    if (strcmp(words[1], "ping") == 0) {
+        ping_count = (unsigned)atoi(words[4]);
+        return begin(0, words[2]);
     }
-    self = (unsigned)atoi(words[1]);
-    interval = atof(words[2]);
-    full_interval = atof(words[3]);
-    int on = 1;
-    struct end server = {opened(PORT), 0}, answers = {opened(0), 0};
-    client = answers.socket;
-    if (setsockopt(client, IPPROTO_IP, IP_RECVERR, &on, sizeof on) < 0) fail("IP_RECVERR");
+    self = (unsigned)atoi(words[2]);
+    full_interval = atof(words[4]);
+    set_option(watched[CLIENT].fd, IPPROTO_IP, IP_RECVERR, 1);
+    set_option(watched[CLIENT].fd, IPPROTO_IPV6, IPV6_RECVERR, 1);
+    watched[SERVER].fd = opened(SOCK_DGRAM, PORT);
+    watched[LISTENER].fd = opened(SOCK_STREAM, PORT);
+    if (listen(watched[LISTENER].fd, 8) < 0) err(1, "listen");
+}
+
+int main(int count, char **words) {
+    if (count != 5) errx(2, "usage: echo serve SELF INTERVAL_MS FULL_MS | ping ADDRESS INTERVAL_MS COUNT");
+    set_up(words);
+    /* poll would not see commands that wait in a buffer. */
+    setvbuf(stdin, NULL, _IONBF, 0);
     setvbuf(stdout, NULL, _IOLBF, 0);
     printf("ready\n");
-    struct pollfd watched[] = {{STDIN_FILENO, POLLIN, 0}, {server.socket, POLLIN, 0}, {client, POLLIN, 0}};
-    for (;;) {
-        double time = now();
-        double wait = send_due(time) - now();
+    while (!has_pinged()) {
+        char line[256];
+        struct datagram got;
+        double wait = send_due(now()) - now();
         struct timespec timeout = {0, wait > 0 ? (long)(wait * 1e6) : 0};
-        if (ppoll(watched, 3, &timeout, NULL) < 0 && errno != EINTR) fail("poll");
-        if (watched[1].revents) serve(&server);
-        if (watched[2].revents & POLLERR) collect_errors();
-        if (watched[2].revents) collect(&answers);
-        if (watched[0].revents && !read_commands()) return 0;
+        if (ppoll(watched, WATCHED, &timeout, NULL) < 0 && errno != EINTR) err(1, "poll");
+        short events = watched[CLIENT].revents;
+        while (watched[SERVER].revents && receive(SERVER, 0, &got)) serve(&got);
+        while (events & POLLERR && receive(CLIENT, MSG_ERRQUEUE, &got)) refused(&got.message, (int)got.error.ee_errno);
+        while (events && receive(CLIENT, 0, &got)) answered(&got.message, now());
+        stream_receive();
+        if (!watched[INPUT].revents) continue;
+        if (fgets(line, sizeof line, stdin) == NULL) break;
+        command(line);
     }
+    if (ping_count > 0) total();
+    if (moved > 0) printf("moved %lu\n", moved);
+    return 0;
 }

@@ -1,0 +1,46 @@
+/** Exchanges lines of text with a program that prints "ready" first, and ends with its input. */
+
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+
+/** Called with the words of each line after "ready". */
+type Read = (words: readonly string[]) => void
+
+export class LineProgram {
+  readonly child: ChildProcess
+  /** Resolves once the program has ended and all its output was read. */
+  readonly closed: Promise<unknown>
+
+  private constructor(child: ChildProcess) {
+    this.child = child
+    this.closed = once(child, 'close')
+  }
+
+  static start([name = '', ...words]: readonly string[], read?: Read): Promise<LineProgram> {
+    const child = spawn(name, words, { stdio: ['pipe', 'pipe', 'inherit'] })
+    // The program may have been killed with its namespace.
+    child.stdin.on('error', () => undefined)
+    const program = new LineProgram(child)
+    return new Promise((resolve, reject) => {
+      program.closed.then(() => reject(new Error(`${child.spawnargs.join(' ')} ended`)), reject)
+      createInterface({ input: child.stdout }).on('line', (line) => {
+        if (line === 'ready') resolve(program)
+        else read?.(line.split(' '))
+      })
+    })
+  }
+
+  static startIn(namespace: string, command: readonly string[], read?: Read): Promise<LineProgram> {
+    return LineProgram.start(['ip', 'netns', 'exec', namespace, ...command], read)
+  }
+
+  say(line: string): void {
+    this.child.stdin?.write(`${line}\n`)
+  }
+
+  async stop(): Promise<void> {
+    this.child.stdin?.end()
+    await this.closed
+  }
+}
