@@ -1,12 +1,12 @@
 /** Measures containers: the size of the image, and the time from start to the first route. */
 
 import { Cluster } from '../simulations/chaos/cluster.ts'
-import { Daemon, requireDocker } from '../simulations/chaos/daemon.ts'
-import type { Docker } from '../simulations/chaos/docker.ts'
 import type { Host } from '../simulations/chaos/host.ts'
 import { buildImage } from '../simulations/chaos/image.ts'
 import { settle } from '../simulations/chaos/settle.ts'
 import { canCompile } from '../simulations/lab/compiler.ts'
+import type { Docker } from '../simulations/lab/docker.ts'
+import { Dockerd, requireDocker } from '../simulations/lab/dockerd.ts'
 import { now, Observer } from '../simulations/lab/observer.ts'
 import { execute } from '../simulations/lab/programs.ts'
 import { type Benchmark, figure, type Report } from './benchmark.ts'
@@ -21,14 +21,14 @@ export const container: Benchmark = async ({ quick, say }) => {
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const hosts = quick ? 2 : 3
   const rounds = quick ? 1 : 9
-  const daemon = await Daemon.start(name)
+  const daemon = await Dockerd.isolated(name)
   try {
     say(`${hosts} containers in a dockerd of our own, ${rounds} starts of each kind`)
     return await withImage(daemon.docker, (cluster) =>
       measure({ docker: daemon.docker, cluster, hosts, rounds }),
     )
   } finally {
-    await daemon.stop()
+    await daemon.remove()
   }
 }
 

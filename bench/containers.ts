@@ -1,10 +1,10 @@
 /** Measures how long a cluster of containers takes from `docker start` until every kernel is complete. */
 
 import type { Cluster } from '../simulations/chaos/cluster.ts'
-import { Daemon } from '../simulations/chaos/daemon.ts'
-import type { Docker } from '../simulations/chaos/docker.ts'
 import { settle } from '../simulations/chaos/settle.ts'
 import { canCompile } from '../simulations/lab/compiler.ts'
+import type { Docker } from '../simulations/lab/docker.ts'
+import { Dockerd } from '../simulations/lab/dockerd.ts'
 import { now, Observer } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
@@ -17,7 +17,7 @@ const lookMs = 500
 export const containers: Benchmark = async ({ quick, say }) => {
   const lacking = (await lackingDocker()) ?? (canCompile() ? undefined : noObserver)
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
-  const daemon = await Daemon.start('starling-bench')
+  const daemon = await Dockerd.isolated('starling-bench')
   try {
     return await withImage(daemon.docker, async (cluster) => {
       const figures: Figure[] = []
@@ -32,7 +32,7 @@ export const containers: Benchmark = async ({ quick, say }) => {
       }
     })
   } finally {
-    await daemon.stop()
+    await daemon.remove()
   }
 }
 

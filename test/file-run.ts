@@ -4,8 +4,8 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
 import { stripVTControlCharacters } from 'node:util'
-import { kill } from '../simulations/chaos/remains.ts'
 import { cleanup } from '../simulations/lab/command.ts'
+import { kill } from '../simulations/lab/remains.ts'
 
 export interface FileResult {
   readonly file: string

@@ -3,11 +3,11 @@
 import type { StatusResponse } from '../../src/adapters/api/proto/starling.ts'
 import { AgentHost } from '../lab/agent-host.ts'
 import { CniRuntime } from '../lab/cni-runtime.ts'
+import type { Docker } from '../lab/docker.ts'
 import { ip, type ShownRoute } from '../lab/iproute.ts'
 import { until } from '../lab/poll.ts'
 import { childrenOf, measure } from '../lab/processes.ts'
 import { addressOf, agentService, holderService } from './compose-file.ts'
-import type { Docker } from './docker.ts'
 import { Guest } from './guest.ts'
 import { pool } from './pool.ts'
 

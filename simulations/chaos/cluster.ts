@@ -1,6 +1,6 @@
 /** The hosts of a Compose project. By default those of the repository's docker-compose.yml, a single scaled service. */
 
-import type { Docker } from './docker.ts'
+import type { Docker } from '../lab/docker.ts'
 import { Host } from './host.ts'
 
 export interface ClusterOptions {
@@ -40,8 +40,8 @@ export class Cluster {
   }
 
   compose(...words: readonly string[]): Promise<string> {
-    const project = ['--file', this.#file, '--project-name', this.project]
-    return this.#docker.compose([...project, ...words], { STARLING_IMAGE: this.#image })
+    const project = { file: this.#file, project: this.project }
+    return this.#docker.compose(project, words, { STARLING_IMAGE: this.#image })
   }
 
   /** Returns the containers of a service by number, including ended ones. */

@@ -3,8 +3,8 @@
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import type { Docker } from '../lab/docker.ts'
 import { run } from '../lab/programs.ts'
-import type { Docker } from './docker.ts'
 import { buildImage } from './image.ts'
 
 const repository = new URL('../..', import.meta.url).pathname

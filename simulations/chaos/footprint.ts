@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { isThere } from '../../setup/machine.ts'
 import { namespacesNamed } from '../lab/iproute.ts'
 import { execute } from '../lab/programs.ts'
+import { ifAbsent } from '../lab/remains.ts'
 
 /** Directories of settings that containers can change. */
 const sysctlFolders = ['/proc/sys/net/ipv4', '/proc/sys/net/ipv6', '/proc/sys/net/bridge']
@@ -57,7 +58,7 @@ const steady = (line: string): string =>
 
 async function sysctls(folder: string): Promise<string[]> {
   const found: string[] = []
-  for (const entry of await entries(folder)) {
+  for (const entry of await readdir(folder, { withFileTypes: true }).catch(ifAbsent([]))) {
     const file = join(folder, entry.name)
     if (entry.isDirectory()) found.push(...(await sysctls(file)))
     else found.push(`sysctl ${file.slice('/proc/sys/'.length)} ${await value(file)}`)
@@ -65,26 +66,8 @@ async function sysctls(folder: string): Promise<string[]> {
   return found
 }
 
-async function entries(folder: string) {
-  try {
-    return await readdir(folder, { withFileTypes: true })
-  } catch (error) {
-    if (isAbsent(error)) return []
-    throw error
-  }
-}
-
 async function value(file: string): Promise<string> {
-  try {
-    return (await readFile(file, 'utf8')).trim()
-  } catch (error) {
-    // Some settings are write-only, such as route/flush, and an interface may have just disappeared.
-    if (isAbsent(error)) return '-'
-    throw error
-  }
+  // Some settings are write-only, such as route/flush, and an interface may have just disappeared.
+  const unreadable = ifAbsent('-', ['EACCES', 'EPERM', 'EIO', 'EINVAL'])
+  return (await readFile(file, 'utf8').catch(unreadable)).trim()
 }
-
-const isAbsent = (error: unknown): boolean =>
-  error instanceof Error &&
-  'code' in error &&
-  ['ENOENT', 'EACCES', 'EPERM', 'EIO', 'EINVAL'].includes(String(error.code))

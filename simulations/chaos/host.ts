@@ -1,10 +1,10 @@
 /** A host of the Compose project: a container with an agent, observed through Docker, its commands and its kernel. */
 
+import type { Docker } from '../lab/docker.ts'
 import { type LogLine, parseLogLine } from '../lab/host.ts'
 import { addressIn, type ShownRoute } from '../lab/iproute.ts'
 import type { Observed, Status, ToldRoute } from '../lab/observed.ts'
 import { type Outcome, run } from '../lab/programs.ts'
-import type { Docker } from './docker.ts'
 
 export class Host {
   readonly id: string

@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { foldersNeeded, lockOf } from '../../packaging/lock.ts'
 import { printed as printedManifest, shippedManifest } from '../../packaging/manifest.ts'
+import type { Docker } from '../lab/docker.ts'
 import { execute, run } from '../lab/programs.ts'
-import type { Docker } from './docker.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
 

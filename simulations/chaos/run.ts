@@ -2,9 +2,9 @@
 
 import { createWriteStream, readFileSync, writeFileSync } from 'node:fs'
 import { cleanup, interrupted, runCommand } from '../lab/command.ts'
+import { requireDocker } from '../lab/dockerd.ts'
 import { requireLabMachine } from '../lab/iproute.ts'
 import { Screen } from '../lab/screen.ts'
-import { requireDocker } from './daemon.ts'
 import { judge, type Verdict } from './judge/judge.ts'
 import { type Line, parsed, printed } from './judge/record.ts'
 import { reportPage } from './judge/report-page.ts'

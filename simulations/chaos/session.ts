@@ -1,12 +1,13 @@
 /** A private daemon with all images, on which schedules are played. Leaves nothing behind. */
 
-import { mkdtemp, rm } from 'node:fs/promises'
+import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { Dockerd, removeDockerd } from '../lab/dockerd.ts'
 import { execute } from '../lab/programs.ts'
+import { removeMounts, removeNamespaces } from '../lab/remains.ts'
 import type { Screen } from '../lab/screen.ts'
 import { clockLibrary } from './clock-library.ts'
-import { Daemon, removeDaemon } from './daemon.ts'
 import { buildEarlierImage } from './earlier-version.ts'
 import { collectEvents } from './events.ts'
 import { changes, type Footprint, footprint } from './footprint.ts'
@@ -15,7 +16,6 @@ import type { Line } from './judge/record.ts'
 import { kindOf } from './plan/catalogue.ts'
 import { faultsOf, type Schedule } from './plan/schedule.ts'
 import { Player } from './player.ts'
-import { removeMounts, removeNamespaces } from './remains.ts'
 import { Sampler } from './sampler.ts'
 import { Site } from './site.ts'
 
@@ -29,12 +29,12 @@ const images = {
 const directory = join(tmpdir(), name)
 
 export class Session {
-  readonly #daemon: Daemon
+  readonly #daemon: Dockerd
   readonly #screen: Screen
   readonly #before: Footprint
   #earlierImage: Promise<boolean> | undefined
 
-  private constructor(daemon: Daemon, screen: Screen, before: Footprint) {
+  private constructor(daemon: Dockerd, screen: Screen, before: Footprint) {
     this.#daemon = daemon
     this.#screen = screen
     this.#before = before
@@ -42,10 +42,10 @@ export class Session {
 
   /** Removes the remains of a killed run first. */
   static async open(screen: Screen): Promise<Session> {
-    await removeDaemon(name)
+    await removeDockerd(name)
     await removeAll()
     const before = await footprint(name)
-    const daemon = await Daemon.start(name)
+    const daemon = await Dockerd.isolated(name)
     const session = new Session(daemon, screen, before)
     try {
       await session.#makeImages()
@@ -86,7 +86,6 @@ export class Session {
           ? clockLibrary()
           : undefined,
       },
-      daemonNamespace: `${name}-docker`,
       tell,
       earlierImage: faults.some((fault) => fault.name === 'other-version')
         ? await this.#earlier()
@@ -125,7 +124,7 @@ export class Session {
 
   /** Resolves with the differences to the state before. */
   async close(): Promise<readonly string[]> {
-    await this.#daemon.stop()
+    await this.#daemon.remove()
     await removeAll()
     return changes(this.#before, await footprint(name))
   }
@@ -142,13 +141,8 @@ export class Session {
     const { docker } = this.#daemon
     this.#screen.title('The images, built without a registry.')
     await buildImage(docker, images.starling)
-    const place = await mkdtemp(join(tmpdir(), `${name}-root-`))
-    try {
-      const root = join(place, 'root')
-      await importPrograms(docker, images.holder, { root, programs: ['sleep'] })
-    } finally {
-      await rm(place, { recursive: true })
-    }
+    const root = join(this.#daemon.place.directory, 'holder')
+    await importPrograms(docker, images.holder, { root, programs: ['sleep'] })
     // The hosts share this disk, and unwritten data of the images would delay everything that they store.
     await execute(['sync'])
   }

@@ -3,10 +3,13 @@
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { inspect } from '../lab/checkers.ts'
+import type { Docker } from '../lab/docker.ts'
+import type { Dockerd } from '../lab/dockerd.ts'
 import { ip, namespacesNamed } from '../lab/iproute.ts'
 import { now, Observer } from '../lab/observer.ts'
 import { poll } from '../lab/poll.ts'
 import { run } from '../lab/programs.ts'
+import { removeMounts, removeNamespaces } from '../lab/remains.ts'
 import { ChaosHost } from './chaos-host.ts'
 import {
   agentService,
@@ -17,18 +20,13 @@ import {
   runOf,
   stateOf,
 } from './compose-file.ts'
-import type { Daemon } from './daemon.ts'
-import type { Docker } from './docker.ts'
 import type { Line } from './judge/record.ts'
 import { Mesh } from './mesh.ts'
 import { pool } from './pool.ts'
-import { removeMounts, removeNamespaces } from './remains.ts'
 
 export interface SiteOptions {
-  readonly daemon: Daemon
+  readonly daemon: Dockerd
   readonly project: Project
-  /** The daemon's network namespace, which contains the bridge. */
-  readonly daemonNamespace: string
   readonly tell: (line: Line) => void
   /** The image of an earlier version. Undefined if none is available or needed. */
   readonly earlierImage: string | undefined
@@ -44,9 +42,10 @@ const ownProtocol = 83
 
 export class Site {
   readonly hosts: readonly ChaosHost[]
-  readonly daemon: Daemon
+  readonly daemon: Dockerd
   readonly docker: Docker
   readonly project: Project
+  /** The daemon's network namespace, which contains the bridge. */
   readonly daemonNamespace: string
   readonly tell: (line: Line) => void
   readonly earlierImage: string | undefined
@@ -59,12 +58,12 @@ export class Site {
   /** Destinations and metrics of each host's owned routes, from notifications. */
   readonly #routes = new Map<ChaosHost, Set<string>>()
 
-  constructor({ daemon, project, daemonNamespace, tell, earlierImage }: SiteOptions) {
+  constructor({ daemon, project, tell, earlierImage }: SiteOptions) {
     const { docker } = daemon
     this.daemon = daemon
     this.docker = docker
     this.project = project
-    this.daemonNamespace = daemonNamespace
+    this.daemonNamespace = daemon.place.namespace
     this.tell = tell
     this.earlierImage = earlierImage
     this.hosts = Array.from(
@@ -86,13 +85,7 @@ export class Site {
   }
 
   compose(...words: readonly string[]): Promise<string> {
-    return this.docker.compose([
-      '--file',
-      this.#file,
-      '--project-name',
-      this.project.name,
-      ...words,
-    ])
+    return this.docker.compose({ file: this.#file, project: this.project.name }, words)
   }
 
   async up(): Promise<void> {

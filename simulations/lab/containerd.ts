@@ -5,10 +5,11 @@ import { cp, mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { path } from '../../setup/machine.ts'
 import { copyPrograms } from '../chaos/image.ts'
-import { removeRemains } from '../chaos/remains.ts'
 import type { Container } from './container.ts'
+import { startDaemon } from './daemon.ts'
 import type { LabHost } from './host.ts'
 import { end, run } from './programs.ts'
+import { removeRemains } from './remains.ts'
 
 /** CRI needs a plugin for the loopback interface. */
 const plugins = ['bridge', 'portmap', 'bandwidth', 'loopback'] as const
@@ -83,21 +84,7 @@ export class LabContainerd {
     ]
     const script = [...mounts, command.join(' ')].join(' && ')
     const words = [`--net=/run/netns/${this.#host.namespace}`, 'unshare', '--mount', 'sh', '-c']
-    const daemon = spawn('nsenter', [...words, script], {
-      // In its own process group, so that Ctrl-C only reaches this process, which then ends the daemon.
-      detached: true,
-      env: { ...process.env, PATH: path },
-      stdio: ['ignore', 'ignore', 'pipe'],
-    })
-    this.#daemon = daemon
-    let said = ''
-    await new Promise<void>((resolve, reject) => {
-      daemon.stderr.on('data', (chunk: Buffer) => {
-        said += chunk
-        if (said.includes('containerd successfully booted')) resolve()
-      })
-      daemon.once('exit', () => reject(new Error(`containerd ended:\n${said}`)))
-    })
+    this.#daemon = await startDaemon([...words, script], 'containerd successfully booted')
   }
 
   /** Like `ctr run --cni`, runs until the container ends. `further`: more flags. */
@@ -138,7 +125,7 @@ export class LabContainerd {
   /** Ends containerd and removes everything, including the host's namespace. */
   async remove(): Promise<void> {
     await Promise.all(this.#host.containers.map((container) => container.stop()))
-    if (this.#daemon) await end(this.#daemon)
+    await end(this.#daemon)
     await removeRemains({ namespace: this.#host.namespace, directory: this.#directory })
   }
 

@@ -1,35 +1,101 @@
-/** Runs dockerd in the network namespace of a lab host, with its own directories and /run. */
+/** Runs a private dockerd in a network namespace, so that it leaves no traces on the machine. */
 
-import { type ChildProcess, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import type { ChildProcess } from 'node:child_process'
 import { mkdir } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { path } from '../../setup/machine.ts'
-import { ready } from '../chaos/daemon.ts'
-import { Docker } from '../chaos/docker.ts'
-import { removeRemains } from '../chaos/remains.ts'
-import { Container } from './container.ts'
+import { cleanup } from './command.ts'
+import type { Container } from './container.ts'
+import { startDaemon } from './daemon.ts'
+import { Docker } from './docker.ts'
 import type { LabHost } from './host.ts'
-import { ip } from './iproute.ts'
-import { end } from './programs.ts'
+import { addNamespace } from './iproute.ts'
+import { LineProgram } from './line-program.ts'
+import { end, requirePackages } from './programs.ts'
+import { type Place, removeRemains } from './remains.ts'
 
-export class LabDockerd {
+/** Rejects with an error that names what is missing. */
+export async function requireDocker(): Promise<void> {
+  requirePackages(['docker.io', 'docker-compose', 'util-linux'])
+}
+
+export class Dockerd {
   readonly docker: Docker
   /** In the format of DOCKER_HOST. */
   readonly endpoint: string
+  readonly place: Place
+  /** Keeps a mount namespace, if there is one, so that containers survive their dockerd. */
+  protected keeper: LineProgram | undefined
+  readonly #flags: readonly string[]
+  #child: ChildProcess | undefined
+
+  /** Ends dockerd and removes everything, including the network namespace. */
+  readonly remove: () => Promise<void> = cleanup(async () => {
+    await this.stop()
+    await this.keeper?.stop()
+    await removeRemains(this.place)
+  })
+
+  protected constructor(place: Place, flags: readonly string[] = []) {
+    this.place = place
+    this.#flags = flags
+    this.endpoint = `unix://${join(place.directory, 'docker.sock')}`
+    this.docker = new Docker(this.endpoint)
+  }
+
+  /** Starts one whose containers are hosts, in a new namespace and without a firewall between them. */
+  static async isolated(name: string): Promise<Dockerd> {
+    await removeDockerd(name)
+    const flags = ['--iptables=false', '--ip6tables=false', '--ip-forward=false']
+    const dockerd = new Dockerd(placeOf(name), flags)
+    try {
+      await addNamespace(dockerd.place.namespace)
+      await dockerd.start()
+    } catch (error) {
+      await dockerd.remove()
+      throw error
+    }
+    return dockerd
+  }
+
+  /** Of the process that was started last. */
+  get pid(): number | undefined {
+    return this.#child?.pid
+  }
+
+  async start(containers: 'outlive it' | 'end with it' = 'outlive it'): Promise<void> {
+    const { namespace, directory } = this.place
+    await mkdir(directory, { recursive: true })
+    const words = [
+      ...(this.keeper ? [`--mount=/proc/${this.keeper.child.pid}/ns/mnt`] : []),
+      `--net=/run/netns/${namespace}`,
+      'dockerd',
+      ...['--data-root', join(directory, 'data')],
+      ...['--exec-root', join(directory, 'exec')],
+      ...['--pidfile', join(directory, 'dockerd.pid')],
+      ...['--host', this.endpoint],
+      // Used to find the processes of a killed run.
+      ...['--cgroup-parent', `/${namespace}`],
+      ...['--bridge=none', ...this.#flags],
+      ...(containers === 'outlive it' ? ['--live-restore'] : []),
+    ]
+    this.#child = await startDaemon(words, 'API listen on')
+  }
+
+  stop(signal?: NodeJS.Signals): Promise<void> {
+    return end(this.#child, signal)
+  }
+}
+
+/** The dockerd of a lab host, with its own /run. */
+export class LabDockerd extends Dockerd {
   /** The path at which this dockerd looks for starling's driver. */
   readonly plugin: string
   readonly #host: LabHost
-  readonly #directory: string
-  /** Keeps the mount namespace, so that containers survive their dockerd. */
-  #keeper: ChildProcess | undefined
-  #daemon: ChildProcess | undefined
 
   constructor(host: LabHost) {
+    super({ namespace: host.namespace, directory: join(host.directory, 'docker') })
     this.#host = host
-    this.#directory = join(host.directory, 'docker')
-    this.endpoint = `unix://${join(this.#directory, 'docker.sock')}`
-    this.docker = new Docker(this.endpoint)
     this.plugin = join(host.directory, 'plugins', 'starling.sock')
   }
 
@@ -37,7 +103,6 @@ export class LabDockerd {
   async prepare(): Promise<void> {
     const plugins = join(this.#host.directory, 'plugins')
     await mkdir(plugins, { recursive: true })
-    await mkdir(this.#directory, { recursive: true })
     const script = [
       'mount -t tmpfs tmpfs /run',
       'mkdir -p /run/docker/plugins',
@@ -46,47 +111,7 @@ export class LabDockerd {
       // Ends with this process, even if that is killed.
       'exec cat',
     ].join(' && ')
-    const words = [`--net=/run/netns/${this.#host.namespace}`, 'unshare', '--mount', 'sh', '-c']
-    const keeper = spawn('nsenter', [...words, script], { stdio: ['pipe', 'pipe', 'inherit'] })
-    this.#keeper = keeper
-    await Promise.race([
-      once(keeper.stdout, 'data'),
-      once(keeper, 'exit').then(([code]) => {
-        throw new Error(`${this.#host.name}: no mount namespace, exit code ${code}`)
-      }),
-    ])
-  }
-
-  async start(): Promise<void> {
-    const directory = this.#directory
-    const daemon = spawn(
-      'nsenter',
-      [
-        ...[`--mount=/proc/${this.#keeper?.pid}/ns/mnt`],
-        ...[`--net=/run/netns/${this.#host.namespace}`],
-        'dockerd',
-        ...['--data-root', join(directory, 'data')],
-        ...['--exec-root', join(directory, 'exec')],
-        ...['--pidfile', join(directory, 'dockerd.pid')],
-        ...['--host', this.endpoint],
-        // Used to find the processes of a killed run.
-        ...['--cgroup-parent', `/${this.#host.namespace}`],
-        ...['--bridge=none', '--live-restore'],
-      ],
-      {
-        // In its own process group, so that Ctrl-C only reaches this process, which then ends the daemon.
-        detached: true,
-        env: { ...process.env, PATH: path },
-        stdio: ['ignore', 'ignore', 'pipe'],
-      },
-    )
-    this.#daemon = daemon
-    await ready(daemon)
-  }
-
-  /** The containers go on. */
-  async stop(): Promise<void> {
-    if (this.#daemon) await end(this.#daemon)
+    this.keeper = await LineProgram.start(['unshare', '--mount', 'sh', '-c', script])
   }
 
   /** Starts a container that only sleeps, and joins its network namespace. */
@@ -97,21 +122,15 @@ export class LabDockerd {
 
   async join(name: string): Promise<Container> {
     const format = '{{.State.Pid}} {{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}'
-    const printed = await this.docker.run('inspect', '--format', format, name)
-    const [pid, address = ''] = printed.trim().split(' ')
-    const namespace = `${this.#host.namespace}-${name}`
-    await ip(`netns attach ${namespace} ${pid}`)
-    const container = new Container(`${this.#host.name}/${name}`, namespace, address)
-    await container.start()
-    this.#host.containers.push(container)
-    return container
-  }
-
-  /** Ends dockerd and removes everything, including the host's namespace. */
-  async remove(): Promise<void> {
-    await this.stop()
-    await Promise.all(this.#host.containers.map((container) => container.stop()))
-    if (this.#keeper) await end(this.#keeper)
-    await removeRemains({ namespace: this.#host.namespace, directory: this.#directory })
+    const [pid, address = ''] = (await this.docker.inspect(name, format)).split(' ')
+    return this.#host.joinContainer(name, address, Number(pid))
   }
 }
+
+/** Removes what a killed run has left of the isolated dockerd with this name. */
+export const removeDockerd = (name: string): Promise<void> => removeRemains(placeOf(name))
+
+const placeOf = (name: string): Place => ({
+  namespace: `${name}-docker`,
+  directory: join(tmpdir(), `${name}-docker`),
+})

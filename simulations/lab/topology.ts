@@ -5,10 +5,10 @@
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { removeNamespaces } from '../chaos/remains.ts'
 import { cleanup } from './command.ts'
 import { LabHost } from './host.ts'
 import { addNamespace, ip } from './iproute.ts'
+import { removeNamespaces } from './remains.ts'
 
 export interface LabOptions {
   /** Prefix of all namespaces, so that labs with different names do not interfere. */

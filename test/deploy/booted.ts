@@ -5,9 +5,9 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { removeRemains } from '../../simulations/chaos/remains.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Outcome } from '../../simulations/lab/programs.ts'
+import { removeRemains } from '../../simulations/lab/remains.ts'
 import { until } from '../e2e/lab.ts'
 import { type BareDebian, outcomeOf } from './bare-debian.ts'
 

@@ -6,12 +6,12 @@ import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, it } from 'node:test'
 import { Cluster, hostAt, volumes } from '../../simulations/chaos/cluster.ts'
-import { Daemon, removeDaemon, requireDocker } from '../../simulations/chaos/daemon.ts'
-import type { Docker } from '../../simulations/chaos/docker.ts'
 import { changes, type Footprint, footprint } from '../../simulations/chaos/footprint.ts'
 import { Host } from '../../simulations/chaos/host.ts'
 import { buildImage } from '../../simulations/chaos/image.ts'
 import { settle } from '../../simulations/chaos/settle.ts'
+import type { Docker } from '../../simulations/lab/docker.ts'
+import { Dockerd, removeDockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
 import { ip, requireLabMachine } from '../../simulations/lab/iproute.ts'
 import type { Observed } from '../../simulations/lab/observed.ts'
 import { execute, type Outcome } from '../../simulations/lab/programs.ts'
@@ -29,7 +29,7 @@ const idle = ['--entrypoint', 'node', image, '-e', 'setInterval(() => {}, 1e9)']
 
 describe('the image', () => {
   let untouched: Footprint
-  let daemon: Daemon
+  let daemon: Dockerd
   let docker: Docker
 
   before(async () => {
@@ -37,9 +37,9 @@ describe('the image', () => {
     requireLabMachine()
     await requireDocker()
     // Must come before the footprint, so that the remains of a killed run do not count as part of the machine.
-    await removeDaemon(name)
+    await removeDockerd(name)
     untouched = await footprint(name)
-    daemon = await Daemon.start(name)
+    daemon = await Dockerd.isolated(name)
     docker = daemon.docker
     // The chaos runs build with the client's default builder.
     await buildImage(docker, image, { builder: 'buildkit' })
@@ -47,7 +47,7 @@ describe('the image', () => {
   })
 
   after(async () => {
-    await daemon?.stop()
+    await daemon?.remove()
     if (untouched) assert.deepEqual(changes(untouched, await footprint(name)), [])
   })
 
@@ -140,8 +140,8 @@ describe('the image', () => {
     ).trim()
     const host = new Host(docker, id, 'returning')
     const reboot = async () => {
-      await daemon.shutDown()
-      await daemon.startAgain('end with it')
+      await daemon.stop()
+      await daemon.start('end with it')
     }
     const isRunning = async () =>
       (await docker.run('inspect', id, '--format', '{{.State.Running}}')).trim() === 'true'
@@ -160,8 +160,8 @@ describe('the image', () => {
       assert.deepEqual([await isRunning(), await host.exitCode()], [false, 0])
     } finally {
       await docker.run('rm', '--force', '--volumes', id)
-      await daemon.shutDown()
-      await daemon.startAgain()
+      await daemon.stop()
+      await daemon.start()
     }
   })
 

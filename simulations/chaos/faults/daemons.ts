@@ -5,9 +5,9 @@ import type { Play } from './fault.ts'
 /** The daemon restarts and finds its containers. */
 export const crashDockerd: Play = async ({ site: { daemon } }) => {
   const before = daemon.pid
-  await daemon.crash()
+  await daemon.stop('SIGKILL')
   return async () => {
-    await daemon.startAgain()
+    await daemon.start()
     return { what: 'another dockerd', count: daemon.pid === before ? 0 : 1 }
   }
 }

@@ -2,8 +2,8 @@
 
 import { readdir, readFile, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { ip, namespacesNamed, pidsIn } from '../lab/iproute.ts'
-import { run } from '../lab/programs.ts'
+import { ip, namespacesNamed, pidsIn } from './iproute.ts'
+import { run } from './programs.ts'
 
 export interface Place {
   /** Also the name of its containers' control group. */
@@ -29,7 +29,7 @@ async function processes(place: Place, isThere: boolean): Promise<number[]> {
   const found = isThere ? await pidsIn(place.namespace) : []
   for (const name of await readdir('/proc')) {
     if (!/^[0-9]+$/.test(name)) continue
-    const groups = await readPresent(`/proc/${name}/cgroup`)
+    const groups = await readFile(`/proc/${name}/cgroup`, 'utf8').catch(ifAbsent(''))
     if (groups.includes(`/${place.namespace}/`)) found.push(Number(name))
   }
   return found
@@ -55,7 +55,7 @@ export async function removeMounts(directory: string): Promise<void> {
 
 /** Deepest first. */
 async function mountsBelow(directory: string): Promise<string[]> {
-  const table = await readPresent('/proc/self/mountinfo')
+  const table = await readFile('/proc/self/mountinfo', 'utf8')
   return table
     .split('\n')
     .map((line) => line.split(' ')[4] ?? '')
@@ -74,25 +74,11 @@ async function removeControlGroups(name: string): Promise<void> {
 }
 
 async function groupsFrom(top: string): Promise<string[]> {
-  try {
-    const entries = await readdir(top, { withFileTypes: true })
-    const below = entries.filter((entry) => entry.isDirectory())
-    const nested = await Promise.all(below.map(({ name }) => groupsFrom(join(top, name))))
-    return [...nested.flat(), top]
-  } catch (error) {
-    if (isGone(error)) return []
-    throw error
-  }
-}
-
-/** Returns an empty text if the file does not exist. */
-async function readPresent(file: string): Promise<string> {
-  try {
-    return await readFile(file, 'utf8')
-  } catch (error) {
-    if (isGone(error)) return ''
-    throw error
-  }
+  const entries = await readdir(top, { withFileTypes: true }).catch(ifAbsent(undefined))
+  if (!entries) return []
+  const below = entries.filter((entry) => entry.isDirectory())
+  const nested = await Promise.all(below.map(({ name }) => groupsFrom(join(top, name))))
+  return [...nested.flat(), top]
 }
 
 export function kill(pid: number, signal: NodeJS.Signals = 'SIGKILL'): void {
@@ -100,12 +86,15 @@ export function kill(pid: number, signal: NodeJS.Signals = 'SIGKILL'): void {
     process.kill(pid, signal)
   } catch (error) {
     // The process has already ended.
-    if (!isGone(error)) throw error
+    ifAbsent(undefined)(error)
   }
 }
 
-/** True for a process or file that has just disappeared. */
-const isGone = (error: unknown): boolean =>
-  error instanceof Error &&
-  'code' in error &&
-  ['ENOENT', 'ESRCH', 'ENOTDIR'].includes(String(error.code))
+/** For `catch`: gives `fallback` if a process or file has just disappeared, or for one of `codes`. */
+export function ifAbsent<T>(fallback: T, codes: readonly string[] = []): (error: unknown) => T {
+  return (error) => {
+    const { code = '' } = error as NodeJS.ErrnoException
+    if (['ENOENT', 'ESRCH', 'ENOTDIR', ...codes].includes(code)) return fallback
+    throw error
+  }
+}

@@ -1,6 +1,6 @@
 /** Runs the docker and Compose clients. */
 
-import { execute, type Outcome, type RunOptions, run } from '../lab/programs.ts'
+import { execute, type Outcome, type RunOptions, run } from './programs.ts'
 
 export class Docker {
   readonly variables: NodeJS.ProcessEnv
@@ -27,9 +27,14 @@ export class Docker {
   }
 
   /** Uses Compose v2 if it is installed, otherwise docker-compose. `variables`: for the compose file. */
-  async compose(words: readonly string[], variables: NodeJS.ProcessEnv = {}): Promise<string> {
+  async compose(
+    { file, project }: { readonly file: string; readonly project: string },
+    words: readonly string[],
+    variables: NodeJS.ProcessEnv = {},
+  ): Promise<string> {
     this.#compose ??= await this.#findCompose()
-    return run([...this.#compose, ...words], { variables: { ...this.variables, ...variables } })
+    const command = [...this.#compose, '--file', file, '--project-name', project, ...words]
+    return run(command, { variables: { ...this.variables, ...variables } })
   }
 
   async #findCompose(): Promise<readonly [string, ...string[]]> {
