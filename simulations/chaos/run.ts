@@ -5,15 +5,15 @@ import { cleanup, interrupted, runCommand } from '../lab/command.ts'
 import { requireDocker } from '../lab/dockerd.ts'
 import { requireLabMachine } from '../lab/iproute.ts'
 import { Screen } from '../lab/screen.ts'
+import { shrink } from '../shrink.ts'
 import { judge, type Verdict } from './judge/judge.ts'
 import { type Line, parsed, printed } from './judge/record.ts'
 import { reportPage } from './judge/report-page.ts'
 import { type Play, requestOf, usage } from './options.ts'
 import { catalogue } from './plan/catalogue.ts'
 import { scenarios } from './plan/scenarios.ts'
-import { replay, type Schedule, scheduleText } from './plan/schedule.ts'
+import { reductionsOf, replay, type Schedule, scheduleText } from './plan/schedule.ts'
 import { Session } from './session.ts'
-import { shrink } from './shrink.ts'
 import { verdictText } from './verdict-text.ts'
 
 await runCommand(() => main(process.argv.slice(2)))
@@ -84,7 +84,7 @@ async function shrunk(
   withinMs: number,
 ): Promise<void> {
   const end = performance.now() + withinMs
-  const smallest = await shrink(schedule, {
+  const smallest = await shrink(schedule, reductionsOf(schedule), {
     hasTime: () => performance.now() < end,
     fails: async (fewer) => {
       screen.title(`fewer faults: ${replay(fewer)}`)

@@ -9,7 +9,7 @@ import { reportPage } from './report-page.ts'
 import type { Scenario } from './scenario.ts'
 import { scenarios } from './scenarios.ts'
 import { scheduled } from './scheduled.ts'
-import { playStorm, type Storm, shrink, wholeStorm } from './shrink.ts'
+import { playStorm, type Storm, shrinkStorm, wholeStorm } from './shrink.ts'
 import { type SimulationOptions, simulate } from './simulate.ts'
 import { drawFaults, faultText, storm } from './storm.ts'
 
@@ -40,9 +40,9 @@ const stormSizes = [3, 4, 5, 6, 8, 10, 12, 16, 24, 40]
 /** How many lines of a failed storm's trace to print. */
 const lastLines = 40
 
-process.exitCode = main(process.argv.slice(2))
+process.exitCode = await main(process.argv.slice(2))
 
-function main(args: string[]): number {
+async function main(args: string[]): Promise<number> {
   const parsed = parse(args)
   if (typeof parsed === 'string') {
     console.error(parsed)
@@ -82,7 +82,7 @@ function writePage({ file, sizes }: Page, options: SimulationOptions): number {
   return outcomes.some(({ violations }) => violations.length > 0) ? 1 : 0
 }
 
-function playSwarm(count: number, { seed: from }: SimulationOptions): number {
+async function playSwarm(count: number, { seed: from }: SimulationOptions): Promise<number> {
   let failed = 0
   for (let seed = from; seed < from + count; seed += 1) {
     const nodes = stormSizes[seed % stormSizes.length] ?? 8
@@ -91,7 +91,7 @@ function playSwarm(count: number, { seed: from }: SimulationOptions): number {
     if (outcome.violations.length === 0) continue
     failed += 1
     console.log(report(outcome))
-    console.log(smallestText(shrink(whole)))
+    console.log(smallestText(await shrinkStorm(whole)))
   }
   console.log(`${count - failed} of ${count} storms passed`)
   return failed > 0 ? 1 : 0

@@ -1,5 +1,6 @@
 /** Finds the smallest storm that still fails: first fewer hosts, then fewer faults. */
 
+import { shrink } from '../shrink.ts'
 import { type Outcome, simulate } from './simulate.ts'
 import { drawFaults, storm } from './storm.ts'
 
@@ -31,20 +32,16 @@ export const playStorm = (
   })
 
 /** Returns `failing` itself if no smaller one fails. */
-export function shrink(failing: Storm): Storm {
-  let smallest = failing
-  let tries = 0
-  const fails = (storm: Storm): boolean => {
-    tries += 1
-    return tries <= triesMax && playStorm(storm).violations.length > 0
-  }
-  for (const nodes of [3, 4, 6, 8, 12, 16]) {
-    if (nodes >= smallest.nodes) break
-    if (fails({ ...smallest, nodes })) smallest = { ...smallest, nodes }
-  }
-  for (const place of failing.only) {
-    const fewer = { ...smallest, only: smallest.only.filter((each) => each !== place) }
-    if (fails(fewer)) smallest = fewer
-  }
-  return smallest
+export function shrinkStorm(failing: Storm): Promise<Storm> {
+  const fewerHosts = [3, 4, 6, 8, 12, 16].map(
+    (nodes) => (each: Storm) => (nodes < each.nodes ? { ...each, nodes } : undefined),
+  )
+  const fewerFaults = failing.only.map((place) => (each: Storm) => ({
+    ...each,
+    only: each.only.filter((other) => other !== place),
+  }))
+  return shrink(failing, [...fewerHosts, ...fewerFaults], {
+    fails: (each) => playStorm(each).violations.length > 0,
+    hasTime: (tries) => tries < triesMax,
+  })
 }

@@ -1,9 +1,9 @@
 /** Judges a chaos run. Depends only on its recorded lines. */
 
 import type { Millis } from '../../../src/core/rng.ts'
+import { codes } from '../../../src/messages/messages.ts'
 import { type FaultName, kindOf, rightMs } from '../plan/catalogue.ts'
 import type { Fault, Schedule } from '../plan/schedule.ts'
-import { unseenCodes } from './event-codes.ts'
 import { allowance, type Played } from './excuse.ts'
 import { lossesOf, streamTrouble } from './losses.ts'
 import { probes } from './probes.ts'
@@ -39,18 +39,19 @@ export function judge(lines: readonly Line[]): Verdict {
   if (!schedule) throw new Error('this is no run of chaos: it has no schedule')
   const played = playedOf(lines, schedule)
   const rounds = lines.flatMap((line) => (line.type === 'round' ? [line] : []))
-  const roundAt = (atMs: Millis): number | undefined =>
+  const roundAt = ({ atMs = 0 }: Violation): number | undefined =>
     rounds.findLast((round) => round.atMs <= atMs)?.number
-  const losses = lossesOf(lines, played, roundAt)
+  const seen = new Set(lines.flatMap((line) => (line.type === 'event' ? [line.code] : [])))
+  const losses = lossesOf(lines, played)
   return {
     violations: [
       ...losses.violations,
-      ...streamTrouble(lines, played, roundAt),
-      ...probes(lines, played, roundAt),
-      ...safety(lines, played, roundAt),
+      ...streamTrouble(lines, played),
+      ...probes(lines, played),
+      ...safety(lines, played),
       ...settling(lines, schedule),
       ...unwitnessed(lines, schedule),
-    ],
+    ].map((violation) => ({ round: roundAt(violation), ...violation })),
     echoes: {
       ...totals(lines),
       excused: losses.excused,
@@ -61,7 +62,7 @@ export function judge(lines: readonly Line[]): Verdict {
     played: counted(played.map(({ fault }) => fault.name)),
     skipped: counted(lines.flatMap((line) => (line.type === 'skipped' ? [line.why] : []))),
     moved: lines.reduce((sum, line) => sum + (line.type === 'moved' ? line.count : 0), 0),
-    unseen: unseenCodes(lines),
+    unseen: codes.filter((code) => !seen.has(code)).sort(),
   }
 }
 

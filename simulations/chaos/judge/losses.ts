@@ -1,6 +1,5 @@
 /** Judges lost echoes and stalled or broken TCP connections: either a fault excuses them, or they are violations. */
 
-import type { Millis } from '../../../src/core/rng.ts'
 import type { FaultName } from '../plan/catalogue.ts'
 import { excuses, type Played, type Span, uncovered } from './excuse.ts'
 import type { Line } from './record.ts'
@@ -8,11 +7,7 @@ import type { Violation } from './violation.ts'
 
 type Lost = Extract<Line, { type: 'lost' }>
 
-export function lossesOf(
-  lines: readonly Line[],
-  played: readonly Played[],
-  roundAt: (atMs: Millis) => number | undefined,
-) {
+export function lossesOf(lines: readonly Line[], played: readonly Played[]) {
   const violations: Violation[] = []
   const excused = new Map<FaultName, number>()
   let unexcused = 0
@@ -27,7 +22,6 @@ export function lossesOf(
       checker: checkerOf(line),
       what: lossText(line, rest),
       atMs: line.firstMs,
-      round: roundAt(line.firstMs),
       hosts: [line.from, line.to],
     })
   }
@@ -67,11 +61,7 @@ function lossText(line: Lost, count: number): string {
  * A connection that was stalled during a fault may take as long again to recover, because of the sender's
  * retransmission timer.
  */
-export function streamTrouble(
-  lines: readonly Line[],
-  played: readonly Played[],
-  roundAt: (atMs: Millis) => number | undefined,
-): Violation[] {
+export function streamTrouble(lines: readonly Line[], played: readonly Played[]): Violation[] {
   return lines.flatMap((line): Violation[] => {
     if (line.type !== 'stream') return []
     const { from, to, kind, fromMs, toMs, why } = line
@@ -82,6 +72,6 @@ export function streamTrouble(
     if (isExcused && kind !== 'disordered') return []
     const took = ((toMs - fromMs) / 1_000).toFixed(1)
     const what = `the TCP connection from ${from} to ${to} ${kind === 'stalled' ? `stood still for ${took} s` : `${kind}: ${why}`}`
-    return [{ checker: 'stream', what, atMs: fromMs, round: roundAt(fromMs), hosts: [from, to] }]
+    return [{ checker: 'stream', what, atMs: fromMs, hosts: [from, to] }]
   })
 }

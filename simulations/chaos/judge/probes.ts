@@ -17,11 +17,7 @@ const answerMs = 1_000
 /** How long until the limit on errors to one sender has recovered. */
 const emptiedMs = 10_000
 
-export function probes(
-  lines: readonly Line[],
-  played: readonly Played[],
-  roundAt: (atMs: Millis) => number | undefined,
-): Violation[] {
+export function probes(lines: readonly Line[], played: readonly Played[]): Violation[] {
   const free = lines.find((line) => line.type === 'free')?.prefix ?? ''
   const wasClaimed = lines.some((line) => line.type === 'node' && line.claims.includes(free))
   const silent = lines.flatMap((line) =>
@@ -35,10 +31,9 @@ export function probes(
       if (rest.length === 0) return []
       const whom = to === nobody ? 'an address that nobody has' : `host ${to}, which is dead,`
       const what = `asked by ${from}, ${whom} is answered by silence`
-      const round = roundAt(firstMs)
-      return [{ checker: 'probe', what, atMs: firstMs, round, hosts: [from] }]
+      return [{ checker: 'probe', what, atMs: firstMs, hosts: [from] }]
     }),
-    ...leaks(lines, played, roundAt),
+    ...leaks(lines, played),
   ]
 }
 
@@ -86,11 +81,7 @@ function hinders(other: Played, from: number, fromMs: Millis, toMs: Millis): boo
 }
 
 /** Finds packets to the pool that reached the gateway although no fault touched routes. */
-function leaks(
-  lines: readonly Line[],
-  played: readonly Played[],
-  roundAt: (atMs: Millis) => number | undefined,
-): Violation[] {
+function leaks(lines: readonly Line[], played: readonly Played[]): Violation[] {
   const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
   const touching = played.filter(({ fault }) => kindOf(fault.name).costs === 'own')
   return samples.flatMap((sample, at): Violation[] => {
@@ -103,6 +94,6 @@ function leaks(
     if (isExcused) return []
     const { atMs } = sample
     const what = `${sample.leaked - before.leaked} packets to the pool reached the gateway`
-    return [{ checker: 'leak', what, atMs, round: roundAt(atMs), hosts: [] }]
+    return [{ checker: 'leak', what, atMs, hosts: [] }]
   })
 }

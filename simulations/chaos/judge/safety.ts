@@ -9,7 +9,6 @@ import type { Checker, Violation } from './violation.ts'
 
 type NodeLine = Extract<Line, { type: 'node' }>
 type RouteLine = Extract<Line, { type: 'route' }>
-type RoundAt = (atMs: Millis) => number | undefined
 
 /** An agent in a small cluster uses 170 MB. */
 const residentMbMax = 400
@@ -25,18 +24,7 @@ const stormPrefix = '10.200.'
 /** An agent may report an error this long after it was mended. */
 const errorMs = 30_000
 
-export function safety(
-  lines: readonly Line[],
-  played: readonly Played[],
-  roundAt: RoundAt,
-): Violation[] {
-  const found = (checker: Checker, atMs: Millis, host: number, what: string): Violation => ({
-    checker,
-    what: `host${host}: ${what}`,
-    atMs,
-    round: roundAt(atMs),
-    hosts: [host],
-  })
+export function safety(lines: readonly Line[], played: readonly Played[]): Violation[] {
   const nodes = lines.flatMap((line) => (line.type === 'node' ? [line] : []))
   const routes = lines.flatMap((line) => (line.type === 'route' ? [line] : []))
   // An agent that has just started has no claim yet.
@@ -45,18 +33,18 @@ export function safety(
     before.claims.filter((claim) => !after.claims.includes(claim)),
   )
   return [
-    ...holders.flatMap(([before, after]) => succession(before, after, played, found)),
+    ...holders.flatMap(([before, after]) => succession(before, after, played)),
     ...nodes
       .filter(({ residentMb }) => residentMb > residentMbMax)
       .map(({ host, atMs, residentMb }) => found('memory', atMs, host, `${residentMb} MB`)),
-    ...growing(nodes, found),
+    ...growing(nodes),
     ...nodes
       .filter(({ descriptors }) => descriptors > descriptorsMax)
       .map(({ host, atMs, descriptors }) =>
         found('descriptors', atMs, host, `${descriptors} files and sockets are open`),
       ),
-    ...chatter(lines, found),
-    ...routes.flatMap((route) => routing(route, nodes, left, found)),
+    ...chatter(lines),
+    ...routes.flatMap((route) => routing(route, nodes, left)),
     ...lines.flatMap((line) => {
       if (line.type === 'lease') return [found('lease', line.atMs, line.host, line.what)]
       if (line.type !== 'event' || line.level !== 'error') return []
@@ -65,10 +53,12 @@ export function safety(
   ]
 }
 
-type Found = (checker: Checker, atMs: Millis, host: number, what: string) => Violation
+function found(checker: Checker, atMs: Millis, host: number, what: string): Violation {
+  return { checker, what: `host${host}: ${what}`, atMs, hosts: [host] }
+}
 
 /** Reports each process once. */
-function growing(nodes: readonly NodeLine[], found: Found): Violation[] {
+function growing(nodes: readonly NodeLine[]): Violation[] {
   // Process ids may be used again within half an hour.
   const processes = new Map<string, { readonly first: NodeLine; isTold: boolean }>()
   return nodes.flatMap((node) => {
@@ -83,7 +73,7 @@ function growing(nodes: readonly NodeLine[], found: Found): Violation[] {
   })
 }
 
-function chatter(lines: readonly Line[], found: Found): Violation[] {
+function chatter(lines: readonly Line[]): Violation[] {
   const counts = new Map<string, number>()
   return lines.flatMap((line) => {
     if (line.type !== 'event') return []
@@ -105,12 +95,7 @@ function successions(nodes: readonly NodeLine[]): readonly (readonly [NodeLine, 
   })
 }
 
-function succession(
-  before: NodeLine,
-  after: NodeLine,
-  played: readonly Played[],
-  found: Found,
-): Violation[] {
+function succession(before: NodeLine, after: NodeLine, played: readonly Played[]): Violation[] {
   const { host, atMs } = after
   const meanwhile = played.filter(({ fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY }) => {
     const untilMs = mendedAtMs + kindOf(fault.name).rightWithinMs
@@ -148,7 +133,6 @@ function routing(
   route: RouteLine,
   nodes: readonly NodeLine[],
   left: readonly string[],
-  found: Found,
 ): Violation[] {
   const { host, atMs, destination, change, isOwned } = route
   if (!isOwned) return [found('alien', atMs, host, `somebody else's route to ${destination} went`)]

@@ -30,7 +30,7 @@ export interface Violation {
   readonly what: string
   /** Undefined if it has no specific time. */
   readonly atMs: Millis | undefined
-  /** The round in which it was found. */
-  readonly round: number | undefined
+  /** The round in which it was found. The judge derives it from `atMs` if a checker names none. */
+  readonly round?: number | undefined
   readonly hosts: readonly number[]
 }

@@ -1,6 +1,7 @@
 /** Draws the whole schedule in advance. Depends only on seed, size, duration and scenario. */
 
 import type { Millis } from '../../../src/core/rng.ts'
+import type { Reduction } from '../../shrink.ts'
 import { Random } from '../../sim/random.ts'
 import { type FaultName, type Hits, kindOf } from './catalogue.ts'
 import type { Scenario } from './scenarios.ts'
@@ -183,3 +184,13 @@ export const faultsOf = ({ rounds }: Schedule): readonly Fault[] =>
 
 export const faultText = ({ id, name, hosts }: Fault): string =>
   `#${id} ${name} of ${hosts.join(' ')}: ${kindOf(name).what}`
+
+/** For shrinking: without whole rounds first, then without single faults. */
+export function reductionsOf(schedule: Schedule): Reduction<Schedule>[] {
+  const rounds = schedule.rounds.map(({ faults }) => faults.map(({ id }) => id))
+  return [...rounds, ...rounds.flat().map((id) => [id])].map((ids) => (each) => {
+    const fewer = reduced(each, ({ id }) => !ids.includes(id))
+    const { length } = faultsOf(fewer)
+    return length > 0 && length < faultsOf(each).length ? fewer : undefined
+  })
+}

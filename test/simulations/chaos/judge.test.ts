@@ -5,6 +5,7 @@ import { describe, it } from 'node:test'
 import { excuses } from '../../../simulations/chaos/judge/excuse.ts'
 import { judge } from '../../../simulations/chaos/judge/judge.ts'
 import { type Line, parsed, printed } from '../../../simulations/chaos/judge/record.ts'
+import { reportPage } from '../../../simulations/chaos/judge/report-page.ts'
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
 import { oneFault } from './one-fault.ts'
 
@@ -192,4 +193,27 @@ it('a stored run is judged like a live one', () => {
 
 it('an invalid run is refused', () => {
   assert.throws(() => judge([]), /no run of chaos/)
+})
+
+describe('the report of a run', () => {
+  const lines = run('power-off', [
+    { type: 'round', number: 2, atMs: 11_000 },
+    lost(0, 3, { detail: '<b>' }),
+    settled(21_000),
+  ])
+
+  it('names the round of a violation', () => {
+    assert.deepEqual(
+      judge(lines).violations.map(({ round }) => round),
+      [2],
+    )
+  })
+
+  it('is a page with the violations, a lane for each victim, and the lost echoes', () => {
+    const page = reportPage(lines, judge(lines), '--seed 1')
+    assert.match(page, /1 violation<.*21 echoes from 0 to 3 .*&lt;b>/s)
+    assert.equal(page.match(/<rect class="lane /g)?.length, 2)
+    assert.match(page, /<td>21<\/td>/)
+    assert.doesNotMatch(page, /NaN|undefined|Infinity|<script|https?:/)
+  })
 })

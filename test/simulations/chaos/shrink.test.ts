@@ -8,10 +8,11 @@ import {
   drawSchedule,
   type Fault,
   reduced,
+  reductionsOf,
   replay,
   type Schedule,
 } from '../../../simulations/chaos/plan/schedule.ts'
-import { shrink } from '../../../simulations/chaos/shrink.ts'
+import { shrink } from '../../../simulations/shrink.ts'
 
 const everything = scenarios.find(({ name }) => name === 'everything')
 assert.ok(everything)
@@ -43,7 +44,10 @@ describe('shrinking', () => {
     culprits.every((id) => ids(each).includes(id))
 
   it('ends with the faults that are needed for the failure', async () => {
-    const found = await shrink(schedule, { fails: fails([3, 14]), hasTime: () => true })
+    const found = await shrink(schedule, reductionsOf(schedule), {
+      fails: fails([3, 14]),
+      hasTime: () => true,
+    })
     assert.deepEqual(ids(found), [3, 14])
   })
 
@@ -53,7 +57,7 @@ describe('shrinking', () => {
       plays -= 1
       return plays >= 0
     }
-    const found = await shrink(schedule, { fails: fails([14]), hasTime })
+    const found = await shrink(schedule, reductionsOf(schedule), { fails: fails([14]), hasTime })
     assert.ok(ids(found).includes(14))
     assert.ok(ids(found).length < ids(schedule).length)
     assert.ok(ids(found).length > 1)

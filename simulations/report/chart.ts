@@ -1,0 +1,124 @@
+/** Draws line charts as SVG for self-contained pages. */
+
+export type Point = readonly [x: number, y: number]
+
+export interface Chart {
+  readonly title: string
+  /** The points of each line, by its name. */
+  readonly lines?: Readonly<Record<string, readonly Point[]>>
+  readonly x: Axis
+  /** By default from 0 to the highest point. */
+  readonly y?: Axis
+  /** Names of rows, from the top, which replace the y axis. */
+  readonly lanes?: readonly string[]
+  /** Ticks above the x axis, with descriptions as tooltips. */
+  readonly marks?: readonly { readonly at: number; readonly what: string }[]
+  /** Areas behind the lines, with descriptions as tooltips. */
+  readonly bands?: readonly Band[]
+}
+
+export interface Band {
+  readonly from: number
+  readonly to: number
+  /** Index of one of the page's colours. */
+  readonly colour: number
+  /** Index of its lane. Without lanes a band has the full height. */
+  readonly lane?: number
+  readonly what: string
+}
+
+export interface Axis {
+  readonly label?: string
+  /** By default 0. */
+  readonly from?: number
+  readonly to: number
+  readonly scale?: 'linear' | 'log'
+}
+
+const width = 860
+const plotHeight = 160
+const laneHeight = 16
+const edge = { left: 64, right: 16, top: 10, bottom: 40 } as const
+const ticksWanted = 6
+
+export function chartSvg(chart: Chart): string {
+  const { title, lines = {}, x, lanes, marks = [], bands = [] } = chart
+  const y = chart.y ?? { to: highest(Object.values(lines).flat()) }
+  const toX = (value: number) => edge.left + share(x, value) * (width - edge.left - edge.right)
+  const bottom = edge.top + (lanes ? lanes.length * laneHeight : plotHeight)
+  const height = bottom + edge.bottom
+  const toY = (value: number) => bottom - share(y, value) * (bottom - edge.top)
+  const vertical = ticksOf(x).map((value) => {
+    const at = round(toX(value))
+    return `<line class="grid" x1="${at}" x2="${at}" y1="${edge.top}" y2="${bottom}"/><text class="tick" x="${at}" y="${bottom + 16}" text-anchor="middle">${round(value)}</text>`
+  })
+  const rows =
+    lanes?.map((text, lane) => ({ text, at: edge.top + (lane + 0.5) * laneHeight })) ??
+    ticksOf(y).map((value) => ({ text: round(value), at: round(toY(value)) }))
+  const horizontal = rows.map(({ text, at }) => {
+    return `<line class="grid" x1="${edge.left}" x2="${width - edge.right}" y1="${at}" y2="${at}"/><text class="tick" x="${edge.left - 8}" y="${at + 4}" text-anchor="end">${text}</text>`
+  })
+  const banded = bands.map(({ from, to, colour, lane = 0, what }) => {
+    const left = round(toX(from))
+    const across = Math.max(1.5, round(toX(to)) - left)
+    const top = edge.top + lane * laneHeight + 2
+    const tall = (lanes ? laneHeight : plotHeight) - 4
+    return `<rect class="${lanes ? 'lane' : 'band'} c${colour}" x="${left}" y="${top}" width="${round(across)}" height="${tall}"><title>${escaped(what)}</title></rect>`
+  })
+  const drawn = Object.values(lines).map((points, colour) => {
+    const path = points.map(([px, py]) => `${round(toX(px))},${round(toY(py))}`).join(' ')
+    return `<polyline class="c${colour}" points="${path}"/>`
+  })
+  const ticked = marks.map(({ at, what }) => {
+    const left = round(toX(at))
+    return `<g class="mark"><line x1="${left}" x2="${left}" y1="${edge.top}" y2="${bottom}"/><path d="M${left - 4} ${bottom} h8 l-4 -7 z"/><title>${escaped(`${round(at)}: ${what}`)}</title></g>`
+  })
+  return `<figure><figcaption><b>${escaped(title)}</b> ${legend(Object.keys(lines))}</figcaption>
+<svg viewBox="0 0 ${width} ${height}" role="img" aria-label="${escaped(title)}">${[...banded, ...vertical, ...horizontal, ...ticked, ...drawn].join('')}<text class="tick" x="${width - edge.right}" y="${height - 6}" text-anchor="end">${escaped(x.label ?? '')}</text></svg></figure>`
+}
+
+/** Shows the names in the page's colours, in order. */
+export const legend = (names: readonly string[]): string =>
+  names.map((name, colour) => `<span class="key c${colour}">${escaped(name)}</span>`).join(' ')
+
+/** At least 1. */
+export const highest = (points: readonly Point[]): number =>
+  points.reduce((most, [, y]) => Math.max(most, y), 1)
+
+/** Turns a counter into its growth per unit of x. */
+export const rates = (points: readonly Point[]): Point[] =>
+  points.map(([x, y], at) => {
+    const [xBefore, yBefore] = points[at - 1] ?? [x, y]
+    return [x, x > xBefore ? (y - yBefore) / (x - xBefore) : 0]
+  })
+
+/** Returns the position of a value on its axis, from 0 to 1. */
+function share({ from = 0, to, scale = 'linear' }: Axis, value: number): number {
+  if (to <= from) return 0
+  const at =
+    scale === 'linear' ? (value - from) / (to - from) : Math.log(value / from) / Math.log(to / from)
+  return Math.min(1, Math.max(0, at))
+}
+
+function ticksOf({ from = 0, to, scale = 'linear' }: Axis): number[] {
+  if (to <= from) return [from]
+  if (scale === 'log') {
+    const ticks: number[] = []
+    const factor = to / from > 64 ? 4 : 2
+    for (let value = from; value <= to * 1.001; value *= factor) ticks.push(value)
+    return ticks
+  }
+  const rough = (to - from) / ticksWanted
+  const power = 10 ** Math.floor(Math.log10(rough))
+  const step = power * ([1, 2, 5, 10].find((factor) => factor * power >= rough) ?? 10)
+  const ticks: number[] = []
+  for (let value = Math.ceil(from / step) * step; value <= to + step / 1e6; value += step) {
+    ticks.push(value)
+  }
+  return ticks
+}
+
+const round = (value: number): number => Math.round(value * 100) / 100
+
+export const escaped = (text: string): string =>
+  text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('"', '&quot;')

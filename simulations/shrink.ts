@@ -1,0 +1,27 @@
+/** Reduces a failing run, of the simulator or of chaos, to a smaller one that still fails. */
+
+/** Returns a smaller run, or undefined if it has nothing to take away. */
+export type Reduction<Run> = (run: Run) => Run | undefined
+
+export interface Trial<Run> {
+  readonly fails: (run: Run) => boolean | Promise<boolean>
+  /** True if there is time for another run, after so many. */
+  readonly hasTime: (tries: number) => boolean
+}
+
+/** Tries each reduction once, in order, and keeps those after which the run still fails. */
+export async function shrink<Run>(
+  failing: Run,
+  reductions: readonly Reduction<Run>[],
+  { fails, hasTime }: Trial<Run>,
+): Promise<Run> {
+  let smallest = failing
+  let tries = 0
+  for (const reduce of reductions) {
+    const smaller = reduce(smallest)
+    if (smaller === undefined || !hasTime(tries)) continue
+    tries += 1
+    if (await fails(smaller)) smallest = smaller
+  }
+  return smallest
+}
