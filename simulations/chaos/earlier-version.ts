@@ -9,16 +9,23 @@ import { buildImage } from './image.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
 
-/** The released 0.2.0. Each release must update this to the previous one. */
-export const earlierCommit = 'd371a5fe5c646280fbc74d8a26aa8ec994a1d395'
+/** All released versions, the latest first. */
+export const releases = [
+  'b2db93e58de5dcb46d4d46638040370c0cc3d044',
+  'd371a5fe5c646280fbc74d8a26aa8ec994a1d395',
+] as const
+export const [earlierCommit] = releases
 
 /** Extracts its sources. Returns false if this clone lacks the commit. */
-export async function extractEarlier(place: string): Promise<boolean> {
+export async function extractEarlier(
+  place: string,
+  commit: string = earlierCommit,
+): Promise<boolean> {
   await mkdir(place, { recursive: true })
   const archive = `${place}.tar`
   try {
     // The clone may belong to another user.
-    const git = ['-c', 'safe.directory=*', 'archive', '--output', archive, earlierCommit]
+    const git = ['-c', 'safe.directory=*', 'archive', '--output', archive, commit]
     await run(['git', ...git], { cwd: repository, variables: { LC_ALL: 'C' } })
     await run(['tar', '--extract', '--file', archive, '--directory', place])
     return true

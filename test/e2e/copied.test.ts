@@ -5,7 +5,20 @@ import { cp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { converged, problems, startHosts, subnetOf, until, withLab } from './lab.ts'
+import { readIdentity } from '../../src/adapters/store/identity.ts'
+import { readStored } from '../../src/adapters/store/store.ts'
+import { recordIn } from '../../src/core/cluster/record.ts'
+import {
+  converged,
+  isWell,
+  problems,
+  ready,
+  shell,
+  startHosts,
+  subnetOf,
+  until,
+  withLab,
+} from './lab.ts'
 
 /** Copies the disk of a running machine. Its lock is a socket, which no copy includes. */
 async function copyDisk(from: LabHost, to: LabHost): Promise<void> {
@@ -77,4 +90,64 @@ test('a clone that started first gives way to the original, which keeps its iden
     await clone.startAgent(options)
     await clone.note('claim-confirmed')
     await converged(witness, original, clone)
+  }))
+
+test('a host that restarts on another interface does not take itself for a clone', () =>
+  withLab('two-nics', async (lab) => {
+    const [witness, host] = (await ready(await startHosts(lab, 2))) as [LabHost, LabHost]
+    const subnet = await subnetOf(host)
+    await shell(host, `ip link add eth1 type veth peer name eth1 netns ${witness.namespace}`)
+    await shell(host, 'ip addr add 10.5.0.2/24 dev eth1; ip link set eth1 up')
+    await shell(witness, 'ip addr add 10.5.0.1/24 dev eth1; ip link set eth1 up')
+    await host.stopAgent()
+    await host.startAgent(['--seed', witness.address, '--interface', 'eth1'])
+    await until('the route follows', async () => (await gatewayOf(witness, subnet)) === '10.5.0.2')
+    await until('all is well', () => isWell(host))
+    assert.ok(!host.lines.some(({ code }) => code === 'duplicate-identity'))
+  }))
+
+test('a host whose public address is its seed does not take itself for a clone', () =>
+  withLab('hairpin', async (lab) => {
+    await lab.addLan(1)
+    const [host, nat] = [await lab.addHost(), await lab.addHost()]
+    const [inner, outer] = [await lab.move(host, 1), await lab.move(nat, 1)]
+    await shell(
+      nat,
+      `sysctl -qw net.ipv4.ip_forward=1; nft 'table ip nat {
+        chain in { type nat hook prerouting priority -100; dnat to ${inner}; }
+        chain out { type nat hook postrouting priority 100; snat to ${outer}; }; }'`,
+    )
+    await host.startAgent(['--seed', outer])
+    assert.match((await host.note('in-sync')).msg, /seeds-are-self/)
+    await ready([host])
+    assert.deepEqual([...(await problems(host)).keys()], [])
+  }))
+
+test('a template that boots takes nothing from a clone that has long been the node', () =>
+  withLab('template', async (lab) => {
+    const quick = ['--tenure-ms', '100']
+    const [witness, template] = (await ready(await startHosts(lab, 2, quick))) as [LabHost, LabHost]
+    const subnet = await subnetOf(template)
+    await template.stopAgent()
+    const clone = await lab.addHost()
+    await copyDisk(template, clone)
+    const options = ['--seed', witness.address, ...quick]
+    await clone.startAgent(options)
+    const state = join(clone.directory, 'state')
+    const keys = await readIdentity(state)
+    assert.ok(keys)
+    await until(
+      'the clone has settled',
+      async () => recordIn((await readStored(state, keys.id)).own.entry)?.moves === 1,
+    )
+    await clone.stopAgent()
+    await clone.startAgent(options)
+    await converged(witness, clone)
+    const after = witness.lines.length
+    await template.startAgent(options)
+    await tells(template, 'duplicate-identity', template, clone)
+    assert.match((await problems(template)).get('duplicate-identity') ?? '', /takes no part/)
+    await tells(witness, 'node-twice', template, clone)
+    assert.equal(await gatewayOf(witness, subnet), clone.address)
+    assert.ok(!witness.lines.slice(after).some(({ code }) => code === 'routes-written'))
   }))

@@ -1,17 +1,30 @@
 /** Runs containers of real dockerds on two hosts: addresses, reachability, restarts and expected failures. */
 
 import assert from 'node:assert/strict'
-import { mkdir } from 'node:fs/promises'
+import { execFile } from 'node:child_process'
+import { cp, mkdir, rm } from 'node:fs/promises'
 import { connect, createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
+import { promisify } from 'node:util'
 import { importPrograms } from '../../simulations/chaos/image.ts'
 import { LabDockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
+import { executable } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
 import { holds, parsePrefix } from '../../src/core/ip/prefix.ts'
-import { converged, leases, ownSubnets, problems, shell, subnetOf, until, withLab } from './lab.ts'
+import {
+  converged,
+  isWell,
+  leases,
+  ownSubnets,
+  problems,
+  shell,
+  subnetOf,
+  until,
+  withLab,
+} from './lab.ts'
 
 const image = 'sleeper'
 const sleeps = [image, 'sleep', '100000']
@@ -298,3 +311,56 @@ async function countCalls(
   proxy.unref()
   return { calls: (name) => said.split(`POST /IpamDriver.${name} `).length - 1 }
 }
+
+test("after a running agent's state is restored, Docker gets no address of a running container", () =>
+  withDockerds('docker-restored', 1, ['--prefix-length', '28'], async ([host], [dockerd]) => {
+    assert.ok(host && dockerd)
+    const flags = [...flagsFor(dockerd), '--prefix-length', '28']
+    const [state, copy] = [join(host.directory, 'state'), join(host.directory, 'copy')]
+    const run = async (name: string) => (await dockerd.run(name, ...onPods, ...sleeps)).address
+    await makeNetwork(host, dockerd)
+    // The copy has as many leases as the bridge will have ports, so counting them would not do.
+    for (const id of 'abcd') await host.cli('ip', 'allocate', id)
+    await cp(state, copy, { recursive: true, filter: (file) => !/\/lock$|\.tmp$/.test(file) })
+    const running: string[] = []
+    for (const name of ['c1', 'c2', 'c3', 'c4']) running.push(await run(name))
+    await restart(host, flags)
+    await host.cli('ip', 'allocate', 'a')
+    assert.ok(!host.lines.some(({ code }) => code === 'leases-sought'), 'ports and leases agree')
+    await host.stopAgent('SIGKILL')
+    await rm(state, { recursive: true })
+    await cp(copy, state, { recursive: true })
+    await shell(host, 'ip neigh flush dev starling0')
+    const after = host.lines.length
+    await host.startAgent(flags)
+    await host.note('in-sync', { after })
+    const granted = [await run('c5')]
+    for (const id of 'efghijkl') granted.push((await host.cli('ip', 'allocate', id)).stdout.trim())
+    assert.deepEqual(
+      granted.filter((address) => running.includes(address)),
+      [],
+    )
+    assert.equal(granted.filter(Boolean).length, 5)
+  }))
+
+test('a host with many Docker networks gets a subnet, and a collision names both sides and the fix', (t) =>
+  withDockerds('docker-networks', 2, [], async ([h1, h2], [dockerd]) => {
+    assert.ok(h1 && h2 && dockerd)
+    const { docker } = dockerd
+    await h1.cli('leave')
+    await h1.agentEnded()
+    for (let count = 0; count < 9; count += 1) await docker.run('network', 'create', `app${count}`)
+    await h1.startAgent(['--seed', h2.address])
+    for (const host of [h1, h2]) await until(`${host.name} is well`, () => isWell(host))
+    await docker.run('network', 'create', '--subnet', await subnetOf(h2), 'shop')
+    await h1.note('route-refused')
+    const { stdout } = await promisify(execFile)(
+      'sh',
+      ['-c', `${process.execPath} ${executable} status --socket ${h1.socket} || true`],
+      { env: { DOCKER_HOST: dockerd.endpoint } },
+    )
+    t.diagnostic(stdout)
+    assert.match(stdout.replace(/\s+/g, ' '), /of h2 .*Docker network shop.*docker network rm shop/)
+    await docker.run('network', 'rm', 'shop')
+    for (const host of [h1, h2]) await until(`${host.name} is well again`, () => isWell(host))
+  }))

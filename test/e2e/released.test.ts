@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { readFileSync } from 'node:fs'
-import { symlink } from 'node:fs/promises'
+import { symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
-import { extractEarlier } from '../../simulations/chaos/earlier-version.ts'
+import { extractEarlier, releases } from '../../simulations/chaos/earlier-version.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { converged, destinations, leasedTo, subnetOf, withLab } from './lab.ts'
+import { converged, destinations, leasedTo, ready, subnetOf, withLab } from './lab.ts'
 
 const repository = join(import.meta.dirname, '../..')
 
@@ -19,53 +19,86 @@ const answers = JSON.parse(
   readFileSync(join(repository, 'test/released/answers.json'), 'utf8'),
 ) as readonly { command: readonly string[]; exitCode: number; answer: unknown }[]
 
-test('agents of the released version and of this one route to each other, and replace each other', (t) =>
-  withLab('released', async (lab) => {
-    const released = await build(lab)
-    if (!released) return t.skip('the released version is not in the history of this clone')
-    const hosts: LabHost[] = []
-    for (let count = 0; count < 3; count += 1) hosts.push(await lab.addHost())
-    const [first, second, third] = hosts as [LabHost, LabHost, LabHost]
-    const options = hosts.flatMap(({ address }) => ['--seed', address])
-    await Promise.all([
-      first.startAgent(options, released),
-      second.startAgent(options, executable),
-      third.startAgent(options, released),
-    ])
-    for (const host of hosts) await host.note('claim-confirmed')
-    await converged(...hosts)
-    for (const host of [first, second]) {
-      await host.ask('AllocateLease', { id: 'c1', name: '', addresses: [], families: [] })
-    }
-    const look = async (host: LabHost) => ({
-      subnet: await subnetOf(host),
-      routes: await destinations(host),
-      leases: await leasedTo(host, 'c1'),
-    })
-    const before = await Promise.all(hosts.map(look))
-    assert.equal(new Set(before.map(({ subnet }) => subnet)).size, 3)
-    assert.ok(before.every(({ routes }) => routes.length === 2))
-    await second.cli('announce', '10.1.0.0/16')
-    for (const { command, exitCode, answer } of answers) {
-      const now = await second.cli(...command, '--json')
-      // The exit code of `status` depends on the cluster.
-      if (command[0] !== 'status') assert.equal(now.exitCode, exitCode, command.join(' '))
-      assert.deepEqual(missing(answer, JSON.parse(now.stdout)), [], command.join(' '))
-    }
-    await second.cli('withdraw', '10.1.0.0/16')
-    await converged(...hosts)
-    for (const [host, program] of [
-      [first, executable],
-      [second, released],
-      [third, executable],
-      [first, released],
-      [second, executable],
-    ] as const) {
-      await host.stopAgent('SIGKILL')
-      await host.startAgent(options, program)
+for (const commit of releases) {
+  test(`agents of ${commit.slice(0, 7)} and of this version route to each other, and replace each other`, (t) =>
+    withLab('released', async (lab) => {
+      const released = await build(lab, commit)
+      if (!released) return t.skip('the released version is not in the history of this clone')
+      const hosts: LabHost[] = []
+      for (let count = 0; count < 3; count += 1) hosts.push(await lab.addHost())
+      const [first, second, third] = hosts as [LabHost, LabHost, LabHost]
+      const options = hosts.flatMap(({ address }) => ['--seed', address])
+      await Promise.all([
+        first.startAgent(options, released),
+        second.startAgent(options, executable),
+        third.startAgent(options, released),
+      ])
+      for (const host of hosts) await host.note('claim-confirmed')
       await converged(...hosts)
-      assert.deepEqual(await Promise.all(hosts.map(look)), before)
+      for (const host of [first, second]) {
+        await host.ask('AllocateLease', { id: 'c1', name: '', addresses: [], families: [] })
+      }
+      const look = async (host: LabHost) => ({
+        subnet: await subnetOf(host),
+        routes: await destinations(host),
+        leases: await leasedTo(host, 'c1'),
+      })
+      const before = await Promise.all(hosts.map(look))
+      assert.equal(new Set(before.map(({ subnet }) => subnet)).size, 3)
+      assert.ok(before.every(({ routes }) => routes.length === 2))
+      await second.cli('announce', '10.1.0.0/16')
+      for (const { command, exitCode, answer } of answers) {
+        const now = await second.cli(...command, '--json')
+        // The exit code of `status` depends on the cluster.
+        if (command[0] !== 'status') assert.equal(now.exitCode, exitCode, command.join(' '))
+        assert.deepEqual(missing(answer, JSON.parse(now.stdout)), [], command.join(' '))
+      }
+      await second.cli('withdraw', '10.1.0.0/16')
+      await converged(...hosts)
+      for (const [host, program] of [
+        [first, executable],
+        [second, released],
+        [third, executable],
+        [first, released],
+        [second, executable],
+      ] as const) {
+        await host.stopAgent('SIGKILL')
+        await host.startAgent(options, program)
+        await converged(...hosts)
+        assert.deepEqual(await Promise.all(hosts.map(look)), before)
+      }
+    }))
+}
+
+test('no packet through a tunnel is lost while the latest release and this version replace each other', (t) =>
+  withLab('upgrade', async (lab) => {
+    const released = await build(lab, releases[0])
+    if (!released) return t.skip('the released version is not in the history of this clone')
+    const key = join(lab.directory, 'key')
+    await writeFile(key, 'ab'.repeat(32), { mode: 0o600 })
+    const options = ['--seed', '10.1.0.71,10.2.0.72', '--masquerade', '--cluster-key-file', key]
+    for (const lan of [1, 2]) {
+      await lab.addLan(lan)
+      const host = await lab.addHost()
+      await lab.move(host, lan)
+      await host.startAgent(options, released)
     }
+    const [first, second] = (await ready(lab.hosts)) as [LabHost, LabHost]
+    const attach = async (host: LabHost) => {
+      const { stdout } = await host.cli('ip', 'allocate', 'c1')
+      const { subnets } = await host.ask('Leases')
+      return host.addContainer(`${stdout.trim()}/22`, subnets[0]?.gateway ?? '')
+    }
+    const stop = await (await attach(first)).stream(await attach(second))
+    for (const program of [executable, released, executable]) {
+      for (const host of [first, second]) {
+        await host.stopAgent('SIGKILL')
+        await host.startAgent(options, program)
+        await converged(first, second)
+      }
+    }
+    const { sent, received } = await stop()
+    assert.equal(received, sent)
   }))
 
 /** Returns where the answer lacks a field of the former one, or has another type. */
@@ -82,9 +115,9 @@ function missing(before: unknown, now: unknown, at = 'answer'): string[] {
 }
 
 /** Builds it with today's dependencies. Returns undefined if this clone's history does not reach back that far. */
-async function build(lab: Lab): Promise<string | undefined> {
+async function build(lab: Lab, commit: string): Promise<string | undefined> {
   const sources = join(lab.directory, 'released')
-  if (!(await extractEarlier(sources))) return undefined
+  if (!(await extractEarlier(sources, commit))) return undefined
   await symlink(join(repository, 'node_modules'), join(sources, 'node_modules'))
   await promisify(execFile)(process.execPath, ['build.ts'], { cwd: sources })
   return join(sources, 'dist/starling.js')

@@ -2,13 +2,17 @@
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
+import { rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import type { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
+import { executable } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { converged, ownSubnets, problems, ready, shell, until, withLab } from './lab.ts'
+import { Disk } from './disk.ts'
+import { converged, isWell, ownSubnets, problems, ready, shell, until, withLab } from './lab.ts'
 
 /** Starts one host on each of these LANs. The first is the seed of all others. */
 async function startOn(
@@ -251,4 +255,47 @@ test('a port that is blocked by a router or in use is named, and used once it is
     )
     await ip(`-n ${second.namespace} link del taken`)
     await converged(first, second)
+  }))
+
+for (const fault of ['makeReadOnly', 'freeze'] as const) {
+  test(`tunnels stay, and a new host gets one, while the disk fails: ${fault}`, () =>
+    withLab(`tunnel-${fault.toLowerCase()}`, async (lab) => {
+      const disk = await Disk.mount(join(lab.directory, 'h1', 'state'))
+      try {
+        const [first, second] = (await ready(await startOn(lab, [1, 2]))) as [LabHost, LabHost]
+        const [near, far] = [await containerOn(first), await containerOn(second)]
+        const stop = await near.container.stream(far.container)
+        await disk[fault]()
+        const third = await lab.addHost()
+        await lab.move(third, 2)
+        await third.startAgent(['--seed', '10.1.0.71'])
+        await third.note('bridge-configured')
+        const { container } = await containerOn(third)
+        await until('the new host is reached', () => reaches(near.container, container.address))
+        const { sent, received } = await stop()
+        assert.equal(received, sent)
+      } finally {
+        await disk.unmount()
+      }
+    }))
+}
+
+test('an nft that hangs costs no packet, and is not taken for a missing one', () =>
+  withLab('hung-nft', async (lab) => {
+    const [first, second] = (await ready(await startOn(lab, [1, 2]))) as [LabHost, LabHost]
+    const [near, far] = [await containerOn(first), await containerOn(second)]
+    const [nft, program] = [join(lab.directory, 'nft'), join(lab.directory, 'agent')]
+    await writeFile(nft, '#!/bin/sh\nexec sleep 60\n', { mode: 0o755 })
+    await writeFile(program, `#!/bin/sh\nPATH=${lab.directory}:$PATH exec ${executable} "$@"\n`, {
+      mode: 0o755,
+    })
+    const stop = await near.container.stream(far.container)
+    await second.stopAgent()
+    await second.startAgent(['--seed', '10.1.0.71'], program)
+    assert.match((await second.note('firewall-failed')).msg, /did not end within/)
+    assert.doesNotMatch((await second.cli('status')).stdout, /install nftables|masquerade/)
+    await rm(nft)
+    await until('all is well', () => isWell(second))
+    const { sent, received } = await stop()
+    assert.equal(received, sent)
   }))

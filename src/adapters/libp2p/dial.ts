@@ -202,7 +202,9 @@ function failure(thrown: unknown, reached: boolean): DialFailure {
     return { type: 'failed', code: 'seed-unreachable', reason: unreachableReason(error) }
   const failed = { type: 'failed', code: 'handshake-failed' } as const
   if (error instanceof KeyRefused) return { ...failed, reason: error.message, keysDiffer: true }
-  const how = isTimeout(error) ? 'timed out' : `failed (${messageOf(error)})`
+  // libp2p keeps only the message of an error that ends the encryption.
+  const isLate = isTimeout(error) || messageOf(error).includes('due to timeout')
+  const how = isLate ? 'timed out' : `failed (${messageOf(error)})`
   return { ...failed, reason: `the host answers, but the handshake ${how}` }
 }
 

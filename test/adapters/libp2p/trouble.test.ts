@@ -3,6 +3,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { suite, test } from 'node:test'
 import { ListenError } from '../../../src/adapters/libp2p/node.ts'
 import type { Trouble } from '../../../src/core/event.ts'
+import { describe } from '../../../src/messages/messages.ts'
 import { freePort } from '../free-port.ts'
 import { ascendingKeys, keysOf, node, TestNode } from './cluster.ts'
 
@@ -30,6 +31,7 @@ suite('troubles', { concurrency: 8 }, () => {
       assert.equal(trouble.subject, seed)
       assert.equal(trouble.active, true)
       assert.match(trouble.reason, /cluster key/)
+      assert.equal(trouble.keysDiffer, true)
       assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
       assert.equal(b.of('trouble-reported').length, 1)
     })
@@ -101,6 +103,23 @@ suite('troubles', { concurrency: 8 }, () => {
     assert.doesNotMatch(failed?.reason ?? '', /has not answered the handshake yet/)
     assert.deepEqual({ ...failed, reason: '' }, { ...long, reason: '' })
   })
+
+  for (const key of [undefined, keyA]) {
+    test(`a timeout blames no key, with ${keyNames.get(key)}`, async (t) => {
+      const server = createServer((socket) => socket.on('error', () => undefined).resume())
+      await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+      t.after(() => server.close())
+      const seeds = [`127.0.0.1:${(server.address() as AddressInfo).port}`]
+      const a = await node(t, keysOf(0), { seeds, clusterKeys: key ? [key] : [] })
+      await a.event('trouble-reported', () => true, 2)
+      const notes = a.of('trouble-reported').map(({ trouble }) => trouble)
+      assert.match(notes[1]?.reason ?? '', /timed out/)
+      for (const note of [...notes, { code: 'join-held', seeds } as const]) {
+        const { message, mend } = describe(note)
+        assert.doesNotMatch(`${message} ${mend}`, /key/)
+      }
+    })
+  }
 
   test('an unreadable seed is reported, and the others are dialled', async (t) => {
     const [low, high] = ascendingKeys(2)

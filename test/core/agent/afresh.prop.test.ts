@@ -1,0 +1,82 @@
+/** Whatever happened before: next hops, tunnels and evictions are those of an agent that hears only the outcome. */
+
+import assert from 'node:assert/strict'
+import { it } from 'node:test'
+import fc from 'fast-check'
+import type { Entry } from '../../../src/core/cluster/record.ts'
+import { routeText } from '../../../src/core/host/route-text.ts'
+import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
+import { type Host, Table } from './harness.ts'
+
+const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
+const subnets = [20, 24, 28].map((third) => `172.16.${third}.0/22`)
+
+const change = fc.record({
+  index: fc.nat(2),
+  kind: fc.constantFrom('record', 'record', 'record', 'left', 'evicted'),
+  lan: fc.constantFrom('10.0.7', '10.9.0', '10.8.0'),
+  isClaiming: fc.boolean(),
+  extras: fc.subarray(['192.168.7.0/24', '192.168.8.0/24']),
+  offer: fc.option(fc.record({ isAlways: fc.boolean(), hasGateway: fc.boolean() })),
+  pauseMs: fc.constantFrom(0, 0, 300, 2_000),
+})
+
+function started(): { table: Table; host: Host } {
+  const table = new Table()
+  const host = table.running(nodeOf(1), { tunnel })
+  for (const subnet of subnets) host.answering.add(subnet.replace('0/22', '1'))
+  table.pass(1_000)
+  return { table, host }
+}
+
+function factsOf({ kernel, agent }: Host): unknown {
+  const { links } = kernel.dump()
+  const nameOf = (index: number) => links.find(({ ifindex }) => ifindex === index)?.name ?? ''
+  const { routes, nodes, problems } = agent.view()
+  return {
+    kernel: kernel.routes.map((route) => routeText(route, nameOf)).sort(),
+    links: links.map(({ name }) => name).sort(),
+    guard: kernel.firewall.guard?.senders
+      .map((one) => `${one.address.text} ${one.prefix.text}`)
+      .sort(),
+    states: routes.map(({ prefix, state, wrapped }) => `${prefix.text} ${state} ${wrapped}`).sort(),
+    nodes: nodes.map(({ record }) => record.name).sort(),
+    evictions: problems.flatMap((each) => (each.code === 'eviction-pending' ? each.node : [])),
+  }
+}
+
+it('next hops, tunnels and evictions equal those built afresh', () => {
+  fc.assert(
+    fc.property(fc.array(change, { maxLength: 16 }), (changes) => {
+      const [grown, afresh] = [started(), started()]
+      const latest = new Map<number, readonly Entry[]>()
+      for (const [
+        seqno,
+        { index, kind, lan, isClaiming, extras, offer, pauseMs },
+      ] of changes.entries()) {
+        const node = nodeOf(300 + index)
+        const record = recordOf(node, {
+          version: { incarnation: 1 + seqno, seqno: 1 },
+          nextHops: [addressOf(`${lan}.${1 + index}`)],
+          claims: isClaiming ? [claimOf(subnets[index] ?? '', { fence: seqno })] : [],
+          extras: extras.map(prefixOf),
+          ...(offer && { tunnel: { port: 4790, ...offer } }),
+        })
+        const entries: Entry[] = [node.seal(record)]
+        const author = kind === 'left' ? node : nodeOf(400)
+        if (kind !== 'record')
+          entries.push(author.seal({ ...tombstoneOf(record), reason: kind, author: author.id }))
+        latest.set(index, entries)
+        grown.host.hear(...entries)
+        grown.table.pass(pauseMs)
+      }
+      afresh.host.hear(...[...latest.values()].flat())
+      // Before the evictions take effect, and afterwards.
+      for (const ms of [10_000, 90_000]) {
+        for (const { table } of [grown, afresh]) table.pass(ms)
+        assert.deepEqual(factsOf(grown.host), factsOf(afresh.host))
+      }
+    }),
+    { numRuns: 300 },
+  )
+})
