@@ -63,17 +63,25 @@ export function scanBridge(
   })
 }
 
+/** Leaves out questions whose source address is on no link or cannot be used yet. */
 async function withSenders<T>(
   questions: readonly NeighbourQuestion[],
   reader: Reader,
   use: (askable: readonly Asked[]) => Promise<T>,
 ): Promise<T> {
-  const senders = await openSenders(questions, reader)
-  const askable = questions.flatMap(({ address, from }): Asked[] => {
-    const sender = senders.get(from.text)
-    return sender ? [{ ...sender, address }] : []
-  })
+  const held = await reader.addresses()
+  const senders = new Map<string, Sender>()
   try {
+    for (const { address, ifindex } of held) {
+      if (senders.has(address.text) || !questions.some(({ from }) => from.text === address.text))
+        continue
+      const socket = await bound(address)
+      if (socket) senders.set(address.text, { socket, ifindex })
+    }
+    const askable = questions.flatMap(({ address, from }): Asked[] => {
+      const sender = senders.get(from.text)
+      return sender ? [{ ...sender, address }] : []
+    })
     return await use(askable)
   } finally {
     for (const { socket } of senders.values()) socket.close()
@@ -88,24 +96,6 @@ interface Sender {
 
 interface Asked extends Sender {
   readonly address: Address
-}
-
-/** By source address. Excludes addresses that are on no link or cannot be used yet. */
-async function openSenders(
-  questions: readonly NeighbourQuestion[],
-  reader: Reader,
-): Promise<ReadonlyMap<string, Sender>> {
-  const senders = new Map<string, Sender>()
-  const links = new Map(
-    (await reader.addresses()).map(({ address, ifindex }) => [address.text, ifindex]),
-  )
-  for (const { from } of questions) {
-    const ifindex = links.get(from.text)
-    if (ifindex === undefined || senders.has(from.text)) continue
-    const socket = await bound(from)
-    if (socket) senders.set(from.text, { socket, ifindex })
-  }
-  return senders
 }
 
 async function ask(questions: readonly Asked[], reader: Reader): Promise<NeighbourAnswers> {
@@ -130,11 +120,12 @@ async function ask(questions: readonly Asked[], reader: Reader): Promise<Neighbo
 
 /** Resolves with undefined if the address cannot be used. */
 function bound({ family, text }: Address): Promise<Socket | undefined> {
-  return new Promise((resolve) => {
+  return new Promise((resolve, reject) => {
     const socket = createSocket(family === 4 ? 'udp4' : 'udp6')
-    const failed = () => {
+    const failed = (error: NodeJS.ErrnoException) => {
       socket.close()
-      resolve(undefined)
+      if (error.code === 'EADDRNOTAVAIL') resolve(undefined)
+      else reject(error)
     }
     socket.once('error', failed)
     socket.bind({ address: text }, () => {

@@ -193,6 +193,7 @@ export class Reader {
     for (let from = 0; from < questions.length; from += lookupsPerExchange) {
       const chunk = questions.slice(from, from + lookupsPerExchange)
       const ofChunk: T[] = new Array(chunk.length).fill(none)
+      let shortage: string | undefined
       await this.#socket.ask(
         chunk.length,
         (writer, seq, place) => {
@@ -200,10 +201,14 @@ export class Reader {
           writeLookup(writer, destination, { seq, oif, answer })
         },
         (message, place) => {
+          const failure = failureOf(message)
+          if (failure === 'ENOMEM' || failure === 'ENOBUFS') shortage = failure
           const one = read(message)
           if (one !== undefined) ofChunk[place] = one
         },
       )
+      // These errors say nothing about the route.
+      if (shortage) throw new NetlinkError(shortage, 'the kernel cannot look up a route')
       for (const one of ofChunk) found.push(one)
     }
     return found
