@@ -18,6 +18,7 @@ export const portNames = [
   'firewall',
   'gateways',
   'containers',
+  'transport',
 ] as const
 
 export type PortName = (typeof portNames)[number]

@@ -353,21 +353,29 @@ export class Host {
 
   #transportPort(station: Station): RunnerOptions['transport'] {
     const { network, watcher } = this.#options
+    const call = (act: () => void, failed = (): void => undefined): void => {
+      if (!this.portFaults.has('transport')) return act()
+      this.#call('transport', act).then(() => undefined, failed)
+    }
     return {
       publish: (entry) => {
         watcher.published(this, entry)
-        network.publish(station, entry)
+        call(() => network.publish(station, entry))
       },
       goOnline: (isOnline) => network.goOnline(station, isOnline),
       judge: (id, verdict) => {
         const gossip = station.judge(id, verdict)
         if (gossip) network.forward(station, gossip)
       },
-      send: (peer, message) => network.send(station, peer, message),
+      send: (peer, message) => call(() => network.send(station, peer, message)),
       digest: (root) => {
         station.root = root
       },
-      probe: (peer, addresses) => network.probe(station, peer, addresses),
+      probe: (peer, addresses) =>
+        call(
+          () => network.probe(station, peer, addresses),
+          () => this.#deliver({ type: 'peer-probed', peer, answer: { type: 'unknown' } }),
+        ),
       connect: (peers) => station.want(peers),
       // Simulated hosts find each other only through seeds.
       seek: () => undefined,

@@ -166,7 +166,7 @@ describe('a host behind a router', () => {
     for (const guard of host.desired('guard').slice(before)) assert.equal(guard?.senders.length, 1)
   })
 
-  for (const port of portNames) {
+  for (const port of portNames.filter((name) => name !== 'transport')) {
     it(`keeps its route, device and guard while the port fails: ${port}`, () => {
       const { table, host } = apart()
       host.answering.add(gateway)
