@@ -210,7 +210,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
       'state-write': ['warn', /durable after [1-9][0-9]{2}/],
       'interface-forwarding': ['fail', /off: net.ipv4.conf.eth0.forwarding/],
       networkd: ['ok', /leaves foreign routes alone/],
-      'pool-overlap': ['fail', /more than half/],
+      'pool-overlap': ['warn', /56.2 % of it/],
       'forward-chain': ['ok', /./],
       firewalld: ['ok', /lets/],
       'docker-raw': ['ok', /./],
@@ -245,7 +245,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
       networkd: ['unknown', /not to be seen from this container/],
       'network-manager': ['unknown', /not to be seen/],
       'docker-pools': ['unknown', /not to be seen/],
-      'pool-overlap': ['fail', /Docker's 172.17.0.0.*more than half/],
+      'pool-overlap': ['warn', /Docker's 172.17.0.0.*56.2 % of it/],
       'forward-policy': ['unknown', /iptables.* is not there -> apt-get install iptables/],
       'forward-chain': ['unknown', /the program nft is not there -> apt-get install nftables/],
     })

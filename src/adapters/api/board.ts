@@ -190,7 +190,7 @@ interface Exclusion {
   nodes: number
 }
 
-/** Includes only exclusions that other nodes respect. Excluding more than half of a pool is the host's own problem. */
+/** Includes only exclusions that other nodes respect. Excluding a whole pool is the host's own problem. */
 function exclusionsOf(
   nodes: readonly NodeView[],
   pools: readonly Pool[],

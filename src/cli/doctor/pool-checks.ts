@@ -9,7 +9,7 @@ export const poolChecks: readonly Check[] = [
   {
     code: 'pool-overlap',
     wrong:
-      'Networks of this host lie inside the pool, so no node claims those subnets. If they cover more than half of it, this host gets no subnet.',
+      'Networks of this host lie inside the pool, so no node claims those subnets. If they cover all of it, this host gets no subnet.',
     mend: 'Choose a pool outside the networks of your hosts (--pool), or renumber that network.',
     judge: judgeOverlap,
   },
@@ -39,9 +39,9 @@ function judgeOverlap({ setup, routes, agent }: Facts): Findings {
     const taken = covered(inside.map(({ prefix }) => prefix))
     const whole = pool.last - pool.first + 1n
     const text = `${pool.text} holds ${listed(inside.map(networkText))}`
-    if (taken * 2n > whole) {
+    if (taken >= whole) {
       return fail(
-        `${text}, more than half of it: this node gets no subnet`,
+        `${text}, all of it: this node gets no subnet`,
         'on all nodes, set --pool to a network that this host does not use',
       )
     }

@@ -297,20 +297,20 @@ const cases: readonly Case[] = [
   ],
   [
     'pool-overlap',
-    'fail',
-    /more than half/,
+    'warn',
+    /56\.2 % of it/,
     routes(route('172.16.0.0/13', 'eth1'), route('172.24.0.0/16', 'eth2')),
   ],
   [
     'pool-overlap',
     'fail',
-    /fd00::\/49.* more than half/,
+    /fd00::\/49.* all of it/,
     {
       setup: { ...setup, pools: [prefixOf('172.16.0.0/12'), prefixOf('fd00::/48')] },
       ...routes(
         route('172.20.0.0/24', 'wg0'),
         route('fd00::/49', 'eth1'),
-        route('fd00:0:0:8000::/50', 'eth2'),
+        route('fd00:0:0:8000::/49', 'eth2'),
       ),
     },
   ],
