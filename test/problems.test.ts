@@ -3,7 +3,7 @@
  */
 
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { globSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import type { ProblemCode } from '../src/core/problem.ts'
 
@@ -83,4 +83,10 @@ test('every problem names the test that causes it', () => {
     const text = readFileSync(new URL(file, import.meta.url), 'utf8')
     assert.match(text, new RegExp(`['/|\\[]${code}\\b(?!-)`), `${code} in ${file}`)
   }
+})
+
+test('only the view reads problems back', () => {
+  const cwd = new URL('../src/core/', import.meta.url)
+  const reads = (file: string) => /\.problems\(/.test(readFileSync(new URL(file, cwd), 'utf8'))
+  assert.deepEqual(globSync('**/*.ts', { cwd }).filter(reads), ['agent-view.ts'])
 })

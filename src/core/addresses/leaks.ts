@@ -90,10 +90,14 @@ export class Leaks {
   }
 
   problems(): Problem[] {
+    const leases = this.#heldBackCount
+    return leases > 0 ? [{ code: 'leaks-held-back', leases }] : []
+  }
+
+  get #heldBackCount(): number {
     // The operator may have released some of them meanwhile.
     const all = [...this.#heldBack.values()].flat()
-    const leases = all.filter((lease) => this.#ipam.lease(lease.address) === lease)
-    return leases.length > 0 ? [{ code: 'leaks-held-back', leases: leases.length }] : []
+    return all.filter((lease) => this.#ipam.lease(lease.address) === lease).length
   }
 
   get #isJudging(): boolean {
@@ -155,11 +159,11 @@ export class Leaks {
   /** Returns nothing if there are too many candidates at once, which suggests another cause. */
   #unlessMany(why: 'missed' | 'silent', candidates: readonly Lease[]): readonly Lease[] {
     const most = Math.max(fewLeases, Math.floor(this.#ipam.size / 4))
-    const wasHeldBack = this.problems().length > 0
+    const wasHeldBack = this.#heldBackCount > 0
     const isMany = candidates.length > most
     this.#heldBack.set(why, isMany ? candidates : [])
     if (!isMany) return candidates
-    if (!wasHeldBack) this.#context.note(...this.problems())
+    if (!wasHeldBack) this.#context.note({ code: 'leaks-held-back', leases: this.#heldBackCount })
     return []
   }
 
