@@ -74,7 +74,7 @@ export function chartSvg(chart: Chart): string {
     return `<g class="mark"><line x1="${left}" x2="${left}" y1="${edge.top}" y2="${bottom}"/><path d="M${left - 4} ${bottom} h8 l-4 -7 z"/><title>${escaped(`${round(at)}: ${what}`)}</title></g>`
   })
   return `<figure><figcaption><b>${escaped(title)}</b> ${legend(Object.keys(lines))}</figcaption>
-<svg viewBox="0 0 ${width} ${height}" role="img" aria-label="${escaped(title)}">${[...banded, ...vertical, ...horizontal, ...ticked, ...drawn].join('')}<text class="tick" x="${width - edge.right}" y="${height - 6}" text-anchor="end">${escaped(x.label ?? '')}</text></svg></figure>`
+<svg viewBox="0 0 ${width} ${height}" role="img" aria-label="${escaped(title)}">${[...vertical, ...horizontal, ...banded, ...ticked, ...drawn].join('')}<text class="tick" x="${width - edge.right}" y="${height - 6}" text-anchor="end">${escaped(x.label ?? '')}</text></svg></figure>`
 }
 
 /** Shows the names in the page's colours, in order. */
