@@ -81,7 +81,7 @@ export const copiedIdentity: Play = async ({ site, fault, host }) => {
   const options = [...network, ...rights, ...places, ...settings, ...sysctl]
   await site.docker.run('run', '--detach', '--name', twin, ...options, site.project.image)
   return async () => {
-    const log = () => site.docker.run('logs', twin)
+    const log = async () => (await site.docker.attempt(['logs', twin])).stderr
     const gaveWay = await poll(async () => (await log()).includes('duplicate-identity'), effectMs)
     await site.docker.run('rm', '--force', twin)
     await rm(copy, { recursive: true })
