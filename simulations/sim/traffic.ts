@@ -13,7 +13,7 @@ export interface Endpoint extends Socket {
   readonly subnet: Prefix
 }
 
-/** Returns what keeps the containers of `host` from reaching those of `others` and the outside, or from being reached. */
+/** Checks that the containers of `host` exchange packets with those of `others`, and with the outside. */
 export function traffic(host: Endpoint, others: Iterable<Endpoint>): Violation[] {
   const { kernel, subnet } = host
   const { masquerade, opening } = kernel.firewall

@@ -124,7 +124,7 @@ export type Effect =
   | { readonly type: 'look-up-next-hops'; readonly questions: readonly NextHopQuestion[] }
   /** Answered by `usage-looked-up`. */
   | { readonly type: 'look-up-usage'; readonly questions: readonly UsageQuestion[] }
-  /** Answered by `uplink-located` or `kernel-unreadable`. Addresses inside `subnets`, this node's own, are never next hops. */
+  /** Answered by `uplink-located` or `kernel-unreadable`. Addresses in this node's `subnets` are never next hops. */
   | { readonly type: 'locate-uplink'; readonly subnets: readonly Prefix[] }
   /** Only one at a time for each resource. Answered by `reconciled`. */
   | ({ readonly type: 'reconcile' } & ResourceRequest)

@@ -47,7 +47,7 @@ export function exclusionTrie(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> 
   return trie
 }
 
-/** Returns the exclusions of one node that others respect: none if they cover the whole pool, or more than `shareMax`. */
+/** Returns a node's exclusions in the pool, or none if they cover all of it or more than `shareMax`. */
 export function respectedExclusions(
   exclusions: readonly Prefix[],
   pool: Pool,
@@ -65,7 +65,7 @@ export const exclusionsIn = (
   exclusions: readonly Prefix[],
 ): readonly Prefix[] => [...new Set(pools.flatMap((pool) => respectedExclusions(exclusions, pool)))]
 
-/** Returns how much of the pool the prefixes take away: 1 or more for all of it. A single address takes its whole subnet. */
+/** Returns the share of the pool's subnets that the prefixes touch: 1 or more for all of them. */
 export function excludedShare(prefixes: readonly Prefix[], pool: Pool): number {
   const shares = prefixes
     .filter((each) => overlaps(each, pool.prefix))
