@@ -18,7 +18,7 @@ import {
 } from '../../simulations/lab/cni-runtime.ts'
 import { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { ip } from '../../simulations/lab/iproute.ts'
+import { ip, pidsIn } from '../../simulations/lab/iproute.ts'
 import { holds, parseInterface, parsePrefix } from '../../src/core/ip/prefix.ts'
 import {
   converged,
@@ -151,6 +151,10 @@ test('containers get addresses through the bridge plugin, reach each other, and 
       const next = { ...(await namespaceFor(h1, 'next')), args: `IgnoreUnknown=1;IP=${addresses}` }
       assert.deepEqual(addressesIn(await one.add(next)), addresses)
       for (const address of addresses) await dadIsOver(nameOf(next), address)
+      await until(
+        'the plugin has announced the addresses',
+        async () => (await pidsIn(nameOf(next))).length === 0,
+      )
       await answers(inside(next))
       for (const each of [peer, next]) assert.equal(await one.del(each), undefined)
     })

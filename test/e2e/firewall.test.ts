@@ -164,16 +164,15 @@ test('one rule opens a policy that drops forwarded packets, and a purge removes 
     assert.equal(await shell(h1, 'iptables -S'), before, 'nothing is touched unasked')
 
     await h1.stopAgent()
-    let from = h1.lines.length
     await h1.startAgent(['--seed', h2.address, '--open-forward'])
-    await h1.note('in-sync', { after: from })
+    await converged(h1)
     await until('the rule is there', async () =>
       (await shell(h1, 'iptables -S FORWARD')).includes('--comment starling -j STARLING'),
     )
     assert.equal((await there.ping(here)).received, 3)
     assert.equal((await here.ping(there)).received, 3)
 
-    from = h1.lines.length
+    const from = h1.lines.length
     await shell(h1, 'iptables -D FORWARD 1')
     await h1.note('firewall-restored', { after: from })
     assert.equal((await there.ping(here)).received, 3)

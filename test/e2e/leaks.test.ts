@@ -130,6 +130,8 @@ function suite(): void {
       assert.equal((await host.cli('ip', 'allocate', 'by-hand')).exitCode, 0)
       await allocateByGrpc(host, 'by-grpc')
       assert.equal(await host.stopAgent(), 'SIGTERM')
+      // No container survives a boot.
+      await ip(`-n ${host.namespace}-before link del eth0`)
       const file = new DatabaseSync(join(host.directory, 'state', 'leases'))
       file.exec("UPDATE leases SET boot_id = 'another' WHERE boot_id <> ''")
       file.close()

@@ -71,7 +71,8 @@ export class HostKernel {
   /** True if the kernel has and uses exactly the wanted routes. A confirmed subnet counts only once it is served. */
   get isEqual(): boolean {
     const isServed = this.#subnets.length === this.#world.claimant.confirmed.length
-    return isServed && this.router.kernelEqual && this.isBridgeSettled
+    const isSearching = this.#bridge.searched.length > 0
+    return isServed && !isSearching && this.router.kernelEqual && this.isBridgeSettled
   }
 
   /** Nothing is due or in progress, or it has failed. */

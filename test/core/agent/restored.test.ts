@@ -68,6 +68,7 @@ it('a search that fails grants nothing, and is repeated', () => {
   table.pass(30_000)
   assert.equal(answerTo(host, id), 'no-subnet')
   assert.equal(host.problems('leases-sought').length, 1)
+  assert.equal(host.agent.view().convergence.converged, false)
   host.failing.clear()
   table.pass(10_000)
   assert.equal(host.agent.view().ipam.leases().length, 5)
