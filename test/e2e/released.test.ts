@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { extractEarlier, releases } from '../../simulations/chaos/earlier-version.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { converged, destinations, leasedTo, ready, subnetOf, withLab } from './lab.ts'
+import { converged, destinations, leasedTo, ready, subnetOf, until, withLab } from './lab.ts'
 
 const repository = join(import.meta.dirname, '../..')
 
@@ -89,7 +89,9 @@ test('no packet through a tunnel is lost while the latest release and this versi
       const { subnets } = await host.ask('Leases')
       return host.addContainer(`${stdout.trim()}/22`, subnets[0]?.gateway ?? '')
     }
-    const stop = await (await attach(first)).stream(await attach(second))
+    const [near, far] = [await attach(first), await attach(second)]
+    await until('packets pass', async () => (await near.ping(far, 1)).received === 1)
+    const stop = await near.stream(far)
     for (const program of [executable, released, executable]) {
       for (const host of [first, second]) {
         await host.stopAgent('SIGKILL')

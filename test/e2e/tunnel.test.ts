@@ -264,6 +264,7 @@ for (const fault of ['makeReadOnly', 'freeze'] as const) {
       try {
         const [first, second] = (await ready(await startOn(lab, [1, 2]))) as [LabHost, LabHost]
         const [near, far] = [await containerOn(first), await containerOn(second)]
+        await until('packets pass', () => reaches(near.container, far.container.address))
         const stop = await near.container.stream(far.container)
         await disk[fault]()
         const third = await lab.addHost()
@@ -289,6 +290,7 @@ test('an nft that hangs costs no packet, and is not taken for a missing one', ()
     await writeFile(program, `#!/bin/sh\nPATH=${lab.directory}:$PATH exec ${executable} "$@"\n`, {
       mode: 0o755,
     })
+    await until('packets pass', () => reaches(near.container, far.container.address))
     const stop = await near.container.stream(far.container)
     await second.stopAgent()
     await second.startAgent(['--seed', '10.1.0.71'], program)
