@@ -17,8 +17,11 @@ const port = 9
  * kernel doubles this value, which is enough for about 500 packets.
  */
 const sendBufferBytes = 212_992
-/** Waits after each question of a scan. A container's kernel answers at once; a virtual machine may take longer. */
-const scanWaitsMs = [5, 150, 400]
+/**
+ * Waits after each round of a scan. A container's kernel answers at once, but fixing the bridge's hardware address at
+ * the start wipes the answers of one round. A virtual machine may take longer.
+ */
+const scanWaitsMs = [5, 10, 500]
 
 export function probeNeighbours(
   questions: readonly NeighbourQuestion[],
