@@ -58,7 +58,7 @@ export class Dockerd {
     return dockerd
   }
 
-  /** Of the process that was started last. */
+  /** Refers to the process that was started last. */
   get pid(): number | undefined {
     return this.#child?.pid
   }
