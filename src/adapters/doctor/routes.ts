@@ -38,7 +38,9 @@ export async function readRoutes(): Promise<HostRoutes> {
 const local: ReadonlySet<string> = new Set(['local', 'broadcast', 'multicast', 'anycast'])
 
 export function parseIpRoutes(text: string, family: 4 | 6): HostRoute[] {
-  const shown = JSON.parse(text.trim() || '[]') as {
+  // iproute2 6.1 prints a tunnel's far end as a second `dst`, which would hide the destination.
+  const plain = text.replaceAll(/("encap":"ip6?"[^{}]*?)"dst":/g, '$1"far":')
+  const shown = JSON.parse(plain.trim() || '[]') as {
     dst?: string
     type?: string
     dev?: string

@@ -150,6 +150,7 @@ export function setupOf(settings: readonly api.SettingMessage[]) {
     opens: one('openForward') === 'true',
     cniConfDir: one('cniConfDir'),
     cniBinDir: one('cniBinDir'),
+    tunnelPort: Number(one('tunnelPort')),
     wraps: !['', 'never'].includes(one('tunnel')),
   }
 }

@@ -90,7 +90,7 @@ const all: readonly Check[] = [
   {
     code: 'firewalld',
     wrong: 'firewalld rejects packets from or to containers.',
-    mend: 'Make the pool a source of the zone trusted, and open the port of the agents.',
+    mend: 'Make the pool a source of the zone trusted, and open the ports of the agents and the tunnel.',
     judge: (facts) =>
       judged(facts.forwarding, 'firewalld', (chains) => {
         const own = chains.filter(({ table }) => table === 'firewalld')
@@ -170,8 +170,9 @@ function zoneMend({ setup, routes, uplink }: Facts): string {
         '--policy=starling --add-egress-zone=trusted',
       ]
     : [`--zone=trusted ${setup.pools.map(({ text }) => `--add-source=${text}`).join(' ')}`]
+  const ports = [`${setup.port}/tcp`, ...(setup.wraps ? [`${setup.tunnelPort}/udp`] : [])]
   return [
-    ...[...opening, `--add-port=${setup.port}/tcp`].map(
+    ...[...opening, ports.map((port) => `--add-port=${port}`).join(' ')].map(
       (what) => `firewall-cmd --permanent ${what}`,
     ),
     'firewall-cmd --reload',

@@ -26,7 +26,7 @@ function judgeOverlap({ setup, routes, agent }: Facts): Findings {
   const alien = routes.routes.filter((route) => {
     const { prefix, link, protocol, isOnLink } = route
     const isOurs = protocol === undefined ? !isOnLink || link === '' : protocol === setup.protocol
-    const isContainers = link !== '' && link === setup.bridge
+    const isContainers = link !== '' && (link === setup.bridge || isTunnel(link, setup.protocol))
     return !isOurs && !isContainers && !own.has(prefix.text) && isInPools(prefix, setup.pools)
   })
   const mend = (found: readonly HostRoute[]): string =>
@@ -61,6 +61,9 @@ function judgeOverlap({ setup, routes, agent }: Facts): Findings {
 /** A prefix at least as broad as a pool takes nothing from it, because routes to subnets are more specific. */
 const isInPools = (candidate: Prefix, pools: readonly Prefix[]): boolean =>
   pools.some((pool) => overlaps(pool, candidate) && !contains(candidate, pool))
+
+const isTunnel = (link: string, protocol: number): boolean =>
+  link === `starling-x${protocol === 83 ? '' : protocol}`
 
 const isDockers = (link: string): boolean => /^(docker\d+|br-[0-9a-f]{12})$/.test(link)
 

@@ -5,6 +5,7 @@ import { describe, test } from 'node:test'
 import { type Fact, known, unknown } from '../../../src/adapters/doctor/fact.ts'
 import { parseNft } from '../../../src/adapters/doctor/firewall.ts'
 import type { ForwardingChain } from '../../../src/adapters/doctor/forwarding.ts'
+import { parseIpRoutes } from '../../../src/adapters/doctor/routes.ts'
 import type { AgentFacts, Facts, Line, Verdict } from '../../../src/cli/doctor/check.ts'
 import { checks, diagnose, verdictOf } from '../../../src/cli/doctor/checks.ts'
 import { prefixOf } from '../fake-agent.ts'
@@ -763,6 +764,11 @@ test('reads the rules in the chains of nft', () => {
   assert.deepEqual(chain?.rules, ['[{"drop":null}]'])
 })
 
+test("a tunnel's far end is not taken for the destination of its route", () => {
+  const text = '[{"dst":"172.16.4.0/22","encap":"ip","id":83,"dst":"10.2.0.1","dev":"starling-x"}]'
+  assert.equal(parseIpRoutes(text, 4)[0]?.prefix.text, '172.16.4.0/22')
+})
+
 test('suggests no setting that is already on, and never opens the host to the LAN', () => {
   const closed = forwarding('firewalld', ['drop', 'drop'])
   const mendOf = (changed: Partial<Facts>) =>
@@ -772,6 +778,7 @@ test('suggests no setting that is already on, and never opens the host to the LA
     mendOf(routes(route('172.31.0.0/16', 'eth0'))) ?? '',
     /--add-ingress-zone=ANY && .*=7871\/tcp/,
   )
+  assert.match(mendOf({ setup: { ...setup, wraps: true } }) ?? '', /--add-port=4790\/udp/)
   const opens = { setup: { ...setup, opens: true } }
   for (const change of [filter(':FORWARD DROP [0:0]'), forwarding('t', ['drop', 'drop'])]) {
     const mends = diagnose({ ...soundFacts(), ...change, ...opens }).map(({ mend }) => mend)

@@ -18,6 +18,7 @@ export const setup: Setup = {
   opens: false,
   cniConfDir: '',
   cniBinDir: '',
+  tunnelPort: 4790,
   wraps: false,
 }
 
