@@ -62,7 +62,11 @@ export async function run(
   input = '',
   charactersMax?: number,
 ): Promise<string> {
-  const outcome = await attempt(words, input, charactersMax)
+  let outcome = await attempt(words, input, charactersMax)
+  // Old versions of nft open /dev/stdin by name. That works for a pipe, but Node gives its children sockets.
+  if (outcome.stderr.includes('Could not open file "/dev/stdin"')) {
+    outcome = await attempt(['sh', '-c', 'cat | "$@"', 'sh', ...words], input, charactersMax)
+  }
   if (outcome.exitCode === 0) return outcome.stdout
   throw new ProgramError(`${words.join(' ')}: ${complaint(outcome)}`, false)
 }
