@@ -35,6 +35,7 @@ const causedBy = {
   'exclusions-overridden': causes,
   'exclusions-too-broad': causes,
   'firewall-failed': causes,
+  'forward-dropped': 'e2e/forward-dropped.test.ts',
   'forwarding-off': causes,
   'handshake-failed': misconfigured,
   'join-held': misconfigured,

@@ -186,7 +186,11 @@ export class FakeKernel {
     return ''
   }
 
-  configureFirewall({ resource, desired }: ResourceRequest<FirewallResource>): ResourceOutcome {
+  configureFirewall({
+    resource,
+    desired,
+  }: ResourceRequest<FirewallResource | 'survey'>): ResourceOutcome {
+    if (resource === 'survey') return { error: '' }
     this.firewall = { ...this.firewall, [resource]: desired }
     return { error: '' }
   }

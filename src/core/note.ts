@@ -4,6 +4,7 @@ import type { Attachment } from './addresses/lease.ts'
 import type { TrustFault } from './cluster/paper.ts'
 import type { Failing, NodeId } from './cluster/record.ts'
 import type { UplinkLack } from './event.ts'
+import type { Blockage } from './host/resources.ts'
 
 /** `nobody-heard`: no other node was discovered on the LAN. */
 export type InSyncBy = 'peer' | 'no-seeds' | 'seeds-are-self' | 'nobody-heard' | 'timeout'
@@ -225,6 +226,7 @@ export type Note =
       readonly error: string
       readonly isProgramMissing?: true
     }
+  | ({ readonly code: 'forward-dropped'; readonly bridge: string } & Blockage)
   | { readonly code: 'sweep-failed'; readonly resource: string; readonly error: string }
   | { readonly code: 'firewall-restored'; readonly part: FirewallPart }
   /** `again`: another program had switched it off. */

@@ -22,6 +22,7 @@ export const problemCodes = [
   'exclusions-overridden',
   'exclusions-too-broad',
   'firewall-failed',
+  'forward-dropped',
   'forwarding-off',
   'handshake-failed',
   'join-held',

@@ -203,6 +203,7 @@ class Daemon {
       inspection: {
         ...this.#inspection,
         firewall: (packet) => judgeForwarded(packet, config.firewall?.opens ? '' : config.bridge),
+        tables: this.#firewall.tables,
       },
       inabilities: readInabilities,
       settings: this.#parts.settings.map(writtenSetting),

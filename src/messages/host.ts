@@ -159,6 +159,37 @@ export const hostMessages = {
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
     fix: 'If the message says that a program is not there, install it or start without the setting. The agent tries again by itself.',
   },
+  'forward-dropped': {
+    meaning:
+      "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [not reported](firewall.md#dropped-forwarding).",
+    examples: [
+      {
+        code: 'forward-dropped',
+        family: 4,
+        bridge: 'starling0',
+        link: 'eth0',
+        rule: 'policy drop of FORWARD (iptables, table filter)',
+        isOpenable: true,
+      },
+      {
+        code: 'forward-dropped',
+        family: 6,
+        bridge: 'starling0',
+        link: 'starling-x',
+        rule: 'policy drop of FORWARD (iptables, table mangle)',
+        isOpenable: false,
+      },
+    ],
+    describe: ({ family, bridge, link, rule, isOpenable }) =>
+      warn(
+        `the firewall drops IPv${family} packets between ${bridge} and ${link}: ${rule}`,
+        isOpenable
+          ? `start the agent with --open-forward, or accept packets from and to ${bridge} in that chain`
+          : 'remove that rule, or accept packets from and to the pool before it; for firewalld, starling doctor prints the commands',
+      ),
+    check: '`starling doctor`; `starling explain FROM TO`',
+    fix: 'Start the agent with `--open-forward` if the message suggests it. Otherwise change the rule that it names.',
+  },
   'sweep-failed': {
     meaning:
       'A feature is not in use, and the agent could not make sure that no earlier run left its rules or device.',

@@ -1,6 +1,11 @@
 /** Manages starling's table and rule in the host's firewall. */
 
-import type { FirewallResource, ResourceOutcome, ResourceRequest } from '../core/host/resources.ts'
+import type {
+  FirewallResource,
+  OwnTables,
+  ResourceOutcome,
+  ResourceRequest,
+} from '../core/host/resources.ts'
 import type { Answer } from './answer.ts'
 
 export interface Firewall {
@@ -8,11 +13,12 @@ export interface Firewall {
    * Writes only differences, all at once. Changes nothing of other programs, except for one rule with a comment in one
    * of their chains. Never rejects.
    */
-  reconcile(request: ResourceRequest<FirewallResource>): Answer<ResourceOutcome>
+  reconcile(request: ResourceRequest<FirewallResource | 'survey'>): Answer<ResourceOutcome>
   /**
    * Calls back when another program changed what `reconcile` maintains, as far as that can be noticed. A burst of
    * changes leads to one call.
    */
   watch(changed: () => void): void
+  tables(): OwnTables
   stop(): Promise<void>
 }

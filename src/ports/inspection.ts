@@ -1,5 +1,6 @@
 /** Finds out how this host would treat a packet. Changes nothing, and does not block the agent. */
 
+import type { OwnTables } from '../core/host/resources.ts'
 import type { Address, Family } from '../core/ip/address.ts'
 import type {
   FirewallVerdict,
@@ -20,4 +21,6 @@ export interface Inspection {
   neighbour(address: Address, ifindex: number): Promise<Neighbour>
   forwarding(family: Family, link: string): Promise<'on' | 'off' | 'unknown'>
   firewall(packet: Packet): Promise<FirewallVerdict>
+  /** Absent where only the kernel is inspected. */
+  tables?(): OwnTables
 }

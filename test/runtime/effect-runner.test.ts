@@ -86,6 +86,7 @@ class Ports {
     const firewall: Firewall = {
       reconcile: () => this.#asked('firewall', { error: '' }),
       watch: () => undefined,
+      tables: () => ({}),
       stop: () => Promise.resolve(),
     }
     const transport: Transport = {

@@ -3,6 +3,7 @@
 import { attachmentText } from '../../core/addresses/lease.ts'
 import { isGone } from '../../core/cluster/observations.ts'
 import type { Address } from '../../core/ip/address.ts'
+import { gatewayOf } from '../../core/ip/pool.ts'
 import { holds } from '../../core/ip/prefix.ts'
 import { type HostFacts, judgeHost } from '../../core/paths/explain/judge.ts'
 import { type FirewallVerdict, isUsable, type Neighbour } from '../../core/paths/explain/lookup.ts'
@@ -31,11 +32,25 @@ export async function inspectHost(
   if (from.family !== to.family) {
     throw new Refused('invalid-address', `${from.text} and ${to.text} are of two families`)
   }
+  const source = arrivingSource(view, { from, to })
   const [there, back] = await Promise.all([
-    inspectWay(view, inspection, { from, to, isReply: false }),
-    inspectWay(view, inspection, { from: to, to: from, isReply: true }),
+    inspectWay(view, inspection, { from: source, to, isReply: false }),
+    inspectWay(view, inspection, { from: to, to: source, isReply: true }),
   ])
   return { there, back }
+}
+
+/** Returns the source that this host sees. A host behind the tunnel translates it if one end is a host's own address. */
+function arrivingSource(view: AgentView, { from, to }: Ends): Address {
+  const sender = ownerOf(view, from)
+  if (!sender || sender.origin === view.self) return from
+  const subnet = sender.claims.find(({ prefix }) => prefix.family === from.family)?.prefix
+  if (!subnet || routeTo(view.routes, gatewayOf(subnet))?.wanted?.type !== 'tunnel') return from
+  const hops = sender.nextHops.filter(({ family }) => family === from.family)
+  if (view.own.nextHops.some(({ text }) => text === to.text)) {
+    return holds(subnet, from) ? (hops[0] ?? from) : from
+  }
+  return hops.some(({ text }) => text === from.text) ? gatewayOf(subnet) : from
 }
 
 async function inspectWay(
@@ -62,6 +77,11 @@ async function inspectWay(
     subnet: view.ipam.subnets.find(({ prefix }) => holds(prefix, to))?.prefix.text ?? '',
     isRouted: owner !== undefined && !owner.nextHops.some(({ text }) => text === to.text),
     lease: leaseText(view, to),
+    tables: {
+      ...inspection.tables?.(),
+      isReply,
+      leavesCluster: !owner && view.ipam.subnets.some(({ prefix }) => holds(prefix, from)),
+    },
   }
   // A first judgement without these answers shows which of them are needed.
   const asked = judgeHost({ ...known, ...unasked }).map(({ code }) => code)

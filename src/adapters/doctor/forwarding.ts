@@ -5,7 +5,7 @@ import type { Prefix } from '../../core/ip/prefix.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { type Flavour, tablesSeenBy } from '../firewall/flavours.ts'
 import { nftChainsOf } from '../firewall/forwarded.ts'
-import { judgeIn } from '../firewall/nft-chains.ts'
+import { judgeIn, type NftBase } from '../firewall/nft-chains.ts'
 import { ProgramError } from '../firewall/program.ts'
 import { asRoot, type Fact, known, unknown } from './fact.ts'
 
@@ -13,7 +13,7 @@ export interface ForwardingChain {
   readonly family: string
   readonly table: string
   readonly name: string
-  readonly hook: 'prerouting' | 'forward' | 'postrouting'
+  readonly hook: NftBase['hook']
   readonly policy: 'accept' | 'drop'
   readonly verdicts: readonly (FirewallVerdict & { readonly way: 'from' | 'to' })[]
 }

@@ -57,12 +57,10 @@ export async function flavoursOf(
   family: Family,
   {
     table,
-    charactersMax = Number.POSITIVE_INFINITY,
-    read = (words) => run(words, '', charactersMax),
+    read = run,
     loaded = legacyTables,
   }: {
     readonly table?: 'filter'
-    readonly charactersMax?: number
     readonly read?: (words: readonly [string, ...string[]]) => Promise<string>
     readonly loaded?: (family: Family) => Promise<readonly string[]>
   } = {},

@@ -9,10 +9,10 @@ import { flavoursOf, tablesSeenBy } from './flavours.ts'
 import { parseSaved } from './iptables-chains.ts'
 import { basesIn, type IptablesTables, type NftBaseChain, tableIn } from './nft-chains.ts'
 import { ProgramError, run } from './program.ts'
-import { type BaseChain, hooks, judge } from './verdict.ts'
+import { type BaseChain, hooks, isForwarding, judge } from './verdict.ts'
 
 /** Longer rule sets are not read, because that would block the agent. */
-const charactersMax = 1_000_000
+export const charactersMax = 1_000_000
 
 /** Listings in progress, which simultaneous callers share. */
 const listings = new Map<Family, Promise<readonly BaseChain[]>>()
@@ -20,7 +20,7 @@ const listings = new Map<Family, Promise<readonly BaseChain[]>>()
 /** `unopened`: the bridge that `--open-forward` would open. Empty if there is none or it is already open. */
 export async function judgeForwarded(packet: Packet, unopened: string): Promise<FirewallVerdict> {
   const { family, iif, oif } = packet
-  const chains = listings.get(family) ?? chainsOf(family)
+  const chains = listings.get(family) ?? chainsOf(family, listing, isForwarding)
   listings.set(family, chains)
   try {
     const { isOpenable, ...judged } = judge(await chains, packet)
@@ -34,12 +34,22 @@ export async function judgeForwarded(packet: Packet, unopened: string): Promise<
   }
 }
 
-async function chainsOf(family: Family): Promise<readonly BaseChain[]> {
-  const { found, unread } = await flavoursOf(family, { charactersMax })
+export type Read = (words: readonly [string, ...string[]]) => Promise<string>
+
+/** True for the tables of any agent on this host. They are large, and the agent knows what they do. */
+export const isOwnTable = (name: string): boolean => /^starling(-\d+)?(-tunnel)?$/.test(name)
+
+/** Rejects with a ProgramError. */
+export async function chainsOf(
+  family: Family,
+  read: Read,
+  isWanted: typeof isForwarding = () => true,
+): Promise<readonly BaseChain[]> {
+  const { found, unread } = await flavoursOf(family, { read })
   if (unread !== undefined) throw new ProgramError(unread, true)
   const chains = [
-    ...found.flatMap(({ saved }) => parseSaved(saved)),
-    ...(await nftChainsOf([family], tablesSeenBy(found))),
+    ...found.flatMap(({ saved }) => parseSaved(saved, isWanted)),
+    ...(await nftChainsOf([family], tablesSeenBy(found), { read, isWanted })),
   ]
   return chains.sort((a, b) => hooks.indexOf(a.hook) - hooks.indexOf(b.hook))
 }
@@ -48,17 +58,18 @@ async function chainsOf(family: Family): Promise<readonly BaseChain[]> {
 export async function nftChainsOf(
   families: readonly Family[],
   told: IptablesTables,
+  { read = listing, isWanted = isForwarding } = {},
 ): Promise<NftBaseChain[]> {
-  const listed = await listing(['nft', '--json', 'list', 'chains'])
-  const bases = families.flatMap((family) => basesIn(listed, family, told))
+  const listed = await read(['nft', '--json', 'list', 'chains'])
+  const bases = families.flatMap((family) => basesIn(listed, family, told, isWanted))
   const tables = new Map(bases.map((base) => [`${base.family} ${base.table}`, base]))
   const chains: NftBaseChain[] = []
   for (const { family, table } of tables.values()) {
-    const rules = await listing(['nft', '--json', 'list', 'table', family, table])
-    chains.push(...tableIn(rules, told).bases)
+    if (isOwnTable(table)) continue
+    const rules = await read(['nft', '--json', 'list', 'table', family, table])
+    chains.push(...tableIn(rules, told, isWanted).bases)
   }
   return chains
 }
 
-const listing = (words: readonly [string, ...string[]]): Promise<string> =>
-  run(words, '', charactersMax)
+const listing: Read = (words) => run(words, '', charactersMax)

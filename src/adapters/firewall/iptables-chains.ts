@@ -1,18 +1,30 @@
-/** Parses the chains that forwarded packets pass from the output of `iptables-save`. */
+/** Parses the chains that may drop packets from the output of `iptables-save`. */
 
-import { parseAddress } from '../../core/ip/address.ts'
-import { holds, parseInterface } from '../../core/ip/prefix.ts'
-import type { Packet } from '../../core/paths/explain/lookup.ts'
 import { savedTable } from './flavours.ts'
-import { type Action, all, type BaseChain, type Chain, type Rule } from './verdict.ts'
+import {
+  type Action,
+  all,
+  type BaseChain,
+  type Chain,
+  type Flow,
+  isForwarding,
+  isWithin,
+  type Rule,
+  stateOf,
+} from './verdict.ts'
 
 /** In the order in which the kernel applies them, with their priorities. */
 const asked = [
   ['raw', 'PREROUTING', 'prerouting', -300],
   ['mangle', 'PREROUTING', 'prerouting', -150],
+  ['mangle', 'INPUT', 'input', -150],
+  ['filter', 'INPUT', 'input', 0],
   ['mangle', 'FORWARD', 'forward', -150],
   ['filter', 'FORWARD', 'forward', 0],
   ['security', 'FORWARD', 'forward', 50],
+  ['raw', 'OUTPUT', 'output', -300],
+  ['mangle', 'OUTPUT', 'output', -150],
+  ['filter', 'OUTPUT', 'output', 0],
   ['mangle', 'POSTROUTING', 'postrouting', -150],
 ] as const
 
@@ -31,8 +43,9 @@ export const isOfIptables = (chain: {
       chain.priority === priority,
   )
 
-export const parseSaved = (saved: string): BaseChain[] =>
+export const parseSaved = (saved: string, isWanted = isForwarding): BaseChain[] =>
   asked.flatMap(([table, chain, hook]): BaseChain[] => {
+    if (!isWanted({ hook })) return []
     const { chains, rules } = savedTable(saved, table)
     const rulesOf = (name: string) =>
       (rules.get(name) ?? []).map((rule) => ruleOf(rule, `-A ${name} ${rule}`))
@@ -63,13 +76,14 @@ function ruleOf(text: string, line: string): Rule {
   return {
     text: `iptables ${line}`,
     matches: (packet) => all(read().conditions.map((condition) => condition(packet))),
+    readsConntrack: /-m (conn|state|helper)/.test(text),
     get action() {
       return read().action
     },
   }
 }
 
-type Condition = (packet: Packet) => boolean | undefined
+type Condition = (packet: Flow) => boolean | undefined
 
 interface Parsed {
   readonly conditions: readonly Condition[]
@@ -106,6 +120,7 @@ function parse(text: string): Parsed {
 /** Options with one value that are supported or can be ignored. */
 const valued: ReadonlySet<string> = new Set([
   ...['-i', '-o', '-s', '-d', '-m', '--comment', '--ctstate', '--state', '-p'],
+  ...['--dport', '--dports'],
 ])
 
 /** Returns undefined if the option is not a condition. */
@@ -116,14 +131,17 @@ function conditionOf(word: string, value: string): Condition | undefined {
     case '-o':
       return ({ oif }) => isNamed(oif, value)
     case '-s':
-      return ({ from }) => isInside(value, from)
+      return ({ from }) => isWithin(value, from)
     case '-d':
-      return ({ to }) => isInside(value, to)
+      return ({ to }) => isWithin(value, to)
     case '--ctstate':
     case '--state':
-      return ({ isReply }) => value.split(',').includes(isReply ? 'ESTABLISHED' : 'NEW')
+      return (flow) => value.toLowerCase().split(',').includes(stateOf(flow))
     case '-p':
-      return () => value === 'tcp' || value === 'all'
+      return ({ protocol = 'tcp' }) => value === protocol || value === 'all'
+    case '--dport':
+    case '--dports':
+      return ({ port }) => (port === undefined ? undefined : isListed(port, value))
     case '-m':
       return known.has(value) ? undefined : unknown
     case '--comment':
@@ -134,7 +152,7 @@ function conditionOf(word: string, value: string): Condition | undefined {
 }
 
 /** Match modules whose options are supported. */
-const known: ReadonlySet<string> = new Set(['comment', 'conntrack', 'state'])
+const known: ReadonlySet<string> = new Set(['comment', 'conntrack', 'state', 'udp', 'multiport'])
 
 const negated =
   (condition: Condition): Condition =>
@@ -143,15 +161,16 @@ const negated =
     return is === undefined ? undefined : !is
   }
 
-const isNamed = (name: string, wanted: string): boolean =>
-  wanted.endsWith('+') ? name.startsWith(wanted.slice(0, -1)) : name === wanted
-
-function isInside(text: string, address: Packet['from']): boolean | undefined {
-  const prefix = parseInterface(text)?.prefix
-  if (prefix) return holds(prefix, address)
-  const single = parseAddress(text)
-  return single ? single.text === address.text : undefined
+function isNamed(name: string | undefined, wanted: string): boolean | undefined {
+  if (name === undefined) return undefined
+  return wanted.endsWith('+') ? name.startsWith(wanted.slice(0, -1)) : name === wanted
 }
+
+const isListed = (port: number, ranges: string): boolean =>
+  ranges.split(',').some((range) => {
+    const [first = 0, last = first] = range.split(':').map(Number)
+    return first <= port && port <= last
+  })
 
 /** Targets after which the next rule applies. */
 const passing: ReadonlySet<string> = new Set([

@@ -5,10 +5,19 @@ import type { Prefix } from '../../core/ip/prefix.ts'
 import type { TableContents } from './table.ts'
 
 export const masqueradeContents = (masquerade: Masquerade): TableContents => ({
-  sets: setsOf(masquerade),
-  chain: 'postrouting',
-  rules: ['type nat hook postrouting priority srcnat; policy accept;', ...rulesOf(masquerade)],
+  sets: prefixSets(masquerade),
+  chains: [
+    {
+      name: 'postrouting',
+      base: 'type nat hook postrouting priority srcnat',
+      rules: [sparingProbes(masquerade.probePort), ...rulesOf(masquerade)],
+    },
+  ],
+  sign: / masquerade$/m,
 })
+
+/** Only the host's own packets have no input interface. The rule uses no set, because sets lag behind the cluster. */
+export const sparingProbes = (port: number): string => `iif 0 udp sport ${port} return`
 
 /** Destinations that are never outside: they are not forwarded, or have a different meaning on each link. */
 const nowhere = {
@@ -30,9 +39,12 @@ function rulesOf({ bridge }: Masquerade): string[] {
   })
 }
 
-function setsOf({ sources, inside }: Masquerade): TableContents['sets'] {
+export function prefixSets({
+  sources,
+  inside,
+}: Pick<Masquerade, 'sources' | 'inside'>): TableContents['sets'] {
   return ([4, 6] as const).flatMap((family) => {
-    const type = `type ipv${family}_addr`
+    const type = `type ipv${family}_addr; flags interval`
     const elements = (prefixes: readonly Prefix[]): string[] =>
       prefixes.filter((prefix) => prefix.family === family).map(({ text }) => text)
     return [

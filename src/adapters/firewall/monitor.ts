@@ -6,44 +6,62 @@ import { env } from './program.ts'
 
 /** Delay before nft is started again after an end or a failure. Meanwhile the core checks from time to time. */
 const restartMs = 5_000
+const absentMs = 60_000
+/** nft reads the rule set before it listens, and does not say when it is ready. */
+const startMs = 2_000
+/** How long silence counts as proof that nothing has changed. */
+export const trustMs = 600_000
 
-/** Returns a function that stops the watch. */
+export interface NftWatch {
+  /** From when every change has been seen. Infinite while nft does not run. */
+  since(): number
+  stop(): Promise<void>
+}
+
 export function watchNftables({
   concerns,
   changed,
   clock,
 }: {
+  /** Called for every line. */
   readonly concerns: (line: string) => boolean
   readonly changed: () => void
   readonly clock: Clock
-}): () => Promise<void> {
+}): NftWatch {
+  let startedAt = 0
   let current: ChildProcess | undefined
   let cancel = (): void => {}
   let isStopped = false
   const start = (): void => {
     const child = spawn('nft', ['monitor'], { env, stdio: ['ignore', 'pipe', 'ignore'] })
     current = child
+    startedAt = clock.now()
     let rest = ''
     child.stdout.setEncoding('utf8').on('data', (text: string) => {
       const lines = (rest + text).split('\n')
       rest = (lines.pop() ?? '').slice(-lineLengthMax)
+      const hasLost = lines.some((line) => line.startsWith('# ERROR'))
+      if (hasLost) startedAt = clock.now()
       // One call for all lines that arrive together.
-      if (lines.some(concerns)) changed()
+      if (lines.filter(concerns).length > 0 || hasLost) changed()
     })
     const ended = (): void => {
       if (isStopped || current !== child) return
       current = undefined
-      cancel = clock.schedule(clock.now() + restartMs, () => {
-        start()
-        // Changes may have been missed meanwhile.
-        changed()
-      })
+      cancel = clock.schedule(
+        clock.now() + (child.pid === undefined ? absentMs : restartMs),
+        () => {
+          start()
+          // Changes may have been missed meanwhile.
+          changed()
+        },
+      )
     }
     child.on('error', ended)
     child.on('exit', ended)
   }
   start()
-  return async () => {
+  const stop = async () => {
     isStopped = true
     cancel()
     const child = current
@@ -53,6 +71,7 @@ export function watchNftables({
       child.kill('SIGKILL')
     })
   }
+  return { stop, since: () => (current ? startedAt + startMs : Number.POSITIVE_INFINITY) }
 }
 
 const lineLengthMax = 65_536

@@ -1,8 +1,7 @@
-/** Parses the chains that forwarded packets pass from the output of `nft --json`. */
+/** Parses the chains that may drop packets from the output of `nft --json`. */
 
-import { type Family, parseAddress } from '../../core/ip/address.ts'
-import { holds, parseInterface } from '../../core/ip/prefix.ts'
-import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
+import type { Family } from '../../core/ip/address.ts'
+import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
 import { isOfIptables } from './iptables-chains.ts'
 import { ProgramError } from './program.ts'
 import {
@@ -10,10 +9,14 @@ import {
   all,
   type BaseChain,
   type Chain,
+  type Flow,
   type Hook,
   hooks,
+  isForwarding,
+  isWithin,
   judge,
   type Rule,
+  stateOf,
 } from './verdict.ts'
 
 /** A base chain, which the kernel applies directly. */
@@ -29,13 +32,18 @@ export interface NftBase {
 export type IptablesTables = ReadonlySet<string>
 
 /**
- * Returns the base chains that may drop forwarded packets, from `nft --json list chains`. Excludes those that iptables
+ * Returns the base chains that may drop packets, from `nft --json list chains`. Excludes those that iptables
  * shows.
  */
-export const basesIn = (listed: string, family: Family, told: IptablesTables): NftBase[] =>
+export const basesIn = (
+  listed: string,
+  family: Family,
+  told: IptablesTables,
+  isWanted = isForwarding,
+): NftBase[] =>
   objectsIn(listed).flatMap(({ chain }) => {
     const base = chain && baseOf(chain, told)
-    return base && families[family].has(base.family) ? [base] : []
+    return base && isWanted(base) && families[family].has(base.family) ? [base] : []
   })
 
 /** Returns the tables that contain a chain of this name, from the same output. */
@@ -57,19 +65,19 @@ export interface NftTable {
   readonly bases: readonly NftBaseChain[]
 }
 
-export function tableIn(listed: string, told: IptablesTables): NftTable {
+export function tableIn(listed: string, told: IptablesTables, isWanted = isForwarding): NftTable {
   const objects = objectsIn(listed)
   const rules = new Map<string, NftRule[]>()
   for (const { chain, rule } of objects) {
     if (chain) rules.set(String(chain.name), [])
-    if (rule) rules.get(String(rule.chain))?.push(ruleOf(rule))
+    if (rule) rules.get(String(rule.chain))?.push(...branchesOf(rule).map(ruleOf))
   }
   const others = new Map<string, Chain>([...rules].map(([name, of]) => [name, { name, rules: of }]))
   // Only the program that created such a table may change it.
   const isOwned = objects.some(({ table }) => [table?.flags].flat().includes('owner'))
   const bases = objects.flatMap(({ chain }): NftBaseChain[] => {
     const base = chain && baseOf(chain, told)
-    if (!base) return []
+    if (!base || !isWanted(base)) return []
     const name = `${base.name} (nft, table ${base.family} ${base.table})`
     const policy = chain.policy === 'drop' ? 'drop' : 'accept'
     const isOpenable = base.hook === 'forward' && !isOwned
@@ -80,7 +88,7 @@ export function tableIn(listed: string, told: IptablesTables): NftTable {
 }
 
 /** Returns what this chain alone does with a packet. Chains of the other family do not apply. */
-export const judgeIn = ({ base, ...chain }: NftBaseChain, packet: Packet): FirewallVerdict =>
+export const judgeIn = ({ base, ...chain }: NftBaseChain, packet: Flow): FirewallVerdict =>
   families[packet.family].has(base.family)
     ? judge([chain], packet)
     : { verdict: 'pass', by: 'it is asked of the other family' }
@@ -101,10 +109,21 @@ function objectsIn(listed: string): readonly Listed[] {
 
 function baseOf(chain: Fields, told: IptablesTables): NftBase | undefined {
   const hook = hooks.find((each) => each === chain.hook)
-  if (chain.type !== 'filter' || !hook) return undefined
+  if (chain.type === 'nat' || !hook) return undefined
   const [family, table, name] = [`${chain.family}`, `${chain.table}`, `${chain.name}`]
   const base = { family, table, name, hook, priority: Number(chain.prio) }
   return told.has(`${family} ${table}`) && isOfIptables(base) ? undefined : base
+}
+
+/** Turns a rule such as `ct state vmap { established : accept, invalid : drop }` into one rule for each state. */
+function branchesOf(rule: Fields): Fields[] {
+  const statements = Array.isArray(rule.expr) ? (rule.expr as readonly Fields[]) : []
+  const { key: left, data } = (statements.at(-1)?.vmap ?? {}) as { key?: Fields; data?: Fields }
+  if (!left?.ct || !Array.isArray(data?.set)) return [rule]
+  return data.set.map(([right, verdict]) => ({
+    ...rule,
+    expr: [...statements.slice(0, -1), { match: { op: '==', left, right } }, verdict],
+  }))
 }
 
 function ruleOf({ expr, family, table, chain, handle }: Fields): NftRule {
@@ -115,6 +134,8 @@ function ruleOf({ expr, family, table, chain, handle }: Fields): NftRule {
     text: `nft ${family} ${table} ${chain}: ${statements.map(textOf).filter(Boolean).join(' ')}`,
     matches: (packet) => all(statements.map((each) => conditionOf(each, packet))),
     action: actionOf(last),
+    // nft does not show what a match of iptables (xt) does.
+    readsConntrack: /"(ct|xt)\b/.test(JSON.stringify(statements)),
   }
 }
 
@@ -133,17 +154,22 @@ function actionOf(statement: Fields): Action {
 }
 
 /** The result is unknown for a rate limit and for unsupported conditions. */
-function conditionOf(statement: Fields, packet: Packet): boolean | undefined {
+function conditionOf(statement: Fields, packet: Flow): boolean | undefined {
   const [name = ''] = Object.keys(statement)
   if (name === 'limit') return undefined
   if (name !== 'match') return verdicts.has(name) || silent.has(name) ? true : undefined
   const { op, left, right } = statement.match as { op: string; left: Fields; right: unknown }
+  // A header that the packet lacks fails the rule, also with `!=`.
+  if (lacksHeader(packet, (left.payload as Fields | undefined)?.protocol)) return false
   const is = isOneOf(left, right, packet)
   if (is === undefined) return undefined
   return op === '!=' ? !is : op === '==' || op === 'in' ? is : undefined
 }
 
-function isOneOf(left: Fields, right: unknown, packet: Packet): boolean | undefined {
+const lacksHeader = ({ family, protocol = 'tcp' }: Flow, header: unknown): boolean =>
+  header === (family === 4 ? 'ip6' : 'ip') || (header !== protocol && transports.has(header))
+
+function isOneOf(left: Fields, right: unknown, packet: Flow): boolean | undefined {
   const set = (right as Fields | null)?.set
   const values = Array.isArray(set) ? set : Array.isArray(right) ? right : [right]
   const answers = values.map((value) => isOne(left, value, packet))
@@ -151,27 +177,32 @@ function isOneOf(left: Fields, right: unknown, packet: Packet): boolean | undefi
   return answers.includes(undefined) ? undefined : false
 }
 
-function isOne({ meta, payload, ct }: Fields, value: unknown, packet: Packet): boolean | undefined {
+function isOne({ meta, payload, ct }: Fields, value: unknown, packet: Flow): boolean | undefined {
   const { key } = (meta ?? ct ?? {}) as Fields
   if (meta && (key === 'iifname' || key === 'iif')) return isNamed(packet.iif, value)
   if (meta && (key === 'oifname' || key === 'oif')) return isNamed(packet.oif, value)
-  if (meta && key === 'l4proto') {
-    // nft prints a number if the host has no name for it.
-    if (typeof value === 'number') return value === tcp
-    return isWord(value) ? value === 'tcp' : undefined
-  }
+  if (meta && key === 'l4proto') return isProtocol(value, packet)
   if (meta && (key === 'nfproto' || key === 'protocol')) {
     return isWord(value) ? value === familyWords[packet.family][key] : undefined
   }
   // Packets between containers of the cluster are not translated.
   if (ct && key === 'status') return isWord(value) && /^[sd]nat$/.test(value) ? false : undefined
   if (ct && key === 'state') {
-    return isWord(value) ? value === (packet.isReply ? 'established' : 'new') : undefined
+    return isWord(value) ? value === stateOf(packet) : undefined
   }
-  const { protocol, field } = (payload ?? {}) as Fields
-  if (other.has(protocol)) return false
+  return isInHeader((payload ?? {}) as Fields, value, packet)
+}
+
+function isInHeader(
+  { protocol, field }: Fields,
+  value: unknown,
+  packet: Flow,
+): boolean | undefined {
+  if (protocol === (packet.protocol ?? 'tcp') || protocol === 'th') {
+    return field === 'dport' ? isPort(value, packet) : undefined
+  }
   if (protocol !== 'ip' && protocol !== 'ip6') return undefined
-  if ((protocol === 'ip') !== (packet.family === 4)) return false
+  if (field === 'protocol' || field === 'nexthdr') return isProtocol(value, packet)
   if (field === 'saddr') return isInside(value, packet.from)
   return field === 'daddr' ? isInside(value, packet.to) : undefined
 }
@@ -181,27 +212,32 @@ const familyWords = {
   6: { nfproto: 'ipv6', protocol: 'ip6' },
 } as const
 
-const tcp = 6
+function isProtocol(value: unknown, { protocol = 'tcp' }: Flow): boolean | undefined {
+  // nft prints a number if the host has no name for it.
+  if (typeof value === 'number') return value === (protocol === 'tcp' ? 6 : 17)
+  return isWord(value) ? value === protocol : undefined
+}
+
+function isPort(value: unknown, { port }: Flow): boolean | undefined {
+  const [first, last] = (value as { range?: unknown[] } | null)?.range ?? [value, value]
+  if (port === undefined || typeof first !== 'number' || typeof last !== 'number') return undefined
+  return first <= port && port <= last
+}
 
 /** False for the name of a set. */
 const isWord = (value: unknown): value is string =>
   typeof value === 'string' && !value.startsWith('@')
 
-const other: ReadonlySet<unknown> = new Set(['udp', 'icmp', 'icmpv6', 'sctp', 'arp'])
+const transports: ReadonlySet<unknown> = new Set(['tcp', 'udp', 'icmp', 'icmpv6', 'sctp', 'arp'])
 
-function isNamed(name: string, value: unknown): boolean | undefined {
-  if (!isWord(value)) return undefined
+function isNamed(name: string | undefined, value: unknown): boolean | undefined {
+  if (name === undefined || !isWord(value)) return undefined
   return value.endsWith('*') ? name.startsWith(value.slice(0, -1)) : name === value
 }
 
-function isInside(value: unknown, address: Packet['from']): boolean | undefined {
+function isInside(value: unknown, address: Flow['from']): boolean | undefined {
   const { addr, len } = ((value as Fields | null)?.prefix ?? {}) as Fields
-  if (addr !== undefined) {
-    const prefix = parseInterface(`${addr}/${len}`)?.prefix
-    return prefix && holds(prefix, address)
-  }
-  const single = typeof value === 'string' ? parseAddress(value) : undefined
-  return single && single.text === address.text
+  return isWithin(addr === undefined ? String(value) : `${addr}/${len}`, address)
 }
 
 /** Shortened, so that people can find the rule. */

@@ -8,16 +8,23 @@ export type TableOutcome = 'as it was' | 'written' | 'restored'
 export interface TableContents {
   readonly sets: readonly {
     readonly name: string
-    /** A type such as `ipv4_addr`. */
+    /** Such as `type ipv4_addr`. A map's type and elements have the form `key : value`. */
     readonly type: string
     readonly elements: readonly string[]
   }[]
-  readonly chain: string
-  /** The definition of the base chain, followed by its rules. */
+  readonly chains: readonly TableChain[]
+  /** Matches nft's listing of the rule without which the table is useless. */
+  readonly sign: RegExp
+}
+
+export interface TableChain {
+  readonly name: string
+  /** Type, hook and priority of a base chain. A table always has the same base chains. */
+  readonly base?: string
   readonly rules: readonly string[]
 }
 
-/** The table was seen to be missing or without its last rule, and could not be written. */
+/** The table was seen to be missing or without its main rule, and could not be written. */
 export class AbsentTable extends Error {}
 
 export class KeptTable {
@@ -31,23 +38,21 @@ export class KeptTable {
     this.#write = write
   }
 
-  /** Rejects with a ProgramError or an AbsentTable. */
-  async keep(contents: TableContents): Promise<TableOutcome> {
+  /** `isUntouched`: nobody has changed the table since the last call. Rejects with a ProgramError or an AbsentTable. */
+  async keep(contents: TableContents, { isUntouched = false } = {}): Promise<TableOutcome> {
     const before = this.#written
-    const listing = await this.#list()
+    const listing = before && isUntouched ? before.listing : await this.#list()
     const isIntact = before !== undefined && listing === before.listing
-    const hasItsRules = isIntact && before.contents.rules.join() === contents.rules.join()
-    const changes = hasItsRules && changedElements(this.#name, before.contents, contents)
+    const changes = isIntact && changesOf(this.#name, before.contents, contents)
     if (changes === '') return 'as it was'
     // If this fails, the next call writes the whole table.
     this.#written = undefined
-    await this.#write(['nft', '-f', '-'], changes || replacingTable(this.#name, contents)).catch(
-      (thrown) => {
-        // nft prints rules in its own words, but keeps their verdict.
-        const verdict = contents.rules.at(-1)?.split(' ').at(-1)
-        throw listing?.includes(` ${verdict}\n`) ? thrown : new AbsentTable(reasonOf(thrown))
-      },
-    )
+    const write = (input: string) => this.#write(['nft', '-f', '-'], input)
+    const replace = () => write(replacingTable(this.#name, contents))
+    // Old versions of nft refuse an interval that overlaps one which the same transaction deletes.
+    await (changes ? write(changes).catch(replace) : replace()).catch((thrown) => {
+      throw contents.sign.test(listing ?? '') ? thrown : new AbsentTable(reasonOf(thrown))
+    })
     const stands = await this.#list()
     // If another program removes the table right now, the next call writes it again.
     this.#written = stands === undefined ? undefined : { contents, listing: stands }
@@ -76,7 +81,7 @@ export class KeptTable {
 }
 
 /** Replaces the whole table atomically. */
-function replacingTable(name: string, { sets, chain, rules }: TableContents): string {
+function replacingTable(name: string, { sets, chains }: TableContents): string {
   const table = `table inet ${name}`
   return [
     // Works whether or not the table exists.
@@ -85,29 +90,50 @@ function replacingTable(name: string, { sets, chain, rules }: TableContents): st
     `${table} {`,
     ...sets.map(
       ({ name: set, type, elements }) =>
-        `  set ${set} { ${type}; flags interval; ${elements.length === 0 ? '' : `elements = { ${elements.join(', ')} };`} }`,
+        `  ${type.includes(' : ') ? 'map' : 'set'} ${set} { ${type}; ${elements.length === 0 ? '' : `elements = { ${elements.join(', ')} };`} }`,
     ),
-    `  chain ${chain} {`,
-    ...rules.map((rule) => `    ${rule}`),
-    '  }',
+    ...chains.flatMap(({ name: chain, base, rules }) => [
+      `  chain ${chain} {`,
+      ...(base ? [`    ${base}; policy accept;`] : []),
+      ...rules.map((rule) => `    ${rule}`),
+      '  }',
+    ]),
     '}',
     '',
   ].join('\n')
 }
 
+/** Returns one transaction. A chain must exist for as long as an element leads to it. */
+function changesOf(name: string, before: TableContents, after: TableContents): string {
+  const left = new Map(before.chains.map((chain) => [chain.name, chain.rules.join()]))
+  const written = after.chains.flatMap(({ name: chain, rules }) => {
+    const old = left.get(chain)
+    left.delete(chain)
+    if (old === rules.join()) return []
+    return [
+      `${old === undefined ? 'add' : 'flush'} chain inet ${name} ${chain}`,
+      ...rules.map((rule) => `add rule inet ${name} ${chain} ${rule}`),
+    ]
+  })
+  const deleted = left.keys().map((chain) => `delete chain inet ${name} ${chain}`)
+  return [...written, ...changedElements(name, before, after), ...deleted, ''].join('\n')
+}
+
 /** Returns only the changed elements of sets, often one in a thousand. */
-function changedElements(name: string, before: TableContents, after: TableContents): string {
+function changedElements(name: string, before: TableContents, after: TableContents): string[] {
   const had = new Map(before.sets.map(({ name: set, elements }) => [set, new Set(elements)]))
   const removals: string[] = []
   const additions: string[] = []
   for (const { name: set, elements } of after.sets) {
     const old = had.get(set) ?? new Set()
     const stay = new Set(elements)
-    const gone = [...old].filter((element) => !stay.has(element))
+    const gone = [...old]
+      .filter((element) => !stay.has(element))
+      .map((each) => each.split(' : ')[0])
     const added = elements.filter((element) => !old.has(element))
     if (gone.length > 0) removals.push(`delete element inet ${name} ${set} { ${gone.join(', ')} }`)
     if (added.length > 0) additions.push(`add element inet ${name} ${set} { ${added.join(', ')} }`)
   }
   // Removals come first, because a new element may overlap an old one.
-  return [...removals, ...additions, ''].join('\n')
+  return [...removals, ...additions]
 }

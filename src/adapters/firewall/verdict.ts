@@ -1,12 +1,36 @@
 /** Determines what chains of rules do with a packet, as far as their conditions are supported. */
 
-import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
+import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
+import {
+  contains,
+  hostPrefix,
+  overlaps,
+  type Prefix,
+  parseInterface,
+} from '../../core/ip/prefix.ts'
+import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
+
+/** One packet or many. A condition that only some of them meet is unknown. */
+export interface Flow {
+  readonly family: Family
+  readonly from: Address | Prefix
+  readonly to: Address | Prefix
+  readonly iif?: string
+  readonly oif?: string
+  readonly isReply: boolean
+  readonly isUntracked?: boolean
+  /** TCP if absent. */
+  readonly protocol?: 'tcp' | 'udp'
+  /** The destination port. */
+  readonly port?: number
+}
 
 export interface Rule {
   readonly text: string
   /** Returns undefined if the result depends on something unknown. */
-  readonly matches: (packet: Packet) => boolean | undefined
+  readonly matches: (packet: Flow) => boolean | undefined
   readonly action: Action
+  readonly readsConntrack: boolean
 }
 
 /** `pass-on`: the next rule applies. `unknown`: anything may happen. */
@@ -19,9 +43,12 @@ export interface Chain {
   readonly rules: readonly Rule[]
 }
 
-/** The hooks that a forwarded packet passes, in order. */
-export const hooks = ['prerouting', 'forward', 'postrouting'] as const
+/** In the order in which packets pass them. */
+export const hooks = ['prerouting', 'input', 'forward', 'output', 'postrouting'] as const
 export type Hook = (typeof hooks)[number]
+
+export const isForwarding = ({ hook }: { readonly hook: Hook }): boolean =>
+  hook !== 'input' && hook !== 'output'
 
 /** A chain that the kernel applies directly, with the other chains of its table. */
 export interface BaseChain extends Chain {
@@ -38,7 +65,7 @@ interface Outcome {
 }
 
 /** Every base chain applies. A packet accepted by one may be dropped by the next. */
-export function judge(chains: readonly BaseChain[], packet: Packet): FirewallVerdict {
+export function judge(chains: readonly BaseChain[], packet: Flow): FirewallVerdict {
   let doubt: FirewallVerdict | undefined
   let pass = 'it has no rules for what is forwarded'
   for (const chain of chains) {
@@ -65,7 +92,7 @@ const depthMax = 16
 
 interface Asked {
   readonly others: ReadonlyMap<string, Chain>
-  readonly packet: Packet
+  readonly packet: Flow
   /** Cached results, because many rules may lead to the same chain. */
   readonly known: Map<Chain, readonly Outcome[]>
 }
@@ -129,6 +156,21 @@ const anything = (by: string) => ({
   ] as const,
   goesOn: true,
 })
+
+export function stateOf({ isReply, isUntracked }: Flow): string {
+  if (isUntracked) return 'untracked'
+  return isReply ? 'established' : 'new'
+}
+
+/** `text`: the address or prefix that a rule names. */
+export function isWithin(text: string, end: Flow['from']): boolean | undefined {
+  const single = parseAddress(text)
+  const named = single ? hostPrefix(single) : parseInterface(text)?.prefix
+  if (!named) return undefined
+  const asked = 'length' in end ? end : hostPrefix(end)
+  if (contains(named, asked)) return true
+  return overlaps(named, asked) ? undefined : false
+}
 
 export function all(conditions: readonly (boolean | undefined)[]): boolean | undefined {
   if (conditions.includes(false)) return false

@@ -2,6 +2,8 @@
 
 import type { Context } from '../context.ts'
 import { isEqual } from '../equal.ts'
+import type { Family } from '../ip/address.ts'
+import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { outermost } from '../ip/prefix.ts'
 import type { FirewallPart } from '../note.ts'
@@ -17,6 +19,8 @@ export interface FirewallWorld {
   readonly router: Router
   /** The subnets in which this host's containers have addresses. */
   subnets(): readonly Prefix[]
+  /** Those of them that this node still holds. */
+  served(): readonly Prefix[]
   extras(): readonly Prefix[]
 }
 
@@ -28,7 +32,7 @@ export function masqueradeResource(
   context: Context,
   { router, subnets, extras }: FirewallWorld,
 ): Resource<Resources['masquerade']> {
-  const { firewall, bridge } = context.config
+  const { firewall, bridge, port: probePort } = context.config
   const follow = follower<Masquerade>(context)
   return resourceOf(context, 'masquerade', () => {
     if (!firewall?.masquerades || router.mode === 'purged') return undefined
@@ -36,7 +40,12 @@ export function masqueradeResource(
     const sources = subnets()
     const accepted = firewall.accepted.filter((prefix) => !router.locals.touches(prefix))
     const own = [...sources, ...extras(), ...accepted, ...firewall.inside]
-    const compute = () => ({ sources, inside: outermost([...own, ...router.reachable]), bridge })
+    const compute = () => ({
+      sources,
+      inside: outermost([...own, ...router.reachable]),
+      bridge,
+      probePort,
+    })
     return follow({ own, revision: router.reachableRevision }, compute)
   })
 }
@@ -50,15 +59,32 @@ export function openingResource(context: Context, router: Router): Resource<Reso
   )
 }
 
-export function guardResource(context: Context, router: Router): Resource<Resources['guard']> {
-  const { tunnel } = context.config
+export function guardResource(
+  context: Context,
+  { router, subnets, served, extras }: FirewallWorld,
+  survey: { readonly untracked: readonly Family[] },
+): Resource<Resources['guard']> {
+  const { tunnel, bridge, port: probePort } = context.config
   const { tunnels } = router
   const follow = follower<TunnelGuard>(context)
   return resourceOf(context, 'tunnel', () => {
     if (!tunnel || !tunnels.isUsed || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
-    const compute = () => ({ port: tunnel.port, senders: tunnels.senders })
-    return follow({ own: [], revision: tunnels.revision }, compute)
+    const [sources, announced, { untracked }] = [subnets(), extras(), survey]
+    // Without a bridge, a container's spoofed source cannot be told from a foreign one.
+    const gateways = bridge === '' ? [] : served().map(gatewayOf)
+    const compute = (): TunnelGuard => {
+      const { senders } = tunnels
+      return {
+        ...{ port: tunnel.port, device: tunnel.device, senders, gateways, bridge, probePort },
+        hosts: senders.map(({ address }) => address),
+        sources: outermost(sources),
+        inside: outermost([...sources, ...announced, ...router.reachable]),
+        isTracked: senders.some(({ address }) => !untracked.includes(address.family)),
+      }
+    }
+    const revision = tunnels.revision + router.reachableRevision
+    return follow({ own: [sources, announced, gateways, untracked], revision }, compute)
   })
 }
 
@@ -85,13 +111,13 @@ function resourceOf<T>(
 }
 
 interface Inputs {
-  readonly own: readonly Prefix[]
+  readonly own: readonly unknown[]
   /** Increases when other nodes change the result. */
   readonly revision: number
 }
 
-/** Caches a value. It follows this host's own prefixes at once, and other nodes every `followMs`. */
-function follower<T>(context: Context): (inputs: Inputs, compute: () => T) => T {
+/** Caches a value. It follows this host's own state at once, and other nodes every `followMs`. */
+export function follower<T>(context: Context): (inputs: Inputs, compute: () => T) => T {
   let last: (Inputs & { readonly value: T; readonly until: Millis }) | undefined
   return (inputs, compute) => {
     const isStale = inputs.revision !== last?.revision

@@ -16,6 +16,7 @@ import type { Millis } from '../rng.ts'
 import { Bridge } from './bridge.ts'
 import { Doubts } from './doubts.ts'
 import { guardResource, masqueradeResource, openingResource } from './firewall.ts'
+import { FirewallSurvey } from './firewall-survey.ts'
 import { ForwardingSwitch } from './forwarding.ts'
 import { Reconciler } from './reconciler.ts'
 import type { BridgeAnswers, KernelChange, KernelDump, LinkAddress, RouteResult } from './route.ts'
@@ -58,13 +59,16 @@ export class HostKernel {
     this.#forwarding = new ForwardingSwitch(context)
     const { router } = this
     const subnets = () => [...this.#subnets, ...this.#kept]
+    const own = { router, subnets, served: () => this.#subnets, extras: () => world.own.extras }
+    const survey = new FirewallSurvey(context, router)
     this.#reconciler = new Reconciler(context, {
       bridge: this.#bridge,
       forwarding: this.#forwarding,
-      masquerade: masqueradeResource(context, { router, subnets, extras: () => world.own.extras }),
+      masquerade: masqueradeResource(context, own),
       opening: openingResource(context, router),
-      guard: guardResource(context, router),
+      guard: guardResource(context, own, survey),
       tunnel: tunnelResource(context, router),
+      survey,
     })
   }
 
@@ -217,6 +221,7 @@ export class HostKernel {
         if (event.resource === 'bridge') this.#checkForwarding()
         return
       case 'firewall-changed':
+        this.#reconciler.markDirty('survey')
         // A saved rule set that is restored may also bring back parts that are off.
         if (!firewallResources.some((name) => this.#reconciler.isDesired(name))) return
         for (const name of firewallResources) this.#reconciler.markDirty(name)

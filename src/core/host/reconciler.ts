@@ -31,7 +31,7 @@ export interface Resource<T> {
   isInKernel?(desired: T, observed: Observed<T>): boolean
   /** Called with each outcome. If `isInKernel` exists, a success waits for the dump that shows it. */
   applied?(desired: T, outcome: ResourceOutcome): void
-  problem(failure: ResourceOutcome): Problem
+  problem(failure: ResourceOutcome): Problem | undefined
 }
 
 interface Slot {

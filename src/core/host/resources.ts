@@ -10,6 +10,7 @@ export interface Resources {
   readonly forwarding: Forwarding
   readonly masquerade: Masquerade | undefined
   readonly opening: Opening | undefined
+  readonly survey: Survey | undefined
   readonly guard: TunnelGuard | undefined
   readonly tunnel: TunnelState | undefined
 }
@@ -31,6 +32,7 @@ export interface ResourceOutcome {
   readonly isProgramMissing?: boolean
   /** The parts that were off or gone, and that the adapter put back. */
   readonly restored?: readonly string[]
+  readonly findings?: SurveyFindings
 }
 
 /** The bridge has no other addresses with our protocol number. With an empty name only `former` matters. */
@@ -64,6 +66,20 @@ export const tunnelDevice = (protocol: number): string =>
 export interface TunnelGuard {
   readonly port: number
   readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
+  /** The own addresses of the hosts behind the tunnel. Packets from `sources` to them are masqueraded. */
+  readonly hosts: readonly Address[]
+  /** This host's container subnets. */
+  readonly sources: readonly Prefix[]
+  /** The prefixes of all nodes, none inside another. Other sources are foreign. */
+  readonly inside: readonly Prefix[]
+  /** At most one per family. It replaces foreign sources that enter `device`, unless they come from `bridge`. */
+  readonly gateways: readonly Address[]
+  readonly device: string
+  readonly bridge: string
+  /** The host's own UDP packets from this port are never translated. */
+  readonly probePort: number
+  /** False if outer packets bypass connection tracking. */
+  readonly isTracked: boolean
 }
 
 /** Packets from `sources` leave with the host's address, unless they go to `inside`. */
@@ -73,6 +89,36 @@ export interface Masquerade {
   readonly inside: readonly Prefix[]
   /** Packets that stay on this bridge are not changed. */
   readonly bridge: string
+  /** The host's own UDP packets from this port are never translated. */
+  readonly probePort: number
+}
+
+/** The agent's tables as they were last written. */
+export type OwnTables = Partial<Pick<Resources, 'guard' | 'masquerade'>>
+
+/** The traffic for which other programs' firewall rules are read. */
+export interface Survey {
+  readonly pools: readonly Prefix[]
+  readonly bridge: string
+  /** The interfaces that carry the bridge's packets to other hosts. */
+  readonly links: readonly string[]
+  /** The port and families of outer packets. */
+  readonly tunnel?: { readonly port: number; readonly families: readonly (4 | 6)[] }
+}
+
+export interface SurveyFindings {
+  readonly blockage: Blockage | undefined
+  /** True if no rule needs the outer packets to be tracked. */
+  readonly passesUntracked: boolean
+}
+
+/** A rule or policy that drops all connections from the bridge to `link`, or back. */
+export interface Blockage {
+  readonly family: 4 | 6
+  readonly link: string
+  readonly rule: string
+  /** True if `--open-forward` would let them pass. */
+  readonly isOpenable: boolean
 }
 
 /** Lets packets to and from the bridge pass although other programs' rules would drop them. */

@@ -45,6 +45,7 @@ const masquerade = (inside: readonly string[], more: Partial<Masquerade> = {}): 
     sources: ['172.16.8.0/22', 'fd00:10:0:1::/64'].map(prefixOf),
     inside: inside.map(prefixOf),
     bridge: 'starling0',
+    probePort: 7871,
     ...more,
   },
 })
@@ -100,7 +101,8 @@ function guard(): void {
   const letting = (...senders: readonly (readonly [string, string])[]): HostFirewall => ({
     ...nothing,
     guard: {
-      port: 4790,
+      ...{ port: 4790, probePort: 7871, device: 'starling-x', bridge: 'starling0' },
+      ...{ hosts: [], sources: [], inside: [], gateways: [], isTracked: false },
       senders: senders.map(([address, prefix]) => ({
         address: addressOf(address),
         prefix: prefixOf(prefix),
@@ -117,16 +119,25 @@ function guard(): void {
     assert.deepEqual(await configure(letting(...some)), fine)
     const rules = () => listed().match(/udp dport 4790.*/g)
     const before = rules()
-    assert.match(listed(), /10\.9\.0\.1 \. 0xac100400-0xac1007ff/)
+    const chainOf = (sender: string) =>
+      sh(
+        `nft list chain inet starling-tunnel ${listed().split(`${sender} : jump `)[1]?.match(/\w+/)}`,
+      )
+    assert.match(chainOf('10.9.0.1'), /0xac100400-0xac1007ff accept/)
     assert.match(
-      listed(),
-      /10\.9\.0\.1 \. 0xfd000010000000040000000000000000-0xfd00001000000004ffffffffffffffff/,
+      chainOf('10.9.0.1'),
+      /0xfd000010000000040000000000000000-0xfd00001000000004ffffffffffffffff accept/,
     )
-    assert.match(listed(), /fd00:9::2 \. 0xac100807/)
+    assert.match(chainOf('fd00:9::2'), /0xac100807 accept/)
     assert.match(before?.at(-1) ?? '', /dport 4790 drop/)
     await configure(letting(...some, ['10.9.0.3', '172.16.12.0/22']))
     assert.match(listed(), /10\.9\.0\.3/)
     assert.deepEqual(rules(), before, 'it is never open meanwhile')
+    const shared = letting(['10.9.0.1', '172.16.12.0/22'], ['10.9.0.3', '172.16.12.0/22'])
+    assert.deepEqual(await configure(shared), fine)
+    for (const sender of ['10.9.0.1', '10.9.0.3']) assert.match(chainOf(sender), /0xac100c00-/)
+    assert.doesNotMatch(listed(), /fd00|0xac100400/)
+    assert.deepEqual(rules(), before)
   })
 
   test('that cannot be written counts as absent only if nft shows that', async () => {

@@ -102,7 +102,7 @@ export class Host {
   /** `full`: every write fails. `hung`: no write is answered. */
   disk: 'well' | 'full' | 'hung' = 'well'
   /** Answers that replace those of a working firewall. */
-  firewallAnswers: Partial<Record<FirewallResource, ResourceOutcome>> = {}
+  firewallAnswers: Partial<Record<FirewallResource | 'survey', ResourceOutcome>> = {}
   readonly failing = new Set<PortName>()
   disorder: Disorder = {}
 

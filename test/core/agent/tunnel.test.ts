@@ -5,6 +5,8 @@ import { describe, it } from 'node:test'
 import { portNames } from '../../../simulations/sim/host-ports.ts'
 import type { Entry, NodeRecord } from '../../../src/core/cluster/record.ts'
 import { routeText } from '../../../src/core/host/route-text.ts'
+import { gatewayOf } from '../../../src/core/ip/pool.ts'
+import { outermost } from '../../../src/core/ip/prefix.ts'
 import { describe as describeNote } from '../../../src/messages/messages.ts'
 import {
   addressOf,
@@ -66,9 +68,15 @@ describe('a host behind a router', () => {
 
   it('is let in with its own addresses before anything can unwrap its packets', () => {
     const { host } = apart()
+    const sources = host.agent.view().own.claims.map(({ prefix }) => prefix)
     assert.deepEqual(guardOf(host), {
       port: 4790,
       senders: [{ address: outer, prefix: prefixOf('172.16.20.0/22') }],
+      hosts: [outer],
+      sources,
+      inside: outermost([...sources, prefixOf('172.16.20.0/22')]),
+      gateways: sources.map(gatewayOf),
+      ...{ device: 'starling-x', bridge: 'starling0', probePort: 7946, isTracked: true },
     })
     const created = host
       .of('reconcile')

@@ -3,7 +3,8 @@
 import type { Address } from '../../ip/address.ts'
 import { sysctlName } from '../../sysctl.ts'
 import { type FirewallVerdict, isUsable, type Neighbour, type RouteLookup } from './lookup.ts'
-import type { Step, StepVerdict } from './step.ts'
+import { type Step, step } from './step.ts'
+import { guardSteps, natSteps, type TableFacts } from './tables.ts'
 
 export interface HostFacts {
   readonly from: Address
@@ -24,6 +25,7 @@ export interface HostFacts {
   readonly firewall: FirewallVerdict
   /** State of the next hop, or of `to` if it is on the link. */
   readonly neighbour: Neighbour
+  readonly tables?: TableFacts
   readonly lease: string
   /** What the agent reports about its route to `to`. Both are empty if all is well. */
   readonly routing: { readonly reason: string; readonly mend: string }
@@ -31,12 +33,13 @@ export interface HostFacts {
 
 /** Stops at the first step that drops the packet: the steps after it cannot be judged. */
 export function judgeHost(facts: HostFacts): Step[] {
-  const { ends, back, ahead, from, to } = facts
+  const { ends, back, ahead, from, to, tables } = facts
   if (!ends.from && !ends.to) {
     const message = `neither ${from.text} nor ${to.text} belongs to this host`
     return [step('subnet', 'wrong', message, 'starling status there: has it converged?')]
   }
   const steps: Step[] = [ends.to ? subnetStep(facts) : sourceStep(facts), routeStep(facts)]
+  if (tables && !ends.from) steps.unshift(...guardSteps(facts, tables))
   if (!isUsable(ahead) || steps.some(({ verdict }) => verdict === 'wrong')) return steps
   // Packets between ports of one bridge are not forwarded, nor are packets that the host sends or receives itself.
   const isForwarded = back.type !== 'own' && ahead.type !== 'own' && back.ifindex !== ahead.ifindex
@@ -44,6 +47,7 @@ export function judgeHost(facts: HostFacts): Step[] {
     const message = `cannot tell on which link it arrives: no route leads back to ${from.text}`
     steps.push(step('input', 'unknown', message))
   } else if (isForwarded) steps.push(forwardingStep(facts), inputStep(facts), firewallStep(facts))
+  if (tables && !ends.to) steps.push(...natSteps(facts, tables))
   if (facts.subnet !== '' && ahead.type !== 'own') steps.push(leaseStep(facts))
   if (ahead.type !== 'own') steps.push(neighbourStep(facts))
   return steps
@@ -193,10 +197,3 @@ function neighbourStep({ to, ahead, neighbour, ends }: HostFacts): Step {
       return step('neighbour', 'unknown', `whether ${who} answers on ${ahead.interface}`)
   }
 }
-
-const step = (code: Step['code'], verdict: StepVerdict, message: string, mend = ''): Step => ({
-  code,
-  verdict,
-  message,
-  mend,
-})

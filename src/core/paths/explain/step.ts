@@ -11,12 +11,26 @@ export interface Step {
     | 'forwarding'
     | 'input'
     | 'firewall'
+    | 'guard'
+    | 'nat'
     | 'lease'
     | 'neighbour'
   readonly verdict: StepVerdict
   readonly message: string
   readonly mend: string
 }
+
+export const step = (
+  code: Step['code'],
+  verdict: StepVerdict,
+  message: string,
+  mend = '',
+): Step => ({
+  code,
+  verdict,
+  message,
+  mend,
+})
 
 /** One host's findings for one direction. */
 export interface Hop {

@@ -1,0 +1,77 @@
+/** Determines what other programs' rules mean for the cluster's traffic as a whole. */
+
+import type { Blockage, Survey, SurveyFindings } from '../../core/host/resources.ts'
+import type { Family } from '../../core/ip/address.ts'
+import { type Prefix, prefix } from '../../core/ip/prefix.ts'
+import type { HostRules } from './host-rules.ts'
+import { type BaseChain, type Chain, type Flow, isForwarding, judge } from './verdict.ts'
+
+export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFindings> {
+  const { pools, bridge, links, tunnel } = asked
+  let blockage: Blockage | undefined
+  for (const pool of pools) {
+    const chains = (await rules.chains(pool.family)) ?? []
+    for (const link of links) blockage ??= blockageOf(chains, { pool, bridge, link })
+  }
+  let passesUntracked = tunnel !== undefined
+  for (const family of tunnel?.families ?? []) {
+    const chains = await rules.chains(family)
+    if (!chains || !tunnel || needsTracking(chains, family, tunnel.port)) passesUntracked = false
+  }
+  return { blockage, passesUntracked: passesUntracked && rules.isCurrent }
+}
+
+/**
+ * Finds a chain that lets no connection begin in one direction. If it tells ports or addresses apart in the other, it is
+ * an operator's allow-list. ICMP does not count, because ufw forwards pings by default.
+ */
+export function blockageOf(
+  chains: readonly BaseChain[],
+  { pool, bridge, link }: { readonly pool: Prefix; readonly bridge: string; readonly link: string },
+): Blockage | undefined {
+  const flow = { family: pool.family, from: pool, to: pool, isReply: false }
+  const directions = [
+    { iif: bridge, oif: link },
+    { iif: link, oif: bridge },
+  ]
+  for (const chain of chains.filter(isForwarding)) {
+    const verdicts = directions.map((links) => {
+      const tcp = judge([chain], { ...flow, ...links })
+      const udp = judge([chain], { ...flow, ...links, protocol: 'udp' })
+      return tcp.verdict === udp.verdict && tcp.verdict !== 'unknown' ? tcp : undefined
+    })
+    const drop = verdicts.find((each) => each?.verdict === 'drop')
+    if (drop && !verdicts.includes(undefined)) {
+      return { family: pool.family, link, rule: drop.by, isOpenable: chain.isOpenable }
+    }
+  }
+  return undefined
+}
+
+/** True if a chain may drop an untracked outer packet that it would pass as a new one. */
+export function needsTracking(chains: readonly BaseChain[], family: Family, port: number): boolean {
+  const anywhere = prefix(family, 0n, 0)
+  const flow: Flow = { family, from: anywhere, to: anywhere, protocol: 'udp', port, isReply: false }
+  return chains.some(
+    (chain) =>
+      chain.hook !== 'forward' &&
+      judge([chain], { ...flow, isUntracked: true }).verdict !== 'pass' &&
+      dependsOnTracking(chain, flow),
+  )
+}
+
+function dependsOnTracking(base: BaseChain, flow: Flow): boolean {
+  const reached = new Set<Chain | undefined>([base])
+  for (const chain of reached) {
+    if (!chain) return true
+    for (const { matches, action, readsConntrack } of chain.rules) {
+      const isMet = matches(flow)
+      if (isMet !== matches({ ...flow, isUntracked: true })) return true
+      if (isMet === false) continue
+      if (action.type === 'unknown' || (isMet === undefined && readsConntrack)) return true
+      if ('chain' in action) reached.add(base.others.get(action.chain))
+      else if (isMet && action.type !== 'pass-on') break
+    }
+  }
+  return false
+}

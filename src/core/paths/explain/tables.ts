@@ -1,0 +1,87 @@
+/** Predicts what the agent's own firewall tables do with a packet. */
+
+import type { OwnTables } from '../../host/resources.ts'
+import type { Address } from '../../ip/address.ts'
+import { holds, type Prefix } from '../../ip/prefix.ts'
+import type { RouteLookup } from './lookup.ts'
+import { type Step, step } from './step.ts'
+
+export interface TableFacts extends OwnTables {
+  /** Only the first packet of a connection gets a new source. */
+  readonly isReply: boolean
+  /** True if a container of this host sends to an address that no node has. */
+  readonly leavesCluster: boolean
+}
+
+interface Passage {
+  readonly from: Address
+  readonly to: Address
+  readonly back: RouteLookup
+  readonly ahead: RouteLookup
+}
+
+/** Judges a packet that arrives from another host. */
+export function guardSteps({ from, back }: Passage, { guard }: TableFacts): Step[] {
+  if (back.type !== 'tunnel' || !back.nextHop) return []
+  if (!guard) return [step('guard', 'unknown', "the agent has not written the tunnel's guard")]
+  const sender = back.nextHop.text
+  const own = guard.senders.filter(({ address }) => address.text === sender)
+  const packets = `packets of ${from.text} from ${sender}`
+  return [
+    own.some(({ prefix }) => holds(prefix, from))
+      ? step('guard', 'ok', `the tunnel's guard admits ${packets}`)
+      : step(
+          'guard',
+          'wrong',
+          `the tunnel's guard drops ${packets}`,
+          'starling status there shows why its rules are out of date',
+        ),
+  ]
+}
+
+/** Judges a packet that leaves this host. */
+export function natSteps(passage: Passage, tables: TableFacts): Step[] {
+  const { from, to, ahead } = passage
+  const { guard, masquerade, isReply, leavesCluster } = tables
+  if (ahead.type === 'tunnel') return enteringSteps(passage, tables)
+  if (isReply || ahead.type === 'own') return []
+  const masqueraded = (why: string) => [
+    step('nat', 'ok', `it leaves ${ahead.interface} with this host's address: ${why}`),
+  ]
+  if (guard && isIn(guard.sources, from) && guard.hosts.some(({ text }) => text === to.text)) {
+    return masqueraded(`${to.text} is a host behind the tunnel`)
+  }
+  if (masquerade && isIn(masquerade.sources, from) && !isIn(masquerade.inside, to)) {
+    return masqueraded('--masquerade is set')
+  }
+  if (masquerade || !leavesCluster) return []
+  return [
+    step(
+      'nat',
+      'unknown',
+      `${to.text} is outside the cluster, and may have no route back to ${from.text}`,
+      'start the agent there with --masquerade, unless that network routes the pool or another rule masquerades',
+    ),
+  ]
+}
+
+function enteringSteps({ from }: Passage, { guard, isReply }: TableFacts): Step[] {
+  if (!guard || isIn(guard.inside, from)) return []
+  const gateway = guard.gateways.find(({ family }) => family === from.family)
+  if (gateway && !isReply) {
+    return [
+      step('nat', 'ok', `it enters the tunnel with the gateway ${gateway.text} as its source`),
+    ]
+  }
+  return [
+    step(
+      'guard',
+      'wrong',
+      `the guard at the tunnel's far end drops it: ${from.text} is in no prefix of this node`,
+      `use an address of this host's subnet, such as its gateway, in place of ${from.text}`,
+    ),
+  ]
+}
+
+const isIn = (prefixes: readonly Prefix[], address: Address): boolean =>
+  prefixes.some((prefix) => holds(prefix, address))

@@ -1,0 +1,48 @@
+/** Tests which rule sets count as closed, and which need outer packets to be tracked. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { parseSaved } from '../../../src/adapters/firewall/iptables-chains.ts'
+import { blockageOf, needsTracking } from '../../../src/adapters/firewall/survey.ts'
+import { prefixOf } from '../../cli/fake-agent.ts'
+
+function dropping(chain: string, rules: string) {
+  const all = ['-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT', ...rules.split('; ')]
+  const lines = all.map((rule) => `-A ${chain} ${rule}\n`).join('')
+  return parseSaved(`*filter\n:${chain} DROP [0:0]\n:DOCKER - [0:0]\n${lines}COMMIT\n`, () => true)
+}
+
+test('only rules that let no connection begin count as closed', () => {
+  const passage = { pool: prefixOf('172.16.0.0/12'), bridge: 'starling0', link: 'eth0' }
+  for (const [isClosed, rules] of [
+    [true, '-o docker0 -j DOCKER; -i docker0 ! -o docker0 -j ACCEPT'],
+    [true, '-p icmp -m icmp --icmp-type 8 -j ACCEPT'],
+    [true, '-s 192.168.122.0/24 -j ACCEPT'],
+    [true, '-i starling0 -j ACCEPT'],
+    [false, '-s 172.16.0.0/12 -j ACCEPT'],
+    [false, '-d 172.16.4.7/32 -j ACCEPT'],
+    [false, '-o starling0 -p tcp -m tcp --dport 443 -j ACCEPT'],
+    [false, '-p udp -m udp --dport 53 -j ACCEPT'],
+    [false, '-s 172.16.0.0/22 -j DROP; -j ACCEPT'],
+    [false, '-m set --match-set allowed src -j ACCEPT'],
+  ] as const) {
+    assert.equal(blockageOf(dropping('FORWARD', rules), passage) !== undefined, isClosed, rules)
+  }
+})
+
+test('tracking is needed only if a rule for outer packets asks for it', () => {
+  const port = '-p udp -m udp --dport 4790'
+  for (const [isNeeded, rules] of [
+    [true, `${port} -m state --state NEW -j ACCEPT`],
+    [true, '-s 10.0.0.0/8 -i eth0 -m conntrack --ctstate NEW -j ACCEPT'],
+    [true, '-p udp -m multiport --dports 53,4000:5000 -m state --state NEW -j ACCEPT'],
+    [true, `-m conntrack --ctstate INVALID,UNTRACKED -j DROP; ${port} -j ACCEPT`],
+    [true, '-m conntrack --ctorigdstport 4790 -j ACCEPT'],
+    [false, `-m conntrack --ctstate INVALID -j DROP; -s 10.0.0.0/8 ${port} -j ACCEPT`],
+    [false, `${port} -m conntrack --ctstate NEW,UNTRACKED -j ACCEPT`],
+    [false, `-p udp -m udp --dport 53 -m state --state NEW -j ACCEPT; -i eth0 ${port} -j ACCEPT`],
+  ] as const) {
+    for (const chain of ['INPUT', 'OUTPUT'])
+      assert.equal(needsTracking(dropping(chain, rules), 4, 4790), isNeeded, rules)
+  }
+})

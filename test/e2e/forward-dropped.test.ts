@@ -1,0 +1,55 @@
+/** Tests that `status` reports a firewall that forwards nothing between hosts. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { isWell, problems, shell, until, withLab } from './lab.ts'
+import { pools, reaches, type Side, startPair } from './pair.ts'
+
+async function reported({ host }: Side): Promise<string> {
+  await until('it is a problem', async () => (await problems(host)).has('forward-dropped'), 30_000)
+  return (await host.cli('status')).stdout
+}
+
+const chain = (rules: string) =>
+  `nft 'table inet own { chain c { type filter hook forward priority 0; ${rules}; }; }'`
+
+test('a policy that drops is a problem until it is mended, and --open-forward mends it', () =>
+  withLab('dropped', async (lab) => {
+    const [near, far] = await startPair(lab, { lan: 1 })
+    const { host } = near
+    const states = 'ct state vmap { established : accept, invalid : drop }'
+    for (const [family, close, open] of [
+      [4, 'iptables-nft -P FORWARD DROP', 'iptables-nft -A FORWARD -p udp -j ACCEPT'],
+      [6, 'ip6tables-nft -P FORWARD DROP', 'ip6tables-nft -P FORWARD ACCEPT'],
+      [4, chain(`policy drop; ${states}`), 'nft delete table inet own'],
+      [4, 'iptables-legacy -P FORWARD DROP', 'iptables-legacy -P FORWARD ACCEPT'],
+    ] as const) {
+      await shell(host, close)
+      assert.match(await reported(near), /starling0 and eth0.*--open-forward/s)
+      assert.equal(await reaches(near, far, family), false)
+      await shell(host, open)
+      await until('the problem ends', () => isWell(host), 30_000)
+      assert.ok(await reaches(near, far, family))
+    }
+    await host.stopAgent()
+    await shell(host, 'iptables-nft -F FORWARD; iptables-legacy -P FORWARD DROP')
+    const after = host.lines.length
+    await host.startAgent([...pools, '--open-forward'])
+    await until('all is well', async () => (await isWell(host)) && reaches(near, far))
+    assert.doesNotMatch(JSON.stringify(host.lines.slice(after)), /forward-dropped/)
+  }))
+
+test('behind a router the tunnel device counts, and without other hosts nothing does', () =>
+  withLab('dropped-tunnel', async (lab) => {
+    const [near, far] = await startPair(lab)
+    const { host } = near
+    await shell(host, chain('iifname "eth0" drop; iifname "starling-x" drop'))
+    assert.match(await reported(near), /starling0 and starling-x/)
+    await shell(host, 'nft insert rule inet own c iifname starling-x accept')
+    await until('the problem ends', () => isWell(host))
+    assert.ok(await reaches(near, far))
+    await shell(host, 'iptables -t mangle -P FORWARD DROP')
+    assert.doesNotMatch(await reported(near), /--open-forward/)
+    await far.host.cli('leave')
+    await until('it is alone', async () => !(await problems(host)).has('forward-dropped'))
+  }))

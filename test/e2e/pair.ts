@@ -1,0 +1,97 @@
+/** Provides two hosts with a container each, in both families, and real connections between namespaces. */
+
+import { execFile, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { promisify } from 'node:util'
+import type { Container } from '../../simulations/lab/container.ts'
+import type { LabHost } from '../../simulations/lab/host.ts'
+import { ip } from '../../simulations/lab/iproute.ts'
+import type { Lab } from '../../simulations/lab/topology.ts'
+import { ownSubnets, ready, until } from './lab.ts'
+
+export interface Side {
+  readonly host: LabHost
+  readonly container: Container
+  /** An address of the host's subnet: 1 is the gateway, 9 the container. */
+  at(family: 4 | 6, last: number): string
+}
+
+export const pools = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10::/48']
+
+/** The first host is on LAN 1, the second on `lan`. With `underlay` 6 they have no IPv4 addresses. */
+export async function startPair(
+  lab: Lab,
+  { lan = 2, underlay = 4, options = [] as readonly string[] } = {},
+): Promise<[Side, Side]> {
+  for (const each of new Set([1, lan])) await lab.addLan(each)
+  const hosts = [await lab.addHost(), await lab.addHost()] as const
+  const seed = underlay === 4 ? '10.1.0.71' : 'fd00:1::71'
+  for (const host of hosts) {
+    await lab.move(host, host === hosts[0] ? 1 : lan)
+    if (underlay === 6) await ip(`-n ${host.namespace} -4 addr flush dev eth0`)
+    await host.startAgent(['--seed', seed, ...pools, ...options])
+  }
+  await ready(hosts)
+  const [near, far] = [await sideOf(hosts[0]), await sideOf(hosts[1])]
+  for (const family of [4, 6] as const)
+    await until('packets pass', () => reaches(near, far, family))
+  return [near, far]
+}
+
+export const reaches = async (from: Side, to: Side, family: 4 | 6 = 4): Promise<boolean> =>
+  (await from.container.ping(to.at(family, 9), 1)).received === 1
+
+async function sideOf(host: LabHost): Promise<Side> {
+  const [four = '', six = ''] = await ownSubnets(host)
+  const at = (family: 4 | 6, last: number) =>
+    (family === 4 ? four : six).replace(/0?\/\d+$/, `${last}`)
+  const container = await host.addContainer(`${at(4, 9)}/22`, at(4, 1))
+  await ip(`-n ${container.namespace} addr add ${at(6, 9)}/64 dev eth0 nodad`)
+  await ip(`-n ${container.namespace} -6 route add default via ${at(6, 1)}`)
+  return { host, container, at }
+}
+
+interface Place {
+  readonly namespace: string
+}
+
+const node = ({ namespace }: Place, script: string) => [
+  'netns',
+  'exec',
+  namespace,
+  process.execPath,
+  '-e',
+  script,
+]
+
+const run = async (place: Place, script: string): Promise<string> =>
+  (await promisify(execFile)('ip', node(place, script), { timeout: 30_000 })).stdout.trim()
+
+/** Listens at TCP and UDP port 9000, and collects the sources that arrive. */
+export async function listen(place: Place): Promise<{ sources: string[] } & Disposable> {
+  const script = `const tell = (address) => process.send(address.replace('::ffff:', ''))
+    dgram.createSocket('udp6', (_, { address }) => tell(address)).bind(9000)
+    net.createServer((socket) => { tell(socket.remoteAddress); socket.end() }).listen(9000, () => tell(''))
+    process.on('disconnect', process.exit)`
+  const child = spawn('ip', node(place, script), { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
+  await once(child, 'message')
+  const sources: string[] = []
+  child.on('message', (source) => sources.push(String(source)))
+  return { sources, [Symbol.dispose]: () => void child.kill() }
+}
+
+/** Rejects unless all connections succeed. */
+export const connect = (place: Place, to: string, { count = 1, from = '' } = {}) =>
+  run(
+    place,
+    `const next = (left) => left && net.connect({ host: '${to}', port: 9000, localAddress: '${from}' })
+      .setTimeout(4000, () => process.exit(1)).on('close', () => next(left - 1))
+    next(${count})`,
+  )
+
+export const send = (place: Place, to: string, { from = '', fromPort = 0, port = 9000 } = {}) =>
+  run(
+    place,
+    `const socket = dgram.createSocket('udp${to.includes(':') ? 6 : 4}')
+    socket.bind(${fromPort}, '${from}', () => socket.send('x', ${port}, '${to}', () => socket.close()))`,
+  )
