@@ -380,6 +380,7 @@ export class Agent {
   #peerConnected(peer: NodeId, address: string): void {
     this.#liveness.connected(peer, address)
     this.#overlay.connected()
+    this.#identity.connected()
     this.#context.report('alone')
     this.#admission.peerAdmitted(address)
     this.#context.note({ code: 'peer-connected', peer, address })

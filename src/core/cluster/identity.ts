@@ -119,6 +119,11 @@ export class Identity {
     if (rival.version.incarnation >= own.incarnation) publisher.refute(rival, 'older-self')
   }
 
+  /** The time that a host spent alone does not count towards its move. */
+  connected(): void {
+    if (this.#world.peers.size === 1 && this.#context.isDue('move')) this.#beginMove()
+  }
+
   /** Called when the cluster has long known this host as the node. A host that is alone or stays out gains nothing. */
   completeMove(): void {
     const { own, peers } = this.#world
