@@ -84,7 +84,7 @@ class Station {
           type: 'kernel-dumped',
           dump: {
             routes: [],
-            links: [{ ...uplink, up: true, carrier: true }],
+            links: [{ ...uplink, up: true, carrier: true, mtu: 1_500 }],
             addresses: [{ ifindex: uplink.ifindex, address, length: 16 }],
           },
         }

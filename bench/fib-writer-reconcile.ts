@@ -128,7 +128,7 @@ function agentOn(kernel: Kernel, entries: ReturnType<typeof entriesOf>) {
       persistOwn: () => Promise.resolve(),
       persistKnown: () => Promise.resolve(),
     },
-    reach: () => Promise.resolve([]),
+    probes: { send: () => undefined },
     containers: { look: () => Promise.resolve([]) },
     leases: { commit: () => Promise.resolve(), replace: () => Promise.resolve() },
     firewall: {

@@ -14,6 +14,9 @@ const needs = {
   containerd: ['containerd', 'ctr'],
   nftables: ['nft'],
   iptables: ['iptables-nft', 'iptables-legacy'],
+  // For a VPN as the underlay.
+  'wireguard-go': ['wireguard-go'],
+  'wireguard-tools': ['wg'],
   // For native/, and for the observers of bench/.
   gcc: ['cc'],
   'libc6-dev': ['/usr/include/stdio.h'],

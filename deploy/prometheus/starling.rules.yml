@@ -65,6 +65,15 @@ groups:
             starling peers names them. agent-down: start the agent. host-down: bring the host back, or, if it is gone for
             good, run starling evict NODE. displaced: the host was reinstalled; do nothing.
 
+      - alert: StarlingPacketsLost
+        expr: starling_problems{code=~"path-silent|path-mtu|route-off-link|forward-dropped"} > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Containers of {{ $labels.instance }} do not reach those of another host: {{ $labels.code }}."
+          runbook: >-
+            On that host: starling status says what to do, and starling peers lists the paths.
+
       - alert: StarlingPoolNearlyFull
         expr: |
           max by (job, family) (

@@ -16,7 +16,7 @@ import { encodeBody } from '../../src/wire/body.ts'
 import { keptRoutes } from './lease-checkers.ts'
 import type { Island, Observed, Violation } from './observed.ts'
 import { keyText } from './route-table.ts'
-import { leadsTo, wayTo } from './way.ts'
+import { bestTarget, leadsTo } from './underlay.ts'
 
 /** Connected nodes have the same digest and the same winners. */
 export function agreement({ hosts }: Island): Violation[] {
@@ -79,9 +79,13 @@ export function convergence(island: Island): Violation[] {
     )
     const wrong: string[] = []
     for (const [key, target] of expected) {
-      if (!found.has(key)) wrong.push(`${key} is missing`)
-      else if (targetText(found.get(key)?.target) !== targetText(target))
-        wrong.push(`${key} leads elsewhere`)
+      const route = found.get(key)
+      if (!route) wrong.push(`${key} is missing`)
+      else if (
+        targetText(route.target) !== targetText(target) &&
+        !(isSameHost(island, route.target, target) && host.isDetour?.(route))
+      )
+        wrong.push(`${key} leads elsewhere: ${targetText(route.target)}`)
     }
     for (const [key, { prefix }] of found) {
       if (!expected.has(key) && !isStrangers(island, prefix)) wrong.push(`${key} is too many`)
@@ -91,6 +95,9 @@ export function convergence(island: Island): Violation[] {
       : [violation('convergence', host, `${wrong.length} routes: ${wrong.slice(0, 3).join(', ')}`)]
   })
 }
+
+const isSameHost = ({ records }: Island, ...targets: readonly RouteTarget[]): boolean =>
+  records.some(({ nextHops }) => targets.every((target) => leadsTo(target, nextHops)))
 
 /** An invented node may have a prefix that nobody else claims. */
 const isStrangers = ({ isStrange, standings }: Island, prefix: Prefix): boolean =>
@@ -293,10 +300,10 @@ function expectedRoutes(island: Island, host: Observed): Map<string, RouteTarget
   for (const { origin, claim, standing } of island.standings) {
     if (standing !== 'winner' || claim.state !== 'confirmed' || origin === host.id) continue
     const { prefix } = claim
-    const way = wayTo(host, island.recordOf(origin)?.nextHops ?? [], prefix.family)
-    if (!way || isLocal(prefix, aliens, host.config.pools)) continue
+    const target = bestTarget(host, island.recordOf(origin)?.nextHops ?? [], prefix.family)
+    if (!target || isLocal(prefix, aliens, host.config.pools)) continue
     const key = { prefix, metric: host.config.metric[prefix.family] }
-    expected.set(keyText(key), island.isGone(origin) ? { type: 'unreachable' } : way)
+    expected.set(keyText(key), island.isGone(origin) ? { type: 'unreachable' } : target)
   }
   for (const { prefix, target } of keptRoutes(island, host)) {
     expected.set(keyText({ prefix, metric: host.config.metric[prefix.family] }), target)
@@ -336,8 +343,11 @@ const winnersOf = (view: AgentView): string =>
 
 function targetText(target: RouteTarget | undefined): string {
   if (!target) return 'nothing'
-  if (target.type === 'tunnel') return `tunnel ${target.far.text} dev ${target.ifindex}`
-  return target.type === 'via' ? `via ${target.nextHop.text} dev ${target.ifindex}` : target.type
+  if (target.type === 'tunnel')
+    return `tunnel ${target.far.text} dev ${target.ifindex} mtu ${target.mtu}`
+  return target.type === 'via'
+    ? `via ${target.nextHop.text} dev ${target.ifindex} mtu ${target.mtu}`
+    : target.type
 }
 
 const violation = (checker: string, host: Pick<Observed, 'name'>, what: string): Violation => ({

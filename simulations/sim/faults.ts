@@ -7,6 +7,7 @@ import type { PortName } from './host-ports.ts'
 import { portNames } from './host-ports.ts'
 import { ownedBy } from './scenario.ts'
 import type { Swarm } from './swarm.ts'
+import { drawConditions } from './underlay.ts'
 
 /** Causes a fault and returns a function that mends it. Skips hosts for which it is impossible. */
 type Fault = (swarm: Swarm, hosts: readonly Host[]) => () => void
@@ -109,6 +110,13 @@ export const faults = {
     for (const [index, host] of hit.entries()) swarm.readdress(host, 1 + (index % 2))
     return () => {
       for (const host of hit.slice(1)) if (swarm.hosts.includes(host)) swarm.readdress(host)
+    }
+  },
+  underlay: ({ world }, hosts) => {
+    const drawn = drawConditions(world.random)
+    for (const { kernel } of hosts) kernel.conditions = drawn
+    return () => {
+      for (const { kernel } of hosts) kernel.conditions = {}
     }
   },
   'clock-step': (swarm, hosts) => {

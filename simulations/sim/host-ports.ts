@@ -1,6 +1,5 @@
 /** Connects the effect runner to a simulated kernel. All calls pass one place, which can delay, fail or hang them. */
 
-import type { Address } from '../../src/core/ip/address.ts'
 import type { Answer } from '../../src/ports/answer.ts'
 import type { RunnerOptions } from '../../src/runtime/effect-runner.ts'
 import type { FakeKernel } from './kernel.ts'
@@ -16,7 +15,7 @@ export const portNames = [
   'forwarding',
   'neighbours',
   'firewall',
-  'gateways',
+  'probes',
   'containers',
   'transport',
 ] as const
@@ -29,8 +28,7 @@ export type PortCall = <T>(port: PortName, act: () => T, items?: number) => Answ
 export function hostPorts(
   kernel: FakeKernel,
   call: PortCall,
-  answers: (gateway: Address) => boolean,
-): Pick<RunnerOptions, 'kernel' | 'firewall' | 'reach' | 'containers'> {
+): Pick<RunnerOptions, 'kernel' | 'firewall' | 'containers'> {
   return {
     kernel: {
       dump: () => call('dump', () => kernel.dump()),
@@ -46,7 +44,6 @@ export function hostPorts(
       probeNeighbours: () => call('neighbours', () => ({ silent: [], answering: [] })),
     },
     firewall: { reconcile: (request) => call('firewall', () => kernel.configureFirewall(request)) },
-    reach: (gateways) => call('gateways', () => gateways.filter(answers)),
     // Simulated containers have no namespaces, so none is ever missed.
     containers: { look: () => call('containers', () => []) },
   }

@@ -22,11 +22,11 @@ import type { FakeKernel } from './kernel.ts'
 import { Later } from './later.ts'
 import type { Network } from './network.ts'
 import type { Operator } from './operator.ts'
+import { FakeProbes } from './probes.ts'
 import type { Random } from './random.ts'
 import type { Station } from './station.ts'
 import type { FakeStore } from './store.ts'
 import { summary } from './summary.ts'
-import { exchange } from './traffic.ts'
 import type { World } from './world.ts'
 
 /** Called by a host for the checkers. */
@@ -49,8 +49,7 @@ export interface HostOptions {
   readonly kernel: FakeKernel
   readonly store: FakeStore
   readonly watcher: Watcher
-  /** Returns the kernel of the host with this address, if it is reachable. */
-  readonly kernelAt: (address: Address) => FakeKernel | undefined
+  readonly hostAt: (address: Address) => Host | undefined
   /** Absent if everybody with the cluster's key may join. */
   readonly operator: Operator | undefined
   /** Without the values that each process determines at its start. */
@@ -71,6 +70,7 @@ interface Process {
   readonly agent: Agent
   readonly station: Station
   readonly loop: EventLoop
+  readonly probes: FakeProbes
 }
 
 // How long calls take on a healthy host, in ms.
@@ -105,6 +105,7 @@ export class Host {
   #certificate: Uint8Array | undefined
   /** The next start uses a later version of the agent. */
   isUpgraded = false
+  probesSent = 0
   readonly portFaults = new Map<PortName, PortFault>()
   /** Ends the next process before or after its n-th write. */
   crashAt: { readonly write: number; readonly moment: 'before' | 'after' } | undefined
@@ -171,8 +172,8 @@ export class Host {
       rate: 1 + this.#random.between(-driftMax, driftMax),
     })
     const agent = this.#agentFrom(snapshot, clock)
-    const process: Process = { agent, station, loop: this.#loopOf(agent, station, clock) }
-    this.#process = process
+    const parts = { agent, station, probes: this.#makeProbes() }
+    this.#process = { ...parts, loop: this.#loopOf(parts, clock) }
     this.#writes = 0
     this.#exitCode = undefined
     this.#held = []
@@ -262,12 +263,20 @@ export class Host {
   }
 
   /** Uses the daemon's event loop and effect runner with simulated ports. */
-  #loopOf(agent: Agent, station: Station, hostClock: HostClock): EventLoop {
+  #loopOf({ agent, station, probes }: Omit<Process, 'loop'>, hostClock: HostClock): EventLoop {
     const { watcher } = this.#options
     const clock = this.#clockFor(hostClock)
     const runner = new EffectRunner({
       clock,
-      ...hostPorts(this.kernel, this.#call, this.#isReached),
+      ...hostPorts(this.kernel, this.#call),
+      probes: {
+        send: (sent) => {
+          this.probesSent += sent.sizes.length
+          if (this.portFaults.has('probes'))
+            loop.push({ type: 'probes-blocked', probes: sent, error: 'EPERM' })
+          else probes.send(sent)
+        },
+      },
       store: {
         persistOwn: (own) => {
           if (own.entry) watcher.wrote(this, own.entry)
@@ -314,14 +323,21 @@ export class Host {
     return loop
   }
 
-  /** True if wrapped packets reach the gateway's host and the answer can return. */
-  #isReached = (gateway: Address): boolean => {
-    const target = this.kernel.routeTo(gateway)
-    if (target?.type !== 'tunnel' || !target.source) return false
-    const kernel = this.#options.kernelAt(target.far)
-    if (!kernel?.has(gateway)) return false
-    const here = { kernel: this.kernel, address: target.source }
-    return exchange(here, { kernel, address: gateway })
+  #makeProbes(): FakeProbes {
+    const { network, hostAt } = this.#options
+    return new FakeProbes({
+      kernel: this.kernel,
+      random: this.#random,
+      now: () => this.#world.now,
+      later: (callback) => this.#after(callMs[1], callback),
+      at: (address) => {
+        const other = hostAt(address)
+        return other && network.carries(this.config.self, other.config.self)
+          ? other.#process?.probes
+          : undefined
+      },
+      deliver: (event) => this.#deliver(event),
+    })
   }
 
   /** Callbacks are dropped if the process has ended, and delayed while it is frozen. */

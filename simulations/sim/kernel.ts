@@ -34,6 +34,8 @@ import { type Address, bitsOf, isUnroutable } from '../../src/core/ip/address.ts
 import { contains, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelEvent, KernelScope } from '../../src/ports/kernel.ts'
 import { keyText, placeText, RouteTable } from './route-table.ts'
+import type { Conditions } from './underlay.ts'
+import { linkMtu } from './underlay.ts'
 
 interface Interface extends Link {
   readonly kind: 'uplink' | 'bridge' | 'tunnel'
@@ -58,6 +60,7 @@ export class FakeKernel {
   readonly #rules = new Set<number>()
   /** Why forwarding cannot be switched on. Empty if it can. */
   forwardingError = ''
+  conditions: Conditions = {}
   firewall: Partial<Pick<Resources, FirewallResource>> = {}
   /** The addresses of running containers, each behind its own port of the bridge. */
   #containers: readonly Address[] = []
@@ -72,6 +75,8 @@ export class FakeKernel {
   #linkIndex = uplinkIndex
   #failures = 0
   #writes = 0
+  /** Those of the writes that concern test routes. */
+  testWrites = 0
 
   constructor(options: FakeKernelOptions) {
     this.#scope = options.scope
@@ -81,6 +86,7 @@ export class FakeKernel {
       name: 'eth0',
       up: true,
       carrier: true,
+      mtu: linkMtu,
       kind: 'uplink',
     })
     for (const held of options.addresses) this.addAddress({ ...held, ifindex: uplinkIndex })
@@ -125,6 +131,7 @@ export class FakeKernel {
     return changes.map((change) => {
       const [outcome, error] = this.#attempt(change)
       if (outcome === 'done') this.#writes += 1
+      if (outcome === 'done' && isTestRoute(change.key)) this.testWrites += 1
       return { change, outcome, error }
     })
   }
@@ -164,7 +171,7 @@ export class FakeKernel {
       const first = held.find(({ address }) => address.family === family)
       return first ? [first.address] : []
     })
-    return { ifindex: uplinkIndex, name: link.name, nextHops }
+    return { ifindex: uplinkIndex, name: link.name, nextHops, mtu: link.mtu, alternates: [] }
   }
 
   configureBridge(bridge: BridgeState): string {
@@ -197,10 +204,21 @@ export class FakeKernel {
 
   configureTunnel(tunnel: TunnelState | undefined): string {
     const name = tunnelDevice(this.#scope.protocol)
-    if (!tunnel) this.removeLink(name)
-    else if (!this.#linkNamed(name)) {
-      const link = this.#makeLink(name, 'tunnel')
-      this.#tell({ type: 'link-changed', link: linkOf(link) })
+    if (!tunnel) {
+      this.removeLink(name)
+      return ''
+    }
+    const { ifindex } = this.#linkNamed(name) ?? this.#makeLink(name, 'tunnel')
+    this.setMtu(name, tunnel.mtu)
+    const wanted = [...tunnel.gateways, ...tunnel.trialAddresses].map((address) => ({
+      ifindex,
+      address,
+      length: bitsOf(address.family),
+      owned: true as const,
+    }))
+    for (const held of wanted) this.addAddress(held)
+    for (const held of this.#addresses.filter((one) => one.ifindex === ifindex)) {
+      if (!wanted.some((one) => sameAddress(one, held))) this.removeAddress(held)
     }
     return ''
   }
@@ -281,6 +299,13 @@ export class FakeKernel {
     const changed: Interface = { ...link, carrier: state === 'on' }
     this.#links.set(link.ifindex, changed)
     this.#tell({ type: 'link-changed', link: linkOf(changed) })
+  }
+
+  setMtu(name: string, mtu: number): void {
+    const link = this.#linkNamed(name)
+    if (!link) return
+    this.#links.set(link.ifindex, { ...link, mtu })
+    this.#tell({ type: 'link-changed', link: linkOf({ ...link, mtu }) })
   }
 
   removeLink(name: string): void {
@@ -409,6 +434,7 @@ export class FakeKernel {
       name,
       up: true,
       carrier: kind === 'tunnel',
+      mtu: linkMtu,
       kind,
     }
     this.#links.set(link.ifindex, link)
@@ -487,12 +513,11 @@ export class FakeKernel {
   }
 }
 
-const linkOf = ({ ifindex, name, up, carrier }: Interface): Link => ({
-  ifindex,
-  name,
-  up,
-  carrier,
-})
+const linkOf = ({ kind: _, ...link }: Interface): Link => link
+
+/** True for a route to the trial address or the gateway of a subnet. */
+export const isTestRoute = ({ prefix: { first, last } }: RouteKey): boolean =>
+  first === last && first % 256n < 2n
 
 const sameHolding = (a: Omit<HostAddress, 'ifindex'>, b: Omit<HostAddress, 'ifindex'>): boolean =>
   a.address.text === b.address.text && a.length === b.length

@@ -7,7 +7,7 @@ import { type Address, bitsOf } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { holds, hostPrefix, type Prefix } from '../../src/core/ip/prefix.ts'
 import type { Island, Observed, Violation } from './observed.ts'
-import { leadsTo, wayTo } from './way.ts'
+import { bestTarget, leadsTo } from './underlay.ts'
 
 /**
  * Every container is reached from every host. If several have the same address, one of them is reached, and the others'
@@ -171,7 +171,7 @@ export function* keptRoutes(
     const hops = records.find(({ origin }) => origin === keeper)?.nextHops ?? []
     const target = isGone(keeper)
       ? ({ type: 'unreachable' } as const)
-      : wayTo(host, hops, prefix.family)
+      : bestTarget(host, hops, prefix.family)
     if (target) yield { prefix, target }
   }
 }

@@ -22,7 +22,7 @@ export interface Surroundings {
   readonly seeds: readonly number[]
   readonly timing: Partial<CoreTiming>
   readonly operator: Operator | undefined
-  readonly kernelAt: HostOptions['kernelAt']
+  readonly hostAt: HostOptions['hostAt']
 }
 
 export const clusterName = 'simulation'
@@ -40,7 +40,7 @@ export function makeHost(
   around: Surroundings,
   { place = placeOf(index), keys }: Likeness = {},
 ): Host {
-  const { world, network, watcher, pool, seeds, timing, operator, kernelAt } = around
+  const { world, network, watcher, pool, seeds, timing, operator, hostAt } = around
   const pair = keys ?? keyPairFromSeed(world.random.bytes(32))
   const random = world.random.fork()
   const config: HostOptions['config'] = {
@@ -77,7 +77,7 @@ export function makeHost(
     store,
     watcher,
     operator,
-    kernelAt,
+    hostAt,
     config,
     place,
     keys: pair,

@@ -279,6 +279,10 @@ export class Network {
     answer('connected', roundTripMs)
   }
 
+  carries(from: NodeId, to: NodeId): boolean {
+    return this.#lines.hears(from, to)
+  }
+
   groupOf(id: NodeId): number {
     return this.#lines.groupOf(id)
   }

@@ -5,8 +5,10 @@ import type { Standing } from '../../src/core/cluster/ownership.ts'
 import type { NodeId, NodeRecord } from '../../src/core/cluster/record.ts'
 import type { CoreConfig } from '../../src/core/config.ts'
 import type { KernelRoute } from '../../src/core/host/route.ts'
+import type { Address } from '../../src/core/ip/address.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { AgentView } from '../../src/core/view.ts'
+import type { Conditions } from './underlay.ts'
 
 export interface Violation {
   readonly checker: string
@@ -26,6 +28,9 @@ export interface Observed {
   readonly uplink: number
   /** The tunnel interface, or 0. */
   readonly tunnel: number
+  readonly conditionsAt?: (address: Address) => Conditions | undefined
+  /** True if the route works, so that it need not be the best. */
+  readonly isDetour?: (route: KernelRoute) => boolean
   /** The container bridge. */
   readonly bridge: number | undefined
   /** Stored leases. */

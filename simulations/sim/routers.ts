@@ -1,5 +1,6 @@
-/** Scenarios with hosts on several LANs around a router. */
+/** Scenarios with hosts on several LANs around a router, or on a network that drops packets. */
 
+import { fullMeshMax } from '../../src/core/gossip/overlay.ts'
 import type { Host } from './host.ts'
 import { onlyFirst, type Scenario, wide } from './scenario.ts'
 import type { Swarm } from './swarm.ts'
@@ -14,6 +15,15 @@ export const routers: readonly Scenario[] = [
     seeds: onlyFirst,
     pool: wide,
     play: acrossRouters,
+  },
+  {
+    name: 'underlays',
+    promise:
+      'a host whose network changes finds its paths to all others, and idle probes do not grow with the cluster',
+    nodesMin: 3,
+    seeds: onlyFirst,
+    pool: wide,
+    play: changingUnderlay,
   },
 ]
 
@@ -49,4 +59,30 @@ function acrossRouters(swarm: Swarm): void {
   for (const host of swarm.hosts) swarm.crash(host)
   swarm.start(swarm.hosts, 500)
   swarm.settle('all restarted')
+}
+
+function changingUnderlay(swarm: Swarm): void {
+  const { hosts, world } = swarm
+  swarm.isRough = true
+  swarm.start(hosts, 500)
+  swarm.settle('direct')
+  swarm.rest(60_000)
+  const before = hosts.map(({ probesSent }) => probesSent)
+  swarm.rest(60_000)
+  const most = Math.max(...hosts.map(({ probesSent }, at) => probesSent - (before[at] ?? 0)))
+  swarm.expect(most >= 14 && most <= 16, `${most} probes in an idle minute`)
+  swarm.remark(`probes of a host in an idle minute: at most ${most}`)
+
+  const { kernel } = swarm.host(world.random.below(hosts.length))
+  // Beyond the full mesh, the host works through the others in batches.
+  const batchesMs = hosts.length > fullMeshMax ? 10_000 + hosts.length * 200 : 0
+  for (const [name, conditions, withinMs] of [
+    ['source check', { checksSources: true, dropsInput: true }, 10_000],
+    ['smaller MTU', { checksSources: true, mtu: 1_400 }, 20_000],
+    ['direct again', {}, 70_000],
+  ] as const) {
+    kernel.conditions = conditions
+    swarm.settle(name, withinMs + batchesMs)
+    swarm.rest(60_000)
+  }
 }

@@ -6,6 +6,7 @@ import type { Host } from './host.ts'
 import { Random } from './random.ts'
 import { onlyFirst, type Scenario, wide } from './scenario.ts'
 import type { Swarm } from './swarm.ts'
+import { drawConditions } from './underlay.ts'
 
 /** Does not depend on the number of hosts. Leaving out a fault does not change the others. */
 export interface DrawnFault {
@@ -57,13 +58,24 @@ export const storm = (seed: number, only?: ReadonlySet<number>): Scenario => ({
     // In some storms, everything about absent hosts is forgotten before they return.
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
-  play: (swarm) =>
+  play: (swarm) => {
+    if (seed % 7 < 2) roughen(swarm)
     play(
       swarm,
       1 + ((seed % 5) % 3),
       drawFaults(seed).filter((_, place) => only === undefined || only.has(place)),
-    ),
+    )
+  },
 })
+
+/** Gives half of the hosts an underlay that lasts beyond the storm. */
+function roughen(swarm: Swarm): void {
+  const { random } = swarm.world
+  swarm.isRough = true
+  swarm.acceptsDetours = true
+  for (const { kernel } of swarm.hosts)
+    if (random.chance(0.5)) kernel.conditions = drawConditions(random)
+}
 
 /** Plays the harmless faults under traffic, and then all faults. The hosts are spread over `lans`. */
 function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[]): void {

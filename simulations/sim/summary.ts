@@ -63,6 +63,8 @@ function syncText(message: SyncMessage): string {
       return `${message.type} ${message.carried.map(({ entry }) => entry.hash.slice(0, 8)).join(' ')} want ${message.want.length}`
     case 'clock':
       return `${message.type} ${message.wallMs}`
+    case 'path':
+      return `${message.type} ${message.step} ${message.candidate}`
     case 'trust':
       return `${message.type} ${message.digest}`
     case 'papers':

@@ -39,7 +39,7 @@ import { Expectation } from './expectation.ts'
 import type { Host, Watcher } from './host.ts'
 import type { PortName } from './host-ports.ts'
 import { Insider } from './insider.ts'
-import { uplinkIndex } from './kernel.ts'
+import { isTestRoute, uplinkIndex } from './kernel.ts'
 import { leasesLive } from './lease-checkers.ts'
 import type { Ledger } from './ledger.ts'
 import { Ledgers } from './ledgers.ts'
@@ -51,7 +51,8 @@ import { type Phase, PhaseInProgress, sum, type Work } from './phase.ts'
 import { keyText } from './route-table.ts'
 import { type Mark, type Sample, sampleOf } from './sampling.ts'
 import type { Endpoint } from './traffic.ts'
-import { traffic } from './traffic.ts'
+import { exchange, traffic } from './traffic.ts'
+import { hostBehind } from './underlay.ts'
 import type { World } from './world.ts'
 
 export interface SwarmOptions {
@@ -98,6 +99,10 @@ export class Swarm implements Watcher {
   readonly samples: Sample[] = []
   /** Actions with their times. */
   readonly marks: Mark[] = []
+  /** Set if the underlay keeps paths from their best candidate, so that agents go on writing test routes. */
+  isRough = false
+  /** Set if so many paths stay degraded that one retry a minute need not reach those that could be better. */
+  acceptsDetours = false
   onNote: (note: Note) => void = () => undefined
   readonly #make: (index: number, likeness?: Likeness) => Host
   readonly #planted = new Map<Host, Map<string, KernelRoute>>()
@@ -118,6 +123,8 @@ export class Swarm implements Watcher {
   readonly #pool: Pool
   /** The hosts whose traffic must not be interrupted. */
   readonly #flowing = new Map<Host, Endpoint>()
+  readonly #places = new Map<string, Host>()
+  readonly #hostAt = ({ text }: Address): Host | undefined => this.#places.get(text)
   #published = 0
   #moves = 0
   #phase: PhaseInProgress
@@ -128,14 +135,14 @@ export class Swarm implements Watcher {
     this.network = new Network(options.world, options.faults)
     if (options.isSigned) this.#operator = new Operator(clusterName, options.world.random.bytes(32))
     const operator = this.#operator
-    const isAt = (host: Host, { text }: Address) => host.place.some((place) => place.text === text)
     const around = {
       ...{ timing: {}, ...options, network: this.network, watcher: this, operator },
-      kernelAt: (address: Address) => this.hosts.find((host) => isAt(host, address))?.kernel,
+      hostAt: this.#hostAt,
     }
     this.#make = (index, likeness) => {
       const host = makeHost(index, around, likeness)
       this.#planted.set(host, new Map())
+      this.#locate(host)
       this.#nodes.add(host.config.self)
       return host
     }
@@ -296,6 +303,11 @@ export class Swarm implements Watcher {
     this.mark(`${host.name} has other addresses`)
     this.#moves += 1
     host.readdress(placeOf(this.hosts.length + 4_096 + this.#moves, lan))
+    this.#locate(host)
+  }
+
+  #locate(host: Host): void {
+    for (const { text } of host.place) this.#places.set(text, host)
   }
 
   /** Runs until the host's agent has left and ended. */
@@ -553,6 +565,8 @@ export class Swarm implements Watcher {
     // Two overlapping faults may both try to restart it.
     if (host.isRunning) return
     this.#inSync.delete(host)
+    // Hosts without a ledger would be on no island, and so count as settled.
+    this.#ledgerOf(host)
     const { entry } = host.store.load().own
     if (entry) this.#bootedWith.set(host, entry)
     const containers = leasesOf(host).map((lease) => lease.address)
@@ -624,7 +638,11 @@ export class Swarm implements Watcher {
       id: host.config.self,
       config: host.config,
       own: ownRecord(host),
-      routes: host.kernel.routes,
+      routes: host.kernel.routes.filter(
+        (route) => !(this.isRough && route.owned && isTestRoute(route)),
+      ),
+      conditionsAt: (at) => this.#hostAt(at)?.kernel.conditions,
+      ...(this.acceptsDetours && { isDetour: (route) => this.#carries(host, route) }),
       uplink: uplinkIndex,
       tunnel: host.kernel.linkIndex('starling-x') ?? 0,
       bridge: host.kernel.linkIndex(host.config.bridge),
@@ -638,9 +656,23 @@ export class Swarm implements Watcher {
     }
   }
 
+  /** True if packets of full size pass between the host and the one that the route leads to. */
+  #carries(host: Host, { target }: KernelRoute): boolean {
+    const far = hostBehind(target)
+    const [a, b] = [host, far && this.#hostAt(far)].map((end) => {
+      const subnet = end && ownRecord(end)?.claims[0]?.prefix
+      return subnet && { kernel: end.kernel, address: address(subnet.family, subnet.last - 1n) }
+    })
+    return a !== undefined && b !== undefined && exchange(a, b)
+  }
+
   #activity(): Activity {
     const { kernelWrites, gossipMessages } = this.#work()
-    return { kernelWrites, published: this.#published, gossip: gossipMessages }
+    return {
+      kernelWrites: this.acceptsDetours ? 0 : kernelWrites,
+      published: this.#published,
+      gossip: gossipMessages,
+    }
   }
 
   #newPhase(): PhaseInProgress {
@@ -654,7 +686,10 @@ export class Swarm implements Watcher {
       syncMessages: sum(traffic, (of) => of.syncMessages),
       bytes: sum(traffic, ({ bytes }) => bytes),
       probes: sum(traffic, ({ probes }) => probes),
-      kernelWrites: sum(this.hosts, ({ kernel }) => kernel.writes),
+      kernelWrites: sum(
+        this.hosts,
+        ({ kernel }) => kernel.writes - (this.isRough ? kernel.testWrites : 0),
+      ),
     }
   }
 

@@ -6,6 +6,7 @@ import type { Prefix } from '../../src/core/ip/prefix.ts'
 import { holds } from '../../src/core/ip/prefix.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { Violation } from './observed.ts'
+import { linkMtu, pathMtu } from './underlay.ts'
 
 /** A container of the host with this name. */
 export interface Endpoint extends Socket {
@@ -33,11 +34,16 @@ interface Socket {
 
 export const exchange = (a: Socket, b: Socket): boolean => delivers(a, b) && delivers(b, a)
 
-/** True if the sender's route leads to the other host, and that host lets the packet in. */
-function delivers(from: Socket, to: Socket): boolean {
+/** True if the packet reaches the other host and is let in. By default it is as large as its route allows. */
+export function delivers(from: Socket, to: Socket, size?: number): boolean {
   const target = from.kernel.routeTo(to.address)
-  if (target?.type === 'via') return to.kernel.has(target.nextHop)
-  if (target?.type !== 'tunnel' || !to.kernel.has(target.far)) return false
+  if (target?.type !== 'via' && target?.type !== 'tunnel') return false
+  const [here, there] = [from.kernel.conditions, to.kernel.conditions]
+  // The kernel fragments what exceeds the route's MTU.
+  const routeMtu = target.mtu ?? (target.type === 'via' ? linkMtu : 1_450)
+  if (Math.min(size ?? routeMtu, routeMtu) > pathMtu(target, [here, there])) return false
+  if (target.type === 'via') return to.kernel.has(target.nextHop) && !here.checksSources
+  if (!to.kernel.has(target.far) || (there.blocksIpv4 && target.far.family === 4)) return false
   if (to.kernel.linkIndex('starling-x') === undefined) return false
   const { senders = [] } = to.kernel.firewall.guard ?? {}
   return senders.some(

@@ -1,7 +1,13 @@
 /** Implements `starling claims`, `routes` and `peers`, which print tables. */
 
-import type { ClaimMessage, PeerMessage, RouteMessage } from '../adapters/api/proto/starling.ts'
+import type {
+  ClaimMessage,
+  PathMessage,
+  PeerMessage,
+  RouteMessage,
+} from '../adapters/api/proto/starling.ts'
 import { dialText, durationText, livenessText, secondText } from '../messages/status/facts.ts'
+import { answerText, pathStateText, pathText, rttText } from '../messages/status/path.ts'
 import { kernelRouteText, routeStateText, wantedText } from '../messages/status/route.ts'
 import { type Column, table, wrap } from './layout.ts'
 import { ask, type Shared } from './session.ts'
@@ -14,14 +20,20 @@ export const claims = (shared: Shared): Promise<number> =>
 export const routes = (shared: Shared): Promise<number> =>
   ask(shared, 'Routes', {}, ({ routes: all }) =>
     listText(
-      [...table(all, routeColumns), ...reasons(all)],
+      [
+        ...table(all, routeColumns),
+        ...pathLines(
+          all.map(({ name, node, path }) => ({ name, node, paths: path ? [path] : [] })),
+        ),
+        ...reasons(all),
+      ],
       'no routes: no other node announces any',
     ),
   )
 
 export const peers = (shared: Shared): Promise<number> =>
   ask(shared, 'Peers', {}, ({ peers: all }) =>
-    listText(table(all, peerColumns), 'no nodes are known'),
+    listText([...table(all, peerColumns), ...pathLines(all)], 'no nodes are known'),
   )
 
 /** `none`: the text for an empty table. */
@@ -90,6 +102,30 @@ const peerColumns: readonly Column<PeerMessage>[] = [
     shorten: { to: 12, keep: 'start' },
   },
   { title: 'NODE ID', text: ({ node }) => node, shorten: { to: 10, keep: 'end' } },
+]
+
+/** Lists each path once. */
+function pathLines(hosts: readonly Pick<PeerMessage, 'name' | 'node' | 'paths'>[]): string[] {
+  const rows = new Map(
+    hosts.flatMap(({ name, node, paths }) =>
+      paths.map((path) => [node + path.family, { name, ...path }]),
+    ),
+  )
+  return rows.size === 0 ? [] : ['', ...table([...rows.values()], pathColumns)]
+}
+
+const pathColumns: readonly Column<PathMessage & { readonly name: string }>[] = [
+  { title: 'TO', text: (path) => path.name, shorten: name },
+  { title: 'FAMILY', text: ({ family }) => `IPv${family}` },
+  { title: 'PATH', text: pathText, shorten: { to: 16, keep: 'start' } },
+  { title: 'MTU', text: ({ mtu }) => String(mtu) },
+  { title: 'RTT', text: (path) => rttText(path) || '-' },
+  { title: 'LAST ANSWER', text: (path) => answerText(path, Date.now()) || '-' },
+  {
+    title: 'STATE',
+    text: pathStateText,
+    format: ({ state }) => (state === 'works' ? 'green' : state === 'silent' ? 'red' : 'dim'),
+  },
 ]
 
 function peerStatus(peer: PeerMessage): string {

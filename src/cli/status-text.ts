@@ -30,7 +30,8 @@ function headline(state: StatusResponse): string[] {
 const colours = { good: 'green', warn: 'yellow', bad: 'red' } as const
 
 function openRoutes({ openRoutes: open, routes }: StatusResponse): string[] {
-  const lines = open.flatMap(({ prefix, wanted, kernel }) => {
+  const lines = open.flatMap(({ prefix, wanted, kernel, path }) => {
+    if (path?.state === 'silent') return []
     const [want, have] = [wanted, kernel?.target].map((target) =>
       target ? targetText(target) : 'nothing',
     )
@@ -101,7 +102,7 @@ function facts(state: StatusResponse): string[] {
     ['node', `${state.name}  ${state.node}`],
     [
       'cluster',
-      `${state.cluster}, ${others} other ${others === 1 ? 'node' : 'nodes'}, ${state.peersConnected} connected${missedText(state)}`,
+      `${state.cluster}, ${others} other ${others === 1 ? 'node' : 'nodes'}, ${state.peersConnected} connected${missedText(state)}${pathsText(state)}`,
     ],
     [
       'admission',
@@ -128,6 +129,16 @@ function facts(state: StatusResponse): string[] {
     ],
   ]
   return factLines(rows)
+}
+
+/** Empty if there are none, or if the agent is too old to tell. */
+function pathsText({ paths }: StatusResponse): string {
+  const { works = 0, silent = 0, untested = 0 } = paths ?? {}
+  const counts = Object.entries({ working: works, silent, untested }).filter(
+    ([, count]) => count > 0,
+  )
+  const text = counts.map(([word, count]) => `${count} ${word}`).join(', ')
+  return text && `; paths: ${text}`
 }
 
 /** Empty if discovery is off. */

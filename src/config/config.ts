@@ -60,6 +60,9 @@ export interface Config {
   readonly interface: string | undefined
   /** At most one per family. A family without one uses the interface's address. */
   readonly nextHops: readonly Address[]
+  readonly publicAddresses: readonly Address[]
+  /** Undefined to measure it. */
+  readonly mtu: number | undefined
   readonly table: number
   readonly protocol: number
   readonly metric: { readonly 4: number; readonly 6: number }
@@ -196,6 +199,8 @@ function assemble(
     tunnel: tunnelOf(settings),
     interface: settings.interface,
     nextHops: settings.nextHop,
+    publicAddresses: settings.publicAddress,
+    mtu: settings.mtu,
     table: settings.table,
     protocol: settings.protocol,
     metric: { 4: settings.metric, 6: settings.metric || ipv6Metric },

@@ -105,7 +105,7 @@ const cluster = grouped('Cluster', {
   dialNetworks: many(prefix, 64, {
     value: 'prefix',
     defaultText:
-      'private, shared (100.64.0.0/10) and link-local networks, and the /24 or /64 of each seed',
+      'private, shared (100.64.0.0/10) and link-local networks, and the /24 or /64 of each seed; with publicAddress, all',
     about: 'Networks in which this node connects to addresses that others name.',
     trade: 'Broader: a compromised node can make every host connect to a stranger.',
     bounds: 'up to 64; seeds may be anywhere',
@@ -223,7 +223,7 @@ const hostNetwork = grouped('Host network', {
     value: 'cross-subnet|never|always',
     default: ['cross-subnet'],
     about:
-      'Wraps packets to hosts behind routers. always: to hosts of this LAN, too, as clouds need that drop packets of containers.',
+      'Wraps packets to hosts behind routers, and to hosts that direct packets do not reach. always: to all hosts.',
     trade: 'Needs nft, and UDP port tunnelPort open between the hosts.',
     bounds: 'cross-subnet, never or always',
   }),
@@ -246,6 +246,21 @@ const hostNetwork = grouped('Host network', {
     about: 'Address that other hosts route to.',
     trade: 'It does not follow when the interface gets another address.',
     bounds: 'one per family',
+  }),
+  publicAddress: many(nextHopAddress, 2, {
+    value: 'address',
+    defaultText: 'none',
+    about: 'Address that 1:1 NAT gives this host, such as its public address in a cloud.',
+    trade: 'Tunnels prefer it to the private address. It widens the default of dialNetworks.',
+    bounds: 'one per family',
+  }),
+  mtu: maybe(integer(576, 65_000), {
+    value: 'number',
+    unit: 'bytes',
+    defaultText: 'measured for each host',
+    about: 'Largest packet that containers send to other hosts, without the headers of a tunnel.',
+    trade: 'Routes get no more than the interfaces allow, and for IPv6 at least 1280.',
+    bounds: '576 to 65000',
   }),
   table: one(integer(1, 0xffff_ffff), {
     value: 'number',

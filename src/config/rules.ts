@@ -92,7 +92,7 @@ export function checkRules(parsed: Parsed, whereOf: (key: FieldKey) => string): 
   checkGrpc(parsed, refuse)
   checkWeb(parsed, refuse)
   if (parsed.listen?.length === 0) refuse('listen', 'listen is empty', 'name at least one address')
-  for (const key of ['pool', 'nextHop'] as const) {
+  for (const key of ['pool', 'nextHop', 'publicAddress'] as const) {
     const families = parsed[key]?.map(({ family }) => family) ?? []
     for (const family of [4, 6] as const) {
       if (families.filter((other) => other === family).length < 2) continue

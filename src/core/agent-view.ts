@@ -16,6 +16,7 @@ import type { Context } from './context.ts'
 import type { Joining } from './gossip/joining.ts'
 import type { Publisher } from './gossip/publisher.ts'
 import type { HostKernel } from './host/kernel.ts'
+import { pathView } from './paths/diagnosis.ts'
 import type { Problem } from './problem.ts'
 import type { AgentView, ClaimView, Convergence, NodeView } from './view.ts'
 
@@ -113,7 +114,7 @@ function claims({ config }: Context, { ownership, records }: Cluster): ClaimView
 
 function nodes(
   { config, now, wallMs }: Context,
-  { cluster, peers, liveness }: ViewWorld,
+  { cluster, peers, liveness, kernel }: ViewWorld,
 ): NodeView[] {
   const { records } = cluster
   return records.records().map((record) => {
@@ -129,6 +130,7 @@ function nodes(
       liveness: state,
       sinceMs: since === undefined ? 0 : wallMs - (now - since),
       missedBy: state === 'alive' ? [] : liveness.missersOf(node),
+      paths: kernel.router.paths.to(node).flatMap((path) => pathView(path, state, config) ?? []),
     }
   })
 }
@@ -166,5 +168,7 @@ function convergence(
   const claimed = isReady && claimant.complete
   const digestsEqual = isReady && peers.differing(cluster.records.root).length === 0
   const kernelEqual = isReady && kernel.isEqual
-  return { claimed, digestsEqual, kernelEqual, converged: claimed && digestsEqual && kernelEqual }
+  const pathsTested = kernel.prober.isSettled
+  const converged = claimed && digestsEqual && kernelEqual && pathsTested
+  return { claimed, digestsEqual, kernelEqual, pathsTested, converged }
 }

@@ -36,6 +36,7 @@ import { HostKernel } from './host/kernel.ts'
 import { invariant, unreachable } from './invariant.ts'
 import { isSubnet } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
+import { overlaps } from './ip/prefix.ts'
 import type { Millis, Rng } from './rng.ts'
 import { Troubles } from './troubles.ts'
 import type { AgentView } from './view.ts'
@@ -209,6 +210,7 @@ export class Agent {
         return this.#liveness.overdue(event.peer)
       case 'peer-probed':
         if (event.peer === context.config.self) return this.#identity.looked(event.answer)
+        this.#kernel.prober.dialled(event.peer, event.answer)
         return this.#liveness.probed(event.peer, event.answer)
       case 'peer-refused':
         return this.#admission.peerRefused(event)
@@ -225,6 +227,8 @@ export class Agent {
       case 'sync-received':
         context.from = event.peer
         this.#liveness.heard(event.peer)
+        if (event.message.type === 'path')
+          return this.#kernel.prober.heard(event.peer, event.message)
         return this.#comparison.heard(event.peer, event.message)
       case 'digest-heard':
         this.#liveness.heard(event.peer)
@@ -239,8 +243,11 @@ export class Agent {
       case 'usage-looked-up':
       case 'reconciled':
       case 'firewall-changed':
-      case 'gateways-reached':
         return this.#kernel.heard(event)
+      case 'probe-echoed':
+        return this.#kernel.prober.echoed(event)
+      case 'probes-blocked':
+        return this.#kernel.prober.blocked(event.probes, event.error)
       case 'uplink-located':
         return this.#uplinkLocated(event.uplink)
       case 'own-persisted':
@@ -275,7 +282,6 @@ export class Agent {
         return this.#comparison.compare()
       case 'doubts':
       case 'resources':
-      case 'tunnels':
         return this.#kernel.look()
       case 'claim':
         return context.wake('claims')
@@ -308,6 +314,8 @@ export class Agent {
         return this.#overlay.draw()
       case 'own-state':
         return this.#store.expire()
+      case 'paths':
+        return context.wake('paths')
       case 'publish':
         this.#publisher.publish()
         return this.#commands.answer('published')
@@ -385,6 +393,7 @@ export class Agent {
     this.#admission.peerAdmitted(address)
     this.#context.note({ code: 'peer-connected', peer, address })
     this.#comparison.connected(peer)
+    this.#kernel.prober.connected(peer)
     if (this.#publisher.own.uplink.nextHops.length === 0) this.#kernel.locateUplink()
   }
 
@@ -396,9 +405,9 @@ export class Agent {
   }
 
   #uplinkLocated(uplink: Uplink): void {
-    this.#kernel.router.uplink = uplink
-    this.#kernel.look()
     this.#publisher.relocate(uplink)
+    this.#kernel.router.relocate(uplink.ifindex, this.#publisher.own.underlay)
+    this.#kernel.look()
     this.#identity.located(uplink)
     this.#admission.judgeOpenness()
   }
@@ -450,6 +459,8 @@ export class Agent {
         return this.#kernel.flush()
       case 'host':
         return this.#flushHost()
+      case 'paths':
+        return this.#kernel.prober.flush()
       case 'own-state':
         return this.#store.flush()
       default:
@@ -462,6 +473,8 @@ export class Agent {
     if (isContested) this.#publisher.witnessSoon()
     if (prefixes.length === 0) return
     this.#kernel.reselect(prefixes)
+    const { pools } = this.#context.config
+    if (!prefixes.some((prefix) => pools.some((pool) => overlaps(pool.prefix, prefix)))) return
     const isConcerned = this.#claimant.isConcernedBy(prefixes)
     if (isConcerned) this.#context.wake('claims', 'subnets')
     if (isConcerned || this.#keeping.keepsIn(prefixes)) this.#keeping.changed()

@@ -29,11 +29,15 @@ export interface CoreConfig {
   /** Absent if starling must not touch the host's firewall. */
   readonly firewall?: FirewallConfig
   readonly tunnel?: TunnelConfig
+  /** Addresses that 1:1 NAT gives this host's next hops. At most one per family. */
+  readonly publicAddresses?: readonly Address[]
+  /** Overrides the measured MTU of all paths. */
+  readonly mtu?: number | undefined
   /** Makes unclaimed addresses of the pools unreachable. Otherwise the host's other routes apply. */
   readonly refusesUnclaimed?: boolean
   /** Kernel priority of owned routes. */
   readonly metric: { readonly 4: number; readonly 6: number }
-  /** TCP port of the peer protocol, for the addresses in this node's record. */
+  /** TCP port of the peer protocol, and UDP port of probes. */
   readonly port: number
   /** True if there are configured or remembered nodes to wait for. */
   readonly seeded: boolean

@@ -29,6 +29,7 @@ export type Deadline =
   | 'move'
   | 'overlay'
   | 'own-state'
+  | 'paths'
   | 'publish'
   | 'reclaim'
   | 'refute'
@@ -38,7 +39,6 @@ export type Deadline =
   | 'seek'
   | 'tombstone'
   | 'trust'
-  | 'tunnels'
   | 'twice'
   | 'unsay'
   | 'watch'
@@ -56,6 +56,7 @@ export const parts = [
   'leases',
   'kernel',
   'host',
+  'paths',
   'own-state',
 ] as const
 

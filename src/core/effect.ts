@@ -16,6 +16,7 @@ import type {
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { Note } from './note.ts'
+import type { Probes } from './paths/probe.ts'
 
 /**
  * The result of gossipsub's validation. Only accepted messages are forwarded, and rejected ones lower the sender's
@@ -128,8 +129,8 @@ export type Effect =
   | { readonly type: 'locate-uplink'; readonly subnets: readonly Prefix[] }
   /** Only one at a time for each resource. Answered by `reconciled`. */
   | ({ readonly type: 'reconcile' } & ResourceRequest)
-  /** Asks whether anybody answers at these addresses. Answered by `gateways-reached`. */
-  | { readonly type: 'reach-gateways'; readonly gateways: readonly Address[] }
+  /** Answered by one `probe-echoed` for each that returns, or by `probes-blocked`. From now on `from` answers too. */
+  | ({ readonly type: 'send-probes' } & Probes)
   | { readonly type: 'reply'; readonly id: number; readonly result: CommandResult }
   | { readonly type: 'note'; readonly note: Note }
   /** Ends the process after all earlier effects: with 0 after a leave, otherwise a note says why. */

@@ -15,6 +15,7 @@ import type {
 } from './host/route.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
+import type { ProbeEcho, Probes } from './paths/probe.ts'
 
 /** An operator's command. The answer is one `reply` effect with the same id. */
 export type Command =
@@ -96,11 +97,9 @@ export type Event =
       readonly resource: ResourceName
       readonly outcome: ResourceOutcome
     }
-  | {
-      readonly type: 'gateways-reached'
-      readonly gateways: readonly Address[]
-      readonly answering: readonly Address[]
-    }
+  | ({ readonly type: 'probe-echoed' } & ProbeEcho)
+  /** This host itself refused to send a probe. `error` is empty in a dry run. */
+  | { readonly type: 'probes-blocked'; readonly probes: Probes; readonly error: string }
   /** Another program changed the host's firewall and may have removed our part. */
   | { readonly type: 'firewall-changed' }
   /** The last `persist-own` is stored, unless there is an `error`. */
@@ -127,6 +126,9 @@ export interface Uplink {
   readonly name: string
   /** At most one per family. */
   readonly nextHops: readonly Address[]
+  /** Other addresses at which a tunnel may reach this host. */
+  readonly alternates?: readonly Address[]
+  readonly mtu?: number
   readonly lack?: UplinkLack
 }
 

@@ -5,6 +5,9 @@ import type { TrustFault } from './cluster/paper.ts'
 import type { Failing, NodeId } from './cluster/record.ts'
 import type { UplinkLack } from './event.ts'
 import type { Blockage } from './host/resources.ts'
+import type { WrapReason } from './host/route.ts'
+import type { Nat, OffLink, PathSubject } from './paths/findings.ts'
+import type { Silence } from './paths/probe.ts'
 
 /** `nobody-heard`: no other node was discovered on the LAN. */
 export type InSyncBy = 'peer' | 'no-seeds' | 'seeds-are-self' | 'nobody-heard' | 'timeout'
@@ -89,6 +92,27 @@ export type Note =
       readonly node: NodeId
       readonly name: string
     }
+  | ({
+      readonly code: 'path-changed'
+      readonly endpoint: string
+      readonly mtu: number
+      readonly wrapped?: WrapReason
+    } & PathSubject)
+  /** `port`: that of the tunnel that was tried too, or 0. */
+  | ({
+      readonly code: 'path-silent'
+      readonly silence: Silence
+      readonly port: number
+    } & PathSubject &
+      Partial<Nat>)
+  /** The route's `mtu` is too high. It comes from the setting, or is the least that the address family allows. */
+  | ({
+      readonly code: 'path-mtu'
+      readonly measured: number
+      readonly mtu: number
+      readonly isSetting: boolean
+    } & PathSubject)
+  | ({ readonly code: 'probes-blocked'; readonly error: string } & PathSubject)
   | { readonly code: 'route-dead'; readonly prefix: string }
   | { readonly code: 'route-failed'; readonly prefix: string; readonly error: string }
   | { readonly code: 'pruned'; readonly routes: number }
@@ -319,27 +343,6 @@ export type Refusal =
   | 'inside-network'
   /** The limit on routes to announced prefixes is reached. */
   | 'no-room'
-
-/** A next hop that is on no link of this host. */
-export interface OffLink {
-  readonly nextHop: string
-  /** Absent if the kernel itself rejected the next hop. */
-  readonly lack?: TunnelLack
-  readonly port?: number
-}
-
-export type TunnelLack =
-  /** Tunnels are switched off on this host. */
-  | 'off'
-  /** They are switched off on the other host, or its version has none. */
-  | 'not-offered'
-  | 'other-port'
-  /** The two hosts have no routable address of the same family. */
-  | 'no-address'
-  /** Nobody answers through the tunnel. */
-  | 'silent'
-  /** Nobody can, because the other host has a different address on the outside. */
-  | 'behind-nat'
 
 export type TrustNote =
   | { readonly code: 'open-admission'; readonly addresses: readonly string[] }

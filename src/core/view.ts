@@ -9,7 +9,8 @@ import type { KernelRoute, RouteTarget, WrapReason } from './host/route.ts'
 import type { Bypass } from './host/usage.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { OffLink, Refusal } from './note.ts'
+import type { Refusal } from './note.ts'
+import type { OffLink, PathView } from './paths/findings.ts'
 import type { Problem } from './problem.ts'
 
 /** Each property is computed when it is read. */
@@ -88,6 +89,8 @@ export interface Convergence {
   readonly claimed: boolean
   readonly digestsEqual: boolean
   readonly kernelEqual: boolean
+  /** No new path waits for its first test, and no silent one for a better candidate. */
+  readonly pathsTested: boolean
   readonly converged: boolean
 }
 
@@ -116,6 +119,7 @@ export interface RouteView {
   readonly refusedFor: string
   /** Undefined if no tunnel is used. */
   readonly wrapped?: WrapReason | undefined
+  readonly path?: PathView | undefined
   readonly offLink?: OffLink | undefined
   /** Why packets do not take the route, if it is shadowed or dead. */
   readonly shadow: Bypass | undefined
@@ -150,4 +154,6 @@ export interface NodeView {
   /** Wall clock in ms since 1970 when this node noticed, or 0 while the node is alive. */
   readonly sinceMs: number
   readonly missedBy: readonly string[]
+  /** One for each family that is routed to the node. */
+  readonly paths: readonly PathView[]
 }

@@ -13,7 +13,7 @@ import { judgeForwarded } from '../adapters/firewall/forwarded.ts'
 import { hasNetAdmin, readInabilities } from '../adapters/host/abilities.ts'
 import { readBootId } from '../adapters/host/boot.ts'
 import { hostContainers } from '../adapters/host/containers.ts'
-import { answering } from '../adapters/host/probe.ts'
+import { UdpProbes } from '../adapters/host/udp-probes.ts'
 import { libp2pTransport } from '../adapters/libp2p/transport.ts'
 import type { MdnsDiscovery } from '../adapters/mdns/discovery.ts'
 import { inspectKernel, type KernelInspection } from '../adapters/netlink/inspection.ts'
@@ -130,6 +130,7 @@ class Daemon {
   readonly #kernel: Kernel
   readonly #inspection: KernelInspection
   readonly #firewall: Firewall
+  readonly #probes: UdpProbes
   readonly #transport: Transport & Remote
   readonly #discovery: Discovery | undefined
   readonly #runner: EffectRunner
@@ -151,6 +152,7 @@ class Daemon {
     this.#inspection = inspectKernel(netlink.scope)
     this.#kernel = new NetlinkKernel(netlink)
     this.#firewall = programFirewall({ name: firewallName(config), clock: systemClock })
+    this.#probes = new UdpProbes(config.port, this.#deliver)
     const agent = new Agent(coreConfig(parts), snapshot, Math.random, systemClock.now())
     const options = transportOptions(parts, agent, this.#traffic)
     this.#transport = libp2pTransport(options)
@@ -167,7 +169,7 @@ class Daemon {
       store,
       leases: leases.store,
       containers: hostContainers,
-      reach: (gateways) => answering(gateways, config.port),
+      probes: this.#probes,
       firewall: this.#firewall,
       transport: this.#transport,
       ...(this.#discovery && { discovery: this.#discovery }),
@@ -320,6 +322,7 @@ class Daemon {
   async #stop(doors: readonly (Door | undefined)[]): Promise<void> {
     this.#loop.close()
     this.#operator.close()
+    this.#probes.stop()
     const closed = doors.map((door) => door?.close())
     const ended = [
       this.#discovery?.stop(),

@@ -102,8 +102,7 @@ export async function rehearse(
     store: { persistOwn: async () => {}, persistKnown: async () => {} },
     leases: { commit: async () => {}, replace: async () => {} },
     containers: { look: async () => [] },
-    // Nothing is sent through the tunnel. Its gateways are assumed to answer.
-    reach: async (gateways) => gateways,
+    probes: { send: (probes) => deliver({ type: 'probes-blocked', probes, error: '' }) },
     telemetry: {
       note: (note) => {
         if (note.code !== 'in-sync') return

@@ -54,6 +54,7 @@ export const transportOptions = (
   seeds: config.seeds,
   defaultPort: config.port,
   dialNetworks: config.dialNetworks,
+  publicAddresses: config.publicAddresses.map(({ text }) => text),
   knows: (node) => agent.knows(node),
   hasMember: (node) => agent.hasMember(node),
   joins: () => agent.joins,
@@ -91,6 +92,8 @@ export function coreConfig({ config, keys, snapshot, bootId, admission }: CorePa
     limits: config.limits,
     ...(config.firewall ? { firewall: config.firewall } : {}),
     ...(config.tunnel ? { tunnel: config.tunnel } : {}),
+    publicAddresses: config.publicAddresses,
+    mtu: config.mtu,
     refusesUnclaimed: config.refusesUnclaimed,
   }
 }

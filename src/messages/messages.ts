@@ -6,6 +6,7 @@ import { admissionMessages } from './admission.ts'
 import { hostMessages } from './host.ts'
 import type { Description, Level, Message, Messages, ProblemMessage } from './message.ts'
 import { nodeMessages } from './nodes.ts'
+import { pathMessages } from './paths.ts'
 import { routeMessages } from './routes.ts'
 import { subnetMessages } from './subnet.ts'
 
@@ -13,6 +14,7 @@ const messages: Messages = {
   ...nodeMessages,
   ...subnetMessages,
   ...routeMessages,
+  ...pathMessages,
   ...addressMessages,
   ...hostMessages,
   ...admissionMessages,
@@ -24,6 +26,7 @@ export const topics: ReadonlyMap<string, ReadonlyMap<string, Message>> = new Map
     'Nodes and connections': nodeMessages,
     'The subnet of this node': subnetMessages,
     Routes: routeMessages,
+    'Paths to other hosts': pathMessages,
     'Addresses of containers': addressMessages,
     'The host': hostMessages,
     Admission: admissionMessages,

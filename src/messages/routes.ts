@@ -2,7 +2,7 @@
 
 import { refusalText } from '../core/host/refusal.ts'
 import { unreachable } from '../core/invariant.ts'
-import type { Note, TunnelLack } from '../core/note.ts'
+import type { Note } from '../core/note.ts'
 import { info, type Messages, name, node, prefix, warn } from './message.ts'
 
 export const routeMessages = {
@@ -52,25 +52,6 @@ export const routeMessages = {
       ),
     check: '`dmesg | tail`',
     fix: 'ENOMEM means memory or `net.ipv6.route.max_size`, EPERM the capability NET_ADMIN.',
-  },
-  'route-off-link': {
-    meaning:
-      'The next hop of the route is behind a router, and no tunnel leads there, or nothing answers through it. A route that once worked stays.',
-    examples: (['not-offered', 'silent', 'behind-nat'] as const).map((lack) => ({
-      code: 'route-off-link',
-      prefix,
-      nextHop: '192.0.2.9',
-      origin: node,
-      lack,
-      port: 4790,
-    })),
-    describe: ({ prefix, nextHop, lack, port }) =>
-      warn(
-        `route ${prefix} ${lack === 'silent' || lack === 'behind-nat' ? 'does not work' : 'is not installed'}: next hop ${nextHop} is not on-link${lackText(lack, port)}`,
-        lackMend(lack, port),
-      ),
-    check: '`ip route get 192.0.2.9` names a gateway',
-    fix: 'Open UDP port 4790 between the hosts, in both directions.',
   },
   'route-refused': {
     meaning:
@@ -177,47 +158,6 @@ export const routeMessages = {
     check: '`ip route show proto 83` is empty',
   },
 } satisfies Partial<Messages>
-
-function lackText(lack?: TunnelLack, port?: number): string {
-  switch (lack) {
-    case undefined:
-    case 'off':
-      return ''
-    case 'not-offered':
-      return ', and its node offers no tunnel'
-    case 'other-port':
-      return `, and its node has another tunnelPort than ${port}`
-    case 'no-address':
-      return ', and the two hosts have no address for a tunnel'
-    case 'silent':
-      return `, and nothing that is sent to its UDP port ${port} is answered`
-    case 'behind-nat':
-      return ', and its host is behind NAT'
-    default:
-      return unreachable(lack)
-  }
-}
-
-function lackMend(lack?: TunnelLack, port?: number): string {
-  switch (lack) {
-    case undefined:
-      return 'set --next-hop or --interface on that node'
-    case 'off':
-      return 'set tunnel to cross-subnet, or set --next-hop or --interface on that node'
-    case 'not-offered':
-      return 'upgrade that node, and set tunnel to cross-subnet there'
-    case 'other-port':
-      return 'set tunnelPort to the same number on both'
-    case 'no-address':
-      return 'give both hosts addresses of one family that routers know: --next-hop'
-    case 'silent':
-      return `let UDP port ${port} pass between the two hosts, in both directions`
-    case 'behind-nat':
-      return 'give that host an address that the others can route to, or set --next-hop there'
-    default:
-      return unreachable(lack)
-  }
-}
 
 /** Docker names the bridge of a network after its id, which its commands accept. */
 function dockerMend(route = ''): string | undefined {

@@ -2,8 +2,14 @@
 
 import { computed, useSignal } from '@preact/signals'
 import type { PlacedClaim } from '../adapters/api/board.ts'
-import type { LeaseMessage, PeerMessage, RouteMessage } from '../adapters/api/proto/starling.ts'
+import type {
+  LeaseMessage,
+  PathMessage,
+  PeerMessage,
+  RouteMessage,
+} from '../adapters/api/proto/starling.ts'
 import { durationText, livenessText } from '../messages/status/facts.ts'
+import { answerText, pathStateText, rttText } from '../messages/status/path.ts'
 import { routeStateText, wantedText } from '../messages/status/route.ts'
 import { explain } from './explained.ts'
 import { agentNow, claims, excluded, head, leases, nodes, routes } from './follow.ts'
@@ -135,15 +141,16 @@ function Missed({ peer: { since, missedBy } }: { readonly peer: PeerMessage }) {
   )
 }
 
+const isWell = ({ state, path }: RouteMessage): boolean =>
+  state === 'installed' && path?.state !== 'silent'
+
 const routeRows = computed(() =>
-  [...routes.value.values()].sort(
-    (a, b) => Number(a.state === 'installed') - Number(b.state === 'installed'),
-  ),
+  [...routes.value.values()].sort((a, b) => Number(isWell(a)) - Number(isWell(b))),
 )
 
 export function Routes() {
   const rows = routeRows.value
-  const differing = rows.filter(({ state }) => state !== 'installed').length
+  const differing = rows.filter((route) => !isWell(route)).length
   return (
     <section aria-labelledby="routes">
       <div class="head">
@@ -174,6 +181,7 @@ const routeColumns: readonly Column<RouteMessage>[] = [
   },
   { title: 'Wanted (RIB)', class: 'mono', cell: (route) => wantedText(route) || '–' },
   { title: 'Kernel (FIB)', class: 'mono', cell: kernelText },
+  { title: 'Path', class: 'path', cell: ({ path }) => (path ? <Path path={path} /> : '–') },
   {
     title: 'State',
     cell: ({ state, reason, mend }) => (
@@ -186,6 +194,16 @@ const routeColumns: readonly Column<RouteMessage>[] = [
     ),
   },
 ]
+
+function Path({ path }: { readonly path: PathMessage }) {
+  const facts = [`MTU ${path.mtu}`, rttText(path), answerText(path, agentNow.value)]
+  return (
+    <span class={`state ${path.state === 'silent' ? 'bad' : 'quiet'}`}>
+      {pathStateText(path)}
+      <small>{` ${facts.filter(Boolean).join(', ')}`}</small>
+    </span>
+  )
+}
 
 export function Leases() {
   const rows = [...leases.value.values()]

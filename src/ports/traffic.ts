@@ -34,6 +34,7 @@ export function noTraffic(): Traffic {
     clock: none(),
     trust: none(),
     papers: none(),
+    path: none(),
     beat: none(),
     broken: none(),
   })

@@ -5,7 +5,6 @@ import type { Event } from '../core/event.ts'
 import type { ResourceOutcome, ResourceRequest } from '../core/host/resources.ts'
 import type { RouteChange } from '../core/host/route.ts'
 import { unreachable } from '../core/invariant.ts'
-import type { Address } from '../core/ip/address.ts'
 import type { Millis } from '../core/rng.ts'
 import type { Answer } from '../ports/answer.ts'
 import type { Clock } from '../ports/clock.ts'
@@ -13,6 +12,7 @@ import type { Containers } from '../ports/containers.ts'
 import type { Discovery } from '../ports/discovery.ts'
 import type { Firewall } from '../ports/firewall.ts'
 import type { Kernel } from '../ports/kernel.ts'
+import type { ProbePort } from '../ports/probes.ts'
 import type { LeaseStore, Store } from '../ports/store.ts'
 import type { Telemetry } from '../ports/telemetry.ts'
 import { reasonOf } from '../ports/thrown.ts'
@@ -24,8 +24,7 @@ export interface RunnerOptions {
   readonly store: Omit<Store, 'load'>
   readonly leases: LeaseStore
   readonly containers: Containers
-  /** Returns the gateways at which anybody answers. Takes seconds if one is silent. Never rejects. */
-  readonly reach: (gateways: readonly Address[]) => Answer<readonly Address[]>
+  readonly probes: ProbePort
   readonly firewall: Pick<Firewall, 'reconcile'>
   readonly transport: Omit<Transport, 'start' | 'stop'>
   /** Absent if discovery is off. */
@@ -146,14 +145,8 @@ export class EffectRunner {
         )
       case 'reconcile':
         return this.#reconcile(effect)
-      case 'reach-gateways': {
-        const { gateways } = effect
-        return this.#ask(
-          this.#options.reach(gateways),
-          (answering) => ({ type: 'gateways-reached', gateways, answering }),
-          () => ({ type: 'gateways-reached', gateways, answering: [] }),
-        )
-      }
+      case 'send-probes':
+        return this.#options.probes.send(effect)
       case 'reply':
         return this.#options.reply(effect.id, effect.result)
       case 'note':

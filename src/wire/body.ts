@@ -4,6 +4,7 @@
  */
 
 import { paperLimits } from '../core/cluster/paper.ts'
+import type { PathOffer } from '../core/cluster/record.ts'
 import {
   type Award,
   type Body,
@@ -128,10 +129,17 @@ const packedRecord = (record: NodeRecord) => ({
   ...(record.formerly ? { formerly: record.formerly.map((hop) => hop.text) } : {}),
   ...(record.copies ? { copies: record.copies.map((copy) => copy.text) } : {}),
   ...(record.tunnel ? { tunnel: packedOffer(record.tunnel) } : {}),
+  ...(record.paths ? { paths: packedPaths(record.paths) } : {}),
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
 
 const packedOffer = ({ port, isAlways, hasGateway }: TunnelOffer) => [port, isAlways, hasGateway]
+
+const packedPaths = ({ probePort, mtu, publicAddresses, alternates }: PathOffer) => [
+  probePort,
+  mtu,
+  ...[publicAddresses, alternates].map((all) => all.map((one) => one.text)),
+]
 
 const packedWitnessed = ({ prefix, holder }: Witnessed) => [prefix.text, holder]
 
@@ -190,6 +198,7 @@ function recordFrom(fields: Record<string, unknown>, author: NodeId, parsed: Par
     software: printable(fields.software, recordLimits.nameLength, 'software'),
     ...placesFrom(fields, parsed),
     ...(fields.tunnel !== undefined && { tunnel: offerFrom(fields.tunnel) }),
+    ...(fields.paths !== undefined && { paths: pathsFrom(fields.paths, parsed) }),
     ...certificateFrom(fields),
   }
 }
@@ -214,6 +223,17 @@ function offerFrom(value: unknown): TunnelOffer {
     port: bounded(port, 65_535, 'a port'),
     isAlways: flag(isAlways, 'isAlways'),
     hasGateway: flag(hasGateway, 'hasGateway'),
+  }
+}
+
+function pathsFrom(value: unknown, parsed: Parsed): PathOffer {
+  const [probePort, mtu, publicAddresses, alternates] = row(value, 16, 'paths')
+  const endpoint = (each: unknown) => parsed.address(each, 'an endpoint')
+  return {
+    probePort: bounded(probePort, 65_535, 'a port'),
+    mtu: natural(mtu, 'an MTU'),
+    publicAddresses: list(publicAddresses, recordLimits.nextHops, 'public addresses', endpoint),
+    alternates: list(alternates, recordLimits.alternates, 'alternates', endpoint),
   }
 }
 

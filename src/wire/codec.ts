@@ -4,9 +4,11 @@ import { paperLimits } from '../core/cluster/paper.ts'
 import { type Entry, isRecord, recordLimits } from '../core/cluster/record.ts'
 import { type Carried, type Stamp, type SyncMessage, syncLimits } from '../core/gossip/message.ts'
 import { unreachable } from '../core/invariant.ts'
+import type { PathMessage } from '../core/paths/probe.ts'
+import { pathSteps } from '../core/paths/probe.ts'
 import { decodeBody, decodeEnvelope, encodeEnvelope } from './body.ts'
 import { pack, unpack } from './packing.ts'
-import { bytes, fail, flag, list, natural, row, text } from './shape.ts'
+import { bytes, canonicalAddress, fail, flag, list, natural, row, text } from './shape.ts'
 import { type Author, hashOf, isSigned } from './signature.ts'
 import { type SignatureLimit, Verified } from './verified.ts'
 
@@ -118,6 +120,10 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
       return pack([message.type, message.papers])
     case 'clock':
       return pack([message.type, message.wallMs])
+    case 'path': {
+      const { type, step, family, candidate, test, mtu, seenAt } = message
+      return pack([type, step, family, candidate, test, mtu, seenAt?.text ?? null])
+    }
     default:
       return unreachable(message)
   }
@@ -184,9 +190,27 @@ function messageFrom(
       )
       return { type, papers }
     }
+    case 'path':
+      return pathMessageFrom(fields)
     default:
       return undefined
   }
+}
+
+function pathMessageFrom(fields: readonly unknown[]): PathMessage | undefined {
+  const [, name, family, candidate, test, mtu, seenAt] = fields
+  const step = pathSteps.find((known) => known === name)
+  return (
+    step && {
+      type: 'path',
+      step,
+      family: family === 4 || family === 6 ? family : fail('an unknown family'),
+      candidate: text(candidate, 128, 'a candidate'),
+      test: natural(test, 'a test'),
+      mtu: natural(mtu, 'an MTU'),
+      seenAt: seenAt === null ? undefined : canonicalAddress(seenAt, 'an address'),
+    }
+  )
 }
 
 const digest = (value: unknown): string => text(value, 64, 'a digest')

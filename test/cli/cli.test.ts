@@ -66,7 +66,13 @@ describe('status', () => {
       ...healthyView(),
       phase: 'joining',
       own: { ...own, claims: [] },
-      convergence: { claimed: false, digestsEqual: true, kernelEqual: true, converged: false },
+      convergence: {
+        claimed: false,
+        digestsEqual: true,
+        kernelEqual: true,
+        pathsTested: true,
+        converged: false,
+      },
     }
     const { out } = await cli('status')
     assert.match(

@@ -10,6 +10,7 @@ import type { Command } from '../../src/core/event.ts'
 import { type Address, parseAddress } from '../../src/core/ip/address.ts'
 import { holds, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { Note } from '../../src/core/note.ts'
+import type { PathView } from '../../src/core/paths/findings.ts'
 import type { Problem } from '../../src/core/problem.ts'
 import type { AgentView, RouteView } from '../../src/core/view.ts'
 import type { Clock } from '../../src/ports/clock.ts'
@@ -137,6 +138,20 @@ export function record(origin: NodeId, name: string, index: number): NodeRecord 
   }
 }
 
+export const pathTo = (endpoint: Address): PathView => ({
+  ...{
+    family: 4,
+    kind: 'direct',
+    endpoint,
+    wrapped: undefined,
+    state: 'works',
+    untested: undefined,
+  },
+  ...{ mtu: 1_500, rttMs: 0.4, answeredAtMs },
+})
+
+const answeredAtMs = Date.now() - 2_000
+
 export function installed(index: number, origin: NodeId, name: string): RouteView {
   const key = { prefix: prefixOf(`172.16.${4 * index}.0/22`), metric: 0 }
   const target = { type: 'via', nextHop: addressOf(`10.0.1.${70 + index}`), ifindex: 1 } as const
@@ -148,6 +163,7 @@ export function installed(index: number, origin: NodeId, name: string): RouteVie
     wanted: target,
     kernel: { ...key, target, owned: true },
     state: 'installed',
+    path: pathTo(target.nextHop),
     refusal: undefined,
     refusedFor: '',
     shadow: undefined,
@@ -228,13 +244,20 @@ export function healthyView(): AgentView {
       digestEqual: each.origin === nodeA ? undefined : true,
       liveness: each.origin === nodeC ? ('host-down' as const) : ('alive' as const),
       sinceMs: each.origin === nodeC ? Date.now() - 12_000 : 0,
+      paths: each.origin === nodeB ? each.nextHops.map(pathTo) : [],
       missedBy: each.origin === nodeC ? ['b', 'd'] : [],
     })),
     problems: [],
     root: '5f2b8c0a9d3e4f71',
     tombstones: 1,
     fences: 0,
-    convergence: { claimed: true, digestsEqual: true, kernelEqual: true, converged: true },
+    convergence: {
+      claimed: true,
+      digestsEqual: true,
+      kernelEqual: true,
+      pathsTested: true,
+      converged: true,
+    },
     kept: [
       {
         lease: {
@@ -358,6 +381,12 @@ export function troubledView(): AgentView {
         }),
       ),
     ],
-    convergence: { claimed: true, digestsEqual: false, kernelEqual: false, converged: false },
+    convergence: {
+      claimed: true,
+      digestsEqual: false,
+      kernelEqual: false,
+      pathsTested: true,
+      converged: false,
+    },
   }
 }

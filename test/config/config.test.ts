@@ -73,6 +73,8 @@ const samples: Readonly<Record<string, string>> = {
   refuseUnclaimed: 'true',
   tunnel: 'always',
   tunnelPort: '4791',
+  publicAddress: '203.0.113.7',
+  mtu: '1400',
   nextHop: '10.0.1.5',
   table: '1000',
   metric: '7',

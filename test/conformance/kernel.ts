@@ -159,7 +159,13 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
     })
 
     test('routes through a tunnel are dumped as such, and disappear with its interface', async () => {
-      const device = { name: 'starling-x', port: 4790, isOverIpv6: false }
+      const device = {
+        name: 'starling-x',
+        port: 4790,
+        mtu: 1_450,
+        gateways: [],
+        trialAddresses: [],
+      }
       const indexOf = async () =>
         (await host.kernel.dump()).links.find(({ name, up }) => up && name === device.name)?.ifindex
       assert.equal(await host.kernel.configureTunnel(device), '')

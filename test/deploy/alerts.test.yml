@@ -186,6 +186,24 @@ tests:
               { job: c, instance: d, code: leases-unreadable, level: error, severity: critical }
             exp_annotations: { summary: "d cannot do its work: leases-unreadable." }
 
+  - name: StarlingPacketsLost
+    interval: 15s
+    input_series:
+      - series: starling_problems{job="c", instance="a", code="path-silent", level="warn"}
+        values: 1x20
+      - series: starling_problems{job="c", instance="b", code="clock-skew", level="warn"}
+        values: 1x20
+    alert_rule_test:
+      - alertname: StarlingPacketsLost
+        eval_time: 1m
+        exp_alerts: []
+      - alertname: StarlingPacketsLost
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: c, instance: a, code: path-silent, level: warn, severity: critical }
+            exp_annotations:
+              { summary: "Containers of a do not reach those of another host: path-silent." }
+
   - name: StarlingAddressesNearlyExhausted
     interval: 15s
     input_series:

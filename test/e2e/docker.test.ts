@@ -25,6 +25,8 @@ import {
   until,
   withLab,
 } from './lab.ts'
+import { transfer } from './pair.ts'
+import { sourceCheck } from './underlays.ts'
 
 const image = 'sleeper'
 const sleeps = [image, 'sleep', '100000']
@@ -162,11 +164,11 @@ test('containers of two hosts get addresses and reach each other, even after res
     assert.equal((await there.ping(again)).received, 3)
   }))
 
-test('forwarding is allowed after a dockerd that switched it on drops packets', () =>
+test("dockerd's FORWARD DROP is reported, and --open-forward mends it, also through the tunnel", () =>
   withDockerds(
     'docker-open',
     2,
-    ['--open-forward'],
+    [],
     async (hosts, dockerds) => {
       const [h1, h2] = hosts
       const [d1, d2] = dockerds
@@ -176,6 +178,16 @@ test('forwarding is allowed after a dockerd that switched it on drops packets', 
       await makeNetwork(h2, d2)
       const here = await d1.run('here', ...onPods, ...sleeps)
       const there = await d2.run('there', ...onPods, ...sleeps)
+      assert.equal((await here.ping(there)).received, 0)
+      await shell({ namespace: h1.switch }, sourceCheck())
+      for (const [at, host] of hosts.entries()) {
+        await until('status names the flag', async () =>
+          (await host.cli('status')).stdout.includes('--open-forward'),
+        )
+        await restart(host, [...flagsFor(dockerds[at]), '--seed', h1.address, '--open-forward'])
+      }
+      await until('all is well', async () => (await isWell(h1)) && isWell(h2))
+      await transfer(here, there, there.address)
       await until('the rule is there', async () =>
         (await shell(h1, 'iptables -S DOCKER-USER')).includes('--comment starling'),
       )

@@ -282,9 +282,10 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
       reachability: ['ok', /1 of 1 gateways answer to 172.16.0.1/],
     })
 
-    // Many clouds forward only packets with the hosts' own addresses.
+    // Many clouds forward only packets with the hosts' own addresses. The tunnel would get around that.
     const fabric = 'table bridge fabric'
-    const drop = 'type filter hook forward priority 0; ip daddr 172.16.0.0/12 drop;'
+    const drop =
+      'type filter hook forward priority 0; ip daddr 172.16.0.0/12 drop; udp dport 4790 drop;'
     const onSwitch = (command: string) =>
       execFileSync('ip', ['netns', 'exec', h1.switch, 'nft', command])
     onSwitch(`${fabric} { chain forward { ${drop} }; }`)

@@ -105,7 +105,7 @@ export async function ownSubnets(host: LabHost): Promise<string[]> {
 }
 
 /** Runs one shell command in the host's network namespace. Rejects if it fails or takes longer than ten seconds. */
-export async function shell(host: LabHost, command: string): Promise<string> {
+export async function shell(host: Pick<LabHost, 'namespace'>, command: string): Promise<string> {
   const words = ['netns', 'exec', host.namespace, 'sh', '-c', command]
   const { stdout } = await promisify(execFile)('ip', words, { timeout: 10_000 })
   return stdout

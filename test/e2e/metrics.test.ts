@@ -113,6 +113,10 @@ if (await inNamespace(import.meta.url, '--pid')) {
         await truncate(join(h2.directory, 'state', 'leases'), 3_000)
         await start(h2)
         await firing('StarlingError', { instance: targetOf(h2), code: 'leases-unreadable' })
+        await shell(h1, 'iptables -A INPUT -p udp -j DROP')
+        await firing('StarlingPacketsLost', { instance: targetOf(h1), code: 'path-silent' })
+        const silent = `starling_path_up{instance="${targetOf(h1)}", subnet="${await subnetOf(h3)}"} == 0`
+        await until('the path is down', async () => (await prometheus.query(silent)).length === 1)
         await shell(h3, cutOff)
         await firing('StarlingNodesDown', { job, liveness: 'host-down' })
         await firing('StarlingDigestsDiffer', { job })

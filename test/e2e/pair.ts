@@ -6,6 +6,7 @@ import { promisify } from 'node:util'
 import type { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
+import { end } from '../../simulations/lab/programs.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { ownSubnets, ready, until } from './lab.ts'
 
@@ -41,7 +42,7 @@ export async function startPair(
 export const reaches = async (from: Side, to: Side, family: 4 | 6 = 4): Promise<boolean> =>
   (await from.container.ping(to.at(family, 9), 1)).received === 1
 
-async function sideOf(host: LabHost): Promise<Side> {
+export async function sideOf(host: LabHost): Promise<Side> {
   const [four = '', six = ''] = await ownSubnets(host)
   const at = (family: 4 | 6, last: number) =>
     (family === 4 ? four : six).replace(/0?\/\d+$/, `${last}`)
@@ -95,3 +96,22 @@ export const send = (place: Place, to: string, { from = '', fromPort = 0, port =
     `const socket = dgram.createSocket('udp${to.includes(':') ? 6 : 4}')
     socket.bind(${fromPort}, '${from}', () => socket.send('x', ${port}, '${to}', () => socket.close()))`,
   )
+
+/** Sends 10 MB over TCP to `address`, where `to` listens, and as many back. Rejects unless all arrive. */
+export async function transfer(from: Place, to: Place, address: string): Promise<void> {
+  const take = `let left = 1e7; const data = Buffer.alloc(left)
+    const take = (socket, done) => socket.on('data', ({ length }) => (left -= length) === 0 && done())`
+  const serve = `${take}
+    net.createServer((socket) => take(socket, () => socket.end(data))).listen(9001, () => process.send(''))
+    process.on('disconnect', process.exit)`
+  const server = spawn('ip', node(to, serve), { stdio: ['ignore', 'ignore', 'ignore', 'ipc'] })
+  try {
+    await once(server, 'message')
+    await run(
+      from,
+      `${take}; process.exitCode = 1; take(net.connect(9001, '${address}'), () => process.exit(0)).write(data)`,
+    )
+  } finally {
+    await end(server, 'SIGKILL')
+  }
+}

@@ -1,11 +1,9 @@
 /** Tests hosts behind routers: three LANs with one router between them. */
 
 import assert from 'node:assert/strict'
-import { execFile } from 'node:child_process'
 import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { promisify } from 'node:util'
 import type { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { executable } from '../../simulations/lab/host.ts'
@@ -13,6 +11,7 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { Disk } from './disk.ts'
 import { converged, isWell, ownSubnets, problems, ready, shell, until, withLab } from './lab.ts'
+import { transfer } from './pair.ts'
 
 /** Starts one host on each of these LANs. The first is the seed of all others. */
 async function startOn(
@@ -176,35 +175,6 @@ test('agents that restart lose no packet, and the firewall guard is restored whe
     }
   }))
 
-/** Runs a module in the container. */
-async function run({ namespace }: Container, script: string): Promise<string> {
-  const words = ['netns', 'exec', namespace, process.execPath, '--input-type=module', '-e', script]
-  const { stdout } = await promisify(execFile)('ip', words, { timeout: 30_000 })
-  return stdout.trim()
-}
-
-/** Sends this many bytes over TCP from one container to the other. */
-async function transfer(from: Container, to: Container, bytes: number): Promise<void> {
-  const taken = run(
-    to,
-    `import { createServer } from 'node:net'
-    let taken = 0
-    createServer((socket) => {
-      socket.on('data', (data) => { taken += data.length })
-      socket.on('end', () => { console.log(taken); process.exit() })
-    }).listen(9000)`,
-  )
-  await until(`${to.name} listens`, async () =>
-    (await ip(`netns exec ${to.namespace} ss -tlnH`)).includes(':9000'),
-  )
-  await run(
-    from,
-    `import { connect } from 'node:net'
-    connect(9000, '${to.address}').end(Buffer.alloc(${bytes}))`,
-  )
-  assert.equal(Number(await taken), bytes)
-}
-
 for (const outside of ['IPv4', 'IPv6']) {
   test(`ten megabytes pass links with different MTUs, wrapped in ${outside}`, () =>
     withLab(`sizes-${outside.toLowerCase()}`, async (lab) => {
@@ -219,7 +189,7 @@ for (const outside of ['IPv4', 'IPv6']) {
       const containers = await Promise.all(hosts.map(containerOn))
       for (const { container: from } of containers) {
         for (const { container: to } of containers) {
-          if (from !== to) await transfer(from, to, 10_000_000)
+          if (from !== to) await transfer(from, to, to.address)
         }
       }
     }))

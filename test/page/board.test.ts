@@ -189,6 +189,7 @@ describe('the status line', () => {
       claimed: false,
       digestsEqual: false,
       kernelEqual: false,
+      pathsTested: true,
     }
     const state = {
       ...healthy,

@@ -5,7 +5,7 @@ import type { Liveness } from '../../src/core/cluster/observations.ts'
 import type { Claim, NodeId, NodeRecord } from '../../src/core/cluster/record.ts'
 import { type Pool, subnetAt } from '../../src/core/ip/pool.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../src/core/view.ts'
-import { addressOf, healthyView, nodeA, nodeB, prefixOf } from '../cli/fake-agent.ts'
+import { addressOf, healthyView, nodeA, nodeB, pathTo, prefixOf } from '../cli/fake-agent.ts'
 
 export interface ClusterOptions {
   readonly nodes: number
@@ -92,6 +92,7 @@ function nodeView(
     digestEqual: index === 0 ? undefined : true,
     liveness: state,
     sinceMs: state === 'alive' ? 0 : Date.now() - 754_000,
+    paths: [],
     missedBy: state === 'alive' ? [] : ['node-7', 'node-9', 'node-12'],
   }
 }
@@ -117,6 +118,7 @@ function routeView(
     wanted: target,
     kernel: { prefix: claim.prefix, target, metric: 0, owned: true } as RouteView['kernel'],
     state: 'installed',
+    path: target.type === 'via' ? pathTo(nextHop) : undefined,
     refusal: undefined,
     refusedFor: '',
     shadow: undefined,

@@ -108,7 +108,7 @@ class Ports {
       store,
       leases,
       containers: { look: () => this.#asked('containers', []) },
-      reach: (gateways) => this.#asked('reach', gateways),
+      probes: { send: () => undefined },
       firewall,
       transport,
       telemetry: { note: ({ code }) => this.log.push(`note ${code}`) },

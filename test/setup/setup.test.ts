@@ -22,6 +22,8 @@ const needs: readonly (readonly [string, readonly string[]])[] = [
   ['containerd', ['containerd', 'ctr']],
   ['nftables', ['nft']],
   ['iptables', ['iptables-nft', 'iptables-legacy']],
+  ['wireguard-go', ['wireguard-go']],
+  ['wireguard-tools', ['wg']],
   ['gcc', ['cc']],
   ['libc6-dev', ['/usr/include/stdio.h']],
   ['gcc-aarch64-linux-gnu', ['aarch64-linux-gnu-gcc']],

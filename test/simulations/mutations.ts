@@ -169,8 +169,8 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     scenario: 'crash-restart',
     changes: one(
       'src/core/host/router.ts',
-      "isHeld ? 'held' : 'allowed'",
-      "isHeld ? 'allowed' : 'allowed'",
+      "this.mode === 'held' ? 'held' : 'allowed'",
+      "'allowed'",
     ),
   },
   'a failed check counts as absence': {
@@ -181,7 +181,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
   'routes are removed before the uplink is known': {
     checker: 'traffic',
     scenario: 'ports-fail',
-    changes: one('src/core/host/router.ts', "'active' && this.#uplink === undefined", "'held'"),
+    changes: one('src/core/paths/paths.ts', '!(here || isPlain)', 'false'),
   },
   'everybody is wanted': {
     checker: 'few-connections',

@@ -119,8 +119,9 @@ function succession(before: NodeLine, after: NodeLine, played: readonly Played[]
   return violations
 }
 
-/** A gateway behind a router has its own route before its subnet has one. */
-const gatewayOf = (subnet: string): string => subnet.replace(/\.0\/22$/, '.1/32')
+/** The trial address and the gateway of a subnet have routes of their own while a path is tested. */
+const testRoutesOf = (subnet: string): string[] =>
+  ['.0/32', '.1/32'].map((end) => subnet.replace(/\.0\/22$/, end))
 
 /** Containers keep their addresses when their host gets another subnet. */
 function isKept(destination: string, left: readonly string[]): boolean {
@@ -138,7 +139,7 @@ function routing(
   if (!isOwned) return [found('alien', atMs, host, `somebody else's route to ${destination} went`)]
   if (change === 'removed' || destination.startsWith(stormPrefix)) return []
   // The claim may be reported later than the route.
-  const isClaimed = (claim: string) => claim === destination || gatewayOf(claim) === destination
+  const isClaimed = (claim: string) => [claim, ...testRoutesOf(claim)].includes(destination)
   if (!nodes.some(({ claims }) => claims.some(isClaimed)) && !isKept(destination, left)) {
     return [found('stranger', atMs, host, `a route to ${destination}, which nobody ever claimed`)]
   }

@@ -92,6 +92,7 @@ const selfOf = ({ own }: AgentView): NodeView => ({
   liveness: 'alive',
   sinceMs: 0,
   missedBy: [],
+  paths: [],
 })
 
 function differences({ record, self, digestEqual }: NodeView, { own }: AgentView): string[] {

@@ -77,6 +77,7 @@ async function inspectWay(
     subnet: view.ipam.subnets.find(({ prefix }) => holds(prefix, to))?.prefix.text ?? '',
     isRouted: owner !== undefined && !owner.nextHops.some(({ text }) => text === to.text),
     lease: leaseText(view, to),
+    isPathSilent: routeTo(view.routes, to)?.path?.state === 'silent',
     tables: {
       ...inspection.tables?.(),
       isReply,

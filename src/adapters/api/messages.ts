@@ -6,6 +6,7 @@ import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { contains } from '../../core/ip/prefix.ts'
 import type { Note } from '../../core/note.ts'
+import type { PathView } from '../../core/paths/findings.ts'
 import { causesOf } from '../../core/problem-causes.ts'
 import type { AgentView, ClaimView, NodeView, RouteState, RouteView } from '../../core/view.ts'
 import type { Description, Level } from '../../messages/message.ts'
@@ -42,6 +43,7 @@ export function statusMessage(
     nodes: nodes.filter((node) => !node.self).length + 1,
     peersConnected: nodes.filter((node) => node.connected && !node.self).length,
     routes: routeCounts(routes),
+    paths: pathCounts(nodes),
     digest: view.root,
     tombstones: view.tombstones,
     incarnation: view.incarnation,
@@ -139,7 +141,30 @@ export function routeMessage(
     wanted: route.wanted ? targetMessage(route.wanted, links) : null,
     kernel: route.kernel ? kernelMessage(route.kernel, links) : null,
     wrapped: route.wrapped ?? '',
+    path: route.path ? pathMessage(route.path) : null,
   }
+}
+
+const pathMessage = ({
+  endpoint,
+  wrapped,
+  untested,
+  rttMs = 0,
+  answeredAtMs,
+  ...path
+}: PathView): api.PathMessage => ({
+  ...path,
+  endpoint: endpoint.text,
+  wrapped: wrapped ?? '',
+  untested: untested ?? '',
+  rttUs: Math.ceil(rttMs * 1_000),
+  answeredAt: answeredAtMs === 0 ? '' : timeText(answeredAtMs),
+})
+
+function pathCounts(nodes: readonly NodeView[]): api.PathCountsMessage {
+  const counts = { works: 0, silent: 0, untested: 0 }
+  for (const { paths } of nodes) for (const { state } of paths) counts[state] += 1
+  return counts
 }
 
 export const peerMessage = ({ record, self, liveness, ...view }: NodeView): api.PeerMessage => ({
@@ -157,6 +182,7 @@ export const peerMessage = ({ record, self, liveness, ...view }: NodeView): api.
   liveness,
   since: liveness === 'alive' ? '' : timeText(view.sinceMs),
   missedBy: [...view.missedBy],
+  paths: view.paths.map(pathMessage),
 })
 
 export function eventMessage(note: Note, timeMs: number, dropped: number): api.EventMessage {

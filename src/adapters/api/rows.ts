@@ -1,5 +1,7 @@
 /** Keeps rows of a list as the same objects until their content changes. */
 
+import { isEqual } from '../../core/equal.ts'
+
 interface Made<T, R> {
   readonly of: T
   readonly row: R
@@ -22,7 +24,7 @@ export class Rows<T extends object, R extends object> {
       if (rows.size >= rowsMax) break
       const name = key(each)
       const old = before?.get(name)
-      const entry = old && sameFacts(old.of, each) ? old : { of: each, row: row(each) }
+      const entry = old && isEqual(old.of, each) ? old : { of: each, row: row(each) }
       made.set(name, entry)
       rows.set(name, entry.row)
     }

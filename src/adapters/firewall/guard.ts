@@ -6,7 +6,7 @@
 import type { TunnelGuard } from '../../core/host/resources.ts'
 import { type Address, bitsOf } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import { prefixSets, sparingProbes } from './masquerade.ts'
+import { prefixSets } from './masquerade.ts'
 import type { TableChain, TableContents } from './table.ts'
 
 export function guardContents(guard: TunnelGuard): TableContents {
@@ -36,6 +36,7 @@ export function guardContents(guard: TunnelGuard): TableContents {
     ],
     chains: [
       ...filterChains(guard),
+      probeChain(guard),
       natChain(guard),
       // nft 1.0.2 cannot combine an address and raw bits in one key, so each sender has a chain.
       ...[...bySender].map(([name, own]) => ({
@@ -77,6 +78,15 @@ function filterChains({ port, isTracked }: TunnelGuard): TableChain[] {
   ]
 }
 
+/** The first translation of a flow wins. Another program's would make the echo of a trial take the wrong route. */
+const probeChain = ({ probePort }: TunnelGuard): TableChain => ({
+  name: 'probes',
+  base: 'type nat hook postrouting priority 90',
+  rules: families.map(
+    (v) => `meta nfproto ipv${v} iif 0 udp sport ${probePort} snat ${ip[v]} to ${ip[v]} saddr`,
+  ),
+})
+
 function natChain({ device, bridge, gateways, probePort }: TunnelGuard): TableChain {
   const toHosts = families.map(
     (v) =>
@@ -95,7 +105,7 @@ function natChain({ device, bridge, gateways, probePort }: TunnelGuard): TableCh
     name: 'postrouting',
     // Other programs' rules come first: kube-proxy's must run to clear its mark.
     base: 'type nat hook postrouting priority 110',
-    rules: [sparingProbes(probePort), ...toHosts, ...foreign],
+    rules: [...toHosts, ...foreign],
   }
 }
 

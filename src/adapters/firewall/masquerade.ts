@@ -17,7 +17,7 @@ export const masqueradeContents = (masquerade: Masquerade): TableContents => ({
 })
 
 /** Only the host's own packets have no input interface. The rule uses no set, because sets lag behind the cluster. */
-export const sparingProbes = (port: number): string => `iif 0 udp sport ${port} return`
+const sparingProbes = (port: number): string => `iif 0 udp sport ${port} return`
 
 /** Destinations that are never outside: they are not forwarded, or have a different meaning on each link. */
 const nowhere = {

@@ -34,7 +34,7 @@ export function blockageOf(
     { iif: bridge, oif: link },
     { iif: link, oif: bridge },
   ]
-  for (const chain of chains.filter(isForwarding)) {
+  for (const chain of chains.filter(isForwarding).map(withoutServices)) {
     const verdicts = directions.map((links) => {
       const tcp = judge([chain], { ...flow, ...links })
       const udp = judge([chain], { ...flow, ...links, protocol: 'udp' })
@@ -46,6 +46,14 @@ export function blockageOf(
     }
   }
   return undefined
+}
+
+/** kube-proxy accepts the packets to Services that it has marked. That lets no Pod call another. */
+function withoutServices(base: BaseChain): BaseChain {
+  const chain = base.others.get('KUBE-FORWARD')
+  if (!chain) return base
+  const rules = chain.rules.filter(({ text }) => !text.includes('--mark'))
+  return { ...base, others: new Map(base.others).set('KUBE-FORWARD', { ...chain, rules }) }
 }
 
 /** True if a chain may drop an untracked outer packet that it would pass as a new one. */

@@ -2,7 +2,6 @@
 
 import { lookup } from 'node:dns/promises'
 import { connect } from 'node:net'
-import type { Address } from '../../core/ip/address.ts'
 import { codeOf } from '../../ports/thrown.ts'
 
 export interface Target {
@@ -85,17 +84,3 @@ export async function inTurns<Item, Result>(
   await Promise.all(Array.from({ length: Math.min(width, items.length) }, work))
   return results
 }
-
-/** Returns the hosts that answer, even if only to refuse the connection. */
-export async function answering(
-  hosts: readonly Address[],
-  port: number,
-): Promise<readonly Address[]> {
-  const answers = await Promise.all(hosts.map(({ text }) => probe({ host: text, port }, answersMs)))
-  return hosts.filter((_, index) => {
-    const outcome = answers[index]?.outcome
-    return outcome === 'answered' || outcome === 'refused'
-  })
-}
-
-const answersMs = 1_500

@@ -1,6 +1,6 @@
 /** Limits the addresses that this node dials because of a record, so that nobody can aim a cluster at a stranger. */
 
-import { type Address, parseAddress } from '../../core/ip/address.ts'
+import { type Address, isUnroutable, parseAddress } from '../../core/ip/address.ts'
 import { holds, type Prefix, parsePrefix, prefix } from '../../core/ip/prefix.ts'
 
 /** Private, shared (RFC 6598) and link-local networks. */
@@ -21,10 +21,13 @@ const networksMax = 256
 
 export class DialNetworks {
   readonly #configured: readonly Prefix[] | undefined
+  /** The public addresses of a cloud's hosts have no network in common. */
+  readonly #isPublic: boolean
   readonly #ofSeeds = new Map<string, Prefix>()
 
   /** Undefined for private and link-local networks and those of the seeds. */
-  constructor(configured: readonly Prefix[] | undefined) {
+  constructor(configured: readonly Prefix[] | undefined, publicAddresses: readonly string[] = []) {
+    this.#isPublic = publicAddresses.length > 0
     this.#configured = configured
   }
 
@@ -40,6 +43,7 @@ export class DialNetworks {
     const address = parseAddress(ip)
     if (!address) return false
     if (this.#configured) return isIn(this.#configured, address)
+    if (this.#isPublic && !isUnroutable(address)) return true
     return isIn(usual, address) || isIn([...this.#ofSeeds.values()], address)
   }
 }

@@ -88,7 +88,9 @@ export class Dialler {
       const answers = await Promise.all(
         addresses.map((address) => this.#probeOne(peer, address, silentMs)),
       )
-      const best = answerOrder.find((type) => answers.some((answer) => answer.type === type))
+      // Hosts share further addresses, such as floating or private ones, so another node there proves nothing.
+      const telling = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
+      const best = answerOrder.find((type) => telling.some((answer) => answer.type === type))
       return { type: best ?? 'unknown' }
     } finally {
       this.#probed.delete(peer)

@@ -149,7 +149,7 @@ export async function openSession(
   await startNode(node, nodeOptions)
   gossip.start()
   links.start()
-  const networks = new DialNetworks(setting.dialNetworks)
+  const networks = new DialNetworks(setting.dialNetworks, setting.publicAddresses)
   const parts = { dialler, links, networks, deliver }
   const seekerOf = seekerMaker(setting, parts)
   seekers = seedSeekers(setting, parts, seekerOf)
@@ -235,7 +235,7 @@ type SeekerOf = (
 
 /** `special`: the differences between seeds and neighbours on the LAN. */
 function seekerMaker(setting: Libp2pOptions, { dialler, links, deliver }: SeekerParts): SeekerOf {
-  const { clock, listen, port, hasMember } = setting
+  const { clock, listen, port, hasMember, publicAddresses = [] } = setting
   const resolver = new SeedResolver(setting.lookUp)
   return (seed, special) =>
     new SeedSeeker(seed, {
@@ -244,7 +244,7 @@ function seekerMaker(setting: Libp2pOptions, { dialler, links, deliver }: Seeker
       dialler,
       // The watchers of a member dial it. The seed of a large cluster must not be connected to every node.
       needs: (peer) => !links.has(peer) && !(hasMember(peer) && links.any),
-      isOwn: (ip, at) => at === port && isListening(ip, listen),
+      isOwn: (ip, at) => at === port && (publicAddresses.includes(ip) || isListening(ip, listen)),
       report: (trouble) => deliver({ type: 'trouble-reported', trouble }),
       ...special,
     })
@@ -370,6 +370,8 @@ export interface Libp2pOptions extends NodeSetting {
    * seeds.
    */
   readonly dialNetworks: readonly Prefix[] | undefined
+  /** This host's addresses outside its 1:1 NAT. */
+  readonly publicAddresses?: readonly string[]
   /** For seeds without a port. */
   readonly defaultPort: number
   /** True if this node has a record of the other one. Unknown nodes are the first to lose at every limit. */

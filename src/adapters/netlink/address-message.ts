@@ -9,9 +9,12 @@ import {
   headerBytes,
   messageFlag,
   messageType,
+  routeScope,
 } from './rtnetlink.ts'
 
 const addressHeaderBytes = 8
+/** A struct ifa_cacheinfo: never preferred, and valid forever. */
+const deprecated = new Uint8Array(16).fill(0xff, 4, 8)
 
 export interface AddressFacts {
   readonly message: Message
@@ -70,6 +73,8 @@ export interface AddressWrite {
   /** Marks the address as this agent's. Old kernels ignore it. */
   readonly protocol: number
   readonly seq: number
+  /** Both add no route. The kernel never chooses a `hidden` address as a source. */
+  readonly role?: 'source' | 'hidden'
 }
 
 export function writeAddress(
@@ -85,14 +90,17 @@ export function writeAddress(
   )
   writer.u8(familyNumber[address.family])
   writer.u8(address.length)
-  writer.u16(0)
+  writer.u8(0)
+  writer.u8(address.role === 'hidden' ? routeScope.link : routeScope.universe)
   writer.u32(address.ifindex)
   writer.attributeAddress(addressAttribute.local, address.family, address.value)
   writer.attributeAddress(addressAttribute.address, address.family, address.value)
   if (adding) writer.attributeBytes(addressAttribute.protocol, Uint8Array.of(address.protocol))
   // A bridge without ports has no carrier. Duplicate address detection would wait for one before the address works.
   if (adding && address.family === 6) {
-    writer.attributeU32(addressAttribute.flags, addressFlag.noDuplicateDetection)
+    const routeless = address.role ? addressFlag.noPrefixRoute : 0
+    writer.attributeU32(addressAttribute.flags, addressFlag.noDuplicateDetection | routeless)
+    if (address.role === 'hidden') writer.attributeBytes(addressAttribute.lifetimes, deprecated)
   }
   writer.end()
 }

@@ -46,16 +46,17 @@ export class Interner {
 
   #target(facts: RouteFacts, owned: boolean): RouteTarget {
     if (facts.type === routeType.unreachable) return { type: 'unreachable' }
-    const { gatewayAt, oif, plain, type } = facts
+    const { gatewayAt, oif, plain, type, mtu } = facts
+    const limit = owned && mtu !== 0 && { mtu }
     if (plain && type === routeType.unicast && gatewayAt !== 0 && oif !== 0) {
       const nextHop = this.address(facts.message.data, facts.family, gatewayAt)
-      return { type: 'via', nextHop, ifindex: oif }
+      return { type: 'via', nextHop, ifindex: oif, ...limit }
     }
     if (owned && plain && type === routeType.unicast && gatewayAt === 0 && oif !== 0) {
       return { type: 'on-link', ifindex: oif }
     }
     const tunnel = owned && type === routeType.unicast && this.#tunnel(facts)
-    if (tunnel) return tunnel
+    if (tunnel) return { ...tunnel, ...limit }
     const other = { ifindex: oif === 0 ? undefined : oif, text: this.#kindText(facts) }
     if (!owned || !facts.multipath) return { type: 'other', ...other }
     const nextHops = gatewaysAt(facts).map((at) =>
@@ -108,11 +109,12 @@ const typeNames: ReadonlyMap<number, string> = new Map([
   [routeType.throw, 'throw'],
 ])
 
-export const linkOf = ({ ifindex, name, up, carrier }: LinkFacts): Link => ({
+export const linkOf = ({ ifindex, name, up, carrier, mtu }: LinkFacts): Link => ({
   ifindex,
   name,
   up,
   carrier,
+  mtu,
 })
 
 function cached<T>(map: Map<string, T>, key: string, make: () => T): T {

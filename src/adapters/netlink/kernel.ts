@@ -1,7 +1,6 @@
 /** Implements the Kernel port with rtnetlink. */
 
 import { keyText } from '../../core/host/kernel-routes.ts'
-import { tunnelDevice } from '../../core/host/resources.ts'
 import type {
   HostAddress,
   KernelChange,
@@ -141,8 +140,7 @@ export class NetlinkKernel implements Kernel {
 
   configureTunnel: Kernel['configureTunnel'] = (tunnel) =>
     configureTunnel(
-      { socket: this.#socket, reader: this.#reader, uplink: this.#located },
-      tunnelDevice(this.#scope.protocol),
+      { socket: this.#socket, reader: this.#reader, protocol: this.#scope.protocol },
       tunnel,
     )
 

@@ -15,7 +15,6 @@ export interface LinkFacts extends Link {
   /** The hardware address. May be empty. */
   readonly mac: Uint8Array
   readonly alternativeNames: readonly string[]
-  readonly mtu: number
   /** The UDP port of a VXLAN interface, otherwise 0. */
   readonly udpPort: number
 }

@@ -15,6 +15,7 @@ import type {
   RouteTarget,
 } from '../../core/host/route.ts'
 import { routeText } from '../../core/host/route-text.ts'
+import { bitsOf } from '../../core/ip/address.ts'
 import { sysctlName } from '../../core/sysctl.ts'
 import type { Kernel } from '../../ports/kernel.ts'
 import { unlessAbsent } from '../../ports/thrown.ts'
@@ -79,7 +80,11 @@ export class RehearsedKernel implements Kernel {
     const stays = (route: KernelRoute) => !(route.owned && this.#removed.has(keyText(route)))
     return {
       routes: [...routes.filter(stays), ...this.#routes.values()],
-      links: [...links, this.#bridge, this.#tunnel].filter((link) => link !== undefined),
+      links: [
+        ...links.filter(({ name }) => name !== this.#tunnel?.name),
+        this.#bridge,
+        this.#tunnel,
+      ].filter((link) => link !== undefined),
       addresses: [...addresses.filter((one) => !isIn(this.#gone, one)), ...this.#addresses],
     }
   }
@@ -147,7 +152,7 @@ export class RehearsedKernel implements Kernel {
     }
     if (!found && !this.#bridge) {
       this.#record(`ip link add ${name} type bridge`)
-      this.#bridge = { ifindex: bridgeIndex, name, up: true, carrier: false }
+      this.#bridge = { ifindex: bridgeIndex, name, up: true, carrier: false, mtu: 1_500 }
     }
     if (!found || !isLanBridge(found, links)) await distrustPorts(name, this.#settings)
     if (!found?.up) this.#record(`ip link set ${name} up`)
@@ -175,13 +180,27 @@ export class RehearsedKernel implements Kernel {
 
   async configureTunnel(wanted: TunnelState | undefined): Promise<string> {
     const name = tunnelDevice(this.#options.scope.protocol)
-    const isThere = (await this.dump()).links.some((link) => link.name === name)
-    if (wanted && !isThere) {
-      this.#tunnel = { ifindex: tunnelIndex, name, up: true, carrier: true }
-      this.#record(`ip link add ${name} type vxlan dstport ${wanted.port} external gpe`)
-      this.#record(`ip link set ${name} up`)
+    const { links, addresses } = await this.dump()
+    const found = links.find((link) => link.name === name)
+    if (!wanted && found) this.#record(`ip link del ${name}`)
+    if (!wanted) return ''
+    const { port, mtu, gateways, trialAddresses } = wanted
+    const ifindex = found?.ifindex ?? tunnelIndex
+    this.#tunnel = { ifindex, name, up: true, carrier: true, mtu }
+    if (!found) this.#record(`ip link add ${name} type vxlan dstport ${port} external gpe`)
+    if (found?.mtu !== mtu) this.#record(`ip link set ${name} mtu ${mtu}`)
+    if (!found?.up) this.#record(`ip link set ${name} up`)
+    const held = addresses.filter((one) => one.ifindex === ifindex)
+    for (const address of [...gateways, ...trialAddresses]) {
+      const one = { address, length: bitsOf(address.family) }
+      if (isIn(held, one)) continue
+      const [always, hidden] =
+        address.family === 4 ? ['', ' scope link'] : [' nodad noprefixroute', ' preferred_lft 0']
+      this.#record(
+        `ip addr add ${address.text} dev ${name}${always}${gateways.includes(address) ? '' : hidden}`,
+      )
+      this.#addresses.push({ ...one, ifindex, owned: true })
     }
-    if (!wanted && isThere) this.#record(`ip link del ${name}`)
     return ''
   }
 

@@ -23,6 +23,8 @@ export interface RouteFacts {
   readonly gatewayAt: number
   readonly preferredSourceAt: number
   readonly oif: number
+  /** 0 if the route has none. */
+  readonly mtu: number
   /** The route has one next hop of its own family and no special properties. */
   readonly plain: boolean
   /** RTNH_F_* flags of the link. */
@@ -79,6 +81,7 @@ function readFacts(message: Message, family: 4 | 6): RouteFacts {
     gatewayAt: 0,
     preferredSourceAt: 0,
     oif: 0,
+    mtu: 0,
     plain: true,
     flags: view.getUint32(at + 8, true),
     nextHopId: 0,
@@ -105,6 +108,11 @@ function readFacts(message: Message, family: 4 | 6): RouteFacts {
         break
       case rt.routeAttribute.table:
         facts.table = view.getUint32(value, true)
+        break
+      case rt.routeAttribute.metrics:
+        walkAttributes(view, { from: value, end }, (metric, from) => {
+          if (metric === rt.routeMetric.mtu) facts.mtu = view.getUint32(from, true)
+        })
         break
       case rt.routeAttribute.multipath:
         facts.multipath = { from: value, end }
@@ -237,7 +245,30 @@ export function writeChange(
     writer.attributeU32(rt.routeAttribute.oif, change.target.ifindex)
   }
   if (adding && change.target.type === 'tunnel') writeTunnel(writer, change.target)
+  if (adding && 'mtu' in change.target) writeMtu(writer, change.target.mtu)
   writer.end()
+}
+
+export function writeBroadcastRemoval(
+  writer: MessageWriter,
+  { value }: Address,
+  seq: number,
+): void {
+  const [localTable, kernelProtocol] = [255, 2]
+  writer.begin(rt.messageType.delRoute, 0, seq)
+  for (const byte of [rt.familyNumber[4], 32, 0, 0, localTable, kernelProtocol]) writer.u8(byte)
+  writer.u8(rt.routeScope.nowhere)
+  writer.u8(rt.routeType.broadcast)
+  writer.u32(0)
+  writer.attributeAddress(rt.routeAttribute.destination, 4, value)
+  writer.end()
+}
+
+function writeMtu(writer: MessageWriter, mtu: number): void {
+  writer.attributeNested(rt.routeAttribute.metrics, () => {
+    writer.attributeU32(rt.routeMetric.lock, 1 << rt.routeMetric.mtu)
+    writer.attributeU32(rt.routeMetric.mtu, mtu)
+  })
 }
 
 function writeTunnel(

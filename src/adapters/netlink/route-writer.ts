@@ -11,7 +11,7 @@ import { failureOf, NetlinkError, type RequestSocket } from './socket.ts'
  */
 const bufferBytesPerChange = 1_664
 const chunkSizeMax = 256
-const messageBytesMax = 184
+const messageBytesMax = 204
 
 /** The results of one `apply`. Change `i` had the sequence number `firstSeq + i`. */
 export interface WriteOutcome {

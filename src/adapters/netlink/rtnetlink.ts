@@ -65,6 +65,7 @@ export const routeType = {
   unspecified: 0,
   unicast: 1,
   local: 2,
+  broadcast: 3,
   multicast: 5,
   blackhole: 6,
   unreachable: 7,
@@ -87,6 +88,7 @@ export const routeAttribute = {
   gateway: 5,
   priority: 6,
   preferredSource: 7,
+  metrics: 8,
   multipath: 9,
   cacheInfo: 12,
   table: 15,
@@ -95,6 +97,9 @@ export const routeAttribute = {
   encapsulation: 22,
   nextHopId: 30,
 } as const
+
+/** `lock` has one bit for each of the others. */
+export const routeMetric = { lock: 1, mtu: 2 } as const
 
 /** The same for IPv4 and IPv6 tunnels, except for the length of addresses. */
 export const encapsulationAttribute = { id: 1, far: 2, near: 3, ttl: 4, flags: 6 } as const
@@ -126,7 +131,13 @@ export const linkFlagLowerUp = 0x1_0000
 export const linkFilterSkipStatistics = 0x8
 
 /** `protocol` identifies the program that added the address. Since Linux 5.18. */
-export const addressAttribute = { address: 1, local: 2, flags: 8, protocol: 11 } as const
+export const addressAttribute = {
+  address: 1,
+  local: 2,
+  lifetimes: 6,
+  flags: 8,
+  protocol: 11,
+} as const
 /** Attributes that follow struct fib_rule_hdr. */
 export const ruleAttribute = { table: 15 } as const
 export const ruleActionToTable = 1
@@ -152,6 +163,7 @@ export const addressFlag = {
   deprecated: 0x20,
   tentative: 0x40,
   permanent: 0x80,
+  noPrefixRoute: 0x200,
 } as const
 
 /** Index of the loopback interface in every network namespace. */

@@ -3,26 +3,28 @@
  */
 
 import type { TunnelState } from '../../core/host/resources.ts'
+import { tunnelDevice } from '../../core/host/resources.ts'
+import type { Address } from '../../core/ip/address.ts'
+import { bitsOf } from '../../core/ip/address.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import {
-  type LinkFacts,
-  writeLinkChange,
-  writeLinkRemoval,
-  writeTunnelDevice,
-} from './link-message.ts'
+import { writeAddress } from './address-message.ts'
+import { writeLinkChange, writeLinkRemoval, writeTunnelDevice } from './link-message.ts'
 import type { Reader } from './reader.ts'
+import { writeBroadcastRemoval } from './route-message.ts'
 import type { RequestSocket } from './socket.ts'
 
-/** Bytes around a packet: IP, UDP and VXLAN-GPE headers, and 14 that the kernel reserves for an Ethernet header. */
-const overhead = { ipv4: 50, ipv6: 70 } as const
-const usualMtu = 1_500
+interface Netlink {
+  readonly socket: RequestSocket
+  readonly reader: Reader
+  readonly protocol: number
+}
 
-/** `uplink`: index of the interface that wrapped packets leave through. */
 export async function configureTunnel(
-  { socket, reader, uplink }: { socket: RequestSocket; reader: Reader; uplink: number },
-  name: string,
+  netlink: Netlink,
   wanted: TunnelState | undefined,
 ): Promise<string> {
+  const { socket, reader, protocol } = netlink
+  const name = tunnelDevice(protocol)
   try {
     let links = await reader.links()
     const found = links.find((link) => link.name === name)
@@ -34,7 +36,7 @@ export async function configureTunnel(
       )
     }
     if (!wanted) return ''
-    const { port, isOverIpv6 } = wanted
+    const { port, mtu } = wanted
     if (found?.udpPort !== port) {
       await socket.perform(`cannot create ${name}`, (writer, seq) =>
         writeTunnelDevice(writer, { name, port, seq }),
@@ -43,16 +45,54 @@ export async function configureTunnel(
     }
     const device = links.find((link) => link.name === name)
     if (!device) return `${name} vanished`
-    const mtu = mtuOf(links, uplink) - (isOverIpv6 ? overhead.ipv6 : overhead.ipv4)
-    if (device.up && device.mtu === mtu) return ''
-    await socket.perform(`cannot set ${name} up, for UDP port ${port}`, (writer, seq) =>
-      writeLinkChange(writer, { up: true, mtu }, { ifindex: device.ifindex, seq }),
-    )
+    if (!device.up || device.mtu !== mtu) {
+      await socket.perform(`cannot set ${name} up, for UDP port ${port}`, (writer, seq) =>
+        writeLinkChange(writer, { up: true, mtu }, { ifindex: device.ifindex, seq }),
+      )
+    }
+    await readdress(netlink, device.ifindex, wanted)
     return ''
   } catch (thrown) {
     return reasonOf(thrown)
   }
 }
 
-const mtuOf = (links: readonly LinkFacts[], ifindex: number): number =>
-  links.find((link) => link.ifindex === ifindex)?.mtu || usualMtu
+/** New addresses come first, because a link that loses its last IPv4 address also loses all its routes. */
+async function readdress(
+  { socket, reader, protocol }: Netlink,
+  ifindex: number,
+  { gateways, trialAddresses }: TunnelState,
+): Promise<void> {
+  const held = (await reader.addresses()).flatMap(({ address, ...one }) =>
+    one.ifindex === ifindex && one.length === bitsOf(address.family) ? address : [],
+  )
+  const write = (action: 'add' | 'remove', address: Address): Promise<void> => {
+    const { family, value, text } = address
+    const role = gateways.includes(address) ? 'source' : 'hidden'
+    return socket.perform(`cannot ${action} address ${text}`, (writer, seq) =>
+      writeAddress(writer, action, {
+        family,
+        value,
+        length: bitsOf(family),
+        ifindex,
+        protocol,
+        seq,
+        role,
+      }),
+    )
+  }
+  const wanted = [...gateways, ...trialAddresses]
+  const lacks = (all: readonly Address[], { text }: Address) =>
+    !all.some((one) => one.text === text)
+  for (const address of wanted) if (lacks(held, address)) await write('add', address)
+  // Before 5.14, Linux makes the first address of the bridge's subnet a broadcast address, which nothing can send from.
+  // Later versions answer that there is no such route.
+  for (const address of trialAddresses.filter(({ family }) => family === 4)) {
+    await socket.ask(
+      1,
+      (writer, seq) => writeBroadcastRemoval(writer, address, seq),
+      () => undefined,
+    )
+  }
+  for (const address of held) if (lacks(wanted, address)) await write('remove', address)
+}

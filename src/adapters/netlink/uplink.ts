@@ -1,5 +1,6 @@
 /** Finds the interface and addresses at which peers reach this host, from the configuration and the kernel's routes. */
 
+import { recordLimits } from '../../core/cluster/record.ts'
 import type { Uplink, UplinkLack } from '../../core/event.ts'
 import {
   type Address,
@@ -89,14 +90,35 @@ export async function locateUplink(
       addressAt(host, ifindex, family)
     if (nextHop) nextHops.push(nextHop)
   }
+  const { name = '', mtu = 0, kind = '' } = links.find((link) => link.ifindex === ifindex) ?? {}
+  // Traffic must not leave a network that the operator chose, least of all an encrypted one.
+  const isChosen = options.interface !== undefined || options.nextHops.length > 0 || isVpn(kind)
   const uplink = {
     ifindex,
-    name: links.find((link) => link.ifindex === ifindex)?.name ?? '',
+    name,
     nextHops,
+    mtu,
+    alternates: isChosen ? [] : alternatesOf(host, nextHops),
   }
   if (nextHops.length > 0) return uplink
   return { ...uplink, lack: found && !('ifindex' in found) ? found : { type: 'none' } }
 }
+
+/** Leaves out container networks, and single addresses, which usually float between hosts or belong to services. */
+function alternatesOf({ links, addresses }: Surroundings, nextHops: readonly Address[]): Address[] {
+  const usable = addresses.filter(({ ifindex, address: own, length, scope, lasting }) => {
+    const link = links.find((one) => one.ifindex === ifindex)
+    if (!link?.up || scope !== 'global' || !lasting || isLinkLocal(own)) return false
+    const isLan = link.kind === 'veth' || isLanLink(link) || isLanBridge(link, links)
+    return (
+      (isVpn(link.kind) || (isLan && length < bitsOf(own.family))) &&
+      !nextHops.some((hop) => isSame(hop, own))
+    )
+  })
+  return usable.slice(0, recordLimits.alternates).map((held) => held.address)
+}
+
+const isVpn = (kind: string): boolean => kind === 'wireguard' || kind === 'tun'
 
 /** Tries the most reliable sources first. */
 async function find(

@@ -45,12 +45,13 @@ export const clusterMetrics: readonly Metric[] = [
     read: ({ convergence }) => flag(convergence.converged),
   }),
   gauge('starling_converged_parts', {
-    labels: { part: ['claimed', 'digests', 'kernel'] },
-    help: 'Whether this node has its subnets, connected peers have its digest, and its kernel has the wanted routes.',
-    read: ({ convergence: { claimed, digestsEqual, kernelEqual } }) => [
+    labels: { part: ['claimed', 'digests', 'kernel', 'paths'] },
+    help: 'Whether this node has its subnets, connected peers have its digest, its kernel has the wanted routes, and new paths are tested.',
+    read: ({ convergence: { claimed, digestsEqual, kernelEqual, pathsTested } }) => [
       { labels: { part: 'claimed' }, value: flag(claimed) },
       { labels: { part: 'digests' }, value: flag(digestsEqual) },
       { labels: { part: 'kernel' }, value: flag(kernelEqual) },
+      { labels: { part: 'paths' }, value: flag(pathsTested) },
     ],
   }),
   gauge('starling_converged_age_seconds', {

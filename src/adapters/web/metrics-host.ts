@@ -33,6 +33,7 @@ const wrapReasons = all<WrapReason>({
   'other-family': true,
   always: true,
   'always-there': true,
+  'direct-silent': true,
 })
 
 const doors = all<Door>({ cni: true, docker: true, grpc: true, manual: true })

@@ -13,6 +13,7 @@ import { listenOnWeb, type WebEndpoint } from './listener.ts'
 import { countNotes, type Metric, type Scrape } from './metric.ts'
 import { clusterMetrics } from './metrics-cluster.ts'
 import { hostMetrics } from './metrics-host.ts'
+import { pathMetrics } from './metrics-paths.ts'
 import { trafficMetrics } from './metrics-traffic.ts'
 
 export interface MetricsOptions {
@@ -139,6 +140,7 @@ function unready({ phase, convergence, routes }: AgentView): HealthProblem {
 export const metricGroups: Readonly<Record<string, readonly Metric[]>> = {
   'The cluster as this node sees it': clusterMetrics,
   'Routes and addresses of this host': hostMetrics,
+  'Paths to other hosts': pathMetrics,
   'Gossip and the process': trafficMetrics,
 }
 

@@ -16,6 +16,8 @@ export function anonymizer(
   return (text) =>
     text
       .replace(peerId, (id) => labels.of(id, 'peer'))
+      .replace(senderChain, (name) => labels.of(name, 'sender'))
+      .replace(rawBits, '$1 ...')
       .replace(comment, (_, flag) => `${flag} "..."`)
       .replace(nameWithMac, (name) => labels.of(name, 'interface'))
       .replace(macAddress, (mac) => labels.ofMac(mac))
@@ -27,6 +29,9 @@ export function anonymizer(
 const peerId = /12D3KooW[1-9A-HJ-NP-Za-km-z]{44}/g
 const macAddress = /(?<![0-9a-f:])(?:[0-9a-f]{2}:){5}[0-9a-f]{2}(?![0-9a-f:])/gi
 const nameWithMac = /(?<![A-Za-z0-9])enx[0-9a-f]{12}(?![A-Za-z0-9])/g
+/** The tunnel's guard has addresses in the names of its chains, and as numbers in its rules. */
+const senderChain = /\bfrom_[0-9a-f]*_[0-9a-f_]+\b/g
+const rawBits = /(@th,\d+,(?:32|128)) [0-9a-fx-]+/g
 /** Comments in firewall rules, which may contain names of services. */
 const comment = /(?<=\s)(--comment|comment) (?:"[^"]*"|(?!starling|--)\S+)/g
 /** Patterns for names, IPv4 and IPv6 addresses. */

@@ -4,7 +4,7 @@ import { loadConfig, printProblems, writtenSetting } from '../../config/config.t
 import { exitCode, fail, printJson } from '../session.ts'
 import { setupOf } from './check.ts'
 import { diagnose, verdictOf } from './checks.ts'
-import { askAgent, gatherFacts } from './gather.ts'
+import { gatherFacts } from './gather.ts'
 import { reportText } from './report.ts'
 
 /** Also accepts an agent's settings, for hosts on which none is running yet. */
@@ -30,8 +30,7 @@ export async function doctor(args: readonly string[]): Promise<number> {
   const taken = bundle === undefined ? '' : packer?.refusal(bundle)
   if (taken) return fail(wanted, 'bundle-unwritable', taken)
   const settings = loaded.settings.map(writtenSetting)
-  const agent = await askAgent(loaded.config.socket)
-  const facts = await gatherFacts(agent, setupOf(settings), all === true)
+  const facts = await gatherFacts(loaded.config.socket, setupOf(settings), all === true)
   const lines = diagnose(facts)
   const verdict = verdictOf(lines)
   const { ways } = facts

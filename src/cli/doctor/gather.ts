@@ -19,14 +19,11 @@ import { holds } from '../../core/ip/prefix.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { answerMs, statusOf } from '../session.ts'
 import { type AgentFacts, type Facts, type SeedFacts, type Setup, setupOf } from './check.ts'
-import { probeWays } from './ways.ts'
+import { probeWays, withAgentsProbes } from './ways.ts'
 
 /** `given`: the settings that an agent started here would have. Used when no agent answers. */
-export async function gatherFacts(
-  agent: AgentFacts | string,
-  given: Setup,
-  all: boolean,
-): Promise<Facts> {
+export async function gatherFacts(socket: string, given: Setup, all: boolean): Promise<Facts> {
+  const agent = await askAgent(socket)
   const answering = typeof agent === 'string' ? undefined : agent
   const setup = answering ? setupOf(answering.settings) : given
   const [seeds, routes, links] = await Promise.all([askSeeds(setup), readRoutes(), readLinks()])
@@ -59,13 +56,16 @@ export async function gatherFacts(
     ownSoftware: version,
     ...{ netAdmin, kernel, state, write, links, sysctls, canWriteSysctls, routes, uplink },
     ...{ networkd, networkManager, docker, iptables, nft, forwarding, cni, seeds },
-    ways: typeof ways === 'string' ? undefined : ways,
+    ways:
+      answering && typeof ways === 'object'
+        ? await withAgentsProbes(ways, answering, () => askAgent(socket))
+        : undefined,
     unprobed: typeof ways === 'string' ? ways : '',
   }
 }
 
 /** Returns the agent's facts, or why it does not answer. */
-export async function askAgent(socket: string): Promise<AgentFacts | string> {
+async function askAgent(socket: string): Promise<AgentFacts | string> {
   const facts = await talkTo(socket, async (client) => {
     const [status, claims, routes, peers, settings, isHere] = await Promise.all([
       statusOf(client),

@@ -273,8 +273,12 @@ function judgeMtu(facts: Facts): Findings {
       `ip link set dev ${setup.bridge} mtu ${outer}; starling cni install; start the containers again`,
     )
   }
+  const problem = facts.agent?.status.problems.find(({ code }) => code === 'path-mtu')
+  if (problem) return fail(problem.message, problem.mend)
+  const mtus = facts.agent?.peers.flatMap(({ paths }) => paths.map(({ mtu }) => mtu)) ?? []
+  const narrowest = mtus.length > 0 ? `, the narrowest path ${Math.min(...mtus)}` : ''
   return ok(
-    `${uplink} takes ${outer} bytes${inner === undefined ? '' : `, ${setup.bridge} ${inner}`}`,
+    `${uplink} takes ${outer} bytes${inner === undefined ? '' : `, ${setup.bridge} ${inner}`}${narrowest}`,
   )
 }
 

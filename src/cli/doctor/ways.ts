@@ -1,5 +1,6 @@
 /** Tests whether packets between this host's subnet and others arrive, with one connection to each gateway. */
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClaimMessage } from '../../adapters/api/proto/starling.ts'
 import { inTurns, probe } from '../../adapters/host/probe.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
@@ -43,11 +44,35 @@ export async function probeWays(
   }
 }
 
+/** The agent notices a network that drops packets within this time. */
+const noticeMs = 8_000
+
+/** A host's input rules may drop the connection, while containers' packets and the agent's own probes pass. */
+export async function withAgentsProbes(
+  ways: Ways,
+  agent: AgentFacts,
+  askAgain: () => Promise<AgentFacts | string>,
+): Promise<Ways> {
+  const working = ({ routes }: AgentFacts, { outcome, gateway }: Way) =>
+    outcome === 'silent'
+      ? routes.find((route) => route.path?.state === 'works' && gatewayOfClaim(route) === gateway)
+          ?.path
+      : undefined
+  if (!ways.probed.some((way) => working(agent, way))) return ways
+  await sleep(noticeMs)
+  const later = await askAgain()
+  const probed = ways.probed.map((way): Way => {
+    const path = typeof later === 'object' && working(later, way)
+    return path ? { ...way, outcome: 'answered', ms: path.rttUs / 1_000 } : way
+  })
+  return { ...ways, probed }
+}
+
 /** True for other nodes' subnets that have a route. */
 const isStanding = ({ own, standing, state }: ClaimMessage): boolean =>
   !own && standing === 'winner' && state === 'confirmed'
 
-function gatewayOfClaim({ prefix }: ClaimMessage): string | undefined {
+function gatewayOfClaim({ prefix }: Pick<ClaimMessage, 'prefix'>): string | undefined {
   const subnet = parsePrefix(prefix)
   return subnet && gatewayOf(subnet).text
 }

@@ -2,7 +2,7 @@
 
 import type { Context } from '../context.ts'
 import type { Family } from '../ip/address.ts'
-import { isSubnet, type Pool } from '../ip/pool.ts'
+import { isSubnet, type Pool, poolText } from '../ip/pool.ts'
 import { overlaps, type Prefix } from '../ip/prefix.ts'
 import type { Millis } from '../rng.ts'
 import type { Cluster } from './cluster.ts'
@@ -403,6 +403,3 @@ export class Claimant {
     )
   }
 }
-
-export const poolText = (pool: Pool): string =>
-  `${pool.prefix.text} divided into /${pool.subnetLength}`

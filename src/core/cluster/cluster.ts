@@ -13,7 +13,7 @@ import type { OwnedClaim, Standing } from './ownership.ts'
 import { Ownership } from './ownership.ts'
 import type { Peers } from './peers.ts'
 import type { Claim, Entry, NodeId, NodeRecord } from './record.ts'
-import { recordIn } from './record.ts'
+import { isSamePlace, recordIn } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 import type { Contest } from './tenure.ts'
 import { Tenure, Witnesses } from './tenure.ts'
@@ -87,13 +87,7 @@ export class Cluster implements ExtraWorld {
       this.judge(witnessed.filter((each) => this.ownership.isClaimed(each)))
     }
     // An extra prefix that is announced again needs no check, unless its route changes.
-    const isMoved =
-      !was ||
-      !is ||
-      was.name !== is.name ||
-      !areSame(was.nextHops, is.nextHops) ||
-      was.tunnel?.port !== is.tunnel?.port ||
-      was.tunnel?.isAlways !== is.tunnel?.isAlways
+    const isMoved = !was || !is || was.name !== is.name || !isSamePlace(was, is)
     if (isMoved || !areSameClaims(was.claims, is.claims)) {
       const claims = { before: was?.claims ?? [], after: is?.claims ?? [] }
       this.#judgeLater(this.ownership.update(node, claims))

@@ -15,7 +15,7 @@ import { isDown, isGone, Observations } from './observations.ts'
 import type { OwnRecord } from './own-record.ts'
 import type { Peers } from './peers.ts'
 import type { NodeId, NodeRecord, Observed } from './record.ts'
-import { recordIn } from './record.ts'
+import { dialAddresses, recordIn } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 import type { ProbeAnswer } from './watch.ts'
 import { Watch } from './watch.ts'
@@ -189,8 +189,8 @@ export class LivenessJudge {
     this.#watch.review(context.now)
     if (this.#watch.takeSpanChanged()) context.dueIn('overlay', 0)
     for (const peer of this.#watch.take(context.now)) {
-      const addresses = this.#world.records.record(peer)?.addresses ?? []
-      context.emit({ type: 'probe-peer', peer, addresses })
+      const record = this.#world.records.record(peer)
+      context.emit({ type: 'probe-peer', peer, addresses: record ? dialAddresses(record) : [] })
     }
     const news = this.#watch.takeNews()
     if (news === 'said') {

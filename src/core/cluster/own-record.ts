@@ -2,13 +2,16 @@
 
 import type { CoreConfig, TunnelConfig } from '../config.ts'
 import type { OwnState } from '../effect.ts'
+import { isEqual } from '../equal.ts'
 import type { Uplink } from '../event.ts'
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { comparePrefixes, type Prefix } from '../ip/prefix.ts'
+import type { Underlay } from '../paths/candidates.ts'
 import type { Millis } from '../rng.ts'
 import {
   type Body,
   type Entry,
+  multiaddrOf,
   type NodeRecord,
   recordIn,
   recordLimits,
@@ -70,10 +73,27 @@ export class OwnRecord {
     return this.#uplink
   }
 
+  get underlay(): Underlay {
+    const { self, tunnel, bridge, port, publicAddresses = [] } = this.#config
+    const { nextHops, alternates = [], mtu = 0 } = this.#uplink
+    return {
+      origin: self,
+      nextHops,
+      ...(tunnel && { tunnel: offerOf(this.#config, tunnel) }),
+      paths: {
+        probePort: bridge ? port : 0,
+        mtu,
+        publicAddresses,
+        alternates: tunnel ? alternates : [],
+      },
+    }
+  }
+
+  /** Returns true if the record changes. */
   relocate(uplink: Uplink): boolean {
-    const changed = hopsText(uplink.nextHops) !== hopsText(this.#uplink.nextHops)
+    const before = this.underlay
     this.#uplink = uplink
-    return changed
+    return !isEqual(before, this.underlay)
   }
 
   /** The part that must survive a restart. */
@@ -125,13 +145,12 @@ export class OwnRecord {
   preview({ claims, exclusions, witnessed, observed, kept, awarded }: RecordContents): NodeRecord {
     return {
       kind: 'record',
-      origin: this.#config.self,
+      ...this.underlay,
       cluster: this.#config.cluster,
       version: { incarnation: this.#incarnation, seqno: this.#seqno },
       name: this.#config.name,
       bootedAtMs: this.#bootedAtMs,
-      nextHops: this.#uplink.nextHops,
-      addresses: this.#uplink.nextHops.filter((hop) => !isLinkLocal(hop)).map(this.#dialable),
+      addresses: this.#addresses,
       pools: this.#config.pools,
       claims,
       extras: this.extras,
@@ -145,7 +164,6 @@ export class OwnRecord {
       moves: this.moves,
       ...(this.formerly.length > 0 && { formerly: this.formerly }),
       ...(this.copies.length > 0 && { copies: this.copies }),
-      ...(this.#config.tunnel && { tunnel: offerOf(this.#config, this.#config.tunnel) }),
       ...this.#trust.shown,
     }
   }
@@ -190,7 +208,11 @@ export class OwnRecord {
     }
   }
 
-  #dialable = (hop: Address): string => `/ip${hop.family}/${hop.text}/tcp/${this.#config.port}`
+  get #addresses(): string[] {
+    const { publicAddresses = [], port } = this.#config
+    const all = [...publicAddresses, ...this.#uplink.nextHops].filter((one) => !isLinkLocal(one))
+    return [...new Set(all.map((one) => multiaddrOf(one, port)))]
+  }
 }
 
 const offerOf = ({ bridge }: CoreConfig, { port, isAlways }: TunnelConfig): TunnelOffer => ({

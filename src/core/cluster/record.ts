@@ -70,6 +70,18 @@ export interface TunnelOffer {
   readonly hasGateway: boolean
 }
 
+/** What other nodes need to find and test a path to the host. */
+export interface PathOffer {
+  /** The UDP port at which its gateways answer probes. 0 if it has no gateway. */
+  readonly probePort: number
+  /** The MTU of its uplink, or 0. */
+  readonly mtu: number
+  /** The addresses that 1:1 NAT gives its next hops. */
+  readonly publicAddresses: readonly Address[]
+  /** Its addresses other than the next hops. */
+  readonly alternates: readonly Address[]
+}
+
 export interface NodeRecord {
   readonly kind: 'record'
   readonly origin: NodeId
@@ -106,6 +118,8 @@ export interface NodeRecord {
   readonly copies?: readonly Address[]
   /** How hosts behind routers reach this one. Absent if they cannot. */
   readonly tunnel?: TunnelOffer
+  /** Absent in records of agents that do not test paths. */
+  readonly paths?: PathOffer
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
@@ -139,6 +153,25 @@ export const isRecord = (entry: Entry): entry is Entry<NodeRecord> => entry.body
 export const recordIn = (entry: Entry | undefined): NodeRecord | undefined =>
   entry?.body.kind === 'record' ? entry.body : undefined
 
+/** True if two records of a node lead to the same paths. */
+export const isSamePlace = (a: NodeRecord, b: NodeRecord): boolean => placeText(a) === placeText(b)
+
+function placeText({ nextHops, tunnel, paths }: NodeRecord): string {
+  const lists = [nextHops, paths?.publicAddresses, paths?.alternates].map((all) =>
+    all?.map(({ text }) => text),
+  )
+  return [...lists, tunnel?.port, tunnel?.isAlways, paths?.probePort, paths?.mtu].join(' ')
+}
+
+export const multiaddrOf = ({ family, text }: Address, port: number): string =>
+  `/ip${family}/${text}/tcp/${port}`
+
+/** Every address at which the node's agent may answer. Only the first is known to be its alone. */
+export function dialAddresses({ addresses, paths }: NodeRecord): readonly string[] {
+  if (!paths?.probePort) return addresses
+  return [...addresses, ...paths.alternates.map((one) => multiaddrOf(one, paths.probePort))]
+}
+
 /** Signs a body with this node's key. Pure: the same body and key give the same envelope (Ed25519, RFC 8032). */
 export type Seal = <B extends Body>(body: B) => Entry<B>
 
@@ -149,6 +182,7 @@ export const recordLimits = {
   recordBytes: 36_864,
   nameLength: 64,
   nextHops: 2,
+  alternates: 3,
   addresses: 16,
   pools: 2,
   claims: 2,

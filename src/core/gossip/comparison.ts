@@ -119,7 +119,7 @@ export class Comparison {
     this.#agreementMs = Math.min(this.#agreementMs + 500, timing.antiEntropyMs)
   }
 
-  heard(peer: NodeId, message: SyncMessage): void {
+  heard(peer: NodeId, message: Exclude<SyncMessage, { type: 'path' }>): void {
     const { records, peers, admission, joining } = this.#world
     if ('root' in message) peers.said(peer, message.root)
     switch (message.type) {

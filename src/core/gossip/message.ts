@@ -1,6 +1,7 @@
 /** The messages of anti-entropy. Each is self-contained: they may arrive in any order or get lost. */
 
 import type { Entry } from '../cluster/record.ts'
+import type { PathMessage } from '../paths/probe.ts'
 
 /** Identifies the version of one item that a node has: an origin's entry or the fence of a prefix. */
 export interface Stamp {
@@ -46,6 +47,7 @@ export type SyncMessage =
   /** Carries the digest of the sender's operator papers. The answer is `papers` if the receiver's differ. */
   | { readonly type: 'trust'; readonly digest: string; readonly asks: boolean }
   | { readonly type: 'papers'; readonly papers: readonly Uint8Array[] }
+  | PathMessage
 
 export const syncLimits = {
   /** Limit on one encoded message. The transport refuses longer ones. */

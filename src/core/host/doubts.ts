@@ -1,6 +1,7 @@
 /** Decides which assumptions about the kernel a change makes doubtful, and when to check them. */
 
 import type { Context } from '../context.ts'
+import { isEqual } from '../equal.ts'
 import { isLinkLocal } from '../ip/address.ts'
 import type { Millis } from '../rng.ts'
 import type { HostAddress, KernelChange, Link } from './route.ts'
@@ -171,9 +172,7 @@ export function concerns({ address, ifindex }: HostAddress, situation: Situation
 /** Most links belong to containers. They matter only if next hops or routes are on them, or may be. */
 function causesOfLink(link: Link, situation: Situation): Cause[] {
   const before = situation.link(link.ifindex)
-  const isSame =
-    before?.up === link.up && before.carrier === link.carrier && before.name === link.name
-  if (isSame) return []
+  if (isEqual(before, link)) return []
   // A link that went down has lost its IPv4 routes, even if it is up again.
   if (situation.matters(link)) return [before ? 'link-went' : 'link-came']
   return link.up && situation.seeksLinks() ? ['link-came'] : []

@@ -38,7 +38,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const router = this.#router
     if (router.mode === 'purged') return this.#wasDesired ? undefined : 'undecided'
     if (!router.knowsPaths) return 'undecided'
-    const revision = router.reachableRevision + router.tunnels.revision
+    const revision = router.reachableRevision + router.paths.revision
     const { passages } = router
     const survey = this.#follow({ own: passages, revision }, () => this.#surveyOf(passages))
     this.#wasDesired ||= survey !== undefined
@@ -66,17 +66,16 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
 
   #surveyOf(passages: readonly string[]): Survey | undefined {
     const { bridge, pools, tunnel } = this.#context.config
-    const { reachable, tunnels } = this.#router
-    const { senders } = tunnels
+    const { reachable, paths } = this.#router
+    const { senders } = paths
     const families = ([4, 6] as const).filter((family) =>
       senders.some(({ address }) => address.family === family),
     )
     const isTunnelled = tunnel !== undefined && families.length > 0
-    const wrapped = new Set(tunnels.prefixes.map(({ text }) => text))
-    const hasDirect = reachable.some(({ text }) => !wrapped.has(text))
+    const kinds = new Set(reachable.map((prefix) => paths.of(prefix)?.current?.kind))
     const links = passages.filter(
       (name) =>
-        bridge !== '' && name !== bridge && (name === tunnel?.device ? isTunnelled : hasDirect),
+        bridge !== '' && name !== bridge && kinds.has(name === tunnel?.device ? 'vxlan' : 'direct'),
     )
     if (links.length === 0 && !isTunnelled) return undefined
     return {

@@ -65,25 +65,25 @@ export function guardResource(
   survey: { readonly untracked: readonly Family[] },
 ): Resource<Resources['guard']> {
   const { tunnel, bridge, port: probePort } = context.config
-  const { tunnels } = router
+  const { paths } = router
   const follow = follower<TunnelGuard>(context)
   return resourceOf(context, 'tunnel', () => {
-    if (!tunnel || !tunnels.isUsed || router.mode === 'purged') return undefined
+    if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
     const [sources, announced, { untracked }] = [subnets(), extras(), survey]
     // Without a bridge, a container's spoofed source cannot be told from a foreign one.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
     const compute = (): TunnelGuard => {
-      const { senders } = tunnels
+      const { senders } = paths
       return {
         ...{ port: tunnel.port, device: tunnel.device, senders, gateways, bridge, probePort },
-        hosts: senders.map(({ address }) => address),
+        hosts: paths.wrappedHosts,
         sources: outermost(sources),
         inside: outermost([...sources, ...announced, ...router.reachable]),
         isTracked: senders.some(({ address }) => !untracked.includes(address.family)),
       }
     }
-    const revision = tunnels.revision + router.reachableRevision
+    const revision = paths.revision + router.reachableRevision
     return follow({ own: [sources, announced, gateways, untracked], revision }, compute)
   })
 }

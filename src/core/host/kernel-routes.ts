@@ -275,6 +275,20 @@ export function reconcileKey(
   return changes
 }
 
+/** Covers the moment between a removal and its add with a route of the next metric, so that no packet is lost. */
+export function withoutGap(changes: RouteChange[], before: RouteTarget | undefined): RouteChange[] {
+  const add = changes.at(-1)
+  if (add?.type !== 'add' || !before) return changes
+  const targets = [before, add.target]
+  // Between two plain routes the next hop has moved, and the old one carries nothing.
+  const isLive =
+    targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
+    targets.some((target) => target.type === 'tunnel' || 'mtu' in target)
+  if (!isLive || add.key.metric === 0xffff_ffff) return changes
+  const key = { ...add.key, metric: add.key.metric + 1 }
+  return [{ ...add, key }, ...changes, { type: 'remove', key }]
+}
+
 /** IPv6 may have merged our route with another program's. Naming the next hop removes only ours. */
 function removals({ prefix, metric, target }: KernelRoute): RouteChange[] {
   const key = { prefix, metric }
@@ -287,7 +301,12 @@ function removals({ prefix, metric, target }: KernelRoute): RouteChange[] {
 export function sameTarget(a: RouteTarget, b: RouteTarget): boolean {
   switch (a.type) {
     case 'via':
-      return b.type === 'via' && a.nextHop.text === b.nextHop.text && a.ifindex === b.ifindex
+      return (
+        b.type === 'via' &&
+        a.nextHop.text === b.nextHop.text &&
+        a.ifindex === b.ifindex &&
+        a.mtu === b.mtu
+      )
     case 'unreachable':
       return b.type === 'unreachable'
     case 'on-link':
@@ -296,6 +315,7 @@ export function sameTarget(a: RouteTarget, b: RouteTarget): boolean {
       return (
         b.type === 'tunnel' &&
         a.ifindex === b.ifindex &&
+        a.mtu === b.mtu &&
         [a.near, a.far, a.source].every(
           (address, place) => address?.text === [b.near, b.far, b.source][place]?.text,
         )

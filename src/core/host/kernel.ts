@@ -3,6 +3,7 @@
 import type { Backoff } from '../backoff.ts'
 import { backoffMs } from '../backoff.ts'
 import type { Claimant } from '../cluster/claimant.ts'
+import { isDown } from '../cluster/observations.ts'
 import type { OwnRecord } from '../cluster/own-record.ts'
 import type { OwnStore } from '../cluster/own-state.ts'
 import { recordIn } from '../cluster/record.ts'
@@ -12,6 +13,11 @@ import { isEqual } from '../equal.ts'
 import type { Event } from '../event.ts'
 import { unreachable } from '../invariant.ts'
 import type { Prefix } from '../ip/prefix.ts'
+import { contains } from '../ip/prefix.ts'
+import type { Candidate } from '../paths/candidates.ts'
+import type { Path } from '../paths/path.ts'
+import type { Readiness } from '../paths/probe.ts'
+import { Prober } from '../paths/prober.ts'
 import type { Millis } from '../rng.ts'
 import { Bridge } from './bridge.ts'
 import { Doubts } from './doubts.ts'
@@ -36,6 +42,7 @@ export interface HostWorld extends RouterWorld {
 
 export class HostKernel {
   readonly router: Router
+  readonly prober: Prober
   readonly #context: Context
   readonly #world: HostWorld
   readonly #doubts: Doubts
@@ -69,6 +76,12 @@ export class HostKernel {
       guard: guardResource(context, own, survey),
       tunnel: tunnelResource(context, router),
       survey,
+    })
+    this.prober = new Prober(context, {
+      paths: router.paths,
+      peers: world.peers,
+      records: world.cluster.records,
+      readiness: (path, candidate) => this.#readiness(path, candidate),
     })
   }
 
@@ -107,8 +120,6 @@ export class HostKernel {
   /** Called for a periodic full check and to retry failed writes. */
   resync(): void {
     this.router.wantDump()
-    // The MTU of the uplink may have changed.
-    if (this.#reconciler.isDesired('tunnel')) this.#reconciler.markDirty('tunnel')
     this.#doubtAll(1)
     this.#context.dueIn('kernel', this.#context.config.timing.resyncMs)
   }
@@ -186,6 +197,18 @@ export class HostKernel {
     this.#context.emit({ type: 'locate-uplink', subnets })
   }
 
+  #readiness(path: Path, candidate: Candidate): Readiness {
+    if (isDown(this.#world.liveness.of(path.node))) return 'unable'
+    const readiness = this.router.readiness(path, candidate)
+    const guard = this.#reconciler.observed('guard')
+    if (readiness !== 'ready' || candidate.kind !== 'vxlan' || !guard) return readiness
+    const isAdmitted = guard.senders.some(
+      ({ address, prefix }) =>
+        address.text === candidate.far.text && path.subnet && contains(prefix, path.subnet),
+    )
+    return isAdmitted ? 'ready' : 'unready'
+  }
+
   #checkForwarding(): void {
     const { claimant, own } = this.#world
     if (claimant.confirmed.length === 0 && own.extras.length === 0) return
@@ -226,8 +249,6 @@ export class HostKernel {
         if (!firewallResources.some((name) => this.#reconciler.isDesired(name))) return
         for (const name of firewallResources) this.#reconciler.markDirty(name)
         return
-      case 'gateways-reached':
-        return this.router.gatewaysReached(event.gateways, event.answering)
       default:
         return unreachable(event)
     }
@@ -250,23 +271,22 @@ export class HostKernel {
     if (!this.#isKnown) return
     this.#askDoubted()
     this.#reconciler.flush()
-    if (this.#context.isInSync) this.router.flushTunnels()
   }
 
   /** Wakes up all parts that depend on the kernel. */
   look(): void {
-    this.#context.wake('kernel', 'host')
+    this.#context.wake('kernel', 'host', 'paths')
   }
 
   #dumped(dump: KernelDump): void {
     const isFirst = !this.#isKnown
+    this.#context.markMet('kernel')
     this.router.dumped(dump)
     this.#doubts.settle('fib')
     this.#doubts.raise('dumped')
     this.#bridge.dumped()
     this.#reconciler.dumped()
     this.#context.report('kernel')
-    this.#context.markMet('kernel')
     if (isFirst) {
       // Requests that had to wait for the first dump.
       this.router.ask('next-hops')
@@ -329,7 +349,6 @@ export type KernelReport = Extract<
       | 'next-hops-looked-up'
       | 'usage-looked-up'
       | 'reconciled'
-      | 'gateways-reached'
   }
 >
 

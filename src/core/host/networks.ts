@@ -54,12 +54,20 @@ export class Host {
     return this.#addresses.get(hostPrefix(address)) !== undefined
   }
 
+  hasOn({ ifindex }: Link, address: Address): boolean {
+    return this.#addresses.get(hostPrefix(address))?.has(ifindex) === true
+  }
+
   anyInside(prefix: Prefix): boolean {
     return !this.#addresses.covered(prefix).next().done
   }
 
+  /** Leaves out those of tunnel devices, which only repeat what the bridge has. */
   *addresses(): Generator<HostAddress> {
-    for (const holders of this.#addresses.values()) yield* holders.values()
+    for (const holders of this.#addresses.values()) {
+      for (const held of holders.values())
+        if (!isTunnelDevice(this.nameOf(held.ifindex))) yield held
+    }
   }
 
   nameOf = (ifindex: number): string => this.#links.get(ifindex)?.name ?? `if${ifindex}`
@@ -77,14 +85,18 @@ export class LocalNetworks {
   }
 
   /** Container subnets for which the bridge is the gateway. */
-  get served(): Prefix[] {
+  get subnets(): Prefix[] {
     const bridge = this.#bridge()
-    const held = bridge?.carrier ? [...this.#host.addresses()] : []
-    return held.flatMap(({ ifindex, address, length }) => {
+    return [...this.#host.addresses()].flatMap(({ ifindex, address, length }) => {
       const network = networkOf(address, length)
       const isGateway = ifindex === bridge?.ifindex && gatewayOf(network).text === address.text
       return isGateway && this.isInPools(network) ? [network] : []
     })
+  }
+
+  /** The same, if any container is attached. */
+  get served(): Prefix[] {
+    return this.#bridge()?.carrier ? this.subnets : []
   }
 
   /** Returns the destinations inside the pool that this host itself uses. */
@@ -193,3 +205,5 @@ export class LocalNetworks {
 
 const networkOf = (address: Address, length: number): Prefix =>
   prefix(address.family, address.value, length)
+
+const isTunnelDevice = (name: string): boolean => /^starling-x\d*$/.test(name)

@@ -81,6 +81,12 @@ export class Reconciler {
     return !slot.pending && slot.desired !== 'undecided' && matches(slot, slot.desired)
   }
 
+  /** The state that was last applied. Undefined if it is absent or unknown. */
+  observed<Name extends ResourceName>(name: Name): Resources[Name] | undefined {
+    const { observed } = this.#slot(name)
+    return observed.state === 'present' ? (observed.value as Resources[Name]) : undefined
+  }
+
   isDesired(name: ResourceName): boolean {
     return typeof this.#slot(name).desired === 'object'
   }

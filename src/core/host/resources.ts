@@ -54,8 +54,11 @@ export interface Forwarding {
 
 export interface TunnelState {
   readonly port: number
-  /** The outer packets are IPv6, which needs more room. */
-  readonly isOverIpv6: boolean
+  readonly mtu: number
+  /** MASQUERADE takes an address of the device, and other hosts admit only addresses of this node's subnets. */
+  readonly gateways: readonly Address[]
+  /** Probes of a candidate travel between these. The kernel must never choose them as a source. */
+  readonly trialAddresses: readonly Address[]
 }
 
 /** Each agent in a network namespace has its own device. */

@@ -17,12 +17,14 @@ import { type Address, address, isLinkLocal } from '../ip/address.ts'
 import { isSubnet, type Pool } from '../ip/pool.ts'
 import { contains, holds, hostPrefix, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
-import type { Note, OffLink, Refusal, TunnelLack } from '../note.ts'
-import { type Hop, hopsOf, type NextHops } from '../paths/next-hops.ts'
-import type { TunnelEnds, Tunnels } from '../paths/tunnels.ts'
+import type { Note, Refusal } from '../note.ts'
+import { offLinkOf } from '../paths/diagnosis.ts'
+import type { OffLink } from '../paths/findings.ts'
+import { type Hop, hopsOf } from '../paths/next-hops.ts'
+import type { Paths } from '../paths/paths.ts'
 import type { Wanted } from './kernel-routes.ts'
 import type { Host } from './networks.ts'
-import type { RouteKey, WrapReason } from './route.ts'
+import type { RouteKey } from './route.ts'
 
 /** The parts of the route policy that depend on this host. */
 export type RibSurroundings = Pick<
@@ -262,8 +264,7 @@ const refusalMetric = 0xff00_0000
 export interface WantedFibSources {
   readonly rib: Rib
   readonly host: Host
-  readonly nextHops: NextHops
-  readonly tunnels: Tunnels
+  readonly paths: Paths
 }
 
 export class WantedFib {
@@ -289,24 +290,24 @@ export class WantedFib {
   }
 
   /**
-   * True if there is an announcement for the prefix, if it is the gateway of an untested tunnel, or if the route
-   * rejects unclaimed addresses.
+   * True if there is an announcement for the prefix, if a test needs the route, or if it rejects unclaimed
+   * addresses.
    */
   isSelected(key: RouteKey): boolean {
     if (this.isRefusal(key)) return true
-    const { rib, tunnels } = this.#sources
-    const isThere = rib.get(key.prefix) !== undefined || tunnels.isAsked(key.prefix)
+    const { rib, paths } = this.#sources
+    const isThere = rib.get(key.prefix) !== undefined || paths.isTestRoute(key.prefix)
     return isThere && this.#isCurrent(key)
   }
 
   of = (key: RouteKey): Wanted | undefined => {
-    const { rib, host, nextHops, tunnels } = this.#sources
+    const { rib, host, paths } = this.#sources
     if (this.mode === 'purged') return undefined
     if (this.isRefusal(key)) return { ...key, target: { type: 'unreachable' } }
     if (!this.#isCurrent(key)) return undefined
     const outcome = rib.get(key.prefix)?.outcome
-    if (!outcome || this.tunnelTo(key.prefix)) {
-      const target = tunnels.target(key.prefix)
+    if (!outcome || ('hop' in outcome && !outcome.isGone)) {
+      const target = paths.target(key.prefix)
       return target && { ...key, target }
     }
     if ('refusal' in outcome) return undefined
@@ -314,69 +315,29 @@ export class WantedFib {
       const bridge = host.linkNamed(this.#config.bridge)
       return bridge && { ...key, target: { type: 'on-link', ifindex: bridge.ifindex } }
     }
-    const { hop, isGone } = outcome
-    if (isGone) return { ...key, target: { type: 'unreachable' } }
-    const reach = nextHops.reach(hop)
-    if (typeof reach === 'string') return undefined
-    return { ...key, target: { type: 'via', nextHop: hop.address, ifindex: reach.ifindex } }
+    return { ...key, target: { type: 'unreachable' } }
   }
 
-  tunnelTo(prefix: Prefix): TunnelEnds | undefined {
-    const outcome = this.#sources.rib.get(prefix)?.outcome
-    if (!outcome || !('hop' in outcome) || outcome.isGone) return undefined
-    const ends = this.#endsTo(prefix, outcome)
-    return typeof ends === 'object' ? ends : undefined
-  }
-
-  /** Returns why packets to the prefix go through a tunnel. Undefined if they do not. */
-  wrapped = (prefix: Prefix): WrapReason | undefined => {
-    const outcome = this.#sources.rib.get(prefix)?.outcome
-    return outcome && 'hop' in outcome && this.tunnelTo(prefix)
-      ? this.#reasonToWrap(prefix, outcome)
-      : undefined
-  }
-
-  #reasonToWrap(prefix: Prefix, { hop, record }: Reached): WrapReason | undefined {
-    if (this.#sources.nextHops.reach(hop) === 'off-link') return 'behind-router'
-    if (hop.address.family !== prefix.family) return 'other-family'
-    if (this.#config.tunnel?.isAlways) return 'always'
-    return record.tunnel?.isAlways ? 'always-there' : undefined
-  }
-
-  #endsTo(prefix: Prefix, reached: Reached): TunnelEnds | TunnelLack | undefined {
-    const reason = this.#reasonToWrap(prefix, reached)
-    if (!reason) return undefined
-    const ends = this.#sources.tunnels.endsTo(reached.record)
-    const isNeeded = reason === 'behind-router' || reason === 'other-family'
-    if (typeof ends === 'string') return isNeeded ? ends : undefined
-    // Wrapped packets must not match the route that wraps them.
-    return holds(prefix, ends.far) ? 'no-address' : ends
-  }
-
-  /** Explains a next hop behind a router to which no tunnel leads. */
+  /** Explains a next hop behind a router to which no working tunnel leads. */
   offLink = (prefix: Prefix): OffLink | undefined => {
-    const { rib, tunnels } = this.#sources
-    const outcome = rib.get(prefix)?.outcome
-    if (!outcome || !('hop' in outcome)) return undefined
-    const ends = this.#endsTo(prefix, outcome)
-    if (!ends) return undefined
-    const isSilent = typeof ends === 'object' && !outcome.isGone && tunnels.isSilent(ends)
-    const lack = typeof ends === 'string' ? ends : isSilent && 'silent'
+    const { rib, paths } = this.#sources
+    const [outcome, path] = [rib.get(prefix)?.outcome, paths.of(prefix)]
+    if (!path || !outcome || !('hop' in outcome) || path.current?.kind === 'direct')
+      return undefined
     const nextHop = outcome.hop.address.text
-    return lack ? { nextHop, lack, port: this.#config.tunnel?.port ?? 0 } : undefined
+    // Wrapped packets must not match the route that wraps them.
+    if (path.current && holds(prefix, path.current.far)) return { nextHop, lack: 'no-address' }
+    const found = offLinkOf(path, paths.here)
+    return found && { nextHop, ...found }
   }
 
-  /**
-   * True while the present route may still be right: the agent is looking for the next hop, or waiting for an answer
-   * through a tunnel.
-   */
+  /** True while the present route may still be right: the path is undecided, or waits for the tunnel device. */
   isAwaited({ prefix }: RouteKey): boolean {
-    const { rib, nextHops, tunnels } = this.#sources
-    const outcome = rib.get(prefix)?.outcome
-    if (this.mode === 'purged' || !outcome || !('hop' in outcome) || outcome.isGone) return false
-    const reach = nextHops.reach(outcome.hop)
-    const ends = this.tunnelTo(prefix)
-    return ends ? reach !== 'off-link' && tunnels.isUntried(ends) : reach === 'unknown'
+    const { paths } = this.#sources
+    const path = paths.of(prefix)
+    if (this.mode === 'purged' || !path) return false
+    const lacksDevice = path.current?.kind === 'vxlan' && !paths.device?.up
+    return path.isUndecided || (lacksDevice && path.wrapReason !== 'behind-router')
   }
 
   /** False for a metric from earlier settings. */

@@ -2,13 +2,13 @@
 
 import type { NodeId } from '../cluster/record.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { OffLink } from '../note.ts'
+import type { OffLink, PathView } from '../paths/findings.ts'
 import type { Problem } from '../problem.ts'
 import type { RouteState, RouteView } from '../view.ts'
 import type { Failure } from './kernel-routes.ts'
 import { sameTarget, type Wanted } from './kernel-routes.ts'
 import { isLeftOut, type Selected } from './rib.ts'
-import type { KernelRoute, RouteKey, WrapReason } from './route.ts'
+import type { KernelRoute, RouteKey } from './route.ts'
 import type { Bypass } from './usage.ts'
 
 export interface RouteFacts {
@@ -17,7 +17,7 @@ export interface RouteFacts {
   owned(key: RouteKey): KernelRoute | undefined
   alien(key: RouteKey): KernelRoute | undefined
   localNetwork(prefix: Prefix): string | undefined
-  wrapped(prefix: Prefix): WrapReason | undefined
+  path(prefix: Prefix): PathView | undefined
   /** Why the next hop is out of reach. Undefined if it is reachable. */
   offLink(prefix: Prefix): OffLink | undefined
   failure(key: RouteKey): Failure | undefined
@@ -104,6 +104,7 @@ export class RouteStates {
   view(selected: Selected): RouteView {
     const { prefix, origin, name, kind, outcome } = selected
     const key = this.#facts.keyOf(prefix)
+    const path = this.#facts.path(prefix)
     return {
       prefix,
       origin,
@@ -114,7 +115,8 @@ export class RouteStates {
       state: this.of(selected),
       refusal: 'refusal' in outcome ? outcome.refusal : undefined,
       refusedFor: this.#refusedFor(selected) ?? '',
-      wrapped: this.#facts.wrapped(prefix),
+      wrapped: path?.wrapped,
+      path,
       offLink: this.of(selected) === 'not-on-link' ? this.#offLink(selected) : undefined,
       shadow: this.#bypass(prefix),
       error: this.#errorOf(prefix),
@@ -127,15 +129,9 @@ export class RouteStates {
     return isLocal ? this.#facts.localNetwork(prefix) : outcome.by
   }
 
-  #offLink({ prefix, origin, outcome }: Selected): OffLink | undefined {
+  #offLink({ prefix, outcome }: Selected): OffLink | undefined {
     if (!('hop' in outcome)) return undefined
-    const offLink = this.#facts.offLink(prefix) ?? { nextHop: outcome.hop.address.text }
-    const from = this.#facts.connectionOf(origin)
-    if (offLink.lack !== 'silent' || from === undefined) return offLink
-    const isItsOwn = outcome.record.nextHops.some(
-      ({ text }) => from.startsWith(`${text}:`) || from.startsWith(`[${text}]:`),
-    )
-    return isItsOwn ? offLink : { ...offLink, lack: 'behind-nat' }
+    return this.#facts.offLink(prefix) ?? { nextHop: outcome.hop.address.text }
   }
 
   #shadowNote({ prefix, name }: Selected): Problem | undefined {

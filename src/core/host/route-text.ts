@@ -12,6 +12,7 @@ export function routeText(
   const words = saysNo.has(to) ? [to, prefix.text] : [prefix.text, to]
   if (otherTable !== undefined) words.push(`table ${otherTable}`)
   if (metric !== 0) words.push(`metric ${metric}`)
+  if ('mtu' in target) words.push(`mtu lock ${target.mtu}`)
   return words.filter((word) => word !== '').join(' ')
 }
 

@@ -10,8 +10,14 @@ export interface RouteKey {
   readonly metric: number
 }
 
+/** `mtu` is locked, so the kernel applies it to forwarded packets too. */
 export type RouteTarget =
-  | { readonly type: 'via'; readonly nextHop: Address; readonly ifindex: number }
+  | {
+      readonly type: 'via'
+      readonly nextHop: Address
+      readonly ifindex: number
+      readonly mtu?: number
+    }
   | { readonly type: 'unreachable' }
   /**
    * Packets are wrapped and sent from one host's address to another's. `source`: the address that the host itself sends
@@ -24,6 +30,7 @@ export type RouteTarget =
       readonly far: Address
       readonly ifindex: number
       readonly source: Address | undefined
+      readonly mtu?: number
     }
   /** Directly on the link. Alien routes of this kind have the type `other`. */
   | { readonly type: 'on-link'; readonly ifindex: number }
@@ -47,6 +54,8 @@ export type WrapReason =
   | 'always'
   /** The other host's settings require it. */
   | 'always-there'
+  /** Packets do not pass without the tunnel. */
+  | 'direct-silent'
 
 /** Limit on routers between the ends of a tunnel. */
 export const tunnelTtl = 64
@@ -66,6 +75,7 @@ export interface Link {
   readonly up: boolean
   /** The link can carry packets. A bridge without ports cannot. */
   readonly carrier: boolean
+  readonly mtu: number
 }
 
 export interface HostAddress {

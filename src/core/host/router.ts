@@ -6,15 +6,21 @@ import { isGone } from '../cluster/observations.ts'
 import type { Peers } from '../cluster/peers.ts'
 import type { CoreConfig } from '../config.ts'
 import type { Context } from '../context.ts'
-import type { Uplink } from '../event.ts'
+import { isEqual } from '../equal.ts'
 import type { Address } from '../ip/address.ts'
+import { address } from '../ip/address.ts'
+import { gatewayOf, isSubnet } from '../ip/pool.ts'
 import { contains, hostPrefix, type Prefix } from '../ip/prefix.ts'
+import type { Candidate, Underlay } from '../paths/candidates.ts'
+import { pathView } from '../paths/diagnosis.ts'
 import { hopsOf, NextHops } from '../paths/next-hops.ts'
-import { type TunnelEnds, Tunnels } from '../paths/tunnels.ts'
+import { type Path, trialAddressOf } from '../paths/path.ts'
+import { Paths } from '../paths/paths.ts'
+import type { Readiness } from '../paths/probe.ts'
 import type { Problem } from '../problem.ts'
 import type { RouteView } from '../view.ts'
 import { type Belief, causesOf, concerns, type Doubts, type Situation } from './doubts.ts'
-import { KernelRoutes, keyText, reconcileKey, sameTarget } from './kernel-routes.ts'
+import { KernelRoutes, keyText, reconcileKey, sameTarget, withoutGap } from './kernel-routes.ts'
 import { Host, LocalNetworks } from './networks.ts'
 import type { Selected } from './rib.ts'
 import { Rib, type RouterMode, WantedFib } from './rib.ts'
@@ -48,7 +54,7 @@ interface Drift {
 export class Router {
   readonly host = new Host()
   readonly locals: LocalNetworks
-  readonly tunnels: Tunnels
+  readonly paths: Paths
   readonly #context: Context
   readonly #config: CoreConfig
   readonly #doubts: Doubts
@@ -79,11 +85,20 @@ export class Router {
     this.#config = config
     this.#doubts = doubts
     this.locals = new LocalNetworks(config, this.host, () => this.#kernel.fib)
-    this.tunnels = new Tunnels(context, this.host)
+    this.paths = new Paths(context, {
+      host: this.host,
+      nextHops: this.#nextHops,
+      installed: (prefix) => this.#kernel.fib.owned(this.#wanted.keyOf(prefix))?.target,
+      rerouted: (prefix) => {
+        this.#mark(this.#wanted.keyOf(prefix))
+        context.wake('kernel')
+      },
+      endpointChanged: (far) => this.reselect(this.#rib.covering(far)),
+    })
     this.#rib = new Rib(config, (prefix) => cluster.announced(prefix), {
       guards: (prefix) =>
         this.locals.isCutOffBy(prefix) ||
-        (this.tunnels.isUsed && this.tunnels.swallows(prefix)) ||
+        this.paths.swallows(prefix) ||
         this.#nextHops.anyInUse(prefix, (hop) => this.locals.isOnNetwork(hop)),
       isLocal: (prefix) => this.locals.surrounds(prefix),
       isInNetwork: (prefix) => this.locals.isInNetwork(prefix),
@@ -91,18 +106,13 @@ export class Router {
       hasBridge: config.bridge !== '',
       isGone: (node) => isGone(liveness.of(node)),
     })
-    this.#wanted = new WantedFib(config, {
-      rib: this.#rib,
-      host: this.host,
-      nextHops: this.#nextHops,
-      tunnels: this.tunnels,
-    })
+    this.#wanted = new WantedFib(config, { rib: this.#rib, host: this.host, paths: this.paths })
     this.#usage = new Usage({
       aliensWithin: (prefix) => this.#insiders(prefix),
       isApart: (address) =>
         this.host.has(address) ||
         this.#rib.get(hostPrefix(address)) !== undefined ||
-        this.tunnels.isAsked(hostPrefix(address)),
+        this.paths.isTestRoute(hostPrefix(address)),
       isInPools: (prefix) => config.pools.some((pool) => contains(pool.prefix, prefix)),
     })
     this.#states = new RouteStates({
@@ -111,7 +121,10 @@ export class Router {
       owned: (key) => this.#kernel.fib.owned(key),
       alien: (key) => (this.locals.isLeaving(key.prefix) ? undefined : this.#kernel.fib.alien(key)),
       localNetwork: (prefix) => this.locals.overlapping(prefix),
-      wrapped: this.#wanted.wrapped,
+      path: (prefix) => {
+        const path = this.paths.of(prefix)
+        return path && pathView(path, liveness.of(path.node), config)
+      },
       offLink: this.#wanted.offLink,
       failure: (key) => this.#kernel.failure(key),
       bypass: (key) => this.#usage.bypass(key),
@@ -125,11 +138,12 @@ export class Router {
   }
 
   /** Sets where tunnels start, and the link of link-local next hops without an IPv4 next hop beside them. */
-  set uplink({ ifindex, nextHops }: Uplink) {
-    if (this.#uplink === undefined) this.#markOwned()
+  relocate(ifindex: number, here: Underlay): void {
     this.#uplink = ifindex
     this.#nextHops.uplink = ifindex
-    if (this.tunnels.relocate(nextHops)) this.#reselectAll()
+    if (isEqual(here, this.paths.here)) return
+    this.paths.here = here
+    this.#reselectAll()
   }
 
   get reachableRevision(): number {
@@ -154,8 +168,8 @@ export class Router {
     if (this.#config.bridge && this.host.linkNamed(this.#config.bridge)) {
       names.push(this.#config.bridge)
     }
-    const { link } = this.tunnels
-    names.push(link?.up ? link.name : undefined)
+    const { device } = this.paths
+    names.push(device?.up ? device.name : undefined)
     return [...new Set(names.filter((name) => name !== undefined))].sort()
   }
 
@@ -210,7 +224,7 @@ export class Router {
 
   dumped(dump: KernelDump): void {
     this.#replaceHost(dump)
-    this.tunnels.addressesChanged()
+    this.#findSubnets()
     this.#markOwned()
     this.#kernel.dumped(dump.routes)
     this.#markOwned()
@@ -231,7 +245,7 @@ export class Router {
       (change) => 'address' in change && concerns(change.address, this.#situation),
     )
     if (isConcerned) {
-      this.tunnels.addressesChanged()
+      this.#findSubnets()
       this.#reselectAll()
     }
     const [first] = drifted
@@ -247,11 +261,12 @@ export class Router {
     for (const result of results) {
       this.#kernel.applied(result)
       const { change, outcome } = result
-      if (outcome === 'done' && change.type === 'add') {
+      const isNews = outcome === 'done' && !this.#isForTests(change.key.prefix)
+      if (isNews && change.type === 'add') {
         added += 1
         if (!this.#wanted.isRefusal(change.key)) this.#usage.doubt(change.key)
       }
-      if (outcome === 'done' && change.type === 'remove') {
+      if (isNews && change.type === 'remove') {
         removed += 1
         // A route with an earlier metric may have hidden the wanted one until now.
         const current = this.#wanted.keyOf(change.key.prefix)
@@ -265,6 +280,14 @@ export class Router {
     if (results.some(({ outcome }) => outcome === 'forbidden')) {
       this.#context.note({ code: 'kernel-forbidden' })
     }
+  }
+
+  /** Tests route single addresses that no container has, several times a minute. */
+  #isForTests({ family, first, last }: Prefix): boolean {
+    const around = first === last ? this.#rib.covering(address(family, first)) : []
+    return around.some(
+      (subnet) => this.#rib.get(subnet)?.kind === 'claim' && first - subnet.first < 2n,
+    )
   }
 
   lookedUp(answers: readonly NextHopAnswer[]): void {
@@ -315,24 +338,26 @@ export class Router {
     if (this.#kernel.askDump()) this.#context.emit({ type: 'dump-kernel' })
   }
 
-  /** Handles the answer to whether the gateways of hosts behind routers were reached. */
-  gatewaysReached(asked: readonly Address[], answering: readonly Address[]): void {
-    for (const prefix of this.tunnels.reached(asked, answering)) this.#touch(prefix)
-  }
-
   /** False until it is known which hosts are behind routers. */
   get knowsPaths(): boolean {
     return this.#context.isInSync && this.#uplink !== undefined && this.#nextHops.areKnown
   }
 
-  /** Probes the hosts behind the tunnel. */
-  flushTunnels(): void {
-    const moved = this.tunnels.flush(
-      (gateway) => this.#kernel.fib.owned(this.#wanted.keyOf(gateway)) !== undefined,
-    )
-    if (moved.length === 0) return
-    for (const prefix of moved) this.#touch(prefix)
-    this.#context.wake('kernel')
+  /** Tells whether the kernel has the routes and addresses for probes of this candidate. */
+  readiness({ subnet, testRoute, trial, family }: Path, candidate: Candidate): Readiness {
+    const own = this.paths.subnetOf(family)
+    if (!subnet || !own) return 'unready'
+    const isCaptured =
+      candidate.kind === 'vxlan' &&
+      this.#rib.covering(candidate.far).some((prefix) => this.paths.target(prefix))
+    // A host keeps the gateway of a lost subnet for its remaining containers.
+    const isLocal = this.host.has(gatewayOf(subnet))
+    if (isCaptured || isLocal || this.#usage.bypass(this.#wanted.keyOf(subnet))) return 'unable'
+    const key = this.#wanted.keyOf(testRoute ?? subnet)
+    const [wanted, owned] = [this.#wanted.of(key), this.#kernel.fib.owned(key)]
+    const isRouted =
+      wanted && owned && sameTarget(wanted.target, owned.target) && !this.#kernel.isInFlight(key)
+    return isRouted && (!trial || this.host.has(trialAddressOf(own))) ? 'ready' : 'unready'
   }
 
   /** Asks how the kernel uses the present routes, once no writes are pending. */
@@ -421,19 +446,16 @@ export class Router {
 
   #touch(prefix: Prefix): void {
     this.#mark(this.#wanted.keyOf(prefix))
-    const ends = this.#wanted.tunnelTo(prefix)
-    // Only the kernel knows which tunnels worked before this agent started.
-    if ((ends || this.tunnels.isUsed) && this.#context.isMet('kernel')) this.#tunnel(prefix, ends)
+    // Only the kernel knows which paths worked before this agent started.
+    if (!this.#context.isMet('kernel')) return
+    const { outcome, kind } = this.#rib.get(prefix) ?? {}
+    const isReached = outcome && 'hop' in outcome && !outcome.isGone
+    this.paths.put(prefix, isReached ? { ...outcome, isSubnet: kind === 'claim' } : undefined)
   }
 
-  #tunnel(prefix: Prefix, ends: TunnelEnds | undefined): void {
-    const isClaim = this.#rib.get(prefix)?.kind === 'claim'
-    const { prefixes, fars } = this.tunnels.put({ prefix, isClaim }, ends, () => {
-      const target = this.#kernel.fib.owned(this.#wanted.keyOf(prefix))?.target
-      return target?.type === 'tunnel' && target.far.text === ends?.far.text
-    })
-    for (const other of prefixes) this.#mark(this.#wanted.keyOf(other))
-    for (const far of fars) for (const other of this.#rib.covering(far)) this.#reselect(other)
+  #findSubnets(): void {
+    const isOfPool = (subnet: Prefix) => this.#config.pools.some((pool) => isSubnet(pool, subnet))
+    this.paths.subnets = this.locals.subnets.filter(isOfPool)
   }
 
   #markOwned(): void {
@@ -448,14 +470,12 @@ export class Router {
   /** Routes that exist for this host's own purposes. */
   #markUnannounced(): void {
     for (const key of this.#wanted.refusals) this.#mark(key)
-    for (const gateway of this.tunnels.asked) this.#mark(this.#wanted.keyOf(gateway))
+    for (const prefix of this.paths.testRoutes) this.#mark(this.#wanted.keyOf(prefix))
   }
 
   #pendingChanges(): RouteChange[] {
     const changes: RouteChange[] = []
-    // Without the uplink, tunnels and link-local next hops only seem to lead nowhere.
-    const isHeld = this.mode === 'held' || (this.mode === 'active' && this.#uplink === undefined)
-    const removals = isHeld ? 'held' : 'allowed'
+    const removals = this.mode === 'held' ? 'held' : 'allowed'
     for (const [text, key] of this.#dirty) {
       // Its result will mark the key as dirty again.
       if (this.#kernel.isInFlight(key)) continue
@@ -465,8 +485,10 @@ export class Router {
       const wanted = this.#wanted.of(key)
       if (this.#kernel.isHopeless(key, wanted?.target) || this.#wanted.isAwaited(key)) continue
       const needed = reconcileKey(key, wanted, this.#kernel.fib, { removals })
-      if (needed.length > 0) this.#kernel.sent(key)
-      changes.push(...needed)
+      for (const change of withoutGap(needed, this.#kernel.fib.owned(key)?.target)) {
+        this.#kernel.sent(change.key)
+        changes.push(change)
+      }
     }
     return changes
   }
@@ -507,8 +529,7 @@ export class Router {
   }
 
   #linkMoved(name: string): void {
-    if (!this.tunnels.isDevice(name)) return
-    for (const prefix of this.tunnels.prefixes) this.#mark(this.#wanted.keyOf(prefix))
+    if (name === this.#config.tunnel?.device) this.#touchAll()
   }
 
   #routeChanged(route: KernelRoute, type: 'route-added' | 'route-removed', drifted: Drift[]): void {
@@ -535,7 +556,7 @@ export class Router {
 
   #matters({ ifindex, name }: Link): boolean {
     if (ifindex === this.#uplink || name === this.#config.bridge) return true
-    if (this.tunnels.isDevice(name)) return true
+    if (name === this.#config.tunnel?.device) return true
     if (this.#nextHops.usesLink(ifindex)) return true
     for (const { target } of this.#kernel.fib.allAliens()) {
       // The links of a multipath route's next hops are not known here.

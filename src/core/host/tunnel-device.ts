@@ -1,10 +1,13 @@
 /** The resource for the one interface that wraps packets for hosts behind routers. */
 
 import type { Context } from '../context.ts'
+import { gatewayOf } from '../ip/pool.ts'
+import { mtuMin } from '../paths/candidates.ts'
+import { trialAddressOf } from '../paths/path.ts'
 import type { Millis } from '../rng.ts'
 import type { Resource } from './reconciler.ts'
 import { isObserved } from './reconciler.ts'
-import type { Resources } from './resources.ts'
+import type { Resources, TunnelState } from './resources.ts'
 import type { Router } from './router.ts'
 
 /** How long the device stays unused, so that a flapping host does not make it come and go. */
@@ -12,17 +15,32 @@ const lingerMs = 5_000
 
 export function tunnelResource(context: Context, router: Router): Resource<Resources['tunnel']> {
   const { tunnel } = context.config
-  const { tunnels } = router
+  const { paths, host } = router
   let unusedSince: Millis | undefined
+  const isConfigured = ({ mtu, gateways, trialAddresses }: TunnelState): boolean => {
+    const { device } = paths
+    if (!device?.up || device.mtu !== mtu) return false
+    return [...gateways, ...trialAddresses].every((address) => host.hasOn(device, address))
+  }
   return {
     backoff: { minMs: 1_000, maxMs: 60_000 },
     needs: ['guard'],
     desired() {
       if (!tunnel || router.mode === 'purged') return undefined
-      if (tunnels.isUsed || !tunnels.link) unusedSince = undefined
-      if (!tunnels.isUsed && !tunnels.link) return undefined
+      if (paths.needsDevice || !paths.device) unusedSince = undefined
+      if (!paths.needsDevice && !paths.device) return undefined
       if (!router.knowsPaths) return 'undecided'
-      if (tunnels.isUsed) return { port: tunnel.port, isOverIpv6: tunnels.isOverIpv6 }
+      if (paths.needsDevice) {
+        const mtu = paths.deviceMtu
+        // The kernel switches IPv6 off on a smaller device.
+        const subnets = paths.subnets.filter(({ family }) => mtu >= mtuMin[family])
+        return {
+          port: tunnel.port,
+          mtu,
+          gateways: subnets.map(gatewayOf),
+          trialAddresses: subnets.map(trialAddressOf),
+        }
+      }
       unusedSince ??= context.now
       if (context.now >= unusedSince + lingerMs) return undefined
       context.dueBy('resources', unusedSince + lingerMs)
@@ -31,7 +49,7 @@ export function tunnelResource(context: Context, router: Router): Resource<Resou
     // With tunnels off, only the adapter knows the name of a device that an earlier run left.
     ...(tunnel && {
       isInKernel: (desired, observed) =>
-        desired ? tunnels.link?.up === true && isObserved(desired, observed) : !tunnels.link,
+        desired ? isConfigured(desired) && isObserved(desired, observed) : !paths.device,
     }),
     problem: ({ error }) => ({ code: 'tunnel-failed', error }),
   }

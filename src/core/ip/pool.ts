@@ -34,3 +34,6 @@ export const gatewayOf = (subnet: Prefix): Address => address(subnet.family, sub
  */
 export const usableAddresses = (subnet: Prefix): bigint =>
   subnet.last - subnet.first - (subnet.family === 4 ? 1n : 0n)
+
+export const poolText = (pool: Pool): string =>
+  `${pool.prefix.text} divided into /${pool.subnetLength}`

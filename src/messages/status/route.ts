@@ -1,6 +1,7 @@
 /** Describes routes in the notation of `ip route`. */
 
 import type * as api from '../../adapters/api/proto/starling.ts'
+import { pathText } from './path.ts'
 
 export function targetText({ type, nextHop, interface: link }: api.TargetMessage): string {
   const on = link === '' ? '' : `dev ${link}`
@@ -12,17 +13,9 @@ export function targetText({ type, nextHop, interface: link }: api.TargetMessage
 /** Describes the wanted route, and why its packets are wrapped. Empty if no route is wanted. */
 export function wantedText({ wanted, wrapped }: api.RouteMessage): string {
   if (!wanted) return ''
-  const why = wrapReasons.get(wrapped)
   // All tunnels share one interface, so its name would say nothing.
-  return why === undefined ? targetText(wanted) : `wrapped to ${wanted.nextHop} (${why})`
+  return wrapped ? pathText({ endpoint: wanted.nextHop, wrapped }) : targetText(wanted)
 }
-
-const wrapReasons: ReadonlyMap<string, string> = new Map([
-  ['behind-router', 'behind a router'],
-  ['other-family', 'no next hop of this family'],
-  ['always', 'tunnel: always'],
-  ['always-there', 'tunnel: always there'],
-])
 
 /** `alien: via 10.0.1.72 dev eth0 metric 20` */
 export const kernelRouteText = ({ target, owned, metric }: api.KernelRouteMessage): string =>

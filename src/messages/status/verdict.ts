@@ -62,13 +62,15 @@ function lacks(state: State): string[] {
   if (!convergence.digestsEqual) missing.push(disagreement(state))
   if (!convergence.kernelEqual) {
     const open = routes.wanted - routes.installed
+    // The route through a silent tunnel stays in the kernel.
+    const where = state.paths?.silent ? 'working' : 'in the kernel'
     const parts = [
-      open > 0 ? `${open} of ${routes.wanted} routes ${areOf(open)} not in the kernel` : '',
+      open > 0 ? `${open} of ${routes.wanted} routes ${areOf(open)} not ${where}` : '',
       routes.leftover > 0 ? `leftover routes to remove: ${routes.leftover}` : '',
     ].filter((part) => part !== '')
     missing.push(parts.join(', ') || 'the kernel does not have the wanted routes or the bridge yet')
   }
-  return missing
+  return missing.length > 0 ? missing : ['it is testing the paths to other hosts']
 }
 
 /** `the records of b are not the same, those of c are not compared yet` */

@@ -6,16 +6,24 @@ import { parseSaved } from '../../../src/adapters/firewall/iptables-chains.ts'
 import { blockageOf, needsTracking } from '../../../src/adapters/firewall/survey.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
 
+const kubeProxy = `:KUBE-FORWARD - [0:0]
+-A KUBE-FORWARD -m comment --comment "kubernetes forwarding rules" -m mark --mark 0x4000/0x4000 -j ACCEPT
+`
+
 function dropping(chain: string, rules: string) {
   const all = ['-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT', ...rules.split('; ')]
   const lines = all.map((rule) => `-A ${chain} ${rule}\n`).join('')
-  return parseSaved(`*filter\n:${chain} DROP [0:0]\n:DOCKER - [0:0]\n${lines}COMMIT\n`, () => true)
+  return parseSaved(
+    `*filter\n:${chain} DROP [0:0]\n:DOCKER - [0:0]\n${kubeProxy}${lines}COMMIT\n`,
+    () => true,
+  )
 }
 
 test('only rules that let no connection begin count as closed', () => {
   const passage = { pool: prefixOf('172.16.0.0/12'), bridge: 'starling0', link: 'eth0' }
   for (const [isClosed, rules] of [
     [true, '-o docker0 -j DOCKER; -i docker0 ! -o docker0 -j ACCEPT'],
+    [true, '-j KUBE-FORWARD'],
     [true, '-p icmp -m icmp --icmp-type 8 -j ACCEPT'],
     [true, '-s 192.168.122.0/24 -j ACCEPT'],
     [true, '-i starling0 -j ACCEPT'],

@@ -7,12 +7,14 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { after, before, beforeEach, describe, it } from 'node:test'
 import { metrics, serveMetrics } from '../../../src/adapters/web/metrics.ts'
+import { parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import type { Door } from '../../../src/ports/door.ts'
 import { addDuration, noDurations } from '../../../src/ports/durations.ts'
 import { count, noTraffic } from '../../../src/ports/traffic.ts'
 import { healthyView, prefixOf, troubledView } from '../../cli/fake-agent.ts'
+import { clusterView } from '../../page/cluster-view.ts'
 import { freePort } from '../free-port.ts'
 
 const hostile = 'h3"} 1\nevil_total{a="\u001b[31m'
@@ -118,11 +120,26 @@ describe('/metrics', () => {
           if (label === 'le' && type === 'histogram') continue
           assert.ok(known !== undefined, `${name} says nothing of ${label}`)
           if (typeof known !== 'string') assert.ok(known.includes(value), `${name} ${value}`)
+          else if (label === 'subnet') assert.equal(parsePrefix(value)?.text, value)
           else assert.match(value, /^[a-z0-9.-]{1,40}$/)
         }
       }
     }
     assert.ok(found.every(({ value }) => Number.isFinite(value)))
+  })
+
+  it('lists at most 64 paths, silent ones first', async () => {
+    const large = clusterView({ nodes: 200 })
+    const last = large.routes.at(-1)
+    assert.ok(last?.path)
+    view = {
+      ...large,
+      routes: large.routes.with(-1, { ...last, path: { ...last.path, state: 'silent' } }),
+    }
+    const up = samplesOf((await ask('/metrics')).body).filter(
+      ({ name }) => name === 'starling_path_up',
+    )
+    assert.deepEqual([up.length, up[0]?.labels.subnet, up[0]?.value], [64, last.prefix.text, 0])
   })
 
   it("counts the agent's events and messages", async () => {

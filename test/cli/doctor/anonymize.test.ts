@@ -117,3 +117,12 @@ describe('anonymized', () => {
     )
   })
 })
+
+test("the tunnel's guard gives no address away", () => {
+  const rules =
+    'jump from_10_2_0_72; chain from_fd00_2__72 { @th,224,32 0xac100400-0xac1007ff accept }'
+  assert.equal(
+    anonymizer([], new Uint8Array(32))(rules),
+    'jump sender1; chain sender2 { @th,224,32 ... accept }',
+  )
+})

@@ -21,7 +21,7 @@ const agentWith = (status: Partial<AgentFacts['status']>, rest: Partial<AgentFac
 }
 const offLink: AgentFacts['routes'][number] = {
   ...{ prefix: '172.16.4.0/22', name: 'b', node: '', kind: 'claim', state: 'not-on-link' },
-  ...{ reason: '', mend: '', wanted: null, kernel: null, wrapped: '' },
+  ...{ reason: '', mend: '', wanted: null, kernel: null, wrapped: '', path: null },
 }
 const routes = (...further: ReturnType<typeof route>[]) => ({
   routes: { isWhole: true, routes: [...soundFacts().routes.routes, ...further] },
@@ -610,7 +610,13 @@ const cases: readonly Case[] = [
     'warn',
     /not converged/,
     agentWith({
-      convergence: { converged: false, claimed: true, digestsEqual: false, kernelEqual: true },
+      convergence: {
+        converged: false,
+        claimed: true,
+        digestsEqual: false,
+        kernelEqual: true,
+        pathsTested: true,
+      },
     }),
   ],
   [

@@ -424,6 +424,7 @@ describe('a revocation', () => {
       claimed: true,
       digestsEqual: true,
       kernelEqual: true,
+      pathsTested: true,
       converged: true,
     })
   })

@@ -24,7 +24,6 @@ const change = fc.record({
 function started(): { table: Table; host: Host } {
   const table = new Table()
   const host = table.running(nodeOf(1), { tunnel })
-  for (const subnet of subnets) host.answering.add(subnet.replace('0/22', '1'))
   table.pass(1_000)
   return { table, host }
 }

@@ -34,6 +34,7 @@ const link = plainRecord({
   ifindex: fc.constantFrom(2, 3, 4),
   name: fc.constantFrom('eth0', 'eth1', 'starling0'),
   up: fc.boolean(),
+  mtu: fc.constantFrom(68, 1_500),
   carrier: fc.boolean(),
 })
 

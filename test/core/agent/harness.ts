@@ -6,6 +6,7 @@ import { hostPorts } from '../../../simulations/sim/host-ports.ts'
 import { FakeKernel } from '../../../simulations/sim/kernel.ts'
 import { Later } from '../../../simulations/sim/later.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
+import { FakeProbes } from '../../../simulations/sim/probes.ts'
 import { Random } from '../../../simulations/sim/random.ts'
 import type { LeaseChange } from '../../../src/core/addresses/lease.ts'
 import { Agent } from '../../../src/core/agent.ts'
@@ -105,6 +106,7 @@ export class Host {
   firewallAnswers: Partial<Record<FirewallResource | 'survey', ResourceOutcome>> = {}
   readonly failing = new Set<PortName>()
   disorder: Disorder = {}
+  probes: FakeProbes | undefined
 
   constructor(table: Table, node: Specimen, options: HostOptions) {
     this.number = table.nextNumber()
@@ -238,9 +240,6 @@ export class Host {
     return requests.map(({ desired }) => desired as Resources[Name])
   }
 
-  /** Gateways that answer through a tunnel. */
-  readonly answering = new Set<string>()
-
   get writes(): RouteChange[] {
     return this.of('apply-routes').flatMap(({ changes }) => changes)
   }
@@ -283,9 +282,24 @@ export class Host {
         }
       },
     }
+    this.probes = new FakeProbes({
+      kernel: this.kernel,
+      random: this.#table.random,
+      now: clock.now,
+      later: (callback) => this.#news.push(callback),
+      at: (address) => this.#table.reachedAt(this, address)?.probes,
+      deliver: (event) => this.push(event),
+    })
     const runner = new EffectRunner({
       clock,
-      ...hostPorts(this.kernel, this.#call, ({ text }) => this.answering.has(text)),
+      ...hostPorts(this.kernel, this.#call),
+      probes: {
+        send: (sent) => {
+          if (this.failing.has('probes'))
+            this.push({ type: 'probes-blocked', probes: sent, error: 'EPERM' })
+          else this.probes?.send(sent)
+        },
+      },
       store: {
         persistOwn: (own) => this.#written(() => ({ ...this.stored, own })),
         persistKnown: (known) => this.#written(() => ({ ...this.stored, known })),
@@ -469,8 +483,8 @@ export class Table {
     if (this.#connections.has(pairOf(a, b))) return
     this.#connections.add(pairOf(a, b))
     this.#cut.delete(pairOf(a, b))
-    a.push({ type: 'peer-connected', peer: b.node.id, address: b.node.nextHop.text })
-    b.push({ type: 'peer-connected', peer: a.node.id, address: a.node.nextHop.text })
+    a.push({ type: 'peer-connected', peer: b.node.id, address: b.place.text })
+    b.push({ type: 'peer-connected', peer: a.node.id, address: a.place.text })
   }
 
   cut(a: Host, b: Host): void {
@@ -516,6 +530,15 @@ export class Table {
     if (there.node.id !== host.node.id) return 'displaced'
     there.push({ type: 'self-met', address: host.place })
     return 'connected'
+  }
+
+  reachedAt(from: Host, address: Address): Host | undefined {
+    return this.#hosts.find(
+      (host) =>
+        host.exitCode === undefined &&
+        host.kernel.has(address) &&
+        !this.#cut.has(pairOf(from, host)),
+    )
   }
 
   peersOf(host: Host): Host[] {

@@ -606,7 +606,7 @@ describe('changes by other programs:', () => {
     const { table, host } = settled()
     const before = asked(host)
     for (let index = 10; index < 40; index += 1) {
-      const link = { ifindex: index, name: `veth${index}`, up: true, carrier: true }
+      const link = { ifindex: index, name: `veth${index}`, up: true, carrier: true, mtu: 1_500 }
       const held = { ifindex: index, address: addressOf(`fe80::${index}`), length: 64 }
       host.kernelTells({ type: 'link-changed', link }, { type: 'address-added', address: held })
       table.pass(100)

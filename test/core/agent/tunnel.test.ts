@@ -7,7 +7,6 @@ import type { Entry, NodeRecord } from '../../../src/core/cluster/record.ts'
 import { routeText } from '../../../src/core/host/route-text.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { outermost } from '../../../src/core/ip/prefix.ts'
-import { describe as describeNote } from '../../../src/messages/messages.ts'
 import {
   addressOf,
   claimOf,
@@ -24,7 +23,6 @@ import { type Host, type HostOptions, Table } from './harness.ts'
 const [a] = nodesInOrder(1) as [Specimen]
 const far = nodeOf(300)
 const outer = addressOf('10.9.0.1')
-const gateway = '172.16.20.1'
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
 const offer = { port: 4790, isAlways: false, hasGateway: true }
 const encap = `encap ip id 83 src ${a.nextHop.text} dst 10.9.0.1 ttl 64 dev starling-x src 172.16.0.1`
@@ -55,15 +53,16 @@ const routes = ({ kernel }: Host): string[] =>
 const guardOf = (host: Host) => host.kernel.firewall.guard
 
 describe('a host behind a router', () => {
-  it('is asked only through its gateway, and has the route to its subnet once it answers', () => {
+  it('has its route at once, and an older agent is not tested', () => {
     const { table, host } = apart()
-    assert.deepEqual(routes(host), [`172.16.20.1/32 ${encap}`])
-    host.answering.add(gateway)
-    table.pass(5_000)
+    assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
+    table.pass(60_000)
+    assert.deepEqual(host.of('send-probes'), [])
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
     const [route] = host.agent.view().routes
     assert.deepEqual([route?.state, route?.wrapped], ['installed', 'behind-router'])
-    assert.ok(host.agent.view().convergence.kernelEqual)
+    assert.equal(route?.path?.untested, 'older-agent')
+    assert.ok(host.agent.view().convergence.converged)
   })
 
   it('is let in with its own addresses before anything can unwrap its packets', () => {
@@ -96,36 +95,6 @@ describe('a host behind a router', () => {
     assert.equal(host.problems('firewall-failed').length, 1)
   })
 
-  it('that never answers is reported, with the port', () => {
-    const { table, host } = apart()
-    table.pass(10_000)
-    const [problem] = host.problems('route-off-link')
-    assert.ok(problem)
-    assert.match(describeNote(problem).mend, /UDP port 4790/)
-  })
-
-  it('that never answers and may be behind NAT is reported as such', () => {
-    const { table, host } = apart()
-    host.push({ type: 'peer-connected', peer: far.id, address: '203.0.113.7:41000' })
-    table.pass(10_000)
-    const [problem] = host.problems('route-off-link')
-    assert.equal(problem && 'lack' in problem && problem.lack, 'behind-nat')
-  })
-
-  it('that falls silent for long is reported, and keeps its route', () => {
-    const { table, host } = apart()
-    host.answering.add(gateway)
-    table.pass(5_000)
-    host.answering.clear()
-    table.pass(70_000)
-    assert.equal(host.problems('route-off-link').length, 1)
-    assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
-    host.answering.add(gateway)
-    table.pass(31_000)
-    assert.equal(host.problems('route-off-link').length, 0)
-    assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
-  })
-
   it('without a subnet is reached if it announces a prefix, and nobody is asked', () => {
     const { table, host } = apart(wordOf({ claims: [], extras: [prefixOf('192.168.7.0/24')] }), {
       accept: [prefixOf('192.168.0.0/16')],
@@ -137,18 +106,16 @@ describe('a host behind a router', () => {
     assert.equal(host.kernel.linkIndex('starling-x'), undefined)
   })
 
-  it('is asked even if the kernel refused the first route to its gateway', () => {
+  it('is reached even if the kernel refused the first route', () => {
     const table = new Table()
     const host = table.running(a, { tunnel })
-    host.answering.add(gateway)
-    // The route to the gateway is written first.
     host.kernel.failWrites(1)
     host.hear(wordOf())
     table.pass(10_000)
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
   })
 
-  it('is reached by a host that gets no subnet to ask it from', () => {
+  it('is reached by a host that gets no subnet', () => {
     const pools = [poolOf('172.16.20.0/23', 24)]
     const table = new Table()
     const host = table.running(a, { tunnel, pools })
@@ -162,7 +129,6 @@ describe('a host behind a router', () => {
 
   it('keeps its route while the agent restarts', () => {
     const { table, host } = apart()
-    host.answering.add(gateway)
     table.pass(5_000)
     const { writes } = host.kernel
     const before = host.desired('guard').length
@@ -177,7 +143,6 @@ describe('a host behind a router', () => {
   for (const port of portNames.filter((name) => name !== 'transport')) {
     it(`keeps its route, device and guard while the port fails: ${port}`, () => {
       const { table, host } = apart()
-      host.answering.add(gateway)
       table.pass(5_000)
       const state = () => [
         routes(host),
@@ -202,7 +167,6 @@ describe('a host behind a router', () => {
 
   it('loses the device while the guard is seen to be absent', () => {
     const { table, host } = apart()
-    host.answering.add(gateway)
     host.firewallAnswers = { guard: { error: 'EPERM', isAbsent: true } }
     host.push({ type: 'firewall-changed' })
     table.pass(1_000)
@@ -220,7 +184,6 @@ describe('a host behind a router', () => {
       host.disk = disk
       host.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
       host.kernel.removeLink('starling0')
-      host.answering.add(gateway)
       host.hear(wordOf())
       table.pass(5_000)
       assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
@@ -237,7 +200,6 @@ describe('a host behind a router', () => {
       }),
       { pools },
     )
-    host.answering.add(gateway)
     table.pass(5_000)
     host.kernel.readdress([{ address: addressOf('10.7.0.1'), length: 24 }])
     table.pass(5_000)
@@ -247,7 +209,6 @@ describe('a host behind a router', () => {
 
   it('takes the interface and the firewall guard along if it is the last', () => {
     const { table, host } = apart()
-    host.answering.add(gateway)
     table.pass(5_000)
     host.hear(wordOf({ claims: [], version: { incarnation: 1, seqno: 9 } }))
     table.pass(10_000)
@@ -258,7 +219,6 @@ describe('a host behind a router', () => {
 
   it('leaves nothing behind when this node leaves', () => {
     const { table, host } = apart()
-    host.answering.add(gateway)
     table.pass(5_000)
     host.command({ type: 'leave' })
     table.pass(10_000)
@@ -269,7 +229,6 @@ describe('a host behind a router', () => {
 
   it('cannot announce a prefix that contains its own outer address', () => {
     const { table, host } = apart(wordOf({ extras: [prefixOf('10.9.0.0/24')] }))
-    host.answering.add(gateway)
     table.pass(5_000)
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
     assert.equal(host.problems('route-refused').length, 1)
@@ -294,23 +253,9 @@ it('on this LAN is reached by a plain route, unless one of the two says always',
   const { table, host } = apart(wordOf({ nextHops: [far.nextHop] }))
   assert.deepEqual(routes(host), [`172.16.20.0/22 via ${far.nextHop.text} dev eth0`])
   assert.equal(host.desired('tunnel').filter(Boolean).length, 0)
-  host.answering.add(gateway)
   const version = { incarnation: 1, seqno: 9 }
   host.hear(wordOf({ nextHops: [far.nextHop], tunnel: { ...offer, isAlways: true }, version }))
   table.pass(5_000)
   assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap.replace('10.9.0.1', far.nextHop.text)}`])
   assert.equal(host.agent.view().routes[0]?.wrapped, 'always-there')
-})
-
-it('on this LAN keeps its plain route until it answers through the tunnel', () => {
-  const { table, host } = apart(wordOf({ nextHops: [far.nextHop] }))
-  const plain = `172.16.20.0/22 via ${far.nextHop.text} dev eth0`
-  const wrapped = encap.replace('10.9.0.1', far.nextHop.text)
-  host.restart({ tunnel: { ...tunnel, isAlways: true } })
-  host.hear(wordOf({ nextHops: [far.nextHop] }))
-  table.pass(500)
-  assert.deepEqual(routes(host).sort(), [plain, `172.16.20.1/32 ${wrapped}`])
-  host.answering.add(gateway)
-  table.pass(5_000)
-  assert.deepEqual(routes(host), [`172.16.20.0/22 ${wrapped}`])
 })

@@ -62,6 +62,13 @@ export interface StatusResponse {
   readonly versions: readonly VersionCountMessage[]
   readonly discovery: DiscoveryMessage | null
   readonly looksForNobody: boolean
+  readonly paths: PathCountsMessage
+}
+
+export interface PathCountsMessage {
+  readonly works: number
+  readonly silent: number
+  readonly untested: number
 }
 
 export interface DiscoveryMessage {
@@ -92,6 +99,7 @@ export interface ConvergenceMessage {
   readonly claimed: boolean
   readonly digestsEqual: boolean
   readonly kernelEqual: boolean
+  readonly pathsTested: boolean
 }
 
 export interface ProblemMessage {
@@ -160,6 +168,19 @@ export interface RouteMessage {
   readonly wanted: TargetMessage | null
   readonly kernel: KernelRouteMessage | null
   readonly wrapped: string
+  readonly path: PathMessage | null
+}
+
+export interface PathMessage {
+  readonly family: number
+  readonly kind: string
+  readonly endpoint: string
+  readonly wrapped: string
+  readonly state: string
+  readonly untested: string
+  readonly mtu: number
+  readonly rttUs: number
+  readonly answeredAt: string
 }
 
 export interface TargetMessage {
@@ -195,6 +216,7 @@ export interface PeerMessage {
   readonly liveness: string
   readonly since: string
   readonly missedBy: readonly string[]
+  readonly paths: readonly PathMessage[]
 }
 
 export interface AnnounceRequest {

@@ -26,6 +26,8 @@ export interface HostFacts {
   /** State of the next hop, or of `to` if it is on the link. */
   readonly neighbour: Neighbour
   readonly tables?: TableFacts
+  /** True if probes to the host of `to` get no answer. */
+  readonly isPathSilent?: boolean
   readonly lease: string
   /** What the agent reports about its route to `to`. Both are empty if all is well. */
   readonly routing: { readonly reason: string; readonly mend: string }
@@ -50,6 +52,16 @@ export function judgeHost(facts: HostFacts): Step[] {
   if (tables && !ends.to) steps.push(...natSteps(facts, tables))
   if (facts.subnet !== '' && ahead.type !== 'own') steps.push(leaseStep(facts))
   if (ahead.type !== 'own') steps.push(neighbourStep(facts))
+  if (facts.isPathSilent && !ends.to) {
+    steps.push(
+      step(
+        'path',
+        'wrong',
+        `probes to the host of ${to.text} get no answer`,
+        'starling status there says what to do',
+      ),
+    )
+  }
   return steps
 }
 

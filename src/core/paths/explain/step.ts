@@ -13,6 +13,7 @@ export interface Step {
     | 'firewall'
     | 'guard'
     | 'nat'
+    | 'path'
     | 'lease'
     | 'neighbour'
   readonly verdict: StepVerdict

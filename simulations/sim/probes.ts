@@ -1,0 +1,65 @@
+/** Carries the probes of one simulated agent through the kernels, as its sockets would. */
+
+import type { Address } from '../../src/core/ip/address.ts'
+import type { Probes } from '../../src/core/paths/probe.ts'
+import type { Millis } from '../../src/core/rng.ts'
+import type { ProbeEvent, ProbePort } from '../../src/ports/probes.ts'
+import type { FakeKernel } from './kernel.ts'
+import type { Random } from './random.ts'
+import { delivers } from './traffic.ts'
+import { hostBehind } from './underlay.ts'
+
+export interface ProbeSurroundings {
+  readonly kernel: FakeKernel
+  readonly random: Random
+  now(): Millis
+  /** Calls back once a datagram has arrived and the agent runs. */
+  later(callback: () => void): void
+  /** Returns the sockets of the agent that runs at this address, if its host is reachable. */
+  at(address: Address): FakeProbes | undefined
+  deliver(event: ProbeEvent): void
+}
+
+/** How long conntrack remembers a UDP flow. */
+const flowMs = 30_000
+
+export class FakeProbes implements ProbePort {
+  readonly #around: ProbeSurroundings
+  readonly #bound = new Set<string>()
+  readonly #sentAt = new Map<string, Millis>()
+
+  constructor(surroundings: ProbeSurroundings) {
+    this.#around = surroundings
+  }
+
+  send({ test, from, to, sizes }: Probes): void {
+    const { now, deliver } = this.#around
+    const sentAt = now()
+    this.#bound.add(from.text)
+    for (const size of sizes) {
+      this.#carry({ from, to, size }, (other) =>
+        other.#carry({ from: to, to: from, size: 80 }, (back) => {
+          if (back === this) deliver({ type: 'probe-echoed', test, size, rttMs: now() - sentAt })
+        }),
+      )
+    }
+  }
+
+  #carry(
+    { from, to, size }: { from: Address; to: Address; size: number },
+    arrived: (at: FakeProbes) => void,
+  ): void {
+    const { kernel, random, now, at } = this.#around
+    this.#sentAt.set(to.text, now())
+    const host = hostBehind(kernel.routeTo(to))
+    const other = host && at(host)
+    if (!other) return
+    const there = other.#around.kernel
+    const { dropsInput, lossRate } = there.conditions
+    const isReply = now() < (other.#sentAt.get(from.text) ?? -flowMs) + flowMs
+    if (!other.#bound.has(to.text) || !there.has(to) || (dropsInput && !isReply)) return
+    if (lossRate && random.chance(lossRate)) return
+    if (!delivers({ kernel, address: from }, { kernel: there, address: to }, size)) return
+    other.#around.later(() => arrived(other))
+  }
+}

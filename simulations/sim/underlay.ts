@@ -1,0 +1,74 @@
+/** What the network around a simulated host does to containers' packets, and which path is then the best. */
+
+import type { NodeRecord } from '../../src/core/cluster/record.ts'
+import type { RouteTarget } from '../../src/core/host/route.ts'
+import type { Address, Family } from '../../src/core/ip/address.ts'
+import type { Random } from './random.ts'
+
+export interface Conditions {
+  /** Its switch port drops packets from pool addresses. */
+  readonly checksSources?: boolean
+  /** Wrapped packets reach it only inside IPv6. */
+  readonly blocksIpv4?: boolean
+  /** Larger packets vanish, although its interface takes 1,500 bytes. */
+  readonly mtu?: number
+  /** Its firewall lets in only replies. */
+  readonly dropsInput?: boolean
+  /** The share of probes and echoes that do not reach it. */
+  readonly lossRate?: number
+}
+
+export const drawConditions = (random: Random): Conditions => ({
+  checksSources: random.chance(0.4),
+  blocksIpv4: random.chance(0.2),
+  dropsInput: random.chance(0.5),
+  ...(random.chance(0.3) && { mtu: 1_350 + random.below(130) }),
+  ...(random.chance(0.3) && { lossRate: 0.1 }),
+})
+
+export const linkMtu = 1_500
+
+/** The largest packet that passes on this route between hosts with these conditions. */
+export function pathMtu(target: RouteTarget, ends: readonly Conditions[]): number {
+  const headers = target.type !== 'tunnel' ? 0 : target.far.family === 4 ? 36 : 56
+  return Math.min(...ends.map(({ mtu = linkMtu }) => mtu)) - headers
+}
+
+interface Viewpoint {
+  readonly own: NodeRecord | undefined
+  readonly uplink: number
+  readonly tunnel: number
+  readonly conditionsAt?: (address: Address) => Conditions | undefined
+}
+
+/** Returns undefined if the host has no next hop of this family. */
+export function bestTarget(
+  { own, uplink, tunnel, conditionsAt }: Viewpoint,
+  theirs: readonly Address[],
+  family: Family,
+): RouteTarget | undefined {
+  const endsOf = (outer: Family) =>
+    [own?.nextHops ?? [], theirs].map((hops) => hops.find((hop) => hop.family === outer))
+  const [, nextHop] = endsOf(family)
+  if (!nextHop) return undefined
+  const [here, there] = endsOf(4)
+  const ends = [here, there].map((end) => (end && conditionsAt?.(end)) ?? {})
+  // Simulated LANs are /16.
+  const isBeside = !here || !there || here.value >> 16n === there.value >> 16n
+  const [near, far] = endsOf(ends.some(({ blocksIpv4 }) => blocksIpv4) ? 6 : 4)
+  if (!near || !far || (isBeside && !ends.some(({ checksSources }) => checksSources))) {
+    const direct = { type: 'via', nextHop, ifindex: uplink } as const
+    const mtu = pathMtu(direct, ends)
+    return mtu < linkMtu ? { ...direct, mtu } : direct
+  }
+  const wrapped = { type: 'tunnel', id: 0, near, far, ifindex: tunnel, source: undefined } as const
+  return { ...wrapped, mtu: Math.min(pathMtu(wrapped, ends), far.family === 4 ? 1_450 : 1_430) }
+}
+
+/** The address of the host that a route leads to. */
+export const hostBehind = (target: RouteTarget | undefined): Address | undefined =>
+  target?.type === 'via' ? target.nextHop : target?.type === 'tunnel' ? target.far : undefined
+
+/** True if the target leads to the host with these next hops. */
+export const leadsTo = (target: RouteTarget | undefined, theirs: readonly Address[]): boolean =>
+  theirs.some(({ text }) => text === hostBehind(target)?.text)

@@ -1,0 +1,101 @@
+/** Implements the probe port with one UDP socket for each address that probes leave from. */
+
+import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto'
+import { createSocket, type Socket } from 'node:dgram'
+import type { Address, Family } from '../../core/ip/address.ts'
+import type { Probes } from '../../core/paths/probe.ts'
+import type { ProbeEvent, ProbePort } from '../../ports/probes.ts'
+import { codeOf } from '../../ports/thrown.ts'
+
+/** The first byte. The rest of the header means something only to the sender. */
+const kind = { probe: 1, echo: 2 } as const
+const at = { size: 2, test: 4, sentAt: 8, tag: 16, end: 32 } as const
+const ipAndUdpBytes = { 4: 28, 6: 48 } as const
+/** A gateway and a trial address per family, now and before the subnets changed. */
+const socketsMax = 8
+
+export class UdpProbes implements ProbePort {
+  readonly #port: number
+  readonly #deliver: (event: ProbeEvent) => void
+  readonly #secret = randomBytes(32)
+  /** The least recently used comes first. */
+  readonly #sockets = new Map<string, Socket>()
+  /** Why the last address of each family could not be bound. Every probe tries again. */
+  readonly #errors = new Map<Family, Error>()
+
+  constructor(port: number, deliver: (event: ProbeEvent) => void) {
+    this.#port = port
+    this.#deliver = deliver
+  }
+
+  send(probes: Probes): void {
+    const { test, from, to, port, sizes } = probes
+    const blocked = ({ message }: Error) =>
+      this.#deliver({ type: 'probes-blocked', probes, error: message })
+    const socket = this.#sockets.get(from.text) ?? this.#open(from)
+    const unbound = this.#errors.get(from.family)
+    if (unbound) blocked(unbound)
+    this.#sockets.delete(from.text)
+    this.#sockets.set(from.text, socket)
+    for (const size of sizes) {
+      const probe = Buffer.alloc(Math.max(at.end, size - ipAndUdpBytes[to.family]))
+      probe.writeUInt8(kind.probe)
+      probe.writeUInt16BE(size, at.size)
+      probe.writeUInt32BE(test, at.test)
+      probe.writeDoubleBE(performance.now(), at.sentAt)
+      probe.set(this.#tagOf(probe), at.tag)
+      // EPERM comes from this host's own firewall. Any other error is a probe that got lost.
+      socket.send(
+        probe,
+        port,
+        to.text,
+        (error) => error && codeOf(error) === 'EPERM' && blocked(error),
+      )
+    }
+  }
+
+  stop(): void {
+    for (const address of this.#sockets.keys()) this.#close(address)
+  }
+
+  #open({ family, text }: Address): Socket {
+    const [oldest = ''] = this.#sockets.keys()
+    if (this.#sockets.size >= socketsMax) this.#close(oldest)
+    const socket = createSocket(`udp${family}`)
+    socket.on('error', (error) => {
+      this.#close(text)
+      // A new IPv6 address cannot be bound for a moment. The next probe tries again.
+      if (codeOf(error) !== 'EADDRNOTAVAIL') this.#errors.set(family, error)
+    })
+    socket.on('listening', () => this.#errors.delete(family))
+    socket.on('message', (data, { address, port }) => {
+      if (data.length < at.end || port === 0) return
+      if (data[0] === kind.echo) this.#echoed(data)
+      if (data[0] !== kind.probe) return
+      data.writeUInt8(kind.echo)
+      // Anybody can cause an echo, so one that cannot be sent means nothing.
+      socket.send(data.subarray(0, at.end), port, address, () => undefined)
+    })
+    return socket.bind(this.#port, text)
+  }
+
+  #echoed(echo: Buffer): void {
+    if (!timingSafeEqual(this.#tagOf(echo), echo.subarray(at.tag, at.end))) return
+    this.#deliver({
+      type: 'probe-echoed',
+      test: echo.readUInt32BE(at.test),
+      size: echo.readUInt16BE(at.size),
+      rttMs: performance.now() - echo.readDoubleBE(at.sentAt),
+    })
+  }
+
+  #tagOf(header: Buffer): Buffer {
+    const hmac = createHmac('sha256', this.#secret).update(header.subarray(at.size, at.tag))
+    return hmac.digest().subarray(0, at.end - at.tag)
+  }
+
+  #close(address: string): void {
+    this.#sockets.get(address)?.close()
+    this.#sockets.delete(address)
+  }
+}

@@ -1,0 +1,60 @@
+/** Metrics about the paths to other hosts. */
+
+import type { PathView } from '../../core/paths/findings.ts'
+import type { RouteView } from '../../core/view.ts'
+import { all, gauge, type Metric, type Scrape, tally } from './metric.ts'
+
+/** Worst first. */
+const states = all<PathView['state']>({ silent: true, works: true, untested: true })
+const kinds = all<PathView['kind']>({ direct: true, vxlan: true })
+/** Without a limit, a thousand hosts would have millions of series. */
+const listedMax = 64
+
+export const pathMetrics: readonly Metric[] = [
+  gauge('starling_paths', {
+    labels: { state: states },
+    help: 'Paths to other hosts, one per host and family, by what probes showed.',
+    read: ({ nodes }) =>
+      tally(
+        'state',
+        states,
+        nodes.flatMap(({ paths }) => paths),
+        ({ state }) => state,
+      ),
+  }),
+  ofEach('starling_path_up', 'Whether probes pass. Absent if the path is untested.', ({ state }) =>
+    state === 'untested' ? undefined : Number(state === 'works'),
+  ),
+  ofEach('starling_path_mtu_bytes', 'The largest packet that the route allows.', ({ mtu }) => mtu),
+  ofEach(
+    'starling_path_rtt_seconds',
+    'The last round trip between the two agents.',
+    ({ rttMs }) => rttMs && rttMs / 1_000,
+  ),
+  ofEach(
+    'starling_path_last_answer_timestamp_seconds',
+    'When a probe was last answered.',
+    ({ answeredAtMs }) => answeredAtMs / 1_000 || undefined,
+  ),
+]
+
+function ofEach(name: string, help: string, read: (path: PathView) => number | undefined): Metric {
+  return gauge(name, {
+    labels: { subnet: "the other host's", kind: kinds },
+    help,
+    read: (scrape) =>
+      listed(scrape).flatMap(({ prefix, path }) => {
+        const value = path && read(path)
+        return path && value !== undefined
+          ? { labels: { subnet: prefix.text, kind: path.kind }, value }
+          : []
+      }),
+  })
+}
+
+const listed = ({ routes }: Scrape): RouteView[] =>
+  states
+    .flatMap((state) =>
+      routes.filter(({ kind, path }) => kind === 'claim' && path?.state === state),
+    )
+    .slice(0, listedMax)

@@ -1,0 +1,92 @@
+/** Turns the steps of tests into probes, messages and dials. */
+
+import type { Peers } from '../cluster/peers.ts'
+import type { NodeId } from '../cluster/record.ts'
+import { dialAddresses } from '../cluster/record.ts'
+import type { RecordMap } from '../cluster/record-map.ts'
+import type { Context } from '../context.ts'
+import { fullMeshMax } from '../gossip/overlay.ts'
+import type { Address } from '../ip/address.ts'
+import { parseAddress } from '../ip/address.ts'
+import { gatewayOf } from '../ip/pool.ts'
+import type { Millis } from '../rng.ts'
+import { type Path, trialAddressOf } from './path.ts'
+import type { PathTest } from './path-test.ts'
+import type { Paths } from './paths.ts'
+import type { PathMessage } from './probe.ts'
+import type { Occasion } from './test-schedule.ts'
+
+export interface OutboxWorld {
+  readonly paths: Paths
+  readonly peers: Peers
+  readonly records: RecordMap
+}
+
+/** Limits how often a routine test opens a connection, because a handshake costs as much as a hundred probes. */
+const dialMs = 120_000
+/** In a full mesh, the overlay is already dialling. */
+const meshDialMs = 3_000
+
+export class Outbox {
+  readonly #context: Context
+  readonly #world: OutboxWorld
+  #mayDialAt: Millis = 0
+
+  constructor(context: Context, world: OutboxWorld) {
+    this.#context = context
+    this.#world = world
+  }
+
+  /** Called after a finding, which makes the next silence more likely to be real. */
+  allowDial(): void {
+    this.#mayDialAt = 0
+  }
+
+  /** Asks the other agent to join a round, or dials it. Returns false if a routine test is not worth that. */
+  ask(test: PathTest, occasion: Occasion | undefined): boolean {
+    const { now } = this.#context
+    const { peers, records } = this.#world
+    const { path, purpose } = test.plan
+    const isRoutine = !test.isJoint && occasion === 'sample'
+    if (isRoutine && path.isSilent) return false
+    if (peers.has(path.node)) {
+      this.tell(test, purpose === 'try' ? 'try' : 'check')
+      return true
+    }
+    if (isRoutine && now < this.#mayDialAt) return false
+    if (isRoutine) this.#mayDialAt = now + dialMs
+    if (test.dial || (records.size <= fullMeshMax && now < test.startedAt + meshDialMs)) return true
+    test.dial = 'pending'
+    this.#context.emit({
+      type: 'probe-peer',
+      peer: path.node,
+      addresses: dialAddresses(path.record),
+    })
+    return true
+  }
+
+  probe(path: Path, test: number, sizes: readonly number[]): void {
+    const addressOf = path.trial ? trialAddressOf : gatewayOf
+    const [from, to] = [this.#world.paths.subnetOf(path.family), path.subnet].map(
+      (subnet) => subnet && addressOf(subnet),
+    )
+    const port = path.record.paths?.probePort
+    if (from && to && port)
+      this.#context.emit({ type: 'send-probes', node: path.node, test, from, to, port, sizes })
+  }
+
+  tell({ id: test, plan: { path, candidate } }: PathTest, step: PathMessage['step']): void {
+    const { node, family, mtu } = path
+    this.send(node, { type: 'path', step, family, candidate: candidate.id, test, mtu })
+  }
+
+  send(peer: NodeId, message: PathMessage): void {
+    if (this.#world.peers.has(peer))
+      this.#context.send(peer, { ...message, seenAt: this.seenAt(peer) })
+  }
+
+  /** Only IPv4 counts: an IPv6 host often connects from a temporary address. */
+  seenAt(peer: NodeId): Address | undefined {
+    return parseAddress(this.#world.peers.addressOf(peer).split(':')[0] ?? '')
+  }
+}

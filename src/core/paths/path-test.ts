@@ -1,0 +1,138 @@
+/**
+ * One test of one candidate, led by this node. Silence counts only in rounds that the other agent has confirmed over
+ * their connection, so an agent that is starved or stopped never makes a path look broken.
+ */
+
+import type { Millis } from '../rng.ts'
+import type { Candidate } from './candidates.ts'
+import { MtuSearch, probeBytesMin } from './mtu-search.ts'
+import type { Path } from './path.ts'
+import type { ProbeEcho, Readiness, Silence } from './probe.ts'
+
+/** `differs`: the other host uses another candidate, or lacks this one. */
+export type TestResult = 'works' | Silence | 'differs' | 'unable' | 'unknown'
+
+export interface TestPlan {
+  readonly path: Path
+  readonly candidate: Candidate
+  /** `check` tests the current candidate, `try` another one, and `widen` looks for a larger MTU. */
+  readonly purpose: 'check' | 'try' | 'widen'
+  /** The other agent takes part from the start, as it does in every `try`. */
+  readonly isJoint?: true
+  /** The candidates to try next. */
+  readonly rest?: readonly Candidate[]
+}
+
+export interface TestTools {
+  readiness(test: PathTest): Readiness
+  probe(test: PathTest, sizes: readonly number[]): void
+  /** Asks the other agent to join the next round. Returns false if that costs too much now. */
+  ask(test: PathTest): boolean
+}
+
+const roundMs = 100
+const askAgainMs = 2 * roundMs
+/** How long a test waits for the other agent, or for this host's own kernel. */
+const patienceMs = 6_000
+/** Unanswered rounds before the other agent is asked, and then before the path counts as silent. */
+const missesMax = { alone: 3, together: 10 }
+/** A candidate gets the traffic after this many answers. */
+const answersMin = 3
+const roundsMax = 100
+
+export class PathTest {
+  readonly id: number
+  readonly plan: TestPlan
+  readonly search: MtuSearch
+  readonly startedAt: Millis
+  result: TestResult | undefined
+  dueAt: Millis
+  /** The other agent takes part. */
+  isJoint: boolean
+  /** What came of dialling the other agent. */
+  dial: 'pending' | 'silent' | undefined
+  rttMs: Millis | undefined
+  readonly #tools: TestTools
+  /** Set while a reply is due. */
+  #askedAt: Millis | undefined
+  #progressAt: Millis
+  #isHeld = false
+  #rounds = 0
+  #misses = 0
+  #answers = 0
+  #waits = 0
+
+  constructor(id: number, plan: TestPlan, tools: TestTools, now: Millis) {
+    const { path, candidate, purpose } = plan
+    const { mtu } = path
+    this.id = id
+    this.plan = plan
+    this.#tools = tools
+    this.search = new MtuSearch(
+      purpose === 'widen' ? { ceiling: candidate.mtu, known: mtu } : { ceiling: mtu },
+    )
+    this.isJoint = plan.isJoint ?? purpose === 'try'
+    this.startedAt = now
+    this.dueAt = now
+    this.#progressAt = now
+  }
+
+  /** Called at `dueAt`, and when the kernel has changed. */
+  advance(now: Millis): void {
+    if (this.result || (now < this.dueAt && !this.#isHeld)) return
+    this.result = this.#next(now)
+  }
+
+  replied(theirs: Readiness | 'differs', now: Millis): void {
+    if (this.result || this.#askedAt === undefined) return
+    this.dueAt = Math.max(now, this.#askedAt + roundMs)
+    this.#askedAt = undefined
+    this.#progressAt = now
+    const { path, purpose } = this.plan
+    // Nothing is lost if a better candidate gets few chances while the current one works.
+    const isOptional = purpose === 'try' && !path.isSilent
+    if (theirs === 'differs' || theirs === 'unable') this.result = theirs
+    else if (theirs === 'unready' || this.#tools.readiness(this) !== 'ready') {
+      this.#waits += 1
+      if (this.#waits * roundMs < patienceMs) return
+      this.result = theirs === 'unready' ? 'unrouted' : 'unable'
+    } else if (this.#misses >= missesMax[isOptional ? 'alone' : 'together']) this.result = 'dropped'
+    else this.#probe()
+  }
+
+  echoed({ size, rttMs }: ProbeEcho): void {
+    this.rttMs = Math.min(rttMs, this.rttMs ?? rttMs)
+    this.#misses = 0
+    this.#answers += 1
+    this.search.answered(size)
+    const isDone = this.plan.purpose === 'try' ? this.#answers >= answersMin : this.search.isDone
+    if (isDone) this.result ??= 'works'
+  }
+
+  #next(now: Millis): TestResult | undefined {
+    const readiness = this.#tools.readiness(this)
+    this.#isHeld = !this.isJoint && readiness === 'unready'
+    const isLate = now - this.#progressAt >= patienceMs
+    if (readiness === 'unable' || (isLate && this.#isHeld)) return 'unable'
+    if (isLate || this.#rounds >= roundsMax) return this.dial === 'silent' ? 'unreached' : 'unknown'
+    this.dueAt = now + askAgainMs
+    if (this.#isHeld) return undefined
+    if (!this.isJoint && this.#misses < missesMax.alone) {
+      this.#progressAt = now
+      this.dueAt = now + roundMs + Math.min(askAgainMs, this.plan.path.rttMs ?? 0)
+      this.#probe()
+      return undefined
+    }
+    if (!this.#tools.ask(this)) return 'unknown'
+    if (!this.isJoint) this.#misses = 0
+    this.isJoint = true
+    this.#askedAt = now
+    return undefined
+  }
+
+  #probe(): void {
+    this.#rounds += 1
+    this.#misses += 1
+    this.#tools.probe(this, this.plan.purpose === 'try' ? [probeBytesMin] : this.search.takeRound())
+  }
+}

@@ -1,0 +1,123 @@
+/** The path to one remote host for one address family: its candidates, the choice, and what probes showed. */
+
+import type { NodeId, NodeRecord } from '../cluster/record.ts'
+import { isEqual } from '../equal.ts'
+import type { WrapReason } from '../host/route.ts'
+import type { Address, Family } from '../ip/address.ts'
+import { address } from '../ip/address.ts'
+import { gatewayOf } from '../ip/pool.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import { hostPrefix } from '../ip/prefix.ts'
+import type { Millis } from '../rng.ts'
+import type { Candidate } from './candidates.ts'
+import { mtuMin } from './candidates.ts'
+import type { Nat, TunnelLack } from './findings.ts'
+import type { Silence } from './probe.ts'
+
+export class Path {
+  readonly family: Family
+  record: NodeRecord
+  /** The prefixes that take this path. */
+  readonly prefixes = new Map<string, Prefix>()
+  /** The host's subnet, whose gateway answers probes. */
+  subnet: Prefix | undefined
+  /** Best first. */
+  candidates: readonly Candidate[] = []
+  /** True from when a better candidate appears until its trial is planned. */
+  hasNewCandidate = false
+  /** Why no tunnel is among the candidates. */
+  lack: TunnelLack | undefined
+  /** Why a tunnel would carry the traffic. */
+  wrapReason: WrapReason = 'direct-silent'
+  /** True while the agent looks for the next hop or for its own uplink. */
+  isUndecided = true
+  /** The candidate that carries the traffic. */
+  current: Candidate | undefined
+  /** The candidate that carries only probes, between the trial addresses. */
+  trial: Candidate | undefined
+  /** The previous choice. The guard admits it until the other host has switched too. */
+  former: Candidate | undefined
+  /** True while the gateway has a route without the measured MTU, so that larger probes can leave. */
+  isWidened = false
+  /** Set if probes showed less than the candidate's MTU. */
+  measuredMtu: number | undefined
+  /** `searching`: silent, but too briefly to be a problem while other candidates are tried. */
+  state: 'untested' | 'works' | 'searching' | 'silent' = 'untested'
+  silence: Silence = 'dropped'
+  rttMs: Millis | undefined
+  answeredAt: Millis | undefined
+  /** Why this host could not send the probes of its last test. */
+  blockedBy = ''
+  nat: Nat | undefined
+  readonly #configuredMtu: number | undefined
+
+  constructor(record: NodeRecord, family: Family, configuredMtu: number | undefined) {
+    this.#configuredMtu = configuredMtu
+    this.record = record
+    this.family = family
+  }
+
+  get node(): NodeId {
+    return this.record.origin
+  }
+
+  get isSilent(): boolean {
+    return this.state === 'searching' || this.state === 'silent'
+  }
+
+  /** The candidates that rank above the current one. */
+  get better(): readonly Candidate[] {
+    const rank = this.candidates.findIndex(({ id }) => id === this.current?.id)
+    return rank < 0 ? this.candidates : this.candidates.slice(0, rank)
+  }
+
+  /** The single address that has a route of its own during a test. */
+  get testRoute(): Prefix | undefined {
+    const { subnet, trial, isWidened } = this
+    if (!subnet || !(trial || isWidened)) return undefined
+    return hostPrefix(trial ? trialAddressOf(subnet) : gatewayOf(subnet))
+  }
+
+  /** The MTU for its routes. */
+  get mtu(): number {
+    const ceiling = this.current?.mtu ?? 0
+    const wanted = this.#configuredMtu ?? this.measuredMtu ?? ceiling
+    return Math.min(ceiling, Math.max(mtuMin[this.family], wanted))
+  }
+
+  /** Forgets what probes showed, unless it still applies. */
+  choose(candidate: Candidate | undefined): void {
+    const before = this.current
+    this.current = candidate
+    if (isEqual(before, candidate)) return
+    this.state = 'untested'
+    this.measuredMtu = undefined
+    this.rttMs = undefined
+    this.answeredAt = undefined
+  }
+
+  /** Moves the traffic to a candidate that has passed its trial. */
+  switchTo(candidate: Candidate): void {
+    const { current, measuredMtu } = this
+    this.former = current
+    this.trial = undefined
+    this.choose(candidate)
+    this.state = 'works'
+    // A narrow link probably carries both candidates, so the MTU rises only after it is measured.
+    if (current && measuredMtu)
+      this.measuredMtu = measuredMtu - Math.max(0, current.mtu - candidate.mtu)
+  }
+
+  /** `largest`: the size of the largest probe that passed. */
+  answered(largest: number, rttMs: Millis | undefined, now: Millis): void {
+    const ceiling = this.#configuredMtu ? this.mtu : (this.current?.mtu ?? 0)
+    this.measuredMtu = largest < ceiling ? largest : undefined
+    this.state = 'works'
+    this.blockedBy = ''
+    this.rttMs = rttMs
+    this.answeredAt = now
+  }
+}
+
+/** No container has the first address of a subnet, so its route can change without touching any traffic. */
+export const trialAddressOf = ({ family, first }: Prefix): Address => address(family, first)

@@ -1,0 +1,308 @@
+/** Owns the path to each remote host, and derives from it the targets of routes and the senders for the guard. */
+
+import type { NodeId, NodeRecord } from '../cluster/record.ts'
+import { isSamePlace } from '../cluster/record.ts'
+import type { Context } from '../context.ts'
+import { isEqual } from '../equal.ts'
+import type { Host } from '../host/networks.ts'
+import type { TunnelGuard } from '../host/resources.ts'
+import type { Link, RouteTarget, WrapReason } from '../host/route.ts'
+import type { Address, Family } from '../ip/address.ts'
+import { gatewayOf } from '../ip/pool.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import { holds, hostPrefix, outermost } from '../ip/prefix.ts'
+import { PrefixTrie } from '../ip/prefix-trie.ts'
+import type { Underlay } from './candidates.ts'
+import {
+  directCandidate,
+  endpointsOf,
+  isTargetOf,
+  tunnelCandidates,
+  tunnelOverhead,
+} from './candidates.ts'
+import type { Hop, NextHops } from './next-hops.ts'
+import { Path } from './path.ts'
+
+export interface PathSurroundings {
+  readonly host: Host
+  readonly nextHops: NextHops
+  /** Returns the target of the owned route that the kernel has. */
+  installed(prefix: Prefix): RouteTarget | undefined
+  /** Called when the route to this prefix may have changed. */
+  rerouted(prefix: Prefix): void
+  /** Called when wrapped packets start or stop going to this address. */
+  endpointChanged(far: Address): void
+}
+
+/** A prefix that is routed to a living host. */
+export interface Destination {
+  readonly record: NodeRecord
+  readonly hop: Hop
+  readonly isSubnet: boolean
+}
+
+export class Paths {
+  /** This host's own place. Undefined until the kernel has said which interface is the uplink. */
+  here: Underlay | undefined
+  /** The subnets whose gateways the bridge has. */
+  subnets: readonly Prefix[] = []
+  /** Paths that are new, gone or different since the prober last looked. */
+  readonly dirty = new Set<Path>()
+  /** Increases when `senders` or `wrappedHosts` change. */
+  revision = 0
+  readonly #context: Context
+  readonly #around: PathSurroundings
+  readonly #paths = new Map<string, Path>()
+  readonly #byPrefix = new Map<string, Path>()
+  /** Paths that need the tunnel device. */
+  readonly #tunnelled = new Set<Path>()
+  readonly #fars = new PrefixTrie<Set<Path>>()
+  /** Routes to single addresses, which exist only during a test. */
+  readonly #testRoutes = new Map<string, Path>()
+
+  constructor(context: Context, surroundings: PathSurroundings) {
+    this.#context = context
+    this.#around = surroundings
+  }
+
+  get(node: NodeId, family: Family): Path | undefined {
+    return this.#paths.get(node + family)
+  }
+
+  to(node: NodeId): Path[] {
+    return [this.get(node, 4), this.get(node, 6)].filter((path) => path !== undefined)
+  }
+
+  of({ text }: Prefix): Path | undefined {
+    return this.#byPrefix.get(text)
+  }
+
+  /** Both hosts need a gateway, and an agent that answers probes. */
+  isTestable({ record, subnet }: Path): boolean {
+    return this.#context.config.bridge !== '' && !!record.paths?.probePort && !!subnet
+  }
+
+  subnetOf(family: Family): Prefix | undefined {
+    return this.subnets.find((subnet) => subnet.family === family)
+  }
+
+  get testRoutes(): Prefix[] {
+    return [...this.#testRoutes.values()].flatMap((path) => path.testRoute ?? [])
+  }
+
+  isTestRoute({ text }: Prefix): boolean {
+    return this.#testRoutes.has(text)
+  }
+
+  get device(): Link | undefined {
+    const { tunnel } = this.#context.config
+    return tunnel && this.#around.host.linkNamed(tunnel.device)
+  }
+
+  get needsDevice(): boolean {
+    return this.#tunnelled.size > 0
+  }
+
+  /** Only paths that cannot be tested depend on it. The others have an MTU on their routes. */
+  get deviceMtu(): number {
+    const isOverIpv6 = [...this.#tunnelled].some(
+      (path) => !this.isTestable(path) && farOf(path)?.family === 6,
+    )
+    return (this.here?.paths?.mtu || 1_500) - tunnelOverhead[isOverIpv6 ? 6 : 4]
+  }
+
+  /** The endpoints that may send into the tunnel, each with its host's prefixes. */
+  get senders(): TunnelGuard['senders'] {
+    const admitted = [...this.#tunnelled].flatMap((path) =>
+      admittedBy(path).map((far) => ({ far, prefixes: [...path.prefixes.values()] })),
+    )
+    return [...Map.groupBy(admitted, ({ far }) => far.text).values()].flatMap((all) =>
+      outermost(all.flatMap(({ prefixes }) => prefixes)).flatMap((prefix) =>
+        all.slice(0, 1).map(({ far: address }) => ({ address, prefix })),
+      ),
+    )
+  }
+
+  /** All endpoints of the hosts to which traffic is wrapped. */
+  get wrappedHosts(): Address[] {
+    return [...this.#tunnelled].flatMap((path) => (farOf(path) ? endpointsOf(path.record) : []))
+  }
+
+  /** True if a route to `prefix` would capture wrapped packets themselves. */
+  swallows(prefix: Prefix): boolean {
+    return this.needsDevice && !this.#fars.covered(prefix).next().done
+  }
+
+  /** Sets where `prefix` leads, and reviews the candidates of its path. */
+  put(prefix: Prefix, to: Destination | undefined): void {
+    const before = this.of(prefix)
+    if (before && before.node !== to?.record.origin) this.#remove(prefix, before)
+    if (!to) return
+    const { record, hop, isSubnet } = to
+    const path =
+      this.get(record.origin, prefix.family) ??
+      new Path(record, prefix.family, this.#context.config.mtu)
+    this.#paths.set(record.origin + prefix.family, path)
+    this.#byPrefix.set(prefix.text, path)
+    // The usual announcement changes nothing but its own route.
+    const isAdded = before !== path && !isSubnet && path.current && isSamePlace(path.record, record)
+    if (isAdded && !this.#tunnelled.has(path)) return void path.prefixes.set(prefix.text, prefix)
+    this.change(path, () => {
+      path.record = record
+      path.prefixes.set(prefix.text, prefix)
+      if (isSubnet) path.subnet = prefix
+      else if (path.subnet?.text === prefix.text) path.subnet = undefined
+      this.#review(path, hop, this.#around.installed(prefix))
+    })
+  }
+
+  /** Every change of a path goes through here, so that routes, guard and indexes follow it. */
+  change(path: Path, mutate: () => void): void {
+    const before = consequencesOf(path)
+    mutate()
+    const after = consequencesOf(path)
+    if (!isEqual(before.admission, after.admission)) {
+      if (after.admission) this.#tunnelled.add(path)
+      else this.#tunnelled.delete(path)
+      this.revision += 1
+      this.#context.wake('host')
+    }
+    if (!isEqual(before.routing, after.routing)) {
+      this.dirty.add(path)
+      this.#context.wake('paths')
+      for (const prefix of path.prefixes.values()) this.#around.rerouted(prefix)
+    }
+    if (before.testRoute) this.#testRoutes.delete(before.testRoute.text)
+    if (after.testRoute) this.#testRoutes.set(after.testRoute.text, path)
+    for (const { testRoute } of [before, after]) if (testRoute) this.#around.rerouted(testRoute)
+    if (before.far?.text !== after.far?.text) this.#moveFar(path, before.far, after.far)
+  }
+
+  /** Undefined if no path leads to the prefix, or not yet. */
+  target(prefix: Prefix): RouteTarget | undefined {
+    const routed = this.of(prefix)
+    const path = routed ?? this.#testRoutes.get(prefix.text)
+    const candidate = routed ? routed.current : (path?.trial ?? path?.current)
+    if (!path || !candidate) return undefined
+    const { config } = this.#context
+    const mtu = routed ? path.mtu : candidate.mtu
+    if (candidate.kind === 'direct') {
+      const { nextHop, ifindex } = candidate
+      const isLimited = mtu < (this.#around.host.link(ifindex)?.mtu ?? 0)
+      return { type: 'via', nextHop, ifindex, ...(isLimited && { mtu }) }
+    }
+    const { device } = this
+    const { near, far } = candidate
+    if (!config.tunnel || !device?.up || holds(prefix, far)) return undefined
+    const subnet = this.subnetOf(prefix.family)
+    return {
+      ...{ type: 'tunnel', id: config.tunnel.id, near, far, ifindex: device.ifindex },
+      source: subnet && gatewayOf(subnet),
+      // Without a locked MTU the kernel would learn to fragment probes, which then pass where other packets do not.
+      ...((this.isTestable(path) || mtu < device.mtu) && { mtu }),
+    }
+  }
+
+  #remove(prefix: Prefix, path: Path): void {
+    this.#byPrefix.delete(prefix.text)
+    this.change(path, () => {
+      path.prefixes.delete(prefix.text)
+      if (path.subnet?.text === prefix.text) path.subnet = undefined
+      if (path.prefixes.size > 0) return
+      path.choose(undefined)
+      this.#paths.delete(path.node + path.family)
+    })
+  }
+
+  #review(path: Path, hop: Hop, installed: RouteTarget | undefined): void {
+    const { here } = this
+    const { family, record: there } = path
+    const { host, nextHops } = this.#around
+    const reach = nextHops.reach(hop)
+    const link =
+      typeof reach === 'object' && hop.address.family === family && host.link(reach.ifindex)
+    const direct = link ? [directCandidate(hop.address, link, there)] : []
+    path.wrapReason = this.#wrapReason(path, hop)
+    const prefersDirect = path.wrapReason === 'direct-silent'
+    // Without the uplink, tunnels and link-local next hops only seem to lead nowhere. A plain route need not wait.
+    const isPlain = prefersDirect && installed?.type !== 'tunnel'
+    path.isUndecided = reach === 'unknown' || link === undefined || !(here || isPlain)
+    if (path.isUndecided) return
+    const found = here ? tunnelCandidates(family, { here, there }) : []
+    const tunnels = typeof found === 'string' ? [] : found
+    path.lack = typeof found === 'string' ? found : undefined
+    const rank = path.better.length
+    path.candidates = prefersDirect || path.lack ? [...direct, ...tunnels] : tunnels
+    // Only an answer moves traffic, so the choice stays while it is possible. A restarted agent finds it in the kernel.
+    const { current } = path
+    const hasClaim = there.claims.some(({ prefix }) => prefix.family === family)
+    const mayStay = hasClaim && there.paths?.probePort && this.#context.config.bridge !== ''
+    const kept = (mayStay ? [...direct, ...tunnels] : []).find((one) =>
+      current ? one.id === current.id : isTargetOf(one, installed),
+    )
+    path.choose(kept ?? path.candidates[0])
+    if (current && path.better.length > rank) path.hasNewCandidate = true
+    const mtu = installed && 'mtu' in installed ? installed.mtu : undefined
+    if (!current && kept && mtu && mtu < kept.mtu && !this.#context.config.mtu)
+      path.measuredMtu = mtu
+  }
+
+  #wrapReason({ family, record }: Path, hop: Hop): WrapReason {
+    if (this.#around.nextHops.reach(hop) === 'off-link') return 'behind-router'
+    if (hop.address.family !== family) return 'other-family'
+    if (this.#context.config.tunnel?.isAlways) return 'always'
+    return record.tunnel?.isAlways ? 'always-there' : 'direct-silent'
+  }
+
+  #moveFar(path: Path, from: Address | undefined, to: Address | undefined): void {
+    const fars = [from, to].filter((far) => far !== undefined)
+    for (const far of fars) {
+      const users = this.#fars.get(hostPrefix(far)) ?? new Set()
+      if (far === to) users.add(path)
+      else users.delete(path)
+      if (users.size > 0) this.#fars.set(hostPrefix(far), users)
+      else this.#fars.delete(hostPrefix(far))
+    }
+    for (const far of fars) this.#around.endpointChanged(far)
+  }
+}
+
+/** The parts of a path that other state is derived from. */
+function consequencesOf(path: Path) {
+  const { current, trial, subnet, prefixes, measuredMtu, state, silence, lack, isUndecided } = path
+  const admitted = admittedBy(path)
+  const far = farOf(path)
+  const isTunnelled = prefixes.size > 0 && (trial !== undefined || admitted.length > 0)
+  return {
+    admission: isTunnelled && {
+      admitted,
+      far,
+      prefixes: prefixes.size,
+      endpoints: endpointsOf(path.record),
+    },
+    routing: [
+      current,
+      subnet,
+      measuredMtu,
+      state,
+      silence,
+      lack,
+      isUndecided,
+      path.blockedBy,
+      path.better.length,
+      path.record.paths,
+    ],
+    testRoute: path.testRoute,
+    far,
+  }
+}
+
+const admittedBy = ({ current, trial, former }: Path): Address[] =>
+  [current, trial, former].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))
+
+/** A prefix that holds the endpoint gets no route, so it alone does not put the endpoint to use. */
+function farOf({ current, prefixes }: Path): Address | undefined {
+  if (current?.kind !== 'vxlan') return undefined
+  for (const prefix of prefixes.values()) if (!holds(prefix, current.far)) return current.far
+  return undefined
+}

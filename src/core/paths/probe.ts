@@ -1,0 +1,53 @@
+/** Probes, and the messages by which two agents test a path together. */
+
+import type { NodeId } from '../cluster/record.ts'
+import type { Address, Family } from '../ip/address.ts'
+import type { Millis } from '../rng.ts'
+
+/** UDP datagrams from this node's own port number. `sizes` count whole IP packets. */
+export interface Probes {
+  readonly test: number
+  readonly node: NodeId
+  readonly from: Address
+  readonly to: Address
+  readonly port: number
+  readonly sizes: readonly number[]
+}
+
+export interface ProbeEcho {
+  readonly test: number
+  readonly size: number
+  readonly rttMs: Millis
+}
+
+/** `unready`: the route or the guard is missing. `unable`: this host cannot test, which says nothing about the path. */
+export type Readiness = 'ready' | 'unready' | 'unable'
+
+/** `unrouted`: the other host has no route back. `unreached`: its agent's port does not answer either. */
+export type Silence = 'dropped' | 'unrouted' | 'unreached'
+
+/** docs/protocol.md explains each step. */
+export const pathSteps = [
+  'check',
+  'try',
+  'ready',
+  'unready',
+  'unable',
+  'differs',
+  'works',
+  'dropped',
+  'use',
+  'discard',
+] as const
+
+export interface PathMessage {
+  readonly type: 'path'
+  readonly step: (typeof pathSteps)[number]
+  readonly family: Family
+  readonly candidate: string
+  readonly test: number
+  /** The sender's MTU for the path. */
+  readonly mtu: number
+  /** The address at which the sender is connected to the receiver. */
+  readonly seenAt?: Address | undefined
+}

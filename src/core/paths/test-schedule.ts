@@ -1,0 +1,144 @@
+/** Decides which path to test next. While nothing changes, the rate is the same in a cluster of any size. */
+
+import type { Backoff } from '../backoff.ts'
+import { backoffMs } from '../backoff.ts'
+import type { Peers } from '../cluster/peers.ts'
+import type { Context } from '../context.ts'
+import type { Millis } from '../rng.ts'
+import type { Path } from './path.ts'
+import type { Paths } from './paths.ts'
+
+/** `sample`: the routine. `retry`: a path that could be better. `news`: something has changed. */
+export type Occasion = 'sample' | 'retry' | 'news'
+
+const sampleMs = 4_000
+/** A path to a peer is not tested again this soon for the same cause. */
+const restMs = 1_500
+const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }
+const silentBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
+/** How many paths to hosts without a connection each finding adds. They multiply only while they fail too. */
+const similarMax = 4
+/** Findings this close together have one cause, for which each of those paths is tested once. */
+const incidentMs = 10_000
+
+export class TestSchedule {
+  readonly #context: Context
+  readonly #peers: Peers
+  readonly #paths: Paths
+  /** All testable paths with the time of their last test, oldest first. */
+  readonly #testedAt = new Map<Path, Millis>()
+  /** Paths that are silent, or not on their best candidate or MTU, in the order of their retries. */
+  readonly #degraded = new Set<Path>()
+  readonly #due = new Map<Path, Occasion>()
+  #sampleAt: Millis = 0
+  #samples = 0
+  #retryAt: Millis = 0
+  #retries = 0
+  #incident = { from: 0, until: 0 }
+
+  constructor(context: Context, peers: Peers, paths: Paths) {
+    this.#context = context
+    this.#peers = peers
+    this.#paths = paths
+  }
+
+  get dueAt(): Millis {
+    if (this.#testedAt.size === 0) return Number.POSITIVE_INFINITY
+    return this.#degraded.size > 0 ? Math.min(this.#sampleAt, this.#retryAt) : this.#sampleAt
+  }
+
+  /** Called when a testable path is new or has changed. */
+  put(path: Path): void {
+    if (!this.#testedAt.has(path)) this.#testedAt.set(path, Number.NEGATIVE_INFINITY)
+    const isDegraded = path.isSilent || path.better.length > 0 || path.measuredMtu !== undefined
+    if (!isDegraded) this.#degraded.delete(path)
+    else if (!this.#degraded.has(path)) {
+      this.#degraded.add(path)
+      this.#retries = 0
+      this.#retryAt = this.#context.now + retryBackoff.minMs
+    }
+  }
+
+  /** True if the path still has its defaults, which have failed for others of this host. */
+  isSuspect(path: Path): boolean {
+    return this.#degraded.size > 0 && !this.#degraded.has(path)
+  }
+
+  delete(path: Path): void {
+    for (const all of [this.#testedAt, this.#degraded, this.#due]) all.delete(path)
+  }
+
+  add(path: Path, occasion: Occasion): void {
+    if (this.#testedAt.has(path) && this.#due.get(path) !== 'retry') this.#due.set(path, occasion)
+  }
+
+  /** Returns the paths that probably share the fate of this one: all to peers, and those to the nearest addresses. */
+  takeSimilar(to: Path, isAlike: (path: Path) => boolean): Path[] {
+    const { now } = this.#context
+    const from = now < this.#incident.until ? this.#incident.from : now
+    this.#incident = { from, until: now + incidentMs }
+    const ofPeers: Path[] = []
+    const others: Path[] = []
+    for (const [path, testedAt] of this.#testedAt) {
+      if (path === to || this.#due.has(path) || !isAlike(path)) continue
+      const isPeer = this.#peers.has(path.node)
+      if (isPeer && (testedAt < from || now - testedAt >= restMs)) ofPeers.push(path)
+      else if (testedAt < from) others.push(path)
+    }
+    const distance = (path: Path) => placeOf(path) ^ placeOf(to)
+    others.sort((a, b) => (distance(a) < distance(b) ? -1 : 1))
+    return [...ofPeers, ...others.slice(0, similarMax)]
+  }
+
+  /** Adds the routine tests that are due. */
+  tick(): void {
+    const { now, rng } = this.#context
+    if (this.dueAt > now) return
+    if (this.#sampleAt <= now) {
+      this.#sampleAt = now + sampleMs
+      const node = this.#sample()?.node
+      for (const path of node ? this.#paths.to(node) : [])
+        if (!this.#due.has(path)) this.add(path, 'sample')
+    }
+    if (this.#degraded.size === 0 || this.#retryAt > now) return
+    // Most retries go to peers, which need no new connection.
+    const isCheap = ({ node }: Path) => this.#retries % 8 === 7 || this.#peers.has(node)
+    // A silent path does not wait behind those that work.
+    const queues = Map.groupBy(this.#degraded, ({ isSilent }) => isSilent)
+    for (const path of [...queues.values()].flatMap(
+      (queue) => queue.find(isCheap) ?? queue[0] ?? [],
+    )) {
+      this.#degraded.delete(path)
+      this.#degraded.add(path)
+      this.add(path, 'retry')
+    }
+    this.#retries += 1
+    this.#retryAt =
+      now + backoffMs(queues.has(true) ? silentBackoff : retryBackoff, this.#retries + 1, rng)
+  }
+
+  /** Returns the next due path that is free, and counts it as tested. */
+  take(isFree: (path: Path) => boolean): readonly [Path, Occasion] | undefined {
+    for (const [path, occasion] of this.#due) {
+      if (!isFree(path)) continue
+      this.#due.delete(path)
+      this.#testedAt.delete(path)
+      this.#testedAt.set(path, this.#context.now)
+      return [path, occasion]
+    }
+    return undefined
+  }
+
+  /** Every second sample goes to a peer, with which silence can be confirmed without a new connection. */
+  #sample(): Path | undefined {
+    const [oldest] = this.#testedAt.keys()
+    this.#samples += 1
+    if (!oldest || this.#samples % 2 === 0 || this.#peers.has(oldest.node)) return oldest
+    const ofPeers = this.#peers.ids().flatMap((peer) => this.#paths.to(peer))
+    const at = (path: Path) => this.#testedAt.get(path) ?? 0
+    const known = ofPeers.filter((path) => this.#testedAt.has(path))
+    return known.sort((a, b) => (at(a) < at(b) ? -1 : 1))[0] ?? oldest
+  }
+}
+
+const placeOf = ({ record }: Path): bigint => record.nextHops[0]?.value ?? 0n

@@ -1,0 +1,185 @@
+/** Messages about the paths to other hosts. */
+
+import { unreachable } from '../core/invariant.ts'
+import type { Note } from '../core/note.ts'
+import { mtuMin, tunnelOverhead } from '../core/paths/candidates.ts'
+import type { Nat, OffLink } from '../core/paths/findings.ts'
+import { info, type Messages, name, node, prefix, warn } from './message.ts'
+import { pathText } from './status/path.ts'
+
+const subject = { node, name, prefix }
+const offLink = {
+  code: 'route-off-link',
+  prefix,
+  nextHop: '192.0.2.9',
+  origin: node,
+  port: 4790,
+} as const
+
+export const pathMessages = {
+  'path-changed': {
+    meaning: 'Probes made the agent move the traffic to a host to another path, or change its MTU.',
+    examples: [
+      {
+        code: 'path-changed',
+        ...subject,
+        endpoint: '10.0.1.73',
+        mtu: 1450,
+        wrapped: 'direct-silent',
+      },
+      { code: 'path-changed', ...subject, endpoint: '10.0.1.73', mtu: 1500 },
+    ],
+    describe: ({ name, prefix, mtu, ...path }) =>
+      info(`the path to ${prefix} of ${name} is now ${pathText(path)}, with MTU ${mtu}`),
+  },
+  'path-silent': {
+    meaning:
+      'The other host is on this LAN and its agent runs, but no packets pass between the two subnets. The route stays.',
+    examples: [
+      { code: 'path-silent', ...subject, silence: 'dropped', port: 0 },
+      { code: 'path-silent', ...subject, silence: 'dropped', port: 4790 },
+      { code: 'path-silent', ...subject, silence: 'unrouted', port: 4790 },
+      { code: 'path-silent', ...subject, silence: 'unreached', port: 4790 },
+    ],
+    describe: (note) => {
+      const [cause, mend] = silenceTexts(note)
+      return warn(`no packets pass to ${note.prefix} of ${note.name}: ${cause}`, mend)
+    },
+    check: '`starling peers` on both hosts',
+    fix: 'Let the pool or the tunnel pass: see [networks.md](networks.md).',
+  },
+  'path-mtu': {
+    meaning:
+      'The route allows larger packets than the path carries, so connections open and then stall.',
+    examples: [
+      { code: 'path-mtu', ...subject, measured: 1364, mtu: 1450, isSetting: true },
+      {
+        code: 'path-mtu',
+        ...subject,
+        prefix: 'fd00:10:1::/64',
+        measured: 1244,
+        mtu: 1280,
+        isSetting: false,
+      },
+    ],
+    describe: ({ name, prefix, measured, mtu, isSetting }) =>
+      warn(
+        `the path to ${prefix} of ${name} has MTU ${measured}, but ${isSetting ? 'the setting mtu allows' : 'its address family needs'} ${mtu}`,
+        isSetting
+          ? `remove the setting, or set --mtu ${measured}`
+          : `raise the MTU of the network between the two hosts by ${mtu - measured}`,
+      ),
+    check: '`tracepath` to the other host',
+    fix: 'Remove the setting `mtu`, or raise the MTU of the network.',
+  },
+  'probes-blocked': {
+    meaning:
+      "This host's output rules drop the agent's probes, or another program has their UDP port. Nobody knows whether packets pass.",
+    examples: [{ code: 'probes-blocked', ...subject, error: 'send EPERM 172.16.8.1:7871' }],
+    describe: ({ name, prefix, error }) =>
+      warn(
+        `cannot test the path to ${prefix} of ${name}: ${error}`,
+        "allow UDP to that port of the pool in this host's output rules, or end the program that has the port",
+      ),
+    check: '`nft list ruleset` and `ss -ulpn`',
+  },
+  'route-off-link': {
+    meaning:
+      'The next hop of the route is behind a router, and no tunnel leads there, or nothing answers through it. The route through a silent tunnel stays.',
+    examples: [
+      { ...offLink, lack: 'not-offered' },
+      { ...offLink, lack: 'silent' },
+      { ...offLink, lack: 'behind-nat', nat: 'here', seenAt: '203.0.113.7' },
+      { ...offLink, prefix: 'fd00:10:1::/64', lack: 'mtu', mtu: 1280 },
+    ],
+    describe: (note) => {
+      const { prefix, nextHop, lack } = note
+      const [cause, mend] = lackTexts(note)
+      const what = lack === 'silent' || lack === 'behind-nat' ? 'does not work' : 'is not installed'
+      return warn(
+        `route ${prefix} ${what}: next hop ${nextHop} is not on-link${cause && `, and ${cause}`}`,
+        mend,
+      )
+    },
+    check: '`ip route get 192.0.2.9` names a gateway',
+    fix: 'Open UDP port 4790 between the hosts, in both directions. [networks.md](networks.md) covers NAT and the MTU.',
+  },
+} satisfies Partial<Messages>
+
+type Texts = readonly [cause: string, mend: string]
+
+function silenceTexts(note: Extract<Note, { code: 'path-silent' }>): Texts {
+  const { silence, port, name } = note
+  if (silence === 'unrouted')
+    return ['that host has no route back', `run starling status on ${name}`]
+  if (silence === 'unreached') return ['its agent cannot be reached from here either', reachAgent]
+  const allow =
+    "let the network pass the pool's addresses (in a cloud, switch off the source check)"
+  if (port === 0)
+    return [
+      'the network drops them, and there is no tunnel to fall back to',
+      `set --tunnel cross-subnet on both hosts, or ${allow}`,
+    ]
+  return note.nat
+    ? natTexts(note)
+    : [
+        'the network drops them, and the tunnel does not answer either',
+        `${openPort(port)}, or ${allow}`,
+      ]
+}
+
+function lackTexts(offLink: OffLink & { readonly prefix: string }): Texts {
+  const { lack, port, mtu, prefix } = offLink
+  switch (lack) {
+    case undefined:
+      return ['', 'set --next-hop or --interface on that node']
+    case 'off':
+      return ['', 'set tunnel to cross-subnet, or set --next-hop or --interface on that node']
+    case 'not-offered':
+      return [
+        'its node offers no tunnel',
+        'upgrade that node, and set tunnel to cross-subnet there',
+      ]
+    case 'other-port':
+      return [
+        `its node has another tunnelPort than ${port}`,
+        'set tunnelPort to the same number on both',
+      ]
+    case 'no-address':
+      return [
+        'the two hosts have no address for a tunnel',
+        'give both hosts addresses of one family that routers know: --next-hop',
+      ]
+    case 'mtu': {
+      const family = prefix.includes(':') ? 6 : 4
+      return [
+        `MTU ${mtu} is too small for IPv${family} inside a tunnel`,
+        `raise the MTU of both hosts' network to ${mtuMin[family] + tunnelOverhead[6]} or more`,
+      ]
+    }
+    case 'silent':
+      return [`nothing that is sent to its UDP port ${port} is answered`, silentMend(offLink)]
+    case 'behind-nat':
+      return natTexts(offLink)
+    default:
+      return unreachable(lack)
+  }
+}
+
+function silentMend({ silence, port }: OffLink): string {
+  if (silence === 'unrouted') return 'run starling status on that host, which has no route back'
+  return silence === 'unreached' ? `${reachAgent}, and ${openPort(port)}` : openPort(port)
+}
+
+const reachAgent = "let the agents' TCP port pass between the two hosts"
+
+function natTexts({ nat, seenAt }: Partial<Nat>): Texts {
+  const host = nat === 'here' ? 'this host' : 'that host'
+  return [
+    `${host} is behind NAT, at ${seenAt}`,
+    `if that is 1:1 NAT, set --public-address ${seenAt} on ${host}`,
+  ]
+}
+
+const openPort = (port?: number): string =>
+  `let UDP port ${port} pass between the two hosts, in both directions`

@@ -1,0 +1,258 @@
+/** Tests how two agents find, measure and keep a path between their hosts. */
+
+import assert from 'node:assert/strict'
+import { describe, it } from 'node:test'
+import { exchange } from '../../../simulations/sim/traffic.ts'
+import type { Conditions } from '../../../simulations/sim/underlay.ts'
+import type { Effect } from '../../../src/core/effect.ts'
+import { address } from '../../../src/core/ip/address.ts'
+import { describe as describeNote } from '../../../src/messages/messages.ts'
+import { addressOf, nodeOf, prefixOf } from '../specimens.ts'
+import { type Host, type HostOptions, Table } from './harness.ts'
+
+const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
+const behindRouter = { place: addressOf('10.9.0.1') }
+
+/** The conditions and options are those of the second host. */
+function pair(conditions: Conditions = {}, options: HostOptions = {}) {
+  const table = new Table()
+  const a = table.running(nodeOf(1), { tunnel })
+  table.pass(1_000)
+  const b = table.running(nodeOf(2), { tunnel, seeded: true, ...options })
+  b.kernel.conditions = conditions
+  table.connect(a, b)
+  table.pass(10_000)
+  const container = ({ kernel, claims }: Host) => ({
+    kernel,
+    address: address(4, prefixOf(claims[0] ?? '').first + 9n),
+  })
+  const passes = () => exchange(container(a), container(b))
+  /** Lets time pass, in which containers must reach each other throughout. */
+  const keepsPassing = (forMs: number): void => {
+    for (let at = 0; at < forMs; at += 50) {
+      table.pass(50)
+      assert.ok(passes(), `after ${at} ms`)
+    }
+  }
+  const assertBoth = (expected: string) =>
+    assert.deepEqual([a, b].map(pathText), [expected, expected])
+  return { table, a, b, passes, keepsPassing, assertBoth }
+}
+
+const pathOf = (host: Host) => host.agent.view().routes[0]?.path
+
+function pathText(host: Host): string {
+  const { kind, mtu, state } = pathOf(host) ?? {}
+  return [kind, mtu, state, ...host.agent.view().problems.map(({ code }) => code)].join(' ')
+}
+
+const mendOf = (host: Host): string =>
+  host.agent
+    .view()
+    .problems.map((problem) => describeNote(problem).mend)
+    .join()
+
+describe('a path that works', () => {
+  it('is tested without a tunnel, a write or a message', () => {
+    const { table, a, assertBoth } = pair()
+    const before = a.effects.length
+    table.pass(60_000)
+    assertBoth('direct 1500 works')
+    assert.deepEqual(a.desired('guard').filter(Boolean), [])
+    const isOfPaths = (effect: Effect) =>
+      effect.type === 'send' ? effect.message.type === 'path' : /probes|apply/.test(effect.type)
+    assert.deepEqual(
+      a.effects
+        .slice(before)
+        .filter(isOfPaths)
+        .map(({ type }) => type),
+      Array(15).fill('send-probes'),
+    )
+  })
+
+  it('is tested through firewalls that let in only replies', () => {
+    const { table, a, b, assertBoth } = pair({ dropsInput: true }, behindRouter)
+    a.kernel.conditions = { dropsInput: true }
+    b.restart()
+    table.connect(a, b)
+    table.pass(120_000)
+    assertBoth('vxlan 1450 works')
+  })
+
+  it('does not change in six hours of 10 % loss', () => {
+    const { table, a, b, assertBoth } = pair({ lossRate: 0.1 })
+    a.kernel.conditions = { lossRate: 0.1 }
+    const { writes } = a.kernel
+    for (let hour = 0; hour < 12; hour += 1) table.pass(1_800_000)
+    assertBoth('direct 1500 works')
+    assert.equal(a.kernel.writes, writes)
+    assert.deepEqual(b.notes('path-changed'), [])
+  })
+
+  it('is untested, and stays, while the other agent is stopped', () => {
+    const { a, b, keepsPassing } = pair({ checksSources: true })
+    b.end()
+    keepsPassing(60_000)
+    assert.equal(pathOf(a)?.untested, 'agent-down')
+    assert.equal(pathText(a), 'vxlan 1450 untested node-down')
+  })
+
+  it('is untested if one host has no bridge', () => {
+    const { a, assertBoth } = pair({}, { bridge: '' })
+    assertBoth('direct 1500 untested')
+    assert.ok(a.agent.view().convergence.converged)
+  })
+
+  it('is untested, and a problem there, while one host may not send probes', () => {
+    const { table, a, b, assertBoth } = pair()
+    b.failing.add('probes')
+    b.kernel.conditions = { checksSources: true }
+    table.pass(100_000)
+    assert.deepEqual([a, b].map(pathText), [
+      'direct 1500 untested',
+      'direct 1500 untested probes-blocked',
+    ])
+    assert.equal(b.notes('probes-blocked').length, 1)
+    b.failing.clear()
+    table.pass(10_000)
+    assertBoth('vxlan 1450 works')
+  })
+
+  it('carries the traffic until the tunnel answers, if one host says always', () => {
+    const { table, a, b, keepsPassing, assertBoth } = pair({ blocksIpv4: true })
+    b.restart({ tunnel: { ...tunnel, isAlways: true } })
+    table.connect(a, b)
+    keepsPassing(10_000)
+    b.kernel.conditions = {}
+    keepsPassing(30_000)
+    assertBoth('vxlan 1450 works')
+  })
+})
+
+describe('a network that drops pool addresses', () => {
+  it('is crossed by the tunnel within 10 s, and directly again once that works', () => {
+    const { table, a, b, keepsPassing, assertBoth } = pair()
+    b.kernel.conditions = { checksSources: true }
+    table.pass(10_000)
+    assertBoth('vxlan 1450 works')
+    assert.equal(pathOf(a)?.wrapped, 'direct-silent')
+    keepsPassing(120_000)
+    b.kernel.conditions = {}
+    keepsPassing(70_000)
+    assertBoth('direct 1500 works')
+    assert.equal(a.notes('path-changed').length, 2)
+    assert.deepEqual([a.notes('path-silent'), a.kernel.linkIndex('starling-x')], [[], undefined])
+  })
+
+  it('is not called converged before packets pass', () => {
+    const table = new Table()
+    const [a, b] = [1, 2].map((number) => table.running(nodeOf(number), { tunnel })) as [Host, Host]
+    b.kernel.conditions = { checksSources: true }
+    table.connect(a, b)
+    for (let step = 0; step < 200; step += 1) {
+      table.pass(50)
+      if (pathOf(a)?.kind === 'direct') assert.ok(!a.agent.view().convergence.converged)
+    }
+    assert.ok(a.agent.view().convergence.converged)
+  })
+
+  it('is a problem without a tunnel, until it is mended', () => {
+    const { table, a, b, assertBoth } = pair({ checksSources: true }, {
+      tunnel: undefined,
+    } as never)
+    assertBoth('direct 1500 silent path-silent')
+    assert.match(mendOf(a), /--tunnel cross-subnet/)
+    b.kernel.conditions = {}
+    table.pass(5_000)
+    assertBoth('direct 1500 works')
+  })
+
+  it('keeps the direct route if the tunnel is silent too', () => {
+    const { a, assertBoth } = pair({ checksSources: true, blocksIpv4: true })
+    assertBoth('direct 1500 silent path-silent')
+    assert.match(mendOf(a), /UDP port 4790/)
+  })
+
+  it('loses no packet while both agents restart', () => {
+    const { table, a, b, keepsPassing, assertBoth } = pair({ checksSources: true, mtu: 1_400 })
+    for (const host of [a, b]) host.restart()
+    table.connect(a, b)
+    keepsPassing(20_000)
+    assertBoth('vxlan 1364 works')
+  })
+
+  it('is crossed again after one host has lost its choice in a reboot', () => {
+    const { table, a, b, passes, assertBoth } = pair({ checksSources: true })
+    b.end()
+    b.kernel.removeLink('starling-x')
+    b.restart()
+    table.connect(a, b)
+    table.pass(10_000)
+    assertBoth('vxlan 1450 works')
+    assert.ok(passes())
+  })
+})
+
+describe('a silent tunnel', () => {
+  it('is reported with its port, and keeps its route', () => {
+    const { table, a, b, assertBoth } = pair({}, behindRouter)
+    const { writes } = a.kernel
+    b.kernel.conditions = { blocksIpv4: true }
+    table.pass(11_000)
+    assertBoth('vxlan 1450 silent route-off-link')
+    assert.match(mendOf(a), /UDP port 4790/)
+    b.kernel.conditions = {}
+    table.pass(5_000)
+    assertBoth('vxlan 1450 works')
+    assert.equal(a.kernel.writes, writes)
+  })
+
+  it('to a host behind NAT makes both hosts suggest its public address', () => {
+    const { table, a, b } = pair({ blocksIpv4: true }, behindRouter)
+    a.push({ type: 'peer-connected', peer: b.node.id, address: '203.0.113.7:41000' })
+    table.pass(30_000)
+    assert.match(mendOf(a), /--public-address 203.0.113.7 on that host/)
+    assert.match(mendOf(b), /--public-address 203.0.113.7 on this host/)
+  })
+})
+
+describe('the MTU', () => {
+  for (const mtu of [600, 1_281, 1_400, 1_499]) {
+    it(`is measured to the byte despite loss, and rises again: ${mtu}`, () => {
+      const { table, b, keepsPassing, assertBoth } = pair({ mtu, lossRate: 0.1 })
+      assertBoth(`direct ${mtu} works`)
+      keepsPassing(60_000)
+      b.kernel.conditions = {}
+      table.pass(65_000)
+      assertBoth('direct 1500 works')
+    })
+  }
+
+  it('follows the interface of either host', () => {
+    const { table, b, assertBoth } = pair({}, behindRouter)
+    b.kernel.setMtu('eth0', 1_400)
+    table.pass(1_000)
+    assertBoth('vxlan 1350 works')
+  })
+
+  it('of the setting overrides the measurement, and is a problem if it is too high', () => {
+    const { table, b } = pair({}, { mtu: 1_400 })
+    assert.equal(pathText(b), 'direct 1400 works')
+    b.kernel.conditions = { mtu: 1_300 }
+    table.pass(10_000)
+    assert.equal(pathText(b), 'direct 1400 works path-mtu')
+    assert.match(mendOf(b), /--mtu 1300/)
+    b.kernel.conditions = {}
+    table.pass(10_000)
+    assert.equal(pathText(b), 'direct 1400 works')
+  })
+
+  it('changes without a moment in which the subnet has no route', () => {
+    const { a, b } = pair({ mtu: 1_400 })
+    const writes = a.writes.filter(({ key }) => key.prefix.text === b.claims[0])
+    assert.deepEqual(
+      writes.map(({ type, key }) => `${type} ${key.metric}`),
+      ['add 0', 'add 1', 'remove 0', 'add 0', 'remove 1'],
+    )
+  })
+})

@@ -1,0 +1,47 @@
+/** Tests that two hosts agree on their tunnels without talking. */
+
+import assert from 'node:assert/strict'
+import { it } from 'node:test'
+import fc from 'fast-check'
+import { tunnelCandidates, type Underlay } from '../../../src/core/paths/candidates.ts'
+import { addressOf, nodeOf } from '../specimens.ts'
+
+const tunnel = { port: 4790, isAlways: false, hasGateway: true }
+const some = (...texts: string[]) => fc.shuffledSubarray(texts.map(addressOf))
+
+const host = (n: number): fc.Arbitrary<Underlay> =>
+  fc.record({
+    origin: fc.constant(nodeOf(n).id),
+    tunnel: fc.constant(tunnel),
+    nextHops: some(`10.${n}.0.1`, `fd00:${n}::1`),
+    paths: fc.record({
+      probePort: fc.constant(7871),
+      mtu: fc.constantFrom(1_280, 1_340, 9_000),
+      publicAddresses: some(`203.0.113.${n}`),
+      alternates: some('10.0.2.15', `192.168.0.${n}`, `fd01::${n}`),
+    }),
+  })
+
+function listed(family: 4 | 6, here: Underlay, there: Underlay): string {
+  const found = tunnelCandidates(family, { here, there })
+  return typeof found === 'string' ? found : found.map(({ id, mtu }) => `${id} ${mtu}`).join()
+}
+
+it('both hosts list the same tunnels in the same order', () => {
+  fc.assert(
+    fc.property(host(1), host(2), fc.constantFrom(4, 6), (a, b, family) => {
+      assert.equal(listed(family, a, b), listed(family, b, a))
+      assert.doesNotMatch(listed(family, a, b), /10.0.2.15 10.0.2.15/)
+    }),
+    { numRuns: 2_000 },
+  )
+})
+
+it('the tunnel to an older agent is the one that it expects', () => {
+  fc.assert(
+    fc.property(host(1), host(2), (a, { paths: _, ...older }) => {
+      fc.pre([a, older].every(({ nextHops }) => nextHops.some(({ family }) => family === 4)))
+      assert.match(listed(4, a, older), /^10.1.0.1 10.2.0.1 /)
+    }),
+  )
+})

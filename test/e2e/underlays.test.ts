@@ -1,0 +1,183 @@
+/**
+ * Judges every underlay alike: 10 MB cross in both directions and both families, or `status` is not OK and following its
+ * advice makes them cross.
+ */
+
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { LabHost } from '../../simulations/lab/host.ts'
+import type { Lab } from '../../simulations/lab/topology.ts'
+import { isWell, shell, statusOf, until, withLab } from './lab.ts'
+import { pools, type Side, sideOf, startPair, transfer } from './pair.ts'
+import {
+  closed,
+  lossy,
+  oneToOneNat,
+  type Scripts,
+  sourceCheck,
+  type Underlay,
+  underlays,
+  withoutIpv6,
+} from './underlays.ts'
+
+describe('packets cross', { concurrency: 2 }, () => {
+  for (const [index, underlay] of underlays.entries()) {
+    test(underlay.name, () => withLab(`underlay${index}`, (lab) => judge(lab, underlay)))
+  }
+})
+
+async function judge(lab: Lab, underlay: Underlay): Promise<void> {
+  const { lan, seed = '10.1.0.71', options = [], advice, mend = {}, route, calls } = underlay
+  for (const each of [1, 2]) await lab.addLan(each)
+  for (const each of [1, lan]) await lab.move(await lab.addHost(), each)
+  await run(lab, underlay)
+  const start = (host: LabHost, flags: readonly string[]) =>
+    host.startAgent(['--seed', seed, ...pools, ...flags])
+  for (const host of lab.hosts) {
+    await start(host, options)
+    // Host N gets the Nth subnet.
+    if (lan === 1) await host.note('claim-confirmed')
+  }
+  if (advice) {
+    const advised = await Promise.all(lab.hosts.map((host) => adviceOf(host, advice)))
+    if (advice.source.includes('path-silent')) {
+      const gateways = await Promise.all(
+        lab.hosts.map(async (host) => (await host.ask('Status')).claims[0]?.gateway ?? ''),
+      )
+      assert.match((await lab.hosts[0]?.cli('explain', ...gateways))?.stdout ?? '', /get no answer/)
+    }
+    await run(lab, mend)
+    for (const [at, host] of lab.hosts.entries()) {
+      const [, flags] = advised[at] ?? []
+      if (!flags) continue
+      await host.stopAgent()
+      await start(host, flags.split(' '))
+    }
+  }
+  await allWell(lab)
+  const [near, far] = (await Promise.all(lab.hosts.map(sideOf))) as [Side, Side]
+  assert.match(await routesOf(near), route)
+  for (const family of [4, 6] as const) {
+    await transfer(near.container, far.container, far.at(family, 9))
+    await transfer(far.container, near.container, near.at(family, 9))
+    if (calls !== 'service') continue
+    const [nat, service] =
+      family === 4 ? ['iptables -t nat', '10.96.0.10'] : ['ip6tables -t nat', 'fd96::10']
+    await shell(near.host, `${nat} -A PREROUTING -d ${service} -j DNAT --to ${far.at(family, 9)}`)
+    await shell(near.host, `${nat} -A POSTROUTING -m conntrack --ctstate DNAT -j MASQUERADE`)
+    await transfer(near.container, far.container, service)
+  }
+  if (calls !== 'host') return
+  for (const own of [`10.${lan}.0.72`, `fd00:${lan}::72`])
+    await transfer(near.container, far.host, own)
+}
+
+test('traffic falls back to the tunnel, stays there through restarts, and returns without a loss', (t) =>
+  withLab('fallback', async (lab) => {
+    const [near, far] = await startPair(lab, { lan: 1 })
+    await run(lab, { network: sourceCheck() })
+    const from = performance.now()
+    for (const { host } of [near, far]) await host.note('path-changed')
+    await allWell(lab)
+    t.diagnostic(`fell back in ${Math.round(performance.now() - from)} ms`)
+    assert.match((await near.host.cli('routes')).stdout, /direct is blocked/)
+    assert.match(
+      (await near.host.cli('peers')).stdout,
+      /h2 +IPv4 +wrapped .* 1450 +[\d.]+ ms +\d+ s ago +works/,
+    )
+    const stop = await near.container.stream(far.container, 2)
+    for (const { host } of [near, far]) {
+      await host.stopAgent('SIGKILL')
+      await host.startAgent(['--seed', '10.1.0.71', ...pools])
+      await allWell(lab)
+    }
+    await run(lab, { network: 'nft delete table bridge check' })
+    await until(
+      'the tunnel is gone',
+      async () => !(await shell(near.host, 'ip link')).includes('starling-x'),
+      120_000,
+    )
+    const { sent, received } = await stop()
+    assert.equal(received, sent)
+  }))
+
+test('three hosts behind 1:1 NAT, in three public networks, need only one seed', () =>
+  withLab('three-nats', async (lab) => {
+    for (const lan of [1, 2, 3]) {
+      await lab.addLan(lan)
+      await lab.move(await lab.addHost(), lan)
+    }
+    await run(lab, { network: oneToOneNat, hosts: withoutIpv6 })
+    for (const [at, host] of lab.hosts.entries()) {
+      await host.startAgent([
+        '--seed',
+        '198.18.1.1',
+        ...pools,
+        '--public-address',
+        `198.18.${at + 1}.1`,
+      ])
+    }
+    await allWell(lab)
+    const [near, far] = (await Promise.all(lab.hosts.slice(1).map(sideOf))) as [Side, Side]
+    await until(
+      'the two are connected',
+      async () => (await statusOf(near.host))?.peersConnected === 2,
+    )
+    await transfer(near.container, far.container, far.at(4, 9))
+  }))
+
+test('doctor does not take an input policy for a network that drops packets', () =>
+  withLab('doctor-input', async (lab) => {
+    const [{ host }] = await startPair(lab, { lan: 1 })
+    await run(lab, { hosts: closed('input') })
+    assert.match((await host.cliInside('doctor')).stdout, /ok +reachability/)
+  }))
+
+test('neither 10 % loss nor a starved agent changes a path', () =>
+  withLab('starved', async (lab) => {
+    const [, { host }] = await startPair(lab, { lan: 1 })
+    await run(lab, { network: lossy })
+    const pid = host.agentPid
+    assert.ok(pid)
+    for (const stoppedMs of [400, 900, 1_900, 3_000, 1_900, 7_000]) {
+      process.kill(pid, 'SIGSTOP')
+      await sleep(stoppedMs)
+      process.kill(pid, 'SIGCONT')
+      await sleep(20)
+    }
+    await allWell(lab)
+    assert.deepEqual(
+      lab.hosts.flatMap(({ lines }) => lines.filter(({ code }) => code?.startsWith('path-'))),
+      [],
+    )
+  }))
+
+async function run({ hosts }: Lab, scripts: Scripts): Promise<void> {
+  await shell({ namespace: hosts[0]?.switch ?? '' }, `set -e; ${scripts.network ?? ''}`)
+  for (const [at, host] of hosts.entries())
+    await shell(host, `set -e; N=${1 + at} O=${2 - at}; ${scripts.hosts ?? ''}`)
+}
+
+const adviceOf = (host: LabHost, advice: RegExp) =>
+  until(`${host.name} advises ${advice}`, async () => {
+    const { problems = [] } = (await statusOf(host)) ?? {}
+    return (
+      advice.exec(
+        problems.map(({ code, message, mend }) => `[${code}] ${message} ${mend}`).join('\n'),
+      ) ?? undefined
+    )
+  })
+
+function allWell({ hosts }: Lab): Promise<unknown> {
+  const isOk = async (host: LabHost) =>
+    (await statusOf(host))?.routes.wanted === 2 * (hosts.length - 1) && isWell(host)
+  return until(
+    'status is OK',
+    async () => (await Promise.all(hosts.map(isOk))).every(Boolean),
+    60_000,
+  )
+}
+
+const routesOf = ({ host }: Side): Promise<string> =>
+  shell(host, 'ip route show proto 83 | grep /22')

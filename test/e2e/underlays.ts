@@ -1,0 +1,235 @@
+/** The networks that users have, as shell commands for two hosts and the switch or router between them. */
+
+export interface Scripts {
+  /** Runs on the switch, which is also the router: ports p-h1 and p-h2, LANs br1 and br2. */
+  readonly network?: string
+  /** Runs on both hosts. $N is its number, 1 or 2, and $O that of the other. Host N on LAN L has 10.L.0.7N. */
+  readonly hosts?: string
+}
+
+export interface Underlay extends Scripts {
+  readonly name: string
+  /** The LAN of the second host. The first is on LAN 1. */
+  readonly lan: 1 | 2
+  readonly seed?: string
+  readonly options?: readonly string[]
+  /** What `status` must say on both hosts. Its first group holds flags to restart with. Absent if it must be OK. */
+  readonly advice?: RegExp
+  /** Follows advice about the network. */
+  readonly mend?: Scripts
+  /** The first host's IPv4 route in the end. */
+  readonly route: RegExp
+  /** Calls the far host's own address, or a service address that leads to the far container, too. */
+  readonly calls?: 'host' | 'service'
+}
+
+const filter = (table: string, hook: string, ...rules: string[]): string =>
+  `nft 'table ${table} { chain ${hook}-hook { type filter hook ${hook} priority 0; ${rules.join('; ')}; }; }'`
+
+export const sourceCheck = (port = 'p-*'): string =>
+  filter(
+    'bridge check',
+    'prerouting',
+    `iifname "${port}" ip saddr 172.16.0.0/12 drop`,
+    `iifname "${port}" ip6 saddr fd00:10::/48 drop`,
+  )
+
+const drop = (what: string): string => filter('bridge block', 'postrouting', `${what} drop`)
+export const lossy = drop('meta l4proto udp numgen random mod 10 0')
+const checkBothEnds = `${sourceCheck()}; ${drop('ip daddr 172.16.0.0/12')}`
+const strict = 'sysctl -qw net.ipv4.conf.all.rp_filter=1'
+const narrow = 'ip link set br1 mtu 1400; ip link set br2 mtu 1400'
+const noFragments = `${narrow}; ${drop('ip frag-off & 0x3fff != 0')}`
+
+export const closed = (hook: 'input' | 'output'): string =>
+  filter(
+    'inet own',
+    hook,
+    'policy drop',
+    'ct state established,related accept',
+    'meta l4proto icmpv6 accept',
+    'ip saddr 10.0.0.0/8 ip daddr 10.0.0.0/8 tcp dport 7871 accept',
+    'ip saddr 10.0.0.0/8 ip daddr 10.0.0.0/8 udp dport 4790 accept',
+  )
+
+const vpn = `
+  key() { printf "%032d" "$1"0 | base64; }
+  wireguard-go starling-wg$N >/dev/null 2>&1
+  key $N | wg set starling-wg$N listen-port 51820 private-key /dev/stdin \\
+    peer $(key $O | wg pubkey) endpoint 10.$O.0.7$O:51820 allowed-ips 10.8.0.$O/32
+  ip addr add 10.8.0.$N/24 dev starling-wg$N; ip link set starling-wg$N up`
+
+export const oneToOneNat = `
+  for N in 1 2 3; do
+    iptables -t nat -A PREROUTING -d 198.18.$N.1 -j DNAT --to 10.$N.0.7$N
+    iptables -t nat -A POSTROUTING -s 10.$N.0.7$N -j SNAT --to 198.18.$N.1
+  done
+  iptables -t raw -A PREROUTING -d 10.0.0.0/8 -j DROP`
+
+export const withoutIpv6 = 'ip -6 addr flush dev eth0 scope global'
+const direct = /via 10\.1\.0\.72 dev eth0 $/m
+const wrapped = (far: string, mtu = 1450) => new RegExp(`dst ${far} .* mtu lock ${mtu}`)
+
+export const underlays: readonly Underlay[] = [
+  { name: 'one LAN', lan: 1, route: direct },
+  {
+    name: 'a switch that checks sources',
+    lan: 1,
+    network: sourceCheck(),
+    route: wrapped('10.1.0.72'),
+    calls: 'host',
+  },
+  {
+    name: 'a source check on one port, strict rp_filter and input policy drop',
+    lan: 1,
+    network: sourceCheck('p-h2'),
+    hosts: `${strict}; ${closed('input')}`,
+    route: wrapped('10.1.0.72'),
+  },
+  {
+    name: 'a source check with tunnel: never',
+    lan: 1,
+    network: sourceCheck(),
+    options: ['--tunnel', 'never'],
+    advice: /\[path-silent\].* set (--tunnel cross-subnet)/,
+    route: wrapped('10.1.0.72'),
+  },
+  {
+    name: 'a source check and a closed tunnel port',
+    lan: 1,
+    network: `${sourceCheck()}; ${drop('udp dport 4790')}`,
+    advice: /\[path-silent\].* let UDP port 4790 pass/,
+    mend: { network: 'nft delete table bridge block' },
+    route: /encap/,
+  },
+  {
+    name: "a source check, and another program's MASQUERADE",
+    lan: 1,
+    network: checkBothEnds,
+    hosts:
+      'iptables -t nat -A POSTROUTING -s 172.16.0.0/12 -o eth0 -j MASQUERADE; iptables -t nat -A POSTROUTING -o starling-x -j MASQUERADE',
+    route: wrapped('10.1.0.72'),
+  },
+  {
+    name: 'a source check, and the broadcast route of Linux before 5.14',
+    lan: 1,
+    network: checkBothEnds,
+    hosts:
+      'ip link add starling0 up type bridge; ip route add broadcast 172.16.$((4 * N - 4)).0 dev starling0 proto kernel',
+    route: wrapped('10.1.0.72'),
+  },
+  {
+    name: "a VPN that allows only the hosts' addresses",
+    lan: 2,
+    hosts: vpn,
+    seed: '10.8.0.1',
+    route: wrapped('10.8.0.2', 1370),
+  },
+  {
+    name: 'FORWARD policy drop',
+    lan: 1,
+    hosts: 'iptables -P FORWARD DROP',
+    advice: /\[forward-dropped\].* (--open-forward)/,
+    route: direct,
+  },
+  { name: 'input policy drop on one LAN', lan: 1, hosts: closed('input'), route: direct },
+  {
+    name: 'input policy drop behind a router',
+    lan: 2,
+    hosts: closed('input'),
+    route: wrapped('10.2.0.72'),
+  },
+  {
+    name: 'output policy drop',
+    lan: 2,
+    hosts: closed('output'),
+    advice: /\[probes-blocked\].*:7871 allow UDP/,
+    mend: { hosts: 'nft add rule inet own output-hook udp dport 7871 accept' },
+    route: wrapped('10.2.0.72'),
+  },
+  {
+    name: 'a call to a host behind a router, with strict rp_filter',
+    lan: 2,
+    hosts: strict,
+    route: wrapped('10.2.0.72'),
+    calls: 'host',
+  },
+  {
+    name: 'DNAT and MASQUERADE, as kube-proxy does',
+    lan: 2,
+    route: wrapped('10.2.0.72'),
+    calls: 'service',
+  },
+  {
+    name: 'MTU 1400 on a router that drops fragments',
+    lan: 2,
+    network: noFragments,
+    route: wrapped('10.2.0.72', 1364),
+  },
+  {
+    name: 'MTU 1400 on a router of an IPv6 network',
+    lan: 2,
+    network: narrow,
+    hosts: 'ip -4 addr flush dev eth0',
+    seed: 'fd00:1::71',
+    route: wrapped('fd00:2::72', 1344),
+  },
+  {
+    name: 'an mtu setting that is too high',
+    lan: 2,
+    network: noFragments,
+    options: ['--mtu', '1400'],
+    advice: /\[path-mtu\].* (--mtu 1364)/,
+    route: wrapped('10.2.0.72', 1364),
+  },
+  {
+    name: 'jumbo frames on one host only',
+    lan: 1,
+    hosts: '[ $N = 2 ] || ip link set eth0 mtu 9000',
+    route: /via .* mtu lock 1500/,
+  },
+  {
+    name: 'a switch that drops large frames',
+    lan: 1,
+    network: drop('meta length > 1400'),
+    hosts: 'ip link set eth0 gso_max_segs 1; ip route change 10.1.0.0/24 dev eth0 advmss 1300',
+    route: /via .* mtu lock 1400/,
+  },
+  {
+    name: 'an IPv6 pool over MTU 1280',
+    lan: 2,
+    hosts: 'ip link set eth0 mtu 1280',
+    advice: /MTU 1280 is too small.* to 1350/,
+    mend: { hosts: 'ip link set eth0 mtu 1350' },
+    route: wrapped('10.2.0.72', 1300),
+  },
+  {
+    name: '1:1 NAT on both sides',
+    lan: 2,
+    network: oneToOneNat,
+    hosts: withoutIpv6,
+    seed: '198.18.1.1',
+    advice: /(--public-address 198\.18\.\d\.1) on this host/,
+    route: wrapped('198.18.2.1'),
+  },
+  {
+    name: 'two families, of which only IPv6 connects',
+    lan: 2,
+    network: drop('ether type ip'),
+    seed: 'fd00:1::71',
+    route: wrapped('fd00:2::72', 1430),
+  },
+  {
+    name: 'two addresses each, of which only one pair carries the tunnel',
+    lan: 2,
+    network: drop('udp dport 4790 ip saddr != { 10.1.0.71, 10.2.0.82 }'),
+    hosts: `${withoutIpv6}; ip addr add 10.$N.0.8$N/24 dev eth0`,
+    route: wrapped('10.2.0.82'),
+  },
+  {
+    name: 'a host that reaches its own LAN through the router',
+    lan: 1,
+    hosts: `${strict}; sysctl -qw net.ipv4.conf.eth0.accept_redirects=0; [ $N = 1 ] || ip route add 10.1.0.71 via 10.1.0.1`,
+    route: wrapped('10.1.0.72'),
+  },
+]
