@@ -23,6 +23,7 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   busy: async () => (await import('./busy.ts')).busy,
   page: async () => (await import('./page.ts')).page,
   tunnel: async () => (await import('./tunnel.ts')).tunnel,
+  probes: async () => (await import('./probes.ts')).probes,
   'start-up': async () => (await import('./start-up.ts')).startUp,
   peers: async () => (await import('./peers.ts')).peers,
 }
