@@ -34,7 +34,7 @@ export class UdpProbes implements ProbePort {
       this.#deliver({ type: 'probes-blocked', probes, error: message })
     const socket = this.#sockets.get(from.text) ?? this.#open(from)
     const unbound = this.#errors.get(from.family)
-    if (unbound) blocked(unbound)
+    if (unbound && !this.#sockets.has(from.text)) blocked(unbound)
     this.#sockets.delete(from.text)
     this.#sockets.set(from.text, socket)
     for (const size of sizes) {
