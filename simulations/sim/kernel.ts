@@ -75,7 +75,7 @@ export class FakeKernel {
   #linkIndex = uplinkIndex
   #failures = 0
   #writes = 0
-  /** Those of the writes that concern test routes. */
+  /** The number of writes to test routes. */
   testWrites = 0
 
   constructor(options: FakeKernelOptions) {

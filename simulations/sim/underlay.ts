@@ -1,4 +1,4 @@
-/** What the network around a simulated host does to containers' packets, and which path is then the best. */
+/** Models the network around a simulated host, and finds the best path through it. */
 
 import type { NodeRecord } from '../../src/core/cluster/record.ts'
 import type { RouteTarget } from '../../src/core/host/route.ts'

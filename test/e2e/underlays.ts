@@ -13,7 +13,7 @@ export interface Underlay extends Scripts {
   readonly lan: 1 | 2
   readonly seed?: string
   readonly options?: readonly string[]
-  /** What `status` must say on both hosts. Its first group holds flags to restart with. Absent if it must be OK. */
+  /** Must match `status` on both hosts. Its first group holds flags to restart with. Absent if it must be OK. */
   readonly advice?: RegExp
   /** Follows advice about the network. */
   readonly mend?: Scripts

@@ -16,7 +16,7 @@ const restMsOf = (characters: number): number => (characters - 50_000) / 10
 export class HostRules {
   readonly #clock: Clock
   readonly #changed: () => void
-  /** What each command printed. */
+  /** The output of each command. */
   readonly #listings = new Map<string, string | ProgramError>()
   readonly #chains = new Map<Family, readonly BaseChain[] | undefined>()
   #legacy = ''

@@ -70,7 +70,7 @@ export interface TunnelOffer {
   readonly hasGateway: boolean
 }
 
-/** What other nodes need to find and test a path to the host. */
+/** Lets other nodes find and test a path to the host. */
 export interface PathOffer {
   /** The UDP port at which its gateways answer probes. 0 if it has no gateway. */
   readonly probePort: number

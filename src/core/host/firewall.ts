@@ -19,7 +19,7 @@ export interface FirewallWorld {
   readonly router: Router
   /** The subnets in which this host's containers have addresses. */
   subnets(): readonly Prefix[]
-  /** Those of them that this node still holds. */
+  /** The subnets that this node still holds. */
   served(): readonly Prefix[]
   extras(): readonly Prefix[]
 }

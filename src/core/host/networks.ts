@@ -58,10 +58,6 @@ export class Host {
     return this.#addresses.get(hostPrefix(address))?.has(ifindex) === true
   }
 
-  anyInside(prefix: Prefix): boolean {
-    return !this.#addresses.covered(prefix).next().done
-  }
-
   /** Leaves out those of tunnel devices, which only repeat what the bridge has. */
   *addresses(): Generator<HostAddress> {
     for (const holders of this.#addresses.values()) {

@@ -12,7 +12,7 @@ export type Candidate = { readonly id: string; readonly mtu: number } & (
   | { readonly kind: 'vxlan'; readonly near: Address; readonly far: Address }
 )
 
-/** What a record says about its host's place in the underlay. */
+/** The fields of a record that describe its host's place in the underlay. */
 export type Underlay = Pick<NodeRecord, 'origin' | 'nextHops' | 'tunnel' | 'paths'>
 
 /** By outer family: IP, UDP and VXLAN-GPE headers, and 14 bytes that the kernel reserves for an Ethernet header. */

@@ -49,7 +49,7 @@ export class PathTest {
   dueAt: Millis
   /** The other agent takes part. */
   isJoint: boolean
-  /** What came of dialling the other agent. */
+  /** The state of the dial to the other agent. */
   dial: 'pending' | 'silent' | undefined
   rttMs: Millis | undefined
   readonly #tools: TestTools
