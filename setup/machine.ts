@@ -17,6 +17,8 @@ const needs = {
   // For a VPN as the underlay.
   'wireguard-go': ['wireguard-go'],
   'wireguard-tools': ['wg'],
+  // The workload of real runtimes.
+  'busybox-static': ['busybox'],
   // For native/, and for the observers of bench/.
   gcc: ['cc'],
   'libc6-dev': ['/usr/include/stdio.h'],

@@ -1,8 +1,9 @@
-/** Implements `npm test` and, with `--system`, `npm run test:system`. Other options go to Node. */
+/** Implements `npm test` and, with `--system` or `--runtimes`, the other tiers. Other options go to Node. */
 
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { lacking, textOf } from '../setup/machine.ts'
+import { installRuntimes } from '../setup/runtimes.ts'
 import { cleanup, interrupted, runCommand } from '../simulations/lab/command.ts'
 import { type FileResult, runFile } from './file-run.ts'
 import { needOf, project, select, type Tier, testsIn, tierOf } from './tiers.ts'
@@ -10,21 +11,28 @@ import { needOf, project, select, type Tier, testsIn, tierOf } from './tiers.ts'
 /** Three at a time are hardly faster on two cores, and starve agents that must answer in time. */
 const concurrency = 2
 /** For each file. Several times what the slowest one takes on two cores. */
-const limitsMs: Readonly<Record<Tier, number>> = { quick: 5 * 60_000, system: 15 * 60_000 }
+const limitsMs: Readonly<Record<Tier, number>> = {
+  quick: 5 * 60_000,
+  system: 15 * 60_000,
+  runtimes: 15 * 60_000,
+}
 const isRoot = process.getuid?.() === 0
 
 await runCommand(() => main(process.argv.slice(2)))
 
 async function main(args: readonly string[]): Promise<number> {
   process.chdir(project)
-  const tier = args.includes('--system') ? 'system' : 'quick'
-  const flags = args.filter((arg) => arg.startsWith('-') && arg !== '--system')
+  const tier =
+    (['system', 'runtimes'] as const).find((each) => args.includes(`--${each}`)) ?? 'quick'
+  const flags = args.filter((arg) => arg.startsWith('-') && arg !== `--${tier}`)
   const named = args.filter((arg) => !arg.startsWith('-'))
   const paths = named.length > 0 ? named : ['test']
   const files = new Set(paths.flatMap((path) => select(path, tier)))
+  const tiers = new Set(files.values().map(tierOf))
   const hindrances = [
     ...paths.filter((path) => testsIn(path).length === 0).map((path) => `no tests in ${path}`),
-    ...(files.values().some((file) => tierOf(file) === 'system') ? unmetNeeds() : []),
+    ...(tiers.has('system') || tiers.has('runtimes') ? unmetNeeds() : []),
+    ...(tiers.has('runtimes') ? [installRuntimes() ?? []].flat() : []),
   ]
   for (const line of hindrances) console.error(`cannot test: ${line}`)
   if (hindrances.length > 0) return 1
@@ -87,10 +95,12 @@ function printSummary(results: readonly FileResult[]): void {
 }
 
 function printLeft(files: ReadonlySet<string>): void {
-  for (const [need, { length }] of Map.groupBy(files, needOf)) {
-    const count = length === 1 ? '1 file' : `${length} files`
-    if (need === undefined) console.log(`left to npm test: ${count}`)
-    else console.log(`left to npm run test:system: ${count} with ${need}`)
+  for (const [tier, left] of Map.groupBy(files, tierOf)) {
+    const command = tier === 'quick' ? 'npm test' : `npm run test:${tier}`
+    for (const [need, { length }] of Map.groupBy(left, needOf)) {
+      const count = length === 1 ? '1 file' : `${length} files`
+      console.log(`left to ${command}: ${count}${need === undefined ? '' : ` with ${need}`}`)
+    }
   }
 }
 

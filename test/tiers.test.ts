@@ -13,7 +13,8 @@ const read = (file: string): string => readFileSync(join(project, file), 'utf8')
 
 describe('the tiers', () => {
   it('together hold each file once', () => {
-    assert.deepEqual([...select(tests, 'quick'), ...select(tests, 'system')].sort(), testsIn(tests))
+    const tiers = ['quick', 'system', 'runtimes'] as const
+    assert.deepEqual(tiers.flatMap((tier) => select(tests, tier)).sort(), testsIn(tests))
   })
 
   it('take in new files', () => {
@@ -38,8 +39,8 @@ describe('the tiers', () => {
     assert.deepEqual(select(import.meta.filename, 'system'), ['test/tiers.test.ts'])
   })
 
-  it("both run in CI, with README's commands", () => {
-    for (const command of ['npm ci && npm test', 'npm run test:system']) {
+  it("all run in CI, with README's commands", () => {
+    for (const command of ['npm ci && npm test', 'npm run test:system', 'npm run test:runtimes']) {
       assert.match(read('README.md'), new RegExp(`^ {4}${command}( |$)`, 'm'))
       assert.match(read('.ci/run'), new RegExp(`^${command}( |$)`, 'm'))
     }

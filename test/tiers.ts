@@ -1,13 +1,13 @@
-/** Divides the test files between `npm test` and `npm run test:system`. */
+/** Divides the test files between `npm test`, `npm run test:system` and `npm run test:runtimes`. */
 
 import { globSync, statSync } from 'node:fs'
 import { join, matchesGlob, relative } from 'node:path'
 
-export type Tier = 'quick' | 'system'
+export type Tier = 'quick' | 'system' | 'runtimes'
 
 export const project = join(import.meta.dirname, '..')
 
-/** The system tier, by what its files need. Every other file is in the quick tier. */
+/** The system tier, by what its files need. Every other file outside test/runtimes is in the quick tier. */
 export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
   [
     'real hosts (root, Docker, containerd, Chromium)',
@@ -49,9 +49,12 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
   ],
 ])
 
-export const tierOf = (file: string): Tier => (needOf(file) === undefined ? 'quick' : 'system')
+export function tierOf(file: string): Tier {
+  if (file.startsWith('test/runtimes/')) return 'runtimes'
+  return needOf(file) === undefined ? 'quick' : 'system'
+}
 
-/** Returns the key in `systemTests`, or undefined for a file of the quick tier. */
+/** Returns the key in `systemTests`, or undefined for a file of another tier. */
 export const needOf = (file: string): string | undefined =>
   [...systemTests].find(([, globs]) => globs.some((glob) => matchesGlob(file, glob)))?.[0]
 
@@ -62,7 +65,7 @@ export function testsIn(path: string): string[] {
   return files.map((file) => relative(project, file)).sort()
 }
 
-/** Returns the path's tests of this tier. If it has none, the user means those of the other tier. */
+/** Returns the path's tests of this tier. If it has none, the user means those of another tier. */
 export function select(path: string, tier: Tier): string[] {
   const all = testsIn(path)
   const own = all.filter((file) => tierOf(file) === tier)

@@ -1,6 +1,6 @@
 /** Builds starling's image with the repository's Dockerfile but without a registry. */
 
-import { cp, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
+import { cp, glob, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { foldersNeeded, lockOf } from '../../packaging/lock.ts'
@@ -14,6 +14,11 @@ const repository = new URL('../..', import.meta.url).pathname
 const programs = [
   ...['sh', 'bash', 'env', 'chroot', 'find', 'rm', 'mkdir', 'cp', 'ln', 'sort', 'grep', 'ldd'],
   'nft',
+  ...['iptables-nft', 'ip6tables-nft', 'iptables-legacy', 'ip6tables-legacy'].flatMap((name) => [
+    name,
+    `${name}-save`,
+    `${name}-restore`,
+  ]),
 ]
 
 /** `default` is the classic builder up to Docker 20.10, and BuildKit from 23. */
@@ -61,6 +66,8 @@ export async function importPrograms(
 async function importBase(docker: Docker, tag: string, root: string): Promise<void> {
   await copyPrograms(root, [...programs, process.execPath])
   await copy(process.execPath, join(root, 'usr/local/bin/node'))
+  for await (const extension of glob('/usr/lib/*/xtables/*.so'))
+    await copy(extension, join(root, extension))
   // It exists already if a program was copied from there.
   await mkdir(join(root, 'tmp'), { recursive: true })
   await importRoot(docker, tag, root)

@@ -65,7 +65,7 @@ async function mountsBelow(directory: string): Promise<string[]> {
 }
 
 /** Docker removes the control groups of its containers, but not their parent. */
-async function removeControlGroups(name: string): Promise<void> {
+export async function removeControlGroups(name: string): Promise<void> {
   const root = '/sys/fs/cgroup'
   for (const entry of [basename(root), ...(await readdir(root))]) {
     const top = entry === basename(root) ? join(root, name) : join(root, entry, name)

@@ -24,6 +24,7 @@ const needs: readonly (readonly [string, readonly string[]])[] = [
   ['iptables', ['iptables-nft', 'iptables-legacy']],
   ['wireguard-go', ['wireguard-go']],
   ['wireguard-tools', ['wg']],
+  ['busybox-static', ['busybox']],
   ['gcc', ['cc']],
   ['libc6-dev', ['/usr/include/stdio.h']],
   ['gcc-aarch64-linux-gnu', ['aarch64-linux-gnu-gcc']],

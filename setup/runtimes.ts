@@ -1,0 +1,35 @@
+/** Pins the runtimes that `npm run test:runtimes` takes from conda-forge, because Debian's are too old. */
+
+import { spawnSync } from 'node:child_process'
+import { globSync } from 'node:fs'
+import { join } from 'node:path'
+import { isThere } from './machine.ts'
+
+const versions: Readonly<Record<string, string>> = {
+  'kubernetes-server': '1.34.3',
+  'kubernetes-node': '1.34.3',
+  'kubernetes-client': '1.34.3',
+  etcd: '3.4.16',
+  nomad: '1.11.3',
+  podman: '5.8.2',
+  netavark: '1.17.2',
+  'docker-compose': '5.5.1',
+  grpcurl: '1.9.3',
+}
+
+export const runtimesDirectory = join(import.meta.dirname, '../node_modules/.cache/runtimes')
+
+/** Returns what went wrong, or undefined once all are installed. */
+export function installRuntimes(): string | undefined {
+  const pins = Object.entries(versions)
+  const cwd = join(runtimesDirectory, 'conda-meta')
+  if (pins.every((pin) => globSync(`${pin.join('-')}-*.json`, { cwd }).length > 0)) return undefined
+  if (!isThere('micromamba'))
+    return 'micromamba is missing, which installs the runtimes: see mamba.readthedocs.io'
+  const packages = pins.map((pin) => pin.join('='))
+  console.error(`setup: installing by micromamba: ${packages.join(', ')}`)
+  const channel = ['--override-channels', '--channel', 'conda-forge']
+  const words = ['create', '--yes', '--quiet', '--prefix', runtimesDirectory, ...channel]
+  const { status } = spawnSync('micromamba', [...words, ...packages], { stdio: 'inherit' })
+  return status === 0 ? undefined : 'micromamba could not install the runtimes'
+}

@@ -1,0 +1,19 @@
+/** Runs the grpcurl commands of docs/api.md. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { withLab } from '../e2e/lab.ts'
+import { blockOf } from './guide.ts'
+import { Machine } from './machine.ts'
+
+test('grpcurl lists the services and gets an address', () =>
+  withLab('grpcurl', async (lab) => {
+    const machine = await Machine.on(await lab.addHost())
+    await machine.installStarling()
+    await machine.start('agent', 'starling agent')
+    await machine.sh('starling status --wait')
+    const printed = await machine.sh(blockOf('docs/api.md', 'gRPC API'))
+    assert.match(printed, /^starling\.v1\.Operator$/m)
+    assert.match(printed, /"172\.16\.0\.2"/)
+    await machine.powerOff()
+  }))

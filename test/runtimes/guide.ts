@@ -1,0 +1,24 @@
+/** Takes commands from the manual, so that tests run what users read. */
+
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { project } from '../tiers.ts'
+
+/** Returns a section's code block. `placeholders`: what the reader writes for words such as NODE. */
+export function blockOf(
+  page: string,
+  title: string,
+  index = 0,
+  placeholders: Readonly<Record<string, string>> = {},
+): string {
+  const sections = readFileSync(join(project, page), 'utf8').split(/^#+ /m)
+  const section = sections.find((each) => each.startsWith(`${title}\n`))
+  let block = section?.match(/(?<=\n\n)(?: {4}.*\n)+/g)?.at(index)
+  assert.ok(block, `${page} has no block ${index} under "${title}"`)
+  for (const [word, value] of Object.entries(placeholders)) {
+    assert.ok(block.includes(word), `${page}: no ${word} in\n${block}`)
+    block = block.replaceAll(word, value)
+  }
+  return block.replace(/^ {4}/gm, '').trim()
+}

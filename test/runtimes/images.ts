@@ -1,0 +1,51 @@
+/** Builds the images that the runtimes load, without a registry. */
+
+import { mkdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { buildImage, copyPrograms } from '../../simulations/chaos/image.ts'
+import { Dockerd } from '../../simulations/lab/dockerd.ts'
+import { run } from '../../simulations/lab/programs.ts'
+import type { Lab } from '../../simulations/lab/topology.ts'
+import { version } from '../../src/config/version.ts'
+
+export const starlingImage = `starling:${version}`
+/** busybox. On port 80, /cgi-bin/who gives its host name and the caller's address, and /big a megabyte. */
+export const webImage = 'web:1'
+export const pauseImage = 'pause:1'
+
+/** Returns an archive with the web and pause images, and starling's from each checkout in `builds`, by tag. */
+export async function saveImages(
+  lab: Lab,
+  builds: Readonly<Record<string, string>> = {},
+): Promise<string> {
+  const archive = join(lab.directory, 'images.tar')
+  const dockerd = await Dockerd.isolated(`${lab.name}-images`)
+  try {
+    const { docker } = dockerd
+    const files = await busybox(join(lab.directory, 'busybox'))
+    const commands = {
+      [webImage]: ['httpd', '-f', '-p', '0.0.0.0:80', '-h', '/www'],
+      [pauseImage]: ['sleep', 'inf'],
+    }
+    for (const [tag, command] of Object.entries(commands)) {
+      const changes = [`CMD ${JSON.stringify(command)}`, 'ENV PATH=/bin', 'STOPSIGNAL SIGKILL']
+      await docker.run('import', ...changes.flatMap((each) => ['--change', each]), files, tag)
+    }
+    for (const [tag, sources] of Object.entries(builds)) await buildImage(docker, tag, { sources })
+    await docker.run('save', '--output', archive, ...Object.keys({ ...commands, ...builds }))
+    return archive
+  } finally {
+    await dockerd.remove()
+  }
+}
+
+async function busybox(root: string): Promise<string> {
+  await copyPrograms(root, ['busybox'])
+  for (const each of ['tmp', 'www/cgi-bin']) await mkdir(join(root, each), { recursive: true })
+  const who = '#!/bin/sh\nprintf "\\n%s %s\\n" "$(hostname)" "$REMOTE_ADDR"\n'
+  await writeFile(join(root, 'www/cgi-bin/who'), who, { mode: 0o755 })
+  await writeFile(join(root, 'www/big'), Buffer.alloc(2 ** 20))
+  await run(['chroot', root, '/bin/busybox', '--install', '-s', '/bin'])
+  await run(['tar', '--create', '--file', `${root}.tar`, '--directory', root, '.'])
+  return `${root}.tar`
+}

@@ -1,0 +1,124 @@
+/** Gives a host of the lab its own name, processes and system directories, so that guides run on it as written. */
+
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { runtimesDirectory } from '../../setup/runtimes.ts'
+import { executable, type LabHost } from '../../simulations/lab/host.ts'
+import { LineProgram } from '../../simulations/lab/line-program.ts'
+import { childrenOf } from '../../simulations/lab/processes.ts'
+import { ended, execute, type Outcome, run } from '../../simulations/lab/programs.ts'
+import { removeControlGroups } from '../../simulations/lab/remains.ts'
+import { project } from '../tiers.ts'
+
+/** These directories survive a power cut. /run does not. */
+const kept = ['etc', 'opt', 'usr/local', 'var/lib', 'var/log', 'srv']
+const path = `/usr/local/bin:/usr/bin:/usr/sbin:${runtimesDirectory}/bin`
+
+export class Machine {
+  readonly host: LabHost
+  /** The parent of its containers' control groups. */
+  readonly controlGroup: string
+  #init: LineProgram | undefined
+
+  private constructor(host: LabHost) {
+    this.host = host
+    this.controlGroup = `/${host.namespace}`
+  }
+
+  /** Commands run in /srv, which has a copy of deploy/. starling is not installed. */
+  static async on(host: LabHost): Promise<Machine> {
+    const machine = new Machine(host)
+    for (const each of [...kept, 'usr/local/bin'])
+      await mkdir(machine.fileOf(each), { recursive: true })
+    const basics = 'alternatives,passwd,group,protocols,services,ld.so.cache,os-release,iproute2'
+    await run(['bash', '-c', `cp -a /etc/{${basics}} '${machine.fileOf('etc')}'`])
+    await run(['cp', '-r', join(project, 'deploy'), machine.fileOf('srv')])
+    await machine.write('/etc/hosts', `127.0.0.1 localhost ${host.name}\n`)
+    await machine.write('/etc/resolv.conf', '')
+    await machine.write('/etc/machine-id', `${crypto.randomUUID().replaceAll('-', '')}\n`)
+    await machine.boot()
+    return machine
+  }
+
+  async boot(): Promise<void> {
+    const script = [
+      `hostname ${this.host.name}`,
+      ...kept.map((each) => `mount --bind '${this.fileOf(each)}' /${each}`),
+      'mount -t tmpfs -o mode=755 tmpfs /run',
+      // /sys lists the interfaces of whoever mounted it.
+      'mkdir /run/cgroup; mount --rbind /sys/fs/cgroup /run/cgroup; mount -t sysfs sysfs /sys',
+      'mount --move /run/cgroup /sys/fs/cgroup',
+      'mount --make-rshared /',
+      'echo ready',
+      // The shell stays process 1 to reap orphans, and ends with the test, even if that is killed.
+      'cat; exit',
+    ]
+    this.#init = await LineProgram.start([
+      ...['nsenter', `--net=/run/netns/${this.host.namespace}`],
+      ...['unshare', '--mount-proc', '--uts', '--ipc', '--pid', '--kill-child'],
+      ...['bash', '-ec', script.join('\n')],
+    ])
+  }
+
+  /** Ends all of its processes and mounts at once. Its network namespace stays. */
+  async powerOff(): Promise<void> {
+    if (!this.#init) return
+    this.#init.child.stdin?.end()
+    await ended(this.#init.child)
+    this.#init = undefined
+    await removeControlGroups(this.host.namespace)
+  }
+
+  installStarling(): Promise<void> {
+    const script = `#!/bin/sh\nexec '${process.execPath}' '${executable}' "$@"\n`
+    return this.write('/usr/local/bin/starling', script, 0o755)
+  }
+
+  /** Runs lines of bash, and resolves with their output. Rejects at the first that fails. */
+  async sh(script: string): Promise<string> {
+    const { exitCode, stdout, stderr } = await this.attempt(script)
+    if (exitCode === 0) return stdout.trim()
+    throw new Error(`${this.host.name}# ${script}\nexit code ${exitCode}\n${stdout}${stderr}`)
+  }
+
+  /** The environment is nearly empty, so that no proxy of the real machine applies. */
+  attempt(script: string): Promise<Outcome> {
+    return execute([
+      ...['nsenter', '--target', `${this.#pid}`, '--net', '--mount', '--uts', '--ipc', '--pid'],
+      ...['env', '--ignore-environment', '--chdir=/srv', `PATH=${path}`, 'HOME=/srv'],
+      ...['bash', '--norc', '-eo', 'pipefail', '-c', `exec < /dev/null\n${script}`],
+    ])
+  }
+
+  /** Starts a daemon, which `stop` and `log` know by `name`. */
+  async start(name: string, command: string): Promise<void> {
+    await this.sh(`setsid ${command} &>> /var/log/${name}.log & echo $! > /run/lab-${name}.pid`)
+  }
+
+  async stop(name: string, signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
+    await this.sh(
+      `pid=$(< /run/lab-${name}.pid); kill -${signal} $pid; while [ -e /proc/$pid ]; do sleep .1; done`,
+    )
+  }
+
+  log(name: string): Promise<string> {
+    return readFile(this.fileOf(`/var/log/${name}.log`), 'utf8')
+  }
+
+  async write(file: string, text: string, mode = 0o644): Promise<void> {
+    await mkdir(join(this.fileOf(file), '..'), { recursive: true })
+    await writeFile(this.fileOf(file), text, { mode })
+  }
+
+  /** Where a file of its lasting directories is on the real machine. */
+  fileOf(file: string): string {
+    return join(this.host.directory, 'disk', file)
+  }
+
+  get #pid(): number {
+    const parent = this.#init?.child.pid
+    const [pid] = parent === undefined ? [] : childrenOf(parent)
+    if (pid === undefined) throw new Error(`${this.host.name} is off`)
+    return pid
+  }
+}
