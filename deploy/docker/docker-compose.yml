@@ -1,14 +1,14 @@
 # Runs the agent of one host: docker compose up -d on each. docs/containers.md explains each line.
-# Works with docker-compose 1.29 and Compose v2.
+# Works with docker-compose 1.29 and later.
+volumes:
+  # A fixed name, so that the volume does not depend on the project directory.
+  starling:
+    name: starling
+
 services:
   starling:
     image: ${STARLING_IMAGE:-starling}
     container_name: starling
-    environment:
-      # Some other hosts of the cluster, separated by commas.
-      STARLING_SEED: ${STARLING_SEED-}
-      # Set it to /run/docker/plugins/starling.sock, and Docker's containers get their addresses from the agent.
-      STARLING_DOCKER_PLUGIN: ${STARLING_DOCKER_PLUGIN-}
     # The agent writes the host's routes.
     network_mode: host
     pid: host
@@ -23,8 +23,73 @@ services:
       - /run/docker/plugins:/run/docker/plugins
     # `always` would also restart an agent after `starling leave`.
     restart: on-failure
-
-volumes:
-  # A fixed name, so that the volume does not depend on the project directory.
-  starling:
-    name: starling
+    # Each takes its value from .env, or stays unset. `env_file` would fail where there is no such file.
+    # `npm run docs` writes this list.
+    environment:
+      STARLING_ACCEPT_PREFIXES:
+      STARLING_ANNOUNCE:
+      STARLING_ANTI_ENTROPY_MS:
+      STARLING_BRIDGE:
+      STARLING_CERTIFICATE_FILE:
+      STARLING_CLUSTER:
+      STARLING_CLUSTER_KEY:
+      STARLING_CLUSTER_KEY_ACCEPT:
+      STARLING_CLUSTER_KEY_ACCEPT_FILE:
+      STARLING_CLUSTER_KEY_FILE:
+      STARLING_CNI_BIN_DIR:
+      STARLING_CNI_CONF_DIR:
+      STARLING_CONFIG:
+      STARLING_DIAL_NETWORKS:
+      STARLING_DISCOVER:
+      STARLING_DISPLACED_AFTER:
+      STARLING_DOCKER_PLUGIN:
+      STARLING_GRPC_CERT_FILE:
+      STARLING_GRPC_CLIENT_CA_FILE:
+      STARLING_GRPC_KEY_FILE:
+      STARLING_GRPC_LISTEN:
+      STARLING_INSECURE:
+      STARLING_INTERFACE:
+      STARLING_JOIN_TIMEOUT_MS:
+      STARLING_JOIN_TOKEN:
+      STARLING_JOIN_TOKEN_FILE:
+      STARLING_LEAK_MS:
+      STARLING_LISTEN:
+      STARLING_LOG_FORMAT:
+      STARLING_LOG_LEVEL:
+      STARLING_MASQUERADE:
+      STARLING_METRIC:
+      STARLING_METRICS_LISTEN:
+      STARLING_MTU:
+      STARLING_NAME:
+      STARLING_NEXT_HOP:
+      STARLING_NODES_MAX:
+      STARLING_NO_MASQUERADE:
+      STARLING_OPEN_FORWARD:
+      STARLING_OPERATOR_KEY:
+      STARLING_POOL:
+      STARLING_PORT:
+      STARLING_PREFIX_LENGTH:
+      STARLING_PROTOCOL:
+      STARLING_PUBLIC_ADDRESS:
+      STARLING_RECLAIM_AFTER:
+      STARLING_REFUSE_UNCLAIMED:
+      STARLING_RESERVE:
+      STARLING_RESYNC_MS:
+      STARLING_ROUTES_MAX:
+      STARLING_SEED:
+      STARLING_SETTLE_MS:
+      STARLING_SOCKET:
+      STARLING_SOCKET_GROUP:
+      STARLING_SOCKET_READ_GROUP:
+      STARLING_STATE_DIR:
+      STARLING_TABLE:
+      STARLING_TENURE_MS:
+      STARLING_TOMBSTONE_MS:
+      STARLING_TUNNEL:
+      STARLING_TUNNEL_PORT:
+      STARLING_UI_LISTEN:
+      STARLING_WATCH_MS:
+      STARLING_WEB_CERT_FILE:
+      STARLING_WEB_CLIENT_CA_FILE:
+      STARLING_WEB_KEY_FILE:
+      STARLING_WEB_NAME:

@@ -36,7 +36,6 @@ interface Service {
   readonly security_opt: readonly string[]
   readonly volumes: readonly string[]
   readonly restart: string
-  readonly environment: Readonly<Record<string, string>>
   readonly healthcheck?: unknown
 }
 
@@ -99,7 +98,6 @@ describe("the agent's container", () => {
     assert.deepEqual(starling.security_opt, ['no-new-privileges:true'])
     assert.equal(starling.restart, 'on-failure')
     assert.equal(starling.healthcheck, undefined, "the image's own")
-    for (const name of Object.keys(starling.environment)) assert.ok(variables.includes(name), name)
   })
 
   it('has in the Nomad job exactly what the page says', async () => {

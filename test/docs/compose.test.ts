@@ -1,0 +1,14 @@
+/** Keeps the variables of a host's compose file complete, because Compose drops those that it does not list. */
+
+import { readFileSync } from 'node:fs'
+import { test } from 'node:test'
+import { fieldKeys } from '../../src/config/fields.ts'
+import { fileVariable, variableOf } from '../../src/config/names.ts'
+import { assertPage } from './generated.ts'
+
+test('the compose file passes every setting on to the agent', () => {
+  const file = new URL('../../deploy/docker/docker-compose.yml', import.meta.url)
+  const [head] = readFileSync(file, 'utf8').split(/(?<=^ {4}environment:\n)/m)
+  const variables = [fileVariable, ...fieldKeys.map(variableOf)].sort()
+  assertPage(file, `${head}${variables.map((name) => `      ${name}:\n`).join('')}`)
+})
