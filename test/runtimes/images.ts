@@ -24,11 +24,12 @@ export async function saveImages(
     const { docker } = dockerd
     const files = await busybox(join(lab.directory, 'busybox'))
     const commands = {
-      [webImage]: ['httpd', '-f', '-p', '0.0.0.0:80', '-h', '/www'],
-      [pauseImage]: ['sleep', 'inf'],
+      [webImage]: 'httpd -f -p 0.0.0.0:80 -h /www',
+      [pauseImage]: 'sleep inf',
     }
     for (const [tag, command] of Object.entries(commands)) {
-      const changes = [`CMD ${JSON.stringify(command)}`, 'ENV PATH=/bin', 'STOPSIGNAL SIGKILL']
+      // Process 1 ignores SIGTERM unless it has a handler.
+      const changes = [`CMD trap exit TERM; ${command} & wait`, 'ENV PATH=/bin']
       await docker.run('import', ...changes.flatMap((each) => ['--change', each]), files, tag)
     }
     for (const [tag, sources] of Object.entries(builds)) await buildImage(docker, tag, { sources })

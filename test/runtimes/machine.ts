@@ -11,7 +11,7 @@ import { removeControlGroups } from '../../simulations/lab/remains.ts'
 import { project } from '../tiers.ts'
 
 /** These directories survive a power cut. /run does not. */
-const kept = ['etc', 'opt', 'usr/local', 'var/lib', 'var/log', 'srv']
+const kept = ['etc', 'opt', 'usr/local', 'usr/lib/cni', 'var/lib', 'var/log', 'srv']
 const path = `/usr/local/bin:/usr/bin:/usr/sbin:${runtimesDirectory}/bin`
 
 export class Machine {
@@ -32,6 +32,8 @@ export class Machine {
       await mkdir(machine.fileOf(each), { recursive: true })
     const basics = 'alternatives,passwd,group,protocols,services,ld.so.cache,os-release,iproute2'
     await run(['bash', '-c', `cp -a /etc/{${basics}} '${machine.fileOf('etc')}'`])
+    const plugins = '/usr/lib/cni/{bridge,portmap,bandwidth,loopback,host-local,firewall}'
+    await run(['bash', '-c', `cp ${plugins} '${machine.fileOf('usr/lib/cni')}'`])
     await run(['cp', '-r', join(project, 'deploy'), machine.fileOf('srv')])
     await machine.write('/etc/hosts', `127.0.0.1 localhost ${host.name}\n`)
     await machine.write('/etc/resolv.conf', '')
@@ -69,6 +71,17 @@ export class Machine {
     await removeControlGroups(this.host.namespace)
   }
 
+  /** Cuts the power and boots. The kernel forgets bridges, rules and routes, and applies the files in /etc. */
+  async reboot(): Promise<void> {
+    await this.powerOff()
+    await this.boot()
+    await this.sh(`nft flush ruleset; ip route flush proto 83; sysctl -qw net.ipv4.ip_forward=0
+      for link in $(ip -brief link show type bridge | cut -d ' ' -f 1); do ip link delete $link; done
+      shopt -s nullglob
+      for file in /etc/sysctl.d/*; do sysctl -ep $file; done
+      for file in /etc/tmpfiles.d/*; do systemd-tmpfiles --create $file; done`)
+  }
+
   installStarling(): Promise<void> {
     const script = `#!/bin/sh\nexec '${process.execPath}' '${executable}' "$@"\n`
     return this.write('/usr/local/bin/starling', script, 0o755)
@@ -79,6 +92,10 @@ export class Machine {
     const { exitCode, stdout, stderr } = await this.attempt(script)
     if (exitCode === 0) return stdout.trim()
     throw new Error(`${this.host.name}# ${script}\nexit code ${exitCode}\n${stdout}${stderr}`)
+  }
+
+  async succeeds(script: string): Promise<boolean> {
+    return (await this.attempt(script)).exitCode === 0
   }
 
   /** The environment is nearly empty, so that no proxy of the real machine applies. */

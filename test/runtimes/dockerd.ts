@@ -1,0 +1,17 @@
+/** Runs Docker on a machine as its package would. */
+
+import { runtimesDirectory } from '../../setup/runtimes.ts'
+import { until } from '../e2e/lab.ts'
+import type { Machine } from './machine.ts'
+
+/**
+ * Starts the daemon `dockerd` with its default networking, and loads an archive of `saveImages`. `docker compose` is
+ * the pinned version, and `docker-compose` Debian's.
+ */
+export async function startDockerd(machine: Machine, images?: string): Promise<void> {
+  await machine.sh(`mkdir -p .docker/cli-plugins
+    ln -sf '${runtimesDirectory}/bin/docker-compose' .docker/cli-plugins`)
+  await machine.start('dockerd', `dockerd --cgroup-parent ${machine.controlGroup}`)
+  await until('dockerd answers', () => machine.succeeds('docker version'), 120_000)
+  if (images) await machine.sh(`docker load --input '${images}'`)
+}

@@ -1,0 +1,70 @@
+/** Provides two machines, and the steps that the guides of all runtimes share. */
+
+import assert from 'node:assert/strict'
+import { until, withLab } from '../e2e/lab.ts'
+import { blockOf } from './guide.ts'
+import { saveImages } from './images.ts'
+import { Machine } from './machine.ts'
+
+export type Pair = readonly [Machine, Machine]
+
+/** The guides name these seeds. */
+export const exampleSeeds = '10.0.1.70,10.0.1.71'
+
+/** `builds` and `images`: as for `saveImages`. */
+export const withPair = (
+  name: string,
+  builds: Readonly<Record<string, string>>,
+  use: (pair: Pair, images: string) => Promise<void>,
+): Promise<void> =>
+  withLab(name, async (lab) => {
+    const images = await saveImages(lab, builds)
+    const pair: Pair = [
+      await Machine.on(await lab.addHost()),
+      await Machine.on(await lab.addHost()),
+    ]
+    try {
+      // Hosts boot like this, and dockerd then drops what they forward.
+      await onBoth(pair, (each) => each.sh('sysctl -w net.ipv4.ip_forward=0'))
+      await use(pair, images)
+    } finally {
+      await onBoth(pair, (each) => each.powerOff())
+    }
+  })
+
+export const onBoth = <T>([a, b]: Pair, step: (machine: Machine) => Promise<T>): Promise<[T, T]> =>
+  Promise.all([step(a), step(b)])
+
+export const prepareHost = (machine: Machine): Promise<string> =>
+  machine.sh(blockOf('docs/containers.md', 'Prepare the host'))
+
+/** Repeats a script until it succeeds with matching output, and returns that. */
+export function eventually(machine: Machine, script: string, wanted = /^/): Promise<string> {
+  let last = ''
+  const look = async (): Promise<string | false> => {
+    const { exitCode, stdout, stderr } = await machine.attempt(script)
+    last = stdout + stderr
+    return exitCode === 0 && wanted.test(stdout.trim()) && stdout.trim()
+  }
+  return until(() => `${machine.host.name}# ${script}\n${last}`, look, 60_000, { pauseMs: 300 })
+}
+
+/** Checks that a container on each machine reaches the other with its own address. */
+export async function assertConnected(pair: Pair, exec: string): Promise<void> {
+  const [first, second] = await onBoth(pair, (each) => addressIn(each, exec))
+  assert.equal(await sourceSeen(pair[0], { exec, target: second }), first)
+  assert.equal(await sourceSeen(pair[1], { exec, target: first }), second)
+}
+
+/** Returns the source address that the web image at `target` sees. `exec` runs a program in the calling container. */
+export async function sourceSeen(
+  machine: Machine,
+  { exec = '', target }: { readonly exec?: string; readonly target: string },
+): Promise<string | undefined> {
+  const script = `timeout 5 ${exec} busybox wget -qO- http://${target}/cgi-bin/who`
+  return (await eventually(machine, script, / /)).split(' ')[1]
+}
+
+/** Returns a container's IPv4 address. */
+export const addressIn = (machine: Machine, exec: string): Promise<string> =>
+  eventually(machine, `${exec} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)

@@ -1,0 +1,31 @@
+/** Sets podman up on a machine, which has no systemd. */
+
+import { runtimesDirectory } from '../../setup/runtimes.ts'
+import type { Machine } from './machine.ts'
+
+/** Also loads an archive of `saveImages`. */
+export async function configurePodman(machine: Machine, images?: string): Promise<void> {
+  const files = {
+    'containers.conf': `[containers]
+default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
+[engine]
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+# All machines share /dev/shm, where the locks are by default.
+lock_type = "file"
+runtime = "runc"
+helper_binaries_dir = ["${runtimesDirectory}/lib/podman", "${runtimesDirectory}/bin"]
+`,
+    'policy.json': '{"default": [{"type": "insecureAcceptAnything"}]}',
+  }
+  for (const [name, text] of Object.entries(files))
+    await machine.write(`/etc/containers/${name}`, text)
+  // Only a flag can put containers into the machine's control group, which is removed with it.
+  const wrapper = `#!/bin/sh
+if [ "$1" = run ]; then shift; set -- run --cgroup-parent ${machine.controlGroup} "$@"; fi
+export CONTAINERS_CONF=/etc/containers/containers.conf PODMAN_IGNORE_CGROUPSV1_WARNING=1
+exec '${runtimesDirectory}/bin/podman' "$@"
+`
+  await machine.write('/usr/local/bin/podman', wrapper, 0o755)
+  if (images) await machine.sh(`podman load --input '${images}'`)
+}
