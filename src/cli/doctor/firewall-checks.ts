@@ -163,11 +163,14 @@ function zoneMend({ setup, routes, uplink }: Facts): string {
   )
   const opening = isLanInside
     ? [
-        `--zone=trusted --add-interface=${setup.bridge}`,
+        // Docker puts its bridges into this zone, and refuses one that is in another.
+        '--info-zone=docker || firewall-cmd --permanent --new-zone=docker',
+        '--zone=docker --set-target=ACCEPT',
+        `--zone=docker --change-interface=${setup.bridge}`,
         '--new-policy=starling',
         '--policy=starling --set-target=ACCEPT',
         '--policy=starling --add-ingress-zone=ANY',
-        '--policy=starling --add-egress-zone=trusted',
+        '--policy=starling --add-egress-zone=docker',
       ]
     : [`--zone=trusted ${setup.pools.map(({ text }) => `--add-source=${text}`).join(' ')}`]
   const ports = [`${setup.port}/tcp`, ...(setup.wraps ? [`${setup.tunnelPort}/udp`] : [])]
