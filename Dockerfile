@@ -23,13 +23,14 @@ RUN [ -n "$PREPARED" ] || command -v nft > /dev/null || { apt-get update -qq \
     && apt-get install -y -qq --no-install-recommends nftables iptables; }
 
 # Copies everything that runs: node, a shell, nft and iptables if the base has them, their libraries, and starling.
+# With cat and /deploy, somebody who has only the image gets the files that start it.
 RUN set -eu; \
     find node_modules \( -name '*.ts' -o -name '*.map' -o -name '*.md' \) -delete; \
     find node_modules -path '*/prebuilds/*' -type d ! -name "linux-$(node -p process.arch)" -exec rm -rf {} +; \
     rm -rf node_modules/.bin; \
     find node_modules -type d -empty -delete; \
     mkdir -p /image/etc /image/tmp /image/usr/local/bin /image/run/starling /image/var/lib/starling; \
-    programs="$(command -v node) /bin/sh /usr/bin/env"; \
+    programs="$(command -v node) /bin/sh /bin/cat /usr/bin/env"; \
     for name in nft iptables-nft ip6tables-nft iptables-legacy ip6tables-legacy; do \
         for each in "$name" "$name-save" "$name-restore"; do \
             if path=$(command -v "$each"); then programs="$programs $path"; fi; \
@@ -39,6 +40,7 @@ RUN set -eu; \
     libraries=$(ldd $programs $(find node_modules -name '*.node') | grep -oE '/[^ :]+\.so[^ :]*' | sort -u); \
     cp -L --parents $programs $libraries $extensions /image; \
     cp -R --parents /opt/starling/package.json /opt/starling/LICENSE /opt/starling/dist /opt/starling/node_modules /image; \
+    [ ! -d deploy ] || cp -R deploy /image; \
     ln -s /opt/starling/dist/starling.js /image/usr/local/bin/starling; \
     echo 'root:x:0:0:root:/:/bin/sh' > /image/etc/passwd; \
     echo 'root:x:0:' > /image/etc/group; \

@@ -19,6 +19,7 @@ services:
     volumes:
       - starling:/var/lib/starling
       - /run/starling:/run/starling
+      # Compose 5 may not create this directory: see "Prepare the host" in docs/containers.md.
       - /run/netns:/run/netns:ro,rslave
       - /run/docker/plugins:/run/docker/plugins
     # `always` would also restart an agent after `starling leave`.

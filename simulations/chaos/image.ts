@@ -13,6 +13,7 @@ const repository = new URL('../..', import.meta.url).pathname
 /** Programs that the Dockerfile uses in its build stage. */
 const programs = [
   ...['sh', 'bash', 'env', 'chroot', 'find', 'rm', 'mkdir', 'cp', 'ln', 'sort', 'grep', 'ldd'],
+  'cat',
   'nft',
   ...['iptables-nft', 'ip6tables-nft', 'iptables-legacy', 'ip6tables-legacy'].flatMap((name) => [
     name,
@@ -101,6 +102,7 @@ export async function prepareContext(context: string, checkout: string): Promise
     'packaging',
     'tsconfig.json',
     'src',
+    'deploy',
   ]
   for (const file of ['Dockerfile', ...sources])
     await cp(join(checkout, file), join(context, file), { recursive: true })

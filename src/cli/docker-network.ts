@@ -1,6 +1,7 @@
 /** Defines the Docker network that attaches containers to starling's bridge. */
 
 import type { Network } from '../adapters/docker/engine.ts'
+import type { Place } from './network-place.ts'
 
 export const ipamDriver = 'starling'
 
@@ -11,14 +12,7 @@ const mtuOption = 'com.docker.network.driver.mtu'
 const dockerMtu = 1_500
 
 /** `version`: as reported by dockerd. */
-export function wantedNetwork(facts: {
-  readonly name: string
-  readonly bridge: string
-  readonly subnets: readonly string[]
-  readonly version: string
-  /** MTU of the uplink. Undefined if unknown. */
-  readonly mtu: number | undefined
-}): Network {
+export function wantedNetwork(facts: Place & { readonly version: string }): Network {
   const { name, bridge, subnets, version, mtu = dockerMtu } = facts
   const families = ([4, 6] as const).filter((family) =>
     subnets.some((subnet) => subnet.includes(':') === (family === 6)),

@@ -1,6 +1,5 @@
 /** Implements `starling docker network NAME`, which creates the network for Docker's containers. */
 
-import { mtuOf } from '../adapters/cni/installation.ts'
 import { type Engine, EngineError, engineAt, type Network } from '../adapters/docker/engine.ts'
 import { printable } from '../core/printable.ts'
 import {
@@ -10,7 +9,8 @@ import {
   obstacleTo,
   wantedNetwork,
 } from './docker-network.ts'
-import { exitCode, fail, printJson, type Shared, statusOf, withAgent } from './session.ts'
+import { type Place, withPlace } from './network-place.ts'
+import { exitCode, fail, printJson, type Shared } from './session.ts'
 
 export interface DockerOptions extends Shared {
   readonly dockerHost: string
@@ -18,34 +18,13 @@ export interface DockerOptions extends Shared {
   readonly print?: true
 }
 
-export async function network(name: string, options: DockerOptions): Promise<number> {
-  if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$/.test(name)) {
-    const message = `${JSON.stringify(name)} is not a network name: write letters, digits, dots, dashes, underscores`
-    return fail(options, 'usage', message)
-  }
-  return withAgent(options, async (agent) => {
-    const { bridge, uplink, claims } = await statusOf(agent)
-    const subnets = claims.filter(({ state }) => state === 'confirmed').map(({ prefix }) => prefix)
-    if (subnets.length === 0) {
-      const mend = 'starling status says why'
-      return fail(options, 'no-subnet', `this host has no confirmed subnet yet: ${mend}`)
-    }
-    if (bridge === '') {
-      const message =
-        'the agent manages no bridge: start it without --bridge none, so that Docker does not make a bridge of its own'
-      return fail(options, 'no-bridge', message)
-    }
-    return onBridge({ name, bridge, subnets, mtu: await mtuOf(uplink) }, options)
-  })
-}
+export const network = (name: string, options: DockerOptions): Promise<number> =>
+  withPlace(name, options, (place) => onBridge(place, options))
 
-async function onBridge(
-  place: Omit<Parameters<typeof wantedNetwork>[0], 'version'>,
-  options: DockerOptions,
-): Promise<number> {
+async function onBridge(place: Place, options: DockerOptions): Promise<number> {
   try {
     const engine = engineAt(options.dockerHost)
-    const version = await engine.version()
+    const version = await (options.print ? versionOrRecent(engine) : engine.version())
     if (!place.subnets.some((subnet) => !subnet.includes(':')) && !canLackIPv4(version)) {
       const message = `this host has no IPv4 subnet, which Docker ${version} needs: use Docker 28 or later, or give all agents an IPv4 --pool`
       return fail(options, 'no-ipv4', message)
@@ -56,6 +35,19 @@ async function onBridge(
   } catch (thrown) {
     if (!(thrown instanceof EngineError)) throw thrown
     return fail(options, thrown.code, thrown.message)
+  }
+}
+
+/** The agent's container cannot reach dockerd. Versions before 27 ignore the options that later ones need. */
+async function versionOrRecent(engine: Engine): Promise<string> {
+  try {
+    return await engine.version()
+  } catch (thrown) {
+    if (!(thrown instanceof EngineError) || thrown.code !== 'docker-unreachable') throw thrown
+    console.error(
+      "starling: Docker's version is unknown here: for Docker 27, leave out the gateway_mode options",
+    )
+    return '28'
   }
 }
 
@@ -97,8 +89,14 @@ async function make(engine: Engine, wanted: Network, options: DockerOptions): Pr
   )
 }
 
-/** Docker's message, and what to do if it does not know the driver. */
+/** Docker's message, and what to do about the known ones. */
 function refusal(message: string): string {
+  // Docker's nftables backend does not switch forwarding on, and neither does an agent without peers.
+  const [off, family] = /IPv([46]) (?:global )?forwarding is disabled/.exec(message) ?? []
+  if (off) {
+    const setting = family === '4' ? 'net.ipv4.ip_forward' : 'net.ipv6.conf.all.forwarding'
+    return `${off}: run sysctl -w ${setting}=1, and set it in /etc/sysctl.d for the next boot`
+  }
   const isUnknown = /plugin.*not found|unable to find|could not resolve ipam driver/i.test(message)
   if (!isUnknown) return message
   return `${message}: start the agent with --docker-plugin /run/docker/plugins/${ipamDriver}.sock`

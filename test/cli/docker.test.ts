@@ -200,6 +200,20 @@ describe('starling docker network', () => {
     await fails(cli('pods'), 1, /not found: start the agent with --docker-plugin \/run\/docker/)
   })
 
+  test('prints a command for a recent Docker if none answers', async () => {
+    const { code, out, err } = await cli('pods', '--print', '--docker-host', `${engine.host}.none`)
+    assert.equal(code, 0)
+    assert.match(out, /^docker network create .*gateway_mode_ipv4=nat-unprotected pods\n$/)
+    assert.match(err, /for Docker 27, leave out/)
+  })
+
+  test('names the setting if Docker refuses because forwarding is off', async () => {
+    engine.refusal = 'IPv4 forwarding is disabled: and so on'
+    await fails(cli('pods'), 1, /disabled: run sysctl -w net.ipv4.ip_forward=1/)
+    engine.refusal = 'IPv6 global forwarding is disabled: and so on'
+    await fails(cli('pods'), 1, /disabled: run sysctl -w net.ipv6.conf.all.forwarding=1/)
+  })
+
   test('prints its result as JSON', async () => {
     const { out } = await cli('pods', '--json')
     const answer = JSON.parse(out) as { network: string; created: boolean; command: string }

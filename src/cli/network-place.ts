@@ -1,0 +1,38 @@
+/** Asks the agent where a network of Docker or podman belongs. */
+
+import { mtuOf } from '../adapters/cni/installation.ts'
+import { fail, type Shared, statusOf, withAgent } from './session.ts'
+
+export interface Place {
+  readonly name: string
+  readonly bridge: string
+  readonly subnets: readonly string[]
+  /** MTU of the uplink. Undefined if unknown. */
+  readonly mtu: number | undefined
+}
+
+/** Calls `use`, or prints why this host cannot have the network. Returns the exit code. */
+export async function withPlace(
+  name: string,
+  options: Shared,
+  use: (place: Place) => Promise<number>,
+): Promise<number> {
+  if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$/.test(name)) {
+    const message = `${JSON.stringify(name)} is not a network name: write letters, digits, dots, dashes, underscores`
+    return fail(options, 'usage', message)
+  }
+  return withAgent(options, async (agent) => {
+    const { bridge, uplink, claims } = await statusOf(agent)
+    const subnets = claims.filter(({ state }) => state === 'confirmed').map(({ prefix }) => prefix)
+    if (subnets.length === 0) {
+      const mend = 'starling status says why'
+      return fail(options, 'no-subnet', `this host has no confirmed subnet yet: ${mend}`)
+    }
+    if (bridge === '') {
+      const message =
+        'the agent manages no bridge: start it without --bridge none, so that the runtime does not make a bridge of its own'
+      return fail(options, 'no-bridge', message)
+    }
+    return use({ name, bridge, subnets, mtu: await mtuOf(uplink) })
+  })
+}

@@ -1,0 +1,80 @@
+/** Follows docs/containers.md on hosts that have only Docker and the image. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { project } from '../tiers.ts'
+import { startDockerd } from './dockerd.ts'
+import { blockOf } from './guide.ts'
+import { webImage } from './images.ts'
+import { assertConnected, eventually, exampleSeeds, onBoth, prepareHost, withPair } from './pair.ts'
+
+const page = 'docs/containers.md'
+const inWeb = 'docker exec web'
+const start = (index: number, words: Readonly<Record<string, string>> = {}): string =>
+  blockOf(page, 'Start the agent', index, words)
+const starling = 'docker exec starling starling'
+const key = 'c5'.repeat(32)
+
+test('hosts with only the image', (t) =>
+  withPair('compose', { starling: project }, async (pair, images) => {
+    const [h1, h2] = pair
+    const seed = h1.host.address
+    const settings = start(1, { [exampleSeeds]: seed, '=KEY': `=${key}` })
+    await onBoth(pair, async (each) => {
+      await startDockerd(each, images)
+      await each.sh(`rm -r deploy; test ! -e /run/netns; ${start(0)}`)
+      assert.match(await each.sh('iptables -S FORWARD'), /-P FORWARD DROP/)
+      await prepareHost(each)
+    })
+
+    await t.test('need no .env under Compose 5 and 1.29, and pass on what one says', async () => {
+      for (const compose of ['docker compose', 'docker-compose']) {
+        const config = `${compose} run --rm -T starling config`
+        await h2.sh(`rm -f .env; ${config}`)
+        await h2.write('/srv/.env', 'STARLING_IMAGE=starling:latest\nSTARLING_CLUSTER=blue\n')
+        assert.match(await h2.sh(config), /^cluster +blue/m)
+      }
+    })
+
+    await t.test('refuse a host without the key in .env', async () => {
+      await h1.write('/srv/.env', settings)
+      await h1.sh(start(2))
+      await h2.write('/srv/.env', `STARLING_SEED=${seed}\n`)
+      await h2.sh('docker-compose up -d')
+      const status = await eventually(h2, `${starling} status || true`, /cluster key|1 connected/)
+      assert.match(status, /0 connected/)
+      assert.match(await h1.sh(`${starling} status || true`), /0 other nodes/)
+      await h2.sh('docker-compose down -v')
+    })
+
+    await t.test('connect containers, with Compose and without', async () => {
+      await h2.sh(start(3, { '10.0.1.70': `${seed} --cluster-key ${key}` }))
+      await eventually(h2, `${starling} status --wait`)
+      await h1.sh(blockOf(page, 'Connect containers', 0))
+      assert.match(await h1.sh(blockOf(page, 'Connect containers', 1)), /as it should be/)
+      await h2.sh(blockOf(page, 'Connect containers', 1))
+      await onBoth(pair, (each) =>
+        each.sh(`docker run -d --name web --restart always --network starling ${webImage}`),
+      )
+      await assertConnected(pair, inWeb)
+    })
+
+    await t.test('come back after a reboot', async () => {
+      await onBoth(pair, async (each) => {
+        await each.reboot()
+        await startDockerd(each)
+      })
+      await assertConnected(pair, inWeb)
+    })
+
+    await t.test('keep nothing after the removal', async () => {
+      // The address from before the reboot is still leased.
+      const removal = blockOf(page, 'Remove', 0, { leave: 'leave --force' })
+      await h1.sh(`docker rm -f web; ${removal}`)
+      assert.doesNotMatch(
+        await h1.sh('docker ps -a; docker volume ls; ip link; ip route; nft list ruleset'),
+        /starling|proto 83/i,
+      )
+      await eventually(h2, `${starling} status || true`, /0 other nodes/)
+    })
+  }))
