@@ -40,23 +40,27 @@ job "starling" {
       mode     = "delay"
     }
 
-    service {
-      name     = "starling"
-      port     = "peers"
-      provider = "nomad"
-
-      check {
-        type     = "tcp"
-        interval = "30s"
-        timeout  = "5s"
-      }
-    }
+    # The group has no `service` block, because Nomad kills a task whose service it cannot register while the servers
+    # are down.
 
     task "starling" {
       driver = "docker"
 
       env {
         STARLING_SEED = var.seed
+      }
+
+      # Further settings come from a Nomad variable, so that the job does not show the cluster key.
+      template {
+        destination = "secrets/starling.env"
+        env         = true
+        # A change would otherwise restart all agents at once.
+        change_mode = "noop"
+        data        = <<-END
+          {{ if nomadVarExists "nomad/jobs/starling" }}{{ with nomadVar "nomad/jobs/starling" }}{{ range .Tuples }}
+          {{ .K }}={{ .V | toJSON }}
+          {{ end }}{{ end }}{{ end }}
+        END
       }
 
       config {

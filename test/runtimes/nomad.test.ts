@@ -1,0 +1,109 @@
+/** Follows docs/nomad.md on two clients that have only the image. The first is also the server. */
+
+import assert from 'node:assert/strict'
+import { globSync } from 'node:fs'
+import { after, test } from 'node:test'
+import { removeControlGroups } from '../../simulations/lab/remains.ts'
+import { project } from '../tiers.ts'
+import { startDockerd } from './dockerd.ts'
+import { blockOf } from './guide.ts'
+import { starlingImage, webImage } from './images.ts'
+import { configureNomad, startNomad } from './nomad.ts'
+import { assertConnected, eventually, exampleSeeds, onBoth, prepareHost, withPair } from './pair.ts'
+
+const page = 'docs/nomad.md'
+const inWeb = 'docker exec $(docker ps -q --filter name=^web-)'
+const agent = 'docker ps -q --filter name=^starling-'
+const status = `docker exec $(${agent}) starling status`
+const cni = (verb: string): string =>
+  blockOf('docs/cni.md', 'From the image', 0, {
+    'starling cni install': `${starlingImage} cni ${verb}`,
+  })
+
+const webJob = `job "web" {
+  type = "system"
+  group "web" {
+    ${blockOf(page, 'Connect jobs')}
+    task "web" {
+      driver = "docker"
+      config { image = "${webImage}" }
+    }
+  }
+}`
+
+// Nomad creates control groups outside the machine's. Those that are there already belong to a real Nomad.
+for (const name of ['nomad', 'nomad.slice'])
+  if (globSync(`/sys/fs/cgroup/{,*/}${name}`).length === 0) after(() => removeControlGroups(name))
+
+test('Nomad', (t) =>
+  withPair('nomad', { [starlingImage]: project }, async (pair, images) => {
+    const [h1, h2] = pair
+    const start = blockOf(page, 'Start', 0, {
+      IMAGE: starlingImage,
+      [exampleSeeds]: h1.host.address,
+    })
+    await onBoth(pair, async (each) => {
+      await startDockerd(each, images)
+      await prepareHost(each)
+      await configureNomad(each, h1.host.address)
+      await startNomad(each)
+    })
+    await eventually(h1, 'nomad node status', /ready.*ready/s)
+
+    await t.test('runs agents with a key that the job does not show', async () => {
+      await h1.sh(start)
+      await onBoth(pair, (each) => eventually(each, status, /1 connected/))
+      await eventually(h1, blockOf(page, 'Start', 1), /^admission .*key/m)
+      const key = await h1.sh('nomad var get -item STARLING_CLUSTER_KEY nomad/jobs/starling')
+      assert.match(key, /^[0-9a-f]{64}$/)
+      assert.ok(!(await h1.sh('nomad job inspect starling')).includes(key))
+    })
+
+    await t.test(
+      'connects jobs, and keeps the agents when server and clients restart',
+      async () => {
+        const before = await onBoth(pair, (each) => each.sh(agent))
+        await onBoth(pair, (each) => each.sh(cni('install')))
+        await onBoth(pair, (each) => each.stop('nomad'))
+        // The second client restores its tasks while there is no server.
+        await h2.sh(': > /var/log/nomad.log')
+        await startNomad(h2)
+        await eventually(
+          h2,
+          'cat /var/log/nomad.log',
+          /started client.*(no servers|connection refused)/s,
+        )
+        await startNomad(h1)
+        await h1.write('/srv/web.hcl', webJob)
+        await eventually(h1, 'nomad job run -detach web.hcl')
+        await assertConnected(pair, inWeb)
+        assert.deepEqual(await onBoth(pair, (each) => each.sh(agent)), before)
+      },
+    )
+
+    await t.test('upgrades the agents', async () => {
+      await onBoth(pair, (each) => each.sh(`docker tag ${starlingImage} starling:next`))
+      await h1.sh(
+        start.slice(start.indexOf('nomad job run')).replace(starlingImage, 'starling:next'),
+      )
+      await onBoth(pair, (each) =>
+        eventually(each, `docker ps; ${status}`, /starling:next.*1 connected/s),
+      )
+      await assertConnected(pair, inWeb)
+    })
+
+    await t.test('removes them', async () => {
+      await h1.sh('nomad job stop -detach -purge web')
+      await onBoth(pair, (each) => eventually(each, status, /: 0 used/))
+      await h1.sh(blockOf(page, 'Remove', 0))
+      await onBoth(pair, async (each) => {
+        await each.sh(cni('uninstall'))
+        await eventually(each, `${agent} --all`, /^$/)
+        await each.sh(blockOf(page, 'Remove', 1))
+        assert.doesNotMatch(
+          await each.sh('ip route; docker volume ls; ls /usr/lib/cni /etc/cni/net.d'),
+          /starling|proto 83/,
+        )
+      })
+    })
+  }))

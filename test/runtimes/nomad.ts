@@ -1,0 +1,49 @@
+/** Runs Nomad on a machine, without anything that would look for a cloud or the internet. */
+
+import { blockOf } from './guide.ts'
+import { pauseImage } from './images.ts'
+import type { Machine } from './machine.ts'
+
+/** Makes the machine a client as the guide says, and also the server if that is its address. */
+export async function configureNomad(machine: Machine, server: string): Promise<void> {
+  const { address } = machine.host
+  const lab = `data_dir = "/var/lib/nomad"
+disable_update_check = true
+advertise {
+  http = "${address}"
+  rpc  = "${address}"
+  serf = "${address}"
+}
+consul {
+  auto_advertise   = false
+  server_auto_join = false
+  client_auto_join = false
+}
+server {
+  enabled          = ${address === server}
+  bootstrap_expect = 1
+  # A busy machine must not count as lost.
+  heartbeat_grace  = "5m"
+}
+client {
+  enabled           = true
+  servers           = ["${server}"]
+  network_interface = "eth0"
+  cpu_total_compute = 4000
+  options = {
+    "fingerprint.denylist" = "env_aws,env_gce,env_azure,env_digitalocean,consul,vault"
+    "driver.allowlist"     = "docker"
+  }
+}
+`
+  await machine.write('/etc/nomad.d/lab.hcl', lab)
+  // Nomad does not merge two blocks of one plugin, and there is no registry to pull images from.
+  const local = { 'config {': `config {\ninfra_image = "${pauseImage}"\ngc { image = false }` }
+  await machine.write(
+    '/etc/nomad.d/starling.hcl',
+    blockOf('docs/nomad.md', 'Prepare each client', 0, local),
+  )
+}
+
+export const startNomad = (machine: Machine): Promise<void> =>
+  machine.start('nomad', 'nomad agent -config /etc/nomad.d')
