@@ -11,10 +11,13 @@
  * The socket is $STARLING_CNI_SOCKET, else the path in the first line of the file PROGRAM.socket beside this program,
  * else /run/starling/cni.sock. If no agent answers, a DEL becomes a file in "del" beside the socket, and a STATUS
  * creates the file "unanswered" there.
+ *
+ * With a verb of netavark as its argument, the same program is podman's network driver: see netavark.c.
  */
 
 #define _GNU_SOURCE
 #include "announce.h"
+#include "netavark.h"
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -510,13 +513,15 @@ static int read_config(void)
     }
 }
 
-int main(void)
+int main(int count, char **words)
 {
     struct bytes request = {.max = ENTRIES_MAX};
     ends_at = clock_ms(CLOCK_MONOTONIC) + DEADLINE_MS;
     signal(SIGPIPE, SIG_IGN);
     if (!hold_streams())
         return 1;
+    if (count > 1 && is_netavark_verb(words[1]))
+        return serve_netavark(words[1], count > 2 ? words[2] : "");
     const char *command = getenv("CNI_COMMAND");
     if (!command || !*command)
         return about();

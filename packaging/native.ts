@@ -18,7 +18,7 @@ export const platforms: readonly Platform[] = (['x64', 'arm64'] as const).map((a
 
 /** Each program with its sources. */
 const programs = {
-  'starling-ipam': ['starling-ipam.c', 'announce.c'],
+  'starling-ipam': ['starling-ipam.c', 'announce.c', 'netavark.c', 'json.c'],
   'starling-monitor': ['starling-monitor.c'],
 } as const
 

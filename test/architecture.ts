@@ -75,7 +75,7 @@ const bordered: readonly Rule[] = [
       '^src/ports/thrown[.]ts$',
       '^src/wire/cni/',
       '^src/adapters/api/(client|definition|proto/starling)[.]ts$',
-      '^src/adapters/docker/engine[.]ts$',
+      '^src/adapters/(docker/engine|podman/networks)[.]ts$',
       '^src/adapters/cni/installation[.]ts$',
       '^src/adapters/doctor/',
       '^src/adapters/host/probe[.]ts$',

@@ -40,6 +40,7 @@ export function addContainers({ program, run }: CommandRunner): void {
       ),
     )
     .action(run(() => import('./docker.ts'), 'network'))
+  addPodman({ program, run })
   const cni = program
     .command('cni')
     .description('Connect containers of CNI runtimes to the cluster.')
@@ -58,4 +59,27 @@ export function addContainers({ program, run }: CommandRunner): void {
   places(
     shared(cni.command('uninstall'), 'Remove the plugin and the networks that use it.'),
   ).action(run(() => import('./cni.ts'), 'uninstall'))
+}
+
+function addPodman({ program, run }: CommandRunner): void {
+  const load = () => import('./podman.ts')
+  const podman = program
+    .command('podman')
+    .description("Connect podman's containers to the cluster.")
+    .helpGroup('Containers:')
+  const add = (name: string, about: string): Command =>
+    shared(podman.command(name), about).option(
+      '--plugin-dir <directory>',
+      "directory of netavark's plugins",
+      '/usr/local/libexec/netavark',
+    )
+  add('network', "Install the plugin, and create a podman network on this host's bridge.")
+    .argument('<name>')
+    .option('--bin-dir <directory>', 'directory of the CNI plugins, if it is not a usual one')
+    .option('--print', 'print the podman command, and change nothing')
+    .action(run(load, 'network'))
+  add('install', 'Install only the plugin. Needs neither podman nor an agent.').action(
+    run(load, 'install'),
+  )
+  add('uninstall', 'Remove the plugin, once no network uses it.').action(run(load, 'uninstall'))
 }

@@ -100,8 +100,19 @@ docker network
   starling docker network pods
   # Print the docker command that would create it:
   starling docker network pods --print
+podman network
+  # A network for podman run --network starling:
+  starling podman network starling
+  # Print the podman command that would create it:
+  starling podman network starling --print
+podman install
+  # Only the plugin, as after an upgrade:
+  starling podman install
+podman uninstall
+  # After podman network rm:
+  starling podman uninstall
 cni install
-  # For containerd, CRI-O, podman and Nomad:
+  # For containerd, CRI-O and Nomad:
   starling cni install
   # In an init container, before any agent runs:
   starling cni install --plugin-only --bin-dir /opt/cni/bin

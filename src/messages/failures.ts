@@ -2,6 +2,9 @@
 
 import type { FailureCode } from '../core/failure-code.ts'
 
+/** Adds the codes that no agent uses. */
+export type CommandFailureCode = FailureCode | 'no-podman' | 'podman-refused'
+
 export interface Failure {
   readonly meaning: string
   readonly fix: string
@@ -17,7 +20,7 @@ const files = 'Check its permissions, and the space on its disk.'
 const own = 'Ask for another address of the subnet (starling status).'
 const state = 'Restore the file from a backup, or remove what the message names.'
 
-export const failures: Readonly<Record<FailureCode, Failure>> = {
+export const failures: Readonly<Record<CommandFailureCode, Failure>> = {
   'address-outside': {
     meaning: 'The address is in no subnet of this node.',
     fix: own,
@@ -156,8 +159,8 @@ export const failures: Readonly<Record<FailureCode, Failure>> = {
     fix: later,
   },
   'network-differs': {
-    meaning: 'Docker has a network with that name and other options.',
-    fix: 'Run docker network rm NAME, or choose another name.',
+    meaning: 'Docker or podman has a network with that name and other options.',
+    fix: 'Remove that network, or choose another name.',
   },
   'newer-version': {
     meaning: 'A newer starling wrote the state directory.',
@@ -194,6 +197,10 @@ export const failures: Readonly<Record<FailureCode, Failure>> = {
   'no-plugin': {
     meaning: 'This installation has no CNI plugin for this processor.',
     fix: 'Install another package.',
+  },
+  'no-podman': {
+    meaning: 'The command podman is not in the PATH.',
+    fix: 'Install podman, or print the command and run it on the host: --print.',
   },
   'no-subnet': {
     meaning: 'This node has no subnet of that address family, or not yet.',
@@ -232,6 +239,10 @@ export const failures: Readonly<Record<FailureCode, Failure>> = {
     fix: 'starling ip list shows which.',
   },
   'other-node': { meaning: 'The certificate is for another node.', fix: certificate },
+  'podman-refused': {
+    meaning: 'The command podman failed, cannot use the plugin, or still needs it.',
+    fix: 'The message says why.',
+  },
   'read-only': {
     meaning: 'This socket (socketReadGroup) is read-only.',
     fix: "Use the agent's main socket.",

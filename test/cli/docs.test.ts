@@ -77,6 +77,9 @@ const lines: Readonly<Record<Exclude<Answered, 'watch'>, readonly string[]>> = {
   'ip release': ['ip', 'release', 'vm1'],
   'ip adopt': ['ip', 'adopt', '--from', directory],
   'docker network': ['docker', 'network', 'pods'],
+  'podman network': ['podman', 'network', 'pods', '--print'],
+  'podman install': ['podman', 'install', '--plugin-dir', directory],
+  'podman uninstall': ['podman', 'uninstall', '--plugin-dir', directory],
   'cni install': ['cni', 'install', ...places],
   'cni uninstall': ['cni', 'uninstall', ...places],
   'admin init': ['admin', 'init', ...operator],
@@ -134,7 +137,9 @@ const assertDocumented = (shape: Shape, value: unknown): void =>
   assert.deepEqual(mismatches(shape, value, seen), [])
 
 async function json(words: readonly string[]): Promise<unknown> {
-  const env = { STARLING_SOCKET: agent.socket, DOCKER_HOST: engine.host }
+  // A podman of this machine must not be asked.
+  const path = words[0] === 'podman' ? { PATH: directory } : {}
+  const env = { STARLING_SOCKET: agent.socket, DOCKER_HOST: engine.host, ...path }
   const { out, err } = await run([...words, '--json'], env)
   assert.notEqual(out, '', err)
   return JSON.parse(out)

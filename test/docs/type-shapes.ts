@@ -11,6 +11,7 @@ const files = [
   'src/cli/config.ts',
   'src/cli/docker.ts',
   'src/cli/doctor/doctor.ts',
+  'src/cli/podman.ts',
   'src/cli/session.ts',
 ] as const
 

@@ -84,18 +84,26 @@ export async function install(wanted: Wanted): Promise<Installed> {
 export async function installPlugin(
   directory: string,
   cniSocket: string | undefined,
+  name: string = ipamPlugin,
 ): Promise<string> {
   const source = pluginFile()
   if (!existsSync(source)) {
     const message = `${source} is missing: this starling was built without a C compiler; build it with one (gcc)`
     throw new InstallationError('no-plugin', message)
   }
-  const beside = join(directory, socketFile)
+  const beside = join(directory, socketFileOf(name))
   if (cniSocket === undefined) await writing(() => rm(beside, { force: true }))
   else await replace(beside, `${cniSocket}\n`, 0o644)
-  const path = join(directory, ipamPlugin)
+  const path = join(directory, name)
   await replace(path, await readFile(source), 0o755)
   return path
+}
+
+/** Undoes `installPlugin`, and returns the removed files. */
+export async function removePlugin(directory: string, name: string): Promise<readonly string[]> {
+  const paths = [name, socketFileOf(name)].map((file) => join(directory, file)).filter(existsSync)
+  for (const path of paths) await writing(() => rm(path))
+  return paths
 }
 
 /** Returns the removed files. Networks written by others stay. */
@@ -109,7 +117,7 @@ export async function uninstall({ binDir, confDir }: Places): Promise<readonly s
   const binDirs = binDir === undefined ? usualDirs : [binDir]
   for (const directory of [confDir, ...binDirs]) {
     const names = existsSync(directory) ? await readdir(directory) : []
-    const named = directory === confDir ? [] : [ipamPlugin, socketFile]
+    const named = directory === confDir ? [] : [ipamPlugin, socketFileOf(ipamPlugin)]
     const found = names.filter((name) => named.includes(name) || isTemporary(name))
     ours.push(...found.map((name) => join(directory, name)))
   }
@@ -183,7 +191,8 @@ interface Survey {
   readonly failsAtCheck: boolean
 }
 
-async function survey(binDir: string | undefined): Promise<Survey> {
+/** Finds the standard plugins. Rejects with an InstallationError if they cannot attach a container. */
+export async function survey(binDir: string | undefined): Promise<Survey> {
   const dirs = [...(binDir === undefined ? [] : [resolve(binDir)]), ...usualDirs]
   const bridge = await findPlugin('bridge', dirs)
   if (!bridge) {
@@ -244,7 +253,7 @@ export async function mtuOf(uplink: string): Promise<number | undefined> {
   return Number.isInteger(mtu) && mtu >= 68 ? mtu : undefined
 }
 
-const socketFile = `${ipamPlugin}.socket`
+const socketFileOf = (plugin: string): string => `${plugin}.socket`
 
 /** Returns the plugin's path next to the code. */
 const pluginFile = (): string => {

@@ -1,0 +1,73 @@
+/** Lists and creates networks with the command `podman`, which has no daemon to ask. */
+
+import { execFile } from 'node:child_process'
+import { CodedError } from '../../ports/thrown.ts'
+
+export class PodmanError extends CodedError<'no-podman' | 'podman-refused'> {}
+
+export interface Network {
+  readonly name: string
+  readonly driver: string
+  readonly options: ReadonlyMap<string, string>
+}
+
+/** Returns `netavark` or `cni`. */
+export const networkBackend = (): Promise<string> =>
+  podman(['info', '--format', '{{.Host.NetworkBackend}}'])
+
+export async function listNetworks(): Promise<readonly Network[]> {
+  const text = await podman(['network', 'ls', '--format', 'json'])
+  try {
+    const listed = JSON.parse(text) as { name: string; driver: string; options?: object }[]
+    return listed.map(({ name, driver, options }) => ({
+      name,
+      driver,
+      options: new Map(Object.entries(options ?? {})),
+    }))
+  } catch {
+    throw new PodmanError(
+      'podman-refused',
+      `podman network ls prints no list: ${text.slice(0, 80)}`,
+    )
+  }
+}
+
+export async function createNetwork(network: Network): Promise<void> {
+  await podman(createWords(network))
+}
+
+export const createCommand = (network: Network): string =>
+  ['podman', ...createWords(network).map(shellWord)].join(' ')
+
+const createWords = ({ name, driver, options }: Network): readonly string[] => [
+  ...['network', 'create', '--driver', driver],
+  ...[...options].flatMap(([key, value]) => ['--opt', `${key}=${value}`]),
+  name,
+]
+
+const shellWord = (word: string): string =>
+  /^[\w./=-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+
+const answerMs = 45_000
+
+function podman(words: readonly string[]): Promise<string> {
+  return new Promise((resolve, reject) => {
+    execFile('podman', words, { timeout: answerMs }, (error, stdout, stderr) => {
+      if (!error) return resolve(stdout.trim())
+      if (error.code === 'ENOENT') {
+        const message = 'podman is not in the PATH: install it, or get the command with --print'
+        return reject(new PodmanError('no-podman', message))
+      }
+      // Warnings come before the error.
+      const last = stderr
+        .trim()
+        .split('\n')
+        .at(-1)
+        ?.replace(/^Error: /, '')
+      const why = error.killed
+        ? `no answer within ${answerMs / 1_000} s`
+        : last || `code ${error.code}`
+      reject(new PodmanError('podman-refused', `podman ${words[0]} fails: ${why}`))
+    })
+  })
+}

@@ -1,0 +1,120 @@
+/** Follows docs/podman.md on a host with the command and Docker beside podman, and on one with only the image. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { project } from '../tiers.ts'
+import { startDockerd } from './dockerd.ts'
+import { blockOf } from './guide.ts'
+import { webImage } from './images.ts'
+import type { Machine } from './machine.ts'
+import { addressIn, eventually, onBoth, prepareHost, sourceSeen, withPair } from './pair.ts'
+import { configurePodman } from './podman.ts'
+
+const page = 'docs/podman.md'
+const pools = '--pool 172.16.0.0/12,fd00:10::/40'
+const exec = 'podman exec web'
+const run = 'podman run --network starling'
+const named = { IMAGE: `--name web ${webImage}` }
+
+test('podman', (t) =>
+  withPair('podman', { starling: project }, async (pair, images) => {
+    const [h1, h2] = pair
+    const seed = h1.host.address
+    const [agent, ...dockerSteps] = blockOf('docs/docker.md', 'Docker', 0, {
+      '10.0.1.71,10.0.1.72': `${seed} ${pools}`,
+      IMAGE: `-d ${named.IMAGE}`,
+    }).split('\n')
+    const startAgent = async (): Promise<void> => {
+      await h1.start('agent', agent ?? '')
+      await eventually(h1, 'starling status --wait')
+    }
+    await onBoth(pair, (each) => configurePodman(each, images))
+    await startDockerd(h1, images)
+    await h1.installStarling()
+    await startAgent()
+
+    await t.test('gets its network from one command, which is safe to repeat', async () => {
+      await fails(h1, 'starling podman network starling --plugin-dir /opt', /netavark_plugin_dirs/)
+      await h1.sh(blockOf(page, 'podman', 0, named))
+      assert.match(await h1.sh('starling podman network starling --json'), /"created": false/)
+      assert.equal(await h1.sh('find /etc -name "*.conflist"'), '')
+    })
+
+    await t.test('needs only the image', async () => {
+      await prepareHost(h2)
+      await h2.sh('sysctl -w net.ipv6.conf.all.forwarding=1')
+      const words = { 'docker run': 'podman run', '10.0.1.70': `${seed} ${pools}` }
+      await h2.sh(blockOf('docs/containers.md', 'Start the agent', 3, words))
+      await eventually(h2, 'podman exec starling starling status --wait')
+      await h2.sh(`${blockOf(page, 'From the image')}; ${run} -d ${named.IMAGE}`)
+    })
+
+    await t.test("reaches other hosts in both families, and Docker's containers", async () => {
+      await h1.sh(dockerSteps.join('\n'))
+      const [first, second] = await onBoth(pair, (each) => addressIn(each, exec))
+      const target = await addressIn(h1, 'docker exec web')
+      assert.equal(await sourceSeen(h2, { exec, target: first }), second)
+      assert.equal(await sourceSeen(h2, { exec, target }), second)
+      assert.equal(await sourceSeen(h1, { exec, target }), first)
+      const ipv6 = await h2.sh(
+        "podman inspect -f '{{.NetworkSettings.Networks.starling.GlobalIPv6Address}}' web",
+      )
+      await h1.sh(
+        `${run} --rm --cap-add NET_RAW ${webImage} sh -c 'for i in $(seq 30); do ping -c 1 -W 1 ${ipv6} && exit; sleep .2; done; false'`,
+      )
+    })
+
+    await t.test('gets the addresses and ports that it asks for, and releases them', async () => {
+      const wishes = '--ip 172.16.0.99 --ip6 fd00:10::99 --mac-address 02:00:00:00:00:99'
+      await h1.sh(`${run} -d --name fixed ${wishes} -p 8079-8080:79-80 -p 53:53/udp ${webImage}`)
+      assert.match(
+        await h1.sh('podman exec fixed ip address'),
+        /02:00:00:00:00:99.*172\.16\.0\.99\/.*fd00:10::99\//s,
+      )
+      assert.equal(await sourceSeen(h2, { target: `${seed}:8080` }), h2.host.address)
+      await sourceSeen(h1, { target: '127.0.0.1:8080' })
+      await fails(h1, `${run} --rm --ip 172.16.0.99 ${webImage} true`, /172\.16\.0\.99/)
+      await h1.sh('podman restart fixed')
+      await sourceSeen(h2, { target: `${seed}:8080` })
+      await h1.sh('podman rm -f fixed')
+      assert.doesNotMatch(
+        await h1.sh('starling ip list; iptables-save; ip6tables-save'),
+        /172\.16\.0\.99|::99|dport 8080/,
+      )
+    })
+
+    await t.test('says what is missing or in the way', async () => {
+      await h1.sh('mv /usr/lib/cni/bridge /opt')
+      for (const script of ['starling podman network other', `${run} --rm ${webImage} true`])
+        await fails(h1, script, /no CNI plugin bridge.*install containernetworking-plugins/)
+      await h1.sh(`starling podman network other --bin-dir /opt
+        ${run.replace('starling', 'other')} --rm ${webImage} true
+        podman network rm other; mv /opt/bridge /usr/lib/cni`)
+      await fails(h1, 'starling podman network podman', /its driver is bridge/)
+      await fails(h1, 'PATH=/none /usr/local/bin/starling podman network x', /not in the PATH/)
+      await fails(h1, 'starling podman uninstall', /first run podman network rm starling/)
+    })
+
+    await t.test('ends containers while the agent is down, and starts none', async () => {
+      const id = await h1.sh("podman inspect -f '{{.Id}}' web")
+      assert.ok((await h1.sh('starling ip list --json')).includes(id))
+      await h1.stop('agent')
+      await h1.sh('podman rm -f web')
+      await fails(h1, `${run} --rm ${webImage} true`, /agent of this host does not answer/)
+      assert.equal(await h1.sh('ip -o link show master starling0 | wc -l'), '1', "only Docker's")
+      await startAgent()
+      await eventually(h1, 'starling ip list --json', new RegExp(`^(?!.*${id})`, 's'))
+    })
+
+    await t.test("leaves Docker's network working when it is removed", async () => {
+      await h1.sh(blockOf(page, 'Remove'))
+      assert.equal(await h1.sh('ls -A /usr/local/libexec/netavark'), '')
+      await sourceSeen(h2, { exec, target: await addressIn(h1, 'docker exec web') })
+    })
+  }))
+
+async function fails(machine: Machine, script: string, message: RegExp): Promise<void> {
+  const { exitCode, stderr } = await machine.attempt(script)
+  assert.notEqual(exitCode, 0, script)
+  assert.match(stderr, message)
+}
