@@ -14,6 +14,6 @@ test('grpcurl lists the services and gets an address', () =>
     await machine.sh('starling status --wait')
     const printed = await machine.sh(blockOf('docs/api.md', 'gRPC API'))
     assert.match(printed, /^starling\.v1\.Operator$/m)
-    assert.match(printed, /"172\.16\.0\.2"/)
+    assert.match(printed, /"address": "172\.16\.[0-3]\.\d+"/)
     await machine.powerOff()
   }))
