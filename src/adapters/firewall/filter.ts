@@ -34,10 +34,13 @@ export function openingLines(filter: Filter, ours: OwnRules, bridge: string): st
   const parent = parentIn(filter)
   const others = rulesIn(filter, parent).filter((rule) => !leadsTo(ours, rule))
   const last = lastPlaceAmong(others)
+  const first = parent === 'FORWARD' ? firstPlaceAmong(others) : 0
+  const place = rulesIn(filter, parent).indexOf(jump)
   const isRight =
     rulesIn(filter, chain).join('\n') === accepts.join('\n') &&
     jumpsIn(filter, ours).join() === `${parent} ${jump}` &&
-    rulesIn(filter, parent).indexOf(jump) <= last
+    first <= place &&
+    place <= last
   if (isRight) return ''
   return lines([
     // With `--noflush` this line creates or empties the chain.
@@ -45,7 +48,7 @@ export function openingLines(filter: Filter, ours: OwnRules, bridge: string): st
     ...accepts.map((rule) => `-A ${chain} ${rule}`),
     ...jumpsIn(filter, ours).map((each) => `-D ${each}`),
     // In DOCKER-USER, the operator's own rules come first.
-    `-I ${parent} ${parent === 'FORWARD' ? 1 : last + 1} ${jump}`,
+    `-I ${parent} ${(parent === 'FORWARD' ? first : last) + 1} ${jump}`,
   ])
 }
 
@@ -59,11 +62,18 @@ export function closingLines(filter: Filter, ours: OwnRules): string {
   ])
 }
 
-/** Docker leaves this chain to operators and applies it first. */
+/** Docker leaves this chain to operators and applies it first, which may be before kube-proxy's chains. */
 function parentIn(filter: Filter): string {
-  const isAsked = rulesIn(filter, 'FORWARD').includes('-j DOCKER-USER')
-  return isAsked && filter.chains.has('DOCKER-USER') ? 'DOCKER-USER' : 'FORWARD'
+  const forward = rulesIn(filter, 'FORWARD')
+  const isAsked = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
+  return isAsked && !forward.some((rule) => /-j KUBE-/.test(rule)) ? 'DOCKER-USER' : 'FORWARD'
 }
+
+/** Counts the rules that must come before ours: kube-proxy enforces source ranges, and rejects empty Services. */
+const firstPlaceAmong = (others: readonly string[]): number =>
+  others
+    .slice(0, lastPlaceAmong(others))
+    .findLastIndex((rule) => /-j (KUBE-|DOCKER-USER$)/.test(rule)) + 1
 
 /**
  * Counts the rules before the first one that ends the chain. If other programs insert rules before ours, they stay
