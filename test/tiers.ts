@@ -14,7 +14,7 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
     [
       'test/{e2e,image}/**',
       'test/{bench,weight}.test.ts',
-      'test/deploy/{debian,kubernetes}.test.ts',
+      'test/deploy/debian.test.ts',
       'test/simulations/chaos/programs.test.ts',
     ],
   ],

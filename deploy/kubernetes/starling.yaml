@@ -1,5 +1,5 @@
 # Runs an agent on each node of a Kubernetes cluster: kubectl apply -f starling.yaml
-# First change the ConfigMap and the image. docs/kubernetes.md explains each line.
+# docs/kubernetes.md explains it, and how to change settings.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -8,22 +8,75 @@ metadata:
     # The agent needs the node's network, processes and directories, which a restricted Pod cannot use.
     pod-security.kubernetes.io/enforce: privileged
 ---
-# Accepts every variable in docs/configuration.md. After a change, run: kubectl -n starling rollout restart daemonset/starling
 apiVersion: v1
-kind: ConfigMap
+kind: ServiceAccount
 metadata:
   name: starling
   namespace: starling
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: starling
+rules:
+  - { apiGroups: [""], resources: [nodes], verbs: [list, watch] }
+  # Clears the condition NetworkUnavailable.
+  - { apiGroups: [""], resources: [nodes/status], verbs: [patch] }
+  # In kube-system, these name the Pod network.
+  - {
+      apiGroups: [""],
+      resources: [configmaps],
+      resourceNames: [kubeadm-config, kube-proxy],
+      verbs: [get],
+    }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: starling
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: starling }
+subjects: [{ kind: ServiceAccount, name: starling, namespace: starling }]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: starling
+  namespace: starling
+rules:
+  - {
+      apiGroups: [""],
+      resources: [secrets],
+      resourceNames: [starling-cluster],
+      verbs: [get, patch],
+    }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: starling
+  namespace: starling
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: starling }
+subjects: [{ kind: ServiceAccount, name: starling, namespace: starling }]
+---
+# The first agent writes the key and the pool here, once.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: starling-cluster
+  namespace: starling
+---
+# Your own settings belong in a ConfigMap named starling, which this file never changes.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: starling-defaults
+  namespace: starling
 data:
-  # Addresses of some nodes, separated by commas. Names do not work, because DNS needs the network.
-  STARLING_SEED: 10.0.1.70,10.0.1.71
-  # Must equal kube-proxy's clusterCIDR.
-  STARLING_POOL: 172.16.0.0/12
+  STARLING_KUBERNETES: "true"
   # Outside the cluster, Pods appear with their node's address.
   STARLING_MASQUERADE: "true"
+  STARLING_OPEN_FORWARD: "true"
 ---
-# With a key, nobody else can join. Create it before the first start:
-#   kubectl -n starling create secret generic starling --from-literal=clusterKey=$(openssl rand -hex 32)
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -45,8 +98,9 @@ spec:
     spec:
       hostNetwork: true
       hostPID: true
-      # The agent never calls the API server, which may be reachable only through the agent's own network.
-      automountServiceAccountToken: false
+      serviceAccountName: starling
+      nodeSelector:
+        kubernetes.io/os: linux
       enableServiceLinks: false
       dnsPolicy: Default
       priorityClassName: system-node-critical
@@ -80,12 +134,20 @@ spec:
           args: [agent]
           envFrom:
             - configMapRef:
+                name: starling-defaults
+            - configMapRef:
                 name: starling
+                optional: true
           env:
             - name: STARLING_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+            - name: NODE_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.hostIP
+            # A key of your own, if you have one.
             - name: STARLING_CLUSTER_KEY
               valueFrom:
                 secretKeyRef:
@@ -132,7 +194,8 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              add: [NET_ADMIN, SYS_PTRACE, DAC_OVERRIDE]
+              # Legacy iptables needs NET_RAW, and the lock below.
+              add: [NET_ADMIN, NET_RAW, SYS_PTRACE, DAC_OVERRIDE]
           volumeMounts:
             - name: state
               mountPath: /var/lib/starling
@@ -147,6 +210,8 @@ spec:
               mountPath: /opt/cni/bin
             - name: cni-conf
               mountPath: /etc/cni/net.d
+            - name: xtables-lock
+              mountPath: /run/xtables.lock
       volumes:
         - name: state
           hostPath:
@@ -168,3 +233,7 @@ spec:
           hostPath:
             path: /etc/cni/net.d
             type: DirectoryOrCreate
+        - name: xtables-lock
+          hostPath:
+            path: /run/xtables.lock
+            type: FileOrCreate

@@ -14,23 +14,15 @@ import { removeRemains } from './remains.ts'
 /** CRI needs a plugin for the loopback interface. */
 const plugins = ['bridge', 'portmap', 'bandwidth', 'loopback'] as const
 
-const withoutCri = 'disabled_plugins = ["io.containerd.grpc.v1.cri"]\n'
-/** `image`: holds a Pod's namespaces. Some test machines do not allow negative OOM scores. */
-const withCri = (image: string): string => `[plugins."io.containerd.grpc.v1.cri"]
-  sandbox_image = "${image}"
-  restrict_oom_score_adj = true
-`
+const settings = 'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]\n'
 
 export class LabContainerd {
   readonly #host: LabHost
   readonly #directory: string
-  readonly #sandboxImage: string | undefined
   #daemon: ChildProcess | undefined
 
-  /** With `sandboxImage` it serves kubelet's API. `ctr` then shows those containers. */
-  constructor(host: LabHost, sandboxImage?: string) {
+  constructor(host: LabHost) {
     this.#host = host
-    this.#sandboxImage = sandboxImage
     this.#directory = join(host.directory, 'containerd')
   }
 
@@ -64,11 +56,9 @@ export class LabContainerd {
     const root = join(directory, 'container')
     await mkdir(root)
     await copyPrograms(root, ['sleep'])
-    const image = this.#sandboxImage
-    const settings = `version = 2\n${image === undefined ? withoutCri : withCri(image)}`
     await writeFile(join(directory, 'config.toml'), settings)
     const mounts = [
-      // Mounts are shared within the namespace, as with systemd, because Pods may need later mounts.
+      // Mounts are shared within the namespace, as with systemd.
       'mount --make-rprivate / && mount --make-rshared /',
       // Debian's iptables is found through a link in /etc.
       `cp -a /etc '${directory}' && mkdir -p '${this.confDir}' && mount --bind '${directory}/etc' /etc`,
@@ -138,7 +128,6 @@ export class LabContainerd {
       'ctr',
       '--address',
       this.socket,
-      ...(this.#sandboxImage === undefined ? [] : ['--namespace', 'k8s.io']),
       ...words,
     ]
   }

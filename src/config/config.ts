@@ -1,6 +1,8 @@
 /** Combines flags, environment, file and defaults into one frozen configuration, or returns all errors at once. */
 
+import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'
+import { join } from 'node:path'
 import type { TcpEndpoint } from '../adapters/api/tcp.ts'
 import type { WebEndpoint } from '../adapters/web/listener.ts'
 import type { Reserve } from '../core/addresses/reserve.ts'
@@ -34,6 +36,7 @@ export interface Config {
   readonly name: string
   readonly seeds: readonly string[]
   readonly discovers: boolean
+  readonly kubernetes: boolean
   /** Undefined for private and link-local networks and those of the seeds. */
   readonly dialNetworks: readonly Prefix[] | undefined
   /** 64 lower-case hex digits. Undefined if any node may join. */
@@ -87,12 +90,13 @@ export interface Config {
   readonly limits: CoreLimits
 }
 
+export interface LoadedConfig {
+  readonly config: Config
+  readonly settings: readonly EffectiveSetting[]
+}
+
 export type ConfigResult =
-  | {
-      readonly ok: true
-      readonly config: Config
-      readonly settings: readonly EffectiveSetting[]
-    }
+  | ({ readonly ok: true } & LoadedConfig)
   | { readonly ok: false; readonly problems: readonly Problem[] }
 
 /** `others`: flags without a value that the caller handles. */
@@ -109,6 +113,7 @@ export function loadConfig(input: {
   const namedBy = flags.file === undefined ? fileVariable : fileFlag
   const sources: Source[] = [flags, readEnvironment(env)]
   if (path) sources.push(readFile(path, namedBy))
+  sources.push(...installationSource(sources, host))
   const problems = sources.flatMap((source) => source.problems)
 
   const readings = new Map(fieldKeys.map((key) => [key, pick(key, sources, host)]))
@@ -136,6 +141,25 @@ export function loadConfig(input: {
   // Complete, because every setting that could not be parsed caused an error above.
   const config = freeze(assemble(settings as Settings, { clusterKey, accepted }, readings))
   return { ok: true, config, settings: effectiveSettings(config, settings as Settings, readings) }
+}
+
+/** The node's copy of the settings that its Kubernetes installation chose. */
+export const installationFile = 'kubernetes.yaml'
+
+/** These settings come last, and yield to related ones of the operator. */
+function installationSource(sources: readonly Source[], host: HostFacts): Source[] {
+  const textOf = (key: FieldKey, among = sources): string =>
+    pick(key, among, host)
+      .values.map(({ text }) => text)
+      .join()
+  const path = join(textOf('stateDir'), installationFile)
+  if (textOf('kubernetes').toLowerCase() !== 'true' || !existsSync(path)) return []
+  const source = readFile(path, 'kubernetes')
+  const readings = new Map(source.readings)
+  if (textOf('clusterKeyFile') !== '') readings.delete('clusterKey')
+  if (textOf('pool', [...sources, source]) !== textOf('pool', [source]))
+    readings.delete('prefixLength')
+  return [{ ...source, readings }]
 }
 
 const isProblem = (keys: readonly string[] | Problem): keys is Problem => 'mend' in keys
@@ -181,6 +205,7 @@ function assemble(
     seeds: settings.seed,
     discovers:
       settings.discover === 'on' || (settings.discover === 'auto' && keys.clusterKey !== undefined),
+    kubernetes: settings.kubernetes,
     dialNetworks:
       readings.get('dialNetworks')?.from === 'default' ? undefined : settings.dialNetworks,
     clusterKey: keys.clusterKey,

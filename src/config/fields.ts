@@ -1,6 +1,7 @@
 /** Defines all settings. Flags, variables, file keys, help and documentation are derived from this table. */
 
 import * as z from 'zod'
+import { nodeNameOf } from '../core/cluster/node-name.ts'
 import { recordLimits } from '../core/cluster/record.ts'
 import { defaultLimits, defaultTiming } from '../core/config.ts'
 import { defaultSocket } from './socket-path.ts'
@@ -76,12 +77,12 @@ const cluster = grouped('Cluster', {
     about: 'Name of the cluster. Nodes ignore other clusters.',
     bounds: '1 to 64 letters, digits, dots, dashes, underscores',
   }),
-  name: one(label(recordLimits.nameLength), {
+  name: one(label(253).transform(nodeNameOf), {
     value: 'name',
     default: ({ hostname }) => [hostname],
     defaultText: 'host name',
     about: 'Name of this node in commands and messages. Give each node its own.',
-    bounds: 'as cluster',
+    bounds: 'as cluster, but up to 253; a name over 64 is cut, and ends in a hash',
   }),
   seed: many(seedText, 64, {
     value: 'host[:port]',
@@ -102,10 +103,15 @@ const cluster = grouped('Cluster', {
     }),
     isSwitch: true,
   },
+  kubernetes: onOff({
+    about:
+      'Takes seeds, key and pool from the Kubernetes cluster in which the agent runs (docs/kubernetes.md).',
+    trade: "Needs the manifest's service account, and the Node's name as name.",
+  }),
   dialNetworks: many(prefix, 64, {
     value: 'prefix',
     defaultText:
-      'private, shared (100.64.0.0/10) and link-local networks, and the /24 or /64 of each seed; with publicAddress, all',
+      'private, shared (100.64.0.0/10) and link-local networks, the /24 or /64 of each seed, and the Nodes of Kubernetes; with publicAddress, all',
     about: 'Networks in which this node connects to addresses that others name.',
     trade: 'Broader: a compromised node can make every host connect to a stranger.',
     bounds: 'up to 64; seeds may be anywhere',

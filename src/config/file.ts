@@ -1,12 +1,12 @@
 /** Reads settings from a YAML file, and keys from files of their own. */
 
 import { readFileSync } from 'node:fs'
-import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml'
+import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument, stringify } from 'yaml'
 import { reasonOf } from '../ports/thrown.ts'
 import { type FieldKey, fieldKeys, fields } from './fields.ts'
 import { writtenLines, writtenText } from './files/text.ts'
 import { nearest } from './names.ts'
-import type { Problem, Reading, Source, WrittenValue } from './source.ts'
+import type { Problem, Reading, Source, Values, WrittenValue } from './source.ts'
 import { key as clusterKey } from './text.ts'
 
 export function readFile(path: string, namedBy: string): Source {
@@ -14,6 +14,12 @@ export function readFile(path: string, namedBy: string): Source {
   if ('mend' in bytes) return empty([bytes])
   // Text copied from a web page has non-breaking spaces, which YAML would treat as letters.
   return readYaml(writtenText(bytes).replaceAll('\u00A0', ' '), path)
+}
+
+/** Returns the text of a settings file. */
+export function printFile(values: Values): string {
+  const entries = [...values].map(([key, all]) => [key, fields[key].list ? all : all[0]])
+  return stringify(Object.fromEntries(entries), { schema: 'failsafe' })
 }
 
 export function readKeyFile(path: string, where: string): string | Problem {

@@ -18,6 +18,9 @@ export interface Reading {
   readonly values: readonly WrittenValue[]
 }
 
+/** Settings in their written form. */
+export type Values = ReadonlyMap<FieldKey, readonly string[]>
+
 export interface Source {
   readonly readings: ReadonlyMap<FieldKey, Reading>
   readonly problems: readonly Problem[]
@@ -42,8 +45,9 @@ export interface Problem {
 
 export function printProblems(problems: readonly Problem[]): string {
   const count = problems.length === 1 ? '1 problem' : `${problems.length} problems`
-  const lines = problems.map(
-    ({ where, message, mend }) => `  ${where}: ${message}${mend === '' ? '' : `; ${mend}`}`,
-  )
+  const lines = problems.map((problem) => `  ${problemText(problem)}`)
   return [`starling: ${count} in the configuration`, ...lines].join('\n')
 }
+
+export const problemText = ({ where, message, mend }: Problem): string =>
+  `${where}: ${message}${mend === '' ? '' : `; ${mend}`}`

@@ -47,7 +47,7 @@ export function viewOf(context: Context, world: ViewWorld): AgentView {
     cluster: config.cluster,
     admission: admission.trust.mode,
     bridge: config.bridge,
-    looksForNobody: !(config.seeded || config.discovers),
+    looksForNobody: !(config.seeded || config.discovers || config.hasInventory),
     ipam: ipam.view(),
     get uplink() {
       return own.uplink.name

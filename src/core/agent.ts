@@ -10,6 +10,7 @@ import { Claimant } from './cluster/claimant.ts'
 import { Cluster } from './cluster/cluster.ts'
 import { Endings } from './cluster/endings.ts'
 import { Identity } from './cluster/identity.ts'
+import { Inventory } from './cluster/inventory.ts'
 import { LivenessJudge } from './cluster/liveness.ts'
 import { MemberReport } from './cluster/members.ts'
 import type { RecordContents } from './cluster/own-record.ts'
@@ -60,6 +61,7 @@ export class Agent {
   readonly #endings: Endings
   readonly #members: MemberReport
   readonly #troubles: Troubles
+  readonly #inventory: Inventory
   readonly #joining: Joining
   readonly #identity: Identity
   readonly #overlay: Overlay
@@ -98,20 +100,21 @@ export class Agent {
       reselect: (prefixes) => cluster.touch(prefixes),
       refuteAbsence: (by) => this.#publisher.refuteAbsence(by),
     })
-    const endings = new Endings(context, { records, peers, trust, liveness })
+    const inventory = new Inventory(context, records)
+    const endings = new Endings(context, { records, peers, trust, liveness, inventory })
     const members = new MemberReport(context, records, peers)
     const { tenure } = cluster
     const said = () => this.#settleSaid()
     const publisher = new Publisher(context, own, { records, peers, trust, store, tenure, said })
-    this.#troubles = new Troubles(context)
-    const joining = new Joining(context, records, this.#troubles, () => this.#entered())
+    const troubles = new Troubles(context)
+    const joining = new Joining(context, { records, troubles, inventory }, () => this.#entered())
     const former = recordIn(restored.own.entry)
     const identity = new Identity(context, { own, publisher, joining, peers }, former)
     const spoken = { records, peers, admission, endings, liveness, members, identity }
     const hearing = new Hearing(context, spoken)
     const locals = (pool: Prefix) => this.#kernel.router.locals.inside(pool)
     const claimed = former?.claims ?? []
-    const claimant = new Claimant(context, { cluster, trust, store, locals }, claimed)
+    const claimant = new Claimant(context, { cluster, trust, store, inventory, locals }, claimed)
     const kernel = new HostKernel(context, { cluster, liveness, peers, own, store, claimant })
     const ipam = new Ipam(context, restored.leases)
     const leaks = new Leaks(context, ipam)
@@ -127,6 +130,8 @@ export class Agent {
     this.#liveness = liveness
     this.#endings = endings
     this.#members = members
+    this.#troubles = troubles
+    this.#inventory = inventory
     this.#joining = joining
     this.#identity = identity
     this.#overlay = new Overlay(context, records, peers, liveness)
@@ -170,6 +175,10 @@ export class Agent {
 
   knows(node: NodeId): boolean {
     return this.#records.get(node) !== undefined
+  }
+
+  isListed(address: string): boolean {
+    return this.#inventory.hasAddress(address)
   }
 
   /** True until this node knows the cluster. */
@@ -216,6 +225,8 @@ export class Agent {
         return this.#admission.peerRefused(event)
       case 'neighbours-heard':
         return this.#joining.neighboursHeard(event.neighbours)
+      case 'hosts-listed':
+        return this.#joining.hostsListed(event.hosts)
       case 'self-met':
         return this.#identity.met(event.address)
       case 'seeds-are-self':

@@ -7,6 +7,7 @@ import type { Claimant } from './cluster/claimant.ts'
 import type { Cluster } from './cluster/cluster.ts'
 import type { Endings } from './cluster/endings.ts'
 import { extraFault, isAccepted, ownerText } from './cluster/extras.ts'
+import { nodeNameOf } from './cluster/node-name.ts'
 import type { OwnStore } from './cluster/own-state.ts'
 import type { Peers } from './cluster/peers.ts'
 import { isRecord, tombstoneOf } from './cluster/record.ts'
@@ -219,7 +220,9 @@ export class Commands {
       .records()
       .filter(
         ({ origin, name, nextHops }) =>
-          origin === node || name === node || nextHops.some(({ text }) => text === node),
+          origin === node ||
+          name === nodeNameOf(node) ||
+          nextHops.some(({ text }) => text === node),
       )
     const [victim] = matches
     const ended = victim && records.get(victim.origin)

@@ -42,6 +42,8 @@ export interface CoreConfig {
   /** True if there are configured or remembered nodes to wait for. */
   readonly seeded: boolean
   readonly discovers?: boolean
+  /** An orchestrator lists the hosts, by `hosts-listed`. */
+  readonly hasInventory?: boolean
   readonly timing: CoreTiming
   readonly limits: CoreLimits
   readonly admission?: AdmissionConfig

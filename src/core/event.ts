@@ -69,6 +69,8 @@ export type Event =
     }
   /** The complete list of nodes heard on the LAN recently. This is hearsay, good only for dialling them. */
   | { readonly type: 'neighbours-heard'; readonly neighbours: readonly Neighbour[] }
+  /** The complete list of the orchestrator's hosts. */
+  | { readonly type: 'hosts-listed'; readonly hosts: readonly ListedHost[] }
   /** Another process at this address has this node's own identity. */
   | { readonly type: 'self-met'; readonly address: Address }
   /** All configured seeds are this node itself, so there is nobody to wait for. */
@@ -114,10 +116,23 @@ export type Event =
   /** An adapter reports a condition that becomes a problem until it ends. */
   | { readonly type: 'trouble-reported'; readonly trouble: Trouble }
 
+export interface ListedHost {
+  /** The name of its node. */
+  readonly name: string
+  /** The best one first. */
+  readonly addresses: readonly string[]
+  /** The subnets that the orchestrator assigned to it. */
+  readonly subnets: readonly Prefix[]
+  /** `serving`: it is ready, and an agent has served containers there. */
+  readonly state: 'serving' | 'ready' | 'unready'
+}
+
 export interface Neighbour {
   /** A link-local IPv6 address has a zone: `fe80::1%eth0`. */
   readonly address: string
   readonly port: number
+  /** It comes from the inventory, not from the LAN. */
+  readonly isListed?: true
 }
 
 /** The interface and addresses that this host uses to reach peers. Without next hops if none was found. */
@@ -155,6 +170,8 @@ export interface Trouble {
     | 'door-shut'
     | 'network-unwritten'
     | 'network-preceded'
+    | 'kubernetes-failed'
+    | 'bridge-netfilter-off'
   readonly subject: string
   readonly reason: string
   readonly active: boolean

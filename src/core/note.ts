@@ -318,6 +318,8 @@ export type Note =
   /** `subject`: the directory in which CNI runtimes look for networks. */
   | { readonly code: 'network-unwritten'; readonly subject: string; readonly reason: string }
   /** `reason`: the files that runtimes prefer. */
+  | { readonly code: 'kubernetes-failed'; readonly subject: string; readonly reason: string }
+  | { readonly code: 'bridge-netfilter-off'; readonly subject: string; readonly reason: string }
   | { readonly code: 'network-preceded'; readonly subject: string; readonly reason: string }
   | TrustNote
   | { readonly code: 'trouble-over'; readonly was: string; readonly subject: string }

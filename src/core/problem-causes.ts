@@ -32,7 +32,7 @@ export const follows: readonly {
   { from: 'clock-unset', to: ['clock-skew'], same: 'node' },
   { from: 'pool-mismatch', to: ['route-refused', 'path-silent'], same: 'node' },
   { from: 'handshake-failed', to: ['join-held'] },
-  { from: 'seed-unreachable', to: ['joined-alone'] },
+  { from: 'seed-unreachable', to: ['joined-alone', 'join-held'] },
   { from: 'seed-unresolvable', to: ['joined-alone'] },
 ]
 

@@ -7,7 +7,14 @@ export async function agentCommand(args: readonly string[], stop: AbortSignal): 
   const isDry = args.includes('--dry-run')
   const options = isDry && args.includes('--json') ? ({ json: true } as const) : {}
   const others = isDry ? ['--dry-run', '--json'] : []
-  const result = loadConfig({ args, env: process.env, others })
+  const load = () => loadConfig({ args, env: process.env, others })
+  let result = load()
+  if (result.ok && result.config.kubernetes && !isDry) {
+    const { fetchSharedSettings } = await import('./kubernetes-settings.ts')
+    const outcome = await fetchSharedSettings(result, stop)
+    if (outcome !== undefined) return outcome
+    result = load()
+  }
   if (!result.ok) {
     if (options.json) console.log(JSON.stringify({ problems: result.problems }, null, 2))
     console.error(printProblems(result.problems))

@@ -44,6 +44,7 @@ import { AgentOperator } from '../runtime/agent-operator.ts'
 import { EffectRunner } from '../runtime/effect-runner.ts'
 import { EventLoop } from '../runtime/event-loop.ts'
 import { systemClock } from '../runtime/system-clock.ts'
+import { servesAll } from '../wire/cni/answers.ts'
 import {
   type CoreParts,
   coreConfig,
@@ -223,7 +224,7 @@ class Daemon {
       this.#discovery?.start(this.#deliver)
       this.#deliver({ type: 'started' })
       docker = await this.#serveDocker()
-      doors.push(await this.#serveCni(), this.#keepNetwork())
+      doors.push(await this.#serveCni(), this.#keepNetwork(), await this.#followKubernetes())
       return await ended
     } finally {
       stopListening()
@@ -314,6 +315,20 @@ class Daemon {
       places: { ...cni, cniSocket: unusualCniSocket(socket) },
       operator: this.#operator,
       clock: systemClock,
+      tell: this.#tell,
+    })
+  }
+
+  async #followKubernetes(): Promise<Door | undefined> {
+    const { kubernetes, name, pools } = this.#parts.config
+    if (!kubernetes) return undefined
+    const { startNodeAgent } = await import('../adapters/kubernetes/node-agent.ts')
+    return startNodeAgent({
+      name,
+      families: pools.map(({ prefix }) => prefix.family),
+      clock: systemClock,
+      serves: () => servesAll(this.#operator.view()),
+      listed: (hosts) => this.#deliver({ type: 'hosts-listed', hosts }),
       tell: this.#tell,
     })
   }

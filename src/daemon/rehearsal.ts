@@ -55,7 +55,7 @@ export async function rehearse(
     changedAt = systemClock.now()
   }
 
-  const core = coreConfig(parts)
+  const core = { ...coreConfig(parts), hasInventory: false }
   const agent = new Agent(
     asks ? core : { ...core, seeded: false, discovers: false },
     snapshot,

@@ -29,9 +29,13 @@ export const netlinkOptions = (config: Config, node: string): NetlinkOptions => 
     ...(config.interface === undefined ? {} : { interface: config.interface }),
     nextHops: config.nextHops,
     bridge: config.bridge,
-    seedAddresses: () => seedAddresses(config.seeds, config.port),
+    seedAddresses: () => seedAddresses([...config.seeds, ...nodeAddress(config)], config.port),
   },
 })
+
+/** The manifest passes the Node's address, at which the other nodes dial this one. */
+const nodeAddress = ({ kubernetes }: Config): string[] =>
+  kubernetes && process.env.NODE_IP ? [process.env.NODE_IP] : []
 
 export const transportOptions = (
   { config, keys, admission }: CoreParts,
@@ -55,6 +59,7 @@ export const transportOptions = (
   defaultPort: config.port,
   dialNetworks: config.dialNetworks,
   publicAddresses: config.publicAddresses.map(({ text }) => text),
+  isListed: (ip) => agent.isListed(ip),
   knows: (node) => agent.knows(node),
   hasMember: (node) => agent.hasMember(node),
   joins: () => agent.joins,
@@ -87,6 +92,7 @@ export function coreConfig({ config, keys, snapshot, bootId, admission }: CorePa
     metric: config.metric,
     port: config.port,
     discovers: config.discovers,
+    hasInventory: config.kubernetes,
     seeded: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
     timing: config.timing,
     limits: config.limits,

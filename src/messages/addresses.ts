@@ -65,10 +65,10 @@ export const addressMessages = {
     describe: ({ prefix }) =>
       warn(
         `every address of ${prefix} is taken: new containers get none`,
-        'starling ip list shows who has them; release those of containers that are gone',
+        'starling ip list shows who has them; release those of containers that are gone, or make subnets larger with a lower prefixLength',
       ),
     check: '`starling ip list`',
-    fix: 'Run `starling ip release ADDRESS` for containers that are gone; for those of CNI the agent does it within two minutes. If all are running, [change the prefix length](operations.md#change-the-pool).',
+    fix: 'Run `starling ip release ADDRESS` for containers that are gone; for those of CNI the agent does it within two minutes. If all are running, [lower `prefixLength`](operations.md#change-the-pool).',
   },
   'leases-unreadable': {
     meaning:
@@ -182,6 +182,40 @@ export const addressMessages = {
       ),
     check: '`ls -l /etc/cni/net.d /opt/cni/bin`',
     fix: 'Mount the directories writable; with systemd, [allow them](systemd.md#what-the-service-may-do). Install `containernetworking-plugins`, or set `cniBinDir`.',
+  },
+  'kubernetes-failed': {
+    meaning:
+      'Requests to the API server fail. Routing goes on, but deleted Nodes keep their subnets, and a new node waits.',
+    examples: [
+      {
+        code: 'kubernetes-failed',
+        subject: 'read Nodes',
+        reason: 'connect ECONNREFUSED 10.96.0.1:443',
+      },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `cannot ${subject} in Kubernetes: ${reason}; routes are not affected`,
+        "check the API server and this node's kube-proxy; if the request is forbidden, apply the manifest again",
+      ),
+    check: '`kubectl auth can-i watch nodes --as system:serviceaccount:starling:starling`',
+  },
+  'bridge-netfilter-off': {
+    meaning:
+      "Replies between Pods of one node bypass kube-proxy's rules, so a Service fails whenever it picks a Pod on the caller's node.",
+    examples: [
+      {
+        code: 'bridge-netfilter-off',
+        subject: 'net.bridge.bridge-nf-call-iptables',
+        reason: 'br_netfilter is not loaded',
+      },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `Pods cannot reach Services on their own node: ${reason}`,
+        `on the node, now and at each boot: modprobe br_netfilter && sysctl -w ${subject}=1`,
+      ),
+    check: '`sysctl net.bridge`',
   },
   'network-preceded': {
     meaning:

@@ -41,7 +41,7 @@ export const nodeMessages = {
   },
   'join-held': {
     meaning:
-      'A seed accepts TCP, but no handshake has succeeded. A new node claims no subnet meanwhile; one with a subnet keeps it.',
+      'A seed accepts TCP, or Kubernetes lists it as a Ready node with starling, but no handshake has succeeded. A new node claims no subnet meanwhile; one with a subnet keeps it.',
     examples: [{ code: 'join-held', seeds: ['10.0.1.71', '10.0.1.72'] }],
     describe: ({ seeds }) =>
       warn(

@@ -53,6 +53,7 @@ const samples: Readonly<Record<string, string>> = {
   name: 'n1',
   seed: '10.0.1.70',
   discover: 'on',
+  kubernetes: 'true',
   clusterKey: 'ab'.repeat(32),
   clusterKeyFile: '/k',
   operatorKey: `starling-operator:${'a'.repeat(43)}`,

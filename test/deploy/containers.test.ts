@@ -133,11 +133,12 @@ describe("the agent's container", () => {
     const mounts = [
       ...needed.mounts.filter((mount) => mount !== forDocker && mount !== volume),
       '/var/lib/starling:/var/lib/starling',
+      '/run/xtables.lock:/run/xtables.lock',
       '/opt/cni/bin:/opt/cni/bin',
       '/etc/cni/net.d:/etc/cni/net.d',
     ].sort()
-    // Another user may own the node's CNI directories.
-    const added = [...needed.added, 'DAC_OVERRIDE'].sort()
+    // Another user may own the node's CNI directories, and kube-proxy may use legacy iptables.
+    const added = [...needed.added, 'DAC_OVERRIDE', 'NET_RAW'].sort()
     assert.deepEqual(ofPod(pod, agent), { ...needed, added, mounts })
     assert.equal(agent.securityContext?.allowPrivilegeEscalation, false)
     // This is Docker's default.

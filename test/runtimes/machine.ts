@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { runtimesDirectory } from '../../setup/runtimes.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { LineProgram } from '../../simulations/lab/line-program.ts'
+import { until } from '../../simulations/lab/poll.ts'
 import { childrenOf } from '../../simulations/lab/processes.ts'
 import { ended, execute, type Outcome, run } from '../../simulations/lab/programs.ts'
 import { removeControlGroups } from '../../simulations/lab/remains.ts'
@@ -138,4 +139,15 @@ export class Machine {
     if (pid === undefined) throw new Error(`${this.host.name} is off`)
     return pid
   }
+}
+
+/** Repeats a script until it succeeds with matching output, and returns that. */
+export function eventually(machine: Machine, script: string, wanted = /^/): Promise<string> {
+  let last = ''
+  const look = async (): Promise<string | false> => {
+    const { exitCode, stdout, stderr } = await machine.attempt(script)
+    last = stdout + stderr
+    return exitCode === 0 && wanted.test(stdout.trim()) && stdout.trim()
+  }
+  return until(() => `${machine.host.name}# ${script}\n${last}`, look, 60_000, { pauseMs: 300 })
 }

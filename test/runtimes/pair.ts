@@ -1,10 +1,10 @@
 /** Provides two machines, and the steps that the guides of all runtimes share. */
 
 import assert from 'node:assert/strict'
-import { until, withLab } from '../e2e/lab.ts'
+import { withLab } from '../e2e/lab.ts'
 import { blockOf } from './guide.ts'
 import { saveImages } from './images.ts'
-import { Machine } from './machine.ts'
+import { eventually, Machine } from './machine.ts'
 
 export type Pair = readonly [Machine, Machine]
 
@@ -37,17 +37,6 @@ export const onBoth = <T>([a, b]: Pair, step: (machine: Machine) => Promise<T>):
 
 export const prepareHost = (machine: Machine): Promise<string> =>
   machine.sh(blockOf('docs/containers.md', 'Prepare the host'))
-
-/** Repeats a script until it succeeds with matching output, and returns that. */
-export function eventually(machine: Machine, script: string, wanted = /^/): Promise<string> {
-  let last = ''
-  const look = async (): Promise<string | false> => {
-    const { exitCode, stdout, stderr } = await machine.attempt(script)
-    last = stdout + stderr
-    return exitCode === 0 && wanted.test(stdout.trim()) && stdout.trim()
-  }
-  return until(() => `${machine.host.name}# ${script}\n${last}`, look, 60_000, { pauseMs: 300 })
-}
 
 /** Checks that a container on each machine reaches the other with its own address. */
 export async function assertConnected(pair: Pair, exec: string): Promise<void> {

@@ -1,5 +1,6 @@
 /** Explains one node, and everything that overlaps a prefix. */
 
+import { nodeNameOf } from '../../core/cluster/node-name.ts'
 import type { NodeRecord } from '../../core/cluster/record.ts'
 import { exclusionsIn } from '../../core/cluster/subnets.ts'
 import { overlaps, type Prefix } from '../../core/ip/prefix.ts'
@@ -71,7 +72,7 @@ function nodeNamed(view: AgentView, named: string): NodeView {
   const nodes = view.nodes.some(({ self }) => self) ? view.nodes : [selfOf(view), ...view.nodes]
   const byId = nodes.find(({ record }) => record.origin === named)
   if (byId) return byId
-  const [match, ...more] = nodes.filter(({ record }) => record.name === named)
+  const [match, ...more] = nodes.filter(({ record }) => record.name === nodeNameOf(named))
   if (!match) {
     const message = `no node is named ${named}, and it is no address or prefix: starling peers lists the nodes`
     throw new Refused('unknown-node', message)

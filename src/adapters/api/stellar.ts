@@ -2,6 +2,7 @@
 
 import grpc from '@grpc/grpc-js'
 import type { Attachment, Lease } from '../../core/addresses/lease.ts'
+import { nodeNameOf } from '../../core/cluster/node-name.ts'
 import type { Claim, NodeRecord } from '../../core/cluster/record.ts'
 import type { Command } from '../../core/event.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
@@ -191,7 +192,7 @@ export class StellarNetwork {
     const records = this.#records()
     const byId = named === '' ? records[0] : records.find(({ origin }) => origin === named)
     if (byId) return byId
-    const [match, ...more] = records.filter(({ name }) => name === named)
+    const [match, ...more] = records.filter(({ name }) => name === nodeNameOf(named))
     if (more.length === 0) return match
     throw new Refused(
       'ambiguous-node',

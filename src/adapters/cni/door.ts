@@ -9,10 +9,10 @@ import { type Clock, repeat } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
 import type { Door } from '../../ports/door.ts'
 import type { Operator } from '../../ports/operator.ts'
+import { troubleReporter } from '../../ports/trouble-reporter.ts'
 import type { HostTime } from '../../wire/cni/call-time.ts'
 import { CallHandler } from './call-handler.ts'
 import { Caller } from './caller.ts'
-import { troubleReporter } from './trouble-reporter.ts'
 
 /** Resolves after the first attempt. `listen`: binds the server to the socket, which only root may use. */
 export async function openCniDoor(options: {

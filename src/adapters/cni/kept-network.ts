@@ -5,9 +5,9 @@ import type { Trouble } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
 import type { Door } from '../../ports/door.ts'
 import type { Operator } from '../../ports/operator.ts'
+import { troubleReporter } from '../../ports/trouble-reporter.ts'
 import { servesAll } from '../../wire/cni/answers.ts'
 import { type Installed, install, precedingNetworks, type Wanted } from './installation.ts'
-import { troubleReporter } from './trouble-reporter.ts'
 
 /**
  * Runtimes treat a host with a network as ready, so there must be none before containers can get addresses. The network
@@ -28,7 +28,8 @@ export function keepNetwork(options: {
 
   const look = async (): Promise<void> => {
     const view = operator.view()
-    if (view.phase === 'left') return
+    // After a purge, `cni uninstall` must last.
+    if (view.phase === 'left' || view.phase === 'purged') return
     if (written === undefined && !servesAll(view)) return
     try {
       if (written === undefined || !(await isAsWritten(written))) {

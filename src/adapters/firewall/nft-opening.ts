@@ -55,7 +55,10 @@ export class NftOpening {
     const known = new Set([...told, ...untouched])
     const listed = await chainsListed()
     const bases = families.flatMap((family) => basesIn(listed, family, known))
-    const forwarding = bases.filter(({ hook }) => hook === 'forward')
+    // kube-proxy drops only what it must, and its table can take megabytes.
+    const forwarding = bases.filter(
+      ({ hook, table }) => hook === 'forward' && table !== 'kube-proxy',
+    )
     this.#watched = forwarding.map(({ family, table, name }) => `${family} ${table} ${name}`)
     const wanted = { bridge, known, packets: families.flatMap((each) => packetsOf(bridge, each)) }
     const kept = new Set<TableOutcome>()

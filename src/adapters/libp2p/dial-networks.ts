@@ -23,10 +23,16 @@ export class DialNetworks {
   readonly #configured: readonly Prefix[] | undefined
   /** The public addresses of a cloud's hosts have no network in common. */
   readonly #isPublic: boolean
+  readonly #isListed: ((ip: string) => boolean) | undefined
   readonly #ofSeeds = new Map<string, Prefix>()
 
   /** Undefined for private and link-local networks and those of the seeds. */
-  constructor(configured: readonly Prefix[] | undefined, publicAddresses: readonly string[] = []) {
+  constructor(
+    configured: readonly Prefix[] | undefined,
+    publicAddresses: readonly string[] = [],
+    isListed?: (ip: string) => boolean,
+  ) {
+    this.#isListed = isListed
     this.#isPublic = publicAddresses.length > 0
     this.#configured = configured
   }
@@ -43,7 +49,7 @@ export class DialNetworks {
     const address = parseAddress(ip)
     if (!address) return false
     if (this.#configured) return isIn(this.#configured, address)
-    if (this.#isPublic && !isUnroutable(address)) return true
+    if ((this.#isPublic || this.#isListed?.(address.text)) && !isUnroutable(address)) return true
     return isIn(usual, address) || isIn([...this.#ofSeeds.values()], address)
   }
 }

@@ -149,7 +149,7 @@ export async function openSession(
   await startNode(node, nodeOptions)
   gossip.start()
   links.start()
-  const networks = new DialNetworks(setting.dialNetworks, setting.publicAddresses)
+  const networks = new DialNetworks(setting.dialNetworks, setting.publicAddresses, setting.isListed)
   const parts = { dialler, links, networks, deliver }
   const seekerOf = seekerMaker(setting, parts)
   seekers = seedSeekers(setting, parts, seekerOf)
@@ -181,6 +181,8 @@ export async function openSession(
       ofNeighbours.clear()
       for (const neighbour of neighbours) {
         const made = neighbourSeeker(neighbour, parts, seekerOf)
+        // A listed host may be a seed as well.
+        if (ofNeighbours.has(made.key) || seekers.some(({ key }) => key === made.key)) continue
         const seeker = before.get(made.key) ?? made
         ofNeighbours.set(seeker.key, seeker)
         if (seeker === made) redial.add(seeker)
@@ -283,20 +285,23 @@ function seedSeekers(
 
 /** A discovered neighbour is treated like a seed, but its network does not become trusted. */
 function neighbourSeeker(
-  { address, port }: Neighbour,
+  { address, port, isListed }: Neighbour,
   { networks, deliver }: SeekerParts,
   seekerOf: SeekerOf,
 ): SeedSeeker {
   const [plain = ''] = address.split('%')
   const place = address.includes(':') ? `[${address}]` : address
-  const text = `${place}:${port} (heard on the LAN)`
+  const text = isListed ? address : `${place}:${port} (heard on the LAN)`
   const seed = { text, host: address, port, family: undefined, peer: undefined }
   return seekerOf(seed, {
     resolved: () => undefined,
     mayDial: () => networks.allows(plain),
     isSelf: () => undefined,
     report: (trouble) =>
-      deliver({ type: 'trouble-reported', trouble: { ...trouble, heard: true } }),
+      deliver({
+        type: 'trouble-reported',
+        trouble: isListed ? trouble : { ...trouble, heard: true },
+      }),
   })
 }
 
@@ -372,6 +377,8 @@ export interface Libp2pOptions extends NodeSetting {
   readonly dialNetworks: readonly Prefix[] | undefined
   /** This host's addresses outside its 1:1 NAT. */
   readonly publicAddresses?: readonly string[]
+  /** True for the address of a host in the inventory. */
+  readonly isListed?: (ip: string) => boolean
   /** For seeds without a port. */
   readonly defaultPort: number
   /** True if this node has a record of the other one. Unknown nodes are the first to lose at every limit. */

@@ -361,7 +361,7 @@ export class Ipam {
       return refuse('exhausted', message)
     }
     this.#context.report(exhausted(family), { code: 'subnet-exhausted', prefix })
-    const message = `every address of ${prefix} is held: release what is not needed (starling ip list)`
+    const message = `every address of ${prefix} is held: release what is not needed (starling ip list), or lower prefixLength`
     return refuse('exhausted', message)
   }
 

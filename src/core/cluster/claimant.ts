@@ -6,6 +6,7 @@ import { isSubnet, type Pool, poolText } from '../ip/pool.ts'
 import { overlaps, type Prefix } from '../ip/prefix.ts'
 import type { Millis } from '../rng.ts'
 import type { Cluster } from './cluster.ts'
+import type { Inventory } from './inventory.ts'
 import type { OwnStore } from './own-state.ts'
 import { type Claim, type NodeRecord, recordLimits } from './record.ts'
 import {
@@ -30,6 +31,7 @@ export interface ClaimantWorld {
   readonly cluster: Cluster
   readonly trust: Trust
   readonly store: OwnStore
+  readonly inventory: Inventory
   locals(pool: Prefix): readonly Prefix[]
 }
 
@@ -339,7 +341,7 @@ export class Claimant {
   #freeAmong(pool: Pool, rank: number, shareMax: number): Prefix | undefined {
     const ofOthers = this.#exclusionsOfOthers(pool, shareMax)
     const avoided = exclusionTrie([...this.#ownExclusions(pool), ...ofOthers])
-    const { cluster, trust } = this.#world
+    const { cluster, trust, inventory } = this.#world
     const { self } = this.#context.config
     const holder = (subnet: Prefix): Prefix | undefined => {
       const [exclusion] = avoided.overlapping(subnet)
@@ -351,7 +353,9 @@ export class Claimant {
       return shareMax > 0 || isSubnet(pool, prefix) ? prefix : undefined
     }
     const pinned = trust.pinned(pool.prefix.family)
-    if (!pinned) return freeSubnet(pool, rank, { holder })
+    const assigned = inventory.assigned(pool)
+    if (!pinned)
+      return assigned && !holder(assigned) ? assigned : freeSubnet(pool, rank, { holder })
     if (avoided.overlaps(pinned)) return undefined
     // A pinned subnet is claimed even if another node holds it.
     return trust.pinnedTo(pinned) === self || !holder(pinned) ? pinned : undefined

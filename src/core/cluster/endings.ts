@@ -8,6 +8,7 @@ import type { Context } from '../context.ts'
 import type { Carried } from '../gossip/message.ts'
 import { fullMeshMax } from '../gossip/overlay.ts'
 import type { Millis } from '../rng.ts'
+import type { Inventory } from './inventory.ts'
 import type { LivenessJudge, Missed } from './liveness.ts'
 import { isDown } from './observations.ts'
 import type { Peers } from './peers.ts'
@@ -30,6 +31,7 @@ export interface EndingsWorld {
   readonly peers: Peers
   readonly trust: Trust
   readonly liveness: LivenessJudge
+  readonly inventory: Inventory
 }
 
 /** An eviction that its node may still answer. */
@@ -138,21 +140,24 @@ export class Endings {
 
   /**
    * Evicts nodes that have been gone long enough. Only the living node next to them on the ring does that, and never in
-   * a minority.
+   * a minority. The inventory's word on a deleted host replaces the majority.
    */
   reclaim(): void {
-    const { peers, records, liveness, trust } = this.#world
+    const { peers, records, liveness, trust, inventory } = this.#world
     const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
     const isBlind = isCutOff || liveness.observed.length >= recordLimits.observed
     // A purged node is about to be removed from the cluster itself.
-    const overdue = isReady && phase === 'in-sync' ? this.#overdue() : []
+    const { deleted = [], overdue = [] } = Object.groupBy(
+      isReady && phase === 'in-sync' ? this.#overdue() : [],
+      ({ body }) => (inventory.deletedAt(body.origin) === undefined ? 'overdue' : 'deleted'),
+    )
     const census = overdue.length > 0 ? this.#census() : undefined
     const isHeld = census && (isBlind || census.living * 2 <= census.known)
     const names = overdue.map(({ body }) => records.nameOf(body.origin)).sort()
     this.#context.report('reclaim', isHeld && { code: 'reclaim-held', names, ...census })
-    for (const ended of isHeld ? [] : overdue) {
-      if (this.#successorOf(ended.body.origin) !== config.self) continue
+    const own = overdue.filter(({ body }) => !isHeld && this.#turnAfter(body.origin) === 0)
+    for (const ended of [...deleted, ...own]) {
       this.evict(tombstoneOf(ended, { reason: 'evicted', author: config.self, ...trust.shown }))
     }
     let nextMs = Number.POSITIVE_INFINITY
@@ -181,6 +186,11 @@ export class Endings {
   #leftMs([node, { state, since }]: readonly [NodeId, Missed]): Millis {
     const { config, now } = this.#context
     const { displacedMs, reclaimMs } = config.timing
+    const deletedAt = this.#world.inventory.deletedAt(node)
+    if (deletedAt !== undefined && isDown(state)) {
+      // The nodes take turns, because an agent that was restarting has missed the deletion.
+      return Math.max(since, deletedAt) + this.#turnAfter(node) * againMs - now
+    }
     if (state === 'displaced') {
       return (
         since + (this.#isReplaced(node) ? Math.min(replacedMs, displacedMs) : displacedMs) - now
@@ -196,16 +206,18 @@ export class Endings {
     return record !== undefined && records.successorOf(record)?.record.name === record.name
   }
 
-  /** The first living node after it on the ring. That node watches it. */
-  #successorOf(node: NodeId): NodeId | undefined {
+  /** Counts the living nodes on the ring between that node and this one. */
+  #turnAfter(node: NodeId): number {
     const { records, liveness } = this.#world
     const { members } = records
     const place = placeOf(node, members)
+    let turn = 0
     for (let step = 1; step < members.length; step += 1) {
       const other = members[(place + step) % members.length]
-      if (other !== undefined && !isDown(liveness.of(other))) return other
+      if (other === this.#context.config.self) break
+      if (other !== undefined && !isDown(liveness.of(other))) turn += 1
     }
-    return undefined
+    return turn
   }
 
   /** Counts all known nodes except those that another one has replaced. */

@@ -248,7 +248,7 @@ export class LivenessJudge {
     if (is === was) return
     if (is === 'alive') this.#missed.delete(node)
     else this.#missed.set(node, { state: is, since: context.now })
-    if (isGone(is) || isGone(was)) context.dueIn('reclaim', 0)
+    if (isDown(is) || isDown(was)) context.dueIn('reclaim', 0)
     if (record) this.#tell(record, is, was)
     else context.report(`missed/${node}`)
     if (isDown(is) !== isDown(was)) context.dueIn('overlay', 0)

@@ -1,8 +1,9 @@
 /** Finds the other nodes, and decides when this node knows enough to take part in the cluster. */
 
+import type { Inventory } from '../cluster/inventory.ts'
 import type { RecordMap } from '../cluster/record-map.ts'
 import type { Context } from '../context.ts'
-import type { Neighbour, Uplink } from '../event.ts'
+import type { ListedHost, Neighbour, Uplink } from '../event.ts'
 import type { InSyncBy } from '../note.ts'
 import type { Millis } from '../rng.ts'
 import type { Troubles } from '../troubles.ts'
@@ -15,23 +16,38 @@ const seekAfterMs = 5_000
 /** Applies while somebody may still answer. */
 const lookAgainMs = 500
 
+export interface JoiningWorld {
+  readonly records: RecordMap
+  readonly troubles: Troubles
+  readonly inventory: Inventory
+}
+
 export class Joining {
   readonly #context: Context
   readonly #records: RecordMap
   readonly #troubles: Troubles
+  readonly #inventory: Inventory
   readonly #entered: () => void
   #neighbours: readonly Neighbour[] = []
-  /** Those of them that this node dials. */
+  /** The neighbours and listed hosts that this node dials. */
   #sought: readonly Neighbour[] = []
   #discoversAt: Millis | undefined
   /** This node knew others when it last ran. */
   #remembersOthers = false
+  /** This node has never had a record, and the inventory tells whether a cluster exists. */
+  #asksInventory = false
+  #areSeedsSelf = false
 
   /** `entered` is called once enough is known to claim, to publish and to remove routes that nobody announces. */
-  constructor(context: Context, records: RecordMap, troubles: Troubles, entered: () => void) {
+  constructor(
+    context: Context,
+    { records, troubles, inventory }: JoiningWorld,
+    entered: () => void,
+  ) {
     this.#context = context
     this.#records = records
     this.#troubles = troubles
+    this.#inventory = inventory
     this.#entered = entered
   }
 
@@ -40,16 +56,25 @@ export class Joining {
   }
 
   start(): void {
-    const { self, seeded, discovers, timing } = this.#context.config
+    const { self, seeded, discovers, hasInventory = false, timing } = this.#context.config
     this.#remembersOthers = this.#records.records().some(({ origin }) => origin !== self)
-    if (seeded) this.#context.dueIn('join', timing.joinTimeoutMs)
+    this.#asksInventory = hasInventory && !this.#records.record(self)
+    if (seeded || this.#asksInventory) this.#context.dueIn('join', timing.joinTimeoutMs)
     else if (discovers) this.#context.dueIn('join', timing.discoveryMs)
     else this.enter('no-seeds')
+    if (this.#asksInventory) this.#enterIfFirst()
   }
 
   /** The first host of a cluster is often the seed of all others. When it returns, it must wait for them. */
   seedsAreSelf(): void {
-    if (!this.#remembersOthers) this.enter('seeds-are-self')
+    this.#areSeedsSelf = true
+    this.#enterIfFirst()
+  }
+
+  hostsListed(hosts: readonly ListedHost[]): void {
+    this.#inventory.listed(hosts)
+    this.#enterIfFirst()
+    this.#review()
   }
 
   enter(by: InSyncBy): void {
@@ -63,14 +88,15 @@ export class Joining {
     }
     this.#context.note({ code: 'in-sync', by })
     this.#entered()
-    this.#seekSoon()
+    this.#review()
   }
 
   timeout(): void {
     const { joinTimeoutMs } = this.#context.config.timing
     // Other nodes do not answer a node that is not admitted.
     if (!this.#context.isMet('admission')) return this.#context.dueIn('join', joinTimeoutMs)
-    if (this.#maySomebodyAnswer()) return this.#context.dueIn('join', lookAgainMs)
+    const isBlind = this.#asksInventory && this.#inventory.isAwaited
+    if (isBlind || this.#maySomebodyAnswer()) return this.#context.dueIn('join', lookAgainMs)
     this.#enterAlone()
   }
 
@@ -89,11 +115,7 @@ export class Joining {
 
   neighboursHeard(neighbours: readonly Neighbour[]): void {
     this.#neighbours = neighbours
-    if (!this.#context.isInSync) return this.#dial(neighbours)
-    // Stops dialling nodes that have gone. A newcomer may still join without help.
-    const places = new Set(neighbours.map(dialable))
-    this.#dial(this.#sought.filter((each) => places.has(dialable(each))))
-    this.#seekSoon()
+    this.#review()
   }
 
   /**
@@ -102,12 +124,41 @@ export class Joining {
    */
   seek(): void {
     const members = new Set(this.#records.records().flatMap(({ addresses }) => addresses))
-    this.#dial(this.#neighbours.filter((each) => !members.has(dialable(each))))
+    const strangers = this.#strangers()
+    this.#dial([...this.#neighbours.filter((each) => !members.has(dialable(each))), ...strangers])
+    if (strangers.length > 0) this.#seekSoon()
+  }
+
+  #review(): void {
+    if (!this.#context.isInSync)
+      return this.#dial([...this.#neighbours, ...this.#inventory.seeds()])
+    // Stops dialling nodes that have gone. A newcomer may still join without help.
+    const places = new Set([...this.#neighbours, ...this.#strangers()].map(dialable))
+    this.#dial(this.#sought.filter((each) => places.has(dialable(each))))
+    this.#seekSoon()
+  }
+
+  /** Returns hosts that serve containers without being members: they are in a separate part of the cluster. */
+  #strangers(): Neighbour[] {
+    if (!this.#context.config.hasInventory) return []
+    return this.#inventory.serving(new Set(this.#records.records().map(({ name }) => name)))
   }
 
   #seekSoon(): void {
     const { config, rng } = this.#context
-    if (config.discovers) this.#context.dueIn('seek', seekAfterMs * (1 + rng()))
+    if (config.discovers || config.hasInventory)
+      this.#context.dueIn('seek', seekAfterMs * (1 + rng()))
+  }
+
+  #enterIfFirst(): void {
+    const { seeded, discovers, timing } = this.#context.config
+    if (this.#remembersOthers || this.#context.isInSync) return
+    if (this.#asksInventory && (this.#inventory.isAwaited || this.#inventory.seeds().length > 0))
+      return
+    if (this.#areSeedsSelf) this.enter('seeds-are-self')
+    else if (seeded || !this.#asksInventory) return
+    else if (discovers) this.#context.dueIn('join', timing.discoveryMs)
+    else this.enter('no-seeds')
   }
 
   #dial(neighbours: readonly Neighbour[]): void {
@@ -131,16 +182,20 @@ export class Joining {
   }
 
   /**
-   * Called if nobody answered in time. The node starts alone, unless a seed answers but fails the handshake: then a
-   * cluster exists, and this node might claim a subnet that another node has.
+   * Called if nobody answered in time. The node starts alone, unless a seed answers but fails the handshake, or a
+   * listed host serves: then a cluster exists, and this node might claim a subnet that another node has.
    */
   #enterAlone(): void {
     const { config } = this.#context
     // Anybody on the LAN can answer discovery, so that alone must not delay the start beyond the normal waiting time.
     const failing = this.#troubles.of('handshake-failed', 'not-admitted')
-    const seeds = failing.flatMap(({ heard, subject }) => (heard ? [] : [subject])).sort()
+    const answering = failing.flatMap(({ heard, subject }) => (heard ? [] : [subject]))
+    const serving = this.#asksInventory
+      ? this.#inventory.serving().map(({ address }) => address)
+      : []
+    const seeds = [...new Set([...answering, ...serving])].sort()
     if (seeds.length === 0) {
-      const isFirst = !config.seeded && this.#neighbours.length === 0
+      const isFirst = !config.seeded && this.#sought.length === 0
       return this.enter(isFirst ? 'nobody-heard' : 'timeout')
     }
     this.#context.report('join-held', { code: 'join-held', seeds })

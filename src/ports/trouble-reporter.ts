@@ -1,7 +1,7 @@
 /** Reports a condition when it begins, changes or ends. */
 
-import type { Trouble } from '../../core/event.ts'
-import { reasonOf } from '../../ports/thrown.ts'
+import type { Trouble } from '../core/event.ts'
+import { reasonOf } from './thrown.ts'
 
 /** The returned function expects what is wrong, or undefined or an empty text if nothing is. */
 export function troubleReporter(

@@ -1,0 +1,75 @@
+/** Chooses the pools of a new installation. */
+
+import type { ConfigMap } from 'kubernetes-types/core/v1.d.ts'
+import { bitsOf, parseAddress } from '../../core/ip/address.ts'
+import { clearPool } from '../../core/ip/clear-pool.ts'
+import type { Pool } from '../../core/ip/pool.ts'
+import { contains, hostPrefix, type Prefix, parseInterface, prefix } from '../../core/ip/prefix.ts'
+import { type ApiServer, StatusError } from './api-server.ts'
+import type { KubernetesNode } from './nodes.ts'
+
+type NodeFacts = Pick<KubernetesNode, 'addresses' | 'subnets' | 'podsMax'>
+
+/** ConfigMaps of kube-system, and their fields with the Pod network. */
+const declarations = [
+  ['kubeadm-config', 'podSubnet'],
+  ['kube-proxy', 'clusterCIDR'],
+] as const
+
+/** Returns the Pod network that the cluster's own settings name, or nothing if they cannot be read. */
+export async function declaredNetwork(server: ApiServer): Promise<Prefix[]> {
+  for (const [name, field] of declarations) {
+    try {
+      const { data = {} } = await server.get<ConfigMap>(`namespaces/kube-system/configmaps/${name}`)
+      const line = new RegExp(`^ *${field}: *["']?([^"'#\\n]*)`, 'm')
+      const texts = line.exec(Object.values(data).join('\n'))?.[1]?.split(',') ?? []
+      const prefixes = texts.flatMap((text) => parseInterface(text.trim())?.prefix ?? [])
+      if (prefixes.length > 0) return prefixes
+    } catch (thrown) {
+      if (!(thrown instanceof StatusError && [403, 404].includes(thrown.status))) throw thrown
+    }
+  }
+  return []
+}
+
+/** Returns the /16 or /48 around the Nodes' podCIDRs, or a broader prefix if they need it. */
+export function assumedNetwork(nodes: readonly NodeFacts[]): Prefix[] {
+  const byFamily = Map.groupBy(
+    nodes.flatMap(({ subnets }) => subnets),
+    ({ family }) => family,
+  )
+  return [...byFamily.values()].flatMap(([one, ...others]) => {
+    if (!one) return []
+    const { family, first, length } = one
+    let network = prefix(family, first, family === 4 ? Math.min(16, length - 4) : length - 16)
+    for (const other of others) {
+      while (!contains(network, other)) network = prefix(family, first, network.length - 1)
+    }
+    return [network]
+  })
+}
+
+/** Returns `usual`, or another pool if Nodes or the Service at `service` lie in it. */
+export function unusedNetwork(
+  usual: readonly Prefix[],
+  nodes: readonly NodeFacts[],
+  service: string,
+): readonly Prefix[] {
+  const texts = [service, ...nodes.flatMap(({ addresses }) => addresses)]
+  const pool = clearPool(texts.flatMap((text) => parseAddress(text) ?? []).map(hostPrefix), usual)
+  return pool ? [pool] : usual
+}
+
+/** Makes the subnets as large as the podCIDRs, or at least /24, and always large enough for kubelet's limit. */
+export function withRoom(
+  { prefix: pool, subnetLength: usual }: Pool,
+  nodes: readonly NodeFacts[],
+): Pool {
+  const bits = bitsOf(pool.family)
+  const assigned = nodes.flatMap(({ subnets }) => subnets).find((each) => contains(pool, each))
+  const pods = Math.max(0, ...nodes.map(({ podsMax }) => podsMax))
+  // The network, gateway and broadcast addresses are not for Pods.
+  const needed = bits - Math.ceil(Math.log2(pods + 3))
+  const length = Math.min(assigned?.length ?? Math.min(usual, bits - 8), needed)
+  return { prefix: pool, subnetLength: Math.max(length, pool.length + 1) }
+}

@@ -1,0 +1,179 @@
+/** Gets the settings that all nodes of a Kubernetes installation share. The first agent chooses them. */
+
+import { randomBytes } from 'node:crypto'
+import { mkdir } from 'node:fs/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Secret } from 'kubernetes-types/core/v1.d.ts'
+import { probe } from '../adapters/host/probe.ts'
+import { ApiServer, StatusError } from '../adapters/kubernetes/api-server.ts'
+import { type KubernetesNode, Nodes } from '../adapters/kubernetes/nodes.ts'
+import {
+  assumedNetwork,
+  declaredNetwork,
+  unusedNetwork,
+  withRoom,
+} from '../adapters/kubernetes/pools.ts'
+import { DurableFile, pathOf, readPresent } from '../adapters/store/durable-file.ts'
+import { readIdentity } from '../adapters/store/identity.ts'
+import { readStored } from '../adapters/store/store.ts'
+import { type Log, logTelemetry } from '../adapters/telemetry/log.ts'
+import { type Config, installationFile, type LoadedConfig, loadConfig } from '../config/config.ts'
+import type { FieldKey } from '../config/fields.ts'
+import { printFile, readFile } from '../config/file.ts'
+import { zipPools } from '../config/rules.ts'
+import { backoffMs, dialBackoff } from '../core/backoff.ts'
+import { recordIn } from '../core/cluster/record.ts'
+import type { Pool } from '../core/ip/pool.ts'
+import { reasonOf } from '../ports/thrown.ts'
+import { systemClock } from '../runtime/system-clock.ts'
+import type { Outcome } from './daemon.ts'
+
+/** Only these settings are shared, so that no node can reconfigure the others. */
+const sharedKeys = ['clusterKey', 'pool', 'prefixLength'] as const
+/** Lists have commas. */
+type Shared = { readonly [Key in (typeof sharedKeys)[number]]?: string }
+
+/** A node that has run before starts without the API server after this time. */
+const patienceMs = 3_000
+
+/** Writes the node's copy, which `loadConfig` reads. Returns undefined if the agent can start. */
+export async function fetchSharedSettings(
+  loaded: LoadedConfig,
+  stop: AbortSignal,
+): Promise<Outcome | undefined> {
+  const log = logTelemetry({ ...loaded.config.log, clock: systemClock })
+  try {
+    if (new ApiServer(stop).host === '') {
+      log.error(
+        'kubernetes is set, but the agent is not in a Pod: unset it, or see docs/kubernetes.md',
+      )
+      return 2
+    }
+    await updateCopy(loaded, log, stop)
+    return stop.reason
+  } catch (thrown) {
+    log.error(reasonOf(thrown))
+    return 1
+  } finally {
+    log.close()
+  }
+}
+
+/** A new node waits for the API server until `stop`. */
+async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Promise<void> {
+  const place = { directory: loaded.config.stateDir, name: installationFile }
+  const copy = (await readPresent(place))?.toString()
+  const former = copy ? readCopy(pathOf(place)) : await storedPools(loaded.config)
+  let shared: Shared | undefined
+  for (let failures = 1; !shared && !stop.aborted; failures += 1) {
+    const server = new ApiServer(former ? AbortSignal.timeout(patienceMs) : stop)
+    try {
+      shared = await agree(server, async () => former ?? choose(server, loaded))
+    } catch (thrown) {
+      shared = former
+      const next = former
+        ? "starting with this node's copy"
+        : "a new node needs the API server and this node's kube-proxy, and tries again"
+      log.warn(`cannot get key and pool from Kubernetes: ${reasonOf(thrown)}; ${next}`)
+      if (!former)
+        await Promise.allSettled([sleep(backoffMs(dialBackoff, failures), 0, { signal: stop })])
+    }
+  }
+  if (!shared?.pool || fileText(shared) === copy) return
+  const text = fileText(shared)
+  await mkdir(place.directory, { recursive: true, mode: 0o700 })
+  await new DurableFile(place).replace(() => Buffer.from(text))
+}
+
+/** The first proposal wins, and makes the Secret immutable. An empty proposal leaves the choice to another node. */
+async function agree(server: ApiServer, propose: () => Promise<Shared>): Promise<Shared> {
+  const path = `namespaces/${await server.namespace()}/secrets/starling-cluster`
+  let secret = await server.get<Secret>(path)
+  if (!secret.data) {
+    const stringData = await propose()
+    const metadata = { resourceVersion: secret.metadata?.resourceVersion }
+    try {
+      if (stringData.pool) await server.patch(path, { metadata, stringData, immutable: true })
+    } catch (thrown) {
+      if (!(thrown instanceof StatusError && thrown.status === 409)) throw thrown
+      return agree(server, propose)
+    }
+    secret = await server.get<Secret>(path)
+  }
+  return sharedFrom((key) =>
+    Buffer.from(secret.data?.[key] ?? '', 'base64')
+      .toString()
+      .trim(),
+  )
+}
+
+async function choose(server: ApiServer, { config, settings }: LoadedConfig): Promise<Shared> {
+  const nodes = await new Nodes(server).list()
+  // During an upgrade, only the nodes that have run know the installation's pool.
+  if (await isAgentAmong(nodes, config.port)) {
+    if (config.seeds.length > 0 || config.clusterKey) return {}
+    throw new Error(
+      'agents run, but the Secret starling-cluster is empty: delete the Pod of one of them',
+    )
+  }
+  // Seeds lead to a cluster that exists, whose admission and pool must stay.
+  if (config.seeds.length > 0) return poolSettings(config.pools)
+  const isSet = (key: FieldKey) =>
+    settings.some((each) => each.key === key && each.from !== 'default')
+  const own = config.pools.map(({ prefix }) => prefix)
+  const known = isSet('pool') ? [own] : [await declaredNetwork(server), assumedNetwork(nodes)]
+  const network = known.find(({ length }) => length > 0) ?? unusedNetwork(own, nodes, server.host)
+  const lengths = isSet('prefixLength') ? config.pools.map((pool) => pool.subnetLength) : []
+  const pools = zipPools(network, lengths).map((pool, at) =>
+    at < lengths.length ? pool : withRoom(pool, nodes),
+  )
+  const chosen = poolSettings(pools)
+  const checked = loadConfig({
+    args: ['--pool', chosen.pool, '--prefix-length', chosen.prefixLength],
+    env: {},
+  })
+  if (!checked.ok)
+    throw new Error(`${checked.problems[0]?.message}: set STARLING_POOL in the ConfigMap starling`)
+  return config.clusterKey ? chosen : { ...chosen, clusterKey: randomBytes(32).toString('hex') }
+}
+
+/** Agents of this version listen only after the choice, so this finds earlier ones. */
+async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Promise<boolean> {
+  const hosts = nodes.flatMap(({ state, addresses }) =>
+    state === 'unready' ? [] : addresses.slice(0, 1),
+  )
+  const answers = await Promise.all(hosts.slice(0, 16).map((host) => probe({ host, port }, 2_000)))
+  return answers.some(({ outcome }) => outcome === 'answered')
+}
+
+/** A node that ran before this setting keeps its pools, and gets no key. */
+async function storedPools({ stateDir }: Config): Promise<Shared | undefined> {
+  const keys = await readIdentity(stateDir)
+  const record = keys && recordIn((await readStored(stateDir, keys.id)).own.entry)
+  return record && poolSettings(record.pools)
+}
+
+const poolSettings = (pools: readonly Pool[]): { pool: string; prefixLength: string } => ({
+  pool: pools.map(({ prefix }) => prefix.text).join(),
+  prefixLength: pools.map(({ subnetLength }) => subnetLength).join(),
+})
+
+const sharedFrom = (read: (key: keyof Shared) => string | undefined): Shared =>
+  Object.fromEntries(sharedKeys.map((key) => [key, read(key)]).filter(([, value]) => value))
+
+function readCopy(path: string): Shared {
+  const { readings } = readFile(path, 'kubernetes')
+  return sharedFrom((key) =>
+    readings
+      .get(key)
+      ?.values.map(({ text }) => text)
+      .join(),
+  )
+}
+
+function fileText(shared: Shared): string {
+  const values = new Map<FieldKey, string[]>()
+  for (const key of sharedKeys) if (shared[key]) values.set(key, shared[key].split(','))
+  // A key would switch on multicast discovery, which Nodes make needless.
+  return printFile(shared.clusterKey ? values.set('discover', ['off']) : values)
+}

@@ -1,0 +1,24 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { openingLines, ownRulesOf } from '../../../src/adapters/firewall/filter.ts'
+
+const ours = ownRulesOf('starling')
+
+for (const [targets, inserted] of [
+  ['KUBE-SERVICES KUBE-FORWARD other', 'FORWARD 3'],
+  ['ours KUBE-SERVICES', 'FORWARD 2'],
+  ['KUBE-SERVICES ours other', undefined],
+  ['DOCKER-USER KUBE-SERVICES REJECT', 'FORWARD 3'],
+  ['KUBE-SERVICES DOCKER-USER', 'FORWARD 3'],
+  ['REJECT KUBE-SERVICES', 'FORWARD 1'],
+] as const) {
+  test(`among ${targets}, the opening goes to ${inserted ?? 'no other place'}`, () => {
+    const forward = targets.split(' ').map((each) => (each === 'ours' ? ours.jump : `-j ${each}`))
+    const rules = new Map([
+      ['FORWARD', forward],
+      [ours.chain, ['-i b -j ACCEPT', '-o b -j ACCEPT']],
+    ])
+    const lines = openingLines({ chains: new Map([['DOCKER-USER', '-']]), rules }, ours, 'b')
+    assert.equal(/^-I (\S+ \d+)/m.exec(lines)?.[1], inserted)
+  })
+}

@@ -1,0 +1,171 @@
+/** Judges a Kubernetes cluster by its agents' answers, and by packets to a web server on each node. */
+
+import assert from 'node:assert/strict'
+import { until } from '../../simulations/lab/poll.ts'
+import type { StatusResponse } from '../../src/adapters/api/proto/starling.ts'
+import { webImage } from './images.ts'
+import type { KubernetesCluster, Worker } from './kubernetes-cluster.ts'
+import { eventually } from './machine.ts'
+
+const hostPort = 8080
+const podOf = ({ machine }: Worker): string => `web-${machine.host.name}`
+const nodePortOf = ({ machine }: Worker): number => 30_000 + Number(machine.host.name.slice(1))
+
+/** Waits for a status that fits. It asks on the node, so it needs no API server. */
+export async function statusWhen(
+  { name, machine }: Worker,
+  fits: (status: StatusResponse) => boolean,
+): Promise<StatusResponse> {
+  await machine.installStarling()
+  let last = ''
+  const ask = async () => {
+    last = (await machine.attempt('starling status --json')).stdout
+    const status = JSON.parse(last) as StatusResponse
+    return !('error' in status) && fits(status) && status
+  }
+  return until(() => `${name}: ${fits}\n${last}`, ask, 240_000, { pauseMs: 1_000 })
+}
+
+/** Waits until each agent knows exactly the running nodes, and has no problem. */
+export async function allWell({ workers }: KubernetesCluster): Promise<StatusResponse[]> {
+  const isWell = ({ convergence, problems, nodes }: StatusResponse) =>
+    convergence.converged && problems.length === 0 && nodes === workers.length
+  const all: StatusResponse[] = []
+  for (const worker of workers) all.push(await statusWhen(worker, isWell))
+  return all
+}
+
+/** Gives each node a Pod with a hostPort and a Service of its own. The scheduler must accept the node. */
+export async function deployWeb(cluster: KubernetesCluster): Promise<void> {
+  const items = cluster.workers.flatMap((worker) => {
+    const labels = { app: podOf(worker) }
+    const metadata = { name: labels.app, labels }
+    const containers = [{ name: 'web', image: webImage, ports: [{ containerPort: 80, hostPort }] }]
+    const nodeSelector = { 'kubernetes.io/hostname': worker.machine.host.name }
+    const template = {
+      metadata: { labels },
+      spec: { hostname: labels.app, nodeSelector, containers },
+    }
+    const ports = [{ port: 80, nodePort: nodePortOf(worker) }]
+    return [
+      {
+        apiVersion: 'apps/v1',
+        kind: 'Deployment',
+        metadata,
+        spec: { selector: { matchLabels: labels }, template },
+      },
+      {
+        apiVersion: 'v1',
+        kind: 'Service',
+        metadata,
+        spec: { type: 'NodePort', selector: labels, ports },
+      },
+    ]
+  })
+  await cluster.control.write(
+    '/srv/web.json',
+    JSON.stringify({ apiVersion: 'v1', kind: 'List', items }),
+  )
+  await cluster.kubectl('apply -f web.json')
+  for (const worker of cluster.workers)
+    await cluster.kubectl(`rollout status deployment/${podOf(worker)}`)
+  for (const worker of cluster.workers) {
+    const [address] = await podAddresses(cluster, worker)
+    const rules = `{ iptables-save; nft list ruleset; } | grep -cF ${address}:80`
+    for (const { machine } of cluster.workers) await eventually(machine, rules)
+  }
+}
+
+export const inPod = (
+  cluster: KubernetesCluster,
+  worker: Worker,
+  script: string,
+): Promise<string> => cluster.kubectl(`exec deployment/${podOf(worker)} -- sh -c '${script}'`)
+
+export async function podAddresses(cluster: KubernetesCluster, worker: Worker): Promise<string[]> {
+  const [pod] = await cluster.pods(`-l app=${podOf(worker)}`)
+  return pod?.status?.podIPs?.map(({ ip = '' }) => ip) ?? assert.fail(`no Pod on ${worker.name}`)
+}
+
+interface Target {
+  readonly kind: 'Pod' | 'ClusterIP' | 'NodePort' | 'hostPort'
+  readonly place: string
+  readonly worker: Worker
+}
+
+/** Fetches a name and a megabyte from each target, once, from each Pod, each node and outside. Returns the count. */
+export async function assertAllReachable(cluster: KubernetesCluster): Promise<number> {
+  const targets = await targetsOf(cluster)
+  const faults: string[] = []
+  let count = 0
+  const fetchAll = async (
+    from: string,
+    sh: (script: string) => Promise<string>,
+    wanted = targets,
+  ) => {
+    const get = 'busybox timeout 20 busybox wget -qO-'
+    const fetch = ({ place }: Target) =>
+      `echo ${place} $(${get} ${place}/big | wc -c) $(${get} ${place}/cgi-bin/who)`
+    const lines = (await sh(wanted.map(fetch).join('\n'))).split('\n')
+    return wanted.map((target, at) => {
+      const [, size, pod, source] = lines[at]?.split(' ') ?? []
+      if (pod !== podOf(target.worker) || Number(size) !== 2 ** 20)
+        faults.push(`${from} to ${target.kind} ${lines[at]}`)
+      count += 1
+      return { ...target, source }
+    })
+  }
+  const isPublished = ({ kind }: Target) => kind === 'NodePort' || kind === 'hostPort'
+  await fetchAll('outside', (script) => cluster.control.sh(script), targets.filter(isPublished))
+  for (const worker of cluster.workers) {
+    await fetchAll(worker.name, (script) => worker.machine.sh(script))
+    const [own] = await podAddresses(cluster, worker)
+    for (const answer of await fetchAll(podOf(worker), (script) =>
+      inPod(cluster, worker, script),
+    )) {
+      if (isPublished(answer) || answer.worker === worker || answer.source === own) continue
+      faults.push(`${podOf(worker)} arrives at ${answer.kind} ${answer.place} as ${answer.source}`)
+    }
+  }
+  assert.deepEqual(faults, [])
+  return count
+}
+
+async function targetsOf(cluster: KubernetesCluster): Promise<Target[]> {
+  const targets: Target[] = []
+  for (const worker of cluster.workers) {
+    const add = (kind: Target['kind'], place = '') => targets.push({ kind, place, worker })
+    add('Pod', (await podAddresses(cluster, worker))[0])
+    add(
+      'ClusterIP',
+      await cluster.kubectl(`get service ${podOf(worker)} -o jsonpath={.spec.clusterIP}`),
+    )
+    add('hostPort', `${worker.address}:${hostPort}`)
+    for (const { address } of cluster.workers) add('NodePort', `${address}:${nodePortOf(worker)}`)
+  }
+  return targets
+}
+
+/** The first node's Pod pings all others 50 times a second, from before `act` until after it. */
+export async function assertNoLoss(
+  cluster: KubernetesCluster,
+  act: () => Promise<unknown>,
+): Promise<void> {
+  const [first, ...others] = cluster.workers
+  assert.ok(first && others.length > 0)
+  const addresses = (await Promise.all(others.map((each) => podAddresses(cluster, each)))).flat()
+  const forEach = (command: string) =>
+    inPod(cluster, first, `for to in ${addresses.join(' ')}; do ${command}\ndone`)
+  const oneMoreAnswer =
+    'n=$(grep -c seq= /tmp/$to); while [ $(grep -c seq= /tmp/$to) = $n ]; do sleep .1; done'
+  await forEach(': > /tmp/$to; ping -i 0.02 $to > /tmp/$to 2>&1 &')
+  await forEach(oneMoreAnswer)
+  await act()
+  await forEach(oneMoreAnswer)
+  await inPod(cluster, first, 'killall ping')
+  for (const address of addresses) {
+    const printed = await inPod(cluster, first, `cat /tmp/${address}`)
+    const answered = new Set(printed.match(/(?<=seq=)\d+/g)?.map(Number))
+    assert.equal(answered.size, Math.max(...answered) + 1, `pings that ${address} answered`)
+  }
+}

@@ -1,0 +1,159 @@
+/** Runs a real Kubernetes cluster without a Pod network, on two LANs around a router with no way out. */
+
+import type { Node, Pod } from 'kubernetes-types/core/v1.js'
+import { Lab } from '../../simulations/lab/topology.ts'
+import { pauseImage, saveImages } from './images.ts'
+import { eventually, Machine } from './machine.ts'
+
+export interface ClusterOptions {
+  readonly proxyMode: 'iptables' | 'nftables'
+  /** Cut into node CIDRs, and named in kubeadm's ConfigMap. */
+  readonly podSubnet?: string
+}
+
+export interface Worker {
+  readonly name: string
+  readonly address: string
+  readonly machine: Machine
+}
+
+const pki = '/etc/kubernetes/pki'
+const kubeconfig = '/srv/.kube/config'
+/** kubelet would set these for the real machine, so it gets copies. */
+const globalSysctls =
+  'vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops,keys/root_max{keys,bytes}}'
+
+export class KubernetesCluster {
+  readonly lab: Lab
+  /** The nodes that are switched on. */
+  readonly workers: Worker[] = []
+  /** Runs the control plane and kubectl. It is no node, so it also plays a client outside. */
+  control!: Machine
+  readonly #options: ClusterOptions
+  #images = ''
+
+  constructor(name: string, options: ClusterOptions) {
+    this.lab = new Lab({ name: `starling-${name}` })
+    this.#options = options
+  }
+
+  /** `builds`: checkouts of starling, by the tag of their image. */
+  async up(builds: Readonly<Record<string, string>>): Promise<void> {
+    const { lab } = this
+    await lab.up()
+    for (const lan of [1, 2]) await lab.addLan(lan)
+    const host = await lab.addHost('control')
+    const address = await lab.move(host, 1)
+    this.control = await Machine.on(host)
+    this.#images = await saveImages(lab, builds)
+    await this.#startControlPlane(address)
+  }
+
+  async down(): Promise<void> {
+    for (const worker of [...this.workers]) await this.powerOff(worker)
+    await this.control?.powerOff()
+    await this.lab.down()
+  }
+
+  /** `prepare`: commands for the node before anything runs on it. */
+  async addWorker(name: string, lan: 1 | 2, prepare = ''): Promise<Worker> {
+    const host = await this.lab.addHost(name.slice(0, 2))
+    const address = await this.lab.move(host, lan)
+    const machine = await Machine.on(host)
+    const worker = { name, address, machine }
+    this.workers.push(worker)
+    const cri = `sandbox_image = "${pauseImage}"\nrestrict_oom_score_adj = true\ncni.bin_dir = "/opt/cni/bin"`
+    await machine.write(
+      '/etc/containerd/config.toml',
+      `version = 2\n[plugins."io.containerd.grpc.v1.cri"]\n${cri}\n`,
+    )
+    await machine.sh(`
+      install -D '${this.control.fileOf(kubeconfig)}' ${kubeconfig}
+      install -D -t /opt/cni/bin /usr/lib/cni/{bridge,loopback,portmap,bandwidth}
+      mkdir -p /etc/cni/net.d /run/sysctls
+      sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.bridge.bridge-nf-call-ip{,6}tables=1
+      for name in ${globalSysctls}; do
+        copy=$(mktemp -p /run/sysctls); cat /proc/sys/$name > $copy; mount --bind $copy /proc/sys/$name
+      done
+      for root in $(findmnt -nl -t cgroup,cgroup2 -o TARGET); do mkdir -p $root${machine.controlGroup}; done
+      ${prepare}`)
+    await machine.start('containerd', 'containerd')
+    await eventually(machine, `ctr -n k8s.io images import '${this.#images}'`)
+    const { proxyMode, podSubnet } = this.#options
+    const both = `--kubeconfig=${kubeconfig} --hostname-override=${name} --oom-score-adj=0`
+    const kubelet = [
+      `--node-ip=${address} --cgroup-root=${machine.controlGroup} --volume-plugin-dir=/var/lib/volumes`,
+      '--fail-swap-on=false --eviction-hard= --image-gc-high-threshold=100 --node-status-update-frequency=2s',
+      // The default of this label is the name, which may be too long for it.
+      `--node-labels=kubernetes.io/hostname=${host.name}`,
+    ]
+    await machine.start('kubelet', `kubelet ${both} ${kubelet.join(' ')}`)
+    await eventually(this.control, `kubectl get node ${name}`)
+    const cidr = podSubnet ? `--cluster-cidr=${podSubnet}` : ''
+    const proxy = `--proxy-mode=${proxyMode} ${cidr} --conntrack-max-per-core=0`
+    await machine.start('proxy', `kube-proxy ${both} ${proxy}`)
+    return worker
+  }
+
+  async powerOff(worker: Worker): Promise<void> {
+    this.workers.splice(this.workers.indexOf(worker), 1)
+    await worker.machine.host.cutOff()
+    await worker.machine.powerOff()
+  }
+
+  kubectl(words: string): Promise<string> {
+    return this.control.sh(`kubectl ${words}`)
+  }
+
+  async node({ name }: Worker): Promise<Node> {
+    return JSON.parse(await this.kubectl(`get node ${name} -o json`))
+  }
+
+  async pods(filter: string): Promise<Pod[]> {
+    return JSON.parse(await this.kubectl(`get pods ${filter} -o json`)).items
+  }
+
+  async startApiServer(): Promise<void> {
+    const flags = [
+      '--etcd-servers=http://127.0.0.1:2379 --service-cluster-ip-range=10.96.0.0/12 --authorization-mode=RBAC',
+      `--client-ca-file=${pki}/ca.crt --tls-cert-file=${pki}/apiserver.crt --tls-private-key-file=${pki}/apiserver.key`,
+      `--service-account-issuer=lab --service-account-key-file=${pki}/sa.pub`,
+      `--service-account-signing-key-file=${pki}/sa.key --kubelet-preferred-address-types=InternalIP`,
+    ]
+    await this.control.start('api', `kube-apiserver ${flags.join(' ')}`)
+    await eventually(this.control, 'kubectl get --raw /readyz')
+  }
+
+  /** kubeadm itself makes the certificates and its ConfigMap. Its other phases would need a registry. */
+  async #startControlPlane(address: string): Promise<void> {
+    const { control } = this
+    const { podSubnet } = this.#options
+    const apiVersion = 'kubeadm.k8s.io/v1beta4'
+    const kubernetesVersion = await control.sh('kubeadm version -o short')
+    const serviceSubnet = podSubnet?.includes(':') ? '10.96.0.0/12,fd00:96::/112' : '10.96.0.0/12'
+    const documents = [
+      { apiVersion, kind: 'InitConfiguration', localAPIEndpoint: { advertiseAddress: address } },
+      {
+        apiVersion,
+        kind: 'ClusterConfiguration',
+        kubernetesVersion,
+        networking: { podSubnet, serviceSubnet },
+      },
+    ]
+    await control.write(
+      '/srv/kubeadm.yaml',
+      documents.map((each) => JSON.stringify(each)).join('\n---\n'),
+    )
+    const phase = (name: string) => control.sh(`kubeadm init phase ${name} --config kubeadm.yaml`)
+    for (const name of ['certs all', 'kubeconfig super-admin']) await phase(name)
+    await control.sh(`install -D /etc/kubernetes/super-admin.conf ${kubeconfig}`)
+    await control.start('etcd', 'etcd --data-dir /run/etcd')
+    await this.startApiServer()
+    const both = `--kubeconfig=${kubeconfig} --leader-elect=false --secure-port=0`
+    const cidrs = podSubnet ? `--allocate-node-cidrs --cluster-cidr=${podSubnet}` : ''
+    const files = `--root-ca-file=${pki}/ca.crt --flex-volume-plugin-dir=/var/lib/volumes`
+    await control.start('controllers', `kube-controller-manager ${both} ${files} ${cidrs}`)
+    await control.start('scheduler', `kube-scheduler ${both}`)
+    await phase(`upload-config kubeadm --kubeconfig ${kubeconfig}`)
+  }
+}

@@ -1,0 +1,72 @@
+/** Follows docs/kubernetes.md on a cluster without node CIDRs, whose nodes come and go. */
+
+import assert from 'node:assert/strict'
+import { after, before, describe, it } from 'node:test'
+import { project } from '../tiers.ts'
+import { blockOf } from './guide.ts'
+import { starlingImage } from './images.ts'
+import {
+  allWell,
+  assertAllReachable,
+  assertNoLoss,
+  deployWeb,
+  statusWhen,
+} from './kubernetes-checks.ts'
+import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
+
+const guide = blockOf.bind(null, 'docs/kubernetes.md')
+
+describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
+  const cluster = new KubernetesCluster('nodes', { proxyMode: 'nftables' })
+  let n1: Worker
+  let n2: Worker
+  let n3: Worker
+
+  before(async () => {
+    await cluster.up({ [starlingImage]: project })
+    n1 = await cluster.addWorker('n1', 1)
+  })
+  after(() => cluster.down())
+
+  it('is installed on its only node, and takes in others', async () => {
+    await cluster.control.sh(guide('Install'))
+    const [alone] = await allWell(cluster)
+    assert.deepEqual([alone?.admission, alone?.claims[0]?.prefix], ['key', '172.16.0.0/22'])
+    n2 = await cluster.addWorker('n2', 1)
+    n3 = await cluster.addWorker('n3', 2)
+    await allWell(cluster)
+  })
+
+  it('carries traffic to Pods, ClusterIPs, NodePorts and hostPorts', async () => {
+    await deployWeb(cluster)
+    assert.equal(await assertAllReachable(cluster), 120)
+  })
+
+  it('loses no packet in a rolling restart', () =>
+    assertNoLoss(cluster, async () => {
+      await cluster.control.sh(`${guide('Settings')}\n${guide('Install')}`)
+      await allWell(cluster)
+    }))
+
+  it('keeps a new node from becoming an island after the first ones are gone', async () => {
+    for (const worker of [n1, n2]) {
+      await cluster.control.sh(guide('Remove a node', 0, { NODE: worker.name }))
+      await cluster.powerOff(worker)
+    }
+    const block = 'OUTPUT -p tcp -m multiport --ports 7871 -j DROP'
+    const n4 = await cluster.addWorker('n4', 1, `iptables -A ${block}`)
+    const held = await statusWhen(n4, ({ problems }) =>
+      problems.some(({ code }) => code === 'join-held'),
+    )
+    assert.deepEqual(held.claims, [])
+    assert.match(await cluster.kubectl('get node n4'), / NotReady /)
+    await n4.machine.sh(`iptables -D ${block}`)
+    await deployWeb(cluster)
+    await assertAllReachable(cluster)
+  })
+
+  it('evicts the deleted Nodes, although they were the majority', async () => {
+    await allWell(cluster)
+    assert.equal((await n3.machine.host.routes()).length, 1)
+  })
+})

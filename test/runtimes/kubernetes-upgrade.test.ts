@@ -1,0 +1,58 @@
+/** Upgrades an installation of the released manifest with the unedited new one. */
+
+import assert from 'node:assert/strict'
+import { mkdtemp, readFile, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { extractEarlier } from '../../simulations/chaos/earlier-version.ts'
+import { project } from '../tiers.ts'
+import { blockOf } from './guide.ts'
+import { starlingImage } from './images.ts'
+import { allWell, assertAllReachable, assertNoLoss, deployWeb } from './kubernetes-checks.ts'
+import { KubernetesCluster } from './kubernetes-cluster.ts'
+
+const guide = blockOf.bind(null, 'docs/kubernetes.md')
+
+test('an open installation keeps its pool, subnets and admission, and takes a key later', async (t) => {
+  const cluster = new KubernetesCluster('upgrade', {
+    proxyMode: 'iptables',
+    podSubnet: '10.244.0.0/16',
+  })
+  const released = await mkdtemp(join(tmpdir(), 'starling-released-'))
+  t.after(() => Promise.all([cluster.down(), rm(released, { recursive: true })]))
+  if (!(await extractEarlier(released)))
+    return t.skip('the released version is not in the history of this clone')
+  await cluster.up({ [starlingImage]: project, 'starling:released': released })
+  const n1 = await cluster.addWorker('n1', 1)
+  await cluster.addWorker('n2', 2)
+  const manifest = (await readFile(join(released, 'deploy/kubernetes/starling.yaml'), 'utf8'))
+    .replace('10.0.1.70,10.0.1.71', n1.address)
+    .replace('172.16.0.0/12', '10.244.0.0/16')
+    .replace('starling:0.2.0', 'starling:released')
+  await cluster.control.write('/srv/released.yaml', manifest)
+  await cluster.kubectl('apply -f released.yaml')
+  await deployWeb(cluster)
+  const look = async () =>
+    (await allWell(cluster)).map(({ node, claims, admission }) => ({ node, claims, admission }))
+  const before = await look()
+  assert.deepEqual(
+    before.map(({ admission, claims }) => [admission, claims[0]?.prefix.slice(-3)]),
+    Array(2).fill(['open', '/26']),
+  )
+
+  await assertNoLoss(cluster, () => cluster.control.sh(guide('Install')))
+  assert.deepEqual(await look(), before)
+
+  // Seeds and pool are needless now, even for a new node.
+  await cluster.kubectl('-n starling delete configmap starling')
+  await cluster.addWorker('n3', 1)
+  await deployWeb(cluster)
+  await assertAllReachable(cluster)
+
+  await cluster.control.sh(guide('Settings', 1))
+  assert.deepEqual(
+    (await look()).slice(0, 2),
+    before.map((each) => ({ ...each, admission: 'key' })),
+  )
+})

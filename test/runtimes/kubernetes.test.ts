@@ -1,0 +1,145 @@
+/** Follows docs/kubernetes.md on a cluster as kubeadm sets it up, from installation to removal. */
+
+import assert from 'node:assert/strict'
+import { after, before, describe, it } from 'node:test'
+import type { StatusResponse } from '../../src/adapters/api/proto/starling.ts'
+import { project } from '../tiers.ts'
+import { blockOf } from './guide.ts'
+import { starlingImage } from './images.ts'
+import {
+  allWell,
+  assertAllReachable,
+  assertNoLoss,
+  deployWeb,
+  inPod,
+  statusWhen,
+} from './kubernetes-checks.ts'
+import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
+import { eventually } from './machine.ts'
+
+const guide = blockOf.bind(null, 'docs/kubernetes.md')
+
+describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptables', () => {
+  const cluster = new KubernetesCluster('kubeadm', {
+    proxyMode: 'iptables',
+    podSubnet: '10.244.0.0/16,fd00:244::/56',
+  })
+  let n1: Worker
+  let n2: Worker
+  let n3: Worker
+  const has = (code: string) => (status: StatusResponse) =>
+    status.problems.some((each) => each.code === code)
+  const agentPid = '$(pgrep -f "^node .*starling agent")'
+
+  before(async () => {
+    await cluster.up({ [starlingImage]: project })
+    const drop = 'iptables -P FORWARD DROP; ip6tables -P FORWARD DROP'
+    const legacy =
+      'for each in ip{,6}tables{,-save,-restore}; do ln -s /usr/sbin/xtables-legacy-multi /usr/local/bin/$each; done'
+    n1 = await cluster.addWorker('n1', 1, drop)
+    // kubespray gives the directories to another user.
+    n2 = await cluster.addWorker('n2', 1, 'chown 1000:1000 /opt/cni/bin /etc/cni/net.d')
+    n3 = await cluster.addWorker(`n3${'.a-long-domain'.repeat(6)}`, 2, `${legacy}; ${drop}`)
+    const conditions = [{ type: 'NetworkUnavailable', status: 'True', reason: 'NoRouteCreated' }]
+    await cluster.kubectl(
+      `patch node n2 --subresource status -p '${JSON.stringify({ status: { conditions } })}'`,
+    )
+  })
+  after(() => cluster.down())
+
+  it("is installed by the unedited manifest, with a key, the cluster's pools and each Node's podCIDRs", async () => {
+    await cluster.control.sh(guide('Install'))
+    for (const [at, { admission, claims }] of (await allWell(cluster)).entries()) {
+      const { spec } = await cluster.node(cluster.workers[at] as Worker)
+      assert.equal(admission, 'key')
+      assert.deepEqual(
+        claims.map(({ prefix }) => prefix),
+        spec?.podCIDRs,
+      )
+      assert.deepEqual(
+        claims.map(({ pool }) => pool.split(' ')[0]),
+        ['10.244.0.0/16', 'fd00:244::/56'],
+      )
+    }
+    assert.match(
+      await cluster.control.sh(guide('Check a node', 0, { POD: 'daemonset/starling' })),
+      /^OK /,
+    )
+    assert.match(await n1.machine.sh(`starling explain ${n3.name}`), new RegExp(n3.address))
+  })
+
+  it('carries traffic to Pods, ClusterIPs, NodePorts and hostPorts', async () => {
+    await deployWeb(cluster)
+    assert.equal(await assertAllReachable(cluster), 120)
+  })
+
+  it('lets kube-proxy refuse a Service without Pods, although forwarding is opened', async () => {
+    await cluster.kubectl('create service clusterip empty --tcp 80 --clusterip 10.96.9.9')
+    for (const worker of [n1, n3]) {
+      await eventually(worker.machine, 'iptables-save | grep -cF 10.96.9.9')
+      assert.match(
+        await inPod(cluster, worker, 'timeout 20 wget 10.96.9.9 2>&1 || true'),
+        /Connection refused/,
+      )
+    }
+  })
+
+  it('gives the agent few rights', async () => {
+    const status = await n1.machine.sh(`cat /proc/${agentPid}/status`)
+    // DAC_OVERRIDE, NET_ADMIN, NET_RAW and SYS_PTRACE.
+    assert.match(status, /^CapBnd:\s*0*83002$/m)
+    assert.match(status, /^NoNewPrivs:\s*1\nSeccomp:\s*2$/m)
+    const asAgent = (words: string) =>
+      cluster.kubectl(`-n starling --as system:serviceaccount:starling:starling ${words}`)
+    for (const words of ['get secrets', 'create configmap starling', 'delete node n2'])
+      await assert.rejects(asAgent(words), /is forbidden/)
+    await assert.rejects(
+      asAgent(`patch secret starling-cluster -p '{"data":{"clusterKey":null}}'`),
+      /immutable/,
+    )
+  })
+
+  it('loses no packet in a second apply and a rolling restart with a new setting', () =>
+    assertNoLoss(cluster, async () => {
+      await cluster.control.sh(`${guide('Settings')}\n${guide('Install')}`)
+      await allWell(cluster)
+      assert.match(await n2.machine.sh('starling config'), /^logLevel +debug/m)
+    }))
+
+  it('routes and restarts an agent without the API server', () =>
+    assertNoLoss(cluster, async () => {
+      const { incarnation } = await statusWhen(n3, () => true)
+      await cluster.control.stop('api', 'SIGKILL')
+      await n3.machine.sh(`kill -9 ${agentPid}`)
+      await statusWhen(
+        n3,
+        (now) =>
+          now.incarnation > incarnation && now.convergence.converged && now.peersConnected === 2,
+      )
+      await statusWhen(n1, has('kubernetes-failed'))
+      await cluster.startApiServer()
+      await allWell(cluster)
+    }))
+
+  it('reports that bridged packets bypass kube-proxy', async () => {
+    await n2.machine.sh('sysctl -w net.bridge.bridge-nf-call-iptables=0')
+    const { problems } = await statusWhen(n2, has('bridge-netfilter-off'))
+    await n2.machine.sh(problems[0]?.mend.split('&&')[1] ?? 'false')
+    await allWell(cluster)
+  })
+
+  it('is removed, and leaves no Pod on a node, and nothing of its own', async () => {
+    await cluster.control.sh(guide('Remove starling'))
+    // The Deployments have made new Pods, which wait for a network, and must be able to end.
+    await cluster.kubectl('delete -f web.json --cascade=foreground --timeout 120s')
+    assert.deepEqual(await cluster.pods('--all-namespaces'), [])
+    for (const { machine } of cluster.workers) {
+      await machine.sh(guide('Remove starling', 1))
+      assert.deepEqual([await machine.host.routes(4), await machine.host.routes(6)], [[], []])
+      const left = await machine.sh(
+        'ip -br link; nft list ruleset; iptables-save; ls /opt/cni/bin /etc/cni/net.d',
+      )
+      assert.doesNotMatch(left, /starling/i)
+    }
+  })
+})
