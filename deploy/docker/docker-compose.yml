@@ -19,8 +19,8 @@ services:
     volumes:
       - starling:/var/lib/starling
       - /run/starling:/run/starling
-      # Compose 5 may not create this directory: see "Prepare the host" in docs/containers.md.
-      - /run/netns:/run/netns:ro,rslave
+      # CNI and podman need rslave, but with it Compose 5 may not create the directory.
+      - /run/netns:/run/netns:${STARLING_NETNS_MODE:-ro}
       - /run/docker/plugins:/run/docker/plugins
     # `always` would also restart an agent after `starling leave`.
     restart: on-failure

@@ -91,7 +91,7 @@ async function make(engine: Engine, wanted: Network, options: DockerOptions): Pr
 
 /** Docker's message, and what to do about the known ones. */
 function refusal(message: string): string {
-  // Docker's nftables backend does not switch forwarding on, and neither does an agent without peers.
+  // Docker's nftables backend does not switch forwarding on, and an agent in a container cannot.
   const [off, family] = /IPv([46]) (?:global )?forwarding is disabled/.exec(message) ?? []
   if (off) {
     const setting = family === '4' ? 'net.ipv4.ip_forward' : 'net.ipv6.conf.all.forwarding'

@@ -190,7 +190,9 @@ const ofService = (service: Service): Given => ({
   readOnly: service.read_only,
   dropped: service.cap_drop,
   added: service.cap_add.toSorted(),
-  mounts: service.volumes.toSorted(),
+  mounts: service.volumes
+    .map((each) => each.replace(/\$\{STARLING_NETNS_MODE.*/, 'ro,rslave'))
+    .sort(),
 })
 
 const ofConfig = (config: Config): Given => ({

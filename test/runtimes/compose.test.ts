@@ -25,8 +25,18 @@ test('hosts with only the image', (t) =>
       await startDockerd(each, images)
       await each.sh(`rm -r deploy; test ! -e /run/netns; ${start(0)}`)
       assert.match(await each.sh('iptables -S FORWARD'), /-P FORWARD DROP/)
-      await prepareHost(each)
     })
+
+    await t.test('start under Compose 5 without /run/netns, also after a reboot', async () => {
+      await h1.sh('docker compose up -d')
+      await h1.reboot()
+      await h1.sh('test ! -e /run/netns')
+      await startDockerd(h1)
+      await eventually(h1, `${starling} claims`)
+      await h1.sh('docker compose down -v')
+    })
+
+    await onBoth(pair, prepareHost)
 
     await t.test('need no .env under Compose 5 and 1.29, and pass on what one says', async () => {
       for (const compose of ['docker compose', 'docker-compose']) {
@@ -38,8 +48,10 @@ test('hosts with only the image', (t) =>
     })
 
     await t.test('refuse a host without the key in .env', async () => {
-      await h1.write('/srv/.env', settings)
+      await h1.write('/srv/.env', `${settings}\nSTARLING_NETNS_MODE=ro,rslave`)
       await h1.sh(start(2))
+      await h1.sh('ip netns add later')
+      assert.match(await h1.sh('docker exec starling cat /proc/mounts'), /netns\/later nsfs/)
       await h2.write('/srv/.env', `STARLING_SEED=${seed}\n`)
       await h2.sh('docker-compose up -d')
       const status = await eventually(h2, `${starling} status || true`, /cluster key|1 connected/)

@@ -25,7 +25,7 @@ export async function readInabilities(): Promise<Inability[]> {
     found.push({
       code: 'see-namespaces',
       message: 'the agent does not notice when containers of CNI runtimes are gone',
-      mend: `mount ${named}:${named}:ro,rslave into the agent's container`,
+      mend: `mount ${named}:${named}:ro,rslave into the agent's container (Compose: STARLING_NETNS_MODE=ro,rslave)`,
     })
   }
   if (!isAmongAll || !(await seesProcesses())) {
