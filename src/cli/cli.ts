@@ -14,6 +14,7 @@ export async function runCli(args: readonly string[]): Promise<number> {
   if (args.length === 0) return (await import('./first-steps.ts')).firstSteps()
   const [command, ...rest] = args
   const asksForHelp = rest.includes('--help') || rest.includes('-h')
+  if (command === 'up' && !asksForHelp) return (await import('./up/up.ts')).up(rest)
   if (command === 'config' && !asksForHelp) return (await import('./config.ts')).config(rest)
   if (command === 'doctor' && !asksForHelp) return (await import('./doctor/doctor.ts')).doctor(rest)
   const outcome = { code: exitCode.fine as number }
@@ -45,6 +46,15 @@ export function createProgram(outcome: { code: number }): Command {
       'after',
       '\nExit codes: 0 success, 1 refused or something is wrong, 2 wrong usage or configuration, 3 no agent answers.',
     )
+  program
+    .command('up')
+    .description('Set this host up: settings, key, service and container runtimes.')
+    .option('--join <invitation>', 'join the cluster whose host printed this (STARLING_JOIN)')
+    .option('--join-file <path>', 'read the invitation from a file')
+    .option('--timeout <seconds>', 'how long to wait for a tested path (default: 60)')
+    .option('--dry-run', 'print what it would do, and change nothing')
+    .option('--json', 'print JSON')
+    .helpGroup('Agent:')
   program
     .command('agent')
     .description('Run the agent of this host.')

@@ -18,6 +18,7 @@ export async function config(args: readonly string[]): Promise<number> {
     console.error(printProblems(result.problems))
     return exitCode.usage
   }
+  for (const warning of result.warnings) console.error(`starling: ${warning}`)
   const isBare = result.settings.every(({ key, from }) => from === 'default' || key === 'socket')
   const running = isBare ? await inForce(result.config.socket, result.settings) : undefined
   const settings = running ?? result.settings
@@ -29,7 +30,9 @@ export async function config(args: readonly string[]): Promise<number> {
     })
     return exitCode.fine
   }
-  console.log(table(settings, columns).join('\n'))
+  // People search and save this output, so only a screen may cut a value off.
+  const shown = process.stdout.isTTY ? columns : columns.map(({ shorten: _, ...whole }) => whole)
+  console.log(table(settings, shown).join('\n'))
   console.log(
     running
       ? '\nThe agent of this host runs with these settings.'

@@ -11,6 +11,11 @@ const node = '12D3KooWLhh2RuxogPeWuRhmnAoUxM6LFyVSyD6RN8t4JquV1FJa'
 
 /** The name of a command, followed by its examples with comments. */
 const written = `
+up
+  # Start a cluster, and print the line for the other hosts:
+  starling up
+  # What would a cluster with this pool change here?
+  starling up --pool 10.200.0.0/14 --dry-run
 agent
   # The same on every host:
   starling agent --seed 10.0.1.71,10.0.1.72

@@ -21,7 +21,9 @@ type Line = string | readonly [command: string, about: string]
 const all: Line = ['starling --help', 'all commands; starling COMMAND --help explains one']
 
 const first: readonly Line[] = [
-  'No agent runs on this host. Start one on every host, as root, with the same list of hosts:',
+  'No agent runs on this host. As root:',
+  ['starling up', 'start a cluster, and print the line for the other hosts'],
+  'Or start one by hand on every host, with the same list of hosts:',
   ['starling agent --seed A,B', 'A, B: names or addresses of two of the hosts'],
   'Then, in another terminal:',
   ['starling status --wait', 'wait until this host has its subnet and routes'],

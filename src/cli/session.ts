@@ -3,8 +3,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../adapters/api/client.ts'
 import type { Calls } from '../adapters/api/proto/starling.ts'
+import type { FailureCode } from '../core/failure-code.ts'
 import { printable } from '../core/printable.ts'
-import type { CommandFailureCode } from '../messages/failures.ts'
 
 /** The exit codes of all commands, as documented in docs/cli.md. */
 export const exitCode = {
@@ -65,11 +65,7 @@ const known: ReadonlySet<keyof Calls> = new Set(['Claims', 'Routes', 'Peers', 'L
 export const statusOf = (agent: ApiClient): Promise<Calls['Status'][1]> =>
   agent.call('Status', { wait: false, timeoutMs: 0 }, answerMs)
 
-export function fail(
-  shared: Pick<Shared, 'json'>,
-  code: CommandFailureCode,
-  message: string,
-): number {
+export function fail(shared: Pick<Shared, 'json'>, code: FailureCode, message: string): number {
   if (shared.json)
     printJson({
       error: {

@@ -20,7 +20,7 @@ import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import { type EffectiveSetting, effectiveSettings, writtenSetting } from './effective.ts'
 import { type Environment, readEnvironment } from './environment.ts'
 import { type FieldKey, fieldKeys, fields, type HostFacts, type Settings } from './fields.ts'
-import { readFile, readKeyFile, readKeysFile } from './file.ts'
+import { exposureOf, readFile, readKeyFile, readKeysFile } from './file.ts'
 import { writtenEnvironment } from './files/text.ts'
 import { readFlags } from './flags.ts'
 import { fileFlag, fileVariable } from './names.ts'
@@ -93,6 +93,7 @@ export interface Config {
 export interface LoadedConfig {
   readonly config: Config
   readonly settings: readonly EffectiveSetting[]
+  readonly warnings: readonly string[]
 }
 
 export type ConfigResult =
@@ -140,7 +141,17 @@ export function loadConfig(input: {
 
   // Complete, because every setting that could not be parsed caused an error above.
   const config = freeze(assemble(settings as Settings, { clusterKey, accepted }, readings))
-  return { ok: true, config, settings: effectiveSettings(config, settings as Settings, readings) }
+  const hasSecret = fieldKeys.some(
+    (key) => fields[key].secret && readings.get(key)?.where.startsWith(`${path}:`),
+  )
+  const { clusterKeyFile, clusterKeyAcceptFile, joinTokenFile, grpcKeyFile, webKeyFile } = settings
+  const keyFiles = [clusterKeyFile, clusterKeyAcceptFile, joinTokenFile, grpcKeyFile, webKeyFile]
+  return {
+    ok: true,
+    config,
+    settings: effectiveSettings(config, settings as Settings, readings),
+    warnings: [...keyFiles, hasSecret && path].flatMap((file) => (file ? exposureOf(file) : [])),
+  }
 }
 
 /** The node's copy of the settings that its Kubernetes installation chose. */

@@ -1,7 +1,7 @@
 /** Reads settings from environment variables. */
 
 import { type FieldKey, fieldKeys, fields } from './fields.ts'
-import { fileVariable, nearest, variableOf, variablePrefix } from './names.ts'
+import { fileVariable, invitationVariable, nearest, variableOf, variablePrefix } from './names.ts'
 import { type Problem, type Reading, type Source, writtenValues } from './source.ts'
 
 export type Environment = Readonly<Record<string, string | undefined>>
@@ -12,7 +12,8 @@ export function readEnvironment(env: Environment): Source {
   const problems: Problem[] = []
   for (const variable of Object.keys(env).sort()) {
     const value = env[variable]
-    if (!variable.startsWith(variablePrefix) || variable === fileVariable || !value) continue
+    if (!variable.startsWith(variablePrefix) || !value) continue
+    if (variable === fileVariable || variable === invitationVariable) continue
     const key = keyByVariable.get(variable)
     if (key === undefined || value.startsWith('tcp://')) {
       problems.push(unknownVariable(variable, value))

@@ -1,6 +1,6 @@
 /** Reads settings from a YAML file, and keys from files of their own. */
 
-import { readFileSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument, stringify } from 'yaml'
 import { reasonOf } from '../ports/thrown.ts'
 import { type FieldKey, fieldKeys, fields } from './fields.ts'
@@ -52,6 +52,19 @@ export function readKeysFile(path: string, where: string): readonly string[] | P
 }
 
 const acceptedMax = 4
+
+/** Returns a warning if every user may read this file with a secret. */
+export function exposureOf(path: string): string[] {
+  try {
+    const { mode, size } = statSync(path)
+    return mode & 0o004 && size > 0
+      ? [`everyone on this host can read the key in ${path}: chmod 600 ${path}`]
+      : []
+  } catch {
+    // The code that needs the file reports what is wrong with it.
+    return []
+  }
+}
 
 function bytesOf(path: string, where: string): Buffer | Problem {
   try {

@@ -53,6 +53,19 @@ export function readFlags(args: readonly string[], others: readonly string[]): F
   return { readings, problems, file }
 }
 
+/** Takes out a flag that has a value but is not a setting. The value is empty if it is missing. */
+export function takeOption(
+  args: readonly string[],
+  flag: string,
+): { value: string | undefined; rest: string[] } {
+  const at = args.findIndex((arg) => arg === flag || arg.startsWith(`${flag}=`))
+  if (at < 0) return { value: undefined, rest: [...args] }
+  const [own = '', following = '-'] = args.slice(at)
+  if (own === flag && !following.startsWith('-'))
+    return { value: following, rest: args.toSpliced(at, 2) }
+  return { value: own.slice(flag.length + 1), rest: args.toSpliced(at, 1) }
+}
+
 type Token =
   | { readonly kind: 'option'; readonly rawName: string; readonly value: string | undefined }
   | { readonly kind: 'positional'; readonly value: string }

@@ -12,6 +12,8 @@ export const variablePrefix = 'STARLING_'
 /** The settings file is chosen by a flag or a variable, but not by a setting. */
 export const fileFlag = '--config'
 export const fileVariable = 'STARLING_CONFIG'
+/** Only `starling up` reads it. */
+export const invitationVariable = 'STARLING_JOIN'
 
 /** Returns the known name closest to `word`, or undefined if none is similar. */
 export function nearest(word: string, known: readonly string[]): string | undefined {

@@ -102,7 +102,7 @@ export const operatorKey: TextType<string> = matching(
 export const joinToken: TextType<string> = matching(
   /^starling-token:[A-Za-z0-9_-]{1,4096}$/,
   'is no join token',
-  'write what starling admin token printed',
+  'write what starling admin token printed; an invitation belongs to starling up --join',
 )
 
 /** Accepts 32 bytes in hex and returns them in lower case. */

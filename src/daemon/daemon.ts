@@ -24,6 +24,7 @@ import { type OpenedLeases, openLeases } from '../adapters/store/leases.ts'
 import { openStore } from '../adapters/store/store.ts'
 import { type Log, logTelemetry } from '../adapters/telemetry/log.ts'
 import { type FanOut, fanOut, type History, rememberNotes } from '../adapters/telemetry/notes.ts'
+import type { LoadedConfig } from '../config/config.ts'
 import { type EffectiveSetting, writtenSetting } from '../config/config.ts'
 import { cniSocketBeside, unusualCniSocket } from '../config/socket-path.ts'
 import { version } from '../config/version.ts'
@@ -59,10 +60,11 @@ import {
  * reported in one line.
  */
 export async function runAgent(
-  { config, settings }: Pick<DaemonParts, 'config' | 'settings'>,
+  { config, settings, warnings }: LoadedConfig,
   stop: AbortSignal,
 ): Promise<Outcome> {
   const log = logTelemetry({ ...config.log, clock: systemClock })
+  for (const warning of warnings) log.warn(warning)
   try {
     if (!hasNetAdmin()) {
       log.error('no CAP_NET_ADMIN: run as root or give the container the capability NET_ADMIN')

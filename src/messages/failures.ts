@@ -2,9 +2,6 @@
 
 import type { FailureCode } from '../core/failure-code.ts'
 
-/** Adds the codes that no agent uses. */
-export type CommandFailureCode = FailureCode | 'no-podman' | 'podman-refused'
-
 export interface Failure {
   readonly meaning: string
   readonly fix: string
@@ -20,7 +17,7 @@ const files = 'Check its permissions, and the space on its disk.'
 const own = 'Ask for another address of the subnet (starling status).'
 const state = 'Restore the file from a backup, or remove what the message names.'
 
-export const failures: Readonly<Record<CommandFailureCode, Failure>> = {
+export const failures: Readonly<Record<FailureCode, Failure>> = {
   'address-outside': {
     meaning: 'The address is in no subnet of this node.',
     fix: own,
@@ -230,6 +227,10 @@ export const failures: Readonly<Record<CommandFailureCode, Failure>> = {
     meaning: 'The agent has no operatorKey.',
     fix: 'Set operatorKey on every node (docs/security.md).',
   },
+  'not-up': {
+    meaning: 'starling up found no working path in time. The agent keeps trying.',
+    fix: 'Mend what starling status names, and run starling up again.',
+  },
   'older-certificate': {
     meaning: 'This node already has a newer certificate.',
     fix: 'Install the newest one.',
@@ -254,6 +255,14 @@ export const failures: Readonly<Record<CommandFailureCode, Failure>> = {
   'route-exists': {
     meaning: 'Another node announces the prefix.',
     fix: 'Withdraw it there first.',
+  },
+  'service-failed': {
+    meaning: 'starling up could not start the agent.',
+    fix: 'See journalctl -u starling.',
+  },
+  'settings-differ': {
+    meaning: 'The host has other settings than starling up was given, and keeps them.',
+    fix: 'Edit them and restart the agent, or remove starling from the host first.',
   },
   'socket-unusable': {
     meaning: 'The agent cannot listen at the configured place.',

@@ -55,6 +55,7 @@ const state = ['--state-dir', join(directory, 'state'), '--socket', join(directo
 
 /** The order gives each command what it needs. */
 const lines: Readonly<Record<Exclude<Answered, 'watch'>, readonly string[]>> = {
+  up: ['up', '--dry-run', '--config', join(directory, 'up.yaml'), ...state],
   'agent --dry-run': ['agent', '--dry-run', ...alone, ...state],
   config: ['config'],
   status: ['status'],

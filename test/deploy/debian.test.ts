@@ -13,7 +13,9 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip, requireLabMachine } from '../../simulations/lab/iproute.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
+import { printInvitation } from '../../src/config/invitation.ts'
 import { converged, ready, until } from '../e2e/lab.ts'
+import { blockOf } from '../runtimes/guide.ts'
 import { BareDebian, environment } from './bare-debian.ts'
 import { Booted } from './booted.ts'
 
@@ -269,6 +271,41 @@ describe('the Debian package', () => {
       const left = ['find', '/etc', '/usr', '/var/lib', '/var/cache', '/run', '-name', '*starling*']
       // The operator started this agent, so its routes end with a leave.
       assert.deepEqual(await done(left, machine), `/etc/systemd/system/${unit}.d\n`)
+    })
+
+    it('is set up and started by starling up, which keeps what the operator wrote', async () => {
+      await done(['dpkg', '--install', deb(version)], machine)
+      await writeFile(join(debian.root, 'etc/default/starling'), 'STARLING_NAME=mine')
+      const up = async (...words: string[]) => await done(['starling', 'up', ...words], machine)
+      assert.match(await up('--dry-run'), /would run systemctl/)
+      assert.equal(await machine.property(unit, 'ActiveState'), 'inactive')
+      const first = await up()
+      assert.match(first, /^network +mine has 10\.48\.0\.0\/22; it is the only host/m)
+      assert.equal(await machine.property(unit, 'UnitFileState'), 'enabled')
+      const pid = await machine.property(unit, 'MainPID')
+      assert.equal((await up()).split('--join ')[1], first.split('--join ')[1])
+      assert.equal(await machine.property(unit, 'MainPID'), pid)
+      const variables = await done(['cat', '/etc/default/starling'])
+      assert.equal(variables, 'STARLING_NAME=mine\nSTARLING_CONFIG=/etc/starling/starling.yaml\n')
+    })
+
+    it('joins another cluster by its invitation, once it is removed from its own', async () => {
+      const other = await lab.addHost()
+      const clusterKey = 'ab'.repeat(32)
+      await other.startAgent(['--cluster-key', clusterKey, '--pool', '10.200.0.0/14'])
+      const values = new Map([
+        ['seed', [other.address]],
+        ['clusterKey', [clusterKey]],
+        ['pool', ['10.200.0.0/14']],
+      ] as const)
+      const words = ['starling', 'up', '--join', printInvitation(values)]
+      assert.match((await machine.run(...words)).stderr, /has another clusterKey and pool/)
+      await done(
+        ['sh', '-ec', blockOf('docs/operations.md', 'Move a host to another cluster')],
+        machine,
+      )
+      assert.match(await done(words, machine), / 1 tested and working/)
+      assert.deepEqual(await gateways(), [other.address])
     })
 
     const configure = (settings: Readonly<Record<string, string>>): Promise<void> => {

@@ -9,6 +9,7 @@ const done = messageShape('CommandResponse')
 const leases = messageShape('LeaseResponse')
 
 export const answers = {
+  up: printedShape('src/cli/up/up.ts', 'up'),
   'agent --dry-run': printedShape('src/daemon/dry-run.ts', 'dryRun'),
   config: printedShape('src/cli/config.ts', 'config'),
   status: messageShape('StatusResponse'),

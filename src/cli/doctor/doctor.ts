@@ -1,6 +1,7 @@
 /** Implements `starling doctor`, which checks the host and its view of the cluster, and says how to fix problems. */
 
 import { loadConfig, printProblems, writtenSetting } from '../../config/config.ts'
+import { takeOption } from '../../config/flags.ts'
 import { exitCode, fail, printJson } from '../session.ts'
 import { setupOf } from './check.ts'
 import { diagnose, verdictOf } from './checks.ts'
@@ -9,7 +10,7 @@ import { reportText } from './report.ts'
 
 /** Also accepts an agent's settings, for hosts on which none is running yet. */
 export async function doctor(args: readonly string[]): Promise<number> {
-  const { bundle, rest } = withoutBundle(args)
+  const { value: bundle, rest } = takeOption(args, '--bundle')
   const [json, all, anonymize] = ['--json', '--all', '--anonymize'].map((flag) =>
     rest.includes(flag),
   )
@@ -26,6 +27,7 @@ export async function doctor(args: readonly string[]): Promise<number> {
     console.error(printProblems(loaded.problems))
     return exitCode.usage
   }
+  for (const warning of loaded.warnings) console.error(`starling: ${warning}`)
   const packer = bundle === undefined ? undefined : await import('./bundle.ts')
   const taken = bundle === undefined ? '' : packer?.refusal(bundle)
   if (taken) return fail(wanted, 'bundle-unwritable', taken)
@@ -62,19 +64,4 @@ export async function doctor(args: readonly string[]): Promise<number> {
     console.error(`wrote ${bundle}`)
   }
   return verdict === 'fail' ? exitCode.failed : exitCode.fine
-}
-
-/** `--bundle` has a value but is not a setting. */
-function withoutBundle(args: readonly string[]): { bundle: string | undefined; rest: string[] } {
-  const at = args.findIndex((arg) => arg === '--bundle' || arg.startsWith('--bundle='))
-  const [flag = ''] = at < 0 ? [] : args.slice(at)
-  if (flag === '') return { bundle: undefined, rest: [...args] }
-  const isInline = flag.includes('=')
-  const following = args[at + 1]
-  const apart = following === undefined || following.startsWith('-') ? '' : following
-  const bundle = isInline ? flag.slice('--bundle='.length) : apart
-  const rest = args.filter(
-    (_, index) => index !== at && (isInline || apart === '' || index !== at + 1),
-  )
-  return { bundle, rest }
 }

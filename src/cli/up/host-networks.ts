@@ -1,0 +1,36 @@
+/** Reads the networks of a host that has no agent yet. */
+
+import { getServers } from 'node:dns'
+import { networkInterfaces } from 'node:os'
+import { readRoutes } from '../../adapters/doctor/routes.ts'
+import { readDocker } from '../../adapters/doctor/services.ts'
+import type { Config } from '../../config/config.ts'
+import { parseAddress } from '../../core/ip/address.ts'
+import { hostPrefix, type Prefix, parseInterface } from '../../core/ip/prefix.ts'
+import { uplinkBy } from '../doctor/gather.ts'
+
+/** Returns its routes, addresses and name servers, and the ranges that its Docker is set to. */
+export async function usedNetworks(): Promise<Prefix[]> {
+  const [{ routes }, docker] = await Promise.all([readRoutes(), readDocker(new Map())])
+  const own = Object.values(networkInterfaces()).flatMap((all = []) =>
+    all.map(({ cidr }) => cidr ?? ''),
+  )
+  const ranges = (docker.isKnown && docker.value.pools) || []
+  return [
+    ...routes.map(({ prefix }) => prefix),
+    ...[...own, ...ranges].flatMap((text) => parseInterface(text)?.prefix ?? []),
+    ...getServers()
+      .flatMap((text) => parseAddress(text) ?? [])
+      .map(hostPrefix),
+  ]
+}
+
+/** Returns the addresses that the agent is likely to use as next hops. */
+export async function likelyNextHops(config: Config): Promise<string[]> {
+  if (config.nextHops.length > 0) return config.nextHops.map(({ text }) => text)
+  const routes = (await readRoutes()).routes.filter(
+    ({ link }) => !/^(docker|podman|veth|br-)/.test(link),
+  )
+  const uplink = config.interface ?? uplinkBy(routes, config.seeds, config.bridge)
+  return (networkInterfaces()[uplink] ?? []).map(({ address }) => address)
+}

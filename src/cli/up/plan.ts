@@ -1,0 +1,171 @@
+/** Decides which settings `starling up` writes. It adds to what a host has, and never replaces any of it. */
+
+import { randomBytes } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import { type LoadedConfig, loadConfig, writtenSetting } from '../../config/config.ts'
+import { type Environment, readEnvironment } from '../../config/environment.ts'
+import { type FieldKey, fields } from '../../config/fields.ts'
+import { printFile } from '../../config/file.ts'
+import { writtenEnvironment } from '../../config/files/text.ts'
+import { readFlags } from '../../config/flags.ts'
+import { essentialKeys } from '../../config/invitation.ts'
+import { fileVariable, flagOf } from '../../config/names.ts'
+import type { Values } from '../../config/source.ts'
+import { type Problem, problemText, type Source } from '../../config/source.ts'
+import { clearPool } from '../../core/ip/clear-pool.ts'
+import type { Prefix } from '../../core/ip/prefix.ts'
+import { UpError } from './up-error.ts'
+
+export interface Request {
+  /** The flags and variables of this command. `others` are the flags that are no settings. */
+  readonly args: readonly string[]
+  readonly others: readonly string[]
+  readonly env: Environment
+  readonly invitation: Values | undefined
+  /** The variables that the service has already. */
+  readonly serviceEnv: Environment
+  /** Networks that a new pool must avoid. */
+  readonly used: readonly Prefix[]
+}
+
+export interface Plan extends LoadedConfig {
+  /** The settings file. Undefined if the service has only variables. */
+  readonly path: string | undefined
+  /** Contents of new files by path, in the order of writing. Empty if the host keeps its settings. */
+  readonly files: ReadonlyMap<string, string>
+}
+
+const usualPath = '/etc/starling/starling.yaml'
+
+const conveniences: Values = new Map([
+  ['masquerade', ['true']],
+  ['openForward', ['true']],
+  ['dockerPlugin', ['/run/docker/plugins/starling.sock']],
+])
+
+/** Throws an UpError. */
+export function planSettings(request: Request): Plan {
+  const { invitation, serviceEnv } = request
+  const env = writtenEnvironment(request.env)
+  const flags = readFlags(request.args, request.others)
+  const given = valuesIn([readEnvironment(env), flags])
+  const served = serviceEnv[fileVariable]
+  const path = resolve(flags.file ?? (env[fileVariable] || served || usualPath))
+  if (served && resolve(served) !== path)
+    throw new UpError(
+      'settings-differ',
+      `the service reads ${served}, not ${path}: leave out --config`,
+    )
+  const wishes = new Map([...(invitation ?? []), ...given])
+  const firm = new Map([...wishes].filter(([key]) => given.has(key) || essentialKeys.includes(key)))
+  if (invitation) refuseChanges(load(invitation, {}), firm, essentialKeys, 'the invitation')
+
+  const variables = readEnvironment(serviceEnv).readings
+  const isMember = (['seed', 'clusterKey', 'clusterKeyFile'] as const).some((key) =>
+    variables.has(key),
+  )
+  const hasFile = existsSync(path) && (Boolean(served) || !isMember)
+  if (hasFile || isMember) {
+    const kept = load(new Map(), hasFile ? { ...serviceEnv, [fileVariable]: path } : serviceEnv)
+    refuseChanges(kept, firm, [...firm.keys()], hasFile ? path : 'the service')
+    return { ...kept, path: hasFile ? path : undefined, files: new Map() }
+  }
+  const bare = { ...serviceEnv, [fileVariable]: '' }
+  refuseChanges(load(new Map(), bare), firm, [...variables.keys()], 'the service')
+  const values = new Map([...conveniences, ...wishes].filter(([key]) => !variables.has(key)))
+  return newSettings(values, path, { ...request, serviceEnv: bare })
+}
+
+function newSettings(
+  values: Map<FieldKey, readonly string[]>,
+  path: string,
+  { serviceEnv, used }: Request,
+): Plan {
+  const wished = load(values, serviceEnv)
+  const { seeds, stateDir, clusterKey } = wished.config
+  const hasPool = wished.settings.some(({ key, from }) => key === 'pool' && from !== 'default')
+  const hasRun = existsSync(join(stateDir, 'own'))
+  if (hasRun && !hasPool && seeds.length === 0) {
+    const mend = `give its flags to starling up, with --pool, or remove ${stateDir} for a new cluster`
+    throw new UpError(
+      'settings-differ',
+      `an agent with unknown settings has run on this host: ${mend}`,
+    )
+  }
+  const keyPath = join(dirname(path), 'cluster.key')
+  // A run that was interrupted may have left it.
+  const left = existsSync(keyPath) ? load(new Map([['clusterKeyFile', [keyPath]]]), {}) : undefined
+  if (left) refuseChanges(left, values, ['clusterKey'], keyPath)
+  if (!hasRun && seeds.length === 0) {
+    if (!clusterKey)
+      values.set('clusterKey', [left?.config.clusterKey ?? randomBytes(32).toString('hex')])
+    const pool = clearPool(used)
+    if (!hasPool && !pool)
+      throw new UpError(
+        'usage',
+        "this host's routes leave no usual pool free: choose one with --pool",
+      )
+    if (!hasPool && pool) values.set('pool', [pool.text])
+  }
+  const loaded = load(values, serviceEnv)
+  const files = new Map<string, string>()
+  if (values.delete('clusterKey')) {
+    values.set('clusterKeyFile', [keyPath])
+    if (!left) files.set(keyPath, `${loaded.config.clusterKey}\n`)
+  }
+  files.set(
+    path,
+    `# Written by starling up, which never changes it again. See docs/configuration.md.\n${printFile(values)}`,
+  )
+  return { ...loaded, path, files }
+}
+
+/** Returns a setting's effective value, with the cluster key unmasked. */
+export function valuesOf({ config, settings }: LoadedConfig, key: FieldKey): readonly string[] {
+  if (key === 'clusterKey') return config.clusterKey ? [config.clusterKey] : []
+  return settings.filter((each) => each.key === key).flatMap((each) => writtenSetting(each).values)
+}
+
+function refuseChanges(
+  has: LoadedConfig,
+  wishes: Values,
+  keys: readonly FieldKey[],
+  place: string,
+): void {
+  const differing = keys.filter((key) => {
+    const wish = wishes.get(key)
+    const { data } = fields[key].type.safeParse(wish)
+    const texts = [data ?? []].flat().map((each) => (typeof each === 'object' ? each.text : each))
+    const isMasked = fields[key].secret && key !== 'clusterKey'
+    return wish && !isMasked && texts.join() !== valuesOf(has, key).join()
+  })
+  if (differing.length === 0) return
+  const mend = differing.includes('clusterKey')
+    ? 'see "Move a host to another cluster" in docs/operations.md'
+    : 'leave the setting out, or change it there'
+  throw new UpError(
+    'settings-differ',
+    `${place} has another ${differing.join(' and ')}, so nothing was changed: ${mend}`,
+  )
+}
+
+/** Later sources win. */
+function valuesIn(sources: readonly Source[]): Values {
+  const problems = sources.flatMap((source) => source.problems)
+  if (problems.length > 0) throw errorOf(problems)
+  const readings = sources.flatMap((source) => [...source.readings])
+  return new Map(readings.map(([key, { values }]) => [key, values.map(({ text }) => text)]))
+}
+
+function load(values: Values, env: Environment): LoadedConfig {
+  const result = loadConfig({
+    args: [...values].map(([key, all]) => `${flagOf(key)}=${all.join()}`),
+    env,
+  })
+  if (!result.ok) throw errorOf(result.problems)
+  return result
+}
+
+const errorOf = (problems: readonly Problem[]): UpError =>
+  new UpError('usage', problems.map(problemText).join('. '))

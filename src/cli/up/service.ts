@@ -1,0 +1,39 @@
+/** Reads and starts starling's systemd service. */
+
+import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { parseEnv, promisify } from 'node:util'
+import { ask, readText } from '../../adapters/doctor/fact.ts'
+import type { Environment } from '../../config/environment.ts'
+import { reasonOf } from '../../ports/thrown.ts'
+import { UpError } from './up-error.ts'
+
+export const variablesFile = '/etc/default/starling'
+export const startCommand = ['systemctl', 'enable', '--now', 'starling'] as const
+
+/** Returns the service's variables, or undefined if systemd does not run or lacks the unit. */
+export async function readService(): Promise<Environment | undefined> {
+  if (!existsSync('/run/systemd/system')) return undefined
+  const shown = await ask('systemctl', 'show', '--property=LoadState,Environment', 'starling')
+  if (!shown.isKnown || /^LoadState=not-found$/m.test(shown.value)) return undefined
+  const text = await readText(variablesFile)
+  if (!text.isKnown) throw new UpError('unreadable', `${text.why}: run it as root`)
+  // `systemctl edit` can add variables. The file overrides them.
+  const ofUnit = shown.value.match(/(?<=")STARLING_[^"]*|STARLING_\S*/g) ?? []
+  return parseEnv([...ofUnit, text.value ?? ''].join('\n'))
+}
+
+export async function startService(): Promise<void> {
+  const [program, ...words] = startCommand
+  try {
+    await promisify(execFile)(program, words)
+  } catch (thrown) {
+    const reason = reasonOf(thrown)
+      .split('\n')
+      .findLast((line) => /fail/i.test(line))
+    throw new UpError(
+      'service-failed',
+      `the service does not start (${reason}): see journalctl -u starling`,
+    )
+  }
+}

@@ -1,0 +1,6 @@
+/** Ends `starling up` with one line. */
+
+import type { FailureCode } from '../../core/failure-code.ts'
+import { CodedError } from '../../ports/thrown.ts'
+
+export class UpError extends CodedError<FailureCode> {}

@@ -1,0 +1,63 @@
+/** Packs the settings that another host needs into one word. Unlike a join token, it holds the cluster key itself. */
+
+import { crc32 } from 'node:zlib'
+import { z } from 'zod'
+import type { FieldKey } from './fields.ts'
+import { parseJson } from './files/json.ts'
+import { unquoted } from './files/text.ts'
+import type { Values } from './source.ts'
+
+/** Hosts do not work together unless these are equal. */
+export const essentialKeys: readonly FieldKey[] = ['cluster', 'clusterKey', 'pool', 'prefixLength']
+/** Nothing that names a file or opens a listener belongs here. */
+export const sharedKeys: readonly FieldKey[] = [
+  ...essentialKeys,
+  ...(['port', 'tunnel', 'tunnelPort', 'protocol', 'mtu', 'operatorKey', 'discover'] as const),
+  ...([
+    'dialNetworks',
+    'acceptPrefixes',
+    'noMasquerade',
+    'refuseUnclaimed',
+    'nodesMax',
+    'routesMax',
+  ] as const),
+  ...(['settleMs', 'tenureMs', 'joinTimeoutMs', 'antiEntropyMs', 'watchMs'] as const),
+  ...(['displacedAfter', 'reclaimAfter', 'tombstoneMs'] as const),
+]
+
+const start = 'starling-invitation:'
+const contents = z.partialRecord(z.enum(['seed', ...sharedKeys]), z.array(z.string()))
+
+/** The format is JSON in base64url, followed by the CRC-32 of that text. */
+export function printInvitation(values: Values): string {
+  const body = Buffer.from(JSON.stringify(Object.fromEntries(values))).toString('base64url')
+  return `${start}${body}${checksumOf(body)}`
+}
+
+/** Also accepts the whole printed line, and breaks that a mail has put into it. Returns a text if it is wrong. */
+export function parseInvitation(written: string): Values | string {
+  const text = unquoted(written).replace(/\s/g, '')
+  const refuse = (
+    fault: string,
+    mend = 'copy it whole from starling up on a host of the cluster',
+  ) => `${fault}: ${mend}`
+  if (text.startsWith('starling-token:'))
+    return refuse(
+      'this is a join token of signed admission, not an invitation',
+      'give it with --join-token',
+    )
+  const [, word] = text.split(start)
+  if (word === undefined) return refuse(`an invitation starts with "${start}"`)
+  const body = word.slice(0, -8)
+  if (word.slice(-8) !== checksumOf(body)) return refuse('the invitation is damaged or cut off')
+  const json = parseJson(Buffer.from(body, 'base64url').toString())
+  const { data } = contents.safeParse('value' in json && json.value)
+  if (!data)
+    return refuse(
+      'the invitation has settings that this version does not share',
+      'upgrade starling on this host',
+    )
+  return new Map(Object.entries(data) as [FieldKey, string[]][])
+}
+
+const checksumOf = (text: string): string => crc32(text).toString(16).padStart(8, '0')

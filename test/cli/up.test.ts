@@ -1,0 +1,166 @@
+/** Tests what `starling up` decides. test/runtimes/up.test.ts and test/deploy/debian.test.ts run it. */
+
+import assert from 'node:assert/strict'
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, it } from 'node:test'
+import { type Plan, planSettings, type Request } from '../../src/cli/up/plan.ts'
+import { parseInvitation, printInvitation } from '../../src/config/invitation.ts'
+import type { Values } from '../../src/config/source.ts'
+import { parsePrefix } from '../../src/core/ip/prefix.ts'
+import { run } from './run.ts'
+
+const key = '12'.repeat(32)
+const invitation: Values = new Map([
+  ['clusterKey', [key]],
+  ['pool', ['10.200.0.0/14', 'fd00:5::/48']],
+  ['prefixLength', ['24', '64']],
+  ['seed', ['10.0.1.71']],
+])
+const word = printInvitation(invitation)
+
+let directory: string
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'starling-up-'))
+})
+afterEach(() => rmSync(directory, { recursive: true }))
+
+const places = () => ({
+  STARLING_CONFIG: join(directory, 'starling.yaml'),
+  STARLING_STATE_DIR: directory,
+  STARLING_SOCKET: join(directory, 'none.sock'),
+})
+const plan = (request: Partial<Request> = {}): Plan =>
+  planSettings({
+    args: [],
+    others: [],
+    env: {},
+    invitation: undefined,
+    used: [],
+    ...request,
+    serviceEnv: { ...places(), ...request.serviceEnv },
+  })
+const poolOf = ({ config }: Plan) => config.pools[0]?.prefix.text
+
+function applied(request?: Partial<Request>): Plan {
+  const made = plan(request)
+  for (const [path, text] of made.files) writeFileSync(path, text, { mode: 0o600 })
+  return made
+}
+
+describe('an invitation', () => {
+  it('survives quotes, line breaks and the rest of its line', () => {
+    for (const text of [
+      `"${word}"\r\n`,
+      word.replace(/.{40}/g, '$&\n  '),
+      `starling up --join ${word}`,
+    ])
+      assert.deepEqual(parseInvitation(text), invitation)
+  })
+
+  it('is refused wherever it is cut or changed', () => {
+    for (let at = 0; at < word.length; at += 1) {
+      assert.match(String(parseInvitation(word.slice(0, at))), /copy it whole/)
+      assert.match(
+        String(parseInvitation([...word].with(at, word[at] === 'a' ? 'b' : 'a').join(''))),
+        /copy it whole/,
+      )
+    }
+  })
+
+  it('cannot set paths or listeners', () => {
+    assert.match(
+      String(parseInvitation(printInvitation(new Map([['stateDir', ['/etc']]])))),
+      /does not share/,
+    )
+  })
+
+  it('comes from a flag, a file or the environment', async () => {
+    const file = join(directory, 'invitation')
+    writeFileSync(file, `\uFEFF${word}\r\n`, 'utf16le')
+    for (const [args, env] of [
+      [['--join', word], {}],
+      [['--join-file', file], {}],
+      [[], { STARLING_JOIN: word }],
+    ] as const) {
+      const { out, err } = await run(['up', '--dry-run', ...args], {
+        ...places(),
+        ...env,
+        PATH: '',
+        DOCKER_HOST: `unix://${file}`,
+      })
+      assert.match(out, /pool 10\.200\.0\.0\/14 divided into \/24/, err)
+    }
+    assert.deepEqual(readdirSync(directory), ['invitation'])
+  })
+
+  for (const [what, args, line] of [
+    ['cut off', ['--join', word.slice(0, -3)], /damaged or cut off/],
+    ['empty', ['--join', ''], /starts with/],
+    ['without its flag', [word], /after --join/],
+    ['a join token', ['--join', 'starling-token:abc'], /give it with --join-token/],
+    ['in a missing file', ['--join-file', '/nonexistent'], /cannot read/],
+  ] as const) {
+    it(`gets one line without the secret if it is ${what}`, async () => {
+      const { code, out, err } = await run(['up', '--dry-run', ...args], places())
+      assert.deepEqual([code, out, err.split('\n').length], [2, '', 2])
+      assert.match(err, line)
+      assert.ok(!err.includes(word.slice(30, 60)))
+    })
+  }
+})
+
+describe('the settings', () => {
+  for (const [name, request] of Object.entries({
+    'a new cluster': { args: ['--cluster', '007', '--watch-ms', '2s', '--masquerade=false'] },
+    'an invited host': { invitation },
+  })) {
+    it(`of ${name} are read back as planned, and written once`, () => {
+      const first = applied(request)
+      assert.match(first.config.clusterKey ?? '', /^[0-9a-f]{64}$/)
+      for (const again of [plan(request), plan()])
+        assert.deepEqual([again.config, again.files.size], [first.config, 0])
+    })
+  }
+
+  it('get a pool that is clear of used networks, but not of default routes', () => {
+    const among = (...texts: string[]) =>
+      plan({ used: texts.flatMap((text) => parsePrefix(text) ?? []) })
+    assert.equal(poolOf(among('0.0.0.0/0', '0.0.0.0/1')), '10.48.0.0/12')
+    assert.equal(poolOf(among('10.0.0.0/8')), '100.80.0.0/12')
+    assert.throws(() => among('10.0.0.0/8', '100.64.0.0/10', '198.18.0.1/32'), /--pool/)
+  })
+
+  it('refuse what contradicts the file, the service or the invitation', () => {
+    assert.throws(
+      () => plan({ invitation, args: ['--pool', '10.9.0.0/16'] }),
+      /invitation has another pool/,
+    )
+    assert.throws(
+      () => plan({ invitation, serviceEnv: { STARLING_POOL: '10.9.0.0/16' } }),
+      /service has another pool/,
+    )
+    applied()
+    assert.throws(() => plan({ invitation }), /yaml has another clusterKey and pool/)
+    assert.throws(() => plan({ args: ['--mtu', '1400'] }), /yaml has another mtu/)
+  })
+
+  it('get neither key nor pool for a cluster that exists', () => {
+    const plans = [
+      plan({ args: ['--seed', 'h1'] }),
+      plan({ serviceEnv: { STARLING_SEED: 'h1', STARLING_CONFIG: '' } }),
+    ]
+    writeFileSync(join(directory, 'own'), '')
+    assert.throws(plan, /an agent with unknown settings has run/)
+    for (const each of [...plans, plan({ args: ['--pool', '172.16.0.0/12'] })])
+      assert.deepEqual([each.config.clusterKey, poolOf(each)], [undefined, '172.16.0.0/12'])
+  })
+
+  it('keep the key of an interrupted run', () => {
+    const { config } = applied()
+    rmSync(places().STARLING_CONFIG)
+    assert.throws(() => plan({ invitation }), /cluster.key has another clusterKey/)
+    assert.deepEqual(applied().config, config)
+  })
+})

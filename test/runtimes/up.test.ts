@@ -1,0 +1,102 @@
+/** Follows README on two hosts with Docker, podman and containerd. test/deploy/debian.test.ts adds systemd. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { startDockerd } from './dockerd.ts'
+import { blockOf } from './guide.ts'
+import { webImage } from './images.ts'
+import { eventually, type Machine } from './machine.ts'
+import { addressIn, assertConnected, onBoth, sourceSeen, withPair } from './pair.ts'
+import { configurePodman } from './podman.ts'
+
+const readme = blockOf.bind(null, 'README.md', 'Install and run')
+const [found = '', join = ''] = readme()
+  .split('\n')
+  .map((line) => line.replace(/ *#.*/, ''))
+const written = 'find /etc/starling /etc/cni -type f -printf "%p %m %i %T@\\n" | sort'
+
+test('starling up connects the containers of two hosts', (t) =>
+  withPair('up', {}, async (pair, images) => {
+    const [first, second] = pair
+    await onBoth(pair, async (machine) => {
+      await machine.installStarling()
+      await startDockerd(machine, images)
+      await configurePodman(machine, images)
+    })
+    let joinLine = ''
+
+    await t.test(
+      'a dry run changes nothing, and avoids the networks of host and Docker',
+      async () => {
+        await first.sh('ip route add 10.50.0.0/16 dev eth0')
+        await first.write(
+          '/etc/docker/daemon.json',
+          '{"default-address-pools": [{"base": "10.120.0.0/16", "size": 24}]}',
+        )
+        const printed = await first.sh(`${found} --dry-run`)
+        assert.match(printed, /^cluster +pool 10\.64\.0\.0\/12 /m)
+        assert.match(printed, /^Docker +would run /m)
+        assert.doesNotMatch(
+          await first.sh('find /etc /var/lib /run -maxdepth 3; docker network ls'),
+          /starling/,
+        )
+      },
+    )
+
+    await t.test(
+      'the first host prints the same line before and after its agent runs',
+      async () => {
+        const [invitation = ''] = /starling-invitation:\S+/.exec(await start(first, found)) ?? []
+        joinLine = join.replace('INVITATION', invitation)
+        const printed = await first.sh(found)
+        assert.ok(printed.endsWith(joinLine), printed)
+        assert.equal(await first.sh('stat -c %a /etc/starling/*'), '600\n600')
+      },
+    )
+
+    await t.test('a host whose packets are lost is told so, and gets no network', async () => {
+      await second.sh('iptables -I INPUT -p udp -j DROP')
+      await start(second, joinLine)
+      await eventually(second, 'starling status || true', /path-silent/)
+      const { exitCode, stdout, stderr } = await second.attempt(`${joinLine} --timeout 1`)
+      assert.equal(exitCode, 1)
+      assert.match(stdout, /\[path-silent\]/)
+      assert.match(stderr, /^starling: the network does not work .*\n$/)
+      assert.doesNotMatch(await second.sh('docker network ls'), /starling/)
+      await second.sh('iptables -D INPUT -p udp -j DROP')
+    })
+
+    await t.test('containers of all runtimes reach the other host, and the LAN', async () => {
+      assert.match(await second.sh(`${joinLine} --timeout 200`), / 1 tested and working/)
+      await onBoth(pair, async (machine) => {
+        await machine.sh(readme(1, { nginx: webImage }))
+        await machine.sh(readme(1, { docker: 'podman', nginx: webImage }))
+      })
+      for (const runtime of ['docker', 'podman']) await assertConnected(pair, `${runtime} exec web`)
+      const ctr = 'ctr --address /run/docker/containerd/containerd.sock'
+      await first.sh(`${ctr} images import '${images}'`)
+      const exec = `${ctr} run --rm --cni --cgroup ${first.controlGroup}/c docker.io/library/${webImage} c$RANDOM`
+      const target = await addressIn(second, 'docker exec web')
+      assert.match((await sourceSeen(first, { exec, target })) ?? '', /^10\.64\./)
+      await second.sh(`docker run -d --network host ${webImage}`)
+      assert.equal(
+        await sourceSeen(first, { exec: 'docker exec web', target: second.host.address }),
+        first.host.address,
+      )
+    })
+
+    await t.test('a repeat changes nothing', async () => {
+      const before = await second.sh(written)
+      for (const line of [found, joinLine]) assert.match(await second.sh(line), /^settings +kept /)
+      assert.equal(await second.sh(written), before)
+      await onBoth(pair, (machine) => machine.sh('starling status --wait'))
+    })
+  }))
+
+/** These hosts have no systemd, so the reader starts the printed command. */
+async function start(machine: Machine, line: string): Promise<string> {
+  const printed = await machine.sh(line)
+  await machine.start('agent', /starling agent .*/.exec(printed)?.[0] ?? assert.fail(printed))
+  await machine.sh('until [ -S /run/starling/starling.sock ]; do sleep .1; done')
+  return printed
+}
