@@ -67,6 +67,17 @@ export class KubernetesCluster {
       '/etc/containerd/config.toml',
       `version = 2\n[plugins."io.containerd.grpc.v1.cri"]\n${cri}\n`,
     )
+    await this.#boot(worker, prepare)
+    return worker
+  }
+
+  /** kubelet then starts the Pods without waiting for the agent. */
+  async reboot(worker: Worker): Promise<void> {
+    await worker.machine.reboot()
+    await this.#boot(worker)
+  }
+
+  async #boot({ name, address, machine }: Worker, prepare = ''): Promise<void> {
     await machine.sh(`
       install -D '${this.control.fileOf(kubeconfig)}' ${kubeconfig}
       install -D -t /opt/cni/bin /usr/lib/cni/{bridge,loopback,portmap,bandwidth}
@@ -85,14 +96,13 @@ export class KubernetesCluster {
       `--node-ip=${address} --cgroup-root=${machine.controlGroup} --volume-plugin-dir=/var/lib/volumes`,
       '--fail-swap-on=false --eviction-hard= --image-gc-high-threshold=100 --node-status-update-frequency=2s',
       // The default of this label is the name, which may be too long for it.
-      `--node-labels=kubernetes.io/hostname=${host.name}`,
+      `--node-labels=kubernetes.io/hostname=${machine.host.name}`,
     ]
     await machine.start('kubelet', `kubelet ${both} ${kubelet.join(' ')}`)
     await eventually(this.control, `kubectl get node ${name}`)
     const cidr = podSubnet ? `--cluster-cidr=${podSubnet}` : ''
     const proxy = `--proxy-mode=${proxyMode} ${cidr} --conntrack-max-per-core=0`
     await machine.start('proxy', `kube-proxy ${both} ${proxy}`)
-    return worker
   }
 
   async powerOff(worker: Worker): Promise<void> {

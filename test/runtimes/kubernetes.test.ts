@@ -128,6 +128,16 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
     await allWell(cluster)
   })
 
+  it('brings the Pods of a node back after a power cut', async () => {
+    await cluster.reboot(n2)
+    const service = await cluster.kubectl('get service web-n2 -o jsonpath={.spec.clusterIP}')
+    await eventually(
+      cluster.control,
+      `kubectl exec deployment/web-n3 -- timeout 3 wget -qO- ${service}/cgi-bin/who`,
+    )
+    await allWell(cluster)
+  })
+
   it('is removed, and leaves no Pod on a node, and nothing of its own', async () => {
     await cluster.control.sh(guide('Remove starling'))
     // The Deployments have made new Pods, which wait for a network, and must be able to end.

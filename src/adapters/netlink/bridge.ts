@@ -116,9 +116,11 @@ export class BridgeKeeper {
   }
 
   /** Keeps containers from changing the host's routes or the bridge's hardware address. */
-  async #isolate({ ifindex, name, mac }: LinkFacts): Promise<void> {
+  async #isolate({ ifindex, name, mac: found }: LinkFacts): Promise<void> {
     if (await distrustPorts(name, kernelSettings)) await this.#forgetLearned(ifindex)
     if (this.#fixed === ifindex) return
+    // A container that starts before the agent creates the bridge and fails. Without ports, the address is all zeros.
+    const mac = found.some((byte) => byte !== 0) ? found : macOf(this.#marks.node)
     await this.#socket.perform(`cannot fix the hardware address of ${name}`, (writer, seq) =>
       writeLinkChange(writer, { mac }, { ifindex, seq }),
     )

@@ -248,6 +248,16 @@ function bridges(): void {
     assert.equal(await hardwareAddress(), before)
   })
 
+  test('a bridge that has lost its last port gets a valid hardware address', async () => {
+    await ip('link add starling0 type bridge')
+    await plugIn('starling0')
+    await ip('link del port0')
+    const none = '00:00:00:00:00:00'
+    assert.equal(await hardwareAddress(), none)
+    assert.equal(await configure(), '')
+    assert.notEqual(await hardwareAddress(), none)
+  })
+
   test('a port that somebody detaches is reported and attached again', async () => {
     assert.equal(await configure(), '')
     await ip('link add stays type veth peer name stays-peer')
