@@ -23,12 +23,10 @@ rules:
   # Clears the condition NetworkUnavailable.
   - { apiGroups: [""], resources: [nodes/status], verbs: [patch] }
   # In kube-system, these name the Pod network.
-  - {
-      apiGroups: [""],
-      resources: [configmaps],
-      resourceNames: [kubeadm-config, kube-proxy],
-      verbs: [get],
-    }
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [kubeadm-config, kube-proxy]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -43,12 +41,10 @@ metadata:
   name: starling
   namespace: starling
 rules:
-  - {
-      apiGroups: [""],
-      resources: [secrets],
-      resourceNames: [starling-cluster],
-      verbs: [get, patch],
-    }
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [starling-cluster]
+    verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -95,6 +91,8 @@ spec:
   template:
     metadata:
       labels: *labels
+      annotations:
+        kubectl.kubernetes.io/default-container: starling
     spec:
       hostNetwork: true
       hostPID: true

@@ -64,11 +64,14 @@ async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Pr
   const place = { directory: loaded.config.stateDir, name: installationFile }
   const copy = (await readPresent(place))?.toString()
   const former = copy ? readCopy(pathOf(place)) : await storedPools(loaded.config)
+  const server = new ApiServer(stop)
   let shared: Shared | undefined
   for (let failures = 1; !shared && !stop.aborted; failures += 1) {
-    const server = new ApiServer(former ? AbortSignal.timeout(patienceMs) : stop)
     try {
-      shared = await agree(server, async () => former ?? choose(server, loaded))
+      const first = await readSecret(
+        former ? new ApiServer(AbortSignal.timeout(patienceMs)) : server,
+      )
+      shared = await agree(server, first, () => propose(server, loaded, former))
     } catch (thrown) {
       shared = former
       const next = former
@@ -76,48 +79,75 @@ async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Pr
         : "a new node needs the API server and this node's kube-proxy, and tries again"
       log.warn(`cannot get key and pool from Kubernetes: ${reasonOf(thrown)}; ${next}`)
       if (!former)
-        await Promise.allSettled([sleep(backoffMs(dialBackoff, failures), 0, { signal: stop })])
+        await Promise.allSettled([
+          sleep(backoffMs(dialBackoff, failures, Math.random), 0, { signal: stop }),
+        ])
     }
   }
+  if (shared && !shared.clusterKey && !loaded.config.clusterKey)
+    log.warn('this installation has no cluster key: docs/kubernetes.md shows how to add one')
   if (!shared?.pool || fileText(shared) === copy) return
   const text = fileText(shared)
   await mkdir(place.directory, { recursive: true, mode: 0o700 })
   await new DurableFile(place).replace(() => Buffer.from(text))
 }
 
+const secretPath = async (server: ApiServer): Promise<string> =>
+  `namespaces/${await server.namespace()}/secrets/starling-cluster`
+
+const readSecret = async (server: ApiServer): Promise<Secret> =>
+  server.get(await secretPath(server))
+
 /** The first proposal wins, and makes the Secret immutable. An empty proposal leaves the choice to another node. */
-async function agree(server: ApiServer, propose: () => Promise<Shared>): Promise<Shared> {
-  const path = `namespaces/${await server.namespace()}/secrets/starling-cluster`
-  let secret = await server.get<Secret>(path)
-  if (!secret.data) {
-    const stringData = await propose()
-    const metadata = { resourceVersion: secret.metadata?.resourceVersion }
-    try {
-      if (stringData.pool) await server.patch(path, { metadata, stringData, immutable: true })
-    } catch (thrown) {
-      if (!(thrown instanceof StatusError && thrown.status === 409)) throw thrown
-      return agree(server, propose)
-    }
-    secret = await server.get<Secret>(path)
+async function agree(
+  server: ApiServer,
+  secret: Secret,
+  proposal: () => Promise<Shared>,
+): Promise<Shared> {
+  if (secret.data) return sharedIn(secret)
+  const stringData = await proposal()
+  const metadata = { resourceVersion: secret.metadata?.resourceVersion }
+  try {
+    if (!stringData.pool) return sharedIn(await readSecret(server))
+    await server.patch(await secretPath(server), { metadata, stringData, immutable: true })
+    return stringData
+  } catch (thrown) {
+    if (!(thrown instanceof StatusError && thrown.status === 409)) throw thrown
+    return agree(server, await readSecret(server), proposal)
   }
-  return sharedFrom((key) =>
-    Buffer.from(secret.data?.[key] ?? '', 'base64')
-      .toString()
-      .trim(),
-  )
 }
 
-async function choose(server: ApiServer, { config, settings }: LoadedConfig): Promise<Shared> {
+/** Only a new installation gets a key. State on a node does not show an existing one, because it may be left over. */
+async function propose(
+  server: ApiServer,
+  loaded: LoadedConfig,
+  former: Shared | undefined,
+): Promise<Shared> {
+  const { clusterKey, seeds, pools, port } = loaded.config
+  const isConfigured = seeds.length > 0 || clusterKey !== undefined
+  const hasOwnPool = loaded.settings.some(
+    ({ key, from }) => key === 'pool' && from === 'environment',
+  )
+  if (former && (isConfigured || hasOwnPool)) return former
   const nodes = await new Nodes(server).list()
-  // During an upgrade, only the nodes that have run know the installation's pool.
-  if (await isAgentAmong(nodes, config.port)) {
-    if (config.seeds.length > 0 || config.clusterKey) return {}
+  if (await isAgentAmong(nodes, port)) {
+    // Only the nodes that have run know the installation's pool.
+    if (former || isConfigured) return former ?? {}
     throw new Error(
-      'agents run, but the Secret starling-cluster is empty: delete the Pod of one of them',
+      'agents run, but the Secret starling-cluster was empty: if that lasts, delete the Pod of one',
     )
   }
-  // Seeds lead to a cluster that exists, whose admission and pool must stay.
-  if (config.seeds.length > 0) return poolSettings(config.pools)
+  // Seeds lead to a cluster that exists.
+  if (seeds.length > 0) return poolSettings(pools)
+  const chosen = former ?? (await choosePools(server, loaded, nodes))
+  return clusterKey ? chosen : { ...chosen, clusterKey: randomBytes(32).toString('hex') }
+}
+
+async function choosePools(
+  server: ApiServer,
+  { config, settings }: LoadedConfig,
+  nodes: readonly KubernetesNode[],
+): Promise<Shared> {
   const isSet = (key: FieldKey) =>
     settings.some((each) => each.key === key && each.from !== 'default')
   const own = config.pools.map(({ prefix }) => prefix)
@@ -134,7 +164,7 @@ async function choose(server: ApiServer, { config, settings }: LoadedConfig): Pr
   })
   if (!checked.ok)
     throw new Error(`${checked.problems[0]?.message}: set STARLING_POOL in the ConfigMap starling`)
-  return config.clusterKey ? chosen : { ...chosen, clusterKey: randomBytes(32).toString('hex') }
+  return chosen
 }
 
 /** Agents of this version listen only after the choice, so this finds earlier ones. */
@@ -146,7 +176,7 @@ async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Pro
   return answers.some(({ outcome }) => outcome === 'answered')
 }
 
-/** A node that ran before this setting keeps its pools, and gets no key. */
+/** A node that ran before this setting keeps its pools. */
 async function storedPools({ stateDir }: Config): Promise<Shared | undefined> {
   const keys = await readIdentity(stateDir)
   const record = keys && recordIn((await readStored(stateDir, keys.id)).own.entry)
@@ -160,6 +190,13 @@ const poolSettings = (pools: readonly Pool[]): { pool: string; prefixLength: str
 
 const sharedFrom = (read: (key: keyof Shared) => string | undefined): Shared =>
   Object.fromEntries(sharedKeys.map((key) => [key, read(key)]).filter(([, value]) => value))
+
+const sharedIn = ({ data }: Secret): Shared =>
+  sharedFrom((key) =>
+    Buffer.from(data?.[key] ?? '', 'base64')
+      .toString()
+      .trim(),
+  )
 
 function readCopy(path: string): Shared {
   const { readings } = readFile(path, 'kubernetes')

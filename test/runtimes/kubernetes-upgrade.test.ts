@@ -50,9 +50,12 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   await deployWeb(cluster)
   await assertAllReachable(cluster)
 
+  const withKey = before.map((each) => ({ ...each, admission: 'key' }))
   await cluster.control.sh(guide('Settings', 1))
-  assert.deepEqual(
-    (await look()).slice(0, 2),
-    before.map((each) => ({ ...each, admission: 'key' })),
-  )
+  assert.deepEqual((await look()).slice(0, 2), withKey)
+
+  // That key goes with the namespace, while the nodes keep their state.
+  await cluster.kubectl('delete -f deploy/kubernetes/starling.yaml')
+  await cluster.control.sh(guide('Install'))
+  assert.deepEqual((await look()).slice(0, 2), withKey)
 })

@@ -71,9 +71,10 @@ export class Nodes {
         changed()
       }
     } catch (thrown) {
-      // After a lost connection the watch continues. With 410, the server says that it has forgotten the version.
-      if (thrown instanceof StatusError) this.#version = ''
-      if (!(thrown instanceof StatusError && thrown.status === 410)) throw thrown
+      // The watch can continue later, unless the server has forgotten the version (410) or never had it (504).
+      const status = thrown instanceof StatusError && thrown.status
+      if (status === 410 || status === 504) this.#version = ''
+      if (status !== 410) throw thrown
     }
   }
 }

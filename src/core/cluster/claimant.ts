@@ -184,7 +184,7 @@ export class Claimant {
   #reviewPool(pool: Pool, isDue: boolean): boolean {
     const { family } = pool.prefix
     const own = this.#claims.get(family)
-    if (!own && this.#resigned.has(family)) return false
+    if (!own && (this.#resigned.has(family) || this.#world.inventory.isAwaited)) return false
     if (!own) {
       // Searching a full pool takes long, so a burst of news leads to one search.
       if (this.#full.has(family) && !isDue) return this.#rechooseSoon()
@@ -329,7 +329,7 @@ export class Claimant {
     return true
   }
 
-  /** Subnets that other nodes exclude or cut from another pool are chosen last. */
+  /** Subnets that other nodes exclude, are assigned, or cut from another pool are chosen last. */
   #free(pool: Pool, rank: number): Prefix | undefined {
     for (const shareMax of respectedShares) {
       const free = this.#freeAmong(pool, rank, shareMax)
@@ -343,17 +343,18 @@ export class Claimant {
     const avoided = exclusionTrie([...this.#ownExclusions(pool), ...ofOthers])
     const { cluster, trust, inventory } = this.#world
     const { self } = this.#context.config
+    const assigned = inventory.assigned(pool)
     const holder = (subnet: Prefix): Prefix | undefined => {
       const [exclusion] = avoided.overlapping(subnet)
       if (exclusion) return exclusion
       if ((trust.pinnedTo(subnet) ?? self) !== self) return subnet
+      if (shareMax > 0 && subnet !== assigned && inventory.isAssigned(subnet)) return subnet
       const winner = cluster.holder(subnet)
       if (!winner || winner.origin === self) return undefined
       const { prefix } = winner.claim
       return shareMax > 0 || isSubnet(pool, prefix) ? prefix : undefined
     }
     const pinned = trust.pinned(pool.prefix.family)
-    const assigned = inventory.assigned(pool)
     if (!pinned)
       return assigned && !holder(assigned) ? assigned : freeSubnet(pool, rank, { holder })
     if (avoided.overlaps(pinned)) return undefined

@@ -97,8 +97,9 @@ export class Endings {
     const name = records.nameOf(node)
     const via = from ? peers.addressOf(from) : ''
     const problem = { code: 'eviction-pending', node, name, author, inMs, via } as const
-    // A host that was set up again is no loss worth a report.
-    this.#context.report(`evicting/${node}`, !this.#isReplaced(node) && problem)
+    // A host that was set up again or deleted is no loss worth a report.
+    const isExpected = this.#isReplaced(node) || this.#world.inventory.deletedAt(node) !== undefined
+    this.#context.report(`evicting/${node}`, !isExpected && problem)
     return true
   }
 

@@ -16,6 +16,7 @@ export class Inventory {
   /** By name, ascending. Undefined until the first list. */
   #hosts: ReadonlyMap<string, ListedHost> | undefined
   #addresses: ReadonlySet<string> = new Set()
+  #subnets: ReadonlySet<string> = new Set()
   /** Members that were listed and no longer are. One that never was may be a host outside the orchestrator. */
   #deletedAt: ReadonlyMap<NodeId, Millis> = new Map()
 
@@ -34,7 +35,9 @@ export class Inventory {
     }
     this.#hosts = byName
     this.#addresses = new Set(hosts.flatMap(({ addresses }) => addresses))
+    this.#subnets = new Set(hosts.flatMap(({ subnets }) => subnets.map(({ text }) => text)))
     this.#deletedAt = deletedAt
+    this.#context.wake('claims')
     if (deletedAt.size > 0) this.#context.dueIn('reclaim', 0)
   }
 
@@ -45,6 +48,10 @@ export class Inventory {
 
   hasAddress(text: string): boolean {
     return this.#addresses.has(text)
+  }
+
+  isAssigned({ text }: Prefix): boolean {
+    return this.#subnets.has(text)
   }
 
   deletedAt(node: NodeId): Millis | undefined {

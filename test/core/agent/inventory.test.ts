@@ -72,6 +72,21 @@ describe('a new node with an inventory', () => {
     assert.equal(host.claims.length, 1)
   })
 
+  it("waits for the list although a peer dials it, and leaves other hosts' subnets to them", () => {
+    const table = new Table()
+    const [first, second] = [start(table, 1), start(table, 2)]
+    table.connectAll()
+    table.pass(2_000)
+    const hosts = [
+      listed(1, 'unready', '172.16.40.0/22'),
+      listed(2, 'unready'),
+      listed(3, 'unready', '172.16.0.0/22'),
+    ]
+    for (const host of [first, second]) list(host, hosts)
+    table.pass(2_000)
+    assert.deepEqual([first.claims, second.claims], [['172.16.40.0/22'], ['172.16.4.0/22']])
+  })
+
   it('dials only hosts that serve, and claims nothing while there are any', () => {
     const table = new Table()
     const host = list(start(table, 1), [listed(1, 'unready'), listed(2, 'unready'), ...serving(3)])
@@ -124,10 +139,11 @@ describe('a member with an inventory', () => {
     const [first, ...others] = cluster(table, 1, 2, 3, 4, 5)
     for (const host of [first, ...others]) list(host, serving(1, 2))
     table.pass(200_000)
-    assert.deepEqual([members(first).length, first.notes('eviction-pending')], [5, []])
+    assert.equal(members(first).length, 5)
     for (const host of others.slice(1)) host.end()
     table.pass(75_000)
     assert.deepEqual(members(first), ['n1', 'n2'])
+    assert.deepEqual(first.notes('eviction-pending'), [])
     const published = [first, ...others].flatMap((host) => host.of('publish'))
     assert.equal(published.filter(({ entry }) => entry.body.kind === 'tombstone').length, 3)
   })
