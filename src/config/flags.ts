@@ -31,7 +31,12 @@ export function readFlags(args: readonly string[], others: readonly string[]): F
     }
     if (token.kind !== 'option') continue
     const flag = token.rawName
-    if (others.includes(flag)) continue
+    if (others.includes(flag)) {
+      // The caller would miss `--dry-run=true`, and run for real.
+      if (token.value !== undefined)
+        problems.push({ where: flag, message: 'takes no value here', mend: `write only ${flag}` })
+      continue
+    }
     const key = keyByFlag.get(flag)
     const value = token.value ?? (isSwitch(flag) ? 'true' : undefined)
     if (key === undefined && flag !== fileFlag) {

@@ -8,11 +8,17 @@ import { unquoted } from './files/text.ts'
 import type { Values } from './source.ts'
 
 /** Hosts do not work together unless these are equal. */
-export const essentialKeys: readonly FieldKey[] = ['cluster', 'clusterKey', 'pool', 'prefixLength']
+export const essentialKeys: readonly FieldKey[] = [
+  'cluster',
+  'clusterKey',
+  'pool',
+  'prefixLength',
+  'port',
+]
 /** Nothing that names a file or opens a listener belongs here. */
 export const sharedKeys: readonly FieldKey[] = [
   ...essentialKeys,
-  ...(['port', 'tunnel', 'tunnelPort', 'protocol', 'mtu', 'operatorKey', 'discover'] as const),
+  ...(['tunnel', 'tunnelPort', 'protocol', 'mtu', 'operatorKey', 'discover'] as const),
   ...([
     'dialNetworks',
     'acceptPrefixes',
@@ -44,7 +50,7 @@ export function parseInvitation(written: string): Values | string {
   if (text.startsWith('starling-token:'))
     return refuse(
       'this is a join token of signed admission, not an invitation',
-      'give it with --join-token',
+      'write --join INVITATION --join-token TOKEN',
     )
   const [, word] = text.split(start)
   if (word === undefined) return refuse(`an invitation starts with "${start}"`)

@@ -99,7 +99,7 @@ describe('an invitation', () => {
     ['cut off', ['--join', word.slice(0, -3)], /damaged or cut off/],
     ['empty', ['--join', ''], /starts with/],
     ['without its flag', [word], /after --join/],
-    ['a join token', ['--join', 'starling-token:abc'], /give it with --join-token/],
+    ['a join token', ['--join', 'starling-token:abc'], /--join-token TOKEN/],
     ['in a missing file', ['--join-file', '/nonexistent'], /cannot read/],
   ] as const) {
     it(`gets one line without the secret if it is ${what}`, async () => {
@@ -135,15 +135,15 @@ describe('the settings', () => {
   it('refuse what contradicts the file, the service or the invitation', () => {
     assert.throws(
       () => plan({ invitation, args: ['--pool', '10.9.0.0/16'] }),
-      /invitation has another pool/,
+      /invitation differs in pool/,
     )
     assert.throws(
       () => plan({ invitation, serviceEnv: { STARLING_POOL: '10.9.0.0/16' } }),
-      /service has another pool/,
+      /default.starling differs in pool/,
     )
     applied()
-    assert.throws(() => plan({ invitation }), /yaml has another clusterKey and pool/)
-    assert.throws(() => plan({ args: ['--mtu', '1400'] }), /yaml has another mtu/)
+    assert.throws(() => plan({ invitation }), /yaml differs in clusterKey and pool/)
+    assert.throws(() => plan({ args: ['--mtu', '1400'] }), /yaml differs in mtu/)
   })
 
   it('get neither key nor pool for a cluster that exists', () => {
@@ -157,10 +157,18 @@ describe('the settings', () => {
       assert.deepEqual([each.config.clusterKey, poolOf(each)], [undefined, '172.16.0.0/12'])
   })
 
+  it('never drop a join token, or take --dry-run=true for a real run', () => {
+    const args = ['--join-token', 'starling-token:abc']
+    assert.throws(() => plan({ args }), /add --join/)
+    assert.throws(() => plan({ args: ['--dry-run=true'], others: ['--dry-run'] }), /takes no value/)
+    applied()
+    assert.throws(() => plan({ args }), /differs in joinToken/)
+  })
+
   it('keep the key of an interrupted run', () => {
     const { config } = applied()
     rmSync(places().STARLING_CONFIG)
-    assert.throws(() => plan({ invitation }), /cluster.key has another clusterKey/)
+    assert.throws(() => plan({ invitation }), /cluster.key differs in clusterKey/)
     assert.deepEqual(applied().config, config)
   })
 })

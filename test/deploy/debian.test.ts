@@ -299,12 +299,12 @@ describe('the Debian package', () => {
         ['pool', ['10.200.0.0/14']],
       ] as const)
       const words = ['starling', 'up', '--join', printInvitation(values)]
-      assert.match((await machine.run(...words)).stderr, /has another clusterKey and pool/)
+      assert.match((await machine.run(...words)).stderr, /differs in clusterKey and pool/)
       await done(
         ['sh', '-ec', blockOf('docs/operations.md', 'Move a host to another cluster')],
         machine,
       )
-      assert.match(await done(words, machine), / 1 tested and working/)
+      assert.match(await done(words, machine), / 1 of 1 path passed the test/)
       assert.deepEqual(await gateways(), [other.address])
     })
 

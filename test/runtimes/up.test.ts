@@ -67,7 +67,7 @@ test('starling up connects the containers of two hosts', (t) =>
     })
 
     await t.test('containers of all runtimes reach the other host, and the LAN', async () => {
-      assert.match(await second.sh(`${joinLine} --timeout 200`), / 1 tested and working/)
+      assert.match(await second.sh(`${joinLine} --timeout 200`), / 1 of 1 path passed the test/)
       await onBoth(pair, async (machine) => {
         await machine.sh(readme(1, { nginx: webImage }))
         await machine.sh(readme(1, { docker: 'podman', nginx: webImage }))
@@ -91,6 +91,19 @@ test('starling up connects the containers of two hosts', (t) =>
       assert.equal(await second.sh(written), before)
       await onBoth(pair, (machine) => machine.sh('starling status --wait'))
     })
+
+    await t.test(
+      'a repeat notices a pending restart, and a LAN that hides the other host',
+      async () => {
+        await first.sh('echo "mtu: 1400" >> /etc/starling/starling.yaml')
+        await assert.rejects(first.sh(found), /differs from its settings in mtu/)
+        await second.stop('agent')
+        await second.sh('ip address add 10.64.0.9/24 dev eth0')
+        await start(second, joinLine)
+        await eventually(second, 'starling status || true', /10\.64\.0\.0\/24/)
+        await assert.rejects(second.sh(`${found} --timeout 5`), /the network does not work/)
+      },
+    )
   }))
 
 /** These hosts have no systemd, so the reader starts the printed command. */

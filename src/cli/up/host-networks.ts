@@ -2,6 +2,7 @@
 
 import { getServers } from 'node:dns'
 import { networkInterfaces } from 'node:os'
+import { ask } from '../../adapters/doctor/fact.ts'
 import { readRoutes } from '../../adapters/doctor/routes.ts'
 import { readDocker } from '../../adapters/doctor/services.ts'
 import type { Config } from '../../config/config.ts'
@@ -34,3 +35,7 @@ export async function likelyNextHops(config: Config): Promise<string[]> {
   const uplink = config.interface ?? uplinkBy(routes, config.seeds, config.bridge)
   return (networkInterfaces()[uplink] ?? []).map(({ address }) => address)
 }
+
+/** Only `ip` knows alternative names. */
+export const hasLink = async (name: string): Promise<boolean> =>
+  name in networkInterfaces() || (await ask('ip', 'link', 'show', 'dev', name)).isKnown

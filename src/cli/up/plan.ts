@@ -1,7 +1,7 @@
 /** Decides which settings `starling up` writes. It adds to what a host has, and never replaces any of it. */
 
 import { randomBytes } from 'node:crypto'
-import { existsSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { type LoadedConfig, loadConfig, writtenSetting } from '../../config/config.ts'
 import { type Environment, readEnvironment } from '../../config/environment.ts'
@@ -13,8 +13,10 @@ import { essentialKeys } from '../../config/invitation.ts'
 import { fileVariable, flagOf } from '../../config/names.ts'
 import type { Values } from '../../config/source.ts'
 import { type Problem, problemText, type Source } from '../../config/source.ts'
-import { clearPool } from '../../core/ip/clear-pool.ts'
+import { clashesWith, clearPool } from '../../core/ip/clear-pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
+import { codeOf } from '../../ports/thrown.ts'
+import { variablesFile } from './service.ts'
 import { UpError } from './up-error.ts'
 
 export interface Request {
@@ -65,14 +67,14 @@ export function planSettings(request: Request): Plan {
   const isMember = (['seed', 'clusterKey', 'clusterKeyFile'] as const).some((key) =>
     variables.has(key),
   )
-  const hasFile = existsSync(path) && (Boolean(served) || !isMember)
+  const hasFile = exists(path) && (Boolean(served) || !isMember)
   if (hasFile || isMember) {
     const kept = load(new Map(), hasFile ? { ...serviceEnv, [fileVariable]: path } : serviceEnv)
-    refuseChanges(kept, firm, [...firm.keys()], hasFile ? path : 'the service')
+    refuseChanges(kept, firm, [...firm.keys()], hasFile ? path : variablesFile)
     return { ...kept, path: hasFile ? path : undefined, files: new Map() }
   }
   const bare = { ...serviceEnv, [fileVariable]: '' }
-  refuseChanges(load(new Map(), bare), firm, [...variables.keys()], 'the service')
+  refuseChanges(load(new Map(), bare), firm, [...variables.keys()], variablesFile)
   const values = new Map([...conveniences, ...wishes].filter(([key]) => !variables.has(key)))
   return newSettings(values, path, { ...request, serviceEnv: bare })
 }
@@ -84,8 +86,18 @@ function newSettings(
 ): Plan {
   const wished = load(values, serviceEnv)
   const { seeds, stateDir, clusterKey } = wished.config
+  if (
+    (values.has('joinToken') || values.has('joinTokenFile')) &&
+    wished.config.operatorKeys.length === 0
+  )
+    throw new UpError(
+      'usage',
+      'a join token is for signed admission: add --join with an invitation of such a cluster',
+    )
+  if (wished.config.kubernetes)
+    throw new UpError('usage', 'on Kubernetes, apply the manifest instead: docs/kubernetes.md')
   const hasPool = wished.settings.some(({ key, from }) => key === 'pool' && from !== 'default')
-  const hasRun = existsSync(join(stateDir, 'own'))
+  const hasRun = exists(join(stateDir, 'own'))
   if (hasRun && !hasPool && seeds.length === 0) {
     const mend = `give its flags to starling up, with --pool, or remove ${stateDir} for a new cluster`
     throw new UpError(
@@ -95,7 +107,7 @@ function newSettings(
   }
   const keyPath = join(dirname(path), 'cluster.key')
   // A run that was interrupted may have left it.
-  const left = existsSync(keyPath) ? load(new Map([['clusterKeyFile', [keyPath]]]), {}) : undefined
+  const left = exists(keyPath) ? load(new Map([['clusterKeyFile', [keyPath]]]), {}) : undefined
   if (left) refuseChanges(left, values, ['clusterKey'], keyPath)
   if (!hasRun && seeds.length === 0) {
     if (!clusterKey)
@@ -118,12 +130,28 @@ function newSettings(
     path,
     `# Written by starling up, which never changes it again. See docs/configuration.md.\n${printFile(values)}`,
   )
-  return { ...loaded, path, files }
+  const clashes = used.filter((each) =>
+    loaded.config.pools.some(({ prefix }) => clashesWith(prefix, each)),
+  )
+  const warnings = clashes
+    .slice(0, 1)
+    .map(({ text }) => `this host uses ${text}, which overlaps the pool`)
+  return { ...loaded, warnings: [...loaded.warnings, ...warnings], path, files }
 }
 
-/** Returns a setting's effective value, with the cluster key unmasked. */
+/** A file that this user may not see is not absent. */
+function exists(path: string): boolean {
+  try {
+    return statSync(path, { throwIfNoEntry: false }) !== undefined
+  } catch (thrown) {
+    throw new UpError('unreadable', `cannot read ${path} (${codeOf(thrown)}): run it as root`)
+  }
+}
+
+/** Returns a setting's effective value, with secrets unmasked. */
 export function valuesOf({ config, settings }: LoadedConfig, key: FieldKey): readonly string[] {
-  if (key === 'clusterKey') return config.clusterKey ? [config.clusterKey] : []
+  if (key === 'clusterKey' || key === 'joinToken') return [config[key] ?? []].flat()
+  if (key === 'clusterKeyAccept') return config.clusterKeysAccepted
   return settings.filter((each) => each.key === key).flatMap((each) => writtenSetting(each).values)
 }
 
@@ -137,16 +165,15 @@ function refuseChanges(
     const wish = wishes.get(key)
     const { data } = fields[key].type.safeParse(wish)
     const texts = [data ?? []].flat().map((each) => (typeof each === 'object' ? each.text : each))
-    const isMasked = fields[key].secret && key !== 'clusterKey'
-    return wish && !isMasked && texts.join() !== valuesOf(has, key).join()
+    return wish && texts.join() !== valuesOf(has, key).join()
   })
   if (differing.length === 0) return
   const mend = differing.includes('clusterKey')
     ? 'see "Move a host to another cluster" in docs/operations.md'
-    : 'leave the setting out, or change it there'
+    : 'leave the setting out, or write it there and restart the agent'
   throw new UpError(
     'settings-differ',
-    `${place} has another ${differing.join(' and ')}, so nothing was changed: ${mend}`,
+    `${place} differs in ${differing.join(' and ')}, so nothing was changed: ${mend}`,
   )
 }
 

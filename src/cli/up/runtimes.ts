@@ -70,7 +70,7 @@ const isInstalled = (program: string): boolean =>
     existsSync(join(directory, program)),
   )
 
-/** Resolves with what the command printed, on one line. */
+/** Resolves with what the command printed, on one line, without details that need no action. */
 export function connect(
   command: readonly string[],
   { socket }: Config,
@@ -82,7 +82,10 @@ export function connect(
         .replace(/^starling: /gm, '')
         .trim()
         .split('\n')
-      resolve({ isDone: error === null, text: lines.join('; ') })
+      resolve({
+        isDone: error === null,
+        text: lines.filter((line) => !/^CNI \d| at CHECK/.test(line)).join('; '),
+      })
     })
   })
 }

@@ -2,8 +2,6 @@
 
 import { appendFile, link, mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { ApiError, talkTo } from '../../adapters/api/client.ts'
 import type { StatusResponse } from '../../adapters/api/proto/starling.ts'
 import { writtenText } from '../../config/files/text.ts'
 import { takeOption } from '../../config/flags.ts'
@@ -17,18 +15,19 @@ import { fileVariable, invitationVariable } from '../../config/names.ts'
 import type { Values } from '../../config/source.ts'
 import { poolText } from '../../core/ip/pool.ts'
 import { printable } from '../../core/printable.ts'
+import { verdictOf } from '../../messages/status/verdict.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { factLines } from '../layout.ts'
-import { answerMs, exitCode, fail, printJson, statusOf } from '../session.ts'
-import { statusText } from '../status-text.ts'
-import { likelyNextHops, usedNetworks } from './host-networks.ts'
+import { exitCode, fail, printJson } from '../session.ts'
+import { hasLink, likelyNextHops, usedNetworks } from './host-networks.ts'
 import { type Plan, planSettings, valuesOf } from './plan.ts'
+import { isKeyNewer, isUp, reachText, runsAsPlanned, statusOnceUp } from './running-agent.ts'
 import { connect, findRuntimes } from './runtimes.ts'
 import { readService, startCommand, startService, variablesFile } from './service.ts'
 import { UpError } from './up-error.ts'
 
 interface Step {
-  /** `settings`, `cluster`, `firewall`, `service`, `network`, or the name of a runtime. */
+  /** `settings`, `cluster`, `firewall`, `service`, `network`, `warning`, `runtimes`, or the name of a runtime. */
   readonly subject: string
   /** What was done or, in a dry run, would be done. */
   readonly text: string
@@ -36,10 +35,10 @@ interface Step {
 
 interface Run {
   readonly isDry: boolean
-  readonly isJson: boolean
   readonly say: (subject: string, text: string) => void
 }
 
+const asJson = { json: true } as const
 const others = ['--json', '--dry-run', '--join', '--join-file', '--timeout']
 
 export async function up(args: readonly string[]): Promise<number> {
@@ -53,7 +52,6 @@ export async function up(args: readonly string[]): Promise<number> {
     const options = await readOptions(args)
     const { invitation, agentCommand, code } = await bringUp(options, {
       isDry: args.includes('--dry-run'),
-      isJson,
       say,
     })
     if (isJson) {
@@ -72,12 +70,12 @@ export async function up(args: readonly string[]): Promise<number> {
       )
     if (invitation && !options.invitation)
       console.log(
-        `\nRun this on the other hosts. Keep it secret, because it lets anyone join:\n\n    starling up --join ${invitation}`,
+        `\nRun this on the other hosts. Keep it secret, because it holds the cluster's key:\n\n    starling up --join ${invitation}`,
       )
     return code
   } catch (thrown) {
     if (!(thrown instanceof UpError)) throw thrown
-    return fail(isJson ? { json: true } : {}, thrown.code, thrown.message)
+    return fail(isJson ? asJson : {}, thrown.code, thrown.message)
   }
 }
 
@@ -96,7 +94,7 @@ async function readOptions(args: readonly string[]): Promise<Options> {
   if (word.value !== undefined && file.value !== undefined)
     throw new UpError('usage', 'give --join or --join-file, not both')
   // Ignoring an invitation that lacks its flag would start a second cluster, and quoting it would show the key.
-  if (rest.some((arg) => arg.includes('starling-invitation:')))
+  if (rest.some((arg) => /starling-invitation:|^eyJ/.test(arg)))
     throw new UpError('usage', 'give the invitation once, after --join')
   const read = (path: string) =>
     readFile(path).then(writtenText, (thrown) => {
@@ -128,6 +126,9 @@ async function bringUp(
     used,
   })
   const isRunning = await runsAsPlanned(plan)
+  const link = plan.config.interface
+  if (plan.files.size > 0 && link && !(await hasLink(link)))
+    throw new UpError('usage', `this host has no interface ${link}: ip link lists them`)
   await writeSettings(plan, run)
   if (service && plan.path && !service[fileVariable]) {
     if (!isDry)
@@ -160,35 +161,15 @@ async function bringUp(
   }
 }
 
-/** Returns false if no agent runs. Throws if one runs with other settings. */
-async function runsAsPlanned(plan: Plan): Promise<boolean> {
-  const answer = await talkTo(plan.config.socket, (agent) => agent.call('Settings', {}, answerMs))
-  if (answer instanceof ApiError) {
-    if (answer.isAbsence) return false
-    throw new UpError(answer.code, answer.message)
-  }
-  const running = new Map(answer.settings.map(({ key, values }) => [key, values.join()]))
-  const compared = ['cluster', 'clusterKeyFile', 'pool', 'prefixLength', 'port'] as const
-  if (
-    plan.files.size === 0 &&
-    compared.every((key) => running.get(key) === valuesOf(plan, key).join())
-  )
-    return true
-  throw new UpError(
-    'already-running',
-    'an agent runs with other settings (see starling config): stop it first; its routes stay',
-  )
-}
-
 async function writeSettings(plan: Plan, { isDry, say }: Run): Promise<void> {
   const { config, files, path = variablesFile } = plan
   if (!isDry) for (const [file, text] of files) await writing(file, () => create(file, text))
   const names = [...files.keys()].join(' and ')
   say('settings', files.size === 0 ? `kept ${path}` : `${isDry ? 'would write' : 'wrote'} ${names}`)
-  for (const warning of plan.warnings) say('settings', warning)
+  for (const warning of plan.warnings) say('warning', warning)
   const admission =
     config.operatorKeys.length > 0
-      ? 'hosts need a certificate'
+      ? 'hosts need a certificate, or --join-token beside --join'
       : config.clusterKey
         ? 'hosts need the key'
         : 'there is no key, so anyone may join'
@@ -218,47 +199,19 @@ const writing = (path: string, write: () => Promise<void>): Promise<void> =>
     throw new UpError('unwritable', `cannot write ${path} (${codeOf(thrown)}): ${mend}`)
   })
 
-async function awaitPath(
-  { config }: Plan,
-  timeoutMs: number,
-  { isJson, say }: Run,
-): Promise<StatusResponse> {
-  const until = performance.now() + timeoutMs
-  for (; ; await sleep(200)) {
-    const status = await talkTo(config.socket, statusOf)
-    if (!(status instanceof ApiError) && isUp(status)) {
-      const { name, claims, paths, nodes, problems } = status
-      const reach =
-        nodes === 1
-          ? 'it is the only host so far'
-          : `paths to other hosts: ${paths.works} tested and working`
-      say('network', `${name} has ${claims.map(({ prefix }) => prefix).join(' and ')}; ${reach}`)
-      for (const { message, mend } of problems.slice(0, 3))
-        say('network', `warning: ${message} -> ${mend}`)
-      return status
-    }
-    if (performance.now() < until) continue
-    if (status instanceof ApiError)
-      throw new UpError('service-failed', 'the agent does not answer: see journalctl -u starling')
-    if (!isJson) console.log(`\n${statusText(status).join('\n')}\n`)
-    throw new UpError(
-      'not-up',
-      `the network does not work after ${timeoutMs / 1_000} s: mend what starling status names, and run starling up again`,
+async function awaitPath(plan: Plan, timeoutMs: number, { say }: Run): Promise<StatusResponse> {
+  const status = await statusOnceUp(plan.config.socket, timeoutMs)
+  say('network', isUp(status) ? reachText(status) : verdictOf(status).text)
+  for (const { message, code, mend } of status.problems.slice(0, 3))
+    say('warning', `${message} [${code}] -> ${mend}`)
+  if (isKeyNewer(plan, status))
+    say(
+      'warning',
+      'the key file is newer than the agent: restart the agent before you invite a host',
     )
-  }
-}
-
-/** Paths to agents of earlier versions cannot be tested, so convergence must do for them. */
-function isUp({ convergence, problems, nodes, paths, peersConnected }: StatusResponse): boolean {
-  const blocking = [
-    'joined-alone',
-    'forward-dropped',
-    'forwarding-off',
-    'firewall-failed',
-    'bridge-failed',
-  ]
-  if (!convergence.converged || problems.some(({ code }) => blocking.includes(code))) return false
-  return nodes === 1 || paths.works > 0 || (peersConnected > 0 && paths.silent === 0)
+  if (isUp(status)) return status
+  const mend = 'mend what starling status names, and run starling up again'
+  throw new UpError('not-up', `the network does not work after ${timeoutMs / 1_000} s: ${mend}`)
 }
 
 async function connectRuntimes({ config }: Plan, { isDry, say }: Run): Promise<number> {

@@ -12,11 +12,13 @@ const candidates: readonly Prefix[] = [
   '198.18.0.0/15',
 ].flatMap((text) => parsePrefix(text) ?? [])
 
-/** Returns undefined if all are in use. A prefix broader than /8 is a default route, or a VPN's half of one. */
+/** A prefix broader than /8 is a default route, or a VPN's half of one. */
+export const clashesWith = (pool: Prefix, used: Prefix): boolean =>
+  used.length >= 8 && overlaps(used, pool)
+
+/** Returns undefined if all are in use. */
 export const clearPool = (
   used: readonly Prefix[],
   preferred: readonly Prefix[] = [],
 ): Prefix | undefined =>
-  [...preferred, ...candidates].find(
-    (pool) => !used.some((each) => each.length >= 8 && overlaps(each, pool)),
-  )
+  [...preferred, ...candidates].find((pool) => !used.some((each) => clashesWith(pool, each)))

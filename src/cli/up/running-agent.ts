@@ -1,0 +1,83 @@
+/** Judges for `starling up` whether the agent runs as planned, and whether its network works. */
+
+import { statSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { ApiError, talkTo } from '../../adapters/api/client.ts'
+import type { StatusResponse } from '../../adapters/api/proto/starling.ts'
+import { writtenSetting } from '../../config/config.ts'
+import { fields } from '../../config/fields.ts'
+import { counted, listed } from '../../core/listed.ts'
+import type { ProblemCode } from '../../core/problem.ts'
+import { answerMs, statusOf } from '../session.ts'
+import { type Plan, valuesOf } from './plan.ts'
+import { UpError } from './up-error.ts'
+
+/** Returns false if no agent runs. Throws if one runs with other settings. */
+export async function runsAsPlanned({ config, settings, files }: Plan): Promise<boolean> {
+  const answer = await talkTo(config.socket, (agent) => agent.call('Settings', {}, answerMs))
+  if (answer instanceof ApiError) {
+    if (answer.isAbsence) return false
+    throw new UpError(answer.code, answer.message)
+  }
+  if (files.size > 0)
+    throw new UpError(
+      'already-running',
+      'an agent runs with settings of its own (starling config): stop it first; its routes stay',
+    )
+  const running = new Map(answer.settings.map(({ key, values }) => [key, values.join()]))
+  const differing = settings
+    .map(writtenSetting)
+    .filter(
+      ({ key }) =>
+        key === 'port' ||
+        key === 'dockerPlugin' ||
+        (key !== 'name' && fields[key].group !== 'Process'),
+    )
+    .filter(({ key, values }) => running.has(key) && running.get(key) !== values.join())
+  if (differing.length === 0) return true
+  const keys = listed(differing.map(({ key }) => key))
+  throw new UpError(
+    'already-running',
+    `the running agent differs from its settings in ${keys}: systemctl restart starling`,
+  )
+}
+
+/** The agent never tells its key, so only the file's age can show a change. */
+export const isKeyNewer = (plan: Plan, { uptimeMs }: StatusResponse): boolean =>
+  valuesOf(plan, 'clusterKeyFile').some((file) => statSync(file).mtimeMs > Date.now() - uptimeMs)
+
+/** At the timeout it returns the last status. */
+export async function statusOnceUp(socket: string, timeoutMs: number): Promise<StatusResponse> {
+  const until = performance.now() + timeoutMs
+  for (; ; await sleep(200)) {
+    const status = await talkTo(socket, statusOf)
+    const isLate = performance.now() >= until
+    if (!(status instanceof ApiError) && (isLate || isUp(status))) return status
+    if (isLate)
+      throw new UpError('service-failed', 'the agent does not answer: see journalctl -u starling')
+  }
+}
+
+/** A host converges despite these, but its containers reach nobody. */
+const blocking: ReadonlySet<string> = new Set<ProblemCode>([
+  'joined-alone',
+  'forward-dropped',
+  'forwarding-off',
+  'firewall-failed',
+  'bridge-failed',
+])
+
+export function isUp({ convergence, problems, nodes, paths, routes }: StatusResponse): boolean {
+  if (!convergence.converged || problems.some(({ code }) => blocking.has(code))) return false
+  // A gateway may answer although another route takes the packets to its containers.
+  if (routes.installed === 0) return nodes === 1
+  // Agents of earlier versions answer no tests.
+  return paths.works > 0 || (paths.untested > 0 && problems.length === 0)
+}
+
+export function reachText({ name, claims, nodes, paths }: StatusResponse): string {
+  const all = counted(paths.works + paths.silent + paths.untested, 'path')
+  const reach =
+    nodes === 1 ? 'it is the only host so far' : `${paths.works} of ${all} passed the test`
+  return `${name} has ${claims.map(({ prefix }) => prefix).join(' and ')}; ${reach}`
+}
