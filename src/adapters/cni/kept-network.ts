@@ -1,5 +1,6 @@
 /** Writes the CNI network once this node can serve containers, and reports what prevents that. */
 
+import { existsSync } from 'node:fs'
 import { access, readFile } from 'node:fs/promises'
 import type { Trouble } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
@@ -28,8 +29,9 @@ export function keepNetwork(options: {
 
   const look = async (): Promise<void> => {
     const view = operator.view()
-    // After a purge, `cni uninstall` must last.
-    if (view.phase === 'left' || view.phase === 'purged') return
+    if (view.phase === 'left') return
+    // Kubernetes cannot stop the agent before `cni uninstall`, so that lasts after a purge.
+    if (view.phase === 'purged' && written && isUninstalled(written)) return
     if (written === undefined && !servesAll(view)) return
     try {
       if (written === undefined || !(await isAsWritten(written))) {
@@ -59,6 +61,9 @@ async function asWritten({ binary, conflists }: Installed): Promise<Written> {
   const [conflist = ''] = conflists
   return { binary, conflist, text: await readFile(conflist, 'utf8') }
 }
+
+const isUninstalled = ({ binary, conflist }: Written): boolean =>
+  !existsSync(binary) && !existsSync(conflist)
 
 /** Upgrades of other packages may empty the plugin directory. */
 async function isAsWritten({ binary, conflist, text }: Written): Promise<boolean> {

@@ -111,6 +111,17 @@ describe('the network that an agent keeps', () => {
     assert.equal(statSync(conflist).ino, ino)
   })
 
+  it('stays uninstalled from a purge until the resync', async () => {
+    await begin()
+    view = { ...view, phase: 'purged' }
+    for (const file of [conflist, binary]) rmSync(file)
+    await pass(30_000)
+    assert.deepEqual([conflist, binary].map(existsSync), [false, false])
+    view = { ...view, phase: 'in-sync' }
+    await pass(30_000)
+    assert.deepEqual([conflist, binary].map(existsSync), [true, true])
+  })
+
   it('returns with its plugin after somebody removes or changes either, whatever the state of the node', async () => {
     await begin()
     const text = readFileSync(conflist, 'utf8')
