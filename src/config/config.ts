@@ -96,6 +96,9 @@ export interface LoadedConfig {
   readonly warnings: readonly string[]
 }
 
+export const isGiven = ({ settings }: LoadedConfig, key: FieldKey): boolean =>
+  settings.some((each) => each.key === key && each.from !== 'default')
+
 export type ConfigResult =
   | ({ readonly ok: true } & LoadedConfig)
   | { readonly ok: false; readonly problems: readonly Problem[] }

@@ -17,7 +17,13 @@ import { DurableFile, pathOf, readPresent } from '../adapters/store/durable-file
 import { readIdentity } from '../adapters/store/identity.ts'
 import { readStored } from '../adapters/store/store.ts'
 import { type Log, logTelemetry } from '../adapters/telemetry/log.ts'
-import { type Config, installationFile, type LoadedConfig, loadConfig } from '../config/config.ts'
+import {
+  type Config,
+  installationFile,
+  isGiven,
+  type LoadedConfig,
+  loadConfig,
+} from '../config/config.ts'
 import type { FieldKey } from '../config/fields.ts'
 import { printFile, readFile } from '../config/file.ts'
 import { zipPools } from '../config/rules.ts'
@@ -145,15 +151,18 @@ async function propose(
 
 async function choosePools(
   server: ApiServer,
-  { config, settings }: LoadedConfig,
+  loaded: LoadedConfig,
   nodes: readonly KubernetesNode[],
 ): Promise<Shared> {
-  const isSet = (key: FieldKey) =>
-    settings.some((each) => each.key === key && each.from !== 'default')
+  const { config } = loaded
   const own = config.pools.map(({ prefix }) => prefix)
-  const known = isSet('pool') ? [own] : [await declaredNetwork(server), assumedNetwork(nodes)]
+  const known = isGiven(loaded, 'pool')
+    ? [own]
+    : [await declaredNetwork(server), assumedNetwork(nodes)]
   const network = known.find(({ length }) => length > 0) ?? unusedNetwork(own, nodes, server.host)
-  const lengths = isSet('prefixLength') ? config.pools.map((pool) => pool.subnetLength) : []
+  const lengths = isGiven(loaded, 'prefixLength')
+    ? config.pools.map((pool) => pool.subnetLength)
+    : []
   const pools = zipPools(network, lengths).map((pool, at) =>
     at < lengths.length ? pool : withRoom(pool, nodes),
   )

@@ -86,6 +86,10 @@ test('starling up connects the containers of two hosts', (t) =>
     })
 
     await t.test('a repeat changes nothing', async () => {
+      // The network is edited, and the plugin is that of another version.
+      await second.sh(
+        'echo >> /etc/cni/net.d/10-starling.conflist; echo >> /usr/lib/cni/starling-ipam',
+      )
       const before = await second.sh(written)
       for (const line of [found, joinLine]) assert.match(await second.sh(line), /^settings +kept /)
       assert.equal(await second.sh(written), before)

@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { type LoadedConfig, loadConfig, writtenSetting } from '../../config/config.ts'
+import { isGiven, type LoadedConfig, loadConfig, writtenSetting } from '../../config/config.ts'
 import { type Environment, readEnvironment } from '../../config/environment.ts'
 import { type FieldKey, fields } from '../../config/fields.ts'
 import { printFile } from '../../config/file.ts'
@@ -96,7 +96,7 @@ function newSettings(
     )
   if (wished.config.kubernetes)
     throw new UpError('usage', 'on Kubernetes, apply the manifest instead: docs/kubernetes.md')
-  const hasPool = wished.settings.some(({ key, from }) => key === 'pool' && from !== 'default')
+  const hasPool = isGiven(wished, 'pool')
   const hasRun = exists(join(stateDir, 'own'))
   if (hasRun && !hasPool && seeds.length === 0) {
     const mend = `give its flags to starling up, with --pool, or remove ${stateDir} for a new cluster`

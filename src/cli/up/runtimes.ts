@@ -60,9 +60,10 @@ async function findCni({ cni }: Config): Promise<Runtime | false> {
       name,
       skipped: `${first} is another network; to add starling's, run starling cni install`,
     }
-  if (found.ours.length > 0 && found.plugin === 'same')
-    return { name, skipped: `${found.ours[0]} exists` }
-  return { name, command: ['cni', 'install'] }
+  if (found.ours.length === 0) return { name, command: ['cni', 'install'] }
+  // The operator may have edited the network, which `cni install` would write again.
+  const advice = found.plugin === 'same' ? '' : '; to update its plugin, run starling cni install'
+  return { name, skipped: `${found.ours[0]} exists${advice}` }
 }
 
 const isInstalled = (program: string): boolean =>

@@ -3,6 +3,7 @@
 import { appendFile, link, mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import type { StatusResponse } from '../../adapters/api/proto/starling.ts'
+import { isGiven } from '../../config/config.ts'
 import { writtenText } from '../../config/files/text.ts'
 import { takeOption } from '../../config/flags.ts'
 import {
@@ -29,7 +30,7 @@ import { UpError } from './up-error.ts'
 interface Step {
   /** `settings`, `cluster`, `firewall`, `service`, `network`, `warning`, `runtimes`, or the name of a runtime. */
   readonly subject: string
-  /** What was done or, in a dry run, would be done. */
+  /** The step's result. In a dry run, the planned action. */
   readonly text: string
 }
 
@@ -238,10 +239,8 @@ function invitationOf(plan: Plan, nextHops: readonly string[]): string {
     (text) => !text.startsWith('fe80:'),
   )
   if (own === undefined) return ''
-  const isSet = (key: string) =>
-    plan.settings.some((each) => each.key === key && each.from !== 'default')
   const keys = sharedKeys.filter(
-    (key) => isSet(key) || (essentialKeys.includes(key) && valuesOf(plan, key).length > 0),
+    (key) => isGiven(plan, key) || (essentialKeys.includes(key) && valuesOf(plan, key).length > 0),
   )
   const values = new Map(keys.map((key) => [key, valuesOf(plan, key)]))
   return printInvitation(values.set('seed', [...new Set([own, ...seeds])].slice(0, 3)))
