@@ -14,7 +14,9 @@ const needs = {
   containerd: ['containerd', 'ctr'],
   nftables: ['nft'],
   iptables: ['iptables-nft', 'iptables-legacy'],
-  // For a VPN as the underlay.
+  // Looks for plaintext.
+  tcpdump: ['tcpdump'],
+  // For encryption where the kernel has none, and for a VPN as the underlay.
   'wireguard-go': ['wireguard-go'],
   'wireguard-tools': ['wg'],
   // The workload of real runtimes.

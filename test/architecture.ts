@@ -69,7 +69,7 @@ const bordered: readonly Rule[] = [
       '^src/cli/',
       '^src/config/',
       '^src/core/ip/',
-      '^src/core/(cluster/(digest|paper|record|trust)|failure-code|listed|note|printable|problem|sysctl)[.]ts$',
+      '^src/core/(cluster/(digest|paper|record|trust)|device-names|failure-code|listed|note|printable|problem|sysctl)[.]ts$',
       '^src/messages/',
       '^src/wire/(paper|signature)[.]ts$',
       '^src/ports/thrown[.]ts$',

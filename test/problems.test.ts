@@ -13,6 +13,7 @@ const admission = 'e2e/admission.test.ts'
 const changes = 'e2e/host-changes.test.ts'
 const uplink = 'e2e/uplink.test.ts'
 const leases = 'e2e/leases.test.ts'
+const encryption = 'e2e/encryption.test.ts'
 const network = 'adapters/cni/kept-network.test.ts'
 
 /** The type checker demands every code, and refuses others. */
@@ -29,6 +30,9 @@ const causedBy = {
   'dial-forbidden': causes,
   'discovery-failed': 'e2e/discover.test.ts',
   'door-shut': 'e2e/docker.test.ts',
+  'encrypted-path-silent': 'e2e/underlays.ts',
+  'encryption-failed': encryption,
+  'encryption-refused': encryption,
   'entry-rejected': causes,
   'eviction-pending': causes,
   'eviction-refused': causes,
@@ -68,6 +72,7 @@ const causedBy = {
   purged: 'e2e/firewall.test.ts',
   'reclaim-held': 'e2e/reclaim.test.ts',
   'record-refused': admission,
+  'relay-missing': 'e2e/nat.test.ts',
   'route-alien': changes,
   'route-dead': causes,
   'route-failed': causes,

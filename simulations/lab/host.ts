@@ -47,6 +47,12 @@ export class LabHost extends AgentHost {
     return this.#agent && isRunning(this.#agent) ? this.#agent.pid : undefined
   }
 
+  /** Goes between `ip netns exec` and a command. Without it, all hosts would share the socket of one wireguard-go. */
+  get ownSockets(): string[] {
+    const script = 'mkdir -p "$0" /run/wireguard && mount --bind "$0" /run/wireguard && exec "$@"'
+    return ['sh', '-c', script, join(this.directory, 'wireguard')]
+  }
+
   /** Starts the agent. `options`: more command-line arguments. `program`: another version of starling. */
   async startAgent(options: readonly string[] = [], program = executable): Promise<void> {
     interrupted.throwIfAborted()
@@ -55,8 +61,9 @@ export class LabHost extends AgentHost {
       ...['--name', this.name, '--state-dir', join(this.directory, 'state')],
       ...['--socket', this.socket, '--log-format', 'json', ...options],
     ]
-    // `ip netns exec` replaces itself by the agent, so the process id is the agent's.
-    const words = ['netns', 'exec', this.namespace, program, 'agent', ...flags]
+    // Each program replaces itself by the next, so the process id is the agent's.
+    const wrapper = options.includes('--encrypt') ? this.ownSockets : []
+    const words = ['netns', 'exec', this.namespace, ...wrapper, program, 'agent', ...flags]
     const agent = spawn('ip', words, { env, stdio: ['ignore', 'inherit', 'pipe'] })
     this.#agent = agent
     createInterface({ input: agent.stderr }).on('line', (line) => this.#add(parseLogLine(line)))

@@ -8,6 +8,7 @@ import {
 } from '../../src/core/cluster/ownership.ts'
 import type { Claim, Entry, NodeId, NodeRecord } from '../../src/core/cluster/record.ts'
 import type { KernelRoute, RouteChange, RouteTarget } from '../../src/core/host/route.ts'
+import { address } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { type Pool, subnetAt, subnetCount } from '../../src/core/ip/pool.ts'
 import { contains, hostPrefix, overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
@@ -83,6 +84,7 @@ export function convergence(island: Island): Violation[] {
       if (!route) wrong.push(`${key} is missing`)
       else if (
         targetText(route.target) !== targetText(target) &&
+        !isStranded(island, route) &&
         !(isSameHost(island, route.target, target) && host.isDetour?.(route))
       )
         wrong.push(`${key} leads elsewhere: ${targetText(route.target)}`)
@@ -95,6 +97,29 @@ export function convergence(island: Island): Violation[] {
       : [violation('convergence', host, `${wrong.length} routes: ${wrong.slice(0, 3).join(', ')}`)]
   })
 }
+
+/** Packets into WireGuard arrive at each running host. Its route alone does not show that. */
+export const encryptedDelivery = ({ hosts }: Island): Violation[] =>
+  hosts.flatMap((host) =>
+    (host.behindWireguard ? hosts : [])
+      .filter(
+        ({ id, own }) =>
+          id !== host.id &&
+          own?.wireguard &&
+          own.claims.some(
+            ({ prefix }) => host.behindWireguard?.(address(prefix.family, prefix.last - 1n)) !== id,
+          ),
+      )
+      .map(({ name }) => violation('encrypted-delivery', host, `no packets reach ${name}`)),
+  )
+
+/** A hidden node that will never run again may have listed no relay that is still in use. */
+const isStranded = ({ records, hosts }: Island, { prefix, target }: KernelRoute): boolean =>
+  target.type === 'unreachable' &&
+  records.some(
+    ({ origin, nat, claims }) =>
+      nat && claims[0]?.prefix.text === prefix.text && hosts.every(({ id }) => id !== origin),
+  )
 
 const isSameHost = ({ records }: Island, ...targets: readonly RouteTarget[]): boolean =>
   records.some(({ nextHops }) => targets.every((target) => leadsTo(target, nextHops)))
@@ -300,7 +325,7 @@ function expectedRoutes(island: Island, host: Observed): Map<string, RouteTarget
   for (const { origin, claim, standing } of island.standings) {
     if (standing !== 'winner' || claim.state !== 'confirmed' || origin === host.id) continue
     const { prefix } = claim
-    const target = bestTarget(host, island.recordOf(origin)?.nextHops ?? [], prefix.family)
+    const target = bestTarget(host, island.recordOf(origin), prefix.family)
     if (!target || isLocal(prefix, aliens, host.config.pools)) continue
     const key = { prefix, metric: host.config.metric[prefix.family] }
     expected.set(keyText(key), island.isGone(origin) ? { type: 'unreachable' } : target)

@@ -10,7 +10,7 @@ import type { Swarm } from './swarm.ts'
 import { drawConditions } from './underlay.ts'
 
 /** Causes a fault and returns a function that mends it. Skips hosts for which it is impossible. */
-type Fault = (swarm: Swarm, hosts: readonly Host[]) => () => void
+export type Fault = (swarm: Swarm, hosts: readonly Host[]) => () => void
 
 export const nothing = (): void => undefined
 const clogMs = 700

@@ -3,6 +3,7 @@
 import type { Answer } from '../../src/ports/answer.ts'
 import type { RunnerOptions } from '../../src/runtime/effect-runner.ts'
 import type { FakeKernel } from './kernel.ts'
+import { FakeWireguard } from './wireguard.ts'
 
 export const portNames = [
   'dump',
@@ -28,6 +29,7 @@ export type PortCall = <T>(port: PortName, act: () => T, items?: number) => Answ
 export function hostPorts(
   kernel: FakeKernel,
   call: PortCall,
+  configureWireguard = new FakeWireguard(kernel).adapter(''),
 ): Pick<RunnerOptions, 'kernel' | 'firewall' | 'containers'> {
   return {
     kernel: {
@@ -38,6 +40,7 @@ export function hostPorts(
       locateUplink: () => call('uplink', () => kernel.locateUplink()),
       configureBridge: (bridge) => call('bridge', () => kernel.configureBridge(bridge)),
       configureTunnel: (tunnel) => call('tunnel', () => kernel.configureTunnel(tunnel)),
+      configureWireguard: (wanted) => call('tunnel', () => configureWireguard(wanted)),
       checkForwarding: () => call('forwarding', () => kernel.checkForwarding()),
       forgetNeighbours: () => call('neighbours', () => undefined),
       scanBridge: (all) => call('neighbours', () => kernel.scanBridge(all)),

@@ -2,7 +2,7 @@
 
 import { Agent } from '../../src/core/agent.ts'
 import type { Entry, Seal } from '../../src/core/cluster/record.ts'
-import type { CoreConfig } from '../../src/core/config.ts'
+import type { CoreConfig, EncryptionConfig } from '../../src/core/config.ts'
 import type { CommandResult, Effect, Snapshot } from '../../src/core/effect.ts'
 import type { Command, Event } from '../../src/core/event.ts'
 import { invariant } from '../../src/core/invariant.ts'
@@ -27,6 +27,7 @@ import type { Random } from './random.ts'
 import type { Station } from './station.ts'
 import type { FakeStore } from './store.ts'
 import { summary } from './summary.ts'
+import { FakeWireguard } from './wireguard.ts'
 import type { World } from './world.ts'
 
 /** Called by a host for the checkers. */
@@ -50,6 +51,7 @@ export interface HostOptions {
   readonly store: FakeStore
   readonly watcher: Watcher
   readonly hostAt: (address: Address) => Host | undefined
+  readonly allHosts: () => readonly Host[]
   /** Absent if everybody with the cluster's key may join. */
   readonly operator: Operator | undefined
   /** Without the values that each process determines at its start. */
@@ -85,6 +87,9 @@ const driftMax = 0.002
 const epochMs = 1_800_000_000_000
 
 export class Host {
+  readonly wireguard: FakeWireguard
+  /** For the next start. */
+  encryption: EncryptionConfig | undefined
   readonly kernel: FakeKernel
   readonly store: FakeStore
   readonly config: HostOptions['config']
@@ -113,6 +118,16 @@ export class Host {
 
   constructor(options: HostOptions) {
     this.kernel = options.kernel
+    this.wireguard = new FakeWireguard(options.kernel)
+    this.wireguard.around = {
+      now: () => options.world.now,
+      reached: () =>
+        options
+          .allHosts()
+          .flatMap((other) =>
+            options.network.carries(this.config.self, other.config.self) ? other.wireguard : [],
+          ),
+    }
     this.store = options.store
     this.config = options.config
     this.#options = options
@@ -161,6 +176,7 @@ export class Host {
     const station = this.#options.network.attach({
       id: this.config.self,
       addresses: this.addresses,
+      site: this.wireguard.outside?.address.text,
       seeds: this.#options.seeds,
       hasMember: (node) => this.#process?.agent.hasMember(node) === true,
       certificate: () => this.#process?.agent.certificate ?? new Uint8Array(),
@@ -239,6 +255,7 @@ export class Host {
     const { now } = this.#world
     const config: CoreConfig = {
       ...this.config,
+      ...(this.encryption && { encryption: this.encryption }),
       ...(operator && this.#certificate && { admission: operator.admission(this.#certificate) }),
       ...(this.isUpgraded ? { seal: this.#options.laterSeal, software: 'starling/later' } : {}),
       wallOffsetMs: epochMs + now + this.#clockSkewMs - clock.at(now),
@@ -268,7 +285,7 @@ export class Host {
     const clock = this.#clockFor(hostClock)
     const runner = new EffectRunner({
       clock,
-      ...hostPorts(this.kernel, this.#call),
+      ...hostPorts(this.kernel, this.#call, this.wireguard.adapter(this.#deviceKey)),
       probes: {
         send: (sent) => {
           this.probesSent += sent.sizes.length
@@ -323,13 +340,24 @@ export class Host {
     return loop
   }
 
+  /** A host that only copied a public key cannot shake hands with it. */
+  get #deviceKey(): string {
+    const { offer, isProven } = this.encryption ?? {}
+    return offer && isProven?.(offer, this.config.self) ? offer.publicKey : ''
+  }
+
   #makeProbes(): FakeProbes {
-    const { network, hostAt } = this.#options
+    const { network, hostAt, allHosts } = this.#options
     return new FakeProbes({
       kernel: this.kernel,
       random: this.#random,
       now: () => this.#world.now,
       later: (callback) => this.#after(callMs[1], callback),
+      behindWireguard: (packet) => {
+        const kernel = this.wireguard.carry(packet, 'send')
+        const other = allHosts().find((each) => each.kernel === kernel)
+        return other ? other.#process?.probes : undefined
+      },
       at: (address) => {
         const other = hostAt(address)
         return other && network.carries(this.config.self, other.config.self)
@@ -392,6 +420,7 @@ export class Host {
           () => network.probe(station, peer, addresses),
           () => this.#deliver({ type: 'peer-probed', peer, answer: { type: 'unknown' } }),
         ),
+      dialBack: (peer, addresses) => network.dialBack(station, peer, addresses),
       connect: (peers) => station.want(peers),
       // Simulated hosts find each other only through seeds.
       seek: () => undefined,

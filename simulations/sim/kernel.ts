@@ -1,5 +1,6 @@
 /** A simulated network stack that behaves like Linux: what it removes silently, rejects and reports. */
 
+import { tunnelDevice } from '../../src/core/device-names.ts'
 import type { Uplink } from '../../src/core/event.ts'
 import type {
   BridgeState,
@@ -9,7 +10,6 @@ import type {
   Resources,
   TunnelState,
 } from '../../src/core/host/resources.ts'
-import { tunnelDevice } from '../../src/core/host/resources.ts'
 import type {
   BridgeScan,
   ForwardingAnswer,
@@ -202,13 +202,16 @@ export class FakeKernel {
     return { error: '' }
   }
 
-  configureTunnel(tunnel: TunnelState | undefined): string {
-    const name = tunnelDevice(this.#scope.protocol)
+  configureTunnel(
+    tunnel: TunnelState | undefined,
+    name = tunnelDevice(this.#scope.protocol),
+  ): string {
     if (!tunnel) {
       this.removeLink(name)
       return ''
     }
     const { ifindex } = this.#linkNamed(name) ?? this.#makeLink(name, 'tunnel')
+    if (!this.isUp(ifindex)) this.setLink(name, 'up')
     this.setMtu(name, tunnel.mtu)
     const wanted = [...tunnel.gateways, ...tunnel.trialAddresses].map((address) => ({
       ifindex,
@@ -383,7 +386,7 @@ export class FakeKernel {
       return ['exists', 'EEXIST']
     }
     const { target } = change
-    const isDevice = target.type === 'on-link' || target.type === 'tunnel'
+    const isDevice = target.type === 'on-link' || 'source' in target
     if (isDevice && !this.isUp(target.ifindex)) return ['failed', 'ENETDOWN']
     if (target.type === 'via' && this.#linkOf(target.nextHop, target.ifindex) !== target.ifindex) {
       return ['not-on-link', 'ENETUNREACH']

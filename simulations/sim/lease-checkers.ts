@@ -103,7 +103,11 @@ function misses(
     const isHere = target && 'ifindex' in target && target.ifindex === from.bridge
     return isHere && target.type !== 'via' ? '' : `its own ${address.text} is not on its bridge`
   }
-  return leadsTo(target, to.own?.nextHops ?? [])
+  const arrives =
+    target?.type === 'encrypted'
+      ? from.behindWireguard?.(address) === to.id
+      : leadsTo(target, to.own?.nextHops ?? [])
+  return arrives
     ? ''
     : `${address.text} of ${to.name} is not reached: ${target?.type ?? 'no route'}`
 }
@@ -168,10 +172,10 @@ export function* keptRoutes(
         yield { prefix, target: { type: 'on-link', ifindex: host.bridge } }
       continue
     }
-    const hops = records.find(({ origin }) => origin === keeper)?.nextHops ?? []
+    const record = records.find(({ origin }) => origin === keeper)
     const target = isGone(keeper)
       ? ({ type: 'unreachable' } as const)
-      : bestTarget(host, hops, prefix.family)
+      : bestTarget(host, record, prefix.family)
     if (target) yield { prefix, target }
   }
 }

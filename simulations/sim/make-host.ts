@@ -4,6 +4,7 @@ import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/co
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
+import { isProven, wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
 import { addressOf, prefixOf } from '../literal.ts'
 import { dialable, Host, type HostOptions, lengthOf, syncDelay, type Watcher } from './host.ts'
 import { FakeKernel } from './kernel.ts'
@@ -11,6 +12,7 @@ import { laterSealer } from './later-version.ts'
 import type { Network } from './network.ts'
 import type { Operator } from './operator.ts'
 import { FakeStore } from './store.ts'
+import { deviceName } from './wireguard.ts'
 import type { World } from './world.ts'
 
 export interface Surroundings {
@@ -23,6 +25,7 @@ export interface Surroundings {
   readonly timing: Partial<CoreTiming>
   readonly operator: Operator | undefined
   readonly hostAt: HostOptions['hostAt']
+  readonly allHosts: HostOptions['allHosts']
 }
 
 export const clusterName = 'simulation'
@@ -33,14 +36,16 @@ const port = 7946
 export interface Likeness {
   readonly place?: readonly Address[]
   readonly keys?: KeyPair
+  /** It stands at this host's site, and encrypts like it. */
+  readonly beside?: Host
 }
 
 export function makeHost(
   index: number,
   around: Surroundings,
-  { place = placeOf(index), keys }: Likeness = {},
+  { place = placeOf(index), keys, beside }: Likeness = {},
 ): Host {
-  const { world, network, watcher, pool, seeds, timing, operator, hostAt } = around
+  const { world, network, watcher, pool, seeds, timing, operator, hostAt, allHosts } = around
   const pair = keys ?? keyPairFromSeed(world.random.bytes(32))
   const random = world.random.fork()
   const config: HostOptions['config'] = {
@@ -59,6 +64,7 @@ export function makeHost(
     port,
     firewall: { masquerades: true, opens: true, inside: [], accepted: [] },
     tunnel: { device: 'starling-x', id: 83, port: 4790, isAlways: false },
+    wireguardDevice: deviceName,
     timing: { ...defaultTiming, ...timing },
     limits: defaultLimits,
   }
@@ -70,7 +76,7 @@ export function makeHost(
   const store = new FakeStore({
     later: (synced, extraMs) => world.after(syncDelay(random) + extraMs, synced),
   })
-  return new Host({
+  const host = new Host({
     world,
     network,
     kernel,
@@ -78,6 +84,7 @@ export function makeHost(
     watcher,
     operator,
     hostAt,
+    allHosts,
     config,
     place,
     keys: pair,
@@ -89,6 +96,20 @@ export function makeHost(
     ),
     clockSkewMs: random.between(-50, 50),
   })
+  const outside = beside?.wireguard.outside
+  if (outside) host.wireguard.outside = { ...outside, port: 1_024 + random.below(60_000) }
+  if (beside?.encryption) encrypt(host, beside.encryption.offer, random.bytes(32))
+  return host
+}
+
+/** Takes effect at the host's next start. */
+export function encrypt(
+  host: Host,
+  { isRequired, isRelay }: Record<'isRequired' | 'isRelay', boolean>,
+  secret: Uint8Array,
+): void {
+  const { proven } = wireguardKeyOf(secret, host.config.self)
+  host.encryption = { offer: { port: 7873, isRequired, isRelay, ...proven }, isProven }
 }
 
 /** Outside every pool of the scenarios. LAN 0 is the default. */

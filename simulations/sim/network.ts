@@ -84,9 +84,9 @@ export class Network {
       after: (delayMs, action) => this.#world.after(delayMs, action),
       jitter: () => this.#random.between(0.8, 1.2),
     })
-    const [home] = attachment.addresses
+    const [home] = placesOf(station)
     if (home !== undefined) this.#homes.set(attachment.id, home)
-    for (const address of attachment.addresses) this.#stations.set(address, station)
+    for (const address of placesOf(station)) this.#stations.set(address, station)
     return station
   }
 
@@ -102,7 +102,7 @@ export class Network {
     station.stop()
     // If a copy of a host remains, its address is now that of the node.
     const left = this.#running().find(({ id }) => id === station.id)
-    const [home] = left?.addresses ?? []
+    const [home] = left ? placesOf(left) : []
     if (home !== undefined) this.#homes.set(station.id, home)
     for (const connection of station.connections()) {
       const peer = connection.other(station)
@@ -138,15 +138,15 @@ export class Network {
 
   /** Changes the host's addresses. Connections to the old ones fall silent. */
   move(station: Station, addresses: readonly string[]): void {
-    for (const address of station.addresses) {
+    for (const address of placesOf(station)) {
       if (this.#stations.get(address) !== station) continue
       this.#stations.delete(address)
       this.#vacant.add(address)
     }
     station.addresses = addresses
-    const [home] = addresses
+    const [home] = placesOf(station)
     if (home !== undefined) this.#homes.set(station.id, home)
-    for (const address of addresses) {
+    for (const address of placesOf(station)) {
       this.#stations.set(address, station)
       this.#vacant.delete(address)
     }
@@ -252,9 +252,10 @@ export class Network {
         from.deliver({ type: 'peer-probed', peer, answer: { type: what } })
       })
     const roundTripMs = this.#latency(from) + this.#latency(from)
-    const to = address === undefined ? undefined : this.#stations.get(address)
+    const to = address === undefined ? undefined : this.#at(address, from)
     if (address === undefined) return answer('unknown', 0)
-    if (!to && this.#vacant.has(address)) return answer('silent', watchMs * silentShare)
+    if (!to && (this.#vacant.has(address) || this.#isPrivate(address)))
+      return answer('silent', watchMs * silentShare)
     // No agent has ever run on that host.
     if (!to) return answer('refused', roundTripMs)
     if (!this.#reaches(from, to)) return answer('silent', watchMs * silentShare)
@@ -277,6 +278,23 @@ export class Network {
       if (from.isRunning && to.isRunning && !from.connection(peer)) from.connect(to, address)
     })
     answer('connected', roundTripMs)
+  }
+
+  dialBack(from: Station, peer: NodeId, addresses: readonly string[]): void {
+    const type = this.#at(addresses[0] ?? '', from)?.id === peer ? 'connected' : 'silent'
+    const tookMs = type === 'silent' ? watchMs * silentShare : this.#latency(from)
+    this.#world.after(tookMs, () =>
+      from.deliver({ type: 'dialled-back', peer, addresses, answer: { type } }),
+    )
+  }
+
+  /** A host reaches the addresses of its own site, and those without NAT. */
+  #at(address: string, { site = '' }: Station): Station | undefined {
+    return this.#stations.get(site + address) ?? this.#stations.get(address)
+  }
+
+  #isPrivate(address: string): boolean {
+    return [...this.#stations.keys(), ...this.#vacant].some((place) => place.endsWith(address))
   }
 
   carries(from: NodeId, to: NodeId): boolean {
@@ -392,7 +410,7 @@ export class Network {
   }
 
   #dial(from: Station, address: string): void {
-    const to = this.#stations.get(address)
+    const to = this.#at(address, from)
     const roundTripMs = this.#latency(from, to) + this.#latency(from, to)
     if (to === from) {
       this.#world.after(roundTripMs, () => from.dialled(address, 'self'))
@@ -404,7 +422,7 @@ export class Network {
   }
 
   #answer(from: Station, address: string): void {
-    const to = this.#stations.get(address)
+    const to = this.#at(address, from)
     const isThere = to?.isRunning && to.isOnline && !to.isFrozen
     if (!isThere || !from.isRunning || !this.#reaches(from, to)) {
       from.dialled(address, 'failed')
@@ -438,6 +456,10 @@ export class Network {
     return this.#random.between(...this.#faults.latencyMs) + extraMs
   }
 }
+
+/** Sites may have equal addresses. */
+const placesOf = ({ site = '', addresses }: Station): string[] =>
+  addresses.map((address) => site + address)
 
 /** The probability that two consecutive heartbeats each lose their question or their answer. */
 const lostTwice = (lossRate: number): number => (1 - (1 - lossRate) ** 2) ** 2

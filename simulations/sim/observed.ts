@@ -31,6 +31,8 @@ export interface Observed {
   readonly conditionsAt?: (address: Address) => Conditions | undefined
   /** True if the route works, so that it need not be the best. */
   readonly isDetour?: (route: KernelRoute) => boolean
+  /** Present if the host encrypts. Returns the node at which a packet to the address arrives. */
+  readonly behindWireguard?: (to: Address) => NodeId | undefined
   /** The container bridge. */
   readonly bridge: number | undefined
   /** Stored leases. */

@@ -17,6 +17,8 @@ export interface ProbeSurroundings {
   later(callback: () => void): void
   /** Returns the sockets of the agent that runs at this address, if its host is reachable. */
   at(address: Address): FakeProbes | undefined
+  /** Sends the packet into the device, and returns the sockets of the agent at whose host it comes out. */
+  behindWireguard(packet: Record<'from' | 'to', Address>): FakeProbes | undefined
   deliver(event: ProbeEvent): void
 }
 
@@ -49,17 +51,19 @@ export class FakeProbes implements ProbePort {
     { from, to, size }: { from: Address; to: Address; size: number },
     arrived: (at: FakeProbes) => void,
   ): void {
-    const { kernel, random, now, at } = this.#around
+    const { kernel, random, now, at, behindWireguard } = this.#around
     this.#sentAt.set(to.text, now())
     const host = hostBehind(kernel.routeTo(to))
-    const other = host && at(host)
+    const isEncrypted = kernel.routeTo(to)?.type === 'encrypted'
+    const other = isEncrypted ? behindWireguard({ from, to }) : host && at(host)
     if (!other) return
     const there = other.#around.kernel
     const { dropsInput, lossRate } = there.conditions
     const isReply = now() < (other.#sentAt.get(from.text) ?? -flowMs) + flowMs
     if (!other.#bound.has(to.text) || !there.has(to) || (dropsInput && !isReply)) return
     if (lossRate && random.chance(lossRate)) return
-    if (!delivers({ kernel, address: from }, { kernel: there, address: to }, size)) return
+    if (!isEncrypted && !delivers({ kernel, address: from }, { kernel: there, address: to }, size))
+      return
     other.#around.later(() => arrived(other))
   }
 }

@@ -10,6 +10,7 @@ import { failures } from './failures.ts'
 import type { Host } from './host.ts'
 import { routers } from './routers.ts'
 import { onlyFirst, ownedBy, type Scenario, wide } from './scenario.ts'
+import { siteScenarios } from './sites.ts'
 import type { Swarm } from './swarm.ts'
 
 /** Returns a pool with fewer subnets than hosts: the largest power of two below their number. */
@@ -106,6 +107,7 @@ export const scenarios: readonly Scenario[] = [
   ...changes,
   ...endurance,
   ...routers,
+  ...siteScenarios,
 ]
 
 function coldStart(swarm: Swarm): void {

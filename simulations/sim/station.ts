@@ -11,6 +11,8 @@ export interface Attachment {
   readonly id: NodeId
   /** Multiaddrs of its host. */
   readonly addresses: readonly string[]
+  /** The outside address of its NAT, if it has one. */
+  readonly site?: string | undefined
   /** Multiaddrs of its seeds. */
   readonly seeds: readonly string[]
   /** True if its agent knows that node as a member. */
@@ -44,6 +46,7 @@ interface Target {
 const seenMs = 120_000
 
 export class Station {
+  readonly site: string | undefined
   readonly id: NodeId
   /** The present multiaddrs of its host. */
   addresses: readonly string[]
@@ -76,6 +79,7 @@ export class Station {
 
   constructor(attachment: Attachment, dialler: Dialler) {
     this.id = attachment.id
+    this.site = attachment.site
     this.addresses = attachment.addresses
     this.#seeds = attachment.seeds
     this.#wanted = attachment.seeds
@@ -123,7 +127,7 @@ export class Station {
   want(peers: readonly WantedPeer[]): void {
     this.#watched = new Set(peers.flatMap(({ id, watched }) => (watched ? [id] : [])))
     const mine = peers
-      .filter(({ id }) => this.id < id)
+      .filter(({ id, mustDial }) => this.id < id || mustDial)
       .flatMap(({ addresses }) => addresses.slice(0, 1))
     this.#mine = new Set(mine)
     this.#wanted = [...this.#seeds, ...mine]
@@ -135,7 +139,8 @@ export class Station {
     // The other side may still have an old connection without knowing that it is dead.
     to.connection(this.id)?.close(to)
     const connection = new Connection<Station>(this, to)
-    to.opened(connection, `${this.addresses[0] ?? ''}`)
+    const isTranslated = this.site && this.site !== to.site
+    to.opened(connection, isTranslated ? `/ip4/${this.site}/tcp/1` : (this.addresses[0] ?? ''))
     this.opened(connection, address)
   }
 
@@ -143,7 +148,11 @@ export class Station {
     const peer = connection.other(this).id
     this.#found.set(address, peer)
     this.#connections.set(peer, connection)
-    this.deliver({ type: 'peer-connected', peer, address })
+    this.deliver({
+      type: 'peer-connected',
+      peer,
+      address: address.replace(/^.ip4.(.*).tcp./, '$1:'),
+    })
   }
 
   /** Called once by the connection. */

@@ -5,12 +5,15 @@ import { faults } from './faults.ts'
 import type { Host } from './host.ts'
 import { Random } from './random.ts'
 import { onlyFirst, type Scenario, wide } from './scenario.ts'
+import { forbidPlaintext, siteFaults, spreadOverSites } from './sites.ts'
 import type { Swarm } from './swarm.ts'
 import { drawConditions } from './underlay.ts'
 
+const allFaults = { ...faults, ...siteFaults }
+
 /** Does not depend on the number of hosts. Leaving out a fault does not change the others. */
 export interface DrawnFault {
-  readonly name: keyof typeof faults
+  readonly name: keyof typeof allFaults
   readonly atMs: Millis
   readonly forMs: Millis
   /** Random numbers in [0, 1) that determine the affected hosts. */
@@ -29,9 +32,12 @@ const endedMs = 180_000
 const harmless =
   /^(crash|freeze|slow-|hung-|full-|failing-|clock-|mass-|overrun|upgrade|restored-|containers)/
 
+/** In these storms all hosts require encryption, and most are behind NAT. */
+export const hasSites = (seed: number): boolean => seed % 13 >= 10
+
 export function drawFaults(seed: number): DrawnFault[] {
   const random = new Random(seed).fork()
-  const names = Object.keys(faults) as (keyof typeof faults)[]
+  const names = Object.keys(hasSites(seed) ? allFaults : faults) as DrawnFault['name'][]
   const count = 1 + random.below(12)
   return Array.from({ length: count }, () => ({
     name: names[random.below(names.length)] ?? 'crash',
@@ -59,10 +65,11 @@ export const storm = (seed: number, only?: ReadonlySet<number>): Scenario => ({
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   play: (swarm) => {
-    if (seed % 7 < 2) roughen(swarm)
+    if (hasSites(seed)) spreadOverSites(swarm, 13 - (seed % 13))
+    else if (seed % 7 < 2) roughen(swarm)
     play(
       swarm,
-      1 + ((seed % 5) % 3),
+      hasSites(seed) ? 1 : 1 + ((seed % 5) % 3),
       drawFaults(seed).filter((_, place) => only === undefined || only.has(place)),
     )
   },
@@ -86,6 +93,7 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[]): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   world.runFor(5_000)
+  if (swarm.host(0).encryption) forbidPlaintext(swarm)
   swarm.keepTraffic(() => {
     blow(
       swarm,
@@ -110,7 +118,7 @@ function blow(swarm: Swarm, drawn: readonly DrawnFault[]): void {
     mendDue(swarm, mends, from + fault.atMs)
     world.trace.add(`${world.now} ${faultText(fault)}`)
     swarm.mark(fault.name)
-    const mend = faults[fault.name](swarm, hostsOf(swarm, fault))
+    const mend = allFaults[fault.name](swarm, hostsOf(swarm, fault))
     mends.push({ at: world.now + fault.forMs, mend })
   }
   mendDue(swarm, mends, Number.POSITIVE_INFINITY)

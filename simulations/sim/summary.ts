@@ -67,6 +67,8 @@ function syncText(message: SyncMessage): string {
       return `${message.type} ${message.step} ${message.candidate}`
     case 'trust':
       return `${message.type} ${message.digest}`
+    case 'nat':
+      return `${message.type} ${message.outside?.text}`
     case 'papers':
       return `${message.type} ${message.papers.length}`
     default:

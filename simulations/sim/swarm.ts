@@ -6,6 +6,7 @@ import {
   isRecord,
   type NodeId,
   type NodeRecord,
+  recordIn,
 } from '../../src/core/cluster/record.ts'
 import type { CoreTiming } from '../../src/core/config.ts'
 import type { CommandResult, Effect, Snapshot } from '../../src/core/effect.ts'
@@ -16,6 +17,7 @@ import { invariant } from '../../src/core/invariant.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import { address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
+import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { Note } from '../../src/core/note.ts'
 import type { Millis } from '../../src/core/rng.ts'
@@ -27,6 +29,7 @@ import {
   aliensUntouched,
   claiming,
   convergence,
+  encryptedDelivery,
   fewConnections,
   inSyncGate,
   noTheft,
@@ -103,6 +106,8 @@ export class Swarm implements Watcher {
   isRough = false
   /** Set if so many paths stay degraded that one retry a minute need not reach those that could be better. */
   acceptsDetours = false
+  /** Runs whenever a port has acted on a host's kernel. */
+  checkKernel: (host: Host) => Violation[] = () => []
   onNote: (note: Note) => void = () => undefined
   readonly #make: (index: number, likeness?: Likeness) => Host
   readonly #planted = new Map<Host, Map<string, KernelRoute>>()
@@ -138,6 +143,7 @@ export class Swarm implements Watcher {
     const around = {
       ...{ timing: {}, ...options, network: this.network, watcher: this, operator },
       hostAt: this.#hostAt,
+      allHosts: () => this.hosts,
     }
     this.#make = (index, likeness) => {
       const host = makeHost(index, around, likeness)
@@ -205,7 +211,7 @@ export class Swarm implements Watcher {
     const index = this.hosts.indexOf(host)
     this.crash(host)
     this.#allocations.grants.forget(host)
-    const anew = this.#make(index, { place: host.place })
+    const anew = this.#make(index, { place: host.place, beside: host })
     this.hosts[index] = anew
     this.start([anew], 0)
     return anew
@@ -234,7 +240,7 @@ export class Swarm implements Watcher {
   copy(host: Host): Host {
     this.#moves += 1
     const index = this.hosts.length + this.#moves
-    const twin = this.#make(index, { place: placeOf(index + 4_096), keys: host.keys })
+    const twin = this.#make(index, { place: placeOf(index + 4_096), keys: host.keys, beside: host })
     twin.store.copy(host.store.load())
     this.#versions.exempt(host.config.self)
     this.#boot(twin)
@@ -302,7 +308,10 @@ export class Swarm implements Watcher {
   readdress(host: Host, lan = 0): void {
     this.mark(`${host.name} has other addresses`)
     this.#moves += 1
-    host.readdress(placeOf(this.hosts.length + 4_096 + this.#moves, lan))
+    // A host stays behind its NAT, where the other LANs do not extend.
+    host.readdress(
+      placeOf(this.hosts.length + 4_096 + this.#moves, host.wireguard.outside ? 9 + lan : lan),
+    )
     this.#locate(host)
   }
 
@@ -433,11 +442,12 @@ export class Swarm implements Watcher {
   /** Checks after every call of a port during `play` that all containers still reach one another. */
   keepTraffic(play: () => void): void {
     for (const host of this.hosts) {
-      const { name, kernel } = host
+      const { name, kernel, wireguard } = host
       for (const { prefix: subnet } of ownRecord(host)?.claims ?? []) {
         this.#flowing.set(host, {
           name,
           kernel,
+          wireguard,
           subnet,
           address: address(subnet.family, subnet.last - 1n),
         })
@@ -536,6 +546,7 @@ export class Swarm implements Watcher {
   called(host: Host, port: PortName): void {
     const endpoint = this.#flowing.get(host)
     const cut = endpoint ? traffic(endpoint, this.#flowing.values()) : []
+    cut.push(...this.checkKernel(host))
     this.violations.push(...cut)
     if (cut.length > 0) throw new NotSettled('traffic')
     if (port !== 'routes') return
@@ -599,8 +610,8 @@ export class Swarm implements Watcher {
       ...aliensUntouched(this.running.map((host) => this.#observe(host))),
       ...this.#allocations.grants.kept(this.running.map((host) => this.#observe(host))),
       ...this.#islands().flatMap((island) =>
-        [claiming, uniqueness, convergence, agreement, leasesLive].flatMap((check) =>
-          check(island),
+        [claiming, uniqueness, convergence, agreement, leasesLive, encryptedDelivery].flatMap(
+          (check) => check(island),
         ),
       ),
     ]
@@ -625,7 +636,10 @@ export class Swarm implements Watcher {
             const body = ledger.get(origin)?.body
             return body?.kind === 'record' ? body : undefined
           },
-          isGone: (origin: NodeId) => this.network.isGone(origin, group),
+          isGone: (origin: NodeId) =>
+            this.network.isGone(origin, group) &&
+            // Only its neighbours can tell that a hidden host is gone.
+            !(recordIn(ledger.get(origin))?.nat && isAgentDown(hosts[0], origin)),
           isStrange: ({ text }: Prefix) => this.#insiders.some(({ wanted }) => wanted.has(text)),
         },
       ]
@@ -643,6 +657,7 @@ export class Swarm implements Watcher {
       ),
       conditionsAt: (at) => this.#hostAt(at)?.kernel.conditions,
       ...(this.acceptsDetours && { isDetour: (route) => this.#carries(host, route) }),
+      ...(host.encryption && { behindWireguard: (to) => this.#behindWireguard(host, to) }),
       uplink: uplinkIndex,
       tunnel: host.kernel.linkIndex('starling-x') ?? 0,
       bridge: host.kernel.linkIndex(host.config.bridge),
@@ -654,6 +669,12 @@ export class Swarm implements Watcher {
         return agent.view()
       },
     }
+  }
+
+  #behindWireguard(host: Host, to: Address): NodeId | undefined {
+    const subnet = ownRecord(host)?.claims[0]?.prefix
+    const kernel = subnet && host.wireguard.carry({ from: gatewayOf(subnet), to }, 'look')
+    return this.hosts.find((other) => other.kernel === kernel)?.config.self
   }
 
   /** True if packets of full size pass between the host and the one that the route leads to. */
@@ -701,6 +722,10 @@ export class Swarm implements Watcher {
     return hosts.filter((host) => this.network.groupOf(host.config.self) === group)
   }
 }
+
+const isAgentDown = (viewer: Host | undefined, node: NodeId): boolean =>
+  viewer?.agent?.view().nodes.find(({ record }) => record.origin === node)?.liveness ===
+  'agent-down'
 
 function ownEntry(host: Host): Entry<NodeRecord> | undefined {
   const { entry } = host.store.load().own

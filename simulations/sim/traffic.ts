@@ -1,12 +1,14 @@
 /** Follows packets through simulated kernels, whether or not their agents run. */
 
 import type { Address } from '../../src/core/ip/address.ts'
+import { address } from '../../src/core/ip/address.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import { holds } from '../../src/core/ip/prefix.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { Violation } from './observed.ts'
 import { linkMtu, pathMtu } from './underlay.ts'
+import type { FakeWireguard } from './wireguard.ts'
 
 /** A container of the host with this name. */
 export interface Endpoint extends Socket {
@@ -27,7 +29,32 @@ export function traffic(host: Endpoint, others: Iterable<Endpoint>): Violation[]
   ].flatMap((what) => (what ? { checker: 'traffic', host: host.name, what } : []))
 }
 
+/** With `required`, a host whose containers can send never lets a packet to a known subnet out in plaintext. */
+export function noPlaintext(
+  { name, kernel }: Pick<Endpoint, 'name' | 'kernel'>,
+  known: readonly Prefix[],
+): Violation[] {
+  if (kernel.linkIndex('starling0') === undefined) return []
+  const leaks = (subnet: Prefix) => {
+    const to = address(subnet.family, subnet.last - 1n)
+    // Without a route, the packet takes the default route.
+    const type = kernel.routeTo(to)?.type ?? 'via'
+    const { pools = [], aliens = [] } = kernel.firewall.killSwitch ?? {}
+    const [isInPool, isAlien] = [pools, aliens].map((all) =>
+      all.some((prefix) => holds(prefix, to)),
+    )
+    return (type === 'via' || type === 'tunnel') && !isCovered(kernel, to) && (!isInPool || isAlien)
+  }
+  return known
+    .filter(leaks)
+    .map(({ text }) => ({ checker: 'no-plaintext', host: name, what: `packets to ${text} leak` }))
+}
+
+const isCovered = ({ firewall }: FakeKernel, other: Address): boolean =>
+  firewall.killSwitch?.covered.some((prefix) => holds(prefix, other)) === true
+
 interface Socket {
+  readonly wireguard?: FakeWireguard
   readonly kernel: FakeKernel
   readonly address: Address
 }
@@ -37,6 +64,9 @@ export const exchange = (a: Socket, b: Socket): boolean => delivers(a, b) && del
 /** True if the packet reaches the other host and is let in. By default it is as large as its route allows. */
 export function delivers(from: Socket, to: Socket, size?: number): boolean {
   const target = from.kernel.routeTo(to.address)
+  if (target?.type === 'encrypted')
+    return from.wireguard?.carry({ from: from.address, to: to.address }, 'look') === to.kernel
+  if (isCovered(from.kernel, to.address) || isCovered(to.kernel, from.address)) return false
   if (target?.type !== 'via' && target?.type !== 'tunnel') return false
   const [here, there] = [from.kernel.conditions, to.kernel.conditions]
   // The kernel fragments what exceeds the route's MTU.

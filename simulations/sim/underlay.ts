@@ -44,13 +44,16 @@ interface Viewpoint {
 /** Returns undefined if the host has no next hop of this family. */
 export function bestTarget(
   { own, uplink, tunnel, conditionsAt }: Viewpoint,
-  theirs: readonly Address[],
+  other: NodeRecord | undefined,
   family: Family,
 ): RouteTarget | undefined {
+  const theirs = other?.nextHops ?? []
   const endsOf = (outer: Family) =>
     [own?.nextHops ?? [], theirs].map((hops) => hops.find((hop) => hop.family === outer))
   const [, nextHop] = endsOf(family)
   if (!nextHop) return undefined
+  if (own?.wireguard && other?.wireguard)
+    return { type: 'encrypted', ifindex: 0, source: undefined, mtu: 1_420 }
   const [here, there] = endsOf(4)
   const ends = [here, there].map((end) => (end && conditionsAt?.(end)) ?? {})
   // Simulated LANs are /16.

@@ -14,6 +14,8 @@ const written = `
 up
   # Start a cluster, and print the line for the other hosts:
   starling up
+  # The same, for hosts across the internet or behind NAT:
+  starling up --encrypt
   # What would a cluster with this pool change here?
   starling up --pool 10.200.0.0/14 --dry-run
 agent

@@ -21,9 +21,11 @@ function describe(command: Command): void {
     const { value, about, list, group, isSwitch } = fields[key]
     const usual = fields[key].defaultText || fields[key].default({ hostname: '' }).join(', ')
     const parts = [about, list ? 'Repeatable.' : '', usual === '' ? '' : `Default: ${usual}.`]
+    const mayStandAlone = key === 'encrypt' && command.name() === 'up'
+    if (mayStandAlone) parts.push('Without a value: required.')
     command.addOption(
       new Option(
-        isSwitch ? switchText(flagOf(key), value) : `${flagOf(key)} <${value}>`,
+        isSwitch || mayStandAlone ? switchText(flagOf(key), value) : `${flagOf(key)} <${value}>`,
         parts.filter((part) => part !== '').join(' '),
       ).helpGroup(`${group}:`),
     )

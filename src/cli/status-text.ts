@@ -2,6 +2,7 @@
 
 import type { ProblemMessage, StatusResponse } from '../adapters/api/proto/starling.ts'
 import { printable } from '../core/printable.ts'
+import { encryptionFacts } from '../messages/status/encryption.ts'
 import { durationText } from '../messages/status/facts.ts'
 import { type NestedProblem, nestedProblems } from '../messages/status/problems.ts'
 import { targetText } from '../messages/status/route.ts'
@@ -108,11 +109,15 @@ function facts(state: StatusResponse): string[] {
       'admission',
       `${admissionWords.get(state.admission) ?? state.admission}${discoveryText(state)}`,
     ],
+    ...encryptionFacts(state),
     ...(subnets.length > 0 ? subnets : ['none']).map((text) => ['subnet', text] as const),
     ...state.subnets.map((subnet) => ['addresses', useText(subnet)] as const),
     ...state.kept.map((kept) => ['kept', keptText(kept)] as const),
     ['announced', state.announced.join(', ')],
-    ['next hop', state.nextHops.join(', ') || 'none'],
+    [
+      'next hop',
+      `${state.nextHops.join(', ') || 'none'}${state.natAddress && `, behind NAT at ${state.natAddress}`}`,
+    ],
     [
       'routes',
       counts

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import type { TcpEndpoint } from '../adapters/api/tcp.ts'
 import type { WebEndpoint } from '../adapters/web/listener.ts'
 import type { Reserve } from '../core/addresses/reserve.ts'
+import type { WireguardOffer } from '../core/cluster/record.ts'
 import {
   type CoreLimits,
   type CoreTiming,
@@ -13,7 +14,7 @@ import {
   type FirewallConfig,
   type TunnelConfig,
 } from '../core/config.ts'
-import { tunnelDevice } from '../core/host/resources.ts'
+import { tunnelDevice } from '../core/device-names.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
@@ -59,6 +60,8 @@ export interface Config {
   /** Makes unclaimed addresses of the pools unreachable. */
   readonly refusesUnclaimed: boolean
   readonly tunnel: TunnelConfig | undefined
+  /** Undefined if it is off. */
+  readonly encryption: Pick<WireguardOffer, 'port' | 'isRequired' | 'isRelay'> | undefined
   /** Undefined for the interface that reaches the seeds. */
   readonly interface: string | undefined
   /** At most one per family. A family without one uses the interface's address. */
@@ -236,6 +239,7 @@ function assemble(
     firewall: firewallOf(settings, acceptsDefault ? [] : settings.acceptPrefixes),
     refusesUnclaimed: settings.refuseUnclaimed,
     tunnel: tunnelOf(settings),
+    encryption: encryptionOf(settings),
     interface: settings.interface,
     nextHops: settings.nextHop,
     publicAddresses: settings.publicAddress,
@@ -305,6 +309,15 @@ function tunnelOf({ tunnel, tunnelPort: port, protocol }: Settings): TunnelConfi
   if (tunnel === 'never') return undefined
   return { device: tunnelDevice(protocol), id: protocol, port, isAlways: tunnel === 'always' }
 }
+
+const encryptionOf = ({
+  encrypt,
+  wireguardPort: port,
+  refuseRelay,
+}: Settings): Config['encryption'] =>
+  encrypt === 'off'
+    ? undefined
+    : { port, isRequired: encrypt === 'required', isRelay: !refuseRelay }
 
 const defaultAccept = (pools: readonly Prefix[]): readonly Prefix[] => [
   ...pools.filter((pool) => privateSpace.every((space) => space.text !== pool.text)),

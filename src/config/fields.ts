@@ -240,6 +240,26 @@ const hostNetwork = grouped('Host network', {
     about: 'UDP port for wrapped packets, the same on all hosts.',
     bounds: '1 to 65535',
   }),
+  encrypt: one(oneOf('off', 'on', 'required'), {
+    value: 'off|on|required',
+    default: ['off'],
+    about:
+      'Encrypts packets with WireGuard, which also reaches hosts behind NAT. on: to every host that offers it. required: no plaintext, in or out.',
+    trade: 'Needs nft, and UDP port wireguardPort open. It widens the default of dialNetworks.',
+    bounds: 'off, on or required',
+  }),
+  wireguardPort: one(integer(1, 65_535), {
+    value: 'number',
+    unit: 'UDP port',
+    default: ['7873'],
+    about: 'UDP port at which this host receives encrypted packets.',
+    bounds: '1 to 65535, not port or tunnelPort',
+  }),
+  refuseRelay: onOff({
+    about:
+      'Keeps this host from relaying between hosts behind NAT. A relay sees their packets in plaintext.',
+    trade: 'Hosts at different sites need at least one relay.',
+  }),
   interface: maybe(interfaceName, {
     value: 'name',
     defaultText: 'the interface that reaches the seeds',

@@ -19,6 +19,7 @@ export const essentialKeys: readonly FieldKey[] = [
 export const sharedKeys: readonly FieldKey[] = [
   ...essentialKeys,
   ...(['tunnel', 'tunnelPort', 'protocol', 'mtu', 'operatorKey', 'discover'] as const),
+  ...(['encrypt', 'wireguardPort'] as const),
   ...([
     'dialNetworks',
     'acceptPrefixes',

@@ -35,6 +35,14 @@ export function checkRules(parsed: Parsed, whereOf: (key: FieldKey) => string): 
       'raise tombstoneMs or lower antiEntropyMs',
     )
   }
+  for (const key of ['port', 'tunnelPort'] as const) {
+    if (parsed.encrypt === 'off' || !parsed[key] || parsed[key] !== parsed.wireguardPort) continue
+    refuse(
+      'wireguardPort',
+      `wireguardPort and ${key} are both ${parsed[key]}`,
+      'set another wireguardPort',
+    )
+  }
   for (const [key, file] of alternatives) {
     if (!isSet(parsed[key]) || !isSet(parsed[file])) continue
     refuse(key, `${key} and ${file} (${whereOf(file)}) are both set`, 'keep one of them')

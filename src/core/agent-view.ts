@@ -130,7 +130,9 @@ function nodes(
       liveness: state,
       sinceMs: since === undefined ? 0 : wallMs - (now - since),
       missedBy: state === 'alive' ? [] : liveness.missersOf(node),
-      paths: kernel.router.paths.to(node).flatMap((path) => pathView(path, state, config) ?? []),
+      paths: kernel.router.paths
+        .to(node)
+        .flatMap((path) => pathView(path, state, config, records) ?? []),
     }
   })
 }

@@ -13,12 +13,13 @@ import { Identity } from './cluster/identity.ts'
 import { Inventory } from './cluster/inventory.ts'
 import { LivenessJudge } from './cluster/liveness.ts'
 import { MemberReport } from './cluster/members.ts'
+import { NatDetection } from './cluster/nat-detection.ts'
 import type { RecordContents } from './cluster/own-record.ts'
 import { OwnRecord } from './cluster/own-record.ts'
 import { OwnStore } from './cluster/own-state.ts'
 import { Peers } from './cluster/peers.ts'
 import type { Claim, Entry, NodeId } from './cluster/record.ts'
-import { recordIn } from './cluster/record.ts'
+import { hasMoved, recordIn } from './cluster/record.ts'
 import type { RecordChange, RecordMapLimits } from './cluster/record-map.ts'
 import { RecordMap } from './cluster/record-map.ts'
 import { Trust } from './cluster/trust.ts'
@@ -64,6 +65,7 @@ export class Agent {
   readonly #inventory: Inventory
   readonly #joining: Joining
   readonly #identity: Identity
+  readonly #nat: NatDetection
   readonly #overlay: Overlay
   readonly #hearing: Hearing
   readonly #comparison: Comparison
@@ -134,6 +136,11 @@ export class Agent {
     this.#inventory = inventory
     this.#joining = joining
     this.#identity = identity
+    this.#nat = new NatDetection(context, {
+      ...{ records, peers, own, liveness },
+      isOnNetwork: (address) => kernel.router.locals.isOnNetwork(address),
+      moved: () => kernel.offerChanged(),
+    })
     this.#overlay = new Overlay(context, records, peers, liveness)
     this.#hearing = hearing
     this.#comparison = comparison
@@ -170,7 +177,9 @@ export class Agent {
    */
   hasMember(node: NodeId): boolean {
     const isDialable = (this.#records.record(node)?.addresses.length ?? 0) > 0
-    return isDialable && this.#liveness.of(node) !== 'displaced'
+    return (
+      isDialable && this.#liveness.sites.canDial(node) && this.#liveness.of(node) !== 'displaced'
+    )
   }
 
   knows(node: NodeId): boolean {
@@ -221,6 +230,8 @@ export class Agent {
         if (event.peer === context.config.self) return this.#identity.looked(event.answer)
         this.#kernel.prober.dialled(event.peer, event.answer)
         return this.#liveness.probed(event.peer, event.answer)
+      case 'dialled-back':
+        return this.#nat.dialledBack(event)
       case 'peer-refused':
         return this.#admission.peerRefused(event)
       case 'neighbours-heard':
@@ -238,6 +249,7 @@ export class Agent {
       case 'sync-received':
         context.from = event.peer
         this.#liveness.heard(event.peer)
+        if (event.message.type === 'nat') return this.#nat.heard(event.peer, event.message)
         if (event.message.type === 'path')
           return this.#kernel.prober.heard(event.peer, event.message)
         return this.#comparison.heard(event.peer, event.message)
@@ -300,6 +312,8 @@ export class Agent {
         return this.#cluster.judge(this.#cluster.tenure.contested)
       case 'copies':
         return this.#identity.forgetCopies()
+      case 'dial-back':
+        return this.#nat.dialAgain()
       case 'doubted':
         return this.#liveness.judgeDoubted()
       case 'eviction':
@@ -321,6 +335,8 @@ export class Agent {
         return this.#commands.stopAnyway()
       case 'move':
         return this.#identity.completeMove()
+      case 'nat':
+        return this.#nat.review()
       case 'overlay':
         return this.#overlay.draw()
       case 'own-state':
@@ -334,6 +350,8 @@ export class Agent {
         return this.#endings.reclaim()
       case 'refute':
         return this.#liveness.refute()
+      case 'relays':
+        return this.#kernel.relays.review()
       case 'remember':
         return this.#remember()
       case 'seek':
@@ -375,6 +393,8 @@ export class Agent {
     if (node === context.config.self) return context.wake('subnets')
     if (this.#endings.pending.has(node)) this.#endings.answered(node)
     this.#members.changed(change)
+    const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
+    if (isRestarted || hasMoved(change)) this.#nat.changed(change)
     this.#hearing.changed(change)
     const [was, is] = [before, after].map(addressesIn)
     if (is === undefined) this.#peers.forget(node)
@@ -404,6 +424,7 @@ export class Agent {
     this.#admission.peerAdmitted(address)
     this.#context.note({ code: 'peer-connected', peer, address })
     this.#comparison.connected(peer)
+    this.#nat.met(peer)
     this.#kernel.prober.connected(peer)
     if (this.#publisher.own.uplink.nextHops.length === 0) this.#kernel.locateUplink()
   }
@@ -412,6 +433,7 @@ export class Agent {
     this.#liveness.disconnected(peer)
     this.#comparison.disconnected(peer)
     this.#hearing.disconnected(peer)
+    this.#nat.disconnected(peer)
     this.#context.note({ code: 'peer-disconnected', peer })
   }
 
@@ -457,6 +479,7 @@ export class Agent {
       case 'claims':
         return this.#reviewClaims()
       case 'liveness':
+        this.#kernel.relays.reviewSoon()
         return this.#liveness.flush()
       case 'keeping':
         return this.#keeping.flush()
@@ -471,6 +494,7 @@ export class Agent {
       case 'host':
         return this.#flushHost()
       case 'paths':
+        this.#kernel.relays.reviewSoon()
         return this.#kernel.prober.flush()
       case 'own-state':
         return this.#store.flush()
@@ -502,7 +526,7 @@ export class Agent {
     const subnets = claimed.map(({ prefix }) => prefix).filter((prefix) => this.#mayServe(prefix))
     const searched = this.#context.phase === 'left' ? [] : this.#unleased.subnets
     this.#kernel.serve({ subnets, searched })
-    this.#ipam.serve(subnets)
+    this.#ipam.serve(this.#kernel.mayLeak ? [] : subnets)
     this.#context.wake('leases')
   }
 

@@ -2,7 +2,7 @@
 
 import type { Reserve } from './addresses/reserve.ts'
 import type { AdmissionMode, ReadPaper } from './cluster/paper.ts'
-import type { NodeId, Seal } from './cluster/record.ts'
+import type { NodeId, ProvenKey, Seal, WireguardOffer } from './cluster/record.ts'
 import type { Address } from './ip/address.ts'
 import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
@@ -29,6 +29,10 @@ export interface CoreConfig {
   /** Absent if starling must not touch the host's firewall. */
   readonly firewall?: FirewallConfig
   readonly tunnel?: TunnelConfig
+  /** Absent if encryption is off. */
+  readonly encryption?: EncryptionConfig
+  /** Named even if encryption is off, because an earlier run may have left it. */
+  readonly wireguardDevice?: string
   /** Addresses that 1:1 NAT gives this host's next hops. At most one per family. */
   readonly publicAddresses?: readonly Address[]
   /** Overrides the measured MTU of all paths. */
@@ -67,6 +71,12 @@ export interface TunnelConfig {
   readonly port: number
   /** Use the tunnel also for hosts on the same LAN. */
   readonly isAlways: boolean
+}
+
+/** The core never sees the private key. */
+export interface EncryptionConfig {
+  readonly offer: Omit<WireguardOffer, 'relays' | 'isUserspace'>
+  isProven(key: ProvenKey, node: NodeId): boolean
 }
 
 export interface FirewallConfig {

@@ -69,6 +69,8 @@ export interface WantedPeer {
   readonly addresses: readonly string[]
   /** This node watches the peer and must notice its loss within seconds. */
   readonly watched: boolean
+  /** This node dials even if it has the higher id, because the peer may be unable to. */
+  readonly mustDial?: true
 }
 
 export type Effect =
@@ -117,6 +119,8 @@ export type Effect =
       readonly peer: NodeId
       readonly addresses: readonly string[]
     }
+  /** Checks that a connected peer can be dialled, and leaves its connection alone. Answered by `dialled-back`. */
+  | { readonly type: 'dial-back'; readonly peer: NodeId; readonly addresses: readonly string[] }
   /** Answered by `routes-applied`. */
   | { readonly type: 'apply-routes'; readonly changes: readonly RouteChange[] }
   /** Answered by `kernel-dumped` or `kernel-unreadable`. */

@@ -60,6 +60,12 @@ export type Event =
   /** A connected peer missed a heartbeat. Any message from it ends that. */
   | { readonly type: 'peer-overdue'; readonly peer: NodeId }
   | { readonly type: 'peer-probed'; readonly peer: NodeId; readonly answer: ProbeAnswer }
+  | {
+      readonly type: 'dialled-back'
+      readonly peer: NodeId
+      readonly addresses: readonly string[]
+      readonly answer: ProbeAnswer
+    }
   /** The peer proved its identity, but the operator does not admit it. `certificate` is what it showed, or empty. */
   | {
       readonly type: 'peer-refused'

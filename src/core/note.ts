@@ -6,14 +6,14 @@ import type { Failing, NodeId } from './cluster/record.ts'
 import type { UplinkLack } from './event.ts'
 import type { Blockage } from './host/resources.ts'
 import type { WrapReason } from './host/route.ts'
-import type { Nat, OffLink, PathSubject } from './paths/findings.ts'
+import type { EncryptionNote, Nat, OffLink, PathSubject } from './paths/findings.ts'
 import type { Silence } from './paths/probe.ts'
 
 /** `nobody-heard`: no other node was discovered on the LAN. */
 export type InSyncBy = 'peer' | 'no-seeds' | 'seeds-are-self' | 'nobody-heard' | 'timeout'
 
 /** `tunnel`: the guard of the tunnel. */
-export type FirewallPart = 'masquerade' | 'opening' | 'tunnel'
+export type FirewallPart = 'masquerade' | 'opening' | 'tunnel' | 'kill-switch'
 
 export type Note =
   | { readonly code: 'in-sync'; readonly by: InSyncBy }
@@ -112,6 +112,9 @@ export type Note =
       readonly mtu: number
       readonly isSetting: boolean
     } & PathSubject)
+  | EncryptionNote
+  /** `outside` is empty if other sites can dial this host. */
+  | { readonly code: 'nat-changed'; readonly outside: string }
   | ({ readonly code: 'probes-blocked'; readonly error: string } & PathSubject)
   | { readonly code: 'route-dead'; readonly prefix: string }
   | { readonly code: 'route-failed'; readonly prefix: string; readonly error: string }
@@ -169,6 +172,7 @@ export type Note =
       readonly name: string
       readonly state: Failing
       readonly by: readonly string[]
+      readonly isHidden?: true
       readonly successor?: NodeId
       readonly successorName?: string
       readonly at?: string

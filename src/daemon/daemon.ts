@@ -22,6 +22,7 @@ import { openAdmission } from '../adapters/store/admission.ts'
 import { openIdentity } from '../adapters/store/identity.ts'
 import { type OpenedLeases, openLeases } from '../adapters/store/leases.ts'
 import { openStore } from '../adapters/store/store.ts'
+import { openWireguardSecret } from '../adapters/store/wireguard-secret.ts'
 import { type Log, logTelemetry } from '../adapters/telemetry/log.ts'
 import { type FanOut, fanOut, type History, rememberNotes } from '../adapters/telemetry/notes.ts'
 import type { LoadedConfig } from '../config/config.ts'
@@ -46,6 +47,7 @@ import { EffectRunner } from '../runtime/effect-runner.ts'
 import { EventLoop } from '../runtime/event-loop.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { servesAll } from '../wire/cni/answers.ts'
+import { wireguardKeyOf } from '../wire/wireguard-key.ts'
 import {
   type CoreParts,
   coreConfig,
@@ -94,6 +96,8 @@ export async function runAgent(
       config,
       settings,
       keys,
+      wireguardKey:
+        config.encryption && wireguardKeyOf(await openWireguardSecret(config.stateDir), keys.id),
       store,
       leases,
       snapshot,
@@ -153,7 +157,7 @@ class Daemon {
     )
     const netlink = netlinkOptions(config, keys.id)
     this.#inspection = inspectKernel(netlink.scope)
-    this.#kernel = new NetlinkKernel(netlink)
+    this.#kernel = new NetlinkKernel({ ...netlink, wireguardKey: parts.wireguardKey?.privateKey })
     this.#firewall = programFirewall({ name: firewallName(config), clock: systemClock })
     this.#probes = new UdpProbes(config.port, this.#deliver)
     const agent = new Agent(coreConfig(parts), snapshot, Math.random, systemClock.now())

@@ -9,6 +9,7 @@ import { openAdmission } from '../adapters/store/admission.ts'
 import { readIdentity } from '../adapters/store/identity.ts'
 import { readStored } from '../adapters/store/store.ts'
 import { StoreError } from '../adapters/store/store-error.ts'
+import { readWireguardSecret } from '../adapters/store/wireguard-secret.ts'
 import { fail } from '../cli/session.ts'
 import type { Config } from '../config/config.ts'
 import { version } from '../config/version.ts'
@@ -18,6 +19,7 @@ import { describe } from '../messages/messages.ts'
 import type { Store } from '../ports/store.ts'
 import { reasonOf } from '../ports/thrown.ts'
 import { keyPairFromSeed } from '../wire/signature.ts'
+import { wireguardKeyOf } from '../wire/wireguard-key.ts'
 import { type Rehearsed, rehearse } from './rehearsal.ts'
 import type { CoreParts } from './wiring.ts'
 
@@ -40,7 +42,10 @@ export async function dryRun(
     }
     const isRunning = await isAnswered(config.socket)
     const refusals = await refusalsOf(config, isRunning)
-    const parts = { config, keys, snapshot, admission, bootId: await readBootId() }
+    const secret =
+      config.encryption && ((await readWireguardSecret(config.stateDir)) ?? randomBytes(32))
+    const wireguardKey = secret && wireguardKeyOf(secret, keys.id)
+    const parts = { config, keys, wireguardKey, snapshot, admission, bootId: await readBootId() }
     if (admission.mode !== 'signed' && (config.seeds.length > 0 || config.discovers)) {
       const seconds = config.timing.joinTimeoutMs / 1_000
       console.error(`starling: asking the cluster, for ${seconds} s at most`)

@@ -5,14 +5,19 @@ import type { Config } from '../config/config.ts'
 import { version } from '../config/version.ts'
 import type { Agent } from '../core/agent.ts'
 import type { AdmissionConfig, CoreConfig } from '../core/config.ts'
+import { wireguardDevice } from '../core/device-names.ts'
 import type { Snapshot } from '../core/effect.ts'
 import type { Traffic } from '../ports/traffic.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { type KeyPair, sealer } from '../wire/signature.ts'
+import type { WireguardKey } from '../wire/wireguard-key.ts'
+import { isProven } from '../wire/wireguard-key.ts'
 
 export interface CoreParts {
   readonly config: Config
   readonly keys: KeyPair
+  /** Undefined if encryption is off. */
+  readonly wireguardKey: WireguardKey | undefined
   readonly admission: AdmissionConfig
   readonly snapshot: Snapshot
   readonly bootId: string
@@ -59,6 +64,7 @@ export const transportOptions = (
   defaultPort: config.port,
   dialNetworks: config.dialNetworks,
   publicAddresses: config.publicAddresses.map(({ text }) => text),
+  isPublic: config.publicAddresses.length > 0 || config.encryption !== undefined,
   isListed: (ip) => agent.isListed(ip),
   knows: (node) => agent.knows(node),
   hasMember: (node) => agent.hasMember(node),
@@ -74,7 +80,14 @@ export const transportOptions = (
 export const firewallName = ({ protocol }: Config): string =>
   protocol === 83 ? 'starling' : `starling-${protocol}`
 
-export function coreConfig({ config, keys, snapshot, bootId, admission }: CoreParts): CoreConfig {
+export function coreConfig({
+  config,
+  keys,
+  wireguardKey,
+  snapshot,
+  bootId,
+  admission,
+}: CoreParts): CoreConfig {
   return {
     admission,
     self: keys.id,
@@ -98,6 +111,11 @@ export function coreConfig({ config, keys, snapshot, bootId, admission }: CorePa
     limits: config.limits,
     ...(config.firewall ? { firewall: config.firewall } : {}),
     ...(config.tunnel ? { tunnel: config.tunnel } : {}),
+    ...(config.encryption &&
+      wireguardKey && {
+        encryption: { offer: { ...config.encryption, ...wireguardKey.proven }, isProven },
+      }),
+    wireguardDevice: wireguardDevice(config.protocol),
     publicAddresses: config.publicAddresses,
     mtu: config.mtu,
     refusesUnclaimed: config.refusesUnclaimed,

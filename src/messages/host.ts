@@ -235,6 +235,7 @@ const rules: Readonly<Record<FirewallPart, string>> = {
   masquerade: 'the rules that masquerade',
   opening: 'the rule that opens the firewall',
   tunnel: 'the rules that keep strangers out of the tunnel',
+  'kill-switch': 'the rules that drop plaintext',
 }
 
 const firewallMends: Readonly<Record<FirewallPart, string>> = {
@@ -244,6 +245,8 @@ const firewallMends: Readonly<Record<FirewallPart, string>> = {
     'apt-get install iptables brings iptables, and the agent tries again; or start without --open-forward',
   tunnel:
     'apt-get install nftables brings nft, and the agent tries again; or start with --tunnel never',
+  'kill-switch':
+    'apt-get install nftables brings nft, and the agent tries again; with encrypt: required, containers get no address until then',
 }
 
 function uplinkMissing(lack: UplinkLack): Description {

@@ -3,6 +3,7 @@
 import type { Note } from '../core/note.ts'
 import { addressMessages } from './addresses.ts'
 import { admissionMessages } from './admission.ts'
+import { encryptionMessages } from './encryption.ts'
 import { hostMessages } from './host.ts'
 import type { Description, Level, Message, Messages, ProblemMessage } from './message.ts'
 import { nodeMessages } from './nodes.ts'
@@ -15,6 +16,7 @@ const messages: Messages = {
   ...subnetMessages,
   ...routeMessages,
   ...pathMessages,
+  ...encryptionMessages,
   ...addressMessages,
   ...hostMessages,
   ...admissionMessages,
@@ -27,6 +29,7 @@ export const topics: ReadonlyMap<string, ReadonlyMap<string, Message>> = new Map
     'The subnet of this node': subnetMessages,
     Routes: routeMessages,
     'Paths to other hosts': pathMessages,
+    'Encryption and NAT': encryptionMessages,
     'Addresses of containers': addressMessages,
     'The host': hostMessages,
     Admission: admissionMessages,

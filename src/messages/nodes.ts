@@ -173,6 +173,7 @@ export const nodeMessages = {
       ...(['agent-down', 'host-down', 'displaced'] as const).map((state) => ({
         ...{ code: 'node-down' as const, node, name, state, by: ['h1', 'h2'] },
       })),
+      { code: 'node-down', node, name, state: 'agent-down', by: ['h1'], isHidden: true },
       ...[name, 'h4'].map((successorName) => ({
         ...{ code: 'node-down' as const, node, name, state: 'displaced' as const, by: ['h1'] },
         ...{ successor: node, successorName, at: '10.0.1.73' },
@@ -181,7 +182,10 @@ export const nodeMessages = {
     describe: (note) =>
       note.state === 'displaced'
         ? displaced(note, `found by ${listed(note.by)}`)
-        : down[note.state](note.name, `found by ${listed(note.by)}`),
+        : down[note.isHidden && note.state === 'agent-down' ? 'hidden' : note.state](
+            note.name,
+            `found by ${listed(note.by)}`,
+          ),
     check: '`starling peers` says since when',
     fix: 'Start the agent, or bring the host back. If it is [gone for good](operations.md#a-node-that-does-not-answer), run `starling evict NODE`.',
   },
@@ -341,12 +345,17 @@ export const nodeMessages = {
 } satisfies Partial<Messages>
 
 const down: Readonly<
-  Record<Exclude<Failing, 'displaced'>, (name: string, found: string) => Description>
+  Record<Exclude<Failing, 'displaced'> | 'hidden', (name: string, found: string) => Description>
 > = {
   'agent-down': (name, found) =>
     warn(
       `the agent of ${name} does not answer, but its host does: its routes stay (${found})`,
       `on ${name}, look at the agent: systemctl status, docker ps -a, or its log`,
+    ),
+  hidden: (name, found) =>
+    warn(
+      `the agent of ${name} is away, and NAT may hide whether its host runs: its routes stay (${found})`,
+      `on ${name}, look at the agent; if the host never comes back, starling evict ${name} frees its subnet`,
     ),
   'host-down': (name, found) =>
     warn(

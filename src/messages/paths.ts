@@ -177,7 +177,7 @@ function natTexts({ nat, seenAt }: Partial<Nat>): Texts {
   const host = nat === 'here' ? 'this host' : 'that host'
   return [
     `${host} is behind NAT, at ${seenAt}`,
-    `if that is 1:1 NAT, set --public-address ${seenAt} on ${host}`,
+    `if that is 1:1 NAT, set --public-address ${seenAt} on ${host}; otherwise set --encrypt on, on all hosts`,
   ]
 }
 

@@ -1,7 +1,12 @@
 /** The host's network stack. Adapters read, write and watch it, but make no decisions. */
 
 import type { Event, Uplink } from '../core/event.ts'
-import type { BridgeState, TunnelState } from '../core/host/resources.ts'
+import type {
+  BridgeState,
+  ResourceOutcome,
+  TunnelState,
+  WireguardState,
+} from '../core/host/resources.ts'
 import type {
   BridgeScan,
   ForwardingAnswer,
@@ -61,6 +66,8 @@ export interface Kernel {
    * one.
    */
   configureTunnel(tunnel: TunnelState | undefined): Answer<string>
+  /** Idempotent. Creates or removes the WireGuard device, and writes the peers that differ. */
+  configureWireguard(wanted: WireguardState | undefined): Answer<ResourceOutcome>
   /** Switches on forwarding where it is off, globally and for each existing link in `links`. */
   checkForwarding(families: readonly (4 | 6)[], links: readonly string[]): Answer<ForwardingAnswer>
   forgetNeighbours(addresses: readonly Address[]): Answer<void>

@@ -35,6 +35,7 @@ export function noTraffic(): Traffic {
     trust: none(),
     papers: none(),
     path: none(),
+    nat: none(),
     beat: none(),
     broken: none(),
   })

@@ -13,6 +13,7 @@ export type TransportEvent = Extract<
       | 'peer-disconnected'
       | 'peer-overdue'
       | 'peer-probed'
+      | 'dialled-back'
       | 'seeds-are-self'
       | 'self-met'
       | 'peer-refused'
@@ -48,6 +49,8 @@ export interface Transport {
    * second or two, less with a lower `watchMs`. A silent peer is disconnected first.
    */
   probe(peer: NodeId, addresses: readonly string[]): void
+  /** Like `probe`, but keeps only the present connection, whatever the result. Answers with `dialled-back`. */
+  dialBack(peer: NodeId, addresses: readonly string[]): void
   disconnect(peer: NodeId): void
   stop(): Promise<void>
 }

@@ -107,6 +107,8 @@ export class EffectRunner {
         return transport.disconnect(effect.peer)
       case 'probe-peer':
         return transport.probe(effect.peer, effect.addresses)
+      case 'dial-back':
+        return transport.dialBack(effect.peer, effect.addresses)
       case 'digest':
         return transport.digest(effect.root)
       case 'connect':
@@ -172,6 +174,9 @@ export class EffectRunner {
         return this.#askKernel(() => kernel.configureBridge(desired), ended, ended)
       case 'tunnel':
         return this.#askKernel(() => kernel.configureTunnel(desired), ended, ended)
+      case 'wireguard':
+        // wireguard-go may hang, so routes do not wait for it.
+        return this.#ask(kernel.configureWireguard(desired), answered, ended)
       case 'forwarding': {
         const { families, links } = desired
         return this.#askKernel(() => kernel.checkForwarding(families, links), answered, ended)

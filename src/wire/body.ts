@@ -4,7 +4,6 @@
  */
 
 import { paperLimits } from '../core/cluster/paper.ts'
-import type { PathOffer } from '../core/cluster/record.ts'
 import {
   type Award,
   type Body,
@@ -16,7 +15,6 @@ import {
   type Observed,
   recordLimits,
   type Tombstone,
-  type TunnelOffer,
   tombstoneOf,
   type Version,
   versionLimits,
@@ -25,8 +23,10 @@ import {
 import { bitsOf } from '../core/ip/address.ts'
 import { type AddressList, isWellFormed } from '../core/ip/address-list.ts'
 import type { Pool } from '../core/ip/pool.ts'
+import { offersFrom, packedOffers } from './offers.ts'
 import { pack, unpack } from './packing.ts'
 import {
+  bounded,
   bytes,
   dialable,
   fail,
@@ -128,18 +128,9 @@ const packedRecord = (record: NodeRecord) => ({
   ...(record.moves === undefined ? {} : { moves: record.moves }),
   ...(record.formerly ? { formerly: record.formerly.map((hop) => hop.text) } : {}),
   ...(record.copies ? { copies: record.copies.map((copy) => copy.text) } : {}),
-  ...(record.tunnel ? { tunnel: packedOffer(record.tunnel) } : {}),
-  ...(record.paths ? { paths: packedPaths(record.paths) } : {}),
+  ...packedOffers(record),
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
-
-const packedOffer = ({ port, isAlways, hasGateway }: TunnelOffer) => [port, isAlways, hasGateway]
-
-const packedPaths = ({ probePort, mtu, publicAddresses, alternates }: PathOffer) => [
-  probePort,
-  mtu,
-  ...[publicAddresses, alternates].map((all) => all.map((one) => one.text)),
-]
 
 const packedWitnessed = ({ prefix, holder }: Witnessed) => [prefix.text, holder]
 
@@ -197,8 +188,7 @@ function recordFrom(fields: Record<string, unknown>, author: NodeId, parsed: Par
     draining: flag(fields.draining, 'draining'),
     software: printable(fields.software, recordLimits.nameLength, 'software'),
     ...placesFrom(fields, parsed),
-    ...(fields.tunnel !== undefined && { tunnel: offerFrom(fields.tunnel) }),
-    ...(fields.paths !== undefined && { paths: pathsFrom(fields.paths, parsed) }),
+    ...offersFrom(fields, parsed),
     ...certificateFrom(fields),
   }
 }
@@ -213,27 +203,6 @@ function placesFrom(
     ...(moves !== undefined && { moves: natural(moves, 'moves') }),
     ...(formerly !== undefined && { formerly: read(formerly, recordLimits.nextHops, 'formerly') }),
     ...(copies !== undefined && { copies: read(copies, recordLimits.copies, 'copies') }),
-  }
-}
-
-function offerFrom(value: unknown): TunnelOffer {
-  // Later versions may append fields.
-  const [port, isAlways, hasGateway] = row(value, 16, 'a tunnel')
-  return {
-    port: bounded(port, 65_535, 'a port'),
-    isAlways: flag(isAlways, 'isAlways'),
-    hasGateway: flag(hasGateway, 'hasGateway'),
-  }
-}
-
-function pathsFrom(value: unknown, parsed: Parsed): PathOffer {
-  const [probePort, mtu, publicAddresses, alternates] = row(value, 16, 'paths')
-  const endpoint = (each: unknown) => parsed.address(each, 'an endpoint')
-  return {
-    probePort: bounded(probePort, 65_535, 'a port'),
-    mtu: natural(mtu, 'an MTU'),
-    publicAddresses: list(publicAddresses, recordLimits.nextHops, 'public addresses', endpoint),
-    alternates: list(alternates, recordLimits.alternates, 'alternates', endpoint),
   }
 }
 
@@ -261,11 +230,6 @@ function versionFrom(value: unknown): Version {
     bounded(part, versionLimits.version, 'a version number'),
   )
   return incarnation === undefined || seqno === undefined ? fail('version') : { incarnation, seqno }
-}
-
-const bounded = (value: unknown, most: number, what: string): number => {
-  const number = natural(value, what)
-  return number <= most ? number : fail(`${what} is above ${most}`)
 }
 
 function poolFrom(value: unknown, parsed: Parsed): Pool {

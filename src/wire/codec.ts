@@ -1,9 +1,11 @@
 /** Converts between bytes and typed values. Decoding never throws and keeps no reference to its input. */
 
 import { paperLimits } from '../core/cluster/paper.ts'
+import type { NodeId } from '../core/cluster/record.ts'
 import { type Entry, isRecord, recordLimits } from '../core/cluster/record.ts'
 import { type Carried, type Stamp, type SyncMessage, syncLimits } from '../core/gossip/message.ts'
 import { unreachable } from '../core/invariant.ts'
+import type { Address } from '../core/ip/address.ts'
 import type { PathMessage } from '../core/paths/probe.ts'
 import { pathSteps } from '../core/paths/probe.ts'
 import { decodeBody, decodeEnvelope, encodeEnvelope } from './body.ts'
@@ -120,9 +122,12 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
       return pack([message.type, message.papers])
     case 'clock':
       return pack([message.type, message.wallMs])
+    case 'nat':
+      return pack([message.type, message.dialled, message.outside?.text ?? null])
     case 'path': {
-      const { type, step, family, candidate, test, mtu, seenAt } = message
-      return pack([type, step, family, candidate, test, mtu, seenAt?.text ?? null])
+      const { type, step, family, candidate, test, mtu, seenAt, relayed } = message
+      const ends = relayed ? [relayed.from, relayed.to] : []
+      return pack([type, step, family, candidate, test, mtu, seenAt?.text ?? null, ...ends])
     }
     default:
       return unreachable(message)
@@ -190,6 +195,8 @@ function messageFrom(
       )
       return { type, papers }
     }
+    case 'nat':
+      return { type, dialled: text(fields[1], 128, 'a multiaddr'), outside: addressFrom(fields[2]) }
     case 'path':
       return pathMessageFrom(fields)
     default:
@@ -198,7 +205,7 @@ function messageFrom(
 }
 
 function pathMessageFrom(fields: readonly unknown[]): PathMessage | undefined {
-  const [, name, family, candidate, test, mtu, seenAt] = fields
+  const [, name, family, candidate, test, mtu, seenAt, from, to] = fields
   const step = pathSteps.find((known) => known === name)
   return (
     step && {
@@ -208,10 +215,16 @@ function pathMessageFrom(fields: readonly unknown[]): PathMessage | undefined {
       candidate: text(candidate, 128, 'a candidate'),
       test: natural(test, 'a test'),
       mtu: natural(mtu, 'an MTU'),
-      seenAt: seenAt === null ? undefined : canonicalAddress(seenAt, 'an address'),
+      seenAt: addressFrom(seenAt),
+      ...(to !== undefined && {
+        relayed: { from: text(from, 64, 'a node') as NodeId, to: text(to, 64, 'a node') as NodeId },
+      }),
     }
   )
 }
+
+const addressFrom = (value: unknown): Address | undefined =>
+  value === null ? undefined : canonicalAddress(value, 'an address')
 
 const digest = (value: unknown): string => text(value, 64, 'a digest')
 

@@ -111,3 +111,8 @@ function keep<T extends { readonly text: string }>(among: QuickLRU<unknown, T>, 
   among.set(parsed.text, parsed)
   return parsed
 }
+
+export const bounded = (value: unknown, most: number, what: string): number => {
+  const number = natural(value, what)
+  return number <= most ? number : fail(`${what} is above ${most}`)
+}

@@ -21,7 +21,17 @@ const directory = mkdtempSync(join(tmpdir(), 'starling-docs-'))
 let agent: FakeAgent
 let engine: FakeEngine
 before(async () => {
-  agent = await startFakeAgent(troubledView())
+  const view = troubledView()
+  const wireguard = {
+    port: 7873,
+    publicKey: 'a',
+    proof: 'b',
+    isRequired: false,
+    isRelay: true,
+    isUserspace: false,
+    relays: [view.self],
+  }
+  agent = await startFakeAgent({ ...view, own: { ...view.own, wireguard } })
   engine = await startFakeEngine()
   // Runtimes would prefer this network to starling's.
   writeFileSync(join(directory, '00-other.conf'), '{}')

@@ -165,6 +165,19 @@ describe('the settings', () => {
     assert.throws(() => plan({ args }), /differs in joinToken/)
   })
 
+  it('require encryption for a bare --encrypt, and never ignore that in an invitation', () => {
+    const modes = [['--encrypt'], ['--encrypt', '--port', '7000'], ['--encrypt', 'on'], []]
+    assert.deepEqual(
+      modes.map((args) => plan({ args }).config.encryption?.isRequired),
+      [true, true, false, undefined],
+    )
+    applied({ invitation })
+    assert.throws(
+      () => plan({ invitation: new Map([...invitation, ['encrypt', ['required']]]) }),
+      /differs in encrypt/,
+    )
+  })
+
   it('keep the key of an interrupted run', () => {
     const { config } = applied()
     rmSync(places().STARLING_CONFIG)

@@ -8,7 +8,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { end } from '../../simulations/lab/programs.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { ownSubnets, ready, until } from './lab.ts'
+import { isWell, ownSubnets, ready, statusOf, until } from './lab.ts'
 
 export interface Side {
   readonly host: LabHost
@@ -114,4 +114,15 @@ export async function transfer(from: Place, to: Place, address: string): Promise
   } finally {
     await end(server, 'SIGKILL')
   }
+}
+
+/** Resolves when `status` is OK on all hosts, with routes of both families to all others. */
+export function allWell({ hosts }: Pick<Lab, 'hosts'>): Promise<unknown> {
+  const isOk = async (host: LabHost) =>
+    (await statusOf(host))?.routes.wanted === 2 * (hosts.length - 1) && isWell(host)
+  return until(
+    'status is OK',
+    async () => (await Promise.all(hosts.map(isOk))).every(Boolean),
+    60_000,
+  )
 }

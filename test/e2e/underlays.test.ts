@@ -8,8 +8,9 @@ import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { isWell, shell, statusOf, until, withLab } from './lab.ts'
-import { pools, type Side, sideOf, startPair, transfer } from './pair.ts'
+import { shell, statusOf, until, withLab } from './lab.ts'
+import { capture, converse } from './markers.ts'
+import { allWell, pools, type Side, sideOf, startPair, transfer } from './pair.ts'
 import {
   closed,
   lossy,
@@ -58,6 +59,7 @@ async function judge(lab: Lab, underlay: Underlay): Promise<void> {
   await allWell(lab)
   const [near, far] = (await Promise.all(lab.hosts.map(sideOf))) as [Side, Side]
   assert.match(await routesOf(near), route)
+  if (options.includes('--encrypt')) await assertSecret(lab, near, far)
   for (const family of [4, 6] as const) {
     await transfer(near.container, far.container, far.at(family, 9))
     await transfer(far.container, near.container, near.at(family, 9))
@@ -153,6 +155,13 @@ test('neither 10 % loss nor a starved agent changes a path', () =>
     )
   }))
 
+async function assertSecret(lab: Lab, near: Side, far: Side): Promise<void> {
+  await using captured = await capture(lab)
+  await using talk = await converse(near, far)
+  await talk.goesOn()
+  assert.equal(captured.sightings, 0)
+}
+
 async function run({ hosts }: Lab, scripts: Scripts): Promise<void> {
   await shell({ namespace: hosts[0]?.switch ?? '' }, `set -e; ${scripts.network ?? ''}`)
   for (const [at, host] of hosts.entries())
@@ -168,16 +177,6 @@ const adviceOf = (host: LabHost, advice: RegExp) =>
       ) ?? undefined
     )
   })
-
-function allWell({ hosts }: Lab): Promise<unknown> {
-  const isOk = async (host: LabHost) =>
-    (await statusOf(host))?.routes.wanted === 2 * (hosts.length - 1) && isWell(host)
-  return until(
-    'status is OK',
-    async () => (await Promise.all(hosts.map(isOk))).every(Boolean),
-    60_000,
-  )
-}
 
 const routesOf = ({ host }: Side): Promise<string> =>
   shell(host, 'ip route show proto 83 | grep /22')

@@ -69,6 +69,8 @@ export const oneToOneNat = `
 export const withoutIpv6 = 'ip -6 addr flush dev eth0 scope global'
 const direct = /via 10\.1\.0\.72 dev eth0 $/m
 const wrapped = (far: string, mtu = 1450) => new RegExp(`dst ${far} .* mtu lock ${mtu}`)
+const required = ['--encrypt', 'required']
+const encrypted = (mtu = 1420) => new RegExp(`dev starling-w .* mtu lock ${mtu}`)
 
 export const underlays: readonly Underlay[] = [
   { name: 'one LAN', lan: 1, route: direct },
@@ -231,5 +233,54 @@ export const underlays: readonly Underlay[] = [
     lan: 1,
     hosts: `${strict}; sysctl -qw net.ipv4.conf.eth0.accept_redirects=0; [ $N = 1 ] || ip route add 10.1.0.71 via 10.1.0.1`,
     route: wrapped('10.1.0.72'),
+  },
+  {
+    name: 'encryption on one LAN, with a source check and strict rp_filter',
+    lan: 1,
+    network: sourceCheck(),
+    hosts: strict,
+    options: required,
+    route: encrypted(),
+    calls: 'host',
+  },
+  {
+    name: 'encryption, with DNAT and MASQUERADE',
+    lan: 2,
+    options: required,
+    route: encrypted(),
+    calls: 'service',
+  },
+  {
+    name: 'encryption, and input policy drop without its port',
+    lan: 1,
+    hosts: `${closed('input')}; nft insert rule inet own input-hook udp dport 7873 drop`,
+    options: ['--encrypt', 'on'],
+    advice: /\[encrypted-path-silent\].* open UDP port 7873/,
+    mend: { hosts: 'nft insert rule inet own input-hook udp dport 7873 accept' },
+    route: encrypted(),
+  },
+  {
+    name: 'encryption over MTU 1400 without fragments',
+    lan: 2,
+    network: noFragments,
+    hosts: withoutIpv6,
+    options: required,
+    route: encrypted(1328),
+  },
+  {
+    name: 'encryption, of which only IPv6 passes',
+    lan: 2,
+    network: drop('ether type ip udp dport 7873'),
+    options: required,
+    route: encrypted(),
+  },
+  {
+    name: 'encryption to a host behind NAT with random ports',
+    lan: 2,
+    network:
+      'iptables -t nat -A POSTROUTING -s 10.2.0.0/24 -j SNAT --to 198.18.2.1 --random-fully; iptables -t raw -A PREROUTING -d 10.2.0.0/24 -j DROP',
+    hosts: withoutIpv6,
+    options: required,
+    route: encrypted(),
   },
 ]

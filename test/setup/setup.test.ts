@@ -22,6 +22,7 @@ const needs: readonly (readonly [string, readonly string[]])[] = [
   ['containerd', ['containerd', 'ctr']],
   ['nftables', ['nft']],
   ['iptables', ['iptables-nft', 'iptables-legacy']],
+  ['tcpdump', ['tcpdump']],
   ['wireguard-go', ['wireguard-go']],
   ['wireguard-tools', ['wg']],
   ['busybox-static', ['busybox']],

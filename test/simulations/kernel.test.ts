@@ -96,6 +96,7 @@ function portOf(kernel: FakeKernel): Kernel {
     locateUplink: async () => kernel.locateUplink(),
     configureBridge: async (bridge) => kernel.configureBridge(bridge),
     configureTunnel: async (tunnel) => kernel.configureTunnel(tunnel),
+    configureWireguard: async () => assert.fail('only a simulated host has WireGuard'),
     checkForwarding: async () => kernel.checkForwarding(),
     scanBridge: async (questions) => kernel.scanBridge(questions),
     probeNeighbours: async () => ({ silent: [], answering: [] }),

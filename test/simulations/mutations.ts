@@ -181,7 +181,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
   'routes are removed before the uplink is known': {
     checker: 'traffic',
     scenario: 'ports-fail',
-    changes: one('src/core/paths/paths.ts', '!(here || isPlain)', 'false'),
+    changes: one('src/core/paths/review.ts', '!(here || isPlain)', 'false'),
   },
   'everybody is wanted': {
     checker: 'few-connections',

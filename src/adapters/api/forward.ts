@@ -112,7 +112,7 @@ async function asked(remote: Remote, node: NodeRecord, request: Uint8Array): Pro
   try {
     return await remote.call(node.origin, node.addresses, request)
   } catch (thrown) {
-    const message = `node ${node.name}, whose subnet it is, does not answer: ${reasonOf(thrown)}`
+    const message = `node ${node.name}, whose subnet it is, does not answer: ${node.nat ? 'it is behind NAT, and not connected' : reasonOf(thrown)}`
     throw new Refused('node-unreachable', message)
   }
 }

@@ -2,6 +2,8 @@
 
 import { attachmentText } from '../../core/addresses/lease.ts'
 import { isGone } from '../../core/cluster/observations.ts'
+import type { NodeId } from '../../core/cluster/record.ts'
+import { isWrapping } from '../../core/host/route.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { holds } from '../../core/ip/prefix.ts'
@@ -9,6 +11,7 @@ import { type HostFacts, judgeHost } from '../../core/paths/explain/judge.ts'
 import { type FirewallVerdict, isUsable, type Neighbour } from '../../core/paths/explain/lookup.ts'
 import { ownerOf, routeTo } from '../../core/paths/explain/owner.ts'
 import type { Step } from '../../core/paths/explain/step.ts'
+import type { Problem } from '../../core/problem.ts'
 import type { AgentView } from '../../core/view.ts'
 import { describe } from '../../messages/messages.ts'
 import type { Inspection } from '../../ports/inspection.ts'
@@ -45,7 +48,7 @@ function arrivingSource(view: AgentView, { from, to }: Ends): Address {
   const sender = ownerOf(view, from)
   if (!sender || sender.origin === view.self) return from
   const subnet = sender.claims.find(({ prefix }) => prefix.family === from.family)?.prefix
-  if (!subnet || routeTo(view.routes, gatewayOf(subnet))?.wanted?.type !== 'tunnel') return from
+  if (!subnet || !isWrapping(routeTo(view.routes, gatewayOf(subnet))?.wanted)) return from
   const hops = sender.nextHops.filter(({ family }) => family === from.family)
   if (view.own.nextHops.some(({ text }) => text === to.text)) {
     return holds(subnet, from) ? (hops[0] ?? from) : from
@@ -61,7 +64,7 @@ async function inspectWay(
   const [sender, owner] = [ownerOf(view, from), ownerOf(view, to)]
   const ends = { from: sender?.origin === view.self, to: owner?.origin === view.self }
   // A packet from another host arrives where that host is, whatever the route back, or through the tunnel.
-  const isWrapped = routeTo(view.routes, from)?.wanted?.type === 'tunnel'
+  const isWrapped = isWrapping(routeTo(view.routes, from)?.wanted)
   const hop =
     ends.from || isWrapped
       ? undefined
@@ -113,21 +116,31 @@ function leaseText(view: AgentView, address: Address): string {
   return lease ? `${address.text} is held by ${attachmentText(lease.attachment)}` : ''
 }
 
-/** Returns why the agent's own route does not lead there: its node is gone, or the route has a problem. */
+/** Returns why the agent's own route does not lead there: it is unreachable on purpose, or it has a problem. */
 async function routingOf(view: AgentView, to: Address): Promise<HostFacts['routing']> {
   const route = routeTo(view.routes, to)
   if (!route) return { reason: '', mend: '' }
-  const node = view.nodes.find(({ record }) => record.origin === route.origin)
-  if (node && isGone(node.liveness) && route.wanted?.type === 'unreachable') {
-    const { record, liveness: state, missedBy: by } = node
-    if (state === 'host-down' || state === 'displaced') {
-      const note = { node: record.origin, name: record.name, state, by } as const
-      const { message: reason, mend } = describe({ code: 'node-down', ...note })
-      return { reason, mend }
-    }
+  const cause =
+    route.wanted?.type === 'unreachable' &&
+    view.problems.find((problem) => bars(problem, route.origin))
+  if (cause) {
+    const { message: reason, mend } = describe(cause)
+    return { reason, mend }
   }
   const { reason, mend } = routeMessage(route, view.phase, await readLinkNames())
   return { reason, mend }
+}
+
+function bars(problem: Problem, node: NodeId | undefined): boolean {
+  switch (problem.code) {
+    case 'node-down':
+      return problem.node === node && isGone(problem.state)
+    case 'encryption-refused':
+    case 'relay-missing':
+      return problem.node === node
+    default:
+      return problem.code === 'encryption-failed'
+  }
 }
 
 /** Describes what the kernel does with packets to an address. `asks`: decides whether to ask the neighbour too. */

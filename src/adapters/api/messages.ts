@@ -1,6 +1,8 @@
 /** Converts an agent's view for the API. */
 
+import type { NodeRecord } from '../../core/cluster/record.ts'
 import type { KernelRoute, RouteTarget } from '../../core/host/route.ts'
+import { isWrapping } from '../../core/host/route.ts'
 import { unreachable } from '../../core/invariant.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
@@ -64,6 +66,23 @@ export function statusMessage(
           .slice(0, openRoutesMax)
           .map((route) => routeMessage(route, view.phase, links)),
     versions: versionCounts(own.software, nodes),
+    encryption: encryptionMessage(own, nodes),
+    natAddress: own.nat?.outside.text ?? '',
+  }
+}
+
+function encryptionMessage(
+  { origin, wireguard }: NodeRecord,
+  nodes: readonly NodeView[],
+): api.EncryptionMessage | null {
+  if (!wireguard) return null
+  const { isRequired, publicKey, port, isUserspace, relays } = wireguard
+  const others = nodes.flatMap(({ self, record }) => (self ? [] : record))
+  return {
+    ...{ mode: isRequired ? 'required' : 'on', publicKey, port, userspace: isUserspace },
+    unencrypted: others.flatMap((other) => (other.wireguard ? [] : other.name)).sort(),
+    relays: relays.map((relay) => others.find((other) => other.origin === relay)?.name ?? relay),
+    relayFor: others.filter((other) => other.wireguard?.relays.includes(origin)).length,
   }
 }
 
@@ -149,11 +168,13 @@ const pathMessage = ({
   endpoint,
   wrapped,
   untested,
+  relay = '',
   rttMs = 0,
   answeredAtMs,
   ...path
 }: PathView): api.PathMessage => ({
   ...path,
+  relay,
   endpoint: endpoint.text,
   wrapped: wrapped ?? '',
   untested: untested ?? '',
@@ -233,7 +254,7 @@ function routeCounts(routes: readonly RouteView[]): api.RouteCountsMessage {
     failed: count('failed'),
     shadowed: count('shadowed'),
     dead: count('dead'),
-    wrapped: routes.filter(({ wanted }) => wanted?.type === 'tunnel').length,
+    wrapped: routes.filter(({ wanted }) => isWrapping(wanted)).length,
     leftover: count('leftover'),
   }
 }

@@ -3,6 +3,7 @@
  * pass.
  */
 
+import type { Opening } from '../../core/host/resources.ts'
 import type { SavedTable as Filter } from './flavours.ts'
 
 export interface OwnRules {
@@ -28,9 +29,10 @@ const leadsTo = ({ chain }: OwnRules, rule: string): boolean =>
   ['-j', '-g'].some((word) => ` ${rule}`.endsWith(` ${word} ${chain}`))
 
 /** Returns the input for `iptables-restore --noflush`. Empty if nothing has to change. */
-export function openingLines(filter: Filter, ours: OwnRules, bridge: string): string {
+export function openingLines(filter: Filter, ours: OwnRules, { bridge, relay }: Opening): string {
   const { chain, jump } = ours
   const accepts = [`-i ${bridge} -j ACCEPT`, `-o ${bridge} -j ACCEPT`]
+  if (relay) accepts.push(`-i ${relay} -o ${relay} -j ACCEPT`)
   const parent = parentIn(filter)
   const others = rulesIn(filter, parent).filter((rule) => !leadsTo(ours, rule))
   const last = lastPlaceAmong(others)

@@ -15,11 +15,12 @@ import type { Firewall } from '../../ports/firewall.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { guardContents } from './guard.ts'
 import { HostRules } from './host-rules.ts'
+import { killSwitchContents } from './kill-switch.ts'
 import { masqueradeContents } from './masquerade.ts'
 import { type NftWatch, trustMs, watchNftables } from './monitor.ts'
 import { OpeningRule } from './opening.ts'
 import { ProgramError, run, type Write } from './program.ts'
-import { guardName, remainsOf } from './remains.ts'
+import { guardName, killSwitchName, remainsOf } from './remains.ts'
 import { survey } from './survey.ts'
 import type { TableOutcome } from './table.ts'
 import { AbsentTable, KeptTable } from './table.ts'
@@ -38,6 +39,7 @@ export function programFirewall({ name, clock, write = run }: FirewallOptions): 
     // Legacy iptables sends no notification of our own writes either.
     opening: new OpeningRule(name, (...args) => write(...args).finally(() => rules.markDirty())),
     guard: new KeptTable(guardName(name), write),
+    killSwitch: new KeptTable(killSwitchName(name), write),
   }
   /** The resources that this run may have written. */
   const kept = new Set<FirewallResource>()
@@ -107,6 +109,8 @@ export function programFirewall({ name, clock, write = run }: FirewallOptions): 
     kept.add(resource)
     watch()
     if (resource === 'guard') return keepGuard(desired)
+    if (resource === 'killSwitch')
+      return keepers.killSwitch.keep(killSwitchContents(checked(desired)))
     if (resource === 'opening') return keepers.opening.keep(checked(desired))
     return keepers.masquerade.keep(masqueradeContents(checked(desired)))
   }

@@ -5,7 +5,7 @@ import type { Prefix } from '../../core/ip/prefix.ts'
 import type { TableContents } from './table.ts'
 
 export const masqueradeContents = (masquerade: Masquerade): TableContents => ({
-  sets: prefixSets(masquerade),
+  sets: prefixSets({ sources: masquerade.sources, inside: masquerade.inside }),
   chains: [
     {
       name: 'postrouting',
@@ -39,17 +39,14 @@ function rulesOf({ bridge }: Masquerade): string[] {
   })
 }
 
-export function prefixSets({
-  sources,
-  inside,
-}: Pick<Masquerade, 'sources' | 'inside'>): TableContents['sets'] {
-  return ([4, 6] as const).flatMap((family) => {
-    const type = `type ipv${family}_addr; flags interval`
-    const elements = (prefixes: readonly Prefix[]): string[] =>
-      prefixes.filter((prefix) => prefix.family === family).map(({ text }) => text)
-    return [
-      { name: `sources${family}`, type, elements: elements(sources) },
-      { name: `inside${family}`, type, elements: elements(inside) },
-    ]
-  })
-}
+/** Returns two sets for each list: `sources4` and `sources6`, for example. */
+export const prefixSets = (
+  lists: Readonly<Record<string, readonly Prefix[]>>,
+): TableContents['sets'] =>
+  ([4, 6] as const).flatMap((v) =>
+    Object.entries(lists).map(([name, prefixes]) => ({
+      name: `${name}${v}`,
+      type: `type ipv${v}_addr; flags interval`,
+      elements: prefixes.filter(({ family }) => family === v).map(({ text }) => text),
+    })),
+  )

@@ -27,7 +27,7 @@ const untouched = ['ip', 'ip6'].flatMap((family) =>
 )
 
 interface Wanted {
-  readonly bridge: string
+  readonly rules: readonly string[]
   /** Tables whose iptables chains are left alone. */
   readonly known: IptablesTables
   readonly packets: readonly Packet[]
@@ -51,7 +51,8 @@ export class NftOpening {
    * Opens everything that can be opened, then rejects with a ProgramError if something failed. `told`: tables that
    * iptables handles.
    */
-  async keep({ bridge, families }: Opening, told: IptablesTables): Promise<TableOutcome> {
+  async keep(opening: Opening, told: IptablesTables): Promise<TableOutcome> {
+    const { families } = opening
     const known = new Set([...told, ...untouched])
     const listed = await chainsListed()
     const bases = families.flatMap((family) => basesIn(listed, family, known))
@@ -60,7 +61,11 @@ export class NftOpening {
       ({ hook, table }) => hook === 'forward' && table !== 'kube-proxy',
     )
     this.#watched = forwarding.map(({ family, table, name }) => `${family} ${table} ${name}`)
-    const wanted = { bridge, known, packets: families.flatMap((each) => packetsOf(bridge, each)) }
+    const wanted = {
+      rules: rulesOf(opening),
+      known,
+      packets: families.flatMap((each) => packetsOf(opening, each)),
+    }
     const kept = new Set<TableOutcome>()
     let failure: ProgramError | undefined
     for (const place of placesOf([...forwarding, ...tablesWith(listed, this.#ours)])) {
@@ -77,12 +82,12 @@ export class NftOpening {
     return (['restored', 'written'] as const).find((each) => kept.has(each)) ?? 'as it was'
   }
 
-  async #keepTable(place: string, { bridge, known, packets }: Wanted): Promise<TableOutcome> {
+  async #keepTable(place: string, { rules, known, packets }: Wanted): Promise<TableOutcome> {
     const ours = this.#ours
     const table = tableIn(await tableListed(place), known)
     const closed = closedIn(table, ours, packets)
     const before = this.#opened.get(place) ?? []
-    if (isRight(table, ours, { closed, packets })) {
+    if (isRight(table, ours, { closed, packets, rules })) {
       this.#opened.set(place, closed)
       return 'as it was'
     }
@@ -91,7 +96,7 @@ export class NftOpening {
       // Works whether or not the chain exists.
       `add chain ${place} ${ours}`,
       ...removalOf(ours, place, table),
-      ...(closed.length > 0 ? openingOf(ours, place, { closed, bridge }) : []),
+      ...(closed.length > 0 ? openingOf(ours, place, { closed, rules }) : []),
     ]
     await this.#write(['nft', '-f', '-'], changes.join('\n'))
     this.#opened.set(place, closed)
@@ -135,13 +140,19 @@ const removalOf = (ours: string, place: string, table: NftTable): string[] => [
   `delete chain ${place} ${ours}`,
 ]
 
+const rulesOf = ({ bridge, relay }: Opening): string[] => [
+  `iifname "${bridge}"`,
+  `oifname "${bridge}"`,
+  ...(relay ? [`iifname "${relay}" oifname "${relay}"`] : []),
+]
+
 const openingOf = (
   ours: string,
   place: string,
-  { closed, bridge }: { readonly closed: readonly string[]; readonly bridge: string },
+  { closed, rules }: Record<'closed' | 'rules', readonly string[]>,
 ): string[] => [
   `add chain ${place} ${ours}`,
-  ...['iifname', 'oifname'].map((key) => `add rule ${place} ${ours} ${key} "${bridge}" accept`),
+  ...rules.map((rule) => `add rule ${place} ${ours} ${rule} accept`),
   ...closed.map((chain) => `insert rule ${place} ${chain} jump ${ours}`),
 ]
 
@@ -165,12 +176,12 @@ const isClosed = (chain: NftBaseChain, packets: readonly Packet[]): boolean =>
 function isRight(
   table: NftTable,
   ours: string,
-  { closed, packets }: { readonly closed: readonly string[]; readonly packets: readonly Packet[] },
+  { closed, packets, rules }: Omit<Wanted, 'known'> & { readonly closed: readonly string[] },
 ): boolean {
   const from = jumpsTo(ours, table).map(({ chain }) => chain)
   if (closed.length === 0) return from.length === 0 && !table.chains.has(ours)
   return (
-    table.chains.get(ours)?.length === 2 &&
+    table.chains.get(ours)?.length === rules.length &&
     from.length === closed.length &&
     closed.every((name) => from.includes(name)) &&
     table.bases.every((chain) => !closed.includes(chain.base.name) || !isClosed(chain, packets))
@@ -198,13 +209,14 @@ async function chainsListed(): Promise<string> {
 const tableListed = (place: string): Promise<string> =>
   run(['nft', '--json', 'list', 'table', ...place.split(' ')])
 
-/** Packets from a container to the outside and back. */
-function packetsOf(bridge: string, family: Family): Packet[] {
+/** Packets from a container to the outside and back, and those that the host relays. */
+function packetsOf({ bridge, relay }: Opening, family: Family): Packet[] {
   const [from, to] = examples[family].map((text) => parseAddress(text))
   if (!from || !to) return []
   return [
     { family, from, to, iif: bridge, oif: '', isReply: false },
     { family, from: to, to: from, iif: '', oif: bridge, isReply: false },
+    ...(relay ? [{ family, from, to, iif: relay, oif: relay, isReply: false }] : []),
   ]
 }
 

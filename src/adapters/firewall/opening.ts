@@ -29,14 +29,14 @@ export class OpeningRule {
 
   /** Adds nothing if forwarding is not restricted. Rejects with a ProgramError. */
   async keep(opening: Opening): Promise<TableOutcome> {
-    const { bridge, families } = opening
+    const { families } = opening
     const flavours = (await Promise.all(families.map(filtersOf))).flat()
     let kept: TableOutcome = 'as it was'
     for (const { program, saved } of flavours) {
       const filter = savedTable(saved, 'filter')
       const isNeeded = isRestrictive(filter, this.#ours)
       const input = isNeeded
-        ? openingLines(filter, this.#ours, bridge)
+        ? openingLines(filter, this.#ours, opening)
         : closingLines(filter, this.#ours)
       if (input !== '') await this.#restore(program, input)
       const wasTaken = isNeeded && this.#stands.has(program) && !isOpened(filter, this.#ours)

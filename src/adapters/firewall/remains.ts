@@ -13,6 +13,7 @@ export async function remainsOf(name: string): Promise<FirewallResource[]> {
 }
 
 export const guardName = (name: string): string => `${name}-tunnel`
+export const killSwitchName = (name: string): string => `${name}-encrypt`
 
 /** Reading the rules is expensive, and few hosts have legacy tables. */
 async function isInLegacy(): Promise<boolean> {
@@ -25,6 +26,7 @@ async function inNftables(name: string): Promise<FirewallResource[]> {
   const signs: readonly (readonly [FirewallResource, string])[] = [
     ['masquerade', `table inet ${name} {`],
     ['guard', `table inet ${guardName(name)} {`],
+    ['killSwitch', `table inet ${killSwitchName(name)} {`],
     ['opening', `chain ${ownRulesOf(name).chain} {`],
     ['opening', `chain ${openingChain(name)} {`],
   ]

@@ -7,11 +7,13 @@ import type { HostRules } from './host-rules.ts'
 import { type BaseChain, type Chain, type Flow, isForwarding, judge } from './verdict.ts'
 
 export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFindings> {
-  const { pools, bridge, links, tunnel } = asked
+  const { pools, bridge, links, tunnel, relay } = asked
   let blockage: Blockage | undefined
   for (const pool of pools) {
     const chains = (await rules.chains(pool.family)) ?? []
     for (const link of links) blockage ??= blockageOf(chains, { pool, bridge, link })
+    const ofRelay = relay && blockageOf(chains, { pool, bridge: relay, link: relay })
+    if (ofRelay) blockage ??= { ...ofRelay, bridge: relay }
   }
   let passesUntracked = tunnel !== undefined
   for (const family of tunnel?.families ?? []) {

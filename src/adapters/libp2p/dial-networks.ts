@@ -21,7 +21,6 @@ const networksMax = 256
 
 export class DialNetworks {
   readonly #configured: readonly Prefix[] | undefined
-  /** The public addresses of a cloud's hosts have no network in common. */
   readonly #isPublic: boolean
   readonly #isListed: ((ip: string) => boolean) | undefined
   readonly #ofSeeds = new Map<string, Prefix>()
@@ -29,11 +28,11 @@ export class DialNetworks {
   /** Undefined for private and link-local networks and those of the seeds. */
   constructor(
     configured: readonly Prefix[] | undefined,
-    publicAddresses: readonly string[] = [],
+    isPublic = false,
     isListed?: (ip: string) => boolean,
   ) {
     this.#isListed = isListed
-    this.#isPublic = publicAddresses.length > 0
+    this.#isPublic = isPublic
     this.#configured = configured
   }
 

@@ -85,16 +85,25 @@ export class Dialler {
     if (addresses.length === 0 || this.#probed.has(peer)) return { type: 'unknown' }
     this.#probed.add(peer)
     try {
-      const answers = await Promise.all(
-        addresses.map((address) => this.#probeOne(peer, address, silentMs)),
-      )
-      // Hosts share further addresses, such as floating or private ones, so another node there proves nothing.
-      const telling = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
-      const best = answerOrder.find((type) => telling.some((answer) => answer.type === type))
-      return { type: best ?? 'unknown' }
+      return await this.identify(peer, addresses, silentMs)
     } finally {
       this.#probed.delete(peer)
     }
+  }
+
+  /** Like `probe`, but a peer that is already connected gets no second connection. */
+  async identify(
+    peer: NodeId,
+    addresses: readonly Multiaddr[],
+    silentMs: number,
+  ): Promise<ProbeAnswer> {
+    const answers = await Promise.all(
+      addresses.map((address) => this.#probeOne(peer, address, silentMs)),
+    )
+    // Hosts share further addresses, such as floating or private ones, so another node there proves nothing.
+    const telling = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
+    const best = answerOrder.find((type) => telling.some((answer) => answer.type === type))
+    return { type: best ?? 'unknown' }
   }
 
   async #probeOne(peer: NodeId, address: Multiaddr, silentMs: number): Promise<ProbeAnswer> {

@@ -32,6 +32,7 @@ export interface Session {
   connect(peers: readonly WantedPeer[]): void
   seek(neighbours: readonly Neighbour[]): void
   probe(peer: NodeId, addresses: readonly string[]): void
+  dialBack(peer: NodeId, addresses: readonly string[]): void
   /** Rejects with a readable text. */
   call(peer: NodeId, addresses: readonly string[], request: Uint8Array): Promise<Uint8Array>
   stop(): Promise<void>
@@ -149,7 +150,7 @@ export async function openSession(
   await startNode(node, nodeOptions)
   gossip.start()
   links.start()
-  const networks = new DialNetworks(setting.dialNetworks, setting.publicAddresses, setting.isListed)
+  const networks = new DialNetworks(setting.dialNetworks, setting.isPublic, setting.isListed)
   const parts = { dialler, links, networks, deliver }
   const seekerOf = seekerMaker(setting, parts)
   seekers = seedSeekers(setting, parts, seekerOf)
@@ -202,6 +203,11 @@ export async function openSession(
         else if (answer.type !== 'unknown') links.disconnect(peer)
         deliver({ type: 'peer-probed', peer, answer })
       })
+    },
+    dialBack(peer, addresses) {
+      void dialler
+        .identify(peer, dialable(addresses, networks), setting.watchMs * silentShare)
+        .then((answer) => deliver({ type: 'dialled-back', peer, addresses, answer }))
     },
     async call(peer, addresses, request) {
       if (!links.has(peer)) {
@@ -330,9 +336,9 @@ function wanting(parts: SeekerParts & { readonly self: NodeId; readonly redial: 
     tellForbidden(outside?.addresses[0])
     const before = tasks
     tasks = new Map()
-    for (const { id, addresses } of peers) {
+    for (const { id, addresses, mustDial } of peers) {
       // The peer with the lower id dials. Otherwise there would be two connections.
-      if (id <= self) continue
+      if (id <= self && !mustDial) continue
       const text = addresses.join(' ')
       tasks.set(id, text)
       if (before.get(id) === text) continue
@@ -377,6 +383,8 @@ export interface Libp2pOptions extends NodeSetting {
   readonly dialNetworks: readonly Prefix[] | undefined
   /** This host's addresses outside its 1:1 NAT. */
   readonly publicAddresses?: readonly string[]
+  /** The cluster may span the internet, where its hosts have no network in common. */
+  readonly isPublic?: boolean
   /** True for the address of a host in the inventory. */
   readonly isListed?: (ip: string) => boolean
   /** For seeds without a port. */

@@ -27,6 +27,7 @@ export function libp2pTransport(options: Libp2pOptions): Transport & Remote {
       if (session) session.links.root = root
     },
     probe: (peer, addresses) => session?.probe(peer, addresses),
+    dialBack: (peer, addresses) => session?.dialBack(peer, addresses),
     disconnect: (peer) => session?.links.disconnect(peer),
     connect: (peers) => session?.connect(peers),
     seek: (neighbours) => session?.seek(neighbours),

@@ -3,7 +3,7 @@
 import { createSocket } from 'node:dgram'
 import { readFile } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { RouteTarget } from '../../core/host/route.ts'
+import { isWrapping } from '../../core/host/route.ts'
 import { routeText } from '../../core/host/route-text.ts'
 import type { Address, Family } from '../../core/ip/address.ts'
 import type { Neighbour, RouteLookup } from '../../core/paths/explain/lookup.ts'
@@ -47,8 +47,6 @@ export function inspectKernel(scope: KernelScope): KernelInspection {
   }
 }
 
-const isTunnel = (target: RouteTarget) => target.type === 'tunnel'
-
 type Incoming = Parameters<Inspection['comeIn']>[0]
 
 class Inspector {
@@ -75,23 +73,16 @@ class Inspector {
     const { target } = route
     const gateway =
       gatewayAt === 0 ? undefined : this.#interner.address(message.data, family, gatewayAt)
-    const isLink = !gateway && answer.plain
+    const plain = !gateway && answer.plain ? 'link' : 'gateway'
+    const leading = isWrapping(target) ? 'tunnel' : plain
     return {
-      type: isOwn
-        ? 'own'
-        : !leads
-          ? 'none'
-          : isLink
-            ? 'link'
-            : isTunnel(target)
-              ? 'tunnel'
-              : 'gateway',
+      type: isOwn ? 'own' : leads ? leading : 'none',
       route: isOwn ? `local ${route.prefix.text} dev ${link}` : routeText(route, () => link),
       isOwned,
       isDown: (flags & (nextHopFlag.dead | nextHopFlag.linkDown)) !== 0,
       ifindex: oif,
       interface: link,
-      nextHop: isTunnel(target) ? target.far : gateway,
+      nextHop: target.type === 'tunnel' ? target.far : gateway,
       error: isOwn || leads ? '' : 'EHOSTUNREACH',
     }
   }

@@ -53,7 +53,10 @@ export class Interner {
       return { type: 'via', nextHop, ifindex: oif, ...limit }
     }
     if (owned && plain && type === routeType.unicast && gatewayAt === 0 && oif !== 0) {
-      return { type: 'on-link', ifindex: oif }
+      // Among owned routes without a next hop, only those into WireGuard have an MTU.
+      return limit
+        ? { type: 'encrypted', ifindex: oif, source: this.#source(facts), mtu }
+        : { type: 'on-link', ifindex: oif }
     }
     const tunnel = owned && type === routeType.unicast && this.#tunnel(facts)
     if (tunnel) return { ...tunnel, ...limit }
@@ -66,7 +69,7 @@ export class Interner {
   }
 
   #tunnel(facts: RouteFacts): RouteTarget | undefined {
-    const { message, wrapping, wrapped, oif, family, preferredSourceAt } = facts
+    const { message, wrapping, wrapped, oif } = facts
     if (!wrapping || !wrapped || oif === 0) return undefined
     const { data, view } = message
     let id = 0
@@ -77,9 +80,13 @@ export class Interner {
       if (type === encapsulationAttribute.far) ends.far = this.address(data, wrapped, at)
     })
     const { near, far } = ends
-    const source =
-      preferredSourceAt === 0 ? undefined : this.address(data, family, preferredSourceAt)
-    return near && far && { type: 'tunnel', id, near, far, ifindex: oif, source }
+    return (
+      near && far && { type: 'tunnel', id, near, far, ifindex: oif, source: this.#source(facts) }
+    )
+  }
+
+  #source({ message, family, preferredSourceAt: at }: RouteFacts): Address | undefined {
+    return at === 0 ? undefined : this.address(message.data, family, at)
   }
 
   #kindText(facts: RouteFacts): string {
@@ -126,7 +133,7 @@ function cached<T>(map: Map<string, T>, key: string, make: () => T): T {
   return made
 }
 
-function valueAt(data: Buffer, family: 4 | 6, at: number): bigint {
+export function valueAt(data: Buffer, family: 4 | 6, at: number): bigint {
   if (family === 4) return BigInt(data.readUInt32BE(at))
   return (data.readBigUInt64BE(at) << 64n) | data.readBigUInt64BE(at + 8)
 }

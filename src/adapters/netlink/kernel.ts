@@ -24,8 +24,10 @@ import { type KernelAddress, Reader } from './reader.ts'
 import { RouteWriter, type WriteOutcome } from './route-writer.ts'
 import { byteScope, ScopeFilter, watchKey } from './scope.ts'
 import { RequestSocket } from './socket.ts'
+import type { Netlink } from './tunnel.ts'
 import { configureTunnel } from './tunnel.ts'
 import { locateUplink, type UplinkOptions, uplinkNames } from './uplink.ts'
+import type { WireguardDevice } from './wireguard/device.ts'
 
 export interface NetlinkOptions {
   readonly scope: KernelScope
@@ -36,6 +38,8 @@ export interface NetlinkOptions {
    * The program that reads the kernel's notifications. Empty to use another Node process. Undefined to search for it.
    */
   readonly reader?: string | undefined
+  /** The private key. Absent if encryption is off. */
+  readonly wireguardKey?: Uint8Array | undefined
 }
 
 /** Longer than any answer to a route write, which is a single error or acknowledgement. */
@@ -61,8 +65,11 @@ export class NetlinkKernel implements Kernel {
   readonly #unread = new Map<string, RouteKey>()
   #deliver: ((event: KernelEvent) => void) | undefined
   #located = 0
+  readonly #wireguardKey: Uint8Array | undefined
+  #wireguard: WireguardDevice | undefined
 
-  constructor({ scope, uplink, node, reader = nativeReader() }: NetlinkOptions) {
+  constructor({ scope, uplink, node, wireguardKey, reader = nativeReader() }: NetlinkOptions) {
+    this.#wireguardKey = wireguardKey
     this.#scope = scope
     let seeds: readonly Address[] = []
     // A name server that fails must not move the uplink to another interface.
@@ -138,11 +145,18 @@ export class NetlinkKernel implements Kernel {
 
   configureBridge: Kernel['configureBridge'] = (bridge) => this.#bridges.configure(bridge)
 
-  configureTunnel: Kernel['configureTunnel'] = (tunnel) =>
-    configureTunnel(
-      { socket: this.#socket, reader: this.#reader, protocol: this.#scope.protocol },
-      tunnel,
-    )
+  configureTunnel: Kernel['configureTunnel'] = (tunnel) => configureTunnel(this.#netlink, tunnel)
+
+  configureWireguard: Kernel['configureWireguard'] = async (wanted) => {
+    // Most agents never need this code.
+    const { WireguardDevice } = await import('./wireguard/device.ts')
+    this.#wireguard ??= new WireguardDevice(this.#netlink, this.#wireguardKey)
+    return this.#wireguard.configure(wanted)
+  }
+
+  get #netlink(): Netlink {
+    return { socket: this.#socket, reader: this.#reader, protocol: this.#scope.protocol }
+  }
 
   checkForwarding: Kernel['checkForwarding'] = (families, links) => {
     const uplinks = async () => uplinkNames(await this.#reader.links(), this.#located)
@@ -166,7 +180,7 @@ export class NetlinkKernel implements Kernel {
   async stop(): Promise<void> {
     this.#deliver = undefined
     await this.#monitor.stop()
-    await Promise.all([this.#routeSocket.close(), this.#socket.close()])
+    await Promise.all([this.#routeSocket.close(), this.#socket.close(), this.#wireguard?.close()])
   }
 
   #takeIn(news: News): void {

@@ -127,6 +127,20 @@ export function writeTunnelDevice(
   writer.end()
 }
 
+/** Creates a device that is down. The kernel loads the module if it has one. */
+export function writeWireguardDevice(
+  writer: MessageWriter,
+  { name, seq }: { name: string; seq: number },
+): void {
+  writer.begin(rt.messageType.newLink, rt.messageFlag.create | rt.messageFlag.exclusive, seq)
+  writer.header('any', 0, 0, 0)
+  writer.attributeText(rt.linkAttribute.name, name)
+  writer.attributeNested(rt.linkAttribute.linkInfo, () =>
+    writer.attributeText(rt.linkInfoKind, 'wireguard'),
+  )
+  writer.end()
+}
+
 export function writeLinkRemoval(
   writer: MessageWriter,
   { ifindex, seq }: { ifindex: number; seq: number },

@@ -1,8 +1,13 @@
 /** A Kernel port for dry runs, which reads the real kernel and records writes as commands of iproute2. */
 
+import { tunnelDevice, wireguardDevice } from '../../core/device-names.ts'
 import { keyText } from '../../core/host/kernel-routes.ts'
-import type { BridgeState, TunnelState } from '../../core/host/resources.ts'
-import { tunnelDevice } from '../../core/host/resources.ts'
+import type {
+  BridgeState,
+  ResourceOutcome,
+  TunnelState,
+  WireguardState,
+} from '../../core/host/resources.ts'
 import type {
   BridgeScan,
   HostAddress,
@@ -33,12 +38,12 @@ import { Reader } from './reader.ts'
 import { byteScope, ScopeFilter } from './scope.ts'
 import { RequestSocket } from './socket.ts'
 import { isLanBridge, locateUplink, uplinkNames } from './uplink.ts'
+import { endpointText } from './wireguard/control.ts'
 
 /** The kernel's limit on one part of a dump. */
 const dumpPartBytes = 32_768
-/** Indexes that no real link has. */
+/** No real link has this index, or those just below it. */
 const bridgeIndex = 0x7fff_ffff
-const tunnelIndex = bridgeIndex - 1
 /** The kernel's defaults. */
 const usualMetric = { 4: 0, 6: 1_024 } as const
 
@@ -52,7 +57,9 @@ export class RehearsedKernel implements Kernel {
   readonly #removed = new Set<string>()
   readonly #settings: RehearsedSettings
   #bridge: Link | undefined
-  #tunnel: Link | undefined
+  readonly #devices = new Map<string, Link>()
+  readonly #deleted = new Set<string>()
+  #peerCommands: readonly string[] = []
   #located = 0
   #addresses: HostAddress[] = []
   #gone: HostAddress[] = []
@@ -81,9 +88,9 @@ export class RehearsedKernel implements Kernel {
     return {
       routes: [...routes.filter(stays), ...this.#routes.values()],
       links: [
-        ...links.filter(({ name }) => name !== this.#tunnel?.name),
+        ...links.filter(({ name }) => !this.#devices.has(name) && !this.#deleted.has(name)),
         this.#bridge,
-        this.#tunnel,
+        ...this.#devices.values(),
       ].filter((link) => link !== undefined),
       addresses: [...addresses.filter((one) => !isIn(this.#gone, one)), ...this.#addresses],
     }
@@ -178,16 +185,49 @@ export class RehearsedKernel implements Kernel {
     return ''
   }
 
-  async configureTunnel(wanted: TunnelState | undefined): Promise<string> {
+  configureTunnel(wanted: TunnelState | undefined): Promise<string> {
     const name = tunnelDevice(this.#options.scope.protocol)
+    return this.#configureDevice(
+      { name, type: `vxlan dstport ${wanted?.port} external gpe` },
+      wanted,
+    )
+  }
+
+  /** Lists all peers, because reading the device would also read its key. */
+  async configureWireguard(wanted: WireguardState | undefined): Promise<ResourceOutcome> {
+    const name = wireguardDevice(this.#options.scope.protocol)
+    await this.#configureDevice(
+      { name, type: 'wireguard' },
+      wanted && { ...wanted, trialAddresses: [] },
+    )
+    if (!wanted) return { error: '' }
+    const peers = wanted.peers.map(
+      ({ publicKey, allowed, endpoints: [endpoint] }) =>
+        `peer ${publicKey} allowed-ips ${allowed.map(({ text }) => text)}${endpoint ? ` endpoint ${endpointText(endpoint)}` : ''}`,
+    )
+    for (const command of this.#peerCommands) this.#record(command, 'undone')
+    this.#peerCommands = [`listen-port ${wanted.port}`, ...peers].map(
+      (words) => `wg set ${name} ${words}`,
+    )
+    for (const command of this.#peerCommands) this.#record(command)
+    return { error: '' }
+  }
+
+  async #configureDevice(
+    { name, type }: Record<'name' | 'type', string>,
+    wanted: TunnelState | undefined,
+  ): Promise<string> {
     const { links, addresses } = await this.dump()
     const found = links.find((link) => link.name === name)
-    if (!wanted && found) this.#record(`ip link del ${name}`)
+    if (!wanted && found) {
+      this.#record(`ip link del ${name}`)
+      this.#deleted.add(name)
+    }
     if (!wanted) return ''
-    const { port, mtu, gateways, trialAddresses } = wanted
-    const ifindex = found?.ifindex ?? tunnelIndex
-    this.#tunnel = { ifindex, name, up: true, carrier: true, mtu }
-    if (!found) this.#record(`ip link add ${name} type vxlan dstport ${port} external gpe`)
+    const { mtu, gateways, trialAddresses } = wanted
+    const ifindex = found?.ifindex ?? bridgeIndex - 1 - this.#devices.size
+    this.#devices.set(name, { ifindex, name, up: true, carrier: true, mtu })
+    if (!found) this.#record(`ip link add ${name} type ${type}`)
     if (found?.mtu !== mtu) this.#record(`ip link set ${name} mtu ${mtu}`)
     if (!found?.up) this.#record(`ip link set ${name} up`)
     const held = addresses.filter((one) => one.ifindex === ifindex)

@@ -236,17 +236,19 @@ export function writeChange(
   if (change.type === 'remove' && change.nextHop) {
     writer.attributeAddress(rt.routeAttribute.gateway, change.nextHop.family, change.nextHop.value)
   }
-  if (adding && change.target.type === 'via') {
-    const { nextHop, ifindex } = change.target
-    writer.attributeAddress(rt.routeAttribute.gateway, nextHop.family, nextHop.value)
-    if (ifindex !== 0) writer.attributeU32(rt.routeAttribute.oif, ifindex)
-  }
-  if (adding && change.target.type === 'on-link') {
-    writer.attributeU32(rt.routeAttribute.oif, change.target.ifindex)
-  }
-  if (adding && change.target.type === 'tunnel') writeTunnel(writer, change.target)
-  if (adding && 'mtu' in change.target) writeMtu(writer, change.target.mtu)
+  if (adding) writeTarget(writer, change.target)
   writer.end()
+}
+
+function writeTarget(writer: MessageWriter, target: RouteTarget): void {
+  const { gateway, oif, preferredSource } = rt.routeAttribute
+  if (target.type === 'via')
+    writer.attributeAddress(gateway, target.nextHop.family, target.nextHop.value)
+  if ('ifindex' in target && target.ifindex) writer.attributeU32(oif, target.ifindex)
+  if (target.type === 'tunnel') writeTunnel(writer, target)
+  if ('source' in target && target.source)
+    writer.attributeAddress(preferredSource, target.source.family, target.source.value)
+  if ('mtu' in target) writeMtu(writer, target.mtu)
 }
 
 export function writeBroadcastRemoval(
@@ -273,11 +275,10 @@ function writeMtu(writer: MessageWriter, mtu: number): void {
 
 function writeTunnel(
   writer: MessageWriter,
-  { id, near, far, ifindex, source }: Extract<RouteTarget, { type: 'tunnel' }>,
+  { id, near, far }: Extract<RouteTarget, { type: 'tunnel' }>,
 ): void {
   const { family } = far
   const { encapsulationAttribute: attribute } = rt
-  writer.attributeU32(rt.routeAttribute.oif, ifindex)
   writer.attributeU16(rt.routeAttribute.encapsulationType, rt.encapsulationType[family])
   writer.attributeNested(rt.routeAttribute.encapsulation, () => {
     // 64 bits in network byte order.
@@ -287,13 +288,10 @@ function writeTunnel(
     writer.attributeBytes(attribute.ttl, Uint8Array.of(tunnelTtl))
     if (family === 6) writer.attributeU16(attribute.flags, rt.encapsulationFlagChecksum)
   })
-  if (source) {
-    writer.attributeAddress(rt.routeAttribute.preferredSource, source.family, source.value)
-  }
 }
 
 const scopeOf = (change: Extract<RouteChange, { type: 'add' }>): number =>
-  change.target.type === 'on-link' || change.target.type === 'tunnel'
+  change.target.type === 'on-link' || 'source' in change.target
     ? rt.routeScope.link
     : rt.routeScope.universe
 

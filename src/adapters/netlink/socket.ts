@@ -44,6 +44,7 @@ interface Pending extends Exchange {
 export class RequestSocket {
   readonly #messageBytes: number
   readonly #patienceMs: number
+  readonly #protocol: number
   #socket: RawNetlinkSocket
   #seq = 0
   #current: Pending | undefined
@@ -54,7 +55,11 @@ export class RequestSocket {
   #renewing = false
   #closed = false
 
-  constructor(messageBytes: number, { patienceMs = patienceMsDefault } = {}) {
+  constructor(
+    messageBytes: number,
+    { patienceMs = patienceMsDefault, protocol = protocolRoute } = {},
+  ) {
+    this.#protocol = protocol
     this.#messageBytes = messageBytes
     this.#patienceMs = patienceMs
     this.#socket = this.#open()
@@ -132,7 +137,7 @@ export class RequestSocket {
   }
 
   #open(localPort?: number): RawNetlinkSocket {
-    const socket = new RawNetlinkSocket(protocolRoute, {
+    const socket = new RawNetlinkSocket(this.#protocol, {
       messagePeeking: false,
       msgBufferSize: this.#messageBytes,
       recvBufferSize: receiveBytesWanted,

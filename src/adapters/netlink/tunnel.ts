@@ -2,8 +2,9 @@
  * Manages the VXLAN interface that wraps packets for hosts behind routers. The routes contain the tunnel's addresses.
  */
 
+import { tunnelDevice } from '../../core/device-names.ts'
 import type { TunnelState } from '../../core/host/resources.ts'
-import { tunnelDevice } from '../../core/host/resources.ts'
+import type { Link } from '../../core/host/route.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { bitsOf } from '../../core/ip/address.ts'
 import { reasonOf } from '../../ports/thrown.ts'
@@ -13,7 +14,7 @@ import type { Reader } from './reader.ts'
 import { writeBroadcastRemoval } from './route-message.ts'
 import type { RequestSocket } from './socket.ts'
 
-interface Netlink {
+export interface Netlink {
   readonly socket: RequestSocket
   readonly reader: Reader
   readonly protocol: number
@@ -36,7 +37,7 @@ export async function configureTunnel(
       )
     }
     if (!wanted) return ''
-    const { port, mtu } = wanted
+    const { port } = wanted
     if (found?.udpPort !== port) {
       await socket.perform(`cannot create ${name}`, (writer, seq) =>
         writeTunnelDevice(writer, { name, port, seq }),
@@ -45,16 +46,23 @@ export async function configureTunnel(
     }
     const device = links.find((link) => link.name === name)
     if (!device) return `${name} vanished`
-    if (!device.up || device.mtu !== mtu) {
-      await socket.perform(`cannot set ${name} up, for UDP port ${port}`, (writer, seq) =>
-        writeLinkChange(writer, { up: true, mtu }, { ifindex: device.ifindex, seq }),
-      )
-    }
-    await readdress(netlink, device.ifindex, wanted)
+    await bringUp(netlink, device, wanted)
     return ''
   } catch (thrown) {
     return reasonOf(thrown)
   }
+}
+
+/** Gives a VXLAN or WireGuard device its MTU and addresses. A taken port shows only here. */
+export async function bringUp(netlink: Netlink, device: Link, wanted: TunnelState): Promise<void> {
+  const { name, ifindex } = device
+  const { port, mtu } = wanted
+  if (!device.up || device.mtu !== mtu) {
+    await netlink.socket.perform(`cannot set ${name} up, for UDP port ${port}`, (writer, seq) =>
+      writeLinkChange(writer, { up: true, mtu }, { ifindex, seq }),
+    )
+  }
+  await readdress(netlink, ifindex, wanted)
 }
 
 /** New addresses come first, because a link that loses its last IPv4 address also loses all its routes. */

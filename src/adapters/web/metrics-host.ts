@@ -34,6 +34,7 @@ const wrapReasons = all<WrapReason>({
   always: true,
   'always-there': true,
   'direct-silent': true,
+  encrypted: true,
 })
 
 const doors = all<Door>({ cni: true, docker: true, grpc: true, manual: true })

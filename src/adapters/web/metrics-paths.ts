@@ -6,7 +6,7 @@ import { all, gauge, type Metric, type Scrape, tally } from './metric.ts'
 
 /** Worst first. */
 const states = all<PathView['state']>({ silent: true, works: true, untested: true })
-const kinds = all<PathView['kind']>({ direct: true, vxlan: true })
+const kinds = all<PathView['kind']>({ direct: true, vxlan: true, wireguard: true, relay: true })
 /** Without a limit, a thousand hosts would have millions of series. */
 const listedMax = 64
 

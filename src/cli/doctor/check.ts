@@ -151,6 +151,8 @@ export function setupOf(settings: readonly api.SettingMessage[]) {
     cniConfDir: one('cniConfDir'),
     cniBinDir: one('cniBinDir'),
     tunnelPort: Number(one('tunnelPort')),
+    /** 0 if encryption is off. */
+    wireguardPort: ['', 'off'].includes(one('encrypt')) ? 0 : Number(one('wireguardPort')),
     wraps: !['', 'never'].includes(one('tunnel')),
   }
 }

@@ -185,7 +185,10 @@ function judgeWays({ agent, ways, unprobed }: Facts): Findings {
   const of = (...outcomes: Way['outcome'][]): Way[] =>
     ways.probed.filter(({ outcome }) => outcomes.includes(outcome))
   const [there, refused] = [of('answered', 'refused'), of('unreachable')]
-  const offLink = agent.routes.filter(({ state }) => state === 'not-on-link')
+  const offLink = agent.routes.filter(
+    ({ state, wrapped, path }) =>
+      state === 'not-on-link' || (wrapped === 'encrypted' && path?.state === 'silent'),
+  )
   const nodes = new Set(offLink.map(({ name }) => name))
   const silent = of('silent').filter(({ name }) => !nodes.has(name))
   const unrouted = of('silent').filter(({ name }) => nodes.has(name))
@@ -208,7 +211,7 @@ function judgeWays({ agent, ways, unprobed }: Facts): Findings {
   if (unrouted.length > 0) {
     findings.push(
       fail(
-        `silent from ${from}: ${listed(unrouted.map(wayText))}: this host has no route there`,
+        `silent from ${from}: ${listed(unrouted.map(wayText))}: this host has no working route there`,
         'fix the problem above, which causes it',
       ),
     )

@@ -174,6 +174,7 @@ function zoneMend({ setup, routes, uplink }: Facts): string {
       ]
     : [`--zone=trusted ${setup.pools.map(({ text }) => `--add-source=${text}`).join(' ')}`]
   const ports = [`${setup.port}/tcp`, ...(setup.wraps ? [`${setup.tunnelPort}/udp`] : [])]
+  if (setup.wireguardPort) ports.push(`${setup.wireguardPort}/udp`)
   return [
     ...[...opening, ports.map((port) => `--add-port=${port}`).join(' ')].map(
       (what) => `firewall-cmd --permanent ${what}`,

@@ -301,7 +301,7 @@ function judgeNextHops({ agent, seeds, routes, setup }: Facts): Findings {
   if (asked.length === 0) return []
   const far = asked.filter(({ text }) => !isReached(text))
   if (far.length === 0) return ok(`${counted(asked.length, 'next hop')} on networks of this host`)
-  if (setup.wraps) {
+  if (setup.wraps || setup.wireguardPort) {
     return ok(`${counted(asked.length, 'next hop')}, ${far.length} of them behind routers`)
   }
   const names = far.map(({ text, name }) => (text === name ? text : `${text} of ${name}`))

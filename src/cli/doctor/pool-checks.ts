@@ -1,6 +1,7 @@
 /** Checks that the pool does not conflict with this host's networks, now or later. */
 
 import type { HostRoute } from '../../adapters/doctor/routes.ts'
+import { tunnelDevice, wireguardDevice } from '../../core/device-names.ts'
 import { contains, overlaps, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import { listed } from '../../core/listed.ts'
 import { type Check, type Facts, type Findings, fail, judged, ok, unknown, warn } from './check.ts'
@@ -63,7 +64,7 @@ const isInPools = (candidate: Prefix, pools: readonly Prefix[]): boolean =>
   pools.some((pool) => overlaps(pool, candidate) && !contains(candidate, pool))
 
 const isTunnel = (link: string, protocol: number): boolean =>
-  link === `starling-x${protocol === 83 ? '' : protocol}`
+  link === tunnelDevice(protocol) || link === wireguardDevice(protocol)
 
 const isDockers = (link: string): boolean => /^(docker\d+|br-[0-9a-f]{12})$/.test(link)
 

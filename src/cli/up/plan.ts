@@ -50,7 +50,7 @@ const conveniences: Values = new Map([
 export function planSettings(request: Request): Plan {
   const { invitation, serviceEnv } = request
   const env = writtenEnvironment(request.env)
-  const flags = readFlags(request.args, request.others)
+  const flags = readFlags(request.args.map(withEncryptValue), request.others)
   const given = valuesIn([readEnvironment(env), flags])
   const served = serviceEnv[fileVariable]
   const path = resolve(flags.file ?? (env[fileVariable] || served || usualPath))
@@ -60,7 +60,11 @@ export function planSettings(request: Request): Plan {
       `the service reads ${served}, not ${path}: leave out --config`,
     )
   const wishes = new Map([...(invitation ?? []), ...given])
-  const firm = new Map([...wishes].filter(([key]) => given.has(key) || essentialKeys.includes(key)))
+  const firm = new Map(
+    [...wishes].filter(
+      ([key]) => given.has(key) || key === 'encrypt' || essentialKeys.includes(key),
+    ),
+  )
   if (invitation) refuseChanges(load(invitation, {}), firm, essentialKeys, 'the invitation')
 
   const variables = readEnvironment(serviceEnv).readings
@@ -78,6 +82,10 @@ export function planSettings(request: Request): Plan {
   const values = new Map([...conveniences, ...wishes].filter(([key]) => !variables.has(key)))
   return newSettings(values, path, { ...request, serviceEnv: bare })
 }
+
+/** `--encrypt` alone means `required`. */
+const withEncryptValue = (word: string, at: number, words: readonly string[]): string =>
+  word === '--encrypt' && (words[at + 1] ?? '-').startsWith('-') ? '--encrypt=required' : word
 
 function newSettings(
   values: Map<FieldKey, readonly string[]>,

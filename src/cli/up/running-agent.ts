@@ -65,6 +65,7 @@ const blocking: ReadonlySet<string> = new Set<ProblemCode>([
   'forwarding-off',
   'firewall-failed',
   'bridge-failed',
+  'encryption-failed',
 ])
 
 export function isUp({ convergence, problems, nodes, paths, routes }: StatusResponse): boolean {

@@ -154,9 +154,10 @@ async function bringUp(
       code: exitCode.fine,
     }
   // Runtimes come last: a host that has not reached its cluster may still get another subnet.
-  const { nextHops } = await awaitPath(plan, options.timeoutMs, run)
+  const { nextHops, natAddress } = await awaitPath(plan, options.timeoutMs, run)
   return {
-    invitation: invitationOf(plan, nextHops),
+    // At another site, this host's private address would lead elsewhere.
+    invitation: invitationOf(plan, [...(natAddress ? plan.config.seeds : []), ...nextHops]),
     agentCommand,
     code: await connectRuntimes(plan, run),
   }

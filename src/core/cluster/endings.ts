@@ -225,7 +225,11 @@ export class Endings {
   #census(): { readonly living: number; readonly known: number } {
     const { records, liveness } = this.#world
     const states = records.members.map((node) => liveness.of(node))
-    const living = states.filter((state) => !isDown(state)).length
+    const { sites } = liveness
+    const standing = records.members.filter((node) => !isDown(liveness.of(node)))
+    // Only open nodes bring news of other sites.
+    const hasNews = standing.some((node) => !sites.isHidden(node))
+    const living = standing.filter((node) => hasNews || sites.canConnect(node)).length
     const replaced = states.filter((state) => state === 'displaced').length
     return { living, known: states.length - replaced }
   }

@@ -15,8 +15,9 @@ import { isDown, isGone, Observations } from './observations.ts'
 import type { OwnRecord } from './own-record.ts'
 import type { Peers } from './peers.ts'
 import type { NodeId, NodeRecord, Observed } from './record.ts'
-import { dialAddresses, recordIn } from './record.ts'
+import { dialAddresses, hasMoved, recordIn } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
+import { Sites } from './sites.ts'
 import type { ProbeAnswer } from './watch.ts'
 import { Watch } from './watch.ts'
 
@@ -31,6 +32,8 @@ const freshShare = 2
 const rememberMs = 100
 /** Withdrawing a report is not urgent, because no route depends on it. */
 const unsayMs = 5_000
+/** The hosts of a site change their records together. */
+const redrawMs = 100
 /** Minimum time between two answers to nodes that miss this one: initially, and after repeated reports. */
 const refuteBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 
@@ -53,6 +56,7 @@ export interface Missed {
 }
 
 export class LivenessJudge {
+  readonly sites: Sites
   readonly #context: Context
   readonly #world: LivenessWorld
   readonly #observations: Observations
@@ -71,13 +75,12 @@ export class LivenessJudge {
     const incarnationOf = (node: NodeId) => records.record(node)?.version.incarnation
     this.#context = context
     this.#world = world
-    this.#observations = new Observations(incarnationOf)
+    this.sites = new Sites(self, records)
+    this.#observations = new Observations(incarnationOf, this.sites)
     this.#watch = new Watch(
       {
         self,
-        get members() {
-          return records.members
-        },
+        sites: this.sites,
         isHeard: (node) => peers.isHeard(node),
         isLost: (node) => peers.isOverdue(node) || peers.lostAt(node) !== undefined,
         isDialable: (node) => (records.record(node)?.addresses.length ?? 0) > 0,
@@ -133,13 +136,19 @@ export class LivenessJudge {
   }
 
   /** Handles a change of an entry, and thereby of its author's reports. */
-  changed({ node, before, after }: RecordChange): void {
+  changed(change: RecordChange): void {
+    const { node, before, after } = change
+    const isMoved = hasMoved(change) && this.sites.moved(node)
     const { observed: said = [] } = recordIn(after) ?? {}
     const { observed: saidBefore = [] } = recordIn(before) ?? {}
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
     const isSilent = said.length + saidBefore.length === 0
-    if (isSilent && !isRestarted && before?.body.kind === after?.body.kind) return
+    if (isSilent && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return
     this.#judgeAll(this.#observations.update(node, said))
+    if (isMoved) {
+      this.#judgeAll(this.#observations.subjects)
+      this.#context.dueIn('overlay', redrawMs)
+    }
     this.#context.wake('liveness')
   }
 
@@ -172,14 +181,18 @@ export class LivenessJudge {
   }
 
   probed(peer: NodeId, answer: ProbeAnswer): void {
-    this.#watch.answered(peer, answer, this.#context.now)
+    this.#watch.answered(
+      peer,
+      this.#isStranger(peer, answer) ? { type: 'silent' } : answer,
+      this.#context.now,
+    )
     if (answer.type === 'connected') this.heard(peer)
     this.#context.wake('liveness')
   }
 
   /** Called at a deadline that was due at `dueAt`. If it is late, the process was suspended. */
   noticePause(dueAt: Millis): void {
-    if (this.#context.now - dueAt >= pauseMs) this.#watch.paused()
+    if (this.#context.now - dueAt >= pauseMs) this.#watch.paused(this.#context.now)
   }
 
   /** Watches the neighbours on the ring, dials silent ones, and publishes what it finds. */
@@ -190,7 +203,8 @@ export class LivenessJudge {
     if (this.#watch.takeSpanChanged()) context.dueIn('overlay', 0)
     for (const peer of this.#watch.take(context.now)) {
       const record = this.#world.records.record(peer)
-      context.emit({ type: 'probe-peer', peer, addresses: record ? dialAddresses(record) : [] })
+      const addresses = record ? this.sites.dialable(peer, dialAddresses(record)) : []
+      context.emit({ type: 'probe-peer', peer, addresses })
     }
     const news = this.#watch.takeNews()
     if (news === 'said') {
@@ -218,6 +232,17 @@ export class LivenessJudge {
   #companyChanged(): void {
     this.#judgeAll(this.#watch.observed.map(({ node }) => node))
     this.#context.wake('liveness')
+  }
+
+  /** One outside address may hide equal networks, so only a node of the same name displaces a hidden one. */
+  #isStranger(node: NodeId, { type }: ProbeAnswer): boolean {
+    const { records } = this.#world
+    const record = records.record(node)
+    return (
+      type === 'displaced' &&
+      !!record?.nat &&
+      records.successorOf(record)?.record.name !== record.name
+    )
   }
 
   #answer(): void {
@@ -296,6 +321,7 @@ export class LivenessJudge {
       const name = successor ? record.name : records.nameOf(node)
       return this.#context.report(key, {
         ...{ code: 'node-down', node, name, state: is, by },
+        ...(record.nat && { isHidden: true }),
         ...(successor && {
           successor: successor.record.origin,
           successorName: successor.record.name,

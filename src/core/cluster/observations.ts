@@ -4,6 +4,7 @@
  */
 
 import type { Failing, NodeId, Observed } from './record.ts'
+import type { Sites } from './sites.ts'
 
 /** `suspect`: only one node has reported it, which is not enough. */
 export type Liveness = 'alive' | 'suspect' | Failing
@@ -23,12 +24,16 @@ export interface LivenessReport {
 /** How many reports count as proof. A single reporter may itself be cut off. */
 const quorum = 2
 
+export type SiteFacts = Pick<Sites, 'canDial' | 'isHidden' | 'openCount'>
+
 export class Observations {
+  readonly #sites: SiteFacts
   readonly #incarnationOf: (node: NodeId) => number | undefined
   readonly #about = new Map<NodeId, Map<NodeId, Observed>>()
   readonly #by = new Map<NodeId, readonly Observed[]>()
 
-  constructor(incarnationOf: (node: NodeId) => number | undefined) {
+  constructor(incarnationOf: (node: NodeId) => number | undefined, sites: SiteFacts) {
+    this.#sites = sites
     this.#incarnationOf = incarnationOf
   }
 
@@ -57,12 +62,19 @@ export class Observations {
     return touched
   }
 
+  /** The nodes about which there are reports. */
+  get subjects(): NodeId[] {
+    return [...this.#about.keys()]
+  }
+
   /** Returns the reports about the node's present incarnation. A higher incarnation refutes earlier reports. */
   about(node: NodeId): LivenessReport[] {
     const incarnation = this.#incarnationOf(node)
     const words: LivenessReport[] = []
     for (const [author, observed] of this.#about.get(node) ?? []) {
-      if (observed.incarnation === incarnation) words.push({ author, observed })
+      // A dial to another site's private address proves nothing.
+      const isFounded = observed.state === 'agent-down' || this.#sites.canDial(node, author)
+      if (observed.incarnation === incarnation && isFounded) words.push({ author, observed })
     }
     return words
   }
@@ -85,14 +97,27 @@ export class Observations {
     if (own) return own.observed.state
     const votes = this.votes(node)
     if (votes.length === 0) return 'alive'
-    if (votes.length < quorum) return 'suspect'
+    if (!this.#isQuorum(node, votes)) return 'suspect'
+    // Only a node that can dial the host knows more than that its agent is away.
+    const dials = votes.filter(({ author }) => this.#sites.canDial(node, author))
     const share = (...states: readonly Failing[]) =>
-      votes.filter(({ observed }) => states.includes(observed.state)).length / votes.length
+      dials.filter(({ observed }) => states.includes(observed.state)).length /
+      Math.max(1, dials.length)
     if (share('displaced') > 0.5) return 'displaced'
     return share('displaced', 'host-down') > 0.5 ? 'host-down' : 'agent-down'
   }
 
   #isMissed(node: NodeId): boolean {
-    return this.about(node).length >= quorum
+    return this.#isQuorum(node, this.about(node))
+  }
+
+  /** The only open node may be the only one that a hidden node can connect to. */
+  #isQuorum(node: NodeId, reports: readonly LivenessReport[]): boolean {
+    const sites = this.#sites
+    if (reports.length >= quorum) return true
+    return (
+      sites.openCount === 1 &&
+      reports.some(({ author }) => !sites.isHidden(author) && !sites.canDial(node, author))
+    )
   }
 }

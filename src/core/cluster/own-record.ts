@@ -8,6 +8,7 @@ import { type Address, isLinkLocal } from '../ip/address.ts'
 import { comparePrefixes, type Prefix } from '../ip/prefix.ts'
 import type { Underlay } from '../paths/candidates.ts'
 import type { Millis } from '../rng.ts'
+import type { NatPlace, WireguardOffer } from './record.ts'
 import {
   type Body,
   type Entry,
@@ -48,6 +49,9 @@ export class OwnRecord {
   moves: number
   /** Addresses of other hosts that use this node's identity. */
   copies: readonly Address[] = []
+  nat: NatPlace | undefined
+  /** The parts of the offer that change while the agent runs. */
+  wireguard: Pick<WireguardOffer, 'relays' | 'isUserspace'>
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /** The incarnation of the last refutation. A record with a higher one must come from a running twin. */
   #refutedWith = Number.POSITIVE_INFINITY
@@ -61,6 +65,9 @@ export class OwnRecord {
     const { entry, incarnation } = restored
     this.formerly = recordIn(entry)?.formerly ?? []
     this.moves = recordIn(entry)?.moves ?? 0
+    this.nat = config.publicAddresses?.length ? undefined : recordIn(entry)?.nat
+    const { relays = [], isUserspace = false } = recordIn(entry)?.wireguard ?? {}
+    this.wireguard = { relays, isUserspace }
     this.#raise(Math.max(incarnation, entry?.body.version.incarnation ?? 0) + 1)
     for (const prefix of restored.announced) this.#announced.set(prefix.text, prefix)
   }
@@ -74,17 +81,19 @@ export class OwnRecord {
   }
 
   get underlay(): Underlay {
-    const { self, tunnel, bridge, port, publicAddresses = [] } = this.#config
+    const { self, tunnel, encryption, bridge, port, publicAddresses = [] } = this.#config
     const { nextHops, alternates = [], mtu = 0 } = this.#uplink
     return {
       origin: self,
       nextHops,
-      ...(tunnel && { tunnel: offerOf(this.#config, tunnel) }),
+      ...(tunnel && !encryption?.offer.isRequired && { tunnel: offerOf(this.#config, tunnel) }),
+      ...(encryption && { wireguard: { ...encryption.offer, ...this.wireguard } }),
+      ...(this.nat && { nat: this.nat }),
       paths: {
         probePort: bridge ? port : 0,
         mtu,
         publicAddresses,
-        alternates: tunnel ? alternates : [],
+        alternates: tunnel || encryption ? alternates : [],
       },
     }
   }
@@ -150,7 +159,7 @@ export class OwnRecord {
       version: { incarnation: this.#incarnation, seqno: this.#seqno },
       name: this.#config.name,
       bootedAtMs: this.#bootedAtMs,
-      addresses: this.#addresses,
+      addresses: this.addresses,
       pools: this.#config.pools,
       claims,
       extras: this.extras,
@@ -208,7 +217,7 @@ export class OwnRecord {
     }
   }
 
-  get #addresses(): string[] {
+  get addresses(): string[] {
     const { publicAddresses = [], port } = this.#config
     const all = [...publicAddresses, ...this.#uplink.nextHops].filter((one) => !isLinkLocal(one))
     return [...new Set(all.map((one) => multiaddrOf(one, port)))]

@@ -1,11 +1,14 @@
 /** The connected nodes, and the latest digest of each. */
 
+import type { Address } from '../ip/address.ts'
+import { isAmong, parseAddress } from '../ip/address.ts'
 import type { Millis } from '../rng.ts'
-import type { NodeId } from './record.ts'
+import type { NodeId, NodeRecord } from './record.ts'
 
 interface Peer {
   readonly id: NodeId
   readonly address: string
+  readonly ip: Address | undefined
   root: string | undefined
   /** This node waited for the peer to ask first. */
   waited: boolean
@@ -21,7 +24,8 @@ export class Peers {
   connected(id: NodeId, address: string, now: Millis): void {
     this.#lostAt.delete(id)
     const unheard = { root: undefined, waited: false, overdue: false }
-    this.#peers.set(id, { id, address, ...unheard, heardAt: now })
+    const ip = parseAddress(address.replaceAll(/^\[|\]?:\d+$/g, ''))
+    this.#peers.set(id, { id, address, ip, ...unheard, heardAt: now })
   }
 
   heard(id: NodeId, now: Millis): boolean {
@@ -90,6 +94,16 @@ export class Peers {
 
   addressOf(id: NodeId): string {
     return this.#peers.get(id)?.address ?? ''
+  }
+
+  ipOf(id: NodeId): Address | undefined {
+    return this.#peers.get(id)?.ip
+  }
+
+  /** True if the node is connected, and nothing translates its address on the way. */
+  isAtNextHop({ origin, nextHops }: NodeRecord): boolean {
+    const ip = this.ipOf(origin)
+    return ip !== undefined && isAmong(nextHops, ip)
   }
 
   get size(): number {

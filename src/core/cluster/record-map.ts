@@ -11,6 +11,7 @@ import {
   compareVersions,
   type Entry,
   type Fence,
+  isSameSite,
   type NodeId,
   type NodeRecord,
   type Tombstone,
@@ -141,9 +142,10 @@ export class RecordMap {
   }
 
   /** Returns the first other node that has an address of this one. */
-  successorOf({ origin, nextHops }: NodeRecord): Successor | undefined {
+  successorOf(former: NodeRecord): Successor | undefined {
+    const { origin, nextHops } = former
     for (const record of this.records()) {
-      if (record.origin === origin) continue
+      if (record.origin === origin || !isSameSite(former, record)) continue
       const at = record.nextHops.find(({ text }) => nextHops.some((hop) => hop.text === text))
       if (at) return { record, at }
     }

@@ -82,6 +82,32 @@ export interface PathOffer {
   readonly alternates: readonly Address[]
 }
 
+/** The place of a hidden host: one that is behind NAT, where other sites cannot dial it. */
+export interface NatPlace {
+  /** The address at which other sites see it. For IPv6, the first address of that /64. */
+  readonly outside: Address
+  /** A random number. Hosts that reach each other agree on it, even if their outside addresses differ. */
+  readonly site: number
+}
+
+/** Both in base64. The proof shows that this very node has the private key. */
+export interface ProvenKey {
+  readonly publicKey: string
+  readonly proof: string
+}
+
+export interface WireguardOffer extends ProvenKey {
+  readonly port: number
+  /** The host exchanges no plaintext. */
+  readonly isRequired: boolean
+  /** It forwards packets between hidden hosts. */
+  readonly isRelay: boolean
+  /** Its device belongs to wireguard-go, and may end with the agent. */
+  readonly isUserspace: boolean
+  /** The relays that a hidden host accepts, best first. */
+  readonly relays: readonly NodeId[]
+}
+
 export interface NodeRecord {
   readonly kind: 'record'
   readonly origin: NodeId
@@ -120,6 +146,10 @@ export interface NodeRecord {
   readonly tunnel?: TunnelOffer
   /** Absent in records of agents that do not test paths. */
   readonly paths?: PathOffer
+  /** Absent unless the host is hidden. */
+  readonly nat?: NatPlace
+  /** Absent if the host does not encrypt. */
+  readonly wireguard?: WireguardOffer
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
@@ -156,11 +186,29 @@ export const recordIn = (entry: Entry | undefined): NodeRecord | undefined =>
 /** True if two records of a node lead to the same paths. */
 export const isSamePlace = (a: NodeRecord, b: NodeRecord): boolean => placeText(a) === placeText(b)
 
-function placeText({ nextHops, tunnel, paths }: NodeRecord): string {
+/** True if the node has come, gone or changed its place. */
+export function hasMoved({
+  before,
+  after,
+}: Record<'before' | 'after', Entry | undefined>): boolean {
+  const [was, is] = [recordIn(before), recordIn(after)]
+  return !was || !is || !isSamePlace(was, is)
+}
+
+/** All hosts without NAT count as one site. */
+export const isSameSite = (
+  { nat: a }: Pick<NodeRecord, 'nat'>,
+  { nat: b }: Pick<NodeRecord, 'nat'>,
+): boolean => a?.site === b?.site || a?.outside.text === b?.outside.text
+
+function placeText({ nextHops, tunnel, paths, nat, wireguard }: NodeRecord): string {
   const lists = [nextHops, paths?.publicAddresses, paths?.alternates].map((all) =>
     all?.map(({ text }) => text),
   )
-  return [...lists, tunnel?.port, tunnel?.isAlways, paths?.probePort, paths?.mtu].join(' ')
+  const offers = [nat?.outside.text, nat?.site, wireguard && Object.values(wireguard)]
+  return [...lists, ...offers, tunnel?.port, tunnel?.isAlways, paths?.probePort, paths?.mtu].join(
+    ' ',
+  )
 }
 
 export const multiaddrOf = ({ family, text }: Address, port: number): string =>
@@ -183,6 +231,7 @@ export const recordLimits = {
   nameLength: 64,
   nextHops: 2,
   alternates: 3,
+  relays: 4,
   addresses: 16,
   pools: 2,
   claims: 2,

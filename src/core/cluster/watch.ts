@@ -4,7 +4,8 @@ import type { Backoff } from '../backoff.ts'
 import { backoffMs, dialBackoff } from '../backoff.ts'
 import type { Millis, Rng } from '../rng.ts'
 import { type Failing, type NodeId, type Observed, recordLimits } from './record.ts'
-import { placeOf } from './record-map.ts'
+import { spanOf } from './ring.ts'
+import type { Sites } from './sites.ts'
 
 export type ProbeAnswer =
   | { readonly type: 'connected' }
@@ -21,8 +22,7 @@ export type ProbeAnswer =
 
 export interface WatchWorld {
   readonly self: NodeId
-  /** All nodes with a live record, ascending. */
-  readonly members: readonly NodeId[]
+  readonly sites: Pick<Sites, 'rings' | 'isHidden' | 'canDial' | 'canConnect'>
   /** True if the node is connected and not overdue. */
   isHeard(node: NodeId): boolean
   /** True if the node was connected, and is now overdue or disconnected. */
@@ -49,6 +49,7 @@ interface Target {
   evidence: number
   /** The connection fell silent. That already counts as half of the evidence for a silent host. */
   readonly wasSilent: boolean
+  readonly canDial: boolean
 }
 
 interface Detour {
@@ -70,6 +71,8 @@ const hasteMax = 8
 const hasteMs = 5_000
 /** A restarting agent is back within this time. Waiting costs nothing, because its routes stay. */
 const restartMs = 1_000
+/** A node that cannot be dialled gets the time for one more dial of its own. */
+const hiddenMs = dialBackoff.maxMs + 2_000
 const silentAgainMs = 100
 const probesMax = 16
 /** A returned node refutes reports at once. If it does not within this time, the report is withdrawn. */
@@ -146,9 +149,10 @@ export class Watch {
   }
 
   /** Called after this process was suspended or starved. The silence that it noticed was its own. */
-  paused(): void {
+  paused(now: Millis): void {
     this.#isDeaf = true
-    for (const target of this.#targets.values()) {
+    for (const [node, target] of this.#targets) {
+      if (!this.#world.sites.canDial(node)) target.dueAt = now + hiddenMs
       target.evidence = 0
       target.failing = undefined
     }
@@ -156,10 +160,10 @@ export class Watch {
 
   /** Called after this node refuted reports about itself. Its own reports count again only after a new check. */
   lookAgain(now: Millis): void {
-    for (const target of this.#targets.values()) {
+    for (const [node, target] of this.#targets) {
       target.evidence = 0
       target.failing = undefined
-      target.dueAt = now
+      target.dueAt = now + this.#waitMs(node)
     }
   }
 
@@ -175,33 +179,50 @@ export class Watch {
     }
     for (const { node, incarnation } of this.#said.values())
       this.#reconsider(node, incarnation, now)
-    const { self, members } = this.#world
+    const { sites } = this.#world
     const stands = (node: NodeId) => this.#stands(node)
-    const span = spanOf(self, members, stands)
-    const nearest = spanOf(self, members, stands, 1)
+    const span = this.#spanOf(stands)
+    const nearest = this.#spanOf(stands, 1)
     this.#spanChanged ||= !isSame(span, this.#span) || !isSame(nearest, this.#nearest)
     this.#span = span
     this.#nearest = nearest
-    const asked = new Set([...span, ...this.#world.ending()])
-    for (const node of this.#targets.keys()) {
-      if (!asked.has(node) || this.#world.isHeard(node)) this.#targets.delete(node)
+    const asked = new Set([
+      ...span,
+      ...[...this.#world.ending()].filter((node) => sites.canDial(node)),
+    ])
+    for (const [node, { canDial }] of this.#targets) {
+      if (!asked.has(node) || canDial !== sites.canDial(node) || this.#world.isHeard(node))
+        this.#targets.delete(node)
     }
     const fresh = [...asked].filter(
       (node) => !this.#targets.has(node) && !this.#world.isHeard(node),
     )
     if (fresh.length === 0) return
-    const ring = spanOf(self, members, () => true)
+    const ring = this.#spanOf(() => true)
     const isRingLost = [...ring].some((node) => this.#world.isLost(node))
     for (const node of fresh) {
       this.#targets.set(node, {
-        dueAt: now + this.#delayMs(node, isRingLost && !ring.has(node), now),
+        dueAt:
+          now + (this.#waitMs(node) || this.#delayMs(node, isRingLost && !ring.has(node), now)),
         probing: false,
         failures: 0,
         failing: undefined,
         evidence: 0,
+        canDial: sites.canDial(node),
         wasSilent: this.#world.isOverdue(node),
       })
     }
+  }
+
+  /** An open node watches the hidden ones on its way, because it is among their nearest open nodes. */
+  #spanOf(stands: (node: NodeId) => boolean, reach?: number): Set<NodeId> {
+    const { self, sites } = this.#world
+    const counts = (node: NodeId) => (sites.isHidden(self) || !sites.isHidden(node)) && stands(node)
+    return new Set(sites.rings.flatMap((ring) => [...spanOf(self, ring, counts, reach)]))
+  }
+
+  #waitMs(node: NodeId): Millis {
+    return this.#world.sites.canDial(node) ? 0 : hiddenMs
   }
 
   #delayMs(node: NodeId, isBehindGap: boolean, now: Millis): Millis {
@@ -229,7 +250,9 @@ export class Watch {
       if (free <= due.length) break
       if (target.probing || target.dueAt > now) continue
       target.probing = true
-      due.push(node)
+      if (target.canDial) due.push(node)
+      // Its agent is away, and nothing more can be known from here.
+      else this.answered(node, { type: 'hung' }, now)
     }
     return due
   }
@@ -240,7 +263,8 @@ export class Watch {
     target.probing = false
     target.failures += 1
     target.dueAt = now + backoffMs(dialBackoff, target.failures, this.#rng)
-    if (answer.type !== 'silent' && answer.type !== 'unknown') this.#isDeaf = false
+    if (target.canDial && answer.type !== 'silent' && answer.type !== 'unknown')
+      this.#isDeaf = false
     // The node was connected and is not any more, but nobody knows an address to dial.
     const isNowhere = answer.type === 'unknown' && !this.#world.isDialable(node)
     const type = isNowhere && this.#world.isLost(node) ? 'silent' : answer.type
@@ -305,7 +329,8 @@ export class Watch {
     const { isHeard, incarnationOf, missedBy } = this.#world
     const current = incarnationOf(node)
     const isRefuted = current !== undefined && current > incarnation
-    const isHandedOver = !this.#span.has(node) && missedBy(node) >= successors
+    const isHandedOver =
+      !this.#span.has(node) && (missedBy(node) >= successors || !this.#world.sites.canConnect(node))
     if (current === undefined) {
       if (this.#isTooSoon(node, now, endedMs)) return
     } else if (isHeard(node)) {
@@ -336,7 +361,7 @@ export class Watch {
     target.failing = undefined
     target.evidence = 0
     target.failures = 0
-    target.dueAt = now
+    target.dueAt = now + this.#waitMs(node)
   }
 }
 
@@ -349,33 +374,3 @@ const failingBy = {
   silent: 'host-down',
   displaced: 'displaced',
 } as const satisfies Record<string, Failing>
-
-/** How many living neighbours to watch on each side. They keep the network connected and watch each other. */
-const ringReach = 2
-/** Limit on missing neighbours on each side, for a cluster of which most nodes are gone. */
-const walkMax = 256
-
-/** Returns the nearest members on each side up to the `reach`-th living one, including the missing ones before it. */
-export function spanOf(
-  self: NodeId,
-  members: readonly NodeId[],
-  stands: (node: NodeId) => boolean,
-  reach = ringReach,
-): Set<NodeId> {
-  const span = new Set<NodeId>()
-  const place = placeOf(self, members)
-  const isMember = members[place] === self
-  const count = members.length
-  for (const step of [1, -1]) {
-    // A node that is not yet on the ring takes the place before the next higher id.
-    const start = isMember || step < 0 ? place + step : place
-    let standing = 0
-    for (let walked = 0; walked < Math.min(count, walkMax) && standing < reach; walked += 1) {
-      const node = members[(((start + walked * step) % count) + count) % count]
-      if (node === undefined || node === self) break
-      span.add(node)
-      if (stands(node)) standing += 1
-    }
-  }
-  return span
-}

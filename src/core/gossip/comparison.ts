@@ -119,7 +119,7 @@ export class Comparison {
     this.#agreementMs = Math.min(this.#agreementMs + 500, timing.antiEntropyMs)
   }
 
-  heard(peer: NodeId, message: Exclude<SyncMessage, { type: 'path' }>): void {
+  heard(peer: NodeId, message: Exclude<SyncMessage, { type: 'path' | 'nat' }>): void {
     const { records, peers, admission, joining } = this.#world
     if ('root' in message) peers.said(peer, message.root)
     switch (message.type) {

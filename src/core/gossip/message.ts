@@ -1,6 +1,7 @@
 /** The messages of anti-entropy. Each is self-contained: they may arrive in any order or get lost. */
 
 import type { Entry } from '../cluster/record.ts'
+import type { Address } from '../ip/address.ts'
 import type { PathMessage } from '../paths/probe.ts'
 
 /** Identifies the version of one item that a node has: an origin's entry or the fence of a prefix. */
@@ -47,6 +48,8 @@ export type SyncMessage =
   /** Carries the digest of the sender's operator papers. The answer is `papers` if the receiver's differ. */
   | { readonly type: 'trust'; readonly digest: string; readonly asks: boolean }
   | { readonly type: 'papers'; readonly papers: readonly Uint8Array[] }
+  /** The result of a dial back, which began with the multiaddr `dialled`. `outside` is absent if it succeeded. */
+  | { readonly type: 'nat'; readonly dialled: string; readonly outside: Address | undefined }
   | PathMessage
 
 export const syncLimits = {

@@ -6,8 +6,9 @@ import { isDown } from '../cluster/observations.ts'
 import type { Peers } from '../cluster/peers.ts'
 import type { NodeId } from '../cluster/record.ts'
 import type { RecordMap } from '../cluster/record-map.ts'
-import { spanOf } from '../cluster/watch.ts'
+import { spanOf } from '../cluster/ring.ts'
 import type { Context } from '../context.ts'
+import type { WantedPeer } from '../effect.ts'
 import type { Millis } from '../rng.ts'
 
 /** Up to this many nodes, every node connects to every other. */
@@ -59,14 +60,44 @@ export class Overlay {
   draw(): void {
     const liveness = this.#liveness
     const living = this.#records.members.filter((node) => !isDown(liveness.of(node)))
-    const wanted = neighbours(this.#context.config.self, living)
-    const peers = wanted.map((id) => ({
-      id,
-      watched: liveness.watched.nearest.has(id),
-      addresses: this.#records.record(id)?.addresses ?? [],
-    }))
+    const { sites, watched } = liveness
+    const wanted = this.#wanted(living)
+    const mayBeHidden = this.#mayBeHidden
+    const peers = wanted.map(
+      (id): WantedPeer => ({
+        id,
+        watched: watched.nearest.has(id),
+        addresses: sites.dialable(id, this.#records.record(id)?.addresses ?? []),
+        ...(mayBeHidden && !sites.isHidden(id) && { mustDial: true }),
+      }),
+    )
     this.#context.emit({ type: 'connect', peers })
     this.#release(new Set(wanted), living.length)
+  }
+
+  /** The open nodes form one overlay, and each site another. Watchers join them. */
+  #wanted(living: readonly NodeId[]): NodeId[] {
+    const { self } = this.#context.config
+    const { sites, watched } = this.#liveness
+    const possible = living.filter((node) => sites.canConnect(node))
+    if (living.length <= fullMeshMax) return neighbours(self, possible)
+    const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
+      sites.isHidden(node) === sites.isHidden(self) ? 'alike' : 'others',
+    )
+    return [...neighbours(self, alike), ...others.filter((node) => watched.span.has(node))]
+  }
+
+  /** A node that joined through a hidden neighbour learns about itself only by dialling out. */
+  get #mayBeHidden(): boolean {
+    const { self, publicAddresses = [] } = this.#context.config
+    const isHiddenNeighbour = (peer: NodeId) => {
+      const record = this.#records.record(peer)
+      return record?.nat && this.#peers.isAtNextHop(record)
+    }
+    return (
+      this.#liveness.sites.isHidden(self) ||
+      (publicAddresses.length === 0 && this.#peers.ids().some(isHiddenNeighbour))
+    )
   }
 
   /** Closes connections to members that are not neighbours, once most neighbours are connected. */
@@ -95,7 +126,9 @@ export class Overlay {
    */
   #isUnneeded(node: NodeId): boolean {
     const record = this.#records.record(node)
-    const { watched } = this.#liveness
+    const { watched, sites } = this.#liveness
+    // The side that can dial knows whether it needs the connection.
+    if (!sites.canDial(node)) return false
     if (!record || watched.span.has(node) || this.#liveness.of(node) !== 'alive') return false
     // A node watches the next one in the ring after those that it misses, which may be this node.
     const misses = new Set(record.observed.map((each) => each.node))

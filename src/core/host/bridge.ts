@@ -26,6 +26,8 @@ export class Bridge implements Resource<BridgeState> {
   gateways: readonly LinkAddress[]
   /** The subnets that are being searched for containers. The search needs their gateways. */
   searched: readonly Prefix[] = []
+  /** True while a gateway could let containers send plaintext. */
+  isHeld = false
   readonly #context: Context
   readonly #store: OwnStore
   readonly #host: Host
@@ -78,6 +80,7 @@ export class Bridge implements Resource<BridgeState> {
   }
 
   desired(): BridgeState | 'undecided' {
+    if (this.isHeld) return 'undecided'
     if (!this.searched.every((subnet) => isAmong(this.#wanted, this.#gatewayOf(subnet))))
       return 'undecided'
     const { now, config } = this.#context

@@ -38,7 +38,8 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const router = this.#router
     if (router.mode === 'purged') return this.#wasDesired ? undefined : 'undecided'
     if (!router.knowsPaths) return 'undecided'
-    const revision = router.reachableRevision + router.paths.revision
+    const revision =
+      router.reachableRevision + router.paths.revision + router.paths.encryptedRevision
     const { passages } = router
     const survey = this.#follow({ own: passages, revision }, () => this.#surveyOf(passages))
     this.#wasDesired ||= survey !== undefined
@@ -55,8 +56,12 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const opens = config.firewall?.opens === true
     if (!blockage || (opens && now < since + openingMs)) return this.#context.report('forward')
     const isOpenable = blockage.isOpenable && !opens
-    const { bridge } = config
-    this.#context.report('forward', { code: 'forward-dropped', ...blockage, bridge, isOpenable })
+    this.#context.report('forward', {
+      code: 'forward-dropped',
+      bridge: config.bridge,
+      ...blockage,
+      isOpenable,
+    })
   }
 
   /** A firewall that cannot be read is not a problem. */
@@ -65,7 +70,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
   }
 
   #surveyOf(passages: readonly string[]): Survey | undefined {
-    const { bridge, pools, tunnel } = this.#context.config
+    const { self, bridge, pools, tunnel, wireguardDevice } = this.#context.config
     const { reachable, paths } = this.#router
     const { senders } = paths
     const families = ([4, 6] as const).filter((family) =>
@@ -73,13 +78,18 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     )
     const isTunnelled = tunnel !== undefined && families.length > 0
     const kinds = new Set(reachable.map((prefix) => paths.of(prefix)?.current?.kind))
-    const links = passages.filter(
-      (name) =>
-        bridge !== '' && name !== bridge && kinds.has(name === tunnel?.device ? 'vxlan' : 'direct'),
-    )
+    const carries = (name: string) =>
+      name === wireguardDevice
+        ? paths.encrypted.size > 0
+        : kinds.has(name === tunnel?.device ? 'vxlan' : 'direct')
+    const links = passages.filter((name) => bridge !== '' && name !== bridge && carries(name))
+    const relay =
+      [...paths.encrypted].some(({ record }) => record.wireguard?.relays.includes(self)) &&
+      wireguardDevice
     if (links.length === 0 && !isTunnelled) return undefined
     return {
       ...{ bridge, links, pools: pools.map(({ prefix }) => prefix) },
+      ...(relay && { relay }),
       ...(isTunnelled && { tunnel: { port: tunnel.port, families } }),
     }
   }

@@ -13,7 +13,7 @@ import type { Masquerade, Resources, TunnelGuard } from './resources.ts'
 import type { Router } from './router.ts'
 
 /** Minimum time between two updates that only follow other nodes, since a thousand may join at once. */
-const followMs = 1_000
+const firewallFollowMs = 1_000
 
 export interface FirewallWorld {
   readonly router: Router
@@ -34,7 +34,7 @@ export function masqueradeResource(
 ): Resource<Resources['masquerade']> {
   const { firewall, bridge, port: probePort } = context.config
   const follow = follower<Masquerade>(context)
-  return resourceOf(context, 'masquerade', () => {
+  return firewallResource(context, 'masquerade', () => {
     if (!firewall?.masquerades || router.mode === 'purged') return undefined
     if (!context.isInSync) return 'undecided'
     const sources = subnets()
@@ -51,10 +51,15 @@ export function masqueradeResource(
 }
 
 export function openingResource(context: Context, router: Router): Resource<Resources['opening']> {
-  const { firewall, bridge, pools } = context.config
-  const opening = { bridge, families: pools.map(({ prefix }) => prefix.family) }
+  const { firewall, bridge, pools, encryption, wireguardDevice } = context.config
+  const relay = encryption?.offer.isRelay && wireguardDevice
+  const opening = {
+    bridge,
+    ...(relay && { relay }),
+    families: pools.map(({ prefix }) => prefix.family),
+  }
   const isOn = firewall?.opens && bridge !== ''
-  return resourceOf(context, 'opening', () =>
+  return firewallResource(context, 'opening', () =>
     isOn && router.mode !== 'purged' ? opening : undefined,
   )
 }
@@ -67,7 +72,7 @@ export function guardResource(
   const { tunnel, bridge, port: probePort } = context.config
   const { paths } = router
   const follow = follower<TunnelGuard>(context)
-  return resourceOf(context, 'tunnel', () => {
+  return firewallResource(context, 'tunnel', () => {
     if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
     const [sources, announced, { untracked }] = [subnets(), extras(), survey]
@@ -88,7 +93,7 @@ export function guardResource(
   })
 }
 
-function resourceOf<T>(
+export function firewallResource<T>(
   context: Context,
   part: FirewallPart,
   desired: Resource<T>['desired'],
@@ -117,7 +122,10 @@ interface Inputs {
 }
 
 /** Caches a value. It follows this host's own state at once, and other nodes every `followMs`. */
-export function follower<T>(context: Context): (inputs: Inputs, compute: () => T) => T {
+export function follower<T>(
+  context: Context,
+  followMs = firewallFollowMs,
+): (inputs: Inputs, compute: () => T) => T {
   let last: (Inputs & { readonly value: T; readonly until: Millis }) | undefined
   return (inputs, compute) => {
     const isStale = inputs.revision !== last?.revision

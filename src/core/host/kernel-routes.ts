@@ -1,5 +1,6 @@
 /** Tracks the kernel's routes, and finds the fewest changes that make them right. Never touches an alien route. */
 
+import { isEqual } from '../equal.ts'
 import { unreachable } from '../invariant.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
@@ -284,7 +285,9 @@ export function withoutGap(changes: RouteChange[], before: RouteTarget | undefin
   const isLive =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)
-  if (!isLive || add.key.metric === 0xffff_ffff) return changes
+  // In the gap, packets would take the default route in plaintext.
+  const isSecret = targets.some(({ type }) => type === 'encrypted')
+  if (!(isLive || isSecret) || add.key.metric === 0xffff_ffff) return changes
   const key = { ...add.key, metric: add.key.metric + 1 }
   return [{ ...add, key }, ...changes, { type: 'remove', key }]
 }
@@ -320,6 +323,8 @@ export function sameTarget(a: RouteTarget, b: RouteTarget): boolean {
           (address, place) => address?.text === [b.near, b.far, b.source][place]?.text,
         )
       )
+    case 'encrypted':
+      return isEqual(a, b)
     case 'other':
       return false
     default:

@@ -13,24 +13,27 @@ import { isEqual } from '../equal.ts'
 import type { Event } from '../event.ts'
 import { unreachable } from '../invariant.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import { contains } from '../ip/prefix.ts'
 import type { Candidate } from '../paths/candidates.ts'
 import type { Path } from '../paths/path.ts'
 import type { Readiness } from '../paths/probe.ts'
 import { Prober } from '../paths/prober.ts'
+import { Relays } from '../paths/relays.ts'
 import type { Millis } from '../rng.ts'
+import { isAdmitted } from './admitted.ts'
 import { Bridge } from './bridge.ts'
 import { Doubts } from './doubts.ts'
 import { guardResource, masqueradeResource, openingResource } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
 import { ForwardingSwitch } from './forwarding.ts'
+import { killSwitchResource } from './kill-switch.ts'
 import { Reconciler } from './reconciler.ts'
 import type { BridgeAnswers, KernelChange, KernelDump, LinkAddress, RouteResult } from './route.ts'
 import { Router, type RouterWorld } from './router.ts'
 import { tunnelResource } from './tunnel-device.ts'
+import { wireguardResource } from './wireguard-device.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
-const firewallResources = ['masquerade', 'opening', 'guard'] as const
+const firewallResources = ['masquerade', 'opening', 'guard', 'killSwitch'] as const
 /** Number of changes to assume when notifications were lost. More than a quiet kernel has. */
 const lostChanges = 1_000
 
@@ -43,6 +46,7 @@ export interface HostWorld extends RouterWorld {
 export class HostKernel {
   readonly router: Router
   readonly prober: Prober
+  readonly relays: Relays
   readonly #context: Context
   readonly #world: HostWorld
   readonly #doubts: Doubts
@@ -55,6 +59,7 @@ export class HostKernel {
   /** Lost subnets whose addresses containers still use. */
   #kept: readonly Prefix[] = []
   #failedWrites = 0
+  #deviceKind: 'kernel' | 'userspace' | undefined
   #excludedAt: Millis = Number.NEGATIVE_INFINITY
 
   constructor(context: Context, world: HostWorld) {
@@ -63,8 +68,10 @@ export class HostKernel {
     this.#doubts = new Doubts(context)
     this.router = new Router(context, world, this.#doubts)
     this.#bridge = new Bridge(context, world.store, this.router.host)
+    this.#bridge.isHeld = context.config.encryption?.offer.isRequired === true
     this.#forwarding = new ForwardingSwitch(context)
     const { router } = this
+    const { records } = world.cluster
     const subnets = () => [...this.#subnets, ...this.#kept]
     const own = { router, subnets, served: () => this.#subnets, extras: () => world.own.extras }
     const survey = new FirewallSurvey(context, router)
@@ -75,12 +82,21 @@ export class HostKernel {
       opening: openingResource(context, router),
       guard: guardResource(context, own, survey),
       tunnel: tunnelResource(context, router),
+      killSwitch: killSwitchResource(context, own, records),
+      wireguard: wireguardResource(context, router, (kind) => this.#deviceFound(kind)),
       survey,
+    })
+    this.relays = new Relays(context, {
+      ...world,
+      records,
+      paths: router.paths,
+      changed: () => this.offerChanged(),
     })
     this.prober = new Prober(context, {
       paths: router.paths,
       peers: world.peers,
-      records: world.cluster.records,
+      records,
+      sites: world.liveness.sites,
       readiness: (path, candidate) => this.#readiness(path, candidate),
     })
   }
@@ -100,6 +116,11 @@ export class HostKernel {
   /** True if the bridge is as it should be. After the node has left, it must be gone. */
   get isBridgeSettled(): boolean {
     return this.#reconciler.isMet('bridge')
+  }
+
+  /** True while encryption is required and this run has yet to write the kill switch. No container may start. */
+  get mayLeak(): boolean {
+    return this.#bridge.isHeld
   }
 
   get gateways(): readonly LinkAddress[] {
@@ -136,6 +157,8 @@ export class HostKernel {
 
   removeRoutes(): void {
     this.router.mode = 'purged'
+    // A node that has left must still remove its gateways.
+    this.#bridge.isHeld &&= this.#context.phase !== 'left'
     this.look()
   }
 
@@ -197,16 +220,33 @@ export class HostKernel {
     this.#context.emit({ type: 'locate-uplink', subnets })
   }
 
+  /** Called when this node's record says something new about NAT or WireGuard. */
+  offerChanged(): void {
+    const { own } = this.#world
+    this.relays.review()
+    if (this.router.paths.here) this.router.relocate(own.uplink.ifindex, own.underlay)
+    this.#context.wake('record')
+    this.look()
+  }
+
+  #deviceFound(kind: 'kernel' | 'userspace'): void {
+    const { own } = this.#world
+    const isUserspace = kind === 'userspace'
+    if (isUserspace && kind !== this.#deviceKind)
+      this.#context.note({ code: 'encryption-in-userspace' })
+    this.#deviceKind = kind
+    if (isUserspace === own.wireguard.isUserspace) return
+    own.wireguard = { ...own.wireguard, isUserspace }
+    this.offerChanged()
+  }
+
   #readiness(path: Path, candidate: Candidate): Readiness {
     if (isDown(this.#world.liveness.of(path.node))) return 'unable'
     const readiness = this.router.readiness(path, candidate)
-    const guard = this.#reconciler.observed('guard')
-    if (readiness !== 'ready' || candidate.kind !== 'vxlan' || !guard) return readiness
-    const isAdmitted = guard.senders.some(
-      ({ address, prefix }) =>
-        address.text === candidate.far.text && path.subnet && contains(prefix, path.subnet),
-    )
-    return isAdmitted ? 'ready' : 'unready'
+    return readiness === 'ready' &&
+      !isAdmitted(path, candidate, this.router.paths, this.#reconciler)
+      ? 'unready'
+      : readiness
   }
 
   #checkForwarding(): void {
@@ -242,6 +282,10 @@ export class HostKernel {
       case 'reconciled':
         if (this.#reconciler.answered(event.resource, event.outcome)) this.router.wantDump()
         if (event.resource === 'bridge') this.#checkForwarding()
+        if (this.mayLeak && this.#reconciler.observed('killSwitch')) {
+          this.#bridge.isHeld = false
+          this.#context.wake('subnets')
+        }
         return
       case 'firewall-changed':
         this.#reconciler.markDirty('survey')
@@ -260,8 +304,8 @@ export class HostKernel {
     if (!this.#isKnown) return this.router.askDump()
     this.router.flush()
     const { reachableRevision } = this.router
-    const { firewall } = this.#context.config
-    if (!firewall || reachableRevision === this.#reachableRevision) return
+    const { firewall, encryption } = this.#context.config
+    if (!encryption && (!firewall || reachableRevision === this.#reachableRevision)) return
     this.#reachableRevision = reachableRevision
     this.#context.wake('host')
   }

@@ -2,6 +2,7 @@
 
 import type { CoreConfig } from '../config.ts'
 import type { Address } from '../ip/address.ts'
+import { isLinkLocal } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, holds, hostPrefix, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
@@ -170,6 +171,13 @@ export class LocalNetworks {
     return false
   }
 
+  /** The networks of all interfaces. */
+  get all(): Prefix[] {
+    return [...this.#host.addresses()]
+      .filter(({ address }) => !isLinkLocal(address))
+      .map(({ address, length }) => networkOf(address, length))
+  }
+
   /** True if `candidate` overlaps a network of this host's interfaces other than the container bridge. */
   touches(candidate: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex
@@ -202,4 +210,4 @@ export class LocalNetworks {
 const networkOf = (address: Address, length: number): Prefix =>
   prefix(address.family, address.value, length)
 
-const isTunnelDevice = (name: string): boolean => /^starling-x\d*$/.test(name)
+const isTunnelDevice = (name: string): boolean => /^starling-[xw]\d*$/.test(name)

@@ -29,6 +29,8 @@ export interface Resource<T> {
   desired(): T | 'undecided'
   /** For state that dumps show: compares the kernel itself. Otherwise the last answer counts. */
   isInKernel?(desired: T, observed: Observed<T>): boolean
+  /** True if the part that dumps show is known to be right already, which saves the dump. */
+  isShown?(desired: T): boolean
   /** Called with each outcome. If `isInKernel` exists, a success waits for the dump that shows it. */
   applied?(desired: T, outcome: ResourceOutcome): void
   problem(failure: ResourceOutcome): Problem | undefined
@@ -111,7 +113,9 @@ export class Reconciler {
   answered(name: ResourceName, outcome: ResourceOutcome): boolean {
     const slot = this.#slot(name)
     if (!slot.pending) return false
-    const needsDump = outcome.error === '' && slot.resource.isInKernel !== undefined
+    const { isInKernel, isShown } = slot.resource
+    const needsDump =
+      outcome.error === '' && isInKernel !== undefined && !isShown?.(slot.pending.desired)
     if (needsDump) slot.pending.outcome = outcome
     else this.#conclude(slot, outcome)
     return needsDump

@@ -13,10 +13,12 @@ export interface Resources {
   readonly survey: Survey | undefined
   readonly guard: TunnelGuard | undefined
   readonly tunnel: TunnelState | undefined
+  readonly killSwitch: KillSwitch | undefined
+  readonly wireguard: WireguardState | undefined
 }
 
 export type ResourceName = keyof Resources
-export type FirewallResource = 'masquerade' | 'opening' | 'guard'
+export type FirewallResource = 'masquerade' | 'opening' | 'guard' | 'killSwitch'
 
 /** Asks an adapter to read a resource and to write what differs. */
 export type ResourceRequest<Names extends ResourceName = ResourceName> = {
@@ -33,6 +35,8 @@ export interface ResourceOutcome {
   /** The parts that were off or gone, and that the adapter put back. */
   readonly restored?: readonly string[]
   readonly findings?: SurveyFindings
+  /** The WireGuard device belongs to wireguard-go. */
+  readonly isUserspace?: boolean
 }
 
 /** The bridge has no other addresses with our protocol number. With an empty name only `former` matters. */
@@ -61,14 +65,44 @@ export interface TunnelState {
   readonly trialAddresses: readonly Address[]
 }
 
-/** Each agent in a network namespace has its own device. */
-export const tunnelDevice = (protocol: number): string =>
-  protocol === 83 ? 'starling-x' : `starling-x${protocol}`
+/** The adapter has the private key. */
+export interface WireguardState extends Omit<TunnelState, 'trialAddresses'> {
+  readonly peers: readonly WireguardPeer[]
+}
+
+export interface WireguardPeer {
+  /** In base64. */
+  readonly publicKey: string
+  readonly allowed: readonly Prefix[]
+  /** Best first. Empty if the peer must send first. */
+  readonly endpoints: readonly { readonly address: Address; readonly port: number }[]
+  /** 0 for none. */
+  readonly keepaliveSeconds: number
+  /** Increases with each test that the peer fails. */
+  readonly failures: number
+}
 
 /** Only packets from these senders, and only from the sender's own prefix, are unwrapped at the port. */
-export interface TunnelGuard {
+export interface TunnelGuard extends Translation {
   readonly port: number
   readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
+  /** False if outer packets bypass connection tracking. */
+  readonly isTracked: boolean
+}
+
+/** Packets from and to `covered` pass only through the device, and so do those from `hosts` to `sources`. */
+export interface KillSwitch extends Translation {
+  readonly covered: readonly Prefix[]
+  /** This host's own networks inside them. */
+  readonly spared: readonly Prefix[]
+  /** Containers send no plaintext to these either, because a node may have left, or joined unnoticed. */
+  readonly pools: readonly Prefix[]
+  /** The parts of the pools to which other programs have routes. */
+  readonly aliens: readonly Prefix[]
+}
+
+/** Replaces the sources for which the other end of a device would drop a packet or its reply. */
+export interface Translation {
   /** The own addresses of the hosts behind the tunnel. Packets from `sources` to them are masqueraded. */
   readonly hosts: readonly Address[]
   /** This host's container subnets. */
@@ -81,8 +115,6 @@ export interface TunnelGuard {
   readonly bridge: string
   /** The host's own UDP packets from this port are never translated. */
   readonly probePort: number
-  /** False if outer packets bypass connection tracking. */
-  readonly isTracked: boolean
 }
 
 /** Packets from `sources` leave with the host's address, unless they go to `inside`. */
@@ -97,7 +129,7 @@ export interface Masquerade {
 }
 
 /** The agent's tables as they were last written. */
-export type OwnTables = Partial<Pick<Resources, 'guard' | 'masquerade'>>
+export type OwnTables = Partial<Pick<Resources, 'guard' | 'masquerade' | 'killSwitch'>>
 
 /** The traffic for which other programs' firewall rules are read. */
 export interface Survey {
@@ -105,6 +137,8 @@ export interface Survey {
   readonly bridge: string
   /** The interfaces that carry the bridge's packets to other hosts. */
   readonly links: readonly string[]
+  /** The device on which this host relays. */
+  readonly relay?: string
   /** The port and families of outer packets. */
   readonly tunnel?: { readonly port: number; readonly families: readonly (4 | 6)[] }
 }
@@ -118,6 +152,8 @@ export interface SurveyFindings {
 /** A rule or policy that drops all connections from the bridge to `link`, or back. */
 export interface Blockage {
   readonly family: 4 | 6
+  /** Set if the packets come from another interface than the bridge. */
+  readonly bridge?: string
   readonly link: string
   readonly rule: string
   /** True if `--open-forward` would let them pass. */
@@ -126,6 +162,8 @@ export interface Blockage {
 
 /** Lets packets to and from the bridge pass although other programs' rules would drop them. */
 export interface Opening {
+  /** Packets that enter and leave by this device pass too. */
+  readonly relay?: string
   readonly bridge: string
   readonly families: readonly (4 | 6)[]
 }

@@ -44,13 +44,20 @@ export class Rib {
   readonly #trie = new PrefixTrie<Prefix>()
 
   constructor(
-    { self, pools, accept, limits, tunnel }: CoreConfig,
+    { self, pools, accept, limits, tunnel, encryption }: CoreConfig,
     announced: (prefix: Prefix) => Announcements,
     surroundings: RibSurroundings,
   ) {
     this.#announced = announced
     this.#routedMax = limits.routes
-    this.#policy = { self, pools, accept, wraps: tunnel !== undefined, ...surroundings }
+    this.#policy = {
+      self,
+      pools,
+      accept,
+      wraps: tunnel !== undefined,
+      encrypts: encryption !== undefined,
+      ...surroundings,
+    }
   }
 
   /** Judges everything announced for `prefix` again. Returns false if no route is wanted. */
@@ -112,6 +119,11 @@ const limitedKind = (selected: Selected | undefined): 'extra' | 'kept' | undefin
 export const isLeftOut = ({ outcome }: Selected): boolean =>
   'refusal' in outcome && outcome.refusal === 'no-room'
 
+/** A node without a usable next hop is still permitted. */
+export const isLetIn = (selected: Selected | undefined): boolean =>
+  selected !== undefined &&
+  !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
+
 interface Reached {
   readonly hop: Hop
   /** The host behind the next hop is gone. Senders get an error at once. */
@@ -163,6 +175,7 @@ export interface RoutePolicy {
   /** True if both the agent and its host are gone. */
   isGone(node: NodeId): boolean
   readonly wraps: boolean
+  readonly encrypts?: boolean
 }
 
 export function select(announced: Announcements, policy: RoutePolicy): Selected | undefined {
@@ -222,15 +235,17 @@ function judge(
   if (policy.isLocal(prefix)) return { refusal: 'local-network' }
   if (kind === 'extra' && policy.isInNetwork(prefix)) return { refusal: 'inside-network' }
   const hops = hopsOf(record.nextHops)
-  const isWrapped = policy.wraps && record.tunnel !== undefined
+  const isWrapped = (policy.wraps && record.tunnel) || (policy.encrypts && record.wireguard)
   const hop =
     hops.find(({ address }) => address.family === prefix.family) ??
     // Through a tunnel, either family can carry the other.
     hops.find(({ address }) => isWrapped && !isLinkLocal(address))
   if (!hop) return { refusal: 'no-next-hop' }
   const isGone = policy.isGone(record.origin)
+  const isTranslated = record.nat || record.paths?.publicAddresses.length
   // An earlier identity of this host leaves only a subnet, which must be unreachable from here too.
-  if (!isGone && policy.isOwnAddress(hop.address)) return { refusal: 'own-address' }
+  if (!isGone && !isTranslated && policy.isOwnAddress(hop.address))
+    return { refusal: 'own-address' }
   return { hop, isGone, record }
 }
 

@@ -38,6 +38,8 @@ function targetText(target: RouteTarget, nameOf: (ifindex: number) => string): s
       return 'unreachable'
     case 'on-link':
       return `dev ${nameOf(target.ifindex)}`
+    case 'encrypted':
+      return `dev ${nameOf(target.ifindex)}${target.source ? ` src ${target.source.text}` : ''}`
     case 'tunnel':
       return tunnelText(target, nameOf(target.ifindex))
     case 'other':

@@ -32,6 +32,13 @@ export type RouteTarget =
       readonly source: Address | undefined
       readonly mtu?: number
     }
+  /** Into the WireGuard device, which finds the peer by the packet's destination. */
+  | {
+      readonly type: 'encrypted'
+      readonly ifindex: number
+      readonly source: Address | undefined
+      readonly mtu: number
+    }
   /** Directly on the link. Alien routes of this kind have the type `other`. */
   | { readonly type: 'on-link'; readonly ifindex: number }
   /** Any other kind of alien route, such as on-link, multipath or blackhole. `text` is what `ip route` prints. */
@@ -46,6 +53,9 @@ export type RouteTarget =
       readonly nextHops?: readonly Address[]
     }
 
+export const isWrapping = (target: RouteTarget | undefined): boolean =>
+  target?.type === 'tunnel' || target?.type === 'encrypted'
+
 export type WrapReason =
   | 'behind-router'
   /** The host has no next hop of the prefix's family. */
@@ -56,6 +66,8 @@ export type WrapReason =
   | 'always-there'
   /** Packets do not pass without the tunnel. */
   | 'direct-silent'
+  /** Both hosts offer WireGuard. */
+  | 'encrypted'
 
 /** Limit on routers between the ends of a tunnel. */
 export const tunnelTtl = 64

@@ -22,8 +22,7 @@ import type { RouteView } from '../view.ts'
 import { type Belief, causesOf, concerns, type Doubts, type Situation } from './doubts.ts'
 import { KernelRoutes, keyText, reconcileKey, sameTarget, withoutGap } from './kernel-routes.ts'
 import { Host, LocalNetworks } from './networks.ts'
-import type { Selected } from './rib.ts'
-import { Rib, type RouterMode, WantedFib } from './rib.ts'
+import { isLetIn, Rib, type RouterMode, WantedFib } from './rib.ts'
 import type {
   KernelChange,
   KernelDump,
@@ -55,6 +54,8 @@ export class Router {
   readonly host = new Host()
   readonly locals: LocalNetworks
   readonly paths: Paths
+  /** Increases whenever a prefix is judged. */
+  selections = 0
   readonly #context: Context
   readonly #config: CoreConfig
   readonly #doubts: Doubts
@@ -88,6 +89,7 @@ export class Router {
     this.paths = new Paths(context, {
       host: this.host,
       nextHops: this.#nextHops,
+      peers,
       installed: (prefix) => this.#kernel.fib.owned(this.#wanted.keyOf(prefix))?.target,
       rerouted: (prefix) => {
         this.#mark(this.#wanted.keyOf(prefix))
@@ -123,7 +125,7 @@ export class Router {
       localNetwork: (prefix) => this.locals.overlapping(prefix),
       path: (prefix) => {
         const path = this.paths.of(prefix)
-        return path && pathView(path, liveness.of(path.node), config)
+        return path && pathView(path, liveness.of(path.node), config, cluster.records)
       },
       offLink: this.#wanted.offLink,
       failure: (key) => this.#kernel.failure(key),
@@ -158,6 +160,11 @@ export class Router {
       .map(({ prefix }) => prefix)
   }
 
+  /** Everything that other nodes announce, whether or not it gets a route. */
+  get announced(): Pick<Rib, 'all' | 'covering'> {
+    return this.#rib
+  }
+
   get ownedCount(): number {
     return [...this.#kernel.fib.allOwned()].length
   }
@@ -168,8 +175,7 @@ export class Router {
     if (this.#config.bridge && this.host.linkNamed(this.#config.bridge)) {
       names.push(this.#config.bridge)
     }
-    const { device } = this.paths
-    names.push(device?.up ? device.name : undefined)
+    for (const { name, up } of this.host.links()) if (up && this.#isDevice(name)) names.push(name)
     return [...new Set(names.filter((name) => name !== undefined))].sort()
   }
 
@@ -411,6 +417,7 @@ export class Router {
 
   #reselect(prefix: Prefix): void {
     const key = this.#wanted.keyOf(prefix)
+    this.selections += 1
     const wasLetIn = isLetIn(this.#rib.get(prefix))
     if (!this.#rib.select(prefix)) {
       this.#states.forget(prefix)
@@ -529,7 +536,11 @@ export class Router {
   }
 
   #linkMoved(name: string): void {
-    if (name === this.#config.tunnel?.device) this.#touchAll()
+    if (this.#isDevice(name)) this.#touchAll()
+  }
+
+  #isDevice(name: string): boolean {
+    return name === this.#config.tunnel?.device || name === this.#config.wireguardDevice
   }
 
   #routeChanged(route: KernelRoute, type: 'route-added' | 'route-removed', drifted: Drift[]): void {
@@ -556,7 +567,7 @@ export class Router {
 
   #matters({ ifindex, name }: Link): boolean {
     if (ifindex === this.#uplink || name === this.#config.bridge) return true
-    if (name === this.#config.tunnel?.device) return true
+    if (this.#isDevice(name)) return true
     if (this.#nextHops.usesLink(ifindex)) return true
     for (const { target } of this.#kernel.fib.allAliens()) {
       // The links of a multipath route's next hops are not known here.
@@ -572,8 +583,3 @@ export class Router {
     }
   }
 }
-
-/** A node without a usable next hop is still permitted. */
-const isLetIn = (selected: Selected | undefined): boolean =>
-  selected !== undefined &&
-  !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')

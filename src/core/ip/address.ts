@@ -33,6 +33,9 @@ export function compareAddresses(a: Address, b: Address): number {
   return a.value < b.value ? -1 : a.value > b.value ? 1 : 0
 }
 
+export const isAmong = (all: readonly Address[], { text }: Address): boolean =>
+  all.some((one) => one.text === text)
+
 export const isLoopback = (a: Address): boolean =>
   a.family === 4 ? a.value >> 24n === 127n : a.value === 1n
 

@@ -1,22 +1,45 @@
 /** Lists the possible paths between two hosts, best first. Both hosts come to the same order and the same ids. */
 
-import type { NodeRecord } from '../cluster/record.ts'
+import type { NodeId, NodeRecord } from '../cluster/record.ts'
+import { areApart } from '../cluster/sites.ts'
 import type { Link, RouteTarget } from '../host/route.ts'
 import type { Address, Family } from '../ip/address.ts'
-import { compareAddresses, isLinkLocal } from '../ip/address.ts'
+import { compareAddresses, isAmong, isLinkLocal } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import { holds } from '../ip/prefix.ts'
 import type { TunnelLack } from './findings.ts'
 
 /** `mtu`: the largest packet that the interfaces at both ends take. */
 export type Candidate = { readonly id: string; readonly mtu: number } & (
   | { readonly kind: 'direct'; readonly nextHop: Address; readonly ifindex: number }
   | { readonly kind: 'vxlan'; readonly near: Address; readonly far: Address }
+  /** `endpoints` is empty if the other host must send first. `ifindex` is 0 while the device is missing or down. */
+  | {
+      readonly kind: 'wireguard'
+      readonly far: Address
+      readonly ifindex: number
+      readonly endpoints: readonly Address[]
+    }
+  | {
+      readonly kind: 'relay'
+      readonly far: Address
+      readonly ifindex: number
+      readonly relay: NodeId
+    }
 )
 
+export type EncryptedCandidate = Extract<Candidate, { kind: 'wireguard' | 'relay' }>
+
 /** The fields of a record that describe its host's place in the underlay. */
-export type Underlay = Pick<NodeRecord, 'origin' | 'nextHops' | 'tunnel' | 'paths'>
+export type Underlay = Pick<
+  NodeRecord,
+  'origin' | 'nextHops' | 'tunnel' | 'paths' | 'nat' | 'wireguard'
+>
 
 /** By outer family: IP, UDP and VXLAN-GPE headers, and 14 bytes that the kernel reserves for an Ethernet header. */
 export const tunnelOverhead = { 4: 50, 6: 70 } as const
+/** Enough for an outer IPv6 header, because WireGuard follows a peer to the other family. */
+export const wireguardOverhead = 80
 export const mtuMin = { 4: 576, 6: 1_280 } as const
 /** A probe is one UDP datagram. */
 const mtuMax = 65_000
@@ -42,26 +65,77 @@ export function tunnelCandidates(
       theirs.map((far, b) => ({ own, far, rank: a + b, tie: here.origin < there.origin ? a : b })),
     )
     // An address that both hosts have, as on Vagrant's first interface, leads nowhere.
-    .filter(({ own, far }) => own.family === far.family && !has(ours, far) && !has(theirs, own))
+    .filter(
+      ({ own, far }) => own.family === far.family && !isAmong(ours, far) && !isAmong(theirs, own),
+    )
     .sort((a, b) => a.rank - b.rank || a.tie - b.tie)
   if (pairs.length === 0) return 'no-address'
   const fitting = pairs.flatMap(({ own, far }): Candidate[] => {
     const mtu = uplinkMtu(here, there) - tunnelOverhead[far.family]
-    const near = has(here.paths?.publicAddresses ?? [], own) ? nextHopFor(own, here) : own
+    const near = isAmong(here.paths?.publicAddresses ?? [], own) ? nextHopFor(own, here) : own
     const id = [own.text, far.text].sort().join(' ')
     return near && mtu >= mtuMin[family] ? [{ kind: 'vxlan', id, near, far, mtu }] : []
   })
   return fitting.length > 0 ? fitting : 'mtu'
 }
 
+/**
+ * Two hosts that encrypt have exactly one candidate, so silence never moves their traffic to plaintext or to a relay.
+ * `isOnLink`: the other host's next hop is in a network of this one.
+ */
+export function encryptedCandidate(
+  family: Family,
+  { here, there }: Record<'here' | 'there', Underlay>,
+  { ifindex, isOnLink }: { readonly ifindex: number; readonly isOnLink: boolean },
+): EncryptedCandidate | 'no-relay' | 'no-address' {
+  // Outer packets may be fragmented, so a narrow uplink still carries the family's minimum.
+  const mtu = Math.max(mtuMin[family], uplinkMtu(here, there) - wireguardOverhead)
+  const direct = { kind: 'wireguard', id: 'wireguard', mtu, ifindex } as const
+  const isApart = areApart(here, there)
+  if (isApart && there.nat) {
+    const far = there.nat.outside
+    if (!here.nat) return { ...direct, far, endpoints: [] }
+    const [relay] = commonRelays(here, there)
+    return relay ? { kind: 'relay', id: `relay ${relay}`, mtu, ifindex, far, relay } : 'no-relay'
+  }
+  const ours = endpointsOf(here)
+  const isNear = (one: Address) => Number(isOnLink && !isApart && isAmong(there.nextHops, one))
+  const endpoints = endpointsOf(there)
+    .filter((one) => !isAmong(ours, one) && ours.some((own) => own.family === one.family))
+    .sort((a, b) => isNear(b) - isNear(a))
+  const [far] = endpoints
+  return far ? { ...direct, far, endpoints } : 'no-address'
+}
+
+/** The relays that both hosts accept, best first. Nothing else counts, so a host whose agent is stopped still agrees. */
+export function commonRelays(...hosts: readonly [Underlay, Underlay]): NodeId[] {
+  const [a = [], b = []] = hosts.map(({ wireguard }) => wireguard?.relays)
+  const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
+  return a
+    .filter((relay) => b.includes(relay))
+    .sort()
+    .sort((x, y) => rank(x) - rank(y))
+}
+
+/** True if one fault would silence both. */
+export const sharesFate = (a: Candidate | undefined, b: Candidate | undefined): boolean =>
+  a?.kind === b?.kind || (isEncrypted(a) && isEncrypted(b))
+
+export const isEncrypted = (candidate: Candidate | undefined): candidate is EncryptedCandidate =>
+  candidate?.kind === 'wireguard' || candidate?.kind === 'relay'
+
 /** The addresses at which a tunnel can reach the host, best first. */
 export function endpointsOf({ nextHops, paths }: Pick<Underlay, 'nextHops' | 'paths'>): Address[] {
   const { publicAddresses = [], alternates = [] } = paths ?? {}
   const mapped = publicAddresses.filter((one) => nextHopFor(one, { nextHops }))
   return [...mapped, ...nextHops.toSorted(compareAddresses), ...alternates].filter(
-    (one, at, all) => !isLinkLocal(one) && !has(all.slice(0, at), one),
+    (one, at, all) => !isLinkLocal(one) && !isAmong(all.slice(0, at), one),
   )
 }
+
+/** True if a node announces the network at which it is reached. Blocking that would cut off its agent. */
+export const holdsEndpoint = (prefix: Prefix, host: Underlay): boolean =>
+  (host.nat ? [host.nat.outside] : endpointsOf(host).slice(0, 1)).some((one) => holds(prefix, one))
 
 /** The smallest MTU of these hosts' uplinks. */
 export const uplinkMtu = (...hosts: readonly Underlay[]): number =>
@@ -69,6 +143,7 @@ export const uplinkMtu = (...hosts: readonly Underlay[]): number =>
 
 export function isTargetOf(candidate: Candidate, target: RouteTarget | undefined): boolean {
   if (candidate.kind === 'direct') return target?.type === 'via'
+  if (isEncrypted(candidate)) return target?.type === 'encrypted'
   const { near, far } = candidate
   return target?.type === 'tunnel' && target.near.text === near.text && target.far.text === far.text
 }
@@ -78,6 +153,3 @@ const nextHopFor = (
   { family }: Address,
   { nextHops }: Pick<Underlay, 'nextHops'>,
 ): Address | undefined => nextHops.find((hop) => hop.family === family && !isLinkLocal(hop))
-
-const has = (all: readonly Address[], { text }: Address): boolean =>
-  all.some((one) => one.text === text)

@@ -2,12 +2,15 @@
 
 import type { Liveness } from '../cluster/observations.ts'
 import { isDown } from '../cluster/observations.ts'
+import type { RecordMap } from '../cluster/record-map.ts'
+import { areApart } from '../cluster/sites.ts'
 import type { CoreConfig } from '../config.ts'
+import type { WrapReason } from '../host/route.ts'
 import type { Address } from '../ip/address.ts'
 import type { Note } from '../note.ts'
 import type { Problem } from '../problem.ts'
 import type { Underlay } from './candidates.ts'
-import { endpointsOf, mtuMin, uplinkMtu } from './candidates.ts'
+import { endpointsOf, isEncrypted, mtuMin, uplinkMtu } from './candidates.ts'
 import type { Nat, OffLink, PathView } from './findings.ts'
 import type { Path } from './path.ts'
 
@@ -19,17 +22,34 @@ export function offLinkOf(
   const { current, lack, state, nat, record } = path
   const port = here?.tunnel?.port ?? 0
   if (here && !current && lack === 'mtu') return { lack, port, mtu: uplinkMtu(here, record) }
-  if (!current) return lack && { lack, port }
-  if (state !== 'silent' || isOnLink(path)) return undefined
+  if (!current) return lack && { lack, port, ...(lack === 'behind-nat' && hiddenOf(here, record)) }
+  if (state !== 'silent' || isEncrypted(current) || isOnLink(path)) return undefined
   return nat
     ? { lack: 'behind-nat', port, ...nat }
     : { lack: 'silent', port, silence: path.silence }
 }
 
 /** Returns the problems that `offLinkOf` does not cover. */
-export function problemOf(path: Path): Problem | undefined {
+export function problemOf(
+  path: Path,
+  here: Underlay | undefined,
+  records: RecordMap,
+): Problem | undefined {
   const { state, silence, nat, lack, record, measuredMtu, mtu } = path
   if (path.blockedBy) return { code: 'probes-blocked', ...subjectOf(path), error: path.blockedBy }
+  if (state === 'silent' && here && isEncrypted(path.current)) {
+    const [ownPort = 0, port = 0] = [here, record].map(({ nat, wireguard }) =>
+      nat && areApart(here, record) ? 0 : wireguard?.port,
+    )
+    return {
+      code: 'encrypted-path-silent',
+      ...subjectOf(path),
+      silence,
+      port,
+      ownPort,
+      relay: relayOf(path, records),
+    }
+  }
   if (state === 'silent' && isOnLink(path)) {
     const port = lack ? 0 : (record.tunnel?.port ?? 0)
     return { code: 'path-silent', ...subjectOf(path), silence, port, ...nat }
@@ -39,15 +59,24 @@ export function problemOf(path: Path): Problem | undefined {
   return { code: 'path-mtu', ...subjectOf(path), measured: measuredMtu, mtu, isSetting }
 }
 
+/** One problem stands for both address families. */
+export function refusalOf(
+  { refusal: why, node, record: { name } }: Path,
+  here: Underlay | undefined,
+): Problem | undefined {
+  if (why !== 'no-relay') return why && { code: 'encryption-refused', node, name, why }
+  return { code: 'relay-missing', node, name, outside: here?.nat?.outside.text ?? '' }
+}
+
 export function changeNote(path: Path): Note {
-  const { current, mtu, wrapReason } = path
-  const why = current?.kind === 'vxlan' ? { wrapped: wrapReason } : {}
+  const { mtu } = path
+  const wrapped = wrappedOf(path)
   return {
     code: 'path-changed',
     ...subjectOf(path),
     endpoint: endpointOf(path)?.text ?? '',
     mtu,
-    ...why,
+    ...(wrapped && { wrapped }),
   }
 }
 
@@ -64,14 +93,20 @@ export function natOf(
   return undefined
 }
 
-export function pathView(path: Path, liveness: Liveness, config: CoreConfig): PathView | undefined {
-  const { family, current, mtu, rttMs, answeredAt, wrapReason } = path
+export function pathView(
+  path: Path,
+  liveness: Liveness,
+  config: CoreConfig,
+  records: RecordMap,
+): PathView | undefined {
+  const { family, current, mtu, rttMs, answeredAt } = path
   const endpoint = endpointOf(path)
   if (!current || !endpoint) return undefined
   const untested = whyUntested(path, liveness, config)
   return {
     ...{ family, kind: current.kind, endpoint, mtu, rttMs, untested },
-    wrapped: current.kind === 'vxlan' ? wrapReason : undefined,
+    wrapped: wrappedOf(path),
+    ...(current.kind === 'relay' && { relay: relayOf(path, records) }),
     state: untested ? 'untested' : path.isSilent ? 'silent' : 'works',
     answeredAtMs: answeredAt === undefined ? 0 : Math.round(answeredAt + config.wallOffsetMs),
   }
@@ -87,6 +122,19 @@ function whyUntested(
   if (isDown(liveness)) return 'agent-down'
   return state === 'untested' ? 'not-yet' : undefined
 }
+
+function wrappedOf({ current, wrapReason }: Path): WrapReason | undefined {
+  if (isEncrypted(current)) return 'encrypted'
+  return current?.kind === 'vxlan' ? wrapReason : undefined
+}
+
+const relayOf = ({ current }: Path, records: RecordMap): string =>
+  current?.kind === 'relay' ? records.nameOf(current.relay) : ''
+
+const hiddenOf = (here: Underlay | undefined, there: Underlay): Nat => ({
+  nat: here?.nat ? 'here' : 'there',
+  seenAt: (here?.nat ?? there.nat)?.outside.text ?? '',
+})
 
 const isOnLink = ({ current, wrapReason }: Path): boolean =>
   current?.kind === 'direct' || wrapReason === 'direct-silent'

@@ -44,10 +44,48 @@ export type TunnelLack =
   /** Nobody can, because one host has a different address on the outside. */
   | 'behind-nat'
 
+/** Why two hosts, of which at least one encrypts, exchange nothing. */
+export type EncryptionLack =
+  /** This host requires encryption, and the other one does not offer it. */
+  | 'required-here'
+  | 'required-there'
+  /** The other host does not prove that its key is its own. */
+  | 'unproven-key'
+  /** Both are hidden, and accept no relay in common. */
+  | 'no-relay'
+
+export type EncryptionNote =
+  | { readonly code: 'encryption-failed'; readonly error: string; readonly isProgramMissing?: true }
+  | { readonly code: 'encryption-in-userspace' }
+  | {
+      readonly code: 'encryption-refused'
+      readonly node: NodeId
+      readonly name: string
+      readonly why: Exclude<EncryptionLack, 'no-relay'>
+    }
+  /** `outside`: the address at which other sites see this host. */
+  | {
+      readonly code: 'relay-missing'
+      readonly node: NodeId
+      readonly name: string
+      readonly outside: string
+    }
+  | { readonly code: 'relays-changed'; readonly names: readonly string[] }
+  /** The ports that must let packets in, or 0 for a host that only sends first. `relay`: a name, or empty. */
+  | ({
+      readonly code: 'encrypted-path-silent'
+      readonly silence: Silence
+      readonly port: number
+      readonly ownPort: number
+      readonly relay: string
+    } & PathSubject)
+
 export interface PathView {
   /** The family of the containers' packets. */
   readonly family: Family
-  readonly kind: 'direct' | 'vxlan'
+  readonly kind: 'direct' | 'vxlan' | 'wireguard' | 'relay'
+  /** The name of the relay, if there is one. */
+  readonly relay?: string
   /** The next hop, or the far end of the tunnel. */
   readonly endpoint: Address
   readonly wrapped: WrapReason | undefined

@@ -4,12 +4,13 @@ import type { Peers } from '../cluster/peers.ts'
 import type { NodeId } from '../cluster/record.ts'
 import { dialAddresses } from '../cluster/record.ts'
 import type { RecordMap } from '../cluster/record-map.ts'
+import type { Sites } from '../cluster/sites.ts'
 import type { Context } from '../context.ts'
 import { fullMeshMax } from '../gossip/overlay.ts'
 import type { Address } from '../ip/address.ts'
-import { parseAddress } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Millis } from '../rng.ts'
+import { commonRelays } from './candidates.ts'
 import { type Path, trialAddressOf } from './path.ts'
 import type { PathTest } from './path-test.ts'
 import type { Paths } from './paths.ts'
@@ -20,6 +21,7 @@ export interface OutboxWorld {
   readonly paths: Paths
   readonly peers: Peers
   readonly records: RecordMap
+  readonly sites: Sites
 }
 
 /** Limits how often a routine test opens a connection, because a handshake costs as much as a hundred probes. */
@@ -45,14 +47,15 @@ export class Outbox {
   /** Asks the other agent to join a round, or dials it. Returns false if a routine test is not worth that. */
   ask(test: PathTest, occasion: Occasion | undefined): boolean {
     const { now } = this.#context
-    const { peers, records } = this.#world
+    const { records, sites } = this.#world
     const { path, purpose } = test.plan
     const isRoutine = !test.isJoint && occasion === 'sample'
     if (isRoutine && path.isSilent) return false
-    if (peers.has(path.node)) {
+    if (this.#firstHop(path.node)) {
       this.tell(test, purpose === 'try' ? 'try' : 'check')
       return true
     }
+    if (!sites.canDial(path.node)) return false
     if (isRoutine && now < this.#mayDialAt) return false
     if (isRoutine) this.#mayDialAt = now + dialMs
     if (test.dial || (records.size <= fullMeshMax && now < test.startedAt + meshDialMs)) return true
@@ -60,7 +63,7 @@ export class Outbox {
     this.#context.emit({
       type: 'probe-peer',
       peer: path.node,
-      addresses: dialAddresses(path.record),
+      addresses: sites.dialable(path.node, dialAddresses(path.record)),
     })
     return true
   }
@@ -80,13 +83,40 @@ export class Outbox {
     this.send(node, { type: 'path', step, family, candidate: candidate.id, test, mtu })
   }
 
-  send(peer: NodeId, message: PathMessage): void {
-    if (this.#world.peers.has(peer))
-      this.#context.send(peer, { ...message, seenAt: this.seenAt(peer) })
+  send(to: NodeId, { relayed: _, ...message }: PathMessage): void {
+    const peer = this.#firstHop(to)
+    const ends = peer !== to && { relayed: { from: this.#context.config.self, to } }
+    if (peer) this.#context.send(peer, { ...message, seenAt: this.seenAt(to), ...ends })
+  }
+
+  /** Returns the author of a message for this node. Passes on one that this node must relay. */
+  receive(peer: NodeId, message: PathMessage): NodeId | undefined {
+    if (!message.relayed) return peer
+    const { from, to } = message.relayed
+    const { self } = this.#context.config
+    const { peers, records } = this.#world
+    if (to === self) return this.#relaysTo(from).includes(peer) ? from : undefined
+    const isAccepted = [from, to].every((node) =>
+      records.record(node)?.wireguard?.relays.includes(self),
+    )
+    if (from === peer && isAccepted && peers.has(to)) this.#context.send(to, message)
+    return undefined
   }
 
   /** Only IPv4 counts: an IPv6 host often connects from a temporary address. */
   seenAt(peer: NodeId): Address | undefined {
-    return parseAddress(this.#world.peers.addressOf(peer).split(':')[0] ?? '')
+    const ip = this.#world.peers.ipOf(peer)
+    return ip?.family === 4 ? ip : undefined
+  }
+
+  #firstHop(node: NodeId): NodeId | undefined {
+    const { peers } = this.#world
+    return peers.has(node) ? node : this.#relaysTo(node).find((relay) => peers.isHeard(relay))
+  }
+
+  #relaysTo(node: NodeId): NodeId[] {
+    const { paths } = this.#world
+    const path = paths.to(node).find(({ current }) => current?.kind === 'relay')
+    return path && paths.here ? commonRelays(paths.here, path.record) : []
   }
 }

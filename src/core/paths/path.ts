@@ -11,7 +11,7 @@ import { hostPrefix } from '../ip/prefix.ts'
 import type { Millis } from '../rng.ts'
 import type { Candidate } from './candidates.ts'
 import { mtuMin } from './candidates.ts'
-import type { Nat, TunnelLack } from './findings.ts'
+import type { EncryptionLack, Nat, TunnelLack } from './findings.ts'
 import type { Silence } from './probe.ts'
 
 export class Path {
@@ -27,6 +27,10 @@ export class Path {
   hasNewCandidate = false
   /** Why no tunnel is among the candidates. */
   lack: TunnelLack | undefined
+  /** Why there is no candidate at all. */
+  refusal: EncryptionLack | undefined
+  /** Counts the tests that an encrypted path has failed. */
+  failures = 0
   /** Why a tunnel would carry the traffic. */
   wrapReason: WrapReason = 'direct-silent'
   /** True while the agent looks for the next hop or for its own uplink. */

@@ -1,31 +1,28 @@
 /** Owns the path to each remote host, and derives from it the targets of routes and the senders for the guard. */
 
+import type { Peers } from '../cluster/peers.ts'
 import type { NodeId, NodeRecord } from '../cluster/record.ts'
 import { isSamePlace } from '../cluster/record.ts'
 import type { Context } from '../context.ts'
 import { isEqual } from '../equal.ts'
 import type { Host } from '../host/networks.ts'
 import type { TunnelGuard } from '../host/resources.ts'
-import type { Link, RouteTarget, WrapReason } from '../host/route.ts'
+import type { Link, RouteTarget } from '../host/route.ts'
 import type { Address, Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { holds, hostPrefix, outermost } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { Underlay } from './candidates.ts'
-import {
-  directCandidate,
-  endpointsOf,
-  isTargetOf,
-  tunnelCandidates,
-  tunnelOverhead,
-} from './candidates.ts'
+import { endpointsOf, holdsEndpoint, isEncrypted, tunnelOverhead } from './candidates.ts'
 import type { Hop, NextHops } from './next-hops.ts'
 import { Path } from './path.ts'
+import { review } from './review.ts'
 
 export interface PathSurroundings {
   readonly host: Host
   readonly nextHops: NextHops
+  readonly peers: Peers
   /** Returns the target of the owned route that the kernel has. */
   installed(prefix: Prefix): RouteTarget | undefined
   /** Called when the route to this prefix may have changed. */
@@ -50,6 +47,9 @@ export class Paths {
   readonly dirty = new Set<Path>()
   /** Increases when `senders` or `wrappedHosts` change. */
   revision = 0
+  /** Increases when the paths in `encrypted` change. */
+  encryptedRevision = 0
+  readonly encrypted = new Set<Path>()
   readonly #context: Context
   readonly #around: PathSurroundings
   readonly #paths = new Map<string, Path>()
@@ -130,7 +130,7 @@ export class Paths {
 
   /** True if a route to `prefix` would capture wrapped packets themselves. */
   swallows(prefix: Prefix): boolean {
-    return this.needsDevice && !this.#fars.covered(prefix).next().done
+    return (this.needsDevice || this.encrypted.size > 0) && !this.#fars.covered(prefix).next().done
   }
 
   /** Sets where `prefix` leads, and reviews the candidates of its path. */
@@ -146,13 +146,24 @@ export class Paths {
     this.#byPrefix.set(prefix.text, path)
     // The usual announcement changes nothing but its own route.
     const isAdded = before !== path && !isSubnet && path.current && isSamePlace(path.record, record)
-    if (isAdded && !this.#tunnelled.has(path)) return void path.prefixes.set(prefix.text, prefix)
+    if (isAdded && !this.#tunnelled.has(path) && !this.encrypted.has(path))
+      return void path.prefixes.set(prefix.text, prefix)
     this.change(path, () => {
       path.record = record
       path.prefixes.set(prefix.text, prefix)
       if (isSubnet) path.subnet = prefix
       else if (path.subnet?.text === prefix.text) path.subnet = undefined
-      this.#review(path, hop, this.#around.installed(prefix))
+      const { host, peers, nextHops, installed } = this.#around
+      const { config } = this.#context
+      review(path, {
+        config,
+        host,
+        peers,
+        hop,
+        here: this.here,
+        reach: nextHops.reach(hop),
+        installed: installed(prefix),
+      })
     })
   }
 
@@ -165,6 +176,12 @@ export class Paths {
       if (after.admission) this.#tunnelled.add(path)
       else this.#tunnelled.delete(path)
       this.revision += 1
+      this.#context.wake('host')
+    }
+    if (!isEqual(before.peering, after.peering)) {
+      if (after.peering) this.encrypted.add(path)
+      else this.encrypted.delete(path)
+      this.encryptedRevision += 1
       this.#context.wake('host')
     }
     if (!isEqual(before.routing, after.routing)) {
@@ -183,6 +200,13 @@ export class Paths {
     const routed = this.of(prefix)
     const path = routed ?? this.#testRoutes.get(prefix.text)
     const candidate = routed ? routed.current : (path?.trial ?? path?.current)
+    // Without a route, packets would take the default route in plaintext.
+    const isBarred =
+      routed?.refusal || (candidate && 'ifindex' in candidate && candidate.ifindex === 0)
+    if (path && isBarred)
+      return this.#context.isInSync && !holdsEndpoint(prefix, path.record)
+        ? { type: 'unreachable' }
+        : undefined
     if (!path || !candidate) return undefined
     const { config } = this.#context
     const mtu = routed ? path.mtu : candidate.mtu
@@ -191,13 +215,16 @@ export class Paths {
       const isLimited = mtu < (this.#around.host.link(ifindex)?.mtu ?? 0)
       return { type: 'via', nextHop, ifindex, ...(isLimited && { mtu }) }
     }
+    if (holds(prefix, candidate.far)) return undefined
+    const subnet = this.subnetOf(prefix.family)
+    const source = subnet && gatewayOf(subnet)
+    if (isEncrypted(candidate))
+      return { type: 'encrypted', ifindex: candidate.ifindex, source, mtu }
     const { device } = this
     const { near, far } = candidate
-    if (!config.tunnel || !device?.up || holds(prefix, far)) return undefined
-    const subnet = this.subnetOf(prefix.family)
+    if (!config.tunnel || !device?.up) return undefined
     return {
-      ...{ type: 'tunnel', id: config.tunnel.id, near, far, ifindex: device.ifindex },
-      source: subnet && gatewayOf(subnet),
+      ...{ type: 'tunnel', id: config.tunnel.id, near, far, ifindex: device.ifindex, source },
       // Without a locked MTU the kernel would learn to fragment probes, which then pass where other packets do not.
       ...((this.isTestable(path) || mtu < device.mtu) && { mtu }),
     }
@@ -210,48 +237,9 @@ export class Paths {
       if (path.subnet?.text === prefix.text) path.subnet = undefined
       if (path.prefixes.size > 0) return
       path.choose(undefined)
+      path.refusal = undefined
       this.#paths.delete(path.node + path.family)
     })
-  }
-
-  #review(path: Path, hop: Hop, installed: RouteTarget | undefined): void {
-    const { here } = this
-    const { family, record: there } = path
-    const { host, nextHops } = this.#around
-    const reach = nextHops.reach(hop)
-    const link =
-      typeof reach === 'object' && hop.address.family === family && host.link(reach.ifindex)
-    const direct = link ? [directCandidate(hop.address, link, there)] : []
-    path.wrapReason = this.#wrapReason(path, hop)
-    const prefersDirect = path.wrapReason === 'direct-silent'
-    // Without the uplink, tunnels and link-local next hops only seem to lead nowhere. A plain route need not wait.
-    const isPlain = prefersDirect && installed?.type !== 'tunnel'
-    path.isUndecided = reach === 'unknown' || link === undefined || !(here || isPlain)
-    if (path.isUndecided) return
-    const found = here ? tunnelCandidates(family, { here, there }) : []
-    const tunnels = typeof found === 'string' ? [] : found
-    path.lack = typeof found === 'string' ? found : undefined
-    const rank = path.better.length
-    path.candidates = prefersDirect || path.lack ? [...direct, ...tunnels] : tunnels
-    // Only an answer moves traffic, so the choice stays while it is possible. A restarted agent finds it in the kernel.
-    const { current } = path
-    const hasClaim = there.claims.some(({ prefix }) => prefix.family === family)
-    const mayStay = hasClaim && there.paths?.probePort && this.#context.config.bridge !== ''
-    const kept = (mayStay ? [...direct, ...tunnels] : []).find((one) =>
-      current ? one.id === current.id : isTargetOf(one, installed),
-    )
-    path.choose(kept ?? path.candidates[0])
-    if (current && path.better.length > rank) path.hasNewCandidate = true
-    const mtu = installed && 'mtu' in installed ? installed.mtu : undefined
-    if (!current && kept && mtu && mtu < kept.mtu && !this.#context.config.mtu)
-      path.measuredMtu = mtu
-  }
-
-  #wrapReason({ family, record }: Path, hop: Hop): WrapReason {
-    if (this.#around.nextHops.reach(hop) === 'off-link') return 'behind-router'
-    if (hop.address.family !== family) return 'other-family'
-    if (this.#context.config.tunnel?.isAlways) return 'always'
-    return record.tunnel?.isAlways ? 'always-there' : 'direct-silent'
   }
 
   #moveFar(path: Path, from: Address | undefined, to: Address | undefined): void {
@@ -280,7 +268,9 @@ function consequencesOf(path: Path) {
       prefixes: prefixes.size,
       endpoints: endpointsOf(path.record),
     },
+    peering: isEncrypted(current) && [current, prefixes.size, path.failures, path.record.wireguard],
     routing: [
+      path.refusal,
       current,
       subnet,
       measuredMtu,
@@ -302,7 +292,7 @@ const admittedBy = ({ current, trial, former }: Path): Address[] =>
 
 /** A prefix that holds the endpoint gets no route, so it alone does not put the endpoint to use. */
 function farOf({ current, prefixes }: Path): Address | undefined {
-  if (current?.kind !== 'vxlan') return undefined
+  if (!current || current.kind === 'direct') return undefined
   for (const prefix of prefixes.values()) if (!holds(prefix, current.far)) return current.far
   return undefined
 }

@@ -50,4 +50,6 @@ export interface PathMessage {
   readonly mtu: number
   /** The address at which the sender is connected to the receiver. */
   readonly seenAt?: Address | undefined
+  /** The two hidden hosts, if a relay passes the message on. */
+  readonly relayed?: { readonly from: NodeId; readonly to: NodeId }
 }

@@ -8,7 +8,8 @@ import { fullMeshMax } from '../gossip/overlay.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Millis } from '../rng.ts'
 import type { Candidate } from './candidates.ts'
-import { changeNote, natOf, problemOf } from './diagnosis.ts'
+import { isEncrypted, sharesFate } from './candidates.ts'
+import { changeNote, natOf, problemOf, refusalOf } from './diagnosis.ts'
 import { probeBytesMin } from './mtu-search.ts'
 import type { OutboxWorld } from './outbox.ts'
 import { Outbox } from './outbox.ts'
@@ -25,6 +26,8 @@ export interface ProberWorld extends OutboxWorld {
 }
 
 const testsMax = 32
+/** A healthy agent has read its kernel by then. */
+const startMs = 3_000
 /** The kernel also refuses a single datagram if two of one flow race for conntrack. */
 const refusalsMax = 3
 
@@ -121,7 +124,9 @@ export class Prober {
     if (path) this.#refusals.set(path, { count: 1 + (this.#refusals.get(path)?.count ?? 0), error })
   }
 
-  heard(peer: NodeId, message: PathMessage): void {
+  heard(sender: NodeId, message: PathMessage): void {
+    const peer = this.#outbox.receive(sender, message)
+    if (!peer) return
     const { step, family, seenAt } = message
     const { paths } = this.#world
     const path = paths.get(peer, family)
@@ -132,18 +137,25 @@ export class Prober {
         { here: seenAt, there: this.#outbox.seenAt(peer) },
       )
     if (step === 'check' || step === 'try') {
-      const reply = path ? this.#follow(path, message) : 'unready'
+      const reply = path && !path.isUndecided ? this.#follow(path, message) : this.#unprepared(path)
       if (reply) this.#outbox.send(peer, { ...message, step: reply })
     } else if (path) this.#told(path, step, message)
   }
 
   // Tests that the other agent leads
 
+  /** An agent that cannot read its kernel knows nothing about the route, which may well carry traffic. */
+  #unprepared(path: Path | undefined): Readiness {
+    const { now, startedAt } = this.#context
+    const isBlind = path !== undefined || !this.#context.isMet('kernel')
+    return isBlind && now > startedAt + startMs ? 'unable' : 'unready'
+  }
+
   #follow(
     path: Path,
     { step, candidate: id, mtu }: PathMessage,
   ): Readiness | 'differs' | undefined {
-    if (path.isUndecided || !path.current || !path.subnet) return 'unready'
+    if (!path.current || !path.subnet) return 'unready'
     const leads = this.#tests.get(path)?.test.plan.purpose === 'try'
     if (step === 'check' && path.trial && !leads) {
       // The result of the other agent's trial was lost, but this question tells it.
@@ -153,6 +165,8 @@ export class Prober {
     const candidate = (step === 'try' ? path.candidates : [path.current]).find(
       (one) => one?.id === id,
     )
+    // Only the records decide an encrypted path, and they agree again in a moment.
+    if (isEncrypted(path.current) && (!candidate || step === 'try')) return 'unready'
     if (!candidate) return 'differs'
     if (step === 'try') {
       if (leads && this.#context.config.self < path.node) return undefined
@@ -260,6 +274,7 @@ export class Prober {
     }
     if (result === 'dropped') this.#outbox.tell(test, result)
     this.#fellSilent(path, result === 'differs' ? 'unrouted' : result)
+    if (isEncrypted(candidate)) return this.#change(path, { failures: path.failures + 1 })
     if (result === 'differs') this.#improve(path, path.candidates)
     if (result === 'unrouted') this.#improve(path, path.better)
     if (result === 'dropped')
@@ -299,11 +314,12 @@ export class Prober {
   #fellSilent(path: Path, silence: Silence): void {
     if (path.isSilent) return this.#change(path, { silence })
     this.#change(path, { state: 'searching', silence })
-    this.#limit(path, 'searching')
+    // WireGuard repeats a lost handshake only after 5 s.
+    this.#limit(path, 'searching', isEncrypted(path.current) ? 2 : 1)
     this.#spread(
       path,
       'news',
-      (other) => !other.isSilent && other.current?.kind === path.current?.kind,
+      (other) => !other.isSilent && sharesFate(other.current, path.current),
     )
   }
 
@@ -320,7 +336,9 @@ export class Prober {
     for (const path of paths.dirty) {
       paths.dirty.delete(path)
       const { node, family, current, candidates } = path
-      this.#context.report(`path/${node}/${family}`, problemOf(path))
+      this.#context.report(`path/${node}/${family}`, problemOf(path, paths.here, records))
+      const [first] = paths.to(node)
+      this.#context.report(`path/${node}`, first && refusalOf(first, paths.here))
       const isTestable = current !== undefined && paths.isTestable(path)
       const plan = this.#tests.get(path)?.test.plan
       const valid = plan?.purpose === 'try' ? candidates : [current]

@@ -4,13 +4,16 @@ import type { PathMessage } from '../../adapters/api/proto/starling.ts'
 import { durationText } from './facts.ts'
 
 /** `wrapped to 10.2.0.72 (behind a router)` */
-export const pathText = ({
+export function pathText({
   endpoint,
-  wrapped = '',
-}: Pick<PathMessage, 'endpoint'> & { readonly wrapped?: string }): string =>
-  wrapped === ''
-    ? `direct to ${endpoint}`
-    : `wrapped to ${endpoint} (${wrapReasons.get(wrapped) ?? wrapped})`
+  wrapped,
+  relay,
+}: Pick<PathMessage, 'endpoint'> & Partial<Pick<PathMessage, 'wrapped' | 'relay'>>): string {
+  if (!wrapped) return `direct to ${endpoint}`
+  if (wrapped === 'encrypted')
+    return relay ? `encrypted, relayed by ${relay}` : `encrypted to ${endpoint}`
+  return `wrapped to ${endpoint} (${wrapReasons.get(wrapped) ?? wrapped})`
+}
 
 const wrapReasons: ReadonlyMap<string, string> = new Map([
   ['behind-router', 'behind a router'],

@@ -11,10 +11,13 @@ export function targetText({ type, nextHop, interface: link }: api.TargetMessage
 }
 
 /** Describes the wanted route, and why its packets are wrapped. Empty if no route is wanted. */
-export function wantedText({ wanted, wrapped }: api.RouteMessage): string {
+export function wantedText({ wanted, wrapped, path }: api.RouteMessage): string {
   if (!wanted) return ''
+  if (wanted.type === 'encrypted' && path) return pathText(path)
   // All tunnels share one interface, so its name would say nothing.
-  return wrapped ? pathText({ endpoint: wanted.nextHop, wrapped }) : targetText(wanted)
+  return wrapped && wanted.type === 'tunnel'
+    ? pathText({ endpoint: wanted.nextHop, wrapped })
+    : targetText(wanted)
 }
 
 /** `alien: via 10.0.1.72 dev eth0 metric 20` */

@@ -18,7 +18,10 @@ for (const [targets, inserted] of [
       ['FORWARD', forward],
       [ours.chain, ['-i b -j ACCEPT', '-o b -j ACCEPT']],
     ])
-    const lines = openingLines({ chains: new Map([['DOCKER-USER', '-']]), rules }, ours, 'b')
+    const lines = openingLines({ chains: new Map([['DOCKER-USER', '-']]), rules }, ours, {
+      bridge: 'b',
+      families: [4],
+    })
     assert.equal(/^-I (\S+ \d+)/m.exec(lines)?.[1], inserted)
   })
 }

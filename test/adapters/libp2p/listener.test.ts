@@ -27,6 +27,7 @@ function listening() {
     connect: () => said.push('connect'),
     seek: () => said.push('seek'),
     probe: () => said.push('probe'),
+    dialBack: () => said.push('dial back'),
     disconnect: () => said.push('disconnect'),
     stop: async () => {
       said.push('stop')

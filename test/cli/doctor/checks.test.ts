@@ -704,7 +704,7 @@ const cases: readonly Case[] = [
   [
     'reachability',
     'fail',
-    /172\.16\.4\.1 of b: this host has no route there/,
+    /172\.16\.4\.1 of b: this host has no working route there/,
     { ...way('silent'), ...agentWith({}, { routes: [offLink] }) },
   ],
   ['reachability', 'fail', /unreachable from/, way('unreachable')],

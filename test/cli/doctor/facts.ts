@@ -19,6 +19,7 @@ export const setup: Setup = {
   cniConfDir: '',
   cniBinDir: '',
   tunnelPort: 4790,
+  wireguardPort: 0,
   wraps: false,
 }
 

@@ -287,6 +287,7 @@ export class Host {
       random: this.#table.random,
       now: clock.now,
       later: (callback) => this.#news.push(callback),
+      behindWireguard: () => undefined,
       at: (address) => this.#table.reachedAt(this, address)?.probes,
       deliver: (event) => this.push(event),
     })
@@ -355,6 +356,8 @@ export class Host {
         const peer = this.#table.peersOf(this).find(({ node }) => node.id === to)
         peer?.push({ type: 'sync-received', peer: this.node.id, message: decoded.value })
       },
+      // These hosts share one LAN. The simulator has NAT.
+      dialBack: () => undefined,
       probe: (peer, addresses) => {
         const isSelf = peer === this.node.id
         const type = isSelf ? this.#table.twinAt(this, addresses) : this.#table.answers(this, peer)

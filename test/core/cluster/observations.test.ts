@@ -21,7 +21,11 @@ const everybody = [a, b, c, d, x, y]
 class Cluster {
   readonly incarnations = new Map<NodeId, number>(everybody.map((node) => [node, 1]))
   readonly said = new Map<NodeId, Observed[]>()
-  readonly observations = new Observations((node) => this.incarnations.get(node))
+  readonly observations = new Observations((node) => this.incarnations.get(node), {
+    canDial: () => true,
+    isHidden: () => false,
+    openCount: everybody.length,
+  })
 
   says(author: NodeId, state: Failing, ...nodes: readonly NodeId[]): this {
     const words = nodes.map((node) => ({

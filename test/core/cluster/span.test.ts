@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import fc from 'fast-check'
 import type { NodeId } from '../../../src/core/cluster/record.ts'
-import { spanOf } from '../../../src/core/cluster/watch.ts'
+import { spanOf } from '../../../src/core/cluster/ring.ts'
 import { nodesInOrder } from '../specimens.ts'
 
 const ids = nodesInOrder(64).map(({ id }) => id)

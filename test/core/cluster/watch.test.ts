@@ -24,7 +24,12 @@ class Surroundings {
   readonly watch = new Watch(
     {
       self,
-      members: this.members,
+      sites: {
+        rings: [this.members],
+        isHidden: () => false,
+        canDial: () => true,
+        canConnect: () => true,
+      },
       isHeard: (node) => this.connected.has(node) && !this.overdue.has(node),
       isLost: (node) => this.isLost && !this.strangers.has(node),
       isDialable: () => this.isDialable,
@@ -153,7 +158,7 @@ describe('a watching node', () => {
     assert.deepEqual(around.said, ['a host-down'])
     const paused = new Surroundings()
     paused.overdue.add(a)
-    paused.watch.paused()
+    paused.watch.paused(paused.now)
     paused.pass(20_000, 'silent')
     assert.deepEqual(paused.said, [])
   })

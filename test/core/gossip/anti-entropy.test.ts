@@ -73,6 +73,7 @@ function answersOf(set: RecordMap, message: SyncMessage): SyncMessage[] {
     case 'clock':
     case 'trust':
     case 'papers':
+    case 'nat':
     case 'path':
       return []
   }

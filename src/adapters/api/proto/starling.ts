@@ -63,6 +63,18 @@ export interface StatusResponse {
   readonly discovery: DiscoveryMessage | null
   readonly looksForNobody: boolean
   readonly paths: PathCountsMessage
+  readonly encryption: EncryptionMessage | null
+  readonly natAddress: string
+}
+
+export interface EncryptionMessage {
+  readonly mode: string
+  readonly publicKey: string
+  readonly port: number
+  readonly userspace: boolean
+  readonly unencrypted: readonly string[]
+  readonly relays: readonly string[]
+  readonly relayFor: number
 }
 
 export interface PathCountsMessage {
@@ -181,6 +193,7 @@ export interface PathMessage {
   readonly mtu: number
   readonly rttUs: number
   readonly answeredAt: string
+  readonly relay: string
 }
 
 export interface TargetMessage {

@@ -187,7 +187,11 @@ const leaseStep = ({ to, lease }: HostFacts): Step =>
 function neighbourStep({ to, ahead, neighbour, ends }: HostFacts): Step {
   const who = (ahead.nextHop ?? to).text
   if (ahead.type === 'tunnel') {
-    return step('neighbour', 'ok', `${ahead.interface} sends it to ${who}, wrapped`)
+    return step(
+      'neighbour',
+      'ok',
+      `${ahead.interface} ${ahead.nextHop ? `sends it to ${who}, wrapped` : 'encrypts it'}`,
+    )
   }
   switch (neighbour) {
     case 'answers':

@@ -1,7 +1,8 @@
 /** Predicts what the agent's own firewall tables do with a packet. */
 
-import type { OwnTables } from '../../host/resources.ts'
+import type { KillSwitch, OwnTables } from '../../host/resources.ts'
 import type { Address } from '../../ip/address.ts'
+import { isAmong } from '../../ip/address.ts'
 import { holds, type Prefix } from '../../ip/prefix.ts'
 import type { RouteLookup } from './lookup.ts'
 import { type Step, step } from './step.ts'
@@ -42,13 +43,27 @@ export function guardSteps({ from, back }: Passage, { guard }: TableFacts): Step
 /** Judges a packet that leaves this host. */
 export function natSteps(passage: Passage, tables: TableFacts): Step[] {
   const { from, to, ahead } = passage
-  const { guard, masquerade, isReply, leavesCluster } = tables
+  const { guard, killSwitch, masquerade, isReply, leavesCluster } = tables
   if (ahead.type === 'tunnel') return enteringSteps(passage, tables)
+  if (killSwitch && ahead.type !== 'own' && isKilled(passage, killSwitch)) {
+    return [
+      step(
+        'guard',
+        'wrong',
+        `the kill switch drops it, because it would leave ${ahead.interface} in plaintext`,
+        `if no node should have ${to.text}, give its network a route of its own`,
+      ),
+    ]
+  }
   if (isReply || ahead.type === 'own') return []
   const masqueraded = (why: string) => [
     step('nat', 'ok', `it leaves ${ahead.interface} with this host's address: ${why}`),
   ]
-  if (guard && isIn(guard.sources, from) && guard.hosts.some(({ text }) => text === to.text)) {
+  if (
+    [guard, killSwitch].some(
+      (table) => table && isIn(table.sources, from) && isAmong(table.hosts, to),
+    )
+  ) {
     return masqueraded(`${to.text} is a host behind the tunnel`)
   }
   if (masquerade && isIn(masquerade.sources, from) && !isIn(masquerade.inside, to)) {
@@ -65,7 +80,17 @@ export function natSteps(passage: Passage, tables: TableFacts): Step[] {
   ]
 }
 
-function enteringSteps({ from }: Passage, { guard, isReply }: TableFacts): Step[] {
+function isKilled(
+  { from, to }: Passage,
+  { covered, spared, sources, pools, aliens, hosts }: KillSwitch,
+): boolean {
+  if (isIn(covered, to)) return !isIn(spared, to)
+  return isIn(sources, from) && isIn(pools, to) && !isIn(aliens, to) && !isAmong(hosts, to)
+}
+
+function enteringSteps({ from, ahead }: Passage, { isReply, ...tables }: TableFacts): Step[] {
+  // Only WireGuard's routes name no far end.
+  const guard = ahead.nextHop ? tables.guard : tables.killSwitch
   if (!guard || isIn(guard.inside, from)) return []
   const gateway = guard.gateways.find(({ family }) => family === from.family)
   if (gateway && !isReply) {

@@ -1,0 +1,181 @@
+/** Clusters that encrypt, with hosts behind NAT: their layout, their own faults, and their scenarios. */
+
+import type { Note } from '../../src/core/note.ts'
+import { addressOf } from '../literal.ts'
+import { type Fault, nothing, start } from './faults.ts'
+import type { Host } from './host.ts'
+import type { FakeKernel } from './kernel.ts'
+import { encrypt, placeOf } from './make-host.ts'
+import { onlyFirst, type Scenario, wide } from './scenario.ts'
+import type { Swarm } from './swarm.ts'
+import { noPlaintext } from './traffic.ts'
+import { deviceName } from './wireguard.ts'
+
+const siteCount = 3
+const keepaliveMs = 25_000
+
+/** All hosts require encryption. The first `open` of them have no NAT. The sites of the others have equal addresses. */
+export function spreadOverSites(swarm: Swarm, open: number): void {
+  const { hosts, world } = swarm
+  for (const host of hosts)
+    encrypt(host, { isRequired: true, isRelay: true }, world.random.bytes(32))
+  for (const [index, host] of hosts.slice(open).entries()) {
+    host.readdress(placeOf(Math.floor(index / siteCount), 9))
+    host.wireguard.outside = {
+      address: addressOf(`203.0.113.${1 + (index % siteCount)}`),
+      port: 1 + index,
+    }
+  }
+  const keepAlive = () => {
+    for (const { wireguard } of hosts) wireguard.keepAlive()
+    world.after(keepaliveMs, keepAlive)
+  }
+  keepAlive()
+}
+
+/** From now on no host may leak packets to the present subnets, whatever becomes of their nodes. */
+export function forbidPlaintext(swarm: Swarm): void {
+  const claims = swarm.hosts.flatMap((host) => swarm.wordOf(host)?.body.claims ?? [])
+  const known = new Map(
+    swarm.hosts.map((host) => [
+      host,
+      claims.map(({ prefix }) => prefix).filter(({ text }) => text !== swarm.subnetOf(host)),
+    ]),
+  )
+  swarm.checkKernel = (host) => noPlaintext(host, known.get(host) ?? [])
+}
+
+export const siteFaults = {
+  'deleted-device': (swarm, hosts) =>
+    breakDevices(swarm, hosts, (kernel) => kernel.removeLink(deviceName)),
+  'downed-device': (swarm, hosts) =>
+    breakDevices(swarm, hosts, (kernel) => kernel.setLink(deviceName, 'down')),
+  reboot: (swarm, hosts) =>
+    breakDevices(swarm, hosts, (kernel) => {
+      for (const link of [deviceName, 'starling0']) kernel.removeLink(link)
+      for (const route of kernel.routes) if (route.owned) kernel.removeRoute(route)
+      kernel.firewall = {}
+    }),
+  'blocked-port': (_swarm, hosts) => {
+    for (const { wireguard } of hosts) wireguard.isBlocked = true
+    return () => {
+      for (const { wireguard } of hosts) wireguard.isBlocked = false
+    }
+  },
+  'new-key': (swarm, hosts) => {
+    for (const host of hosts) if (host.isRunning) restartWith(swarm, host, 'required')
+    return nothing
+  },
+  'nat-forgets': ({ world }, hosts) => {
+    for (const { wireguard } of hosts)
+      wireguard.outside &&= { ...wireguard.outside, port: 1_024 + world.random.below(60_000) }
+    return nothing
+  },
+} as const satisfies Record<string, Fault>
+
+/** The agents are dead meanwhile, so they cannot help. */
+function breakDevices(
+  swarm: Swarm,
+  hosts: readonly Host[],
+  harm: (kernel: FakeKernel) => void,
+): () => void {
+  const hit = hosts.filter(({ isRunning }) => isRunning)
+  for (const host of hit) {
+    swarm.crash(host)
+    harm(host.kernel)
+    swarm.violations.push(...swarm.checkKernel(host))
+  }
+  return () => start(swarm, hit)
+}
+
+function restartWith(swarm: Swarm, host: Host, mode: 'off' | 'on' | 'required'): void {
+  swarm.crash(host)
+  if (mode === 'off') host.encryption = undefined
+  else
+    encrypt(host, { isRequired: mode === 'required', isRelay: true }, swarm.world.random.bytes(32))
+  start(swarm, [host])
+}
+
+export const siteScenarios: readonly Scenario[] = [
+  {
+    name: 'nat-sites',
+    promise:
+      'sites with equal addresses reach each other, change relays within 15 s, and evict no living host',
+    nodesMin: 6,
+    seeds: onlyFirst,
+    pool: wide,
+    play: natSites,
+  },
+  {
+    name: 'rolling-encryption',
+    promise:
+      'a cluster goes from off to on to required and back, and each step interrupts traffic for less than 2 s',
+    nodesMin: 3,
+    seeds: onlyFirst,
+    pool: wide,
+    play: rollingEncryption,
+  },
+]
+
+function natSites(swarm: Swarm): void {
+  const { hosts, world } = swarm
+  const forbid = (...codes: readonly Note['code'][]) => {
+    swarm.onNote = (note) => swarm.expect(!codes.includes(note.code), JSON.stringify(note))
+  }
+  spreadOverSites(swarm, 2)
+  forbid('node-down', 'missed-by-others', 'encrypted-path-silent')
+  swarm.start(hosts, 500)
+  swarm.settle('three sites', 30_000)
+  swarm.rest(90_000)
+  forbidPlaintext(swarm)
+
+  forbid('node-evicted', 'eviction-pending', 'encrypted-path-silent')
+  swarm.keepTraffic(() => {
+    for (const host of hosts.slice(0, 4)) {
+      swarm.crash(host)
+      world.runFor(120_000)
+      const states = swarm.running.map(
+        ({ agent }) =>
+          agent?.view().nodes.find(({ record }) => record.name === host.name)?.liveness,
+      )
+      swarm.expect(
+        states.every((state) => state === 'agent-down'),
+        `a stopped agent is ${states}`,
+        host.name,
+      )
+      start(swarm, [host])
+      swarm.rest(30_000)
+    }
+  })
+
+  for (const relay of hosts.slice(0, 2)) {
+    swarm.powerOff(relay)
+    swarm.settle(`without ${relay.name}`, 15_000)
+    swarm.powerOn(relay)
+    swarm.settle(`${relay.name} is back`, 40_000)
+    swarm.rest(30_000)
+  }
+}
+
+function rollingEncryption(swarm: Swarm): void {
+  const { hosts, world } = swarm
+  swarm.start(hosts, 500)
+  swarm.settle('off')
+  swarm.onNote = (note) =>
+    swarm.expect(!/^(encrypt|path-|probes-)/.test(note.code), JSON.stringify(note))
+  for (const mode of ['on', 'required', 'on', 'off'] as const) {
+    for (const some of Map.groupBy(hosts, (_, index) => index % 3).values()) {
+      world.runFor(10_000)
+      for (const host of some) restartWith(swarm, host, mode)
+      world.runFor(2_000)
+      swarm.keepTraffic(() => {
+        for (const host of hosts) swarm.called(host, 'tunnel')
+      })
+    }
+    swarm.settle(mode)
+  }
+  swarm.expect(
+    hosts.every(({ kernel }) => !kernel.linkIndex(deviceName) && !kernel.firewall.killSwitch),
+    'something is left',
+  )
+}

@@ -1,0 +1,59 @@
+/** The table that drops the cluster's packets if they would leave or arrive in plaintext. */
+
+import type { KillSwitch } from '../../core/host/resources.ts'
+import { prefixSets } from './masquerade.ts'
+import type { TableContents } from './table.ts'
+import { families, ip, translationChains, translationSets } from './translation.ts'
+
+export function killSwitchContents(killSwitch: KillSwitch): TableContents {
+  const { covered, spared, pools, aliens, device, bridge } = killSwitch
+  const safe = ['lo', device, ...(bridge === '' ? [] : [bridge])]
+    .map((link) => `"${link}"`)
+    .join(', ')
+  const dropping = (field: 'saddr' | 'daddr') =>
+    families.map(
+      (v) => `${ip[v]} ${field} @covered${v} ${ip[v]} ${field} != @spared${v} counter drop`,
+    )
+  return {
+    sets: [...translationSets(killSwitch), ...prefixSets({ covered, spared, pools, aliens })],
+    chains: [
+      {
+        name: 'arriving',
+        // Before NAT, where replies and calls to published ports still have the host's address.
+        base: 'type filter hook prerouting priority -300',
+        rules: [
+          `iifname { ${safe} } return`,
+          ...dropping('saddr'),
+          ...families.map(
+            (v) => `${ip[v]} saddr @hosts${v} ${ip[v]} daddr @sources${v} counter drop`,
+          ),
+        ],
+      },
+      {
+        name: 'leaving',
+        base: 'type filter hook postrouting priority 0',
+        rules: [
+          `oifname { ${safe} } return`,
+          ...dropping('daddr'),
+          ...(pools.length > 0 ? unclaimedRules(bridge) : []),
+        ],
+      },
+      ...translationChains(killSwitch),
+    ],
+    sign: /daddr @covered4 .* drop$/m,
+  }
+}
+
+/** The pool may overlap the operator's own network, so the host itself and published ports still answer there. */
+const unclaimedRules = (bridge: string): string[] => [
+  'ct status dnat ct direction reply return',
+  ...families.flatMap((v) => {
+    const to = `${ip[v]} daddr @pools${v} ${ip[v]} daddr != @aliens${v} ${ip[v]} daddr != @hosts${v}`
+    // The set lags behind a new subnet.
+    const senders = [
+      `${ip[v]} saddr @sources${v}`,
+      ...(bridge === '' ? [] : [`iifname "${bridge}"`]),
+    ]
+    return senders.map((from) => `${from} ${to} counter drop`)
+  }),
+]

@@ -1,0 +1,22 @@
+/** The operations that the kernel's WireGuard and wireguard-go have in common. */
+
+import type { DevicePeer, PeerChange, PeerEndpoint } from '../../../core/host/wireguard-peers.ts'
+
+export interface DeviceSettings {
+  readonly privateKey: Uint8Array
+  readonly port: number
+}
+
+export interface DeviceContents extends DeviceSettings {
+  readonly peers: readonly DevicePeer[]
+}
+
+/** No error contains a key. */
+export interface WireguardControl {
+  read(): Promise<DeviceContents>
+  writeSettings(settings: DeviceSettings): Promise<void>
+  writePeers(changes: readonly PeerChange[]): Promise<void>
+}
+
+export const endpointText = ({ address: { family, text }, port }: PeerEndpoint): string =>
+  `${family === 4 ? text : `[${text}]`}:${port}`

@@ -1,0 +1,97 @@
+/** Keeps the WireGuard device in its wanted state: the kernel's if it has one, otherwise that of wireguard-go. */
+
+import { wireguardDevice } from '../../../core/device-names.ts'
+import type { ResourceOutcome, WireguardState } from '../../../core/host/resources.ts'
+import { PeerChanges } from '../../../core/host/wireguard-peers.ts'
+import { codeOf } from '../../../ports/thrown.ts'
+import { ensure, kernelSettings } from '../forwarding.ts'
+import type { LinkFacts } from '../link-message.ts'
+import { writeLinkRemoval, writeWireguardDevice } from '../link-message.ts'
+import type { Netlink } from '../tunnel.ts'
+import { bringUp } from '../tunnel.ts'
+import type { WireguardControl } from './control.ts'
+import { KernelControl } from './kernel-control.ts'
+import { UserspaceControl } from './userspace-control.ts'
+
+export class WireguardDevice {
+  readonly #netlink: Netlink
+  readonly #name: string
+  readonly #privateKey: Uint8Array | undefined
+  readonly #changes = new PeerChanges()
+  readonly #userspace: UserspaceControl
+  #kernel: KernelControl | undefined
+
+  constructor(netlink: Netlink, privateKey: Uint8Array | undefined) {
+    this.#netlink = netlink
+    this.#name = wireguardDevice(netlink.protocol)
+    this.#privateKey = privateKey
+    this.#userspace = new UserspaceControl(this.#name)
+  }
+
+  async configure(wanted: WireguardState | undefined): Promise<ResourceOutcome> {
+    const privateKey = this.#privateKey
+    let link = await this.#find()
+    if (link && link.kind !== 'wireguard' && link.kind !== 'tun')
+      return { error: `${this.#name} exists and is no WireGuard device` }
+    // wireguard-go ends with its device. One without a socket can never be configured again.
+    if (link && (!wanted || (link.kind === 'tun' && !this.#userspace.hasSocket))) {
+      const { ifindex } = link
+      await this.#netlink.socket.perform(`cannot remove ${this.#name}`, (writer, seq) =>
+        writeLinkRemoval(writer, { ifindex, seq }),
+      )
+      link = undefined
+    }
+    if (!wanted || !privateKey) return { error: '' }
+    if (!link && !(await this.#create()))
+      return {
+        error: 'the kernel has no WireGuard, and wireguard-go is not on the PATH',
+        isProgramMissing: true,
+      }
+    link ??= await this.#find()
+    if (!link) return { error: `${this.#name} vanished` }
+    const control = this.#controlOf(link)
+    const found = await control.read()
+    const { port } = wanted
+    // The device clamps the first and the last byte.
+    const hasKey =
+      Buffer.compare(found.privateKey.subarray(1, 31), privateKey.subarray(1, 31)) === 0
+    if (!hasKey || found.port !== port) await control.writeSettings({ privateKey, port })
+    await control.writePeers(this.#changes.take(wanted.peers, found.peers))
+    await bringUp(this.#netlink, link, { ...wanted, trialAddresses: [] })
+    return { error: '', isUserspace: link.kind === 'tun' }
+  }
+
+  async close(): Promise<void> {
+    await this.#kernel?.close()
+  }
+
+  #controlOf({ kind }: LinkFacts): WireguardControl {
+    if (kind === 'tun') return this.#userspace
+    this.#kernel ??= new KernelControl(this.#name)
+    return this.#kernel
+  }
+
+  /** Returns false if there is no WireGuard at all. */
+  async #create(): Promise<boolean> {
+    const name = this.#name
+    try {
+      await this.#netlink.socket.perform(`cannot create ${name}`, (writer, seq) =>
+        writeWireguardDevice(writer, { name, seq }),
+      )
+    } catch (thrown) {
+      if (codeOf(thrown) !== 'ENOTSUP') throw thrown
+      if (!(await this.#userspace.start())) return false
+      // The kernel's device does the same, because a relay sends packets back into it. Redirects are only a waste.
+      await Promise.allSettled(
+        ['all', name].map((link) =>
+          ensure(kernelSettings, `net/ipv4/conf/${link}/send_redirects`, '0'),
+        ),
+      )
+    }
+    return true
+  }
+
+  async #find(): Promise<LinkFacts | undefined> {
+    return (await this.#netlink.reader.links()).find(({ name }) => name === this.#name)
+  }
+}

@@ -1,0 +1,207 @@
+/** Configures the kernel's WireGuard device by generic netlink (linux/wireguard.h). */
+
+import type { DevicePeer, PeerChange, PeerEndpoint } from '../../../core/host/wireguard-peers.ts'
+import { address } from '../../../core/ip/address.ts'
+import { prefix } from '../../../core/ip/prefix.ts'
+import { valueAt } from '../interner.ts'
+import { errnoOf, type Message, type MessageWriter, walkAttributes } from '../message.ts'
+import { familyNumber, familyOf, headerBytes, messageFlag, messageType } from '../rtnetlink.ts'
+import { errorName, NetlinkError, RequestSocket } from '../socket.ts'
+import type { DeviceContents, DeviceSettings, WireguardControl } from './control.ts'
+
+const protocolGeneric = 16
+const controller = { id: 16, getFamily: 3, familyId: 1, familyName: 2 } as const
+const command = { get: 0, set: 1 } as const
+const ofDevice = { name: 2, privateKey: 3, port: 6, peers: 8 } as const
+const ofPeer = {
+  publicKey: 1,
+  flags: 3,
+  endpoint: 4,
+  keepalive: 5,
+  received: 7,
+  allowed: 9,
+} as const
+const ofAllowed = { family: 1, address: 2, length: 3 } as const
+const flagRemove = 1
+const nested = 0x8000
+/** An error repeats its request, and must fit the 32 KiB of one answer. */
+const batch = { peers: 32, prefixes: 16 } as const
+
+export class KernelControl implements WireguardControl {
+  readonly #name: string
+  readonly #socket = new RequestSocket(32_768, { protocol: protocolGeneric })
+  #familyId = 0
+
+  constructor(name: string) {
+    this.#name = name
+  }
+
+  async read(): Promise<DeviceContents> {
+    // The id changes when the module is loaded again.
+    const [family] = await this.#ask((writer, seq) => {
+      begin(writer, { type: controller.id, command: controller.getFamily, flags: 0, seq })
+      writer.attributeText(controller.familyName, 'wireguard')
+    })
+    this.#familyId = family?.get(controller.familyId)?.readUInt16LE() ?? 0
+    const parts = await this.#ask((writer, seq) => this.#begin(writer, 'get', seq))
+    const peers = new Map<string, DevicePeer>()
+    for (const peer of parts.flatMap((part) => listIn(part.get(ofDevice.peers))).map(peerFrom)) {
+      // A peer with many prefixes continues in the next part.
+      const first = peers.get(peer.publicKey)
+      peers.set(
+        peer.publicKey,
+        first ? { ...first, allowed: [...first.allowed, ...peer.allowed] } : peer,
+      )
+    }
+    return {
+      privateKey: parts[0]?.get(ofDevice.privateKey) ?? new Uint8Array(),
+      port: parts[0]?.get(ofDevice.port)?.readUInt16LE() ?? 0,
+      peers: [...peers.values()],
+    }
+  }
+
+  writeSettings({ privateKey, port }: DeviceSettings): Promise<void> {
+    return this.#socket.perform(`cannot give ${this.#name} UDP port ${port}`, (writer, seq) => {
+      this.#begin(writer, 'set', seq)
+      writer.attributeBytes(ofDevice.privateKey, privateKey)
+      writer.attributeU16(ofDevice.port, port)
+      writer.end()
+    })
+  }
+
+  async writePeers(changes: readonly PeerChange[]): Promise<void> {
+    const small = changes.flatMap((change) =>
+      change.added?.length
+        ? chunksOf(change.added, batch.prefixes).map((added) => ({ ...change, added }))
+        : change,
+    )
+    for (const chunk of chunksOf(small, batch.peers)) {
+      await this.#socket.perform(`cannot set the peers of ${this.#name}`, (writer, seq) => {
+        this.#begin(writer, 'set', seq)
+        writeList(writer, ofDevice.peers, chunk, writePeer)
+        writer.end()
+      })
+    }
+  }
+
+  close(): Promise<void> {
+    return this.#socket.close()
+  }
+
+  #begin(writer: MessageWriter, name: keyof typeof command, seq: number): void {
+    begin(writer, {
+      type: this.#familyId,
+      command: command[name],
+      flags: name === 'get' ? messageFlag.dump : 0,
+      seq,
+    })
+    writer.attributeText(ofDevice.name, this.#name)
+  }
+
+  async #ask(write: (writer: MessageWriter, seq: number) => void): Promise<Attributes[]> {
+    const parts: Attributes[] = []
+    const visit = (message: Message): void => {
+      const { type, data, start, end } = message
+      if (type !== messageType.error && type !== messageType.done)
+        parts.push(new Map(attributesIn(Buffer.from(data.subarray(start + headerBytes + 4, end)))))
+      else if (errnoOf(message) > 0)
+        throw new NetlinkError(errorName(errnoOf(message)), `cannot read ${this.#name}`)
+    }
+    await this.#socket.ask(
+      1,
+      (writer, seq) => {
+        write(writer, seq)
+        writer.end()
+      },
+      visit,
+    )
+    return parts
+  }
+}
+
+function begin(
+  writer: MessageWriter,
+  head: Record<'type' | 'command' | 'flags' | 'seq', number>,
+): void {
+  const version = 1
+  writer.begin(head.type, head.flags, head.seq)
+  for (const byte of [head.command, version, 0, 0]) writer.u8(byte)
+}
+
+function writePeer(
+  writer: MessageWriter,
+  { publicKey, isRemoved, added = [], endpoint, keepaliveSeconds }: PeerChange,
+): void {
+  writer.attributeBytes(ofPeer.publicKey, Buffer.from(publicKey, 'base64'))
+  if (isRemoved) writer.attributeU32(ofPeer.flags, flagRemove)
+  if (endpoint) writer.attributeBytes(ofPeer.endpoint, socketAddressOf(endpoint))
+  if (keepaliveSeconds !== undefined) writer.attributeU16(ofPeer.keepalive, keepaliveSeconds)
+  writeList(writer, ofPeer.allowed, added, (_, { family, first, length }) => {
+    writer.attributeU16(ofAllowed.family, familyNumber[family])
+    writer.attributeAddress(ofAllowed.address, family, first)
+    writer.attributeBytes(ofAllowed.length, Uint8Array.of(length))
+  })
+}
+
+function writeList<T>(
+  writer: MessageWriter,
+  type: number,
+  items: readonly T[],
+  write: (writer: MessageWriter, item: T) => void,
+): void {
+  writer.attributeNested(type | nested, () => {
+    for (const item of items) writer.attributeNested(nested, () => write(writer, item))
+  })
+}
+
+/** struct sockaddr_in and sockaddr_in6. */
+const socketLayout = { 4: { at: 4, end: 8, bytes: 16 }, 6: { at: 8, end: 24, bytes: 28 } } as const
+
+function socketAddressOf({ address: { family, value }, port }: PeerEndpoint): Buffer {
+  const { at, end, bytes } = socketLayout[family]
+  const written = Buffer.alloc(bytes)
+  written.writeUInt16LE(familyNumber[family])
+  written.writeUInt16BE(port, 2)
+  written.write(value.toString(16).padStart(2 * (end - at), '0'), at, 'hex')
+  return written
+}
+
+function endpointFrom(bytes: Buffer | undefined): PeerEndpoint | undefined {
+  const family = bytes && familyOf(bytes.readUInt16LE())
+  return (
+    family && {
+      address: address(family, valueAt(bytes, family, socketLayout[family].at)),
+      port: bytes.readUInt16BE(2),
+    }
+  )
+}
+
+const peerFrom = (peer: Attributes): DevicePeer => ({
+  publicKey: peer.get(ofPeer.publicKey)?.toString('base64') ?? '',
+  allowed: listIn(peer.get(ofPeer.allowed)).flatMap((allowed) => {
+    const [bytes, length] = [allowed.get(ofAllowed.address), allowed.get(ofAllowed.length)]
+    const family = bytes?.length === 4 ? 4 : 6
+    return bytes && length ? prefix(family, valueAt(bytes, family, 0), length.readUInt8()) : []
+  }),
+  endpoint: endpointFrom(peer.get(ofPeer.endpoint)),
+  keepaliveSeconds: peer.get(ofPeer.keepalive)?.readUInt16LE() ?? 0,
+  receivedBytes: Number(peer.get(ofPeer.received)?.readBigUInt64LE() ?? 0),
+})
+
+type Attributes = ReadonlyMap<number, Buffer>
+
+function attributesIn(bytes: Buffer): [number, Buffer][] {
+  const found: [number, Buffer][] = []
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+  walkAttributes(view, { from: 0, end: bytes.length }, (type, at, end) =>
+    found.push([type, bytes.subarray(at, end)]),
+  )
+  return found
+}
+
+const listIn = (bytes: Buffer | undefined): Attributes[] =>
+  bytes ? attributesIn(bytes).map(([, item]) => new Map(attributesIn(item))) : []
+
+const chunksOf = <T>(all: readonly T[], size: number): T[][] => [
+  ...Map.groupBy(all, (_, at) => Math.floor(at / size)).values(),
+]

@@ -1,0 +1,120 @@
+/** Starts wireguard-go, and configures it through its socket (wireguard.com/xplatform). */
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync } from 'node:fs'
+import { connect } from 'node:net'
+import { text } from 'node:stream/consumers'
+import type { DevicePeer, PeerChange } from '../../../core/host/wireguard-peers.ts'
+import { parseAddress } from '../../../core/ip/address.ts'
+import { parsePrefix } from '../../../core/ip/prefix.ts'
+import { codeOf } from '../../../ports/thrown.ts'
+import { errorName } from '../socket.ts'
+import type { DeviceContents, DeviceSettings, WireguardControl } from './control.ts'
+import { endpointText } from './control.ts'
+
+const patienceMs = 10_000
+
+export class UserspaceControl implements WireguardControl {
+  readonly #name: string
+  readonly #socket: string
+
+  constructor(name: string) {
+    this.#name = name
+    this.#socket = `/var/run/wireguard/${name}.sock`
+  }
+
+  get hasSocket(): boolean {
+    return existsSync(this.#socket)
+  }
+
+  /** The program forks once device and socket exist, and outlives the agent. Returns false if it is not installed. */
+  async start(): Promise<boolean> {
+    const child = spawn('wireguard-go', [this.#name], {
+      // The agent's environment may hold the cluster key.
+      env: { PATH: process.env.PATH },
+      stdio: ['ignore', 'pipe', 'ignore'],
+      detached: true,
+      timeout: patienceMs,
+    })
+    try {
+      const [[exitCode], said] = await Promise.all([once(child, 'exit'), text(child.stdout)])
+      if (exitCode === 0) return true
+      throw new Error(
+        `wireguard-go: ${said.trim().replace(/^.*\d\d:\d\d:\d\d /s, '') || `exit code ${exitCode}`}`,
+      )
+    } catch (thrown) {
+      if (codeOf(thrown) === 'ENOENT') return false
+      throw thrown
+    }
+  }
+
+  async read(): Promise<DeviceContents> {
+    const answer = await this.#ask(`cannot read ${this.#name}`, ['get=1'])
+    const [device = '', ...peers] = `\n${answer}`.split(/^(?=public_key=)/m)
+    return {
+      privateKey: Buffer.from(fieldOf(device, 'private_key'), 'hex'),
+      port: Number(fieldOf(device, 'listen_port')),
+      peers: peers.map(peerFrom),
+    }
+  }
+
+  async writeSettings({ privateKey, port }: DeviceSettings): Promise<void> {
+    await this.#ask(`cannot give ${this.#name} UDP port ${port}`, [
+      'set=1',
+      `private_key=${Buffer.from(privateKey).toString('hex')}`,
+      `listen_port=${port}`,
+    ])
+  }
+
+  async writePeers(changes: readonly PeerChange[]): Promise<void> {
+    if (changes.length > 0)
+      await this.#ask(`cannot set the peers of ${this.#name}`, [
+        'set=1',
+        ...changes.flatMap(linesOf),
+      ])
+  }
+
+  async #ask(failing: string, lines: readonly string[]): Promise<string> {
+    const socket = connect(this.#socket)
+    socket.setTimeout(patienceMs, () =>
+      socket.destroy(new Error(`${failing}: wireguard-go does not answer`)),
+    )
+    const answer = await text(socket.end(`${lines.join('\n')}\n\n`))
+    const errno = fieldOf(answer, 'errno')
+    if (errno === '0') return answer
+    throw new Error(
+      `${failing}: ${errno ? errorName(Math.abs(Number(errno))) : 'wireguard-go has ended'}`,
+    )
+  }
+}
+
+function linesOf({
+  publicKey,
+  isRemoved,
+  added = [],
+  endpoint,
+  keepaliveSeconds,
+}: PeerChange): string[] {
+  const lines = [`public_key=${Buffer.from(publicKey, 'base64').toString('hex')}`]
+  if (isRemoved) lines.push('remove=true')
+  if (endpoint) lines.push(`endpoint=${endpointText(endpoint)}`)
+  if (keepaliveSeconds !== undefined)
+    lines.push(`persistent_keepalive_interval=${keepaliveSeconds}`)
+  return [...lines, ...added.map((prefix) => `allowed_ip=${prefix.text}`)]
+}
+
+function peerFrom(lines: string): DevicePeer {
+  const [, host = '', port] = /^\[?(.*?)\]?:(\d+)$/.exec(fieldOf(lines, 'endpoint')) ?? []
+  const address = parseAddress(host)
+  return {
+    publicKey: Buffer.from(fieldOf(lines, 'public_key'), 'hex').toString('base64'),
+    allowed: (lines.match(/(?<=^allowed_ip=).*/gm) ?? []).flatMap((one) => parsePrefix(one) ?? []),
+    endpoint: address && { address, port: Number(port) },
+    keepaliveSeconds: Number(fieldOf(lines, 'persistent_keepalive_interval')),
+    receivedBytes: Number(fieldOf(lines, 'rx_bytes')),
+  }
+}
+
+const fieldOf = (lines: string, name: string): string =>
+  new RegExp(`^${name}=(.*)`, 'm').exec(lines)?.[1] ?? ''

@@ -1,0 +1,34 @@
+/** Finds a node's neighbours on a ring: a list of nodes in the order of their ids. */
+
+import type { NodeId } from './record.ts'
+import { placeOf } from './record-map.ts'
+
+/** How many living neighbours to watch on each side. They keep the network connected and watch each other. */
+const ringReach = 2
+/** Limit on missing neighbours on each side, for a cluster of which most nodes are gone. */
+const walkMax = 256
+
+/** Returns the nearest members on each side up to the `reach`-th living one, including the missing ones before it. */
+export function spanOf(
+  self: NodeId,
+  members: readonly NodeId[],
+  stands: (node: NodeId) => boolean,
+  reach = ringReach,
+): Set<NodeId> {
+  const span = new Set<NodeId>()
+  const place = placeOf(self, members)
+  const isMember = members[place] === self
+  const count = members.length
+  for (const step of [1, -1]) {
+    // A node that is not yet on the ring takes the place before the next higher id.
+    const start = isMember || step < 0 ? place + step : place
+    let standing = 0
+    for (let walked = 0; walked < Math.min(count, walkMax) && standing < reach; walked += 1) {
+      const node = members[(((start + walked * step) % count) + count) % count]
+      if (node === undefined || node === self) break
+      span.add(node)
+      if (stands(node)) standing += 1
+    }
+  }
+  return span
+}

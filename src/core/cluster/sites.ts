@@ -1,0 +1,103 @@
+/** Derives from the records which hosts can dial each other. A host is hidden if it is behind NAT, otherwise open. */
+
+import type { Address } from '../ip/address.ts'
+import { compareAddresses, isAmong, isLinkLocal, isPrivate } from '../ip/address.ts'
+import type { NodeId, NodeRecord } from './record.ts'
+import { isSameSite } from './record.ts'
+import type { RecordMap } from './record-map.ts'
+
+type Place = Pick<NodeRecord, 'nextHops' | 'paths' | 'nat'>
+
+/** True if NAT separates the two hosts, so that a private address means another host to each. */
+export function areApart(a: Place, b: Place): boolean {
+  if (!a.nat) return b.nat !== undefined && areApart(b, a)
+  // One outside address may hide several networks, as for virtual machines on two laptops.
+  if (a.nextHops.some((hop) => !isLinkLocal(hop) && isAmong(b.nextHops, hop))) return true
+  return !isSameSite(a, b) && !isAmong(ownAddressesOf(b), a.nat.outside)
+}
+
+/**
+ * A host with a private IPv4 address may share its network with all open hosts, so that none sees it through NAT. It is
+ * hidden all the same once a host joins across the internet. Returns an open host's address, which stands for its site.
+ */
+export function presumedOutside(here: Place, all: readonly Place[]): Address | undefined {
+  const publicOf = (host: Place) =>
+    ownAddressesOf(host).filter((one) => one.family === 4 && !isPrivate(one))
+  if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
+    return undefined
+  const entrances = all.filter(({ nat }) => !nat).flatMap(publicOf)
+  const isRemote = ({ nat }: Place) =>
+    nat && !isPrivate(nat.outside) && !isAmong(entrances, nat.outside)
+  return all.some(isRemote) ? entrances.sort(compareAddresses)[0] : undefined
+}
+
+const ownAddressesOf = ({ paths, nextHops }: Place): Address[] => [
+  ...(paths?.publicAddresses ?? []),
+  ...nextHops,
+]
+
+export class Sites {
+  readonly #self: NodeId
+  readonly #records: RecordMap
+  readonly #hidden = new Set<NodeId>()
+  #rings: readonly (readonly NodeId[])[] | undefined
+
+  constructor(self: NodeId, records: RecordMap) {
+    this.#self = self
+    this.#records = records
+  }
+
+  /** Must be called when a node comes, goes or moves. Returns true if that may affect who can dial whom. */
+  moved(node: NodeId): boolean {
+    const is = this.#records.record(node)
+    if (is?.nat) this.#hidden.add(node)
+    if (this.#hidden.size === 0) return false
+    if (!is?.nat) this.#hidden.delete(node)
+    this.#rings = undefined
+    return true
+  }
+
+  isHidden(node: NodeId): boolean {
+    return this.#hidden.has(node)
+  }
+
+  get openCount(): number {
+    return this.#records.members.length - this.#hidden.size
+  }
+
+  /** The lists of nodes, each ascending, in which this node watches its neighbours. */
+  get rings(): readonly (readonly NodeId[])[] {
+    const { members } = this.#records
+    if (!this.isHidden(this.#self)) return [members]
+    this.#rings ??= [
+      members.filter((node) => !this.isHidden(node)),
+      members.filter((node) => this.isHidden(node) && this.canDial(node)),
+    ]
+    return this.#rings
+  }
+
+  canDial(node: NodeId, from = this.#self): boolean {
+    return !this.isHidden(node) || !this.#areApart(node, from)
+  }
+
+  /** True if this node or the other one can open a connection. */
+  canConnect(node: NodeId): boolean {
+    return this.canDial(node) || this.canDial(this.#self, node)
+  }
+
+  /** Keeps those of the node's multiaddrs at which an answer means something here. */
+  dialable(node: NodeId, addresses: readonly string[]): readonly string[] {
+    if (!this.canDial(node)) return []
+    const mapped = this.#records.record(node)?.paths?.publicAddresses ?? []
+    if (mapped.length === 0 || !this.#areApart(node, this.#self)) return addresses
+    return addresses.filter((one) => mapped.some(({ text }) => one.includes(`/${text}/`)))
+  }
+
+  #areApart(...nodes: readonly [NodeId, NodeId]): boolean {
+    const [a = unknown, b = unknown] = nodes.map((node) => this.#records.record(node))
+    return a !== b && areApart(a, b)
+  }
+}
+
+/** A node without a record counts as open. */
+const unknown: Place = { nextHops: [] }

@@ -1,0 +1,7 @@
+/** Names the agent's VXLAN and WireGuard devices. Agents with different route protocols can share a host. */
+
+export const tunnelDevice = (protocol: number): string => `starling-x${suffixOf(protocol)}`
+
+export const wireguardDevice = (protocol: number): string => `starling-w${suffixOf(protocol)}`
+
+const suffixOf = (protocol: number): string => (protocol === 83 ? '' : `${protocol}`)

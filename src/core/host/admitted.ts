@@ -1,0 +1,33 @@
+/** Tells whether this host's own rules and devices are ready for the probes of a candidate. */
+
+import type { Prefix } from '../ip/prefix.ts'
+import { contains } from '../ip/prefix.ts'
+import type { Candidate } from '../paths/candidates.ts'
+import { isEncrypted } from '../paths/candidates.ts'
+import type { Path } from '../paths/path.ts'
+import type { Paths } from '../paths/paths.ts'
+import type { Reconciler } from './reconciler.ts'
+import { peerKeyOf } from './wireguard-device.ts'
+
+export function isAdmitted(
+  path: Path,
+  candidate: Candidate,
+  paths: Paths,
+  reconciler: Reconciler,
+): boolean {
+  const covers = (prefix: Prefix) => path.subnet && contains(prefix, path.subnet)
+  if (isEncrypted(candidate)) {
+    const key = peerKeyOf(path, paths)
+    const peers = reconciler.observed('wireguard')?.peers
+    // If the peers are unknown, the device of an earlier run may still have the right ones.
+    const hasPeer =
+      peers?.some(({ publicKey, allowed }) => publicKey === key && allowed.some(covers)) ?? true
+    return candidate.ifindex !== 0 && hasPeer
+  }
+  if (reconciler.observed('killSwitch')?.covered.some(covers)) return false
+  const guard = reconciler.observed('guard')
+  if (candidate.kind === 'direct' || !guard) return true
+  return guard.senders.some(
+    ({ address, prefix }) => address.text === candidate.far.text && covers(prefix),
+  )
+}

@@ -1,0 +1,63 @@
+/** The resource for the rules that drop plaintext. Routes vanish with the WireGuard device, but these rules stay. */
+
+import type { RecordMap } from '../cluster/record-map.ts'
+import { areApart } from '../cluster/sites.ts'
+import type { Context } from '../context.ts'
+import { gatewayOf } from '../ip/pool.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import { contains, outermost } from '../ip/prefix.ts'
+import { endpointsOf, holdsEndpoint } from '../paths/candidates.ts'
+import { type FirewallWorld, firewallResource, follower } from './firewall.ts'
+import type { Resource } from './reconciler.ts'
+import type { KillSwitch, Resources } from './resources.ts'
+import { isLetIn } from './rib.ts'
+
+/** A host that stops encrypting is cut off for this long. */
+const followMs = 250
+
+export function killSwitchResource(
+  context: Context,
+  { router, subnets, served, extras }: FirewallWorld,
+  records: RecordMap,
+): Resource<Resources['killSwitch']> {
+  const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
+  const pools = encryption?.offer.isRequired ? context.config.pools.map(({ prefix }) => prefix) : []
+  const follow = follower<KillSwitch>(context, followMs)
+  return firewallResource(context, 'kill-switch', () => {
+    if (!encryption || !device || router.mode === 'purged') return undefined
+    const { here } = router.paths
+    // Stored records count, so the rules stand before the first peer answers.
+    const sources = outermost([...subnets(), ...router.paths.subnets])
+    const gateways =
+      bridge === '' ? [] : (context.isInSync ? served() : router.paths.subnets).map(gatewayOf)
+    const [announced, locals] = [extras(), router.locals.all]
+    const aliens = outermost(
+      pools
+        .flatMap((pool) => router.locals.inside(pool))
+        .filter((one) => router.locals.isInPools(one)),
+    )
+    const compute = (): KillSwitch => {
+      const secret = router.announced.all().flatMap((selected) => {
+        const { prefix, origin, outcome } = selected
+        const record = records.record(origin)
+        if (!record || !isLetIn(selected) || 'onBridge' in outcome || holdsEndpoint(prefix, record))
+          return []
+        return encryption.offer.isRequired || record.wireguard ? { prefix, record } : []
+      })
+      const covered = outermost(secret.map(({ prefix }) => prefix))
+      const isInside = (own: Prefix) =>
+        covered.some((one) => one.length < own.length && contains(one, own))
+      const hosts = [...new Set(secret.map(({ record }) => record))]
+        .filter((record) => !record.nat || (here && !areApart(here, record)))
+        .flatMap(endpointsOf)
+        .filter((address) => !router.host.has(address))
+      return {
+        ...{ covered, pools, aliens, hosts, sources, gateways, device, bridge, probePort },
+        spared: outermost([...locals, ...announced].filter(isInside)),
+        inside: outermost([...sources, ...announced, ...router.reachable]),
+      }
+    }
+    const revision = router.selections
+    return follow({ own: [sources, gateways, announced, locals, aliens, here], revision }, compute)
+  })
+}

@@ -1,0 +1,75 @@
+/** Keeps the list of relays that this host accepts while it is hidden. */
+
+import type { LivenessJudge } from '../cluster/liveness.ts'
+import { isDown } from '../cluster/observations.ts'
+import type { OwnRecord } from '../cluster/own-record.ts'
+import type { NodeId } from '../cluster/record.ts'
+import { recordLimits } from '../cluster/record.ts'
+import type { RecordMap } from '../cluster/record-map.ts'
+import type { Context } from '../context.ts'
+import { isEqual } from '../equal.ts'
+import type { Paths } from './paths.ts'
+
+export interface RelayWorld {
+  readonly own: OwnRecord
+  readonly paths: Paths
+  readonly records: RecordMap
+  readonly liveness: LivenessJudge
+  /** Called when the list has changed. */
+  changed(): void
+}
+
+/** A review reads all records. */
+const reviewMs = 100
+
+export class Relays {
+  readonly #context: Context
+  readonly #world: RelayWorld
+
+  constructor(context: Context, world: RelayWorld) {
+    this.#context = context
+    this.#world = world
+  }
+
+  reviewSoon(): void {
+    if (this.#context.config.encryption && this.#world.own.nat)
+      this.#context.dueIn('relays', reviewMs)
+  }
+
+  review(): void {
+    const { own, records, changed } = this.#world
+    if (!this.#context.config.encryption || !this.#context.isReady) return
+    const relays = own.nat ? this.#choose(own.wireguard.relays) : []
+    if (isEqual(relays, own.wireguard.relays)) return
+    own.wireguard = { ...own.wireguard, relays }
+    this.#context.note({
+      code: 'relays-changed',
+      names: relays.map((node) => records.nameOf(node)),
+    })
+    changed()
+  }
+
+  /** All hosts take the lowest ids, so that their lists overlap. A newcomer goes last, so that no traffic moves. */
+  #choose(before: readonly NodeId[]): NodeId[] {
+    const { records, paths, liveness } = this.#world
+    const offered = records.members.filter((node) => {
+      const { wireguard, nat } = records.record(node) ?? {}
+      return wireguard?.isRelay && !nat && paths.to(node).some(({ refusal }) => !refusal)
+    })
+    const sound = offered.filter((node) => {
+      if (paths.to(node).every(({ isSilent }) => isSilent)) return false
+      return !isDown(liveness.of(node)) || (before.includes(node) && this.#outlivesAgent(node))
+    })
+    // A doubtful relay is better than none.
+    const best = (sound.length > 0 ? sound : offered).slice(0, recordLimits.relays)
+    return [...new Set([...before.filter((node) => best.includes(node)), ...best])]
+  }
+
+  #outlivesAgent(relay: NodeId): boolean {
+    const { records, paths } = this.#world
+    const hasFailed = [...paths.encrypted].some(
+      ({ current, isSilent }) => isSilent && current?.kind === 'relay' && current.relay === relay,
+    )
+    return !hasFailed && !records.record(relay)?.wireguard?.isUserspace
+  }
+}

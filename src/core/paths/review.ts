@@ -1,0 +1,124 @@
+/** Brings the candidates of a path up to date, and chooses one until probes show better. */
+
+import type { Peers } from '../cluster/peers.ts'
+import { areApart } from '../cluster/sites.ts'
+import type { CoreConfig } from '../config.ts'
+import type { Host } from '../host/networks.ts'
+import type { RouteTarget, WrapReason } from '../host/route.ts'
+import type { Candidate, Underlay } from './candidates.ts'
+import {
+  directCandidate,
+  encryptedCandidate,
+  isEncrypted,
+  isTargetOf,
+  tunnelCandidates,
+} from './candidates.ts'
+import type { EncryptionLack } from './findings.ts'
+import type { Hop, Reach } from './next-hops.ts'
+import type { Path } from './path.ts'
+
+export interface PathFacts {
+  readonly config: CoreConfig
+  readonly host: Host
+  readonly peers: Peers
+  /** Undefined until the kernel has said which interface is the uplink. */
+  readonly here: Underlay | undefined
+  readonly hop: Hop
+  readonly reach: Reach
+  /** The target of the owned route that the kernel has. */
+  readonly installed: RouteTarget | undefined
+}
+
+export function review(path: Path, facts: PathFacts): void {
+  const { config, installed } = facts
+  const isNew = !path.current
+  const [ours, theirs] = [config.encryption?.offer, path.record.wireguard]
+  if ((ours && theirs) || ours?.isRequired || theirs?.isRequired) reviewEncrypted(path, facts)
+  else reviewPlain(path, facts)
+  const { current } = path
+  const mtu = installed && 'mtu' in installed ? installed.mtu : undefined
+  const isFound = isNew && current && mayStay(path, config) && isTargetOf(current, installed)
+  if (isFound && mtu && mtu < current.mtu && !config.mtu) path.measuredMtu = mtu
+}
+
+function reviewEncrypted(path: Path, facts: PathFacts): void {
+  const { here, reach } = facts
+  path.isUndecided = !here || reach === 'unknown'
+  if (!here || path.isUndecided) return
+  const found = encryptedOf(path, here, facts)
+  path.candidates = typeof found === 'string' ? [] : [found]
+  path.lack = found === 'no-address' ? found : undefined
+  path.refusal = typeof found === 'string' && found !== 'no-address' ? found : undefined
+  path.trial = undefined
+  path.choose(path.candidates[0])
+}
+
+function encryptedOf(
+  { family, record: there }: Path,
+  here: Underlay,
+  { config, host, reach }: PathFacts,
+): Candidate | EncryptionLack | 'no-address' {
+  if (!config.encryption) return 'required-there'
+  if (!there.wireguard) return 'required-here'
+  if (!config.encryption.isProven(there.wireguard, there.origin)) return 'unproven-key'
+  const device = host.linkNamed(config.wireguardDevice ?? '')
+  return encryptedCandidate(
+    family,
+    { here, there },
+    { ifindex: device?.up ? device.ifindex : 0, isOnLink: reach !== 'off-link' },
+  )
+}
+
+function reviewPlain(path: Path, facts: PathFacts): void {
+  const { config, host, here, hop, reach, installed } = facts
+  const { family, record: there, current } = path
+  const link =
+    typeof reach === 'object' && hop.address.family === family && host.link(reach.ifindex)
+  const isCutOff = isAtOtherSite(path, facts)
+  const direct = link && !isCutOff ? [directCandidate(hop.address, link, there)] : []
+  path.refusal = undefined
+  path.wrapReason = wrapReasonOf(path, facts)
+  const prefersDirect = path.wrapReason === 'direct-silent'
+  // Without the uplink, tunnels and link-local next hops only seem to lead nowhere. A plain route need not wait.
+  const isPlain = prefersDirect && installed?.type !== 'tunnel' && !there.nat
+  path.isUndecided = reach === 'unknown' || link === undefined || !(here || isPlain)
+  if (path.isUndecided) return
+  const possible = here ? tunnelCandidates(family, { here, there }) : []
+  const found = isCutOff ? 'behind-nat' : possible
+  const tunnels = typeof found === 'string' ? [] : found
+  path.lack = typeof found === 'string' ? found : undefined
+  const rank = path.better.length
+  path.candidates = prefersDirect || path.lack ? [...direct, ...tunnels] : tunnels
+  // Only an answer moves traffic, so the choice stays while it is possible. A restarted agent finds it in the kernel.
+  const kept = (mayStay(path, config) ? [...direct, ...tunnels] : []).find((one) =>
+    current ? one.id === current.id : isTargetOf(one, installed),
+  )
+  path.choose(kept ?? path.candidates[0])
+  if (current && path.better.length > rank) path.hasNewCandidate = true
+}
+
+/** True if the host's next hop is another site's private address. */
+function isAtOtherSite(
+  { record, lack, state, current }: Path,
+  { here, peers }: PathFacts,
+): boolean {
+  if (!here || !areApart(here, record) || peers.isAtNextHop(record)) return false
+  if (state === 'works' && !isEncrypted(current)) return false
+  const isTranslated = ({ nat, paths }: Underlay) => !!nat || !!paths?.publicAddresses.length
+  if (isTranslated(here) && isTranslated(record)) return true
+  // The open host may be a neighbour that has yet to learn that it is hidden too.
+  return peers.has(record.origin) || lack === 'behind-nat'
+}
+
+/** Only probes can end a choice that is not the best. */
+const mayStay = ({ record, family }: Path, { bridge }: CoreConfig): boolean =>
+  record.claims.some(({ prefix }) => prefix.family === family) &&
+  !!record.paths?.probePort &&
+  bridge !== ''
+
+function wrapReasonOf({ family, record }: Path, { config, hop, reach }: PathFacts): WrapReason {
+  if (reach === 'off-link') return 'behind-router'
+  if (hop.address.family !== family) return 'other-family'
+  if (config.tunnel?.isAlways) return 'always'
+  return record.tunnel?.isAlways ? 'always-there' : 'direct-silent'
+}

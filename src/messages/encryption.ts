@@ -1,0 +1,150 @@
+/** Messages about encryption, NAT and relays. */
+
+import type { Note } from '../core/note.ts'
+import { info, type Messages, name, node, prefix, warn } from './message.ts'
+
+const silent = {
+  code: 'encrypted-path-silent',
+  node,
+  name,
+  prefix,
+  silence: 'dropped',
+  port: 7873,
+  ownPort: 7873,
+  relay: '',
+} as const
+
+export const encryptionMessages = {
+  'encryption-failed': {
+    meaning:
+      'The agent cannot set up the WireGuard device. Packets to hosts that encrypt are dropped, never sent in plaintext.',
+    examples: [
+      {
+        code: 'encryption-failed',
+        error: 'the kernel has no WireGuard, and wireguard-go is not on the PATH',
+        isProgramMissing: true,
+      },
+      { code: 'encryption-failed', error: 'cannot give starling-w UDP port 7873: EADDRINUSE' },
+    ],
+    describe: (note) =>
+      warn(`cannot encrypt: ${note.error}`, `${deviceMend(note)}; the agent tries again`),
+    check: '`modprobe wireguard`; `ss -ulpn`',
+    fix: 'Install WireGuard, or free the port. The agent tries again by itself.',
+  },
+  'encryption-in-userspace': {
+    meaning:
+      'The kernel has no WireGuard, so the agent started [wireguard-go](encryption.md#without-the-kernel-module).',
+    examples: [{ code: 'encryption-in-userspace' }],
+    describe: () =>
+      warn(
+        "encrypting with wireguard-go: it is slower, and traffic stops when the agent's service or container stops",
+        'use a kernel with WireGuard: Linux 5.6 or later',
+      ),
+  },
+  'encryption-refused': {
+    meaning:
+      'Two hosts exchange no packets: one requires encryption and the other has none, or a key is not proven.',
+    examples: (['required-here', 'required-there', 'unproven-key'] as const).map((why) => ({
+      code: 'encryption-refused' as const,
+      node,
+      name,
+      why,
+    })),
+    describe: ({ name, why }) => {
+      const [cause, mend] = (
+        {
+          'required-here': [
+            'this host requires encryption, and that one offers none',
+            `set --encrypt on or required on ${name}; upgrade it first if it has no such setting`,
+          ],
+          'required-there': ['it requires encryption', 'set --encrypt on or required on this host'],
+          'unproven-key': [
+            'its WireGuard key is not its own',
+            `no genuine agent does that: remove ${name} from the cluster (docs/security.md)`,
+          ],
+        } as const
+      )[why]
+      return warn(`no packets pass to ${name}: ${cause}`, mend)
+    },
+    check: '`starling status` lists the hosts that do not encrypt',
+    fix: 'Set `encrypt: on` on all hosts before `required` on any.',
+  },
+  'encrypted-path-silent': {
+    meaning: 'Nothing answers through WireGuard. The path stays encrypted.',
+    examples: [
+      silent,
+      { ...silent, port: 0 },
+      { ...silent, port: 0, ownPort: 0, relay: 'h1' },
+      { ...silent, silence: 'unrouted' },
+    ],
+    describe: (note) =>
+      warn(
+        `no encrypted packets pass to ${note.prefix} of ${note.name}${note.relay && ` through ${note.relay}`}`,
+        silenceMend(note),
+      ),
+    check: '`wg show starling-w` shows the last handshake',
+    fix: 'Open UDP port 7873 of each host that is not behind NAT.',
+  },
+  'relay-missing': {
+    meaning:
+      'Two hosts are behind NAT at different sites, and have no [relay](encryption.md#hosts-behind-nat) in common.',
+    examples: [{ code: 'relay-missing', node, name, outside: '203.0.113.7' }],
+    describe: ({ name, outside }) =>
+      warn(
+        `no packets pass to ${name}: both hosts are behind NAT, and no host relays between them`,
+        `run a host that both can reach, with --encrypt and without --refuse-relay; if ${outside} leads to this one, set --public-address ${outside} here`,
+      ),
+    check: '`starling status` on both hosts names their relays',
+  },
+  'relays-changed': {
+    meaning: 'This host is behind NAT, and accepts these hosts as relays to other sites.',
+    examples: [
+      { code: 'relays-changed', names: ['h1', 'h2'] },
+      { code: 'relays-changed', names: [] },
+    ],
+    describe: ({ names }) =>
+      info(
+        names.length > 0
+          ? `relays, which see packets to other sites in plaintext: ${names.join(', ')}`
+          : 'this host has no relay',
+      ),
+  },
+  'nat-changed': {
+    meaning: 'A peer sees this host at another address and cannot dial it, or that has ended.',
+    examples: [
+      { code: 'nat-changed', outside: '203.0.113.7' },
+      { code: 'nat-changed', outside: '' },
+    ],
+    describe: ({ outside }) =>
+      info(
+        outside ? `this host is behind NAT, at ${outside}` : 'this host is no longer behind NAT',
+      ),
+  },
+} satisfies Partial<Messages>
+
+function deviceMend({
+  error,
+  isProgramMissing,
+}: Extract<Note, { code: 'encryption-failed' }>): string {
+  if (isProgramMissing) return 'use Linux 5.6 or later, or apt-get install wireguard-go'
+  if (error.includes('EADDRINUSE')) return 'free the port, or set another wireguardPort'
+  return error.includes('wireguard-go')
+    ? 'wireguard-go needs /dev/net/tun and a /run/wireguard of its own'
+    : 'dmesg may say more'
+}
+
+function silenceMend({
+  silence,
+  name,
+  relay,
+  port,
+  ownPort,
+}: Extract<Note, { code: 'encrypted-path-silent' }>): string {
+  if (silence === 'unrouted') return `run starling status on ${name}, which has no route back`
+  if (relay) return `run starling status on ${relay}`
+  const ports = [
+    port && `UDP port ${port} of ${name}`,
+    ownPort && `UDP port ${ownPort} of this host`,
+  ]
+  return `open ${ports.filter(Boolean).join(' and ')}`
+}

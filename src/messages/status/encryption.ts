@@ -1,0 +1,31 @@
+/** Describes what encryption protects on this host. */
+
+import type { StatusResponse } from '../../adapters/api/proto/starling.ts'
+
+const namesMax = 10
+
+/** Returns labels with their texts. An empty text has nothing to say. */
+export function encryptionFacts({ encryption, admission }: StatusResponse): [string, string][] {
+  if (!encryption) return []
+  const { mode, port, userspace, unencrypted, relays, relayFor } = encryption
+  const by = userspace ? ", by wireguard-go: slower, and it ends with the agent's service" : ''
+  const more = unencrypted.length - namesMax
+  const rest = mode === 'required' ? 'no packets pass' : 'packets pass in plaintext'
+  return [
+    ['encrypt', `${mode}, UDP port ${port}${by}`],
+    [
+      'warning',
+      unencrypted.length > 0
+        ? `not encrypted: ${unencrypted.slice(0, namesMax).join(', ')}${more > 0 ? ` and ${more} more` : ''} (${rest})`
+        : '',
+    ],
+    [
+      'warning',
+      admission === 'open'
+        ? 'encryption protects little while admission is open: set a cluster key'
+        : '',
+    ],
+    ['relays', relays.length > 0 ? `${relays.join(', ')} (a relay sees plaintext)` : ''],
+    ['relay', relayFor > 1 ? `for ${relayFor} hosts behind NAT (a relay sees plaintext)` : ''],
+  ]
+}

@@ -1,0 +1,58 @@
+/**
+ * A node's WireGuard key, and the proof that it has the private half. X25519 keys cannot sign, so the proof is a
+ * signature by the Ed25519 key with the same secret scalar.
+ */
+
+import { createPrivateKey, createPublicKey, hash, hkdfSync, sign } from 'node:crypto'
+import type { NodeId, ProvenKey } from '../core/cluster/record.ts'
+import { Author, isSigned, keyPairFromSeed } from './signature.ts'
+
+export interface WireguardKey {
+  readonly privateKey: Uint8Array
+  readonly proven: ProvenKey
+}
+
+// The fixed DER prefix of a raw X25519 key (RFC 8410).
+const pkcs8Header = Buffer.from('302e020100300506032b656e04220420', 'hex')
+const prime = 2n ** 255n - 19n
+
+/** The key depends on the node too, so a cloned secret never gives two nodes one key. */
+export function wireguardKeyOf(secret: Uint8Array, node: NodeId): WireguardKey {
+  const signer = keyPairFromSeed(
+    new Uint8Array(hkdfSync('sha256', secret, '', statementOf(node), 32)),
+  )
+  // RFC 8032, 5.1.5. WireGuard clamps it in the same way.
+  const privateKey = hash('sha512', signer.seed, 'buffer').subarray(0, 32)
+  const key = createPrivateKey({
+    key: Buffer.concat([pkcs8Header, privateKey]),
+    format: 'der',
+    type: 'pkcs8',
+  })
+  const publicKey = createPublicKey(key).export({ format: 'der', type: 'spki' }).subarray(-32)
+  const proof = Buffer.concat([signer.publicKey, sign(null, statementOf(node), signer.privateKey)])
+  return {
+    privateKey,
+    proven: { publicKey: publicKey.toString('base64'), proof: proof.toString('base64') },
+  }
+}
+
+/** An offer belongs to one record, whose paths are reviewed after every dump. */
+const provenFor = new WeakMap<ProvenKey, NodeId>()
+
+export function isProven(key: ProvenKey, node: NodeId): boolean {
+  if (provenFor.get(key) === node) return true
+  const proof = Buffer.from(key.proof, 'base64')
+  const signer = proof.subarray(0, 32)
+  const u = numberOf(Buffer.from(key.publicKey, 'base64'))
+  const y = BigInt.asUintN(255, numberOf(signer))
+  // RFC 7748, 4.1: both keys are the same point if u = (1 + y) / (1 - y).
+  if (u >= prime || (u * (1n - y) - (1n + y)) % prime !== 0n) return false
+  if (!isSigned(statementOf(node), new Author(signer), proof.subarray(32))) return false
+  provenFor.set(key, node)
+  return true
+}
+
+const statementOf = (node: NodeId): Buffer => Buffer.from(`starling wireguard key of ${node}`)
+
+const numberOf = (littleEndian: Uint8Array): bigint =>
+  littleEndian.reduceRight((sum, byte) => (sum << 8n) | BigInt(byte), 0n)

@@ -1,0 +1,238 @@
+/** Encrypts between real agents with wireguard-go, while a capture on the router looks for plaintext. */
+
+import assert from 'node:assert/strict'
+import { mkdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { describe, test } from 'node:test'
+import { executable } from '../../simulations/lab/agent-host.ts'
+import { LineProgram } from '../../simulations/lab/line-program.ts'
+import { problems, shell, statusOf, until, withLab } from './lab.ts'
+import { capture, converse } from './markers.ts'
+import { allWell, listen, pools, reaches, type Side, send, startPair } from './pair.ts'
+
+const required = ['--encrypt', 'required']
+
+async function restart({ host }: Side, mode: string, program?: string): Promise<void> {
+  await host.stopAgent('SIGKILL')
+  await host.startAgent(['--seed', '10.1.0.71', ...pools, '--encrypt', mode], program)
+}
+
+const secretOf = ({ host }: Side): string => join(host.directory, 'state/wireguard-secret')
+
+const wg = async ({ host }: Side, words: string): Promise<string> =>
+  (
+    await shell(host, `mount --bind ${host.directory}/wireguard /run/wireguard && wg ${words}`)
+  ).trim()
+
+const hasProblem = ({ host }: Side, code: string) =>
+  until(`${host.name} reports ${code}`, async () =>
+    (await statusOf(host))?.problems.find((one) => one.code === code),
+  )
+
+/** Resolves once the host has dropped more plaintext, which shows that containers have sent some meanwhile. */
+async function dropsMore({ host }: Side, set: 'covered' | 'pools'): Promise<void> {
+  const counter = new RegExp(`(?<=^\\s*ip.*daddr @${set}.* packets )\\d+`, 'gm')
+  const counts = async () =>
+    (await shell(host, 'nft list table inet starling-encrypt')).match(counter) ?? []
+  const before = await counts()
+  assert.equal(before.length, 2)
+  await until('both families are dropped', async () =>
+    (await counts()).every((count, at) => Number(count) > Number(before[at])),
+  )
+}
+
+describe('encryption', { concurrency: 2 }, () => {
+  for (const lan of [1, 2]) {
+    test(`goes from off to required and back without breaking a connection, ${lan === 1 ? 'on one LAN' : 'across a router'}`, () =>
+      withLab(`rolling${lan}`, async (lab) => {
+        const sides = await startPair(lab, { lan })
+        const [near, far] = sides
+        await using talk = await converse(near, far)
+        for (const [mode, ...isPlain] of [
+          ['on', true, false],
+          ['required', false, false],
+          ['on', false, false],
+          ['off', true, true],
+        ] as const) {
+          for (const [at, side] of sides.entries()) {
+            await restart(side, mode)
+            await allWell(lab)
+            await using captured = await capture(lab)
+            await talk.goesOn()
+            if (isPlain[at]) await until('plaintext shows', async () => captured.sightings > 0)
+            else assert.equal(captured.sightings, 0)
+            if (mode === 'on' && isPlain[at])
+              assert.match(
+                (await near.host.cli('status')).stdout,
+                /wireguard-go: slower.*not encrypted: h2.*protects little/s,
+              )
+          }
+        }
+        for (const { host } of sides)
+          assert.doesNotMatch(await shell(host, 'ip link; nft list tables'), /starling-(w|encrypt)/)
+      }))
+  }
+
+  test('leaks nothing through restarts, a lost device, a new key, a boot and a leave', () =>
+    withLab('leaks-nothing', async (lab) => {
+      const [near, far] = await startPair(lab, { options: required })
+      await using captured = await capture(lab)
+      await using talk = await converse(near, far)
+      const recovers = async () => {
+        await allWell(lab)
+        await until('packets pass', () => reaches(near, far))
+        assert.equal(captured.sightings, 0)
+      }
+      const stop = await near.container.stream(far.container, 5)
+      for (const side of [near, far]) {
+        await restart(side, 'required')
+        await recovers()
+      }
+      const { sent, received } = await stop()
+      assert.equal(received, sent)
+
+      await near.host.ip('link del starling-w')
+      await recovers()
+      for (const harm of ['set starling-w down', 'del starling-w']) {
+        await near.host.stopAgent('SIGKILL')
+        await near.host.ip(`link ${harm}`)
+        await dropsMore(near, 'covered')
+        await restart(near, 'required')
+        await recovers()
+      }
+
+      const oldKey = await wg(far, 'show starling-w peers')
+      await rm(secretOf(near))
+      await restart(near, 'required')
+      await recovers()
+      const newKey = (await near.host.ask('Status')).encryption?.publicKey
+      assert.notEqual(newKey, oldKey)
+      assert.equal(await wg(far, 'show starling-w peers'), newKey)
+      await talk.goesOn()
+
+      // The container is faster than the agent, and no peer answers.
+      for (const { host } of [near, far]) await host.stopAgent('SIGKILL')
+      await shell(
+        near.host,
+        'sysctl -qw net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0; ip addr flush starling0 scope global; ip link del starling-w; nft flush ruleset',
+      )
+      await restart(near, 'required')
+      await until('the rules are back', async () =>
+        (await shell(near.host, 'nft list tables')).includes('encrypt'),
+      )
+      await dropsMore(near, 'covered')
+      await restart(far, 'required')
+      await recovers()
+
+      await far.host.cli('leave', '--force')
+      await dropsMore(near, 'pools')
+      assert.equal(captured.sightings, 0)
+    }))
+
+  test('allows exactly the routed prefixes, loses no packet when they change, and keeps its key to itself', () =>
+    withLab('allowed-ips', async (lab) => {
+      const [near, far] = await startPair(lab, { options: required })
+      const stop = await near.container.stream(far.container, 2)
+      for (const [command, count] of [
+        ['announce', 3],
+        ['withdraw', 2],
+      ] as const) {
+        await far.host.cli(command, '10.77.0.0/24')
+        await until('the prefixes follow', async () => {
+          const [, ...allowed] = (await wg(near, 'show starling-w allowed-ips')).split(/\s+/)
+          const routed = [...(await near.host.routes(4)), ...(await near.host.routes(6))].map(
+            ({ dst }) => dst,
+          )
+          return routed.length === count && `${allowed.sort()}` === `${routed.sort()}`
+        })
+      }
+      const { sent, received } = await stop()
+      assert.equal(received, sent)
+
+      const { stdout } = await near.host.cli('explain', near.at(4, 9), far.at(4, 9))
+      assert.match(stdout, /starling-w encrypts it/)
+      assert.doesNotMatch(stdout, /cannot tell|drops/)
+      assert.match(
+        (await near.host.cli('explain', near.at(4, 9), '172.20.0.9')).stdout,
+        /the kill switch drops it/,
+      )
+
+      const key = Buffer.from(await wg(near, 'show starling-w private-key'), 'base64').subarray(
+        3,
+        30,
+      )
+      const bundle = join(lab.directory, 'bundle.tar.gz')
+      const doctor = await near.host.cliInside('doctor', '--bundle', bundle)
+      const shown = `${doctor.stdout}${await shell(near.host, `tar -xzOf ${bundle}`)}${JSON.stringify(near.host.lines)}`
+      assert.ok(shown.includes(await wg(near, 'show starling-w public-key')))
+      for (const secret of [
+        key.toString('base64'),
+        key.toString('hex'),
+        (await readFile(secretOf(near), 'utf8')).trim(),
+      ])
+        assert.ok(!shown.includes(secret))
+    }))
+
+  test('exchanges nothing with a host that does not encrypt, whatever its routes say', () =>
+    withLab('refuses-plaintext', async (lab) => {
+      const [near, far] = await startPair(lab, { lan: 1 })
+      await restart(near, 'required')
+      assert.match((await hasProblem(near, 'encryption-refused')).mend, /--encrypt .* on h2/)
+      assert.match((await hasProblem(far, 'encryption-refused')).mend, /--encrypt .* on this host/)
+      assert.match(
+        (await near.host.cli('explain', near.at(4, 9), far.at(4, 9))).stdout,
+        /requires\s+encryption/,
+      )
+      await far.host.stopAgent()
+      await shell(
+        far.host,
+        `ip route add ${near.at(4, 9)} via 10.1.0.71; ip route add ${near.at(6, 9)} via fd00:1::71`,
+      )
+      using listener = await listen(near.container)
+      for (const family of [4, 6] as const)
+        for (const from of [far.container, far.host]) await send(from, near.at(family, 9))
+      await send(near.host, near.at(4, 9))
+      await until('the last datagram arrives', async () => listener.sources.length > 0)
+      assert.deepEqual(listener.sources, [near.at(4, 1)])
+    }))
+
+  test('reports a missing WireGuard and a taken port, and sends no plaintext meanwhile', () =>
+    withLab('no-wireguard', async (lab) => {
+      const [near, far] = await startPair(lab, { options: ['--encrypt', 'on'] })
+      await using captured = await capture(lab)
+      await using _talk = await converse(near, far)
+      const [bin, program] = [join(lab.directory, 'bin'), join(lab.directory, 'agent')]
+      await mkdir(bin)
+      await writeFile(
+        program,
+        `#!/bin/sh\nPATH=${bin} exec ${process.execPath} ${executable} "$@"`,
+        { mode: 0o755 },
+      )
+      await near.host.stopAgent()
+      await near.host.ip('link del starling-w')
+      await until(
+        'the port is free',
+        async () => (await shell(near.host, 'ss -Hlun sport 7873')) === '',
+      )
+      const script = `dgram.createSocket('udp6').bind(7873, () => console.log('ready')); process.stdin.on('end', process.exit).resume()`
+      const squatter = await LineProgram.startIn(near.host.namespace, [
+        process.execPath,
+        '-e',
+        script,
+      ])
+      await restart(near, 'on', program)
+      assert.match((await hasProblem(near, 'encryption-failed')).mend, /install wireguard-go/)
+      await until('it is the only problem', async () => (await problems(near.host)).size === 1)
+      await symlink(
+        (await shell(near.host, 'command -v wireguard-go')).trim(),
+        join(bin, 'wireguard-go'),
+      )
+      await until('the port is named', async () =>
+        /port 7873: EADDRINUSE/.test((await hasProblem(near, 'encryption-failed')).message),
+      )
+      await squatter.stop()
+      await until('packets pass', () => reaches(near, far), 60_000)
+      await allWell(lab)
+      assert.equal(captured.sightings, 0)
+    }))
+})

@@ -1,0 +1,93 @@
+/** Sends a recognizable text between containers, and looks for it on the network. */
+
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { LineProgram } from '../../simulations/lab/line-program.ts'
+import { end } from '../../simulations/lab/programs.ts'
+import type { Lab } from '../../simulations/lab/topology.ts'
+import { until } from './lab.ts'
+import type { Side } from './pair.ts'
+
+const marker = 'a-secret-of-the-containers'
+
+export interface Capture extends AsyncDisposable {
+  /** How many packets with the marker have passed. */
+  readonly sightings: number
+}
+
+/** Captures on all ports of the lab's switch, which is also its router. */
+export async function capture({ hosts }: Lab): Promise<Capture> {
+  const words = [
+    'netns',
+    'exec',
+    hosts[0]?.switch ?? '',
+    'tcpdump',
+    '-i',
+    'any',
+    '-s',
+    '256',
+    '-U',
+    '-w',
+    '-',
+  ]
+  const child = spawn('ip', [...words, '--immediate-mode'])
+  const found = {
+    sightings: 0,
+    async [Symbol.asyncDispose]() {
+      assert.equal(child.exitCode, null, 'the capture ran to the end')
+      await end(child, 'SIGKILL')
+    },
+  }
+  child.stdout.on('data', (bytes: Buffer) => {
+    found.sightings += bytes.toString('latin1').split(marker).length - 1
+  })
+  let said = ''
+  child.stderr.on('data', (text) => {
+    said += text
+  })
+  await until('tcpdump listens', async () => said.includes('listening on'))
+  return found
+}
+
+export interface Conversation extends AsyncDisposable {
+  /** Resolves once both connections have carried new data there and back. */
+  goesOn(): Promise<void>
+}
+
+/** Sends the marker in both families: over one TCP connection each, and in datagrams, which do not wait for answers. */
+export async function converse(from: Side, to: Side): Promise<Conversation> {
+  const run = ({ container }: Side, script: string, read?: (words: readonly string[]) => void) =>
+    LineProgram.startIn(
+      container.namespace,
+      [process.execPath, '-e', `process.stdin.on('end', process.exit).resume(); ${script}`],
+      read,
+    )
+  const server = await run(
+    to,
+    `net.createServer((socket) => socket.on('error', () => {}).pipe(socket)).listen(9002, () => console.log('ready'))`,
+  )
+  const echoes = new Map<string, number>()
+  const client = await run(
+    from,
+    `for (const [family, host] of [[4, '${to.at(4, 9)}'], [6, '${to.at(6, 9)}']]) {
+      const [tcp, udp] = [net.connect(9002, host).on('data', () => console.log(host)), dgram.createSocket('udp' + family)]
+      setInterval(() => { tcp.write('${marker}'); udp.send('${marker}', 9002, host, () => {}) }, 10)
+    }
+    console.log('ready')`,
+    ([host = '']) => echoes.set(host, 1 + (echoes.get(host) ?? 0)),
+  )
+  return {
+    async goesOn() {
+      echoes.clear()
+      await until(
+        'both connections carry data',
+        async () => [...echoes.values()].filter((count) => count > 5).length === 2,
+        60_000,
+      )
+    },
+    async [Symbol.asyncDispose]() {
+      await client.stop()
+      await server.stop()
+    },
+  }
+}

@@ -1,0 +1,205 @@
+/** Runs real agents at sites behind NAT routers. All sites have the network 192.168.1.0/24. */
+
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import type { LabHost } from '../../simulations/lab/host.ts'
+import { addNamespace, ip } from '../../simulations/lab/iproute.ts'
+import type { Lab } from '../../simulations/lab/topology.ts'
+import { shell, statusOf, until, withLab } from './lab.ts'
+import { capture, converse } from './markers.ts'
+import { allWell, pools, reaches, type Side, sideOf, transfer } from './pair.ts'
+
+/** The switch is the internet. Network N is 198.18.N.0/24, with one customer at .2. */
+async function connect(lab: Lab, customer: string, port: string, number: number): Promise<void> {
+  await shell(
+    { namespace: `${lab.name}-switch` },
+    `set -e; ip link set ${port} nomaster up; ip addr add 198.18.${number}.1/24 dev ${port}; sysctl -qw net.ipv4.ip_forward=1`,
+  )
+  await shell(
+    { namespace: customer },
+    `set -e; ip -4 addr flush eth0; ip link set eth0 up; ip addr add 198.18.${number}.2/24 dev eth0; ip route add default via 198.18.${number}.1`,
+  )
+}
+
+async function addServer(lab: Lab, number: number): Promise<LabHost> {
+  const host = await lab.addHost()
+  await connect(lab, host.namespace, host.port, number)
+  return host
+}
+
+async function addSite(lab: Lab, number: number, size: number): Promise<LabHost[]> {
+  const router = { namespace: `${lab.name}-router${number}` }
+  await addNamespace(router.namespace)
+  await ip(
+    `-n ${lab.name}-switch link add wan${number} type veth peer name eth0 netns ${router.namespace}`,
+  )
+  await connect(lab, router.namespace, `wan${number}`, number)
+  await shell(
+    router,
+    `set -e; ip link add lan up type bridge; ip addr add 192.168.1.1/24 dev lan; sysctl -qw net.ipv4.ip_forward=1
+    iptables -t nat -A POSTROUTING -o eth0 -j MASQUERADE --random-fully; iptables -A INPUT -i eth0 -j DROP`,
+  )
+  const hosts: LabHost[] = []
+  for (let last = 10; last < 10 + size; last += 1) {
+    const host = await lab.addHost()
+    await ip(`-n ${host.switch} link set ${host.port} netns ${router.namespace}`)
+    await shell(router, `ip link set ${host.port} master lan up`)
+    await shell(
+      host,
+      `set -e; ip -4 addr flush eth0; ip addr add 192.168.1.${last}/24 dev eth0; ip route add default via 192.168.1.1`,
+    )
+    hosts.push(host)
+  }
+  return hosts
+}
+
+const encrypted = [
+  '--seed',
+  '198.18.1.2',
+  ...pools,
+  '--cluster-key',
+  '5a'.repeat(32),
+  '--encrypt',
+  'required',
+]
+
+const logged = ({ hosts }: Lab, codes: RegExp): string[] =>
+  hosts.flatMap(({ lines }) =>
+    lines.filter(({ code = '' }) => codes.test(code)).map(({ msg }) => msg),
+  )
+
+const seenBy = async (viewer: LabHost, { name }: LabHost) =>
+  (await viewer.ask('Peers')).peers.find((peer) => peer.name === name)
+
+const adviceOf = (host: LabHost, code: string) =>
+  until(
+    `${host.name} reports ${code}`,
+    async () => (await statusOf(host))?.problems.find((one) => one.code === code)?.mend,
+    60_000,
+  )
+
+async function allReach(sides: readonly Side[]): Promise<void> {
+  for (const [at, from] of sides.entries())
+    for (const to of sides.slice(at + 1))
+      for (const family of [4, 6] as const)
+        await until(
+          `${from.host.name} reaches ${to.host.name}`,
+          () => reaches(from, to, family),
+          10_000,
+        )
+}
+
+describe('behind NAT', () => {
+  test('all containers reach each other, nobody is reported down, and the relay changes within 15 s', (t) =>
+    withLab('nat-sites', async (lab) => {
+      const servers = [await addServer(lab, 1), await addServer(lab, 2)]
+      for (const [number, size] of [
+        [3, 2],
+        [4, 1],
+      ] as const)
+        await addSite(lab, number, size)
+      await using captured = await capture(lab)
+      for (const host of lab.hosts) await host.startAgent(encrypted)
+      await allWell(lab)
+      const sides = await Promise.all(lab.hosts.map(sideOf))
+      const [home, neighbour, twin] = sides.slice(2) as [Side, Side, Side]
+      await allReach(sides)
+      await transfer(home.container, twin.container, twin.at(4, 9))
+      assert.equal((await seenBy(home.host, neighbour.host))?.paths[0]?.endpoint, '192.168.1.11')
+      assert.match(
+        (await home.host.cli('status')).stdout,
+        /a relay sees plaintext.*behind NAT at 198\.18\.3\.2/s,
+      )
+      await using talk = await converse(home, twin)
+      await talk.goesOn()
+      assert.deepEqual(logged(lab, /node-down|missed-by-others/), [])
+
+      const name = (await seenBy(home.host, twin.host))?.paths[0]?.relay
+      const relay = servers.find((server) => server.name === name)
+      assert.ok(relay)
+      await ip(`-n ${relay.switch} link set ${relay.port} down`)
+      const from = performance.now()
+      await until('packets pass again', () => reaches(home, twin), 15_000)
+      t.diagnostic(`changed the relay in ${Math.round(performance.now() - from)} ms`)
+      await talk.goesOn()
+      assert.equal(captured.sightings, 0)
+    }))
+
+  describe('with one server', { concurrency: 2 }, () => {
+    test('status leads from a refusing server with FORWARD policy drop to a working relay', () =>
+      withLab('nat-advice', async (lab) => {
+        const server = await addServer(lab, 1)
+        const hidden = [...(await addSite(lab, 2, 1)), ...(await addSite(lab, 3, 1))]
+        await shell(
+          server,
+          'iptables -P FORWARD DROP; iptables -A FORWARD -i starling0 -j ACCEPT; iptables -A FORWARD -o starling0 -j ACCEPT',
+        )
+        for (const host of lab.hosts) await host.startAgent([...encrypted, '--refuse-relay'])
+        for (const host of hidden)
+          assert.match(await adviceOf(host, 'relay-missing'), /without --refuse-relay/)
+        await server.stopAgent()
+        await server.startAgent(encrypted)
+        for (const host of hidden)
+          assert.equal(await adviceOf(host, 'encrypted-path-silent'), 'run starling status on h1')
+        assert.match(await adviceOf(server, 'forward-dropped'), /--open-forward/)
+        await server.stopAgent()
+        await server.startAgent([...encrypted, '--open-forward'])
+        await allWell(lab)
+        const [near, far] = (await Promise.all(hidden.map(sideOf))) as [Side, Side]
+        assert.ok(await reaches(near, far))
+      }))
+
+    test('a host beside a server with forwarded ports learns that it is hidden, as does one that joins through a neighbour', () =>
+      withLab('nat-forwarded', async (lab) => {
+        const [server, beside, remote, follower] = [
+          ...(await addSite(lab, 1, 2)),
+          ...(await addSite(lab, 2, 2)),
+        ] as [LabHost, LabHost, LabHost, LabHost]
+        for (const port of ['tcp --dport 7871', 'udp --dport 7873'])
+          await shell(
+            { namespace: `${lab.name}-router1` },
+            `iptables -t nat -A PREROUTING -i eth0 -p ${port} -j DNAT --to 192.168.1.10`,
+          )
+        const local = ['--seed', '192.168.1.10', ...encrypted.slice(2)]
+        await server.startAgent([...encrypted, '--public-address', '198.18.1.2'])
+        await beside.startAgent(local)
+        await remote.startAgent(encrypted)
+        await remote.note('nat-changed')
+        await follower.startAgent(local)
+        for (const host of [beside, follower]) await host.note('nat-changed')
+        await allWell(lab)
+        await allReach(await Promise.all(lab.hosts.map(sideOf)))
+        assert.deepEqual(logged(lab, /node-down|missed-by-others/), [])
+      }))
+
+    test('without encryption, no route leads into the wrong LAN, and a stopped agent keeps its subnet', () =>
+      withLab('nat-plain', async (lab) => {
+        const server = await addServer(lab, 1)
+        const [home, neighbour, twin] = [
+          ...(await addSite(lab, 2, 2)),
+          ...(await addSite(lab, 3, 1)),
+        ] as [LabHost, LabHost, LabHost]
+        for (const host of lab.hosts)
+          await host.startAgent(['--seed', '198.18.1.2', '--displaced-after', '1s'])
+        for (const host of lab.hosts) await host.note('claim-confirmed')
+        const nextHops = async (host: LabHost) =>
+          (await host.ip('route show proto 83')).match(/(?<=via |dst )192\S+/g)?.join() ?? ''
+        await until(
+          'only neighbours have routes',
+          async () =>
+            `${await Promise.all([server, home, neighbour, twin].map(nextHops))}` ===
+            ',192.168.1.11,192.168.1.10,',
+        )
+        assert.match(await adviceOf(twin, 'route-off-link'), /--encrypt/)
+        assert.deepEqual(logged(lab, /node-down/), [])
+        await twin.stopAgent()
+        for (const viewer of [server, home, neighbour])
+          await until(
+            'its agent is down',
+            async () => (await seenBy(viewer, twin))?.liveness === 'agent-down',
+          )
+        assert.deepEqual(logged(lab, /evict|missed-by-others/), [])
+        assert.equal(logged(lab, /node-down/).length, 3)
+      }))
+  })
+})

@@ -1,0 +1,204 @@
+/** Plays single stories of encryption and NAT with simulated hosts. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { addressOf, prefixOf } from '../../simulations/literal.ts'
+import type { Host } from '../../simulations/sim/host.ts'
+import { encrypt } from '../../simulations/sim/make-host.ts'
+import { onlyFirst, wide } from '../../simulations/sim/scenario.ts'
+import { simulate } from '../../simulations/sim/simulate.ts'
+import { siteFaults, spreadOverSites } from '../../simulations/sim/sites.ts'
+import { leasesOf, type Swarm } from '../../simulations/sim/swarm.ts'
+import { exchange } from '../../simulations/sim/traffic.ts'
+import { gatewayOf } from '../../src/core/ip/pool.ts'
+
+/** Hosts from `open` on are spread over three sites in turn. */
+function story(
+  name: string,
+  { nodes, open }: Record<'nodes' | 'open', number>,
+  play: (swarm: Swarm) => void,
+): void {
+  const whole = (swarm: Swarm) => {
+    spreadOverSites(swarm, open)
+    swarm.start(swarm.hosts, 500)
+    swarm.settle('start')
+    swarm.rest(30_000)
+    play(swarm)
+  }
+  const scenario = {
+    name,
+    promise: '',
+    nodesMin: nodes,
+    seeds: onlyFirst,
+    pool: wide,
+    play: whole,
+    timing: { reclaimMs: 60_000 },
+  }
+  const faults = { latencyMs: [5, 30], lossRate: 0, duplicateRate: 0 } as const
+  test(name, () => assert.deepEqual(simulate({ scenario, nodes, seed: 1, faults }).violations, []))
+}
+
+const nodeOf = (viewer: Host, { config }: Host) =>
+  viewer.agent?.view().nodes.find(({ record }) => record.origin === config.self)
+const codesOf = (host: Host) => host.agent?.view().problems.map(({ code }) => code)
+
+function reach(swarm: Swarm, a: Host, b: Host): boolean {
+  const socketOf = (host: Host) => ({
+    kernel: host.kernel,
+    wireguard: host.wireguard,
+    address: gatewayOf(prefixOf(swarm.subnetOf(host) ?? '')),
+  })
+  return exchange(socketOf(a), socketOf(b))
+}
+
+function restart(swarm: Swarm, host: Host, change: () => void): void {
+  swarm.crash(host)
+  change()
+  swarm.start([host], 0)
+}
+
+story(
+  "a member that copies another's key gets no peer, and the owner loses nothing",
+  { nodes: 3, open: 3 },
+  (swarm) => {
+    const [viewer, owner, thief] = [swarm.host(0), swarm.host(1), swarm.host(2)]
+    swarm.checkKernel = () =>
+      reach(swarm, viewer, owner) ? [] : [{ checker: 'traffic', host: owner.name, what: 'cut off' }]
+    restart(swarm, thief, () => {
+      thief.encryption = owner.encryption
+    })
+    swarm.rest(30_000)
+    assert.deepEqual(codesOf(viewer), ['encryption-refused'])
+    assert.equal(
+      viewer.agent?.view().routes.find(({ name }) => name === thief.name)?.kernel?.target.type,
+      'unreachable',
+    )
+  },
+)
+
+story(
+  'after a boot, containers get neither gateway nor address before the kill switch',
+  { nodes: 3, open: 3 },
+  (swarm) => {
+    const host = swarm.host(1)
+    host.portFaults.set('firewall', 'hung')
+    siteFaults.reboot(swarm, [host])()
+    swarm.rest(5_000)
+    swarm.tryAllocate(host)
+    swarm.rest(30_000)
+    assert.deepEqual([leasesOf(host), host.kernel.linkIndex('starling0')], [[], undefined])
+    host.portFaults.clear()
+    swarm.rest(5_000)
+    swarm.allocate(host, 1)
+  },
+)
+
+for (const [fault, harm] of [
+  ['port is blocked', siteFaults['blocked-port']],
+  ['device dies with its agent', siteFaults['deleted-device']],
+] as const) {
+  story(
+    `two sites leave a relay within 15 s if its ${fault}, and do not go back`,
+    { nodes: 14, open: 2 },
+    (swarm) => {
+      const [a, b] = [swarm.host(2), swarm.host(3)]
+      const first = nodeOf(a, b)?.paths[0]?.relay
+      const mend = harm(
+        swarm,
+        swarm.hosts.filter(({ name }) => name === first),
+      )
+      assert.ok(!reach(swarm, a, b))
+      swarm.rest(15_000)
+      for (const other of swarm.hosts.slice(3)) assert.ok(reach(swarm, a, other), other.name)
+      mend()
+      swarm.settle('mended')
+      swarm.rest(60_000)
+      assert.notEqual(nodeOf(a, b)?.paths[0]?.relay, first)
+    },
+  )
+}
+
+story('only a neighbour tells that a hidden host is down', { nodes: 5, open: 1 }, (swarm) => {
+  const [withNeighbour, alone] = [swarm.host(1), swarm.host(2)]
+  for (const host of [withNeighbour, alone]) swarm.powerOff(host)
+  swarm.rest(30_000)
+  for (const viewer of swarm.running)
+    assert.deepEqual(
+      [withNeighbour, alone].map((host) => nodeOf(viewer, host)?.liveness),
+      ['host-down', 'agent-down'],
+    )
+})
+
+story('sites that have lost the internet evict nobody', { nodes: 7, open: 1 }, (swarm) => {
+  swarm.onNote = ({ code }) => swarm.expect(!code.includes('evict'), code)
+  swarm.partition([swarm.hosts.slice(0, 1), swarm.hosts.slice(1)])
+  swarm.rest(300_000)
+  swarm.heal()
+  swarm.settle('healed')
+})
+
+story(
+  'a host that leaves its NAT stops being hidden, and one that changes sites follows',
+  { nodes: 6, open: 1 },
+  (swarm) => {
+    const [leaver, former, traveller, neighbour] = [
+      swarm.host(3),
+      swarm.host(1),
+      swarm.host(4),
+      swarm.host(2),
+    ]
+    restart(swarm, leaver, () => {
+      leaver.wireguard.outside = undefined
+      swarm.readdress(leaver)
+    })
+    restart(swarm, traveller, () => {
+      traveller.wireguard.outside = { address: addressOf('203.0.113.2'), port: 99 }
+      swarm.readdress(traveller)
+    })
+    swarm.rest(90_000)
+    swarm.settle('moved', 1_000)
+    assert.equal(swarm.wordOf(leaver)?.body.nat, undefined)
+    assert.deepEqual(
+      [former, neighbour].map((host) => nodeOf(traveller, host)?.paths[0]?.kind),
+      ['relay', 'wireguard'],
+    )
+    assert.deepEqual(swarm.hosts.flatMap(codesOf), [])
+  },
+)
+
+story(
+  'above the full mesh, hidden hosts keep few connections and are watched',
+  { nodes: 40, open: 8 },
+  (swarm) => {
+    swarm.rest(60_000)
+    const connections = swarm.hosts
+      .slice(8)
+      .map(({ agent }) => agent?.view().nodes.filter(({ connected }) => connected).length ?? 0)
+    // Ten neighbours at its site, and four open nodes.
+    assert.equal(Math.max(...connections), 14)
+    assert.deepEqual(swarm.hosts.flatMap(codesOf), [])
+    swarm.powerOff(swarm.host(20))
+    swarm.rest(20_000)
+    for (const viewer of swarm.running)
+      assert.equal(nodeOf(viewer, swarm.host(20))?.liveness, 'host-down')
+  },
+)
+
+story(
+  'a host that comes back from the dead without encryption is let through again',
+  { nodes: 3, open: 3 },
+  (swarm) => {
+    const host = swarm.host(2)
+    for (const each of swarm.hosts)
+      restart(swarm, each, () =>
+        encrypt(each, { isRequired: false, isRelay: true }, new Uint8Array(32)),
+      )
+    swarm.rest(10_000)
+    swarm.powerOff(host)
+    swarm.rest(20_000)
+    host.encryption = undefined
+    swarm.powerOn(host)
+    swarm.rest(15_000)
+    assert.ok(reach(swarm, swarm.host(0), host))
+  },
+)
