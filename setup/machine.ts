@@ -19,6 +19,9 @@ const needs = {
   // For encryption where the kernel has none, and for a VPN as the underlay.
   'wireguard-go': ['wireguard-go'],
   'wireguard-tools': ['wg'],
+  // Boot Debian's kernel, which has WireGuard.
+  'qemu-system-x86': ['qemu-system-x86_64'],
+  kmod: ['depmod', 'modprobe'],
   // The workload of real runtimes.
   'busybox-static': ['busybox'],
   // For native/, and for the observers of bench/.

@@ -25,6 +25,8 @@ const needs: readonly (readonly [string, readonly string[]])[] = [
   ['tcpdump', ['tcpdump']],
   ['wireguard-go', ['wireguard-go']],
   ['wireguard-tools', ['wg']],
+  ['qemu-system-x86', ['qemu-system-x86_64']],
+  ['kmod', ['depmod', 'modprobe']],
   ['busybox-static', ['busybox']],
   ['gcc', ['cc']],
   ['libc6-dev', ['/usr/include/stdio.h']],

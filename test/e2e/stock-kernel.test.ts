@@ -1,0 +1,19 @@
+/** Boots Debian's kernel for the tests of its WireGuard, which the machine that runs the tests may lack. */
+
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { runOnStockKernel } from '../../simulations/lab/emulator.ts'
+import { executable } from '../../simulations/lab/host.ts'
+
+test("the kernel's WireGuard passes its tests on Debian's kernel", async (t) => {
+  const tests = join(import.meta.dirname, 'wireguard-kernel.ts')
+  const { exitCode, stdout } = await runOnStockKernel(
+    ['env', `LAB_PROGRAM=${executable}`, process.execPath, '--test-reporter=tap', tests],
+    14 * 60_000,
+  )
+  assert.equal(exitCode, 0, stdout)
+  const passed = stdout.match(/(?<=^ *ok \d+ - ).*/gm) ?? []
+  assert.ok(passed.length > 0, stdout)
+  for (const name of passed) t.diagnostic(name)
+})

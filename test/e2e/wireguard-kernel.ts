@@ -1,0 +1,99 @@
+/** Tests the kernel's own WireGuard device. stock-kernel.test.ts runs this in an emulated machine. */
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { test } from 'node:test'
+import { ip } from '../../simulations/lab/iproute.ts'
+import { run } from '../../simulations/lab/programs.ts'
+import { addressOf, prefixOf } from '../../simulations/literal.ts'
+import { endpointText } from '../../src/adapters/netlink/wireguard/control.ts'
+import { KernelControl } from '../../src/adapters/netlink/wireguard/kernel-control.ts'
+import type { WireguardPeer } from '../../src/core/host/resources.ts'
+import { PeerChanges } from '../../src/core/host/wireguard-peers.ts'
+import { shell, until, withLab } from './lab.ts'
+import { capture, converse } from './markers.ts'
+import { allWell, pools, reaches, startPair } from './pair.ts'
+
+test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads back as written', async () => {
+  await ip('link add many type wireguard')
+  const control = new KernelControl('many')
+  const many = (length: number, at: number) =>
+    Array.from({ length }, (_, index) =>
+      prefixOf(`fd00:${at + 1}:${(index + 1).toString(16)}::/64`),
+    )
+  const peers = Array.from(
+    { length: 1_000 },
+    (_, at): WireguardPeer => ({
+      publicKey: randomBytes(32).toString('base64'),
+      allowed: [prefixOf(`10.${at >> 8}.${at & 255}.0/24`), ...many(at === 500 ? 1_999 : 1, at)],
+      endpoints: [{ address: addressOf(at % 2 ? '192.0.2.1' : '2001:db8::1'), port: 1 + at }],
+      keepaliveSeconds: at % 3 ? 25 : 0,
+      failures: 0,
+    }),
+  )
+  const fewer = peers.slice(100).map((peer) => ({ ...peer, allowed: peer.allowed.slice(1) }))
+  try {
+    const changes = new PeerChanges()
+    for (const wanted of [peers, fewer]) {
+      await control.writePeers(changes.take(wanted, (await control.read()).peers))
+      assert.deepEqual(changes.take(wanted, (await control.read()).peers), [])
+      const [, ...shown] = (await run(['wg', 'show', 'many', 'dump'])).trim().split('\n')
+      assert.deepEqual(
+        shown.map((line) => {
+          const [key, , endpoint, allowed = '', , , , keepalive] = line.split('\t')
+          return `${key} ${endpoint} ${allowed.split(',').sort()} ${keepalive}`
+        }),
+        wanted.map(
+          ({ publicKey, endpoints, allowed, keepaliveSeconds }) =>
+            `${publicKey} ${endpoints.map(endpointText)} ${allowed.map(({ text }) => text).sort()} ${keepaliveSeconds || 'off'}`,
+        ),
+      )
+    }
+  } finally {
+    await control.close()
+    await ip('link del many')
+  }
+})
+
+test('agents encrypt both families with it', (t) =>
+  withLab('kernel-wireguard', async (lab) => {
+    const options = ['--encrypt', 'required']
+    const [near, far] = await startPair(lab, { options })
+    await allWell(lab)
+    for (const { host } of [near, far]) {
+      assert.match(await host.ip('link show type wireguard'), /starling-w/)
+      assert.equal((await host.ask('Status')).encryption?.userspace, false)
+    }
+    await using captured = await capture(lab)
+
+    await t.test('no packet is lost while agents are killed and prefixes change', async () => {
+      const streams = await Promise.all(
+        ([4, 6] as const).map((family) => near.container.stream(far.at(family, 9), 5)),
+      )
+      for (const { host } of [near, far]) await host.stopAgent('SIGKILL')
+      for (const { host } of [near, far])
+        await host.startAgent(['--seed', '10.1.0.71', ...pools, ...options])
+      await allWell(lab)
+      const prefix = '10.77.0.0/24'
+      const isAllowed = async () =>
+        (await shell(near.host, 'wg show starling-w allowed-ips')).includes(prefix)
+      await far.host.ask('Announce', { prefix })
+      await until('the prefix is allowed', isAllowed)
+      await far.host.ask('Withdraw', { prefix })
+      await until('the prefix is gone', async () => !(await isAllowed()))
+      for (const stop of streams) {
+        const { sent, received } = await stop()
+        assert.ok(sent > 50, `only ${sent} echoes`)
+        assert.equal(received, sent)
+      }
+    })
+
+    await t.test('a deleted device comes back, and nothing leaks meanwhile', async () => {
+      await using talk = await converse(near, far)
+      await talk.goesOn()
+      await near.host.ip('link del starling-w')
+      await until('packets pass', () => reaches(near, far))
+      await talk.goesOn()
+      assert.equal(captured.sightings, 0)
+    })
+  }))
