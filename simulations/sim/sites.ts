@@ -55,6 +55,7 @@ export const siteFaults = {
       for (const link of [deviceName, 'starling0']) kernel.removeLink(link)
       for (const route of kernel.routes) if (route.owned) kernel.removeRoute(route)
       kernel.firewall = {}
+      kernel.switchForwardingOff()
     }),
   'blocked-port': (_swarm, hosts) => {
     for (const { wireguard } of hosts) wireguard.isBlocked = true

@@ -20,6 +20,9 @@ export async function purge(shared: Shared): Promise<number> {
     console.error('  ip route flush proto 83; ip -6 route flush proto 83')
     console.error('  nft delete table inet starling     # where it ran with --masquerade')
     console.error(
+      '  ip link delete starling-w; nft delete table inet starling-encrypt     # with --encrypt',
+    )
+    console.error(
       '(another number or table if the agent was configured with --protocol or --table)',
     )
   }

@@ -267,12 +267,16 @@ export class Commands {
     claimant.end()
     ipam.abandon()
     this.#context.markUnmet('membership')
-    kernel.removeRoutes()
+    kernel.leave(held)
     this.#context.wake('leases', 'subnets', 'keeping')
     // Changes that were waiting will never be published.
     this.answer('published', hasLeft)
     this.#context.dueIn('leave', leaveMs)
-    this.#settle(id, agree('left the cluster: subnet freed, routes removed; the agent ends'))
+    const rest =
+      held > 0 && this.#context.config.encryption?.offer.isRequired
+        ? '. The kill switch stays for the remaining containers (docs/firewall.md)'
+        : ''
+    this.#settle(id, agree(`left the cluster: subnet freed, routes removed; the agent ends${rest}`))
   }
 
   #resync(): void {

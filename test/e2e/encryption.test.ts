@@ -73,7 +73,7 @@ describe('encryption', { concurrency: 2 }, () => {
       }))
   }
 
-  test('leaks nothing through restarts, a lost device, a new key, a boot and a leave', () =>
+  test('leaks nothing through restarts, a lost device, a purge, a new key, a boot and a leave', () =>
     withLab('leaks-nothing', async (lab) => {
       const [near, far] = await startPair(lab, { options: required })
       await using captured = await capture(lab)
@@ -101,6 +101,11 @@ describe('encryption', { concurrency: 2 }, () => {
         await recovers()
       }
 
+      await near.host.ask('Purge')
+      await dropsMore(near, 'covered')
+      await near.host.ask('Resync')
+      await recovers()
+
       const oldKey = await wg(far, 'show starling-w peers')
       await rm(secretOf(near))
       await restart(near, 'required')
@@ -124,8 +129,11 @@ describe('encryption', { concurrency: 2 }, () => {
       await restart(far, 'required')
       await recovers()
 
-      await far.host.cli('leave', '--force')
+      await far.host.ask('AllocateLease', { id: 'c1' })
+      assert.match((await far.host.cli('leave', '--force')).stdout, /kill switch stays/)
       await dropsMore(near, 'pools')
+      await using _back = await converse(far, near)
+      await dropsMore(far, 'covered')
       assert.equal(captured.sightings, 0)
     }))
 

@@ -8,7 +8,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { end } from '../../simulations/lab/programs.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { isWell, ownSubnets, ready, statusOf, until } from './lab.ts'
+import { ownSubnets, ready, statusOf, until } from './lab.ts'
 
 export interface Side {
   readonly host: LabHost
@@ -118,11 +118,20 @@ export async function transfer(from: Place, to: Place, address: string): Promise
 
 /** Resolves when `status` is OK on all hosts, with routes of both families to all others. */
 export function allWell({ hosts }: Pick<Lab, 'hosts'>): Promise<unknown> {
-  const isOk = async (host: LabHost) =>
-    (await statusOf(host))?.routes.wanted === 2 * (hosts.length - 1) && isWell(host)
-  return until(
-    'status is OK',
-    async () => (await Promise.all(hosts.map(isOk))).every(Boolean),
-    60_000,
-  )
+  let faults: string[] = []
+  const faultsOf = async (host: LabHost): Promise<string[]> => {
+    const status = await statusOf(host)
+    if (!status) return [`${host.name} does not answer`]
+    const { routes, convergence, problems } = status
+    return [
+      ...(routes.wanted === 2 * (hosts.length - 1) ? [] : [`${routes.wanted} routes`]),
+      ...(convergence.converged ? [] : [JSON.stringify(convergence)]),
+      ...problems.map(({ message }) => message),
+    ].map((fault) => `${host.name}: ${fault}`)
+  }
+  const isOk = async () => {
+    faults = (await Promise.all(hosts.map(faultsOf))).flat()
+    return faults.length === 0
+  }
+  return until(() => ['status is OK', ...faults].join('\n'), isOk, 60_000)
 }

@@ -77,7 +77,7 @@ story(
 )
 
 story(
-  'after a boot, containers get neither gateway nor address before the kill switch',
+  'after a boot, containers get no address, gateway or forwarding before the kill switch',
   { nodes: 3, open: 3 },
   (swarm) => {
     const host = swarm.host(1)
@@ -86,10 +86,14 @@ story(
     swarm.rest(5_000)
     swarm.tryAllocate(host)
     swarm.rest(30_000)
-    assert.deepEqual([leasesOf(host), host.kernel.linkIndex('starling0')], [[], undefined])
+    assert.deepEqual(
+      [leasesOf(host), host.kernel.linkIndex('starling0'), host.kernel.forwards],
+      [[], undefined, false],
+    )
     host.portFaults.clear()
     swarm.rest(5_000)
     swarm.allocate(host, 1)
+    assert.ok(host.kernel.forwards)
   },
 )
 

@@ -58,6 +58,8 @@ export class HostKernel {
   #subnets: readonly Prefix[] = []
   /** Lost subnets whose addresses containers still use. */
   #kept: readonly Prefix[] = []
+  /** False once the node has left without any. */
+  #mayHaveContainers = true
   #failedWrites = 0
   #deviceKind: 'kernel' | 'userspace' | undefined
   #excludedAt: Millis = Number.NEGATIVE_INFINITY
@@ -82,7 +84,11 @@ export class HostKernel {
       opening: openingResource(context, router),
       guard: guardResource(context, own, survey),
       tunnel: tunnelResource(context, router),
-      killSwitch: killSwitchResource(context, own, records),
+      killSwitch: killSwitchResource(context, {
+        ...own,
+        records,
+        mayHaveContainers: () => this.#mayHaveContainers,
+      }),
       wireguard: wireguardResource(context, router, (kind) => this.#deviceFound(kind)),
       survey,
     })
@@ -157,9 +163,15 @@ export class HostKernel {
 
   removeRoutes(): void {
     this.router.mode = 'purged'
-    // A node that has left must still remove its gateways.
-    this.#bridge.isHeld &&= this.#context.phase !== 'left'
     this.look()
+  }
+
+  /** `leases`: how many containers still have an address. */
+  leave(leases: number): void {
+    this.#mayHaveContainers = leases > 0
+    // The gateways must go even if the kill switch was never written.
+    this.#bridge.isHeld = false
+    this.removeRoutes()
   }
 
   holdRemovals(): void {
@@ -251,7 +263,7 @@ export class HostKernel {
 
   #checkForwarding(): void {
     const { claimant, own } = this.#world
-    if (claimant.confirmed.length === 0 && own.extras.length === 0) return
+    if (this.mayLeak || (claimant.confirmed.length === 0 && own.extras.length === 0)) return
     this.#doubts.settle('forwarding')
     this.#forwarding.links = this.router.passages
     this.#reconciler.markDirty('forwarding')
@@ -284,6 +296,7 @@ export class HostKernel {
         if (event.resource === 'bridge') this.#checkForwarding()
         if (this.mayLeak && this.#reconciler.observed('killSwitch')) {
           this.#bridge.isHeld = false
+          this.#checkForwarding()
           this.#context.wake('subnets')
         }
         return

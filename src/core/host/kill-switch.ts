@@ -12,19 +12,26 @@ import type { Resource } from './reconciler.ts'
 import type { KillSwitch, Resources } from './resources.ts'
 import { isLetIn } from './rib.ts'
 
+interface KillSwitchWorld extends FirewallWorld {
+  readonly records: RecordMap
+  mayHaveContainers(): boolean
+}
+
 /** A host that stops encrypting is cut off for this long. */
 const followMs = 250
 
 export function killSwitchResource(
   context: Context,
-  { router, subnets, served, extras }: FirewallWorld,
-  records: RecordMap,
+  { router, subnets, served, extras, records, mayHaveContainers }: KillSwitchWorld,
 ): Resource<Resources['killSwitch']> {
   const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
   const pools = encryption?.offer.isRequired ? context.config.pools.map(({ prefix }) => prefix) : []
   const follow = follower<KillSwitch>(context, followMs)
   return firewallResource(context, 'kill-switch', () => {
-    if (!encryption || !device || router.mode === 'purged') return undefined
+    if (!encryption || !device) return undefined
+    // Without starling's routes, only the default route is left for the containers' packets.
+    if (router.mode === 'purged')
+      return encryption.offer.isRequired && mayHaveContainers() ? 'undecided' : undefined
     const { here } = router.paths
     // Stored records count, so the rules stand before the first peer answers.
     const sources = outermost([...subnets(), ...router.paths.subnets])
