@@ -49,6 +49,7 @@ export class Ipam {
   #withheld: readonly Address[] = []
   #granted: Lease[] = []
   #reusedEarly = 0
+  #hasStored: boolean
   readonly #view = this.#makeView()
 
   constructor(context: Context, stored: StoredLeases | string) {
@@ -57,6 +58,7 @@ export class Ipam {
     this.#unreadable = typeof stored === 'string' ? stored : ''
     const { leases, resting } = typeof stored === 'string' ? nothing : stored
     this.#restored = resting
+    this.#hasStored = leases.length > 0
     for (const { lease } of resting) this.#book.remember(lease)
     for (const lease of leases) this.#book.hold(lease)
   }
@@ -115,8 +117,9 @@ export class Ipam {
     return packAddresses(subnet, within(subnet, addresses), bytesMax)
   }
 
-  /** The subnets with at least one address in use. */
+  /** The subnets with at least one address in use. A start takes a used subnet without stored leases for a loss. */
   get used(): readonly Prefix[] {
+    if (!this.#hasStored) return []
     return this.#serving.filter(({ family }) => (this.#subnets.get(family)?.used ?? 0) > 0)
   }
 
@@ -199,6 +202,7 @@ export class Ipam {
 
   /** Handles the answer to the last `persist-leases`. */
   persisted(error: string): void {
+    this.#hasStored ||= error === ''
     for (const { changes, holds: isGrant } of this.#writes.written(error)) {
       const leases = changes.flatMap((change) => (change.type === 'grant' ? change.lease : []))
       const unwanted = leases.filter((lease) => this.#book.at(lease.address) === lease)

@@ -269,6 +269,20 @@ describe('ipam', () => {
     assert.equal(desk.get('c'), 'no-subnet', 'it may be another node that has the subnet')
   })
 
+  it('calls no subnet used before a lease is stored, because a restart would take the missing file for a loss', () => {
+    const desk = new Desk([small])
+    desk.ask('a')
+    assert.equal(desk.ipam.used.length, 0)
+    desk.write('no space left')
+    desk.ask('a')
+    assert.equal(desk.ipam.used.length, 0)
+    desk.write()
+    assert.equal(desk.ipam.used[0]?.text, small)
+    desk.restart()
+    desk.serve([small])
+    assert.equal(desk.ipam.used[0]?.text, small)
+  })
+
   it('counts a release right after its grant once, even if the subnet changes meanwhile', () => {
     const desk = new Desk([small])
     desk.ask('a')
