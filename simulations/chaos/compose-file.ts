@@ -15,6 +15,7 @@ export interface Project {
   readonly directory: string
   /** Path of libfaketime. Undefined if clocks are not changed. */
   readonly clockLibrary: string | undefined
+  readonly isEncrypted: boolean
 }
 
 export interface Change {
@@ -66,7 +67,10 @@ const clockEnvironment = {
   FAKETIME_CACHE_DURATION: '1',
 }
 
-const agent = ({ image, changes, directory, clockLibrary }: Project, host: number) => ({
+const agent = (
+  { image, changes, directory, clockLibrary, isEncrypted }: Project,
+  host: number,
+) => ({
   image: changes.get(host)?.image ?? image,
   network_mode: `service:${holderService(host)}`,
   environment: {
@@ -75,6 +79,7 @@ const agent = ({ image, changes, directory, clockLibrary }: Project, host: numbe
     STARLING_DISPLACED_AFTER: '3s',
     STARLING_TENURE_MS: '3s',
     STARLING_REFUSE_UNCLAIMED: 'true',
+    ...(isEncrypted && { STARLING_ENCRYPT: 'required' }),
     ...(clockLibrary === undefined ? {} : clockEnvironment),
     ...changes.get(host)?.environment,
   },
@@ -86,6 +91,7 @@ const agent = ({ image, changes, directory, clockLibrary }: Project, host: numbe
   volumes: [
     `${runOf(directory, host)}:/run/starling`,
     `${stateOf(directory, host)}:/var/lib/starling`,
+    ...(isEncrypted ? [`${runOf(directory, host)}:/var/run/wireguard`] : []),
     ...(clockLibrary === undefined ? [] : [`${clockLibrary}:${preloaded}:ro`]),
   ],
   restart: 'on-failure',

@@ -11,6 +11,8 @@ export interface EchoOptions {
   readonly next: number
   /** Namespace of the container. */
   readonly namespace: string
+  /** The size of full echoes. */
+  readonly mtu: number
   /** Expects errors instead of echoes. See `probePace`. */
   readonly isProbe: boolean
   readonly tell: (line: Line) => void
@@ -35,7 +37,7 @@ export class Echoes {
   static async start(options: EchoOptions): Promise<Echoes> {
     const { everyMs, fullMs } = options.isProbe ? probePace : pace
     const summed = Promise.withResolvers<void>()
-    const command = [echoProgram(), 'serve', options.self, everyMs, fullMs].map(String)
+    const command = [echoProgram(), 'serve', options.self, everyMs, fullMs, options.mtu].map(String)
     const program = await LineProgram.startIn(options.namespace, command, (words) => {
       if (words[0] === 'summed') summed.resolve()
       else options.tell(lineOf(words, options))

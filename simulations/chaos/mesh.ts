@@ -17,12 +17,14 @@ interface Ends {
 
 export class Mesh {
   readonly #hosts: readonly ChaosHost[]
+  readonly #mtu: number
   readonly #tell: (line: Line) => void
   readonly #ends = new Map<ChaosHost, Ends>()
   #isOver = false
 
-  constructor(hosts: readonly ChaosHost[], tell: (line: Line) => void) {
+  constructor(hosts: readonly ChaosHost[], mtu: number, tell: (line: Line) => void) {
     this.#hosts = hosts
+    this.#mtu = mtu
     // They do not stop at the same time, so losses at the end mean nothing.
     this.#tell = (line) => {
       if (!this.#isOver || line.type === 'moved') tell(line)
@@ -45,7 +47,7 @@ export class Mesh {
     const tell = this.#tell
     await guest.create()
     await prober.create()
-    const options = { self, next: this.#next(host).number, tell }
+    const options = { self, next: this.#next(host).number, mtu: this.#mtu, tell }
     this.#ends.set(host, {
       echoes: await Echoes.start({ ...options, namespace: guest.namespace, isProbe: false }),
       probes: await Echoes.start({ ...options, namespace: prober.namespace, isProbe: true }),

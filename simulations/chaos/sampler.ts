@@ -13,6 +13,8 @@ import type { Site } from './site.ts'
 const everyMs = 1_000
 const port = 7871
 
+type Counted = 'leaked' | 'said' | 'plaintext'
+
 export class Sampler {
   readonly #site: Site
   /** Rejects if a sample has failed. */
@@ -23,9 +25,9 @@ export class Sampler {
   /** When each agent last answered. */
   readonly #heardAtMs = new Map<ChaosHost, number>()
 
-  private constructor(site: Site, leaked: Counters, said: Counters) {
+  private constructor(site: Site, counters: Readonly<Record<Counted, Counters>>) {
     this.#site = site
-    this.stop = repeat(() => sleep(everyMs).then(() => this.#sample(leaked, said)), 0)
+    this.stop = repeat(() => sleep(everyMs).then(() => this.#sample(counters)), 0)
   }
 
   static async start(site: Site): Promise<Sampler> {
@@ -38,10 +40,15 @@ export class Sampler {
     // Only packets to the switch itself, which is the gateway, pass the input hook. Hosts should reject these.
     const leaked = await count('input', `ip daddr ${pool} counter`)
     const said = await count('forward', `tcp dport ${port} counter`, `tcp sport ${port} counter`)
-    return new Sampler(site, leaked, said)
+    const plaintext = await count(
+      'prerouting',
+      `ip saddr ${pool} counter`,
+      `ip daddr ${pool} counter`,
+    )
+    return new Sampler(site, { leaked, said, plaintext })
   }
 
-  async #sample(leaked: Counters, said: Counters): Promise<void> {
+  async #sample({ leaked, said, plaintext }: Readonly<Record<Counted, Counters>>): Promise<void> {
     const site = this.#site
     const pids = await site.agentPids()
     const answers = await Promise.all(
@@ -58,6 +65,7 @@ export class Sampler {
       runnerCpuMs: (used.user + used.system) / 1_000,
       leaked: await leaked.read(),
       said: await said.read(),
+      plaintext: await plaintext.read(),
     })
   }
 

@@ -82,6 +82,7 @@ export class Session {
         changes: new Map(),
         holderImage: images.holder,
         directory,
+        isEncrypted: schedule.isEncrypted === true,
         clockLibrary: faults.some((fault) => kindOf(fault.name).realm === 'clock')
           ? clockLibrary()
           : undefined,

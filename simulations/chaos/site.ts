@@ -10,12 +10,14 @@ import { now, Observer } from '../lab/observer.ts'
 import { poll } from '../lab/poll.ts'
 import { run } from '../lab/programs.ts'
 import { removeMounts, removeNamespaces } from '../lab/remains.ts'
+import { addWireguardDevice } from '../lab/wireguard.ts'
 import { ChaosHost } from './chaos-host.ts'
 import {
   agentService,
   type Change,
   clockFile,
   composeFile,
+  holderService,
   type Project,
   runOf,
   stateOf,
@@ -77,7 +79,7 @@ export class Site {
           state: stateOf(project.directory, number),
         }),
     )
-    this.mesh = new Mesh(this.hosts, tell)
+    this.mesh = new Mesh(this.hosts, project.isEncrypted ? 1_420 : 1_500, tell)
   }
 
   get #file(): string {
@@ -97,8 +99,10 @@ export class Site {
       await run(['mount', '-t', 'tmpfs', '-o', options, 'starling-chaos', host.state])
     }
     await this.#describe()
-    await this.compose('up', '--detach', '--no-build')
+    const up = (...services: string[]) => this.compose('up', '--detach', '--no-build', ...services)
+    await up(...this.hosts.map(({ number }) => holderService(number)))
     for (const host of this.hosts) await this.attach(host)
+    await up()
   }
 
   /** `ahead` has libfaketime's format: `+1h`. */
@@ -135,9 +139,10 @@ export class Site {
     await writeFile(this.#file, composeFile({ ...this.project, changes: this.#changes }))
   }
 
-  /** Needed after each start of the namespace's holder. */
+  /** Needed after each start of the namespace's holder, before its agent starts. */
   async attach(host: ChaosHost): Promise<void> {
     await host.attach()
+    if (this.project.isEncrypted) await addWireguardDevice(host, 'starling-w')
     const observer = await Observer.start([host.namespace])
     const routes = new Set((await host.routes()).map(({ dst, metric = 0 }) => `${dst} ${metric}`))
     this.#routes.set(host, routes)
@@ -189,6 +194,8 @@ export class Site {
     this.#routes.delete(host)
     await this.#observers.get(host)?.stop()
     this.#observers.delete(host)
+    // wireguard-go would keep the namespace alive.
+    if (this.project.isEncrypted) await host.ip('link del starling-w')
     await host.detach()
   }
 
@@ -226,7 +233,7 @@ export class Site {
   /** Removes everything that was created. */
   async down(): Promise<void> {
     await this.mesh.stop()
-    for (const host of this.hosts) await this.#observers.get(host)?.stop()
+    for (const host of [...this.#observers.keys()]) await this.detach(host)
     await removeNamespaces(`${this.project.name}-w`)
     for (const namespace of await namespacesNamed(`${this.project.name}-h`)) {
       await ip(`netns del ${namespace}`)

@@ -84,14 +84,17 @@ export function expectedRoutes(
   const present = [...hosts, ...silent].filter(({ name }) => name !== host.name)
   return [
     ...present.flatMap((other) =>
-      confirmed(other).map(({ text }) => `${text} via ${other.address}`),
+      confirmed(other).map(
+        ({ text }) =>
+          `${text} ${host.status.encryption ? 'dev starling-w' : `via ${other.address}`}`,
+      ),
     ),
     ...gone.flatMap((other) => confirmed(other).map(({ text }) => `${text} unreachable`)),
   ]
 }
 
-export const routeText = ({ dst, gateway, type }: ShownRoute): string =>
-  gateway === undefined ? `${dst} ${type}` : `${dst} via ${gateway}`
+export const routeText = ({ dst, gateway, type, dev }: ShownRoute): string =>
+  gateway === undefined ? `${dst} ${type ?? `dev ${dev}`}` : `${dst} via ${gateway}`
 
 function difference(expected: readonly string[], found: readonly string[], where: string) {
   return [

@@ -1,10 +1,11 @@
 /*
  * The echo program of all test rigs. It runs in a container's network namespace, with IPv4 and IPv6.
  *
- *     echo serve SELF INTERVAL_MS FULL_MS     answers echoes, and sends its own to the peers that it is given
- *     echo ping ADDRESS INTERVAL_MS COUNT     sends to this address as peer 0, then prints the totals and ends
+ *     echo serve SELF INTERVAL_MS FULL_MS [MTU]   answers echoes, and sends its own to the peers that it is given
+ *     echo ping ADDRESS INTERVAL_MS COUNT         sends to this address as peer 0, then prints the totals and ends
  *
  * SELF is the number of this container. FULL_MS: between two echoes to a peer that fill a frame; 0: none does.
+ * MTU: their size, at most and by default 1500.
  * Standard input, a line each:
  *
  *     to PEER ADDRESS             echoes to this container from now on
@@ -91,6 +92,7 @@ static const uint32_t magic = 0x73746172;
 static struct peer peers[PEERS_MAX];
 static unsigned self;
 static double interval, full_interval;
+static size_t full_bytes = FULL_BYTES;
 /* How many echoes ping sends; 0 while serving. */
 static unsigned ping_count;
 static struct in6_addr own_address;
@@ -153,7 +155,7 @@ static void send_echo(unsigned number, struct stream *stream, double time) {
     *echo = (struct echo){message.number, true, time};
     stream->sent += 1;
     if (stream->sent == ping_count) peer->is_there = false;
-    size_t length = stream->is_full ? FULL_BYTES : sizeof message;
+    size_t length = stream->is_full ? full_bytes : sizeof message;
     /* The error of an earlier echo, to any peer, makes the next call fail without sending. */
     for (int tries = 0; tries < 3; tries++) {
         if (sendto(watched[CLIENT].fd, bytes, length, 0, (struct sockaddr *)&peer->address, sizeof peer->address) >= 0) return;
@@ -369,6 +371,7 @@ static void set_up(char **words) {
     }
     self = (unsigned)atoi(words[2]);
     full_interval = atof(words[4]);
+    if (words[5] != NULL && atoi(words[5]) < 1500) full_bytes -= 1500 - atoi(words[5]);
     set_option(watched[CLIENT].fd, IPPROTO_IP, IP_RECVERR, 1);
     set_option(watched[CLIENT].fd, IPPROTO_IPV6, IPV6_RECVERR, 1);
     watched[SERVER].fd = opened(SOCK_DGRAM, PORT);
@@ -377,7 +380,7 @@ static void set_up(char **words) {
 }
 
 int main(int count, char **words) {
-    if (count != 5) errx(2, "usage: echo serve SELF INTERVAL_MS FULL_MS | ping ADDRESS INTERVAL_MS COUNT");
+    if (count < 5) errx(2, "usage: echo serve SELF INTERVAL_MS FULL_MS [MTU] | ping ADDRESS INTERVAL_MS COUNT");
     set_up(words);
     /* poll would not see commands that wait in a buffer. */
     setvbuf(stdin, NULL, _IONBF, 0);

@@ -10,6 +10,7 @@ import { interrupted } from './command.ts'
 import { Container } from './container.ts'
 import { addNamespace, ip } from './iproute.ts'
 import { end, ended, isRunning } from './programs.ts'
+import { withOwnSockets } from './wireguard.ts'
 
 export interface LogLine {
   readonly level: string
@@ -47,12 +48,6 @@ export class LabHost extends AgentHost {
     return this.#agent && isRunning(this.#agent) ? this.#agent.pid : undefined
   }
 
-  /** Goes between `ip netns exec` and a command. Without it, all hosts would share the socket of one wireguard-go. */
-  get ownSockets(): string[] {
-    const script = 'mkdir -p "$0" /run/wireguard && mount --bind "$0" /run/wireguard && exec "$@"'
-    return ['sh', '-c', script, join(this.directory, 'wireguard')]
-  }
-
   /** Starts the agent. `options`: more command-line arguments. `program`: another version of starling. */
   async startAgent(options: readonly string[] = [], program = executable): Promise<void> {
     interrupted.throwIfAborted()
@@ -62,7 +57,7 @@ export class LabHost extends AgentHost {
       ...['--socket', this.socket, '--log-format', 'json', ...options],
     ]
     // Each program replaces itself by the next, so the process id is the agent's.
-    const wrapper = options.includes('--encrypt') ? this.ownSockets : []
+    const wrapper = options.includes('--encrypt') ? withOwnSockets(this) : []
     const words = ['netns', 'exec', this.namespace, ...wrapper, program, 'agent', ...flags]
     const agent = spawn('ip', words, { env, stdio: ['ignore', 'inherit', 'pipe'] })
     this.#agent = agent

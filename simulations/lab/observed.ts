@@ -7,6 +7,7 @@ export interface Status {
   readonly node: string
   readonly name: string
   readonly digest: string
+  readonly encryption?: object | null
   readonly claims: readonly { readonly prefix: string; readonly state: string }[]
 }
 

@@ -6,10 +6,15 @@ import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { executable } from '../../simulations/lab/agent-host.ts'
 import { LineProgram } from '../../simulations/lab/line-program.ts'
+import { execute } from '../../simulations/lab/programs.ts'
+import { wg } from '../../simulations/lab/wireguard.ts'
 import { problems, shell, statusOf, until, withLab } from './lab.ts'
 import { capture, converse } from './markers.ts'
 import { allWell, listen, pools, reaches, type Side, send, startPair } from './pair.ts'
 
+/** Agents then use it, and not wireguard-go. */
+const hasKernelDevice =
+  (await execute(['unshare', '--net', 'ip', 'link', 'add', 'type', 'wireguard'])).exitCode === 0
 const required = ['--encrypt', 'required']
 
 async function restart({ host }: Side, mode: string, program?: string): Promise<void> {
@@ -18,11 +23,6 @@ async function restart({ host }: Side, mode: string, program?: string): Promise<
 }
 
 const secretOf = ({ host }: Side): string => join(host.directory, 'state/wireguard-secret')
-
-const wg = async ({ host }: Side, words: string): Promise<string> =>
-  (
-    await shell(host, `mount --bind ${host.directory}/wireguard /run/wireguard && wg ${words}`)
-  ).trim()
 
 const hasProblem = ({ host }: Side, code: string) =>
   until(`${host.name} reports ${code}`, async () =>
@@ -61,11 +61,10 @@ describe('encryption', { concurrency: 2 }, () => {
             await talk.goesOn()
             if (isPlain[at]) await until('plaintext shows', async () => captured.sightings > 0)
             else assert.equal(captured.sightings, 0)
-            if (mode === 'on' && isPlain[at])
-              assert.match(
-                (await near.host.cli('status')).stdout,
-                /wireguard-go: slower.*not encrypted: h2.*protects little/s,
-              )
+            if (mode !== 'on' || !isPlain[at]) continue
+            const { stdout } = await near.host.cli('status')
+            assert.match(stdout, /not encrypted: h2.*protects little/s)
+            assert.equal(stdout.includes('wireguard-go: slower'), !hasKernelDevice)
           }
         }
         for (const { host } of sides)
@@ -106,13 +105,13 @@ describe('encryption', { concurrency: 2 }, () => {
       await near.host.ask('Resync')
       await recovers()
 
-      const oldKey = await wg(far, 'show starling-w peers')
+      const oldKey = await wg(far.host, 'show starling-w peers')
       await rm(secretOf(near))
       await restart(near, 'required')
       await recovers()
       const newKey = (await near.host.ask('Status')).encryption?.publicKey
       assert.notEqual(newKey, oldKey)
-      assert.equal(await wg(far, 'show starling-w peers'), newKey)
+      assert.equal(await wg(far.host, 'show starling-w peers'), newKey)
       await talk.goesOn()
 
       // The container is faster than the agent, and no peer answers.
@@ -147,7 +146,7 @@ describe('encryption', { concurrency: 2 }, () => {
       ] as const) {
         await far.host.cli(command, '10.77.0.0/24')
         await until('the prefixes follow', async () => {
-          const [, ...allowed] = (await wg(near, 'show starling-w allowed-ips')).split(/\s+/)
+          const [, ...allowed] = (await wg(near.host, 'show starling-w allowed-ips')).split(/\s+/)
           const routed = [...(await near.host.routes(4)), ...(await near.host.routes(6))].map(
             ({ dst }) => dst,
           )
@@ -165,14 +164,14 @@ describe('encryption', { concurrency: 2 }, () => {
         /the kill switch drops it/,
       )
 
-      const key = Buffer.from(await wg(near, 'show starling-w private-key'), 'base64').subarray(
-        3,
-        30,
-      )
+      const key = Buffer.from(
+        await wg(near.host, 'show starling-w private-key'),
+        'base64',
+      ).subarray(3, 30)
       const bundle = join(lab.directory, 'bundle.tar.gz')
       const doctor = await near.host.cliInside('doctor', '--bundle', bundle)
       const shown = `${doctor.stdout}${await shell(near.host, `tar -xzOf ${bundle}`)}${JSON.stringify(near.host.lines)}`
-      assert.ok(shown.includes(await wg(near, 'show starling-w public-key')))
+      assert.ok(shown.includes(await wg(near.host, 'show starling-w public-key')))
       for (const secret of [
         key.toString('base64'),
         key.toString('hex'),
@@ -204,43 +203,47 @@ describe('encryption', { concurrency: 2 }, () => {
       assert.deepEqual(listener.sources, [near.at(4, 1)])
     }))
 
-  test('reports a missing WireGuard and a taken port, and sends no plaintext meanwhile', () =>
-    withLab('no-wireguard', async (lab) => {
-      const [near, far] = await startPair(lab, { options: ['--encrypt', 'on'] })
-      await using captured = await capture(lab)
-      await using _talk = await converse(near, far)
-      const [bin, program] = [join(lab.directory, 'bin'), join(lab.directory, 'agent')]
-      await mkdir(bin)
-      await writeFile(
-        program,
-        `#!/bin/sh\nPATH=${bin} exec ${process.execPath} ${executable} "$@"`,
-        { mode: 0o755 },
-      )
-      await near.host.stopAgent()
-      await near.host.ip('link del starling-w')
-      await until(
-        'the port is free',
-        async () => (await shell(near.host, 'ss -Hlun sport 7873')) === '',
-      )
-      const script = `dgram.createSocket('udp6').bind(7873, () => console.log('ready')); process.stdin.on('end', process.exit).resume()`
-      const squatter = await LineProgram.startIn(near.host.namespace, [
-        process.execPath,
-        '-e',
-        script,
-      ])
-      await restart(near, 'on', program)
-      assert.match((await hasProblem(near, 'encryption-failed')).mend, /install wireguard-go/)
-      await until('it is the only problem', async () => (await problems(near.host)).size === 1)
-      await symlink(
-        (await shell(near.host, 'command -v wireguard-go')).trim(),
-        join(bin, 'wireguard-go'),
-      )
-      await until('the port is named', async () =>
-        /port 7873: EADDRINUSE/.test((await hasProblem(near, 'encryption-failed')).message),
-      )
-      await squatter.stop()
-      await until('packets pass', () => reaches(near, far), 60_000)
-      await allWell(lab)
-      assert.equal(captured.sightings, 0)
-    }))
+  test(
+    'reports a missing WireGuard and a taken port, and sends no plaintext meanwhile',
+    { skip: hasKernelDevice && 'this kernel has WireGuard' },
+    () =>
+      withLab('no-wireguard', async (lab) => {
+        const [near, far] = await startPair(lab, { options: ['--encrypt', 'on'] })
+        await using captured = await capture(lab)
+        await using _talk = await converse(near, far)
+        const [bin, program] = [join(lab.directory, 'bin'), join(lab.directory, 'agent')]
+        await mkdir(bin)
+        await writeFile(
+          program,
+          `#!/bin/sh\nPATH=${bin} exec ${process.execPath} ${executable} "$@"`,
+          { mode: 0o755 },
+        )
+        await near.host.stopAgent()
+        await near.host.ip('link del starling-w')
+        await until(
+          'the port is free',
+          async () => (await shell(near.host, 'ss -Hlun sport 7873')) === '',
+        )
+        const script = `dgram.createSocket('udp6').bind(7873, () => console.log('ready')); process.stdin.on('end', process.exit).resume()`
+        const squatter = await LineProgram.startIn(near.host.namespace, [
+          process.execPath,
+          '-e',
+          script,
+        ])
+        await restart(near, 'on', program)
+        assert.match((await hasProblem(near, 'encryption-failed')).mend, /install wireguard-go/)
+        await until('it is the only problem', async () => (await problems(near.host)).size === 1)
+        await symlink(
+          (await shell(near.host, 'command -v wireguard-go')).trim(),
+          join(bin, 'wireguard-go'),
+        )
+        await until('the port is named', async () =>
+          /port 7873: EADDRINUSE/.test((await hasProblem(near, 'encryption-failed')).message),
+        )
+        await squatter.stop()
+        await until('packets pass', () => reaches(near, far), 60_000)
+        await allWell(lab)
+        assert.equal(captured.sightings, 0)
+      }),
+  )
 })

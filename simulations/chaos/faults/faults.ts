@@ -13,6 +13,7 @@ import * as names from './names.ts'
 import * as operators from './operators.ts'
 import * as states from './states.ts'
 import * as strangers from './strangers.ts'
+import * as wireguard from './wireguard.ts'
 
 export const plays: Readonly<Record<FaultName, Play>> = {
   'kill-agent': agents.killAgent,
@@ -76,4 +77,7 @@ export const plays: Readonly<Record<FaultName, Play>> = {
   'evict-living': operators.evictLiving,
   'change-settings': operators.changeSettings,
   purge: operators.purge,
+  'down-wireguard': wireguard.downWireguard,
+  'block-wireguard': wireguard.blockWireguard,
+  'new-key': wireguard.newKey,
 }

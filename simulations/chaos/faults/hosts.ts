@@ -68,8 +68,8 @@ async function lostPower(site: Site, host: ChaosHost): Promise<boolean> {
 
 async function getsPower(site: Site, host: ChaosHost): Promise<void> {
   await site.docker.run('start', host.holder)
-  await site.docker.run('start', host.agent)
   await site.attach(host)
+  await site.docker.run('start', host.agent)
 }
 
 const nodeOf = async (host: ChaosHost): Promise<string> => (await host.converged()).node

@@ -185,7 +185,11 @@ export const carrierLost: Play = async ({ site, host }) => {
 const frames = 'frames that were dropped'
 
 /** Matches hosts by their Ethernet addresses, because frames of containers contain other IP addresses. */
-async function cut(site: Site, id: number | string, rules: readonly string[]): Promise<Mend> {
+export async function cut(
+  site: Site,
+  id: number | string,
+  rules: readonly string[],
+): Promise<Mend> {
   const chain = { table: `bridge chaos${id}`, hook: 'forward priority 0' }
   const counters = await addCounters(site.daemonNamespace, chain, rules)
   return async () => ({ what: frames, count: await counters.remove() })

@@ -8,7 +8,7 @@ import { allowance, type Played } from './excuse.ts'
 import { lossesOf, streamTrouble } from './losses.ts'
 import { probes } from './probes.ts'
 import type { Line } from './record.ts'
-import { safety } from './safety.ts'
+import { plaintext, safety } from './safety.ts'
 import type { Violation } from './violation.ts'
 
 export interface Verdict {
@@ -49,6 +49,7 @@ export function judge(lines: readonly Line[]): Verdict {
       ...streamTrouble(lines, played),
       ...probes(lines, played),
       ...safety(lines, played),
+      ...(schedule.isEncrypted ? plaintext(lines) : []),
       ...settling(lines, schedule),
       ...unwitnessed(lines, schedule),
     ].map((violation) => ({ round: roundAt(violation), ...violation })),

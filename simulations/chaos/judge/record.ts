@@ -81,6 +81,8 @@ export type Line =
       readonly leaked: number
       /** Packets between agents so far. */
       readonly said: number
+      /** Packets from or to the pool that the switch has seen so far, once for each such end. */
+      readonly plaintext: number
     }
   /** An agent's state and process id, if they have changed. */
   | {

@@ -53,6 +53,19 @@ export function safety(lines: readonly Line[], played: readonly Played[]): Viola
   ]
 }
 
+/** No fault excuses it. */
+export function plaintext(lines: readonly Line[]): Violation[] {
+  const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
+  return samples
+    .filter((sample, at) => sample.plaintext > (samples[at - 1]?.plaintext ?? 0))
+    .map(({ atMs }) => ({
+      checker: 'plaintext',
+      what: 'packets of the pool were not encrypted',
+      atMs,
+      hosts: [],
+    }))
+}
+
 function found(checker: Checker, atMs: Millis, host: number, what: string): Violation {
   return { checker, what: `host${host}: ${what}`, atMs, hosts: [host] }
 }

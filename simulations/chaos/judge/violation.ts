@@ -9,6 +9,7 @@ export type Checker =
   | 'stream'
   | 'probe'
   | 'leak'
+  | 'plaintext'
   | 'right'
   | 'quiet'
   | 'witness'

@@ -413,6 +413,23 @@ export const catalogue = {
     what: 'an operator purges all routes of a host, and resyncs it',
     lastsMs: [1_000, 10_000],
   },
+  'down-wireguard': {
+    ...kernel,
+    what: 'the WireGuard device of a host is set down',
+    lastsMs: [0, 0],
+  },
+  'block-wireguard': {
+    ...line,
+    what: "nothing reaches a host's WireGuard port",
+    lastsMs: [3_000, 20_000],
+  },
+  'new-key': {
+    ...agent,
+    realm: 'operator',
+    costs: 'own',
+    what: 'an operator replaces the WireGuard key of a host',
+    lastsMs: [0, 0],
+  },
 } as const satisfies Record<string, FaultKind>
 
 export type FaultName = keyof typeof catalogue

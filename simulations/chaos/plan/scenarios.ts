@@ -8,6 +8,8 @@ export interface Scenario {
   readonly faults: readonly FaultName[]
   /** Per round. */
   readonly faultsMax: number
+  /** All hosts require encryption. */
+  readonly isEncrypted?: true
 }
 
 const agents: readonly FaultName[] = [
@@ -64,6 +66,7 @@ const disks: readonly FaultName[] = [
   'rolled-back',
   'kill-at-sync',
 ]
+const wireguard: readonly FaultName[] = ['down-wireguard', 'block-wireguard', 'new-key']
 
 export const scenarios: readonly Scenario[] = [
   {
@@ -134,9 +137,20 @@ export const scenarios: readonly Scenario[] = [
     faultsMax: 3,
   },
   {
+    name: 'encryption',
+    promise: 'with encrypt: required, no fault lets a packet out in plaintext',
+    faults: [
+      ...wireguard,
+      ...(['kill-agent', 'stop-agent', 'kill-all-agents', 'power-off', 'set-up-anew'] as const),
+      ...(['cut-off', 'delete-routes'] as const),
+    ],
+    faultsMax: 4,
+    isEncrypted: true,
+  },
+  {
     name: 'everything',
-    promise: 'all of it together',
-    faults: Object.keys(catalogue) as FaultName[],
+    promise: 'all of it together, without encryption',
+    faults: (Object.keys(catalogue) as FaultName[]).filter((name) => !wireguard.includes(name)),
     faultsMax: 4,
   },
 ]

@@ -32,6 +32,7 @@ export interface Schedule {
   readonly hosts: number
   readonly durationMs: Millis
   readonly scenario: string
+  readonly isEncrypted?: true
   readonly rounds: readonly Round[]
   /** The number of faults drawn. Leaving some out does not change the others. */
   readonly drawn: number
@@ -59,7 +60,16 @@ export function drawSchedule({ seed, hosts, durationMs, scenario }: ScheduleOpti
     id += round.faults.length
     elapsedMs += round.forMs + mendedMs
   }
-  return { seed, hosts, durationMs, scenario: scenario.name, rounds, drawn: id - 1 }
+  const { name, isEncrypted } = scenario
+  return {
+    seed,
+    hosts,
+    durationMs,
+    scenario: name,
+    ...(isEncrypted && { isEncrypted }),
+    rounds,
+    drawn: id - 1,
+  }
 }
 
 /** Keeps only some faults, and removes empty rounds. */

@@ -104,10 +104,19 @@ const breaks: Readonly<Record<string, Break>> = {
   'a route is deleted while its agent is frozen, and no schedule says so': {
     checker: 'echo',
     fault: 'freeze-agent',
-    sabotage: async ({ hosts: [host] }) => {
-      await sleep(3_000)
-      await host?.ip('route flush proto 83')
-    },
+    sabotage: flushRoutes,
+  },
+  'the kill switch lets everything out': {
+    checker: 'plaintext',
+    fault: 'stop-agent',
+    changes: [
+      {
+        file: 'src/adapters/firewall/kill-switch.ts',
+        from: "...dropping('daddr'),",
+        to: "'return',",
+      },
+    ],
+    sabotage: flushRoutes,
   },
 }
 
@@ -131,10 +140,16 @@ try {
 }
 process.exit(unseen === 0 ? 0 : 1)
 
-async function played({ fault, changes, sabotage }: Break): Promise<string[]> {
+async function flushRoutes({ hosts: [host] }: Site): Promise<void> {
+  await sleep(3_000)
+  await host?.ip('route flush proto 83')
+}
+
+async function played({ checker, fault, changes, sabotage }: Break): Promise<string[]> {
   const lines: Line[] = []
   const image = changes ? await built(changes) : undefined
-  await session.play(schedule(fault), (line) => lines.push(line), {
+  const encryption = checker === 'plaintext' && ({ isEncrypted: true } as const)
+  await session.play({ ...schedule(fault), ...encryption }, (line) => lines.push(line), {
     ...(image === undefined ? {} : { image }),
     sabotage,
   })
@@ -146,7 +161,7 @@ async function built(changes: readonly Change[]): Promise<string> {
   try {
     for (const name of [
       ...['Dockerfile', 'package.json', 'package-lock.json', 'LICENSE', 'build.ts', 'native'],
-      ...['packaging', 'tsconfig.json', 'src'],
+      ...['packaging', 'tsconfig.json', 'src', 'deploy'],
     ])
       await cp(join(repository, name), join(place, name), { recursive: true })
     for (const { file, from, to } of changes) {

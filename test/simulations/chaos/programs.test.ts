@@ -43,7 +43,7 @@ describe('between two containers', () => {
   const echoing = () =>
     Promise.all(
       [here, there].map((namespace, self) =>
-        Echoes.start({ self, next: 1 - self, namespace, isProbe: false, tell }),
+        Echoes.start({ self, next: 1 - self, namespace, mtu: 1_500, isProbe: false, tell }),
       ),
     )
 

@@ -38,6 +38,11 @@ const became = (changed: Partial<NodeLine>): Line[] => {
   return [before, { ...before, atMs: 20_000, sinceMs: 19_000, ...changed }]
 }
 
+const sample = (atMs: number, counts: { leaked?: number; plaintext?: number } = {}): Line => ({
+  ...{ type: 'sample', atMs, complete: 4, digests: 1, agentsCpuMs: 0, runnerCpuMs: 0 },
+  ...{ leaked: 0, said: 0, plaintext: 0, ...counts },
+})
+
 describe('an agent', () => {
   it('keeps its subnet unless it is another node', () => {
     const moved = became({ claims: ['172.16.8.0/22'] })
@@ -213,22 +218,25 @@ describe('a probe', () => {
   })
 
   it("never goes to the default gateway while no host's routes are touched", () => {
-    const sample = (atMs: number, leaked: number): Line => ({
-      type: 'sample',
-      atMs,
-      complete: 4,
-      digests: 1,
-      agentsCpuMs: 0,
-      runnerCpuMs: 0,
-      leaked,
-      said: 0,
-    })
-    const leaking = [sample(20_000, 0), sample(21_000, 3)]
+    const leaking = [sample(20_000), sample(21_000, { leaked: 3 })]
     assert.deepEqual(violations('cut-off', leaking), [
       'leak: 3 packets to the pool reached the gateway',
     ])
     assert.deepEqual(violations('delete-routes', leaking), [])
   })
+})
+
+it('no fault excuses plaintext if the hosts encrypt', () => {
+  const seen = [sample(20_000), sample(21_000, { plaintext: 1 }), sample(22_000, { plaintext: 1 })]
+  assert.deepEqual(violations('delete-routes', seen), [])
+  const encrypted = run('delete-routes', seen).map(
+    (line): Line =>
+      line.type === 'run' ? { ...line, schedule: { ...line.schedule, isEncrypted: true } } : line,
+  )
+  assert.deepEqual(
+    judge(encrypted).violations.map(({ checker, atMs }) => [checker, atMs]),
+    [['plaintext', 21_000]],
+  )
 })
 
 describe('a TCP connection', () => {
