@@ -1,116 +1,159 @@
-/** Compares containers' traffic through the tunnel with that through a manually configured VXLAN interface. */
+/** Compares containers' traffic through VXLAN and WireGuard with the same tunnels, set up by hand on hosts without agents. */
 
 import { execFile } from 'node:child_process'
+import { generateKeyPairSync } from 'node:crypto'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type { Container } from '../simulations/lab/container.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { ip } from '../simulations/lab/iproute.ts'
+import { runIn } from '../simulations/lab/iproute.ts'
+import { until } from '../simulations/lab/poll.ts'
 import { Lab } from '../simulations/lab/topology.ts'
-import { type Benchmark, figure } from './benchmark.ts'
+import { addWireguardDevice, wg } from '../simulations/lab/wireguard.ts'
+import { type Benchmark, type BenchmarkOptions, figure, type Report } from './benchmark.ts'
 import { program } from './cluster.ts'
 
 interface End {
   readonly host: LabHost
-  /** Address of its host. */
   readonly address: string
-  readonly container: Container
-  readonly gateway: string
 }
 
-const plain = 'VXLAN by hand'
+type Pair<T> = readonly [T, T]
 
-export const tunnel: Benchmark = async ({ quick, say }) => {
-  const [rounds, megabytes, echoes] = quick ? [1, 50, 50] : [9, 1_000, 1_000]
-  say(`${rounds} rounds in turns: ${megabytes} MB by TCP, and ${echoes} echoes`)
+interface Kind {
+  readonly name: string
+  readonly options: readonly string[]
+  readonly megabytes: number
+  /** Creates the device `hand` on both hosts. */
+  connect(ends: Pair<End>): Promise<void>
+}
+
+const kinds: readonly Kind[] = [
+  { name: 'VXLAN', options: [], megabytes: 1_000, connect: connectVxlan },
+  {
+    name: 'WireGuard',
+    options: ['--encrypt', 'required'],
+    megabytes: 100,
+    connect: connectWireguard,
+  },
+]
+
+export const tunnel: Benchmark = async (options) => {
+  const reports: Report[] = []
+  for (const kind of kinds) reports.push(await compare(kind, options))
+  return {
+    figures: reports.flatMap(({ figures }) => figures),
+    notes: [
+      'two hosts behind one router, in network namespaces',
+      ...reports.flatMap(({ notes }) => notes),
+    ],
+  }
+}
+
+async function compare(kind: Kind, { quick, say }: BenchmarkOptions): Promise<Report> {
+  const [rounds, megabytes, echoes] = quick ? [1, 10, 50] : [21, kind.megabytes, 500]
+  say(`${kind.name}, ${rounds} rounds in turns: ${megabytes} MB by TCP, and ${echoes} echoes`)
   const lab = new Lab({ name: `starling-bench-${process.pid}` })
   try {
     await lab.up()
-    const ends = await twoEnds(lab)
-    const ways = { ours: ends[1].container.address, by: await setUpByHand(ends) }
-    const rates = { ours: [] as number[], by: [] as number[] }
-    const trips = { ours: [] as number[], by: [] as number[] }
+    for (const lan of [1, 2]) await lab.addLan(lan)
+    const [ends, bare] = [await addEnds(lab), await addEnds(lab)]
+    const pairs = { ours: await withAgents(ends, kind), hand: await byHand(bare, kind) }
+    const rates = { ours: [] as number[], hand: [] as number[] }
+    const trips = { ours: [] as number[], hand: [] as number[] }
+    for (const [from, to] of Object.values(pairs))
+      await until('packets pass', async () => (await from.ping(to, 1)).received === 1)
     for (let round = 0; round < rounds; round += 1) {
-      for (const way of ['ours', 'by'] as const) {
-        rates[way].push(
-          await throughput(ends[0].container, ends[1].container, ways[way], megabytes),
-        )
-        const { medianMs } = await ends[0].container.ping(ways[way], echoes, 1)
+      for (const way of round % 2 ? (['ours', 'hand'] as const) : (['hand', 'ours'] as const)) {
+        const [from, to] = pairs[way]
+        rates[way].push(await throughput(from, to, megabytes))
+        const { medianMs } = await from.ping(to, echoes, 1)
         if (medianMs !== undefined) trips[way].push(medianMs)
       }
     }
-    const against = (samples: readonly number[]) => ({ against: { what: plain, samples } })
+    const beside = (samples: readonly number[]) => ({
+      against: { what: `${kind.name} by hand`, samples },
+      goal: { ratioMin: 0.95 },
+    })
+    const { encryption } = await ends[0].host.ask('Status')
     return {
       figures: [
-        figure('megabytes through a tunnel', '/s', rates.ours, {
-          ...against(rates.by),
-          goal: { ratioMin: 0.95 },
-        }),
-        figure('round trip through a tunnel', 'ms', trips.ours, {
-          ...against(trips.by),
-          goal: { ratioMin: 0.95 },
-        }),
+        figure(`megabytes through ${kind.name}`, '/s', rates.ours, beside(rates.hand)),
+        figure(`round trip through ${kind.name}`, 'ms', trips.ours, beside(trips.hand)),
       ],
-      notes: ['two hosts behind one router, in network namespaces'],
+      notes: encryption?.userspace
+        ? ['this kernel has no WireGuard, so both use wireguard-go']
+        : [],
     }
   } finally {
     await lab.down()
   }
 }
 
-async function twoEnds(lab: Lab): Promise<readonly [End, End]> {
-  const places: { host: LabHost; address: string }[] = []
-  for (const lan of [1, 2]) {
-    await lab.addLan(lan)
+async function addEnds(lab: Lab): Promise<Pair<End>> {
+  const add = async (lan: number): Promise<End> => {
     const host = await lab.addHost()
-    places.push({ host, address: await lab.move(host, lan) })
+    return { host, address: await lab.move(host, lan) }
   }
-  for (const { host } of places) {
-    await host.startAgent(['--seed', places[0]?.address ?? ''], program)
-  }
-  const ends: End[] = []
-  for (const place of places) {
-    await place.host.note('claim-confirmed')
-    await place.host.ask('Status', { wait: true, timeoutMs: 30_000 }, 40_000)
-    const { claims } = await place.host.ask('Claims')
-    const subnet = claims.find(({ own }) => own)?.prefix ?? ''
-    const [gateway, address] = [1, 9].map((last) => subnet.replace(/\d+\/22$/, `${last}`))
-    const container = await place.host.addContainer(`${address}/22`, gateway ?? '')
-    ends.push({ ...place, container, gateway: gateway ?? '' })
-  }
-  return ends as [End, End]
+  return [await add(1), await add(2)]
 }
 
-/** Connects the same containers with additional addresses, and returns that of the second. */
-async function setUpByHand(ends: readonly [End, End]): Promise<string> {
-  for (const [index, { host, address, container, gateway }] of ends.entries()) {
-    const [here, there] = [index + 1, 2 - index]
-    const other = ends[1 - index]?.address
-    const inside = `-n ${host.namespace}`
-    await ip(`${inside} link add vx0 type vxlan id 7 dstport 4789 local ${address} nolearning`)
-    await ip(`${inside} link set vx0 address 02:00:00:00:00:0${here} mtu 1450 up`)
-    await ip(`${inside} addr add 10.98.0.${here}/24 dev vx0`)
-    await ip(`${inside} neigh add 10.98.0.${there} lladdr 02:00:00:00:00:0${there} dev vx0`)
-    await promisify(execFile)(
-      'bridge',
-      `${inside} fdb append 02:00:00:00:00:0${there} dev vx0 dst ${other}`.split(' '),
+async function withAgents(ends: Pair<End>, { options }: Kind): Promise<Pair<Container>> {
+  for (const { host } of ends)
+    await host.startAgent(['--seed', ends[0].address, ...options], program)
+  const attach = async ({ host }: End): Promise<Container> => {
+    await host.note('claim-confirmed')
+    const { subnets } = await host.ask('Status', { wait: true, timeoutMs: 30_000 }, 40_000)
+    return addContainer(host, subnets[0]?.gateway ?? '')
+  }
+  return [await attach(ends[0]), await attach(ends[1])]
+}
+
+/** The first host has the subnet 10.99.0.0/22, and the second 10.99.4.0/22. */
+async function byHand(ends: Pair<End>, { connect }: Kind): Promise<Pair<Container>> {
+  await connect(ends)
+  const attach = async (at: 0 | 1): Promise<Container> => {
+    const { host } = ends[at]
+    await runIn(host.namespace, 'sysctl', '-w', 'net.ipv4.ip_forward=1')
+    await host.ip('link add starling0 up type bridge')
+    await host.ip(`addr add 10.99.${4 * at}.1/22 dev starling0`)
+    await host.ip('link set hand up')
+    await host.ip(`route add 10.99.${4 - 4 * at}.0/22 via 10.99.${4 - 4 * at}.1 dev hand onlink`)
+    return addContainer(host, `10.99.${4 * at}.1`)
+  }
+  return [await attach(0), await attach(1)]
+}
+
+const addContainer = (host: LabHost, gateway: string): Promise<Container> =>
+  host.addContainer(gateway.replace(/1$/, '9/22'), gateway)
+
+async function connectVxlan(ends: Pair<End>): Promise<void> {
+  for (const [at, { host }] of ends.entries())
+    await host.ip(
+      `link add hand mtu 1450 type vxlan id 7 dstport 4789 remote ${ends[1 - at]?.address}`,
     )
-    await ip(`${inside} route add 10.99.0.${there} via 10.98.0.${there} dev vx0`)
-    await ip(`${inside} route add 10.99.0.${here} dev starling0`)
-    await ip(`-n ${container.namespace} addr add 10.99.0.${here}/32 dev eth0`)
-    await ip(
-      `-n ${container.namespace} route add 10.99.0.${there} via ${gateway} src 10.99.0.${here}`,
+}
+
+async function connectWireguard(ends: Pair<End>): Promise<void> {
+  for (const { host } of ends) {
+    await addWireguardDevice(host, 'hand')
+    const { d = '' } = generateKeyPairSync('x25519').privateKey.export({ format: 'jwk' })
+    const file = join(host.directory, 'key')
+    await writeFile(file, Buffer.from(d, 'base64url').toString('base64'), { mode: 0o600 })
+    await wg(host, `set hand listen-port 51820 private-key ${file}`)
+  }
+  for (const [here, there] of [ends, [ends[1], ends[0]]] as const) {
+    const key = await wg(there.host, 'show hand public-key')
+    await wg(
+      here.host,
+      `set hand peer ${key} endpoint ${there.address}:51820 allowed-ips 10.99.0.0/16`,
     )
   }
-  return '10.99.0.2'
 }
 
 /** Returns the MB/s of a single TCP connection. */
-async function throughput(
-  from: Container,
-  to: Container,
-  address: string,
-  megabytes: number,
-): Promise<number> {
+async function throughput(from: Container, to: Container, megabytes: number): Promise<number> {
   const taken = run(
     to,
     `import { createServer } from 'node:net'
@@ -124,7 +167,7 @@ async function throughput(
     from,
     `import { connect } from 'node:net'
     const part = Buffer.alloc(${part})
-    const open = () => connect(9000, '${address}').on('error', () => setTimeout(open, 20)).on('connect', send)
+    const open = () => connect(9000, '${to.address}').on('error', () => setTimeout(open, 20)).on('connect', send)
     function send() {
       let left = ${megabytes}
       const more = () => {

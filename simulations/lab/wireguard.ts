@@ -19,6 +19,7 @@ export const wg = async (host: Host, words: string): Promise<string> =>
 /** The device belongs to no agent, so it outlives even an agent's container. */
 export async function addWireguardDevice(host: Host, name: string): Promise<void> {
   await mkdir(host.directory, { recursive: true })
-  const script = 'ip link add "$0" type wireguard || wireguard-go "$0"'
+  // The scheduler groups processes by session, and an agent gives wireguard-go its own. That changes its speed.
+  const script = 'ip link add "$0" type wireguard || setsid --wait wireguard-go "$0"'
   await runIn(host.namespace, ...withOwnSockets(host), 'sh', '-c', script, name)
 }

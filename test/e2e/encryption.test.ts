@@ -180,6 +180,33 @@ describe('encryption', { concurrency: 2 }, () => {
         assert.ok(!shown.includes(secret))
     }))
 
+  test('tracks outer packets only while the firewall needs it, and lets nothing pass for one', () =>
+    withLab('outer-packets', async (lab) => {
+      const [near, far] = await startPair(lab, { lan: 1, options: required })
+      const isUntracked = async () =>
+        (await shell(far.host, 'nft list table inet starling-encrypt')).includes('notrack')
+      await until('they are not tracked', isUntracked)
+      assert.ok(await reaches(near, far))
+
+      const ports = { port: 7873, fromPort: 7873 }
+      using listener = await listen(far.container, ports.port)
+      await shell(
+        { namespace: near.host.switch },
+        `ip route add ${far.at(4, 9)} via 10.1.0.72; ip addr add ${near.at(4, 8)} dev lo`,
+      )
+      await send({ namespace: near.host.switch }, far.at(4, 9), { ...ports, from: near.at(4, 8) })
+      await send(near.container, far.at(4, 9), ports)
+      await until('the last datagram arrives', () => listener.sources.length > 0)
+      assert.deepEqual(listener.sources, [near.at(4, 9)])
+
+      await shell(
+        far.host,
+        `nft 'table inet own { chain c { type filter hook input priority 0; ct state new,established accept; udp dport 7873 drop; }; }'`,
+      )
+      await until('they are tracked', async () => !(await isUntracked()))
+      assert.ok(await reaches(near, far))
+    }))
+
   test('exchanges nothing with a host that does not encrypt, whatever its routes say', () =>
     withLab('refuses-plaintext', async (lab) => {
       const [near, far] = await startPair(lab, { lan: 1 })

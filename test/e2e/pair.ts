@@ -68,11 +68,14 @@ const node = ({ namespace }: Place, script: string) => [
 const run = async (place: Place, script: string): Promise<string> =>
   (await promisify(execFile)('ip', node(place, script), { timeout: 30_000 })).stdout.trim()
 
-/** Listens at TCP and UDP port 9000, and collects the sources that arrive. */
-export async function listen(place: Place): Promise<{ sources: string[] } & Disposable> {
+/** Listens at a TCP and UDP port, and collects the sources that arrive. */
+export async function listen(
+  place: Place,
+  port = 9000,
+): Promise<{ sources: string[] } & Disposable> {
   const script = `const tell = (address) => process.send(address.replace('::ffff:', ''))
-    dgram.createSocket('udp6', (_, { address }) => tell(address)).bind(9000)
-    net.createServer((socket) => { tell(socket.remoteAddress); socket.end() }).listen(9000, () => tell(''))
+    dgram.createSocket('udp6', (_, { address }) => tell(address)).bind(${port})
+    net.createServer((socket) => { tell(socket.remoteAddress); socket.end() }).listen(${port}, () => tell(''))
     process.on('disconnect', process.exit)`
   const child = spawn('ip', node(place, script), { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
   await once(child, 'message')

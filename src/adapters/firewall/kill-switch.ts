@@ -6,7 +6,10 @@ import type { TableContents } from './table.ts'
 import { families, ip, translationChains, translationSets } from './translation.ts'
 
 export function killSwitchContents(killSwitch: KillSwitch): TableContents {
-  const { covered, spared, pools, aliens, device, bridge } = killSwitch
+  const { covered, spared, pools, aliens, device, bridge, untrackedPort } = killSwitch
+  // A packet with one other port may belong to a host behind NAT, which a rule cannot name.
+  const untracked = (rule: string) =>
+    untrackedPort ? [`udp sport ${untrackedPort} udp dport ${untrackedPort} ${rule}`] : []
   const safe = ['lo', device, ...(bridge === '' ? [] : [bridge])]
     .map((link) => `"${link}"`)
     .join(', ')
@@ -22,6 +25,7 @@ export function killSwitchContents(killSwitch: KillSwitch): TableContents {
         // Before NAT, where replies and calls to published ports still have the host's address.
         base: 'type filter hook prerouting priority -300',
         rules: [
+          ...untracked('fib daddr type local notrack return'),
           `iifname { ${safe} } return`,
           ...dropping('saddr'),
           ...families.map(
@@ -30,9 +34,15 @@ export function killSwitchContents(killSwitch: KillSwitch): TableContents {
         ],
       },
       {
+        name: 'output',
+        base: 'type filter hook output priority -300',
+        rules: untracked('notrack'),
+      },
+      {
         name: 'leaving',
         base: 'type filter hook postrouting priority 0',
         rules: [
+          ...untracked('iif 0 return'),
           `oifname { ${safe} } return`,
           ...dropping('daddr'),
           ...(pools.length > 0 ? unclaimedRules(bridge) : []),

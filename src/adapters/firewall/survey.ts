@@ -1,13 +1,13 @@
 /** Determines what other programs' rules mean for the cluster's traffic as a whole. */
 
-import type { Blockage, Survey, SurveyFindings } from '../../core/host/resources.ts'
+import type { Blockage, OuterPackets, Survey, SurveyFindings } from '../../core/host/resources.ts'
 import type { Family } from '../../core/ip/address.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type { HostRules } from './host-rules.ts'
 import { type BaseChain, type Chain, type Flow, isForwarding, judge } from './verdict.ts'
 
 export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFindings> {
-  const { pools, bridge, links, tunnel, relay } = asked
+  const { pools, bridge, links, outer, relay } = asked
   let blockage: Blockage | undefined
   for (const pool of pools) {
     const chains = (await rules.chains(pool.family)) ?? []
@@ -15,12 +15,12 @@ export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFin
     const ofRelay = relay && blockageOf(chains, { pool, bridge: relay, link: relay })
     if (ofRelay) blockage ??= { ...ofRelay, bridge: relay }
   }
-  let passesUntracked = tunnel !== undefined
-  for (const family of tunnel?.families ?? []) {
+  const untracked: OuterPackets[] = []
+  for (const { family, port } of outer) {
     const chains = await rules.chains(family)
-    if (!chains || !tunnel || needsTracking(chains, family, tunnel.port)) passesUntracked = false
+    if (chains && !needsTracking(chains, family, port)) untracked.push({ family, port })
   }
-  return { blockage, passesUntracked: passesUntracked && rules.isCurrent }
+  return { blockage, untracked: rules.isCurrent ? untracked : [] }
 }
 
 /**

@@ -6,7 +6,7 @@ import type { Problem } from '../problem.ts'
 import type { Millis } from '../rng.ts'
 import { follower } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
-import type { ResourceOutcome, Survey } from './resources.ts'
+import type { OuterPackets, ResourceOutcome, Survey } from './resources.ts'
 import type { Router } from './router.ts'
 
 /** The time that `--open-forward` gets to undo a drop before it is reported. */
@@ -21,7 +21,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
   readonly #follow: ReturnType<typeof follower<Survey | undefined>>
   #wasDesired = false
   #blockedSince: Millis | undefined
-  #untracked: readonly Family[] = []
+  #untracked: readonly OuterPackets[] = []
 
   constructor(context: Context, router: Router) {
     this.#context = context
@@ -29,9 +29,9 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     this.#follow = follower(context)
   }
 
-  /** The families in which the host's rules are known to pass untracked outer packets. */
-  get untracked(): readonly Family[] {
-    return this.#untracked
+  /** The families in which the host's rules are known to pass untracked packets to this UDP port. */
+  untracked(port: number): Family[] {
+    return this.#untracked.flatMap((outer) => (outer.port === port ? outer.family : []))
   }
 
   desired(): Survey | undefined | 'undecided' {
@@ -47,10 +47,10 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     return this.#wasDesired ? survey : 'undecided'
   }
 
-  applied(survey: Survey | undefined, { findings }: ResourceOutcome): void {
+  applied(_: Survey | undefined, { findings }: ResourceOutcome): void {
     const { config, now } = this.#context
-    const { blockage, passesUntracked } = findings ?? {}
-    this.#untracked = (passesUntracked && survey?.tunnel?.families) || []
+    const { blockage, untracked = [] } = findings ?? {}
+    this.#untracked = untracked
     const since = this.#blockedSince ?? now
     this.#blockedSince = blockage && since
     const opens = config.firewall?.opens === true
@@ -70,13 +70,16 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
   }
 
   #surveyOf(passages: readonly string[]): Survey | undefined {
-    const { self, bridge, pools, tunnel, wireguardDevice } = this.#context.config
+    const { self, bridge, pools, tunnel, encryption, wireguardDevice } = this.#context.config
     const { reachable, paths } = this.#router
     const { senders } = paths
-    const families = ([4, 6] as const).filter((family) =>
-      senders.some(({ address }) => address.family === family),
-    )
-    const isTunnelled = tunnel !== undefined && families.length > 0
+    const outer = ([4, 6] as const).flatMap((family) => [
+      ...(tunnel && senders.some(({ address }) => address.family === family)
+        ? [{ family, port: tunnel.port }]
+        : []),
+      // WireGuard follows a peer to the other family.
+      ...(encryption && paths.encrypted.size > 0 ? [{ family, port: encryption.offer.port }] : []),
+    ])
     const kinds = new Set(reachable.map((prefix) => paths.of(prefix)?.current?.kind))
     const carries = (name: string) =>
       name === wireguardDevice
@@ -86,11 +89,10 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const relay =
       [...paths.encrypted].some(({ record }) => record.wireguard?.relays.includes(self)) &&
       wireguardDevice
-    if (links.length === 0 && !isTunnelled) return undefined
+    if (links.length + outer.length === 0) return undefined
     return {
-      ...{ bridge, links, pools: pools.map(({ prefix }) => prefix) },
+      ...{ bridge, links, outer, pools: pools.map(({ prefix }) => prefix) },
       ...(relay && { relay }),
-      ...(isTunnelled && { tunnel: { port: tunnel.port, families } }),
     }
   }
 }

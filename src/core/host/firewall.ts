@@ -17,6 +17,7 @@ const firewallFollowMs = 1_000
 
 export interface FirewallWorld {
   readonly router: Router
+  readonly survey: { untracked(port: number): Family[] }
   /** The subnets in which this host's containers have addresses. */
   subnets(): readonly Prefix[]
   /** The subnets that this node still holds. */
@@ -66,8 +67,7 @@ export function openingResource(context: Context, router: Router): Resource<Reso
 
 export function guardResource(
   context: Context,
-  { router, subnets, served, extras }: FirewallWorld,
-  survey: { readonly untracked: readonly Family[] },
+  { router, subnets, served, extras, survey }: FirewallWorld,
 ): Resource<Resources['guard']> {
   const { tunnel, bridge, port: probePort } = context.config
   const { paths } = router
@@ -75,7 +75,7 @@ export function guardResource(
   return firewallResource(context, 'tunnel', () => {
     if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
-    const [sources, announced, { untracked }] = [subnets(), extras(), survey]
+    const [sources, announced, untracked] = [subnets(), extras(), survey.untracked(tunnel.port)]
     // Without a bridge, a container's spoofed source cannot be told from a foreign one.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
     const compute = (): TunnelGuard => {

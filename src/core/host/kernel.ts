@@ -75,14 +75,20 @@ export class HostKernel {
     const { router } = this
     const { records } = world.cluster
     const subnets = () => [...this.#subnets, ...this.#kept]
-    const own = { router, subnets, served: () => this.#subnets, extras: () => world.own.extras }
     const survey = new FirewallSurvey(context, router)
+    const own = {
+      router,
+      survey,
+      subnets,
+      served: () => this.#subnets,
+      extras: () => world.own.extras,
+    }
     this.#reconciler = new Reconciler(context, {
       bridge: this.#bridge,
       forwarding: this.#forwarding,
       masquerade: masqueradeResource(context, own),
       opening: openingResource(context, router),
-      guard: guardResource(context, own, survey),
+      guard: guardResource(context, own),
       tunnel: tunnelResource(context, router),
       killSwitch: killSwitchResource(context, {
         ...own,

@@ -22,7 +22,7 @@ const followMs = 250
 
 export function killSwitchResource(
   context: Context,
-  { router, subnets, served, extras, records, mayHaveContainers }: KillSwitchWorld,
+  { router, survey, subnets, served, extras, records, mayHaveContainers }: KillSwitchWorld,
 ): Resource<Resources['killSwitch']> {
   const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
   const pools = encryption?.offer.isRequired ? context.config.pools.map(({ prefix }) => prefix) : []
@@ -43,6 +43,9 @@ export function killSwitchResource(
         .flatMap((pool) => router.locals.inside(pool))
         .filter((one) => router.locals.isInPools(one)),
     )
+    const { port } = encryption.offer
+    // A hidden host opens no port, so its firewall must recognize replies.
+    const untrackedPort = !here?.nat && survey.untracked(port).length === 2 ? port : 0
     const compute = (): KillSwitch => {
       const secret = router.announced.all().flatMap((selected) => {
         const { prefix, origin, outcome } = selected
@@ -59,12 +62,26 @@ export function killSwitchResource(
         .flatMap(endpointsOf)
         .filter((address) => !router.host.has(address))
       return {
-        ...{ covered, pools, aliens, hosts, sources, gateways, device, bridge, probePort },
+        ...{
+          covered,
+          pools,
+          aliens,
+          hosts,
+          sources,
+          gateways,
+          device,
+          bridge,
+          probePort,
+          untrackedPort,
+        },
         spared: outermost([...locals, ...announced].filter(isInside)),
         inside: outermost([...sources, ...announced, ...router.reachable]),
       }
     }
     const revision = router.selections
-    return follow({ own: [sources, gateways, announced, locals, aliens, here], revision }, compute)
+    return follow(
+      { own: [sources, gateways, announced, locals, aliens, here, untrackedPort], revision },
+      compute,
+    )
   })
 }

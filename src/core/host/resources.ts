@@ -99,6 +99,8 @@ export interface KillSwitch extends Translation {
   readonly pools: readonly Prefix[]
   /** The parts of the pools to which other programs have routes. */
   readonly aliens: readonly Prefix[]
+  /** Outer packets from and to this port bypass connection tracking. 0 if none do. */
+  readonly untrackedPort: number
 }
 
 /** Replaces the sources for which the other end of a device would drop a packet or its reply. */
@@ -139,14 +141,19 @@ export interface Survey {
   readonly links: readonly string[]
   /** The device on which this host relays. */
   readonly relay?: string
-  /** The port and families of outer packets. */
-  readonly tunnel?: { readonly port: number; readonly families: readonly (4 | 6)[] }
+  readonly outer: readonly OuterPackets[]
+}
+
+/** The UDP packets of a tunnel. */
+export interface OuterPackets {
+  readonly port: number
+  readonly family: 4 | 6
 }
 
 export interface SurveyFindings {
   readonly blockage: Blockage | undefined
-  /** True if no rule needs the outer packets to be tracked. */
-  readonly passesUntracked: boolean
+  /** The outer packets that the host's rules are known to pass without connection tracking. */
+  readonly untracked: readonly OuterPackets[]
 }
 
 /** A rule or policy that drops all connections from the bridge to `link`, or back. */
