@@ -14,7 +14,7 @@ import { ip, requireLabMachine } from '../../simulations/lab/iproute.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 import { printInvitation } from '../../src/config/invitation.ts'
-import { converged, ready, until } from '../e2e/lab.ts'
+import { converged, ready, statusOf, until } from '../e2e/lab.ts'
 import { blockOf } from '../runtimes/guide.ts'
 import { BareDebian, environment } from './bare-debian.ts'
 import { Booted } from './booted.ts'
@@ -306,6 +306,31 @@ describe('the Debian package', () => {
       )
       assert.match(await done(words, machine), / 1 of 1 path passed the test/)
       assert.deepEqual(await gateways(), [other.address])
+    })
+
+    it("encrypts within the unit's restrictions, also by wireguard-go", async () => {
+      await debian.add(['wireguard-go'])
+      await done(
+        ['sh', '-ec', blockOf('docs/operations.md', 'Move a host to another cluster')],
+        machine,
+      )
+      await done(['sh', '-ec', blockOf('docs/encryption.md', 'Encryption and NAT')], machine)
+      const other = await lab.addHost()
+      const key = (await done(['cat', '/etc/starling/cluster.key'])).trim()
+      await other.startAgent([
+        ...['--seed', host.address, '--cluster-key', key],
+        ...['--pool', '10.48.0.0/12', '--encrypt', 'required'],
+      ])
+      const works = async () => (await statusOf(other))?.paths.works === 1
+      await until('packets pass', works)
+      const keyOf = async () =>
+        /"publicKey": *"(.*?)"/.exec(
+          await done(['starling', 'status', '--wait', '--json'], machine),
+        )?.[1]
+      const before = await keyOf()
+      await done(['sh', '-ec', blockOf('docs/encryption.md', 'Replace a key')], machine)
+      assert.notEqual(await keyOf(), before)
+      await until('packets pass', works)
     })
 
     const configure = (settings: Readonly<Record<string, string>>): Promise<void> => {
