@@ -1,4 +1,4 @@
-/** Runs real agents at sites behind NAT routers. All sites have the network 192.168.1.0/24. */
+/** Runs real agents at sites behind NAT routers. Most sites have the network 192.168.1.0/24. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -27,7 +27,12 @@ async function addServer(lab: Lab, number: number): Promise<LabHost> {
   return host
 }
 
-async function addSite(lab: Lab, number: number, size: number): Promise<LabHost[]> {
+async function addSite(
+  lab: Lab,
+  number: number,
+  size: number,
+  lan = '192.168.1',
+): Promise<LabHost[]> {
   const router = { namespace: `${lab.name}-router${number}` }
   await addNamespace(router.namespace)
   await ip(
@@ -36,7 +41,7 @@ async function addSite(lab: Lab, number: number, size: number): Promise<LabHost[
   await connect(lab, router.namespace, `wan${number}`, number)
   await shell(
     router,
-    `set -e; ip link add lan up type bridge; ip addr add 192.168.1.1/24 dev lan; sysctl -qw net.ipv4.ip_forward=1
+    `set -e; ip link add lan up type bridge; ip addr add ${lan}.1/24 dev lan; sysctl -qw net.ipv4.ip_forward=1
     iptables -t nat -A POSTROUTING -o eth0 -j MASQUERADE --random-fully; iptables -A INPUT -i eth0 -j DROP`,
   )
   const hosts: LabHost[] = []
@@ -46,7 +51,7 @@ async function addSite(lab: Lab, number: number, size: number): Promise<LabHost[
     await shell(router, `ip link set ${host.port} master lan up`)
     await shell(
       host,
-      `set -e; ip -4 addr flush eth0; ip addr add 192.168.1.${last}/24 dev eth0; ip route add default via 192.168.1.1`,
+      `set -e; ip -4 addr flush eth0; ip addr add ${lan}.${last}/24 dev eth0; ip route add default via ${lan}.1`,
     )
     hosts.push(host)
   }
@@ -93,11 +98,9 @@ describe('behind NAT', () => {
   test('all containers reach each other, nobody is reported down, and the relay changes within 15 s', (t) =>
     withLab('nat-sites', async (lab) => {
       const servers = [await addServer(lab, 1), await addServer(lab, 2)]
-      for (const [number, size] of [
-        [3, 2],
-        [4, 1],
-      ] as const)
-        await addSite(lab, number, size)
+      await addSite(lab, 3, 2)
+      await addSite(lab, 4, 1)
+      await addSite(lab, 5, 1, '10.0.0')
       await using captured = await capture(lab)
       for (const host of lab.hosts) await host.startAgent(encrypted)
       await allWell(lab)

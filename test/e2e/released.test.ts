@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { extractEarlier, releases } from '../../simulations/chaos/earlier-version.ts'
+import type { Container } from '../../simulations/lab/container.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { converged, destinations, leasedTo, ready, subnetOf, until, withLab } from './lab.ts'
@@ -84,11 +85,6 @@ test('no packet through a tunnel is lost while the latest release and this versi
       await host.startAgent(options, released)
     }
     const [first, second] = (await ready(lab.hosts)) as [LabHost, LabHost]
-    const attach = async (host: LabHost) => {
-      const { stdout } = await host.cli('ip', 'allocate', 'c1')
-      const { subnets } = await host.ask('Leases')
-      return host.addContainer(`${stdout.trim()}/22`, subnets[0]?.gateway ?? '')
-    }
     const [near, far] = [await attach(first), await attach(second)]
     await until('packets pass', async () => (await near.ping(far, 1)).received === 1)
     const stop = await near.stream(far)
@@ -102,6 +98,37 @@ test('no packet through a tunnel is lost while the latest release and this versi
     const { sent, received } = await stop()
     assert.equal(received, sent)
   }))
+
+test('hosts that encrypt meet through a released seed, and exchange plaintext with it', (t) =>
+  withLab('released-seed', async (lab) => {
+    const released = await build(lab, releases[0])
+    if (!released) return t.skip('the released version is not in the history of this clone')
+    const seed = await lab.addHost()
+    const options = ['--seed', seed.address]
+    await seed.startAgent(options, released)
+    for (const host of [await lab.addHost(), await lab.addHost()])
+      await host.startAgent([...options, '--encrypt', 'on'])
+    const [, second] = (await ready(lab.hosts)) as [LabHost, LabHost]
+    await until(
+      'the routes fit',
+      async () => `${(await second.routes()).map(({ dev }) => dev).sort()}` === 'eth0,starling-w',
+    )
+    assert.deepEqual((await second.ask('Status')).encryption?.unencrypted, [seed.name])
+    const containers: Container[] = []
+    for (const host of lab.hosts) containers.push(await attach(host))
+    for (const from of containers)
+      for (const to of containers)
+        await until(
+          `${from.name} reaches ${to.name}`,
+          async () => (await from.ping(to, 1)).received === 1,
+        )
+  }))
+
+async function attach(host: LabHost): Promise<Container> {
+  const { stdout } = await host.cli('ip', 'allocate', 'c1')
+  const { subnets } = await host.ask('Leases')
+  return host.addContainer(`${stdout.trim()}/22`, subnets[0]?.gateway ?? '')
+}
 
 /** Returns where the answer lacks a field of the former one, or has another type. */
 function missing(before: unknown, now: unknown, at = 'answer'): string[] {

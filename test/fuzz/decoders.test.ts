@@ -24,6 +24,7 @@ import { decodeEntry, decodeMessage, encodeMessage } from '../../src/wire/codec.
 import { pack, unpack } from '../../src/wire/packing.ts'
 import { papersIn, paperText, parseToken, tokenText } from '../../src/wire/paper.ts'
 import { MalformedError, Parsed } from '../../src/wire/shape.ts'
+import { wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
 import { byToken, certificateFor, read, revocationOf, tokenOf } from '../core/cluster/operator.ts'
 import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../core/specimens.ts'
 import { bodyOf } from '../wire/cni/calls.ts'
@@ -46,6 +47,26 @@ const bodies: readonly Body[] = [
     exclusions: [prefixOf('172.16.0.0/24')],
     certificate: certificateFor(author),
   }),
+  recordOf(author, {
+    tunnel: { port: 4790, isAlways: false, hasGateway: true },
+    paths: {
+      probePort: 7871,
+      mtu: 1_500,
+      publicAddresses: [],
+      alternates: [addressOf('10.0.2.1')],
+    },
+    nat: { outside: addressOf('203.0.113.7'), site: 7 },
+    wireguard: {
+      ...wireguardKeyOf(new Uint8Array(32), author.id).proven,
+      ...{
+        port: 7873,
+        isRequired: true,
+        isRelay: true,
+        isUserspace: false,
+        relays: [nodeOf(2).id],
+      },
+    },
+  }),
   tombstoneOf(recordOf(author, { claims: [claimOf('172.16.4.0/22')] })),
   tombstoneOf(recordOf(nodeOf(2), { claims: [claimOf('172.16.8.0/22')] }), author.id),
 ]
@@ -65,6 +86,15 @@ const messages = [
     last: true,
   }),
   encodeMessage({ type: 'delta', carried, want: [author.id], last: true }),
+  encodeMessage({
+    type: 'nat',
+    dialled: '/ip4/10.0.1.1/tcp/7871',
+    outside: addressOf('203.0.113.7'),
+  }),
+  encodeMessage({
+    ...{ type: 'path', step: 'check', family: 4, candidate: 'wireguard', test: 1, mtu: 1_420 },
+    relayed: { from: author.id, to: nodeOf(2).id },
+  }),
   encodeMessage({ type: 'trust', digest: root, asks: true }),
   encodeMessage({ type: 'papers', papers: [certificateFor(author)] }),
 ]

@@ -13,9 +13,10 @@ import {
   versionLimits,
 } from '../../src/core/cluster/record.ts'
 import { type Stamp, type SyncMessage, syncLimits } from '../../src/core/gossip/message.ts'
-import { type Address, address, bitsOf } from '../../src/core/ip/address.ts'
+import { type Address, address, bitsOf, type Family } from '../../src/core/ip/address.ts'
 import { type AddressList, packAddresses } from '../../src/core/ip/address-list.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
+import { pathSteps } from '../../src/core/paths/probe.ts'
 import { isPrintable } from '../../src/wire/shape.ts'
 import { addressIn, anyAddress, anyEntry, anyPrefix, plainRecord } from '../core/arbitraries.ts'
 import { nodeOf, nodeWith } from '../core/specimens.ts'
@@ -73,7 +74,40 @@ const addressList: fc.Arbitrary<AddressList> = fc
     )
   })
 
+const port = fc.nat(65_535)
+const nodeId = node.map(({ id }) => id)
+const base64 = (length: number) =>
+  fc
+    .uint8Array({ minLength: length, maxLength: length })
+    .map((bytes) => Buffer.from(bytes).toString('base64'))
+
+const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
+  {
+    tunnel: plainRecord({ port, isAlways: fc.boolean(), hasGateway: fc.boolean() }),
+    paths: plainRecord({
+      probePort: port,
+      mtu: natural,
+      publicAddresses: nextHops,
+      alternates: fc.array(anyAddress, { maxLength: recordLimits.alternates }),
+    }),
+    nat: plainRecord({ outside: anyAddress, site: natural }),
+    wireguard: plainRecord({
+      port,
+      publicKey: base64(32),
+      proof: base64(96),
+      isRequired: fc.boolean(),
+      isRelay: fc.boolean(),
+      isUserspace: fc.boolean(),
+      relays: fc.array(nodeId, { maxLength: recordLimits.relays }),
+    }),
+  },
+  { requiredKeys: [] },
+)
+
 export const recordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
+  fc.tuple(bareRecordBy(origin), offers).map(([record, offered]) => ({ ...record, ...offered }))
+
+const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
   certified(
     plainRecord({
       kind: fc.constant('record' as const),
@@ -148,7 +182,24 @@ const carried = fc.tuple(anyEntry, fc.nat()).map(([entry, remainMs]) => ({
   remainMs: entry.body.kind === 'record' ? Number.POSITIVE_INFINITY : remainMs,
 }))
 
+const maybeAddress = fc.option(anyAddress, { nil: undefined })
+
+const pathMessage = plainRecord({
+  type: fc.constant('path' as const),
+  step: fc.constantFrom(...pathSteps),
+  family: fc.constantFrom<Family>(4, 6),
+  candidate: name,
+  test: natural,
+  mtu: natural,
+  seenAt: maybeAddress,
+})
+
 export const message: fc.Arbitrary<SyncMessage> = fc.oneof(
+  pathMessage,
+  fc
+    .tuple(pathMessage, nodeId, nodeId)
+    .map(([path, from, to]) => ({ ...path, relayed: { from, to } })),
+  plainRecord({ type: fc.constant('nat' as const), dialled: dialable, outside: maybeAddress }),
   plainRecord({ type: fc.constantFrom('probe' as const, 'match' as const), root: digest }),
   plainRecord({
     type: fc.constant('buckets' as const),

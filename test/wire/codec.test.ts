@@ -17,8 +17,10 @@ import {
 } from '../../src/wire/codec.ts'
 import { hashOf } from '../../src/wire/signature.ts'
 import { Verified } from '../../src/wire/verified.ts'
+import { wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
 import { anyEntry } from '../core/arbitraries.ts'
 import {
+  addressOf,
   nodeOf,
   nodesInOrder,
   prefixOf,
@@ -91,6 +93,12 @@ describe('an entry', () => {
         state: 'host-down',
       })),
       certificate: new Uint8Array(paperLimits.bytes),
+      nat: { outside: addressOf('2001:db8:aaaa:bbbb::'), site: most },
+      wireguard: {
+        ...wireguardKeyOf(new Uint8Array(32), author.id).proven,
+        ...{ port: 65_535, isRequired: true, isRelay: true, isUserspace: true },
+        relays: ids.slice(0, recordLimits.relays),
+      },
     })
     assert.equal(codeOf(author.seal(record).envelope), 'ok')
     assert.equal(codeOf(stranger.seal(tombstoneOf(record, stranger.id)).envelope), 'ok')

@@ -3,7 +3,11 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import fc from 'fast-check'
-import { tunnelCandidates, type Underlay } from '../../../src/core/paths/candidates.ts'
+import {
+  encryptedCandidate,
+  tunnelCandidates,
+  type Underlay,
+} from '../../../src/core/paths/candidates.ts'
 import { addressOf, nodeOf } from '../specimens.ts'
 
 const tunnel = { port: 4790, isAlways: false, hasGateway: true }
@@ -43,5 +47,41 @@ it('the tunnel to an older agent is the one that it expects', () => {
       fc.pre([a, older].every(({ nextHops }) => nextHops.some(({ family }) => family === 4)))
       assert.match(listed(4, a, older), /^10.1.0.1 10.2.0.1 /)
     }),
+  )
+})
+
+/** All sites have the same private network. */
+const hidden = (n: number): fc.Arbitrary<Underlay> =>
+  fc
+    .tuple(
+      fc.constantFrom(10, 11),
+      fc.nat(2),
+      fc.shuffledSubarray([5, 6, 7, 8].map((relay) => nodeOf(relay).id)),
+    )
+    .map(([last, site, relays]) => ({
+      origin: nodeOf(n).id,
+      nextHops: [addressOf(`192.168.1.${last}`)],
+      nat: { outside: addressOf(`203.0.113.${site}`), site },
+      wireguard: {
+        ...{ port: 7873, publicKey: '', proof: '', relays },
+        ...{ isRequired: true, isRelay: true, isUserspace: false },
+      },
+    }))
+
+it('hidden hosts talk directly only within a site, and otherwise choose the same relay', () => {
+  const chosen = (here: Underlay, there: Underlay): string => {
+    const found = encryptedCandidate(4, { here, there }, { ifindex: 7, isOnLink: true })
+    return typeof found === 'string' ? found : found.id
+  }
+  fc.assert(
+    fc.property(hidden(1), hidden(2), (a, b) => {
+      const areNeighbours =
+        a.nat?.site === b.nat?.site && a.nextHops[0]?.text !== b.nextHops[0]?.text
+      const common = a.wireguard?.relays.filter((one) => b.wireguard?.relays.includes(one)) ?? []
+      const relayed = common.length > 0 ? common.map((one) => `relay ${one}`) : ['no-relay']
+      assert.equal(chosen(a, b), chosen(b, a))
+      assert.ok((areNeighbours ? ['wireguard'] : relayed).includes(chosen(a, b)))
+    }),
+    { numRuns: 2_000 },
   )
 })
