@@ -8,7 +8,7 @@ import type { Lab } from '../../simulations/lab/topology.ts'
 import { until } from './lab.ts'
 import type { Side } from './pair.ts'
 
-const marker = 'a-secret-of-the-containers'
+export const marker = 'a-secret-of-the-containers'
 
 export interface Capture extends AsyncDisposable {
   /** How many packets with the marker have passed. */

@@ -3,60 +3,12 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { addNamespace, ip } from '../../simulations/lab/iproute.ts'
+import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
+import { addServer, addSite } from './internet.ts'
 import { shell, statusOf, until, withLab } from './lab.ts'
 import { capture, converse } from './markers.ts'
 import { allWell, pools, reaches, type Side, sideOf, transfer } from './pair.ts'
-
-/** The switch is the internet. Network N is 198.18.N.0/24, with one customer at .2. */
-async function connect(lab: Lab, customer: string, port: string, number: number): Promise<void> {
-  await shell(
-    { namespace: `${lab.name}-switch` },
-    `set -e; ip link set ${port} nomaster up; ip addr add 198.18.${number}.1/24 dev ${port}; sysctl -qw net.ipv4.ip_forward=1`,
-  )
-  await shell(
-    { namespace: customer },
-    `set -e; ip -4 addr flush eth0; ip link set eth0 up; ip addr add 198.18.${number}.2/24 dev eth0; ip route add default via 198.18.${number}.1`,
-  )
-}
-
-async function addServer(lab: Lab, number: number): Promise<LabHost> {
-  const host = await lab.addHost()
-  await connect(lab, host.namespace, host.port, number)
-  return host
-}
-
-async function addSite(
-  lab: Lab,
-  number: number,
-  size: number,
-  lan = '192.168.1',
-): Promise<LabHost[]> {
-  const router = { namespace: `${lab.name}-router${number}` }
-  await addNamespace(router.namespace)
-  await ip(
-    `-n ${lab.name}-switch link add wan${number} type veth peer name eth0 netns ${router.namespace}`,
-  )
-  await connect(lab, router.namespace, `wan${number}`, number)
-  await shell(
-    router,
-    `set -e; ip link add lan up type bridge; ip addr add ${lan}.1/24 dev lan; sysctl -qw net.ipv4.ip_forward=1
-    iptables -t nat -A POSTROUTING -o eth0 -j MASQUERADE --random-fully; iptables -A INPUT -i eth0 -j DROP`,
-  )
-  const hosts: LabHost[] = []
-  for (let last = 10; last < 10 + size; last += 1) {
-    const host = await lab.addHost()
-    await ip(`-n ${host.switch} link set ${host.port} netns ${router.namespace}`)
-    await shell(router, `ip link set ${host.port} master lan up`)
-    await shell(
-      host,
-      `set -e; ip -4 addr flush eth0; ip addr add ${lan}.${last}/24 dev eth0; ip route add default via ${lan}.1`,
-    )
-    hosts.push(host)
-  }
-  return hosts
-}
 
 const encrypted = [
   '--seed',

@@ -100,7 +100,7 @@ test('no packet through a tunnel is lost while the latest release and this versi
   }))
 
 test('hosts that encrypt meet through a released seed, and exchange plaintext with it', (t) =>
-  withLab('released-seed', async (lab) => {
+  withLab('old-seed', async (lab) => {
     const released = await build(lab, releases[0])
     if (!released) return t.skip('the released version is not in the history of this clone')
     const seed = await lab.addHost()

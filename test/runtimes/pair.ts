@@ -57,3 +57,11 @@ export async function sourceSeen(
 /** Returns a container's IPv4 address. */
 export const addressIn = (machine: Machine, exec: string): Promise<string> =>
   eventually(machine, `${exec} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
+
+/** These hosts have no systemd, so the reader starts the printed command. */
+export async function startPrinted(machine: Machine, line: string): Promise<string> {
+  const printed = await machine.sh(line)
+  await machine.start('agent', /starling agent .*/.exec(printed)?.[0] ?? assert.fail(printed))
+  await machine.sh('until [ -S /run/starling/starling.sock ]; do sleep .1; done')
+  return printed
+}

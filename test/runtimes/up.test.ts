@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { startDockerd } from './dockerd.ts'
 import { blockOf } from './guide.ts'
 import { webImage } from './images.ts'
-import { eventually, type Machine } from './machine.ts'
-import { addressIn, assertConnected, onBoth, sourceSeen, withPair } from './pair.ts'
+import { eventually } from './machine.ts'
+import { addressIn, assertConnected, onBoth, sourceSeen, startPrinted, withPair } from './pair.ts'
 import { configurePodman } from './podman.ts'
 
 const readme = blockOf.bind(null, 'README.md', 'Install and run')
@@ -46,7 +46,8 @@ test('starling up connects the containers of two hosts', (t) =>
     await t.test(
       'the first host prints the same line before and after its agent runs',
       async () => {
-        const [invitation = ''] = /starling-invitation:\S+/.exec(await start(first, found)) ?? []
+        const [invitation = ''] =
+          /starling-invitation:\S+/.exec(await startPrinted(first, found)) ?? []
         joinLine = join.replace('INVITATION', invitation)
         const printed = await first.sh(found)
         assert.ok(printed.endsWith(joinLine), printed)
@@ -56,7 +57,7 @@ test('starling up connects the containers of two hosts', (t) =>
 
     await t.test('a host whose packets are lost is told so, and gets no network', async () => {
       await second.sh('iptables -I INPUT -p udp -j DROP')
-      await start(second, joinLine)
+      await startPrinted(second, joinLine)
       await eventually(second, 'starling status || true', /path-silent/)
       const { exitCode, stdout, stderr } = await second.attempt(`${joinLine} --timeout 1`)
       assert.equal(exitCode, 1)
@@ -103,17 +104,9 @@ test('starling up connects the containers of two hosts', (t) =>
         await assert.rejects(first.sh(found), /differs from its settings in mtu/)
         await second.stop('agent')
         await second.sh('ip address add 10.64.0.9/24 dev eth0')
-        await start(second, joinLine)
+        await startPrinted(second, joinLine)
         await eventually(second, 'starling status || true', /10\.64\.0\.0\/24/)
         await assert.rejects(second.sh(`${found} --timeout 5`), /the network does not work/)
       },
     )
   }))
-
-/** These hosts have no systemd, so the reader starts the printed command. */
-async function start(machine: Machine, line: string): Promise<string> {
-  const printed = await machine.sh(line)
-  await machine.start('agent', /starling agent .*/.exec(printed)?.[0] ?? assert.fail(printed))
-  await machine.sh('until [ -S /run/starling/starling.sock ]; do sleep .1; done')
-  return printed
-}

@@ -1,0 +1,71 @@
+/** Follows docs/encryption.md with Docker, on a server and in two homes with the same private address. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { addServer, addSite } from '../e2e/internet.ts'
+import { until, withLab } from '../e2e/lab.ts'
+import { capture, marker } from '../e2e/markers.ts'
+import { startDockerd } from './dockerd.ts'
+import { blockOf } from './guide.ts'
+import { saveImages, webImage } from './images.ts'
+import { eventually, Machine } from './machine.ts'
+import { addressIn, assertConnected, startPrinted } from './pair.ts'
+
+const found = blockOf('docs/encryption.md', 'Encryption and NAT')
+const exec = 'docker exec web'
+
+test('starling up --encrypt connects containers behind NAT, and the internet sees no plaintext', (t) =>
+  withLab('encrypt', async (lab) => {
+    const images = await saveImages(lab, {})
+    await addServer(lab, 1)
+    for (const site of [2, 3]) await addSite(lab, site, 1)
+    const machines = await Promise.all(lab.hosts.map((host) => Machine.on(host)))
+    const [server, home, twin] = machines as [Machine, Machine, Machine]
+    await using _power = {
+      [Symbol.asyncDispose]: async () =>
+        void (await Promise.all(machines.map((each) => each.powerOff()))),
+    }
+    await using captured = await capture(lab)
+    for (const machine of machines) {
+      await machine.installStarling()
+      await machine.sh('sysctl -w net.ipv4.ip_forward=0')
+      await startDockerd(machine, images)
+    }
+
+    await t.test('all containers reach each other', async () => {
+      await startPrinted(server, found)
+      const [join = ''] = /starling up --join \S+$/.exec(await server.sh(found)) ?? []
+      for (const machine of [home, twin]) {
+        await startPrinted(machine, join)
+        await machine.sh(join)
+      }
+      for (const machine of machines)
+        await machine.sh(blockOf('README.md', 'Install and run', 1, { nginx: webImage }))
+      await assertConnected([home, server], exec)
+      await assertConnected([home, twin], exec)
+      assert.match(await home.sh('starling status --wait'), /encrypt +required.*behind NAT/s)
+    })
+
+    await t.test(
+      'nothing leaks when Docker starts a container at a boot, before the agent',
+      async () => {
+        const url = `http://${await addressIn(twin, exec)}/${marker}`
+        const loop = `while :; do busybox timeout 1 busybox wget ${url}; busybox nslookup ${marker} ${url.split('/')[2]} & busybox sleep 0.2; done`
+        await home.sh(
+          `docker run -d --name caller --restart always --network starling --entrypoint busybox ${webImage} sh -c '${loop}'`,
+        )
+        const isAnswered = () =>
+          eventually(home, `docker logs --since ${new Date().toISOString()} caller 2>&1`, /404/)
+        await isAnswered()
+        await home.reboot()
+        const docker = startDockerd(home)
+        await until('dockerd looks for its driver', async () =>
+          /Unable to locate plugin: starling/.test(await home.log('dockerd')),
+        )
+        await startPrinted(home, found)
+        await docker
+        await isAnswered()
+        assert.equal(captured.sightings, 0)
+      },
+    )
+  }))
