@@ -82,7 +82,7 @@ test('a next hop off the link, an announced default route and different pools', 
   }))
 
 test('in a full pool, the third of three is told so, and takes the first free subnet', () =>
-  withLab('full', async (lab) => {
+  withLab('pool-full', async (lab) => {
     const pool = ['--pool', '10.200.0.0/23', '--prefix-length', '24']
     const [h1, h2] = await startHosts(lab, 2, pool)
     assert.ok(h1 && h2)

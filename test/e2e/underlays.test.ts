@@ -130,7 +130,7 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
   }))
 
 test('doctor does not take an input policy for a network that drops packets', () =>
-  withLab('doctor-input', async (lab) => {
+  withLab('closed-input', async (lab) => {
     const [{ host }] = await startPair(lab, { lan: 1 })
     await run(lab, { hosts: closed('input') })
     assert.match((await host.cliInside('doctor')).stdout, /ok +reachability/)
