@@ -28,10 +28,14 @@ const logged = ({ hosts }: Lab, codes: RegExp): string[] =>
 const seenBy = async (viewer: LabHost, { name }: LabHost) =>
   (await viewer.ask('Peers')).peers.find((peer) => peer.name === name)
 
-const adviceOf = (host: LabHost, code: string) =>
+/** The first advice may be another one, because a host needs some connections to learn that it is hidden. */
+const advises = (host: LabHost, code: string, mend: RegExp) =>
   until(
-    `${host.name} reports ${code}`,
-    async () => (await statusOf(host))?.problems.find((one) => one.code === code)?.mend,
+    `${host.name} reports ${code}, always with the advice ${mend}`,
+    async () => {
+      const problems = (await statusOf(host))?.problems.filter((one) => one.code === code) ?? []
+      return problems.length > 0 && problems.every((one) => mend.test(one.mend))
+    },
     60_000,
   )
 
@@ -90,13 +94,12 @@ describe('behind NAT', () => {
           'iptables -P FORWARD DROP; iptables -A FORWARD -i starling0 -j ACCEPT; iptables -A FORWARD -o starling0 -j ACCEPT',
         )
         for (const host of lab.hosts) await host.startAgent([...encrypted, '--refuse-relay'])
-        for (const host of hidden)
-          assert.match(await adviceOf(host, 'relay-missing'), /without --refuse-relay/)
+        for (const host of hidden) await advises(host, 'relay-missing', /without --refuse-relay/)
         await server.stopAgent()
         await server.startAgent(encrypted)
         for (const host of hidden)
-          assert.equal(await adviceOf(host, 'encrypted-path-silent'), 'run starling status on h1')
-        assert.match(await adviceOf(server, 'forward-dropped'), /--open-forward/)
+          await advises(host, 'encrypted-path-silent', /^run starling status on h1$/)
+        await advises(server, 'forward-dropped', /--open-forward/)
         await server.stopAgent()
         await server.startAgent([...encrypted, '--open-forward'])
         await allWell(lab)
@@ -145,7 +148,7 @@ describe('behind NAT', () => {
             `${await Promise.all([server, home, neighbour, twin].map(nextHops))}` ===
             ',192.168.1.11,192.168.1.10,',
         )
-        assert.match(await adviceOf(twin, 'route-off-link'), /--encrypt/)
+        for (const host of [home, twin]) await advises(host, 'route-off-link', /--encrypt/)
         assert.deepEqual(logged(lab, /node-down/), [])
         await twin.stopAgent()
         for (const viewer of [server, home, neighbour])
