@@ -213,7 +213,10 @@ const judgeNeighbours =
     const limit = sysctls.get(`ipv${family}/neigh/default/gc_thresh3`)
     // Only visible in the host's own namespace.
     if (limit === undefined) {
-      return unknown('how many neighbours the kernel remembers', 'run starling doctor on the host')
+      return unknown(
+        `how many IPv${family} neighbours the kernel remembers`,
+        'run starling doctor on the host',
+      )
     }
     const nodes = peers.filter(({ self, nextHops }) => !self && nextHops.some(isOfFamily)).length
     const containers = status.subnets
