@@ -213,6 +213,7 @@ export class Swarm implements Watcher {
     this.#allocations.grants.forget(host)
     const anew = this.#make(index, { place: host.place, beside: host })
     this.hosts[index] = anew
+    this.#loseDisk(host)
     this.start([anew], 0)
     return anew
   }
@@ -253,10 +254,13 @@ export class Swarm implements Watcher {
     this.#versions.exempt(host.config.self)
   }
 
-  /** Ends a copy. Its last record may exist only on its disk, which nobody uses again. */
   endCopy(copy: Host): void {
     if (copy.isRunning) this.crash(copy)
-    const { self } = copy.config
+    this.#loseDisk(copy)
+  }
+
+  /** The host's last records may have reached no other disk, so the checkers must not expect them. */
+  #loseDisk({ config: { self } }: Host): void {
     const left = this.hosts.flatMap(storedBy).filter(({ body }) => body.origin === self)
     for (const [, ledger] of this.#ledgers.all()) ledger.rewrite(self, left)
   }
@@ -639,7 +643,7 @@ export class Swarm implements Watcher {
           isGone: (origin: NodeId) =>
             this.network.isGone(origin, group) &&
             // Only its neighbours can tell that a hidden host is gone.
-            !(recordIn(ledger.get(origin))?.nat && isAgentDown(hosts[0], origin)),
+            !(recordIn(ledger.get(origin))?.nat && isOnlyMissed(hosts[0], origin)),
           isStrange: ({ text }: Prefix) => this.#insiders.some(({ wanted }) => wanted.has(text)),
         },
       ]
@@ -723,9 +727,11 @@ export class Swarm implements Watcher {
   }
 }
 
-const isAgentDown = (viewer: Host | undefined, node: NodeId): boolean =>
-  viewer?.agent?.view().nodes.find(({ record }) => record.origin === node)?.liveness ===
-  'agent-down'
+/** A hidden node stays `suspect` if only one of the open nodes is left to miss it. */
+function isOnlyMissed(viewer: Host | undefined, node: NodeId): boolean {
+  const seen = viewer?.agent?.view().nodes.find(({ record }) => record.origin === node)
+  return seen?.liveness === 'agent-down' || seen?.liveness === 'suspect'
+}
 
 function ownEntry(host: Host): Entry<NodeRecord> | undefined {
   const { entry } = host.store.load().own

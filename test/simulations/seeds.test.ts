@@ -18,6 +18,14 @@ describe('a seed', () => {
     }
   })
 
+  it('expects no record that a host published to nobody before it lost its disk', () => {
+    assert.deepEqual(playStorm({ seed: 103, nodes: 8, only: [3, 5, 7] }).violations, [])
+  })
+
+  it('keeps the route to a hidden host that only one of several open nodes misses', () => {
+    assert.deepEqual(playStorm({ seed: 415, nodes: 6, only: [0, 4, 5, 6] }).violations, [])
+  })
+
   it('converges if a fifth of all messages is lost and many arrive twice', () => {
     const [scenario] = scenarios
     assert.ok(scenario)
