@@ -142,6 +142,37 @@ story('sites that have lost the internet evict nobody', { nodes: 7, open: 1 }, (
 })
 
 story(
+  'a host that was offline during an eviction at another site applies it afterwards',
+  { nodes: 5, open: 2 },
+  (swarm) => {
+    const [gone, offline] = [swarm.host(2), swarm.host(3)]
+    swarm.partition([swarm.hosts.filter((host) => host !== offline), [offline]])
+    swarm.powerOff(gone)
+    swarm.rest(30_000)
+    swarm.command(swarm.host(0), { type: 'evict', node: gone.name })
+    // By then its watchers have withdrawn their reports.
+    swarm.rest(300_000)
+    swarm.heal()
+    swarm.rest(90_000)
+    assert.equal(nodeOf(offline, gone), undefined)
+    swarm.settle('healed', 1_000)
+  },
+)
+
+story('no site ends a hidden host that answers its eviction', { nodes: 5, open: 2 }, (swarm) => {
+  const host = swarm.host(2)
+  swarm.onNote = ({ code }) => swarm.expect(code !== 'node-evicted', code)
+  swarm.crash(host)
+  swarm.rest(20_000)
+  swarm.command(swarm.host(0), { type: 'evict', node: host.name })
+  swarm.rest(20_000)
+  assert.ok(codesOf(swarm.host(3))?.includes('eviction-pending'))
+  swarm.start([host], 0)
+  swarm.rest(120_000)
+  swarm.settle('back', 1_000)
+})
+
+story(
   'a host that leaves its NAT stops being hidden, and one that changes sites follows',
   { nodes: 6, open: 1 },
   (swarm) => {

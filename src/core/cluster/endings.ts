@@ -235,12 +235,14 @@ export class Endings {
   }
 
   /**
-   * True if the node's watchers miss it, or this node and the one that ends it. Nothing is known about that before
-   * in-sync.
+   * True if the node's watchers miss it, or this node and the one that ends it. Also true if this node cannot tell, as
+   * before in-sync.
    */
   #isMissed(node: NodeId): boolean {
     const { records, liveness } = this.#world
     if (!this.#context.isInSync || !records.record(node)) return true
+    // Watchers withdraw their reports soon after an eviction, and a hidden node cannot be dialled instead.
+    if (!liveness.sites.canDial(node) && !liveness.watched.span.has(node)) return true
     return isDown(liveness.of(node)) || liveness.misses(node)
   }
 
