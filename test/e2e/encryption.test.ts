@@ -231,6 +231,28 @@ describe('encryption', { concurrency: 2 }, () => {
     }))
 
   test(
+    "keeps wireguard-go's device if it cannot tell whether the socket exists",
+    { skip: hasKernelDevice && 'this kernel has WireGuard' },
+    () =>
+      withLab('socket-unknown', async (lab) => {
+        const [near, far] = await startPair(lab, { lan: 1, options: required })
+        const indexOf = async () => (await near.host.ip('-o link show starling-w')).split(':')[0]
+        const before = await indexOf()
+        const program = join(lab.directory, 'agent')
+        // Only this run of the agent sees a link that leads to itself.
+        await writeFile(
+          program,
+          `#!/bin/sh -e\nmount -t tmpfs none /run/wireguard\nln -s starling-w.sock /run/wireguard\nexec ${executable} "$@"`,
+          { mode: 0o755 },
+        )
+        await restart(near, 'required', program)
+        assert.match((await hasProblem(near, 'encryption-failed')).message, /ELOOP/)
+        assert.equal(await indexOf(), before)
+        assert.ok(await reaches(near, far))
+      }),
+  )
+
+  test(
     'reports a missing WireGuard and a taken port, and sends no plaintext meanwhile',
     { skip: hasKernelDevice && 'this kernel has WireGuard' },
     () =>

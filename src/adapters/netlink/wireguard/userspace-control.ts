@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
 import type { DevicePeer, PeerChange } from '../../../core/host/wireguard-peers.ts'
@@ -24,8 +24,9 @@ export class UserspaceControl implements WireguardControl {
     this.#socket = `/var/run/wireguard/${name}.sock`
   }
 
+  /** Throws if it cannot tell, because a device without a socket is removed. */
   get hasSocket(): boolean {
-    return existsSync(this.#socket)
+    return statSync(this.#socket, { throwIfNoEntry: false }) !== undefined
   }
 
   /** The program forks once device and socket exist, and outlives the agent. Returns false if it is not installed. */
