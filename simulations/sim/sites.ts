@@ -156,6 +156,9 @@ function natSites(swarm: Swarm): void {
     swarm.settle(`${relay.name} is back`, 40_000)
     swarm.rest(30_000)
   }
+
+  siteFaults['deleted-device'](swarm, hosts.slice(-1))()
+  swarm.settle('a deleted device', 30_000)
 }
 
 function rollingEncryption(swarm: Swarm): void {

@@ -183,6 +183,24 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     scenario: 'ports-fail',
     changes: one('src/core/paths/review.ts', '!(here || isPlain)', 'false'),
   },
+  'the kill switch covers nothing': {
+    checker: 'no-plaintext',
+    scenario: 'nat-sites',
+    changes: one(
+      'src/core/host/kill-switch.ts',
+      '{ covered, pools, aliens,',
+      '{ covered: [], pools: [], aliens,',
+    ),
+  },
+  'a relay is allowed only its own prefixes': {
+    checker: 'encrypted-delivery',
+    scenario: 'nat-sites',
+    changes: one(
+      'src/core/host/wireguard-device.ts',
+      'carried.flatMap(routedBy)',
+      'own.flatMap(routedBy)',
+    ),
+  },
   'everybody is wanted': {
     checker: 'few-connections',
     scenario: 'cold-start',
