@@ -61,7 +61,6 @@ export class HostKernel {
   /** False once the node has left without any. */
   #mayHaveContainers = true
   #failedWrites = 0
-  #deviceKind: 'kernel' | 'userspace' | undefined
   #excludedAt: Millis = Number.NEGATIVE_INFINITY
 
   constructor(context: Context, world: HostWorld) {
@@ -95,7 +94,7 @@ export class HostKernel {
         records,
         mayHaveContainers: () => this.#mayHaveContainers,
       }),
-      wireguard: wireguardResource(context, router, (kind) => this.#deviceFound(kind)),
+      wireguard: wireguardResource(context, router, world.own, () => this.offerChanged()),
       survey,
     })
     this.relays = new Relays(context, {
@@ -245,17 +244,6 @@ export class HostKernel {
     if (this.router.paths.here) this.router.relocate(own.uplink.ifindex, own.underlay)
     this.#context.wake('record')
     this.look()
-  }
-
-  #deviceFound(kind: 'kernel' | 'userspace'): void {
-    const { own } = this.#world
-    const isUserspace = kind === 'userspace'
-    if (isUserspace && kind !== this.#deviceKind)
-      this.#context.note({ code: 'encryption-in-userspace' })
-    this.#deviceKind = kind
-    if (isUserspace === own.wireguard.isUserspace) return
-    own.wireguard = { ...own.wireguard, isUserspace }
-    this.offerChanged()
   }
 
   #readiness(path: Path, candidate: Candidate): Readiness {

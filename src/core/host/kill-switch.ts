@@ -62,18 +62,8 @@ export function killSwitchResource(
         .flatMap(endpointsOf)
         .filter((address) => !router.host.has(address))
       return {
-        ...{
-          covered,
-          pools,
-          aliens,
-          hosts,
-          sources,
-          gateways,
-          device,
-          bridge,
-          probePort,
-          untrackedPort,
-        },
+        ...{ covered, pools, aliens, untrackedPort },
+        ...{ hosts, sources, gateways, device, bridge, probePort },
         spared: outermost([...locals, ...announced].filter(isInside)),
         inside: outermost([...sources, ...announced, ...router.reachable]),
       }

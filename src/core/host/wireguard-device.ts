@@ -1,5 +1,6 @@
 /** The resource for the WireGuard device and its peers. */
 
+import type { OwnRecord } from '../cluster/own-record.ts'
 import type { Context } from '../context.ts'
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
@@ -19,15 +20,17 @@ import type { Router } from './router.ts'
 const keepaliveSeconds = 25
 const followMs = 50
 
-/** `found` is called with the kind of device after each success. */
+/** `offerChanged` is called when the device turns out to be of another kind than `own` says. */
 export function wireguardResource(
   context: Context,
   router: Router,
-  found: (kind: 'kernel' | 'userspace') => void,
+  own: OwnRecord,
+  offerChanged: () => void,
 ): Resource<Resources['wireguard']> {
   const { encryption, wireguardDevice = '' } = context.config
   const { paths, host } = router
   const follow = follower<WireguardState>(context, followMs)
+  let wasUserspace = false
   const isShown = (desired: WireguardState | undefined): boolean => {
     const device = host.linkNamed(wireguardDevice)
     if (!desired || !device) return !desired && !device
@@ -57,8 +60,13 @@ export function wireguardResource(
     isShown,
     isInKernel: (desired, observed) =>
       isShown(desired) && (!desired || isObserved(desired, observed)),
-    applied(desired, { error, isUserspace }) {
-      if (desired && !error) found(isUserspace ? 'userspace' : 'kernel')
+    applied(desired, { error, isUserspace = false }) {
+      if (!desired || error) return
+      if (isUserspace && !wasUserspace) context.note({ code: 'encryption-in-userspace' })
+      wasUserspace = isUserspace
+      if (isUserspace === own.wireguard.isUserspace) return
+      own.wireguard = { ...own.wireguard, isUserspace }
+      offerChanged()
     },
     problem: ({ error, isProgramMissing }) => ({
       ...{ code: 'encryption-failed', error },
