@@ -7,7 +7,7 @@ import { writeFileSync } from 'node:fs'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { noAnswers } from '../../../src/core/host/route.ts'
 import type { Host } from '../../conformance/kernel.ts'
-import { addressOf, ip, makeHost } from './host.ts'
+import { addressOf, ip, ipBatch, makeHost } from './host.ts'
 import { inNamespace } from './in-namespace.ts'
 
 if (await inNamespace(import.meta.url)) describe('asking who answers', suite)
@@ -17,7 +17,8 @@ const gateways = { 4: '172.16.8.1', 6: 'fd00:10:0:8::1' } as const
 
 function suite(): void {
   let host: Host
-  const children: ChildProcess[] = []
+  /** The running containers, with their ports. */
+  const ports = new Map<ChildProcess, string>()
 
   beforeEach(async () => {
     host = await makeHost()
@@ -41,7 +42,7 @@ function suite(): void {
     }
   })
   afterEach(async () => {
-    for (const child of children.splice(0)) await end(child)
+    for (const child of ports.keys()) await end(child)
     await host.stop()
   })
 
@@ -49,7 +50,7 @@ function suite(): void {
   async function container(number: number): Promise<ChildProcess> {
     const script = ['sh', '-c', 'echo there; exec sleep 1000']
     const child = spawn('unshare', ['--net', ...script], { stdio: ['ignore', 'pipe', 'inherit'] })
-    children.push(child)
+    ports.set(child, `v-${number}`)
     await once(child.stdout, 'data')
     await ip(`link add v-${number} type veth peer name eth0 netns ${child.pid}`)
     await ip(`link set v-${number} master ${bridge} up`)
@@ -57,6 +58,14 @@ function suite(): void {
     await inside(child, `addr add fd00:10:0:8::${number}/64 dev eth0 nodad`)
     await inside(child, 'link set eth0 up')
     return child
+  }
+
+  /** The kernel removes the links of a namespace some time after its last process, when their names may be in use again. */
+  async function end(child: ChildProcess): Promise<void> {
+    await ipBatch([`link del ${ports.get(child)}`])
+    ports.delete(child)
+    const exited = once(child, 'exit')
+    if (child.kill('SIGKILL')) await exited
   }
 
   /** Returns which of these addresses are silent, by their last part and family. */
@@ -134,11 +143,4 @@ async function inside({ pid }: ChildProcess, command: string): Promise<void> {
   })
   const [code] = await once(child, 'exit')
   assert.equal(code, 0, command)
-}
-
-async function end(child: ChildProcess): Promise<void> {
-  if (child.exitCode !== null || child.signalCode !== null) return
-  const exited = once(child, 'exit')
-  child.kill('SIGKILL')
-  await exited
 }
