@@ -203,8 +203,9 @@ export class Links {
   send(peer: NodeId, word: SyncKind, frame: Uint8Array): void {
     const link = this.#links.get(peer)
     const [oldest] = link?.lanes.values() ?? []
-    const lane = link?.spokenOn ?? oldest
-    if (lane?.outbox.push(frame)) count(this.#host.traffic.sync.sent[word], frame.length)
+    const { outbox } = link?.spokenOn ?? oldest ?? {}
+    const isSent = word === 'delta' ? outbox?.pushDelta(frame) : outbox?.push(frame)
+    if (isSent) count(this.#host.traffic.sync.sent[word], frame.length)
   }
 
   read(stream: Stream, connection: Connection): void {

@@ -4,7 +4,7 @@ import type { Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { syncLimits } from '../../core/gossip/message.ts'
 
-/** Enough for an exchange of a thousand records. Frames beyond it are dropped, and anti-entropy asks again. */
+/** Enough for a thousand records without names. Frames beyond it are dropped, and anti-entropy asks again. */
 const queueBytesMax = 2 ** 20
 /** Limit on received data that has not been read. It is above the window of 1 MiB, so only a broken peer reaches it. */
 const readBytesMax = 4 * 2 ** 20
@@ -41,6 +41,8 @@ export class Outbox {
   #queuedBytes = 0
   #write: ((frame: Uint8Array) => Promise<void>) | undefined
   #writing = false
+  /** A delta was dropped, and the queue has not been empty since. */
+  #hasGap = false
 
   /** `broken` is called at most once, and only after `opened`. */
   constructor(broken: (reason: string) => void) {
@@ -63,6 +65,12 @@ export class Outbox {
     this.#queuedBytes += frame.length
     void this.#drain()
     return true
+  }
+
+  /** Like `push`. A joining peer takes the last delta for the end of a complete answer, so none may follow a gap. */
+  pushDelta(frame: Uint8Array): boolean {
+    this.#hasGap = (this.#hasGap && this.#queue.length > 0) || !this.push(frame)
+    return !this.#hasGap
   }
 
   /** Returns false if the heartbeat is not sent: an answer is unnecessary if other frames are on their way. */
