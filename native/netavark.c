@@ -78,6 +78,8 @@ static const char *option(json network, const char *key)
 /* The path is NULL if the plugin is not installed. */
 static const char *find_plugin(json network, const char *name)
 {
+    if (getenv("CNI_PATH") && is(name, text_at(network, "driver")))
+        return format("%s/%s", getenv("CNI_PATH"), name);
     char *directories = format("%s:" USUAL_DIRECTORIES, option(network, "cni_path"));
     for (char *each = strtok(directories, ":"); each; each = strtok(NULL, ":")) {
         const char *path = format("%s/%s", each, name);
@@ -130,9 +132,19 @@ static struct outcome run_bridge(const char *command, json call)
     /* Hairpin mode lets a container reach itself through a published port. */
     return run(command, "bridge", network,
                format("\"bridge\":\"%s\",\"mtu\":%d,\"hairpinMode\":true,\"ipam\":{\"type\":\"%s\"},"
-                      "\"runtimeConfig\":{\"ips\":%s,\"mac\":\"%s\"}",
+                      "\"runtimeConfig\":{\"ips\":%s,\"mac\":\"%s\"},"
+                      "\"args\":{\"starling\":{\"name\":\"%s\",\"aliases\":%s}}",
                       option(network, "bridge"), atoi(option(network, "mtu")), text_at(network, "driver"),
-                      json_source(json_member(wishes, "static_ips"), "[]"), text_at(wishes, "static_mac")));
+                      json_source(json_member(wishes, "static_ips"), "[]"), text_at(wishes, "static_mac"),
+                      text_at(call, "container_name"), json_source(json_member(wishes, "aliases"), "[]")));
+}
+
+/* Asks the agent for its resolver, which bridge before version 1.2 does not pass on. */
+static struct outcome add_dns(json call, json attached)
+{
+    json network = json_member(call, "network");
+    return run("ADD", text_at(network, "driver"), network,
+               format("\"addsDns\":true,\"prevResult\":%s", json_source(attached, "null")));
 }
 
 /* One mapping of podman may have a range of ports and several protocols. One of CNI has one of each. */
@@ -211,7 +223,7 @@ static const char *detach(json call)
     return address ? address : ports;
 }
 
-static void print_status(json attached)
+static void print_status(json attached, json dns)
 {
     /* The result also lists the bridge and the host's end of the link. */
     json inside = json_first(json_member(attached, "interfaces"));
@@ -222,19 +234,24 @@ static void print_status(json attached)
     for (json each = json_first(json_member(attached, "ips")); each; each = json_next(each))
         printf("{\"ipnet\":\"%s\",\"gateway\":%s}%s", text_at(each, "address"),
                json_source(json_member(each, "gateway"), "null"), json_next(each) ? "," : "");
-    puts("]}}}");
+    printf("]}}");
+    if (json_member(dns, "nameservers"))
+        printf(",\"dns_server_ips\":%s,\"dns_search_domains\":%s", json_source(json_member(dns, "nameservers"), "[]"),
+               json_source(json_member(dns, "search"), "[]"));
+    puts("}");
 }
 
 static int setup(json call)
 {
     struct outcome attached = run_bridge("ADD", call);
-    const char *error = attached.error ? attached.error : run_portmap("ADD", call, attached.result);
+    struct outcome named = attached.error ? attached : add_dns(call, attached.result);
+    const char *error = named.error ? named.error : run_portmap("ADD", call, attached.result);
     if (error) {
         /* netavark calls no teardown for a setup that failed. */
         detach(call);
         return refuse(error);
     }
-    print_status(attached.result);
+    print_status(attached.result, json_member(named.result, "dns"));
     return 0;
 }
 

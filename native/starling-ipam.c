@@ -17,6 +17,7 @@
 
 #define _GNU_SOURCE
 #include "announce.h"
+#include "json.h"
 #include "netavark.h"
 #include <dirent.h>
 #include <errno.h>
@@ -532,6 +533,10 @@ int main(int count, char **words)
     if (!is(command, "ADD") && !is(command, "DEL") && !is(command, "CHECK") && !is(command, "GC") &&
         !is(command, "STATUS"))
         return fail(BAD_ENVIRONMENT, "unknown CNI_COMMAND: it is none of ADD, DEL, CHECK, GC, STATUS, VERSION");
+    /* As a step after bridge, the plugin only adds the resolver to the result, and holds nothing. */
+    bool adds_dns = config.at && json_is_true(json_member(json_root(strndup(config.at, config.length)), "addsDns"));
+    if (adds_dns && !is(command, "ADD"))
+        return 0;
     if (!describe(&request))
         return fail(BAD_ENVIRONMENT, "the CNI_ variables are longer than 256 KiB");
     request.max += STDIN_MAX;
@@ -541,7 +546,7 @@ int main(int count, char **words)
     int code = ask(&request, is(command, "ADD"));
     if (code >= 0 && is(command, "STATUS"))
         forget_unanswered();
-    if (code == 0 && is(command, "ADD"))
+    if (code == 0 && is(command, "ADD") && !adds_dns)
         announce_later(getenv("CNI_NETNS"), getenv("CNI_IFNAME"));
     return code < 0 ? alone(command, &request) : code;
 }

@@ -16,6 +16,10 @@ const needs = {
   iptables: ['iptables-nft', 'iptables-legacy'],
   // Looks for plaintext.
   tcpdump: ['tcpdump'],
+  // A DNS client, a resolver to forward to, and a flood of queries.
+  'bind9-dnsutils': ['dig'],
+  'dnsmasq-base': ['dnsmasq'],
+  dnsperf: ['dnsperf'],
   // For encryption where the kernel has none, and for a VPN as the underlay.
   'wireguard-go': ['wireguard-go'],
   'wireguard-tools': ['wg'],

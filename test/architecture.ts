@@ -117,7 +117,7 @@ const owners: readonly Rule[] = [
   { from: '^src/adapters/libp2p/', to: ['libp2p', '@libp2p', '@chainsafe', '@multiformats'] },
   { from: '^src/adapters/netlink/', to: ['netlink'] },
   { from: '^src/adapters/api/', to: ['@grpc'] },
-  { from: '^src/adapters/mdns/', to: ['dns-packet'] },
+  { from: '^src/adapters/m?dns/', to: ['dns-packet'] },
   { from: '^src/adapters/telemetry/', to: ['pino', 'pino-pretty'] },
   { from: '^src/adapters/web/', to: ['prom-client'] },
   { from: '^src/cli/', to: ['commander'] },

@@ -14,6 +14,7 @@ const changes = 'e2e/host-changes.test.ts'
 const uplink = 'e2e/uplink.test.ts'
 const leases = 'e2e/leases.test.ts'
 const encryption = 'e2e/encryption.test.ts'
+const names = 'e2e/names.test.ts'
 const network = 'adapters/cni/kept-network.test.ts'
 
 /** The type checker demands every code, and refuses others. */
@@ -29,6 +30,9 @@ const causedBy = {
   'clock-unset': causes,
   'dial-forbidden': causes,
   'discovery-failed': 'e2e/discover.test.ts',
+  'dns-dropped': names,
+  'dns-failed': names,
+  'docker-names-missing': 'e2e/docker.test.ts',
   'door-shut': 'e2e/docker.test.ts',
   'encrypted-path-silent': 'e2e/underlays.ts',
   'encryption-failed': encryption,
@@ -53,6 +57,7 @@ const causedBy = {
   'leases-unreadable': 'e2e/containerd.test.ts',
   'leases-unwritable': leases,
   'monitor-died': 'adapters/netlink/monitor.test.ts',
+  'names-left-out': names,
   'network-preceded': network,
   'network-unwritten': network,
   'node-down': causes,

@@ -13,7 +13,7 @@ services:
     network_mode: host
     pid: host
     cap_drop: [ALL]
-    cap_add: [NET_ADMIN, SYS_PTRACE]
+    cap_add: [NET_ADMIN, NET_BIND_SERVICE, SYS_PTRACE]
     security_opt: ["no-new-privileges:true"]
     read_only: true
     volumes:
@@ -22,6 +22,8 @@ services:
       # CNI and podman need rslave, but with it Compose 5 may not create the directory.
       - /run/netns:/run/netns:${STARLING_NETNS_MODE:-ro}
       - /run/docker/plugins:/run/docker/plugins
+      # Docker's API tells the names of containers. It also controls Docker, so it is mounted only if .env names it.
+      - ${STARLING_DOCKER_SOCKET:-/dev/null}:${STARLING_DOCKER_SOCKET:-/run/docker.sock}
     # `always` would also restart an agent after `starling leave`.
     restart: on-failure
     # Each takes its value from .env, or stays unset. `env_file` would fail where there is no such file.
@@ -43,7 +45,9 @@ services:
       STARLING_DIAL_NETWORKS:
       STARLING_DISCOVER:
       STARLING_DISPLACED_AFTER:
+      STARLING_DNS:
       STARLING_DOCKER_PLUGIN:
+      STARLING_DOCKER_SOCKET:
       STARLING_ENCRYPT:
       STARLING_GRPC_CERT_FILE:
       STARLING_GRPC_CLIENT_CA_FILE:

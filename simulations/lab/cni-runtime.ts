@@ -51,6 +51,7 @@ export interface CniResult {
   readonly interfaces: readonly { readonly name: string; readonly sandbox?: string }[]
   readonly ips: readonly { readonly address: string; readonly gateway?: string }[]
   readonly routes?: readonly { readonly dst: string; readonly gw?: string }[]
+  readonly dns?: { readonly nameservers?: readonly string[]; readonly search?: readonly string[] }
 }
 
 export class CniRuntime<Host extends AgentHost = LabHost> {

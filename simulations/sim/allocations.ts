@@ -3,6 +3,7 @@
 import type { CommandResult } from '../../src/core/effect.ts'
 import type { Command } from '../../src/core/event.ts'
 import type { Address } from '../../src/core/ip/address.ts'
+import { namingOf } from '../../src/core/names/naming.ts'
 import type { Host } from './host.ts'
 import { Grants } from './lease-checkers.ts'
 import type { Violation } from './observed.ts'
@@ -35,6 +36,8 @@ const allocation = (id: string, addresses: readonly Address[]): Command => ({
   request: {
     attachment: { door: 'grpc', network: '', id, ifname: '' },
     name: '',
+    // Many containers share the second name.
+    naming: namingOf([id, `service${id.at(-1)}`]),
     addresses,
     families: 'served',
     witness: { bootId: '', path: '', inode: '' },

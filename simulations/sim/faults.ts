@@ -166,7 +166,9 @@ export const faults = {
   },
   containers: (swarm, hosts) => {
     for (const host of hosts) swarm.tryAllocate(host)
-    return nothing
+    return () => {
+      for (const host of hosts) swarm.tryRelease(host)
+    }
   },
   'link-flap': (_swarm, hosts) => {
     for (const host of hosts) host.kernel.setLink('eth0', 'down')

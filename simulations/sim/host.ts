@@ -1,8 +1,8 @@
 /** One simulated host: its kernel, its disk, and its agent in virtual time. */
 
-import { Agent } from '../../src/core/agent.ts'
+import { Agent, type AgentConfig } from '../../src/core/agent.ts'
 import type { Entry, Seal } from '../../src/core/cluster/record.ts'
-import type { CoreConfig, EncryptionConfig } from '../../src/core/config.ts'
+import type { EncryptionConfig } from '../../src/core/config.ts'
 import type { CommandResult, Effect, Snapshot } from '../../src/core/effect.ts'
 import type { Command, Event } from '../../src/core/event.ts'
 import { invariant } from '../../src/core/invariant.ts'
@@ -55,7 +55,7 @@ export interface HostOptions {
   /** Absent if everybody with the cluster's key may join. */
   readonly operator: Operator | undefined
   /** Without the values that each process determines at its start. */
-  readonly config: Omit<CoreConfig, 'wallOffsetMs' | 'seeded'>
+  readonly config: Omit<AgentConfig, 'wallOffsetMs' | 'seeded'>
   /** Addresses of its uplink. */
   readonly place: readonly Address[]
   readonly seeds: readonly string[]
@@ -253,7 +253,7 @@ export class Host {
   #agentFrom(snapshot: Snapshot, clock: HostClock): Agent {
     const { seeds, operator } = this.#options
     const { now } = this.#world
-    const config: CoreConfig = {
+    const config: AgentConfig = {
       ...this.config,
       ...(this.encryption && { encryption: this.encryption }),
       ...(operator && this.#certificate && { admission: operator.admission(this.#certificate) }),

@@ -3,7 +3,7 @@
 import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { NodeId, NodeRecord } from '../../src/core/cluster/record.ts'
 import type { KernelRoute, RouteTarget } from '../../src/core/host/route.ts'
-import { type Address, bitsOf } from '../../src/core/ip/address.ts'
+import { type Address, bitsOf, isAmong } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { holds, hostPrefix, type Prefix } from '../../src/core/ip/prefix.ts'
 import type { Island, Observed, Violation } from './observed.ts'
@@ -41,6 +41,48 @@ export function leasesLive({ hosts, records, isGone }: Island): Violation[] {
     })
   })
 }
+
+/** Every node knows exactly the names of the leases on living hosts, and answers for them in both directions. */
+export function names({ hosts, records, isGone }: Island): Violation[] {
+  const expected = hosts.flatMap((host) =>
+    host.leases
+      .filter((lease) => !saysLost(host, lease))
+      .flatMap(({ address, naming }) => naming?.names.map((name) => ({ name, address })) ?? []),
+  )
+  const wanted = new Set(expected.map(({ name, address }) => `${name} ${address.text}`))
+  // Nobody can tell what a host without a running agent has.
+  const isUnknown = (node: NodeId) =>
+    records.some(({ origin }) => origin === node) &&
+    !isGone(node) &&
+    hosts.every(({ id }) => id !== node)
+  return hosts.flatMap((host) => {
+    const view = host.view().names
+    if (!view) return []
+    const known = [...view.all()]
+      .filter(({ node }) => !isUnknown(node))
+      .flatMap((each) =>
+        each.names.flatMap((name) => each.addresses.map(({ text }) => `${name} ${text}`)),
+      )
+    const answers = new Map(
+      [...new Set(expected.map(({ name }) => name))].map((name) => [
+        name,
+        view.resolve({ name, project: '' }, 0),
+      ]),
+    )
+    const lacking = expected.find(({ name, address }) => {
+      const all = answers.get(name) ?? []
+      return !view.nameOf(address) || (all.length < answersMin && !isAmong(all, address))
+    })
+    const surplus = known.find((each) => !wanted.has(each))
+    const what = lacking
+      ? `${lacking.name} ${lacking.address.text} is missing`
+      : surplus && `${surplus} is too many`
+    return what ? [{ checker: 'names', host: host.name, what }] : []
+  })
+}
+
+/** A lookup may leave out containers beyond this many. */
+const answersMin = 128
 
 /** A granted address belongs to nobody else on its host until it is released, even after a crash. */
 export class Grants {

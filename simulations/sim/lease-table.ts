@@ -44,6 +44,12 @@ export class LeaseTable {
         if (lease) this.#leases.set(text, { ...lease, seenBy: change.by })
         return
       }
+      case 'name': {
+        const { address, naming } = change.lease
+        const lease = this.#leases.get(address.text)
+        if (lease && naming) this.#leases.set(address.text, { ...lease, naming })
+        return
+      }
       case 'forget':
         this.#leases.delete(change.address.text)
         this.#resting.delete(change.address.text)

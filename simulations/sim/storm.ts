@@ -92,6 +92,8 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[]): void {
   }
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
+  // Every other storm begins with containers, whose addresses and names must outlast it.
+  if (world.random.chance(0.5)) for (const host of swarm.hosts) swarm.tryAllocate(host)
   world.runFor(5_000)
   if (swarm.host(0).encryption) forbidPlaintext(swarm)
   swarm.keepTraffic(() => {

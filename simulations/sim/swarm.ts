@@ -43,7 +43,7 @@ import type { Host, Watcher } from './host.ts'
 import type { PortName } from './host-ports.ts'
 import { Insider } from './insider.ts'
 import { isTestRoute, uplinkIndex } from './kernel.ts'
-import { leasesLive } from './lease-checkers.ts'
+import { leasesLive, names } from './lease-checkers.ts'
 import type { Ledger } from './ledger.ts'
 import { Ledgers } from './ledgers.ts'
 import { clusterName, type Likeness, makeHost, placeOf } from './make-host.ts'
@@ -362,6 +362,14 @@ export class Swarm implements Watcher {
     for (let count = 0; count < 3 && host.isRunning; count += 1) this.#allocations.ask(host)
   }
 
+  /** Ends one container without waiting for the answer. */
+  tryRelease(host: Host): void {
+    const { attachment } = leasesOf(host)[0] ?? {}
+    if (!attachment || !host.isRunning) return
+    this.#allocations.grants.mayBeReleased(host, attachment.id)
+    host.command({ type: 'release', attachment, address: undefined })
+  }
+
   /** Ends the containers with these leases. */
   release(host: Host, leases: readonly Lease[]): void {
     for (const { attachment } of leases) {
@@ -614,9 +622,15 @@ export class Swarm implements Watcher {
       ...aliensUntouched(this.running.map((host) => this.#observe(host))),
       ...this.#allocations.grants.kept(this.running.map((host) => this.#observe(host))),
       ...this.#islands().flatMap((island) =>
-        [claiming, uniqueness, convergence, agreement, leasesLive, encryptedDelivery].flatMap(
-          (check) => check(island),
-        ),
+        [
+          claiming,
+          uniqueness,
+          convergence,
+          agreement,
+          leasesLive,
+          names,
+          encryptedDelivery,
+        ].flatMap((check) => check(island)),
       ),
     ]
   }

@@ -19,6 +19,7 @@ export async function purge(shared: Shared): Promise<number> {
     console.error('without an agent, remove its routes by hand:')
     console.error('  ip route flush proto 83; ip -6 route flush proto 83')
     console.error('  nft delete table inet starling     # where it ran with --masquerade')
+    console.error('  nft delete table inet starling-dns     # with --dns')
     console.error(
       '  ip link delete starling-w; nft delete table inet starling-encrypt     # with --encrypt',
     )

@@ -39,14 +39,15 @@ export async function install(options: InstallOptions): Promise<number> {
     )
   }
   return withAgent(options, async (agent) => {
-    const { bridge, uplink } = await statusOf(agent)
+    const { bridge, uplink, dns } = await statusOf(agent)
     if (bridge === '') {
       const mend = 'start it without --bridge none'
       return fail(options, 'no-bridge', `the agent manages no bridge: ${mend}`)
     }
     return telling(options, async () => {
       const { binDir, confDir, network: networks } = options
-      const installed = await installAll({ binDir, confDir, networks, bridge, uplink, cniSocket })
+      const host = { bridge, uplink, dns: dns !== null }
+      const installed = await installAll({ ...host, binDir, confDir, networks, cniSocket })
       return report(options, installed)
     })
   })

@@ -18,7 +18,7 @@ export function addContainers({ program, run }: CommandRunner): void {
     .option('--address <address...>', 'grant exactly these addresses')
     .option(
       '--name <name>',
-      'a later request by this name gets the same addresses while they are free',
+      'its DNS name; a later request by this name gets the same addresses while they are free',
     )
     .action(run(leases, 'allocate'))
   shared(ip.command('release'), 'Release one address, or all addresses of an id.')

@@ -46,6 +46,9 @@ routes
 peers
   # Who is connected, who is down, and since when?
   starling peers
+names
+  # Where does db run?
+  starling names
 top
   # Watch this host until q:
   starling top

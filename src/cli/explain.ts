@@ -4,7 +4,13 @@ import type * as api from '../adapters/api/proto/starling.ts'
 import { parseAddress } from '../core/ip/address.ts'
 import { parseInterface, parsePrefix } from '../core/ip/prefix.ts'
 import { printable } from '../core/printable.ts'
-import { dialText, fenceText, secondText, standingText } from '../messages/status/facts.ts'
+import {
+  dialText,
+  fenceText,
+  namesText,
+  secondText,
+  standingText,
+} from '../messages/status/facts.ts'
 import { lookupText, routeStateText, wantedText } from '../messages/status/route.ts'
 import { factLines, paint, wrap } from './layout.ts'
 import { attachmentText } from './lease-text.ts'
@@ -156,7 +162,7 @@ function holder({ state, lease, unanswered, claims, route }: api.ExplainResponse
 }
 
 const leaseText = (lease: api.LeaseMessage): string =>
-  `is held by ${attachmentText(lease)} since ${secondText(lease.since)}${lease.name === '' ? '' : `, for ${lease.name}`}${lease.standing === 'lost' ? `, and lost to a container of ${lease.lostTo}` : ''}`
+  `is held by ${attachmentText(lease)} since ${secondText(lease.since)}${namesText(lease) && `, for ${namesText(lease)}`}${lease.standing === 'lost' ? `, and lost to a container of ${lease.lostTo}` : ''}`
 
 const lastText = ({ last, released }: api.ExplainResponse): string =>
   last ? `held by ${attachmentText(last)} until ${secondText(released)}` : ''

@@ -2,7 +2,7 @@
 
 import type { LeaseMessage } from '../adapters/api/proto/starling.ts'
 import { parseAddress } from '../core/ip/address.ts'
-import { secondText } from '../messages/status/facts.ts'
+import { namesText, secondText } from '../messages/status/facts.ts'
 import { readCniResults } from './adopt.ts'
 import { type Column, table } from './layout.ts'
 import { useText } from './lease-text.ts'
@@ -50,7 +50,9 @@ export async function adopt(options: AdoptOptions): Promise<number> {
 }
 
 /** Fields that the cache lacks and the agent does not need. */
-const unremembered = { subnet: '', name: '', since: '', mac: '', standing: '', lostTo: '' }
+const unremembered = {
+  ...{ subnet: '', name: '', names: [], since: '', mac: '', standing: '', lostTo: '' },
+}
 
 const columns: readonly Column<LeaseMessage>[] = [
   { title: 'ADDRESS', text: ({ address }) => address },
@@ -58,7 +60,7 @@ const columns: readonly Column<LeaseMessage>[] = [
   { title: 'NETWORK', text: ({ network }) => network || '-', shorten: { to: 8, keep: 'start' } },
   { title: 'ID', text: ({ id }) => id, shorten: { to: 14, keep: 'start' } },
   { title: 'IF', text: ({ interface: link }) => link || '-' },
-  { title: 'NAME', text: ({ name }) => name || '-', shorten: { to: 10, keep: 'end' } },
+  { title: 'NAME', text: (lease) => namesText(lease) || '-', shorten: { to: 10, keep: 'end' } },
   { title: 'SINCE', text: ({ since }) => secondText(since) },
 ]
 

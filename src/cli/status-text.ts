@@ -113,6 +113,12 @@ function facts(state: StatusResponse): string[] {
     ...(subnets.length > 0 ? subnets : ['none']).map((text) => ['subnet', text] as const),
     ...state.subnets.map((subnet) => ['addresses', useText(subnet)] as const),
     ...state.kept.map((kept) => ['kept', keptText(kept)] as const),
+    [
+      'dns',
+      state.dns
+        ? `${state.dns.domain} at ${state.dns.addresses.join(', ') || 'no address yet'}`
+        : '',
+    ],
     ['announced', state.announced.join(', ')],
     [
       'next hop',

@@ -83,6 +83,8 @@ export interface Config {
   readonly metrics: WebEndpoint | undefined
   readonly ui: WebEndpoint | undefined
   readonly dockerPlugin: string | undefined
+  readonly dockerSocket: string | undefined
+  readonly dns: boolean
   /** Undefined if starling must not write a CNI network. */
   readonly cni: { readonly confDir: string; readonly binDir: string | undefined } | undefined
   readonly log: {
@@ -259,6 +261,8 @@ function assemble(
     metrics: webOf(settings.metricsListen, settings),
     ui: webOf(settings.uiListen, settings),
     dockerPlugin: settings.dockerPlugin,
+    dockerSocket: settings.dockerSocket,
+    dns: settings.dns,
     cni:
       settings.cniConfDir === undefined
         ? undefined

@@ -19,11 +19,11 @@ import {
   oneOf,
   onOffAuto,
   operatorKey,
-  pluginSocket,
   prefix,
   prefixWithin,
   reserveText,
   seedText,
+  socketOrNone,
   type TextType,
   trueOrFalse,
 } from './text.ts'
@@ -208,6 +208,13 @@ const hostNetwork = grouped('Host network', {
   masquerade: onOff({
     about: "Sends containers' packets to the outside with the host's address (docs/firewall.md).",
     trade: 'Needs nft. If this is off, outsiders need a route to the containers.',
+  }),
+  dns: onOff({
+    about:
+      "Publishes the names of this host's containers, and answers DNS at its gateway (docs/names.md).",
+    trade:
+      'Needs port 53 there, and nft. Containers that use it resolve nothing while the agent is down.',
+    bounds: 'true or false; not with kubernetes or bridge none',
   }),
   noMasquerade: many(prefix, 256, {
     value: 'prefix',
@@ -407,12 +414,19 @@ const processes = grouped('Process', {
     about: 'Allows plaintext for grpcListen, metricsListen and uiListen on any address.',
     trade: 'Anyone on the path can read and change the traffic.',
   }),
-  dockerPlugin: one(pluginSocket, {
+  dockerPlugin: one(socketOrNone('/run/docker/plugins/starling.sock'), {
     value: 'path',
     default: ['none'],
     about: 'Socket where Docker asks for addresses. Its file name is the name of the IPAM driver.',
     trade: 'Docker finds `/run/docker/plugins/starling.sock` by itself.',
     bounds: 'absolute path of at most 107 bytes that ends in .sock, or `none`',
+  }),
+  dockerSocket: one(socketOrNone('/run/docker.sock'), {
+    value: 'path',
+    default: ['/run/docker.sock'],
+    about:
+      "Socket of Docker's API, where the agent reads the names of containers that got an address.",
+    bounds: 'as dockerPlugin',
   }),
   cniConfDir: maybe(absolutePath(4_000), {
     value: 'directory',
@@ -581,9 +595,11 @@ function time(
   return one(duration(min, max), { value: 'duration', unit: 'ms', default: [`${usual}`], ...spec })
 }
 
-function onOff(spec: Pick<Spec, 'about' | 'trade'>): Ungrouped<boolean> {
+function onOff(
+  spec: Pick<Spec, 'about' | 'trade'> & Partial<Pick<Spec, 'bounds'>>,
+): Ungrouped<boolean> {
   const written = { value: 'true|false', default: ['false'], bounds: 'true or false' } as const
-  return { ...one(trueOrFalse, { ...spec, ...written }), isSwitch: true }
+  return { ...one(trueOrFalse, { ...written, ...spec }), isSwitch: true }
 }
 
 function field<V>(type: z.ZodType<V, readonly string[]>, list: boolean, spec: Spec): Ungrouped<V> {

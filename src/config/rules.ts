@@ -69,6 +69,10 @@ export function checkRules(parsed: Parsed, whereOf: (key: FieldKey) => string): 
       'write /run/docker/plugins/starling.sock or another path',
     )
   }
+  if (parsed.dns && (parsed.kubernetes || parsed.bridge === 'none')) {
+    const cause = parsed.kubernetes ? 'Kubernetes has its own DNS' : 'bridge is none'
+    refuse('dns', `dns is on, and ${cause}`, 'set dns to false')
+  }
   if (parsed.cniConfDir !== undefined && parsed.bridge === 'none') {
     refuse(
       'cniConfDir',

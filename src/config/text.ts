@@ -84,12 +84,13 @@ export const absolutePath = (bytesMax: number): TextType<string> =>
   text((written) => pathOf(written, bytesMax))
 
 /** Docker finds plugins only by this kind of file name in its own directory. `none` becomes undefined. */
-export const pluginSocket = text<string | undefined>((written) => {
-  if (written === 'none') return { value: undefined }
-  const path = pathOf(written, 107)
-  if ('mend' in path || /[^/]\.sock$/.test(path.value)) return path
-  return wrong('does not end in .sock', 'write /run/docker/plugins/starling.sock')
-})
+export const socketOrNone = (usual: string): TextType<string | undefined> =>
+  text<string | undefined>((written) => {
+    if (written === 'none') return { value: undefined }
+    const path = pathOf(written, 107)
+    if ('mend' in path || /[^/]\.sock$/.test(path.value)) return path
+    return wrong('does not end in .sock', `write ${usual}`)
+  })
 
 /** Accepts an operator's key as printed by `starling admin init`. */
 export const operatorKey: TextType<string> = matching(

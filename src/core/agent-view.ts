@@ -13,18 +13,20 @@ import { clockSetMs } from './cluster/ownership.ts'
 import type { Peers } from './cluster/peers.ts'
 import type { NodeId } from './cluster/record.ts'
 import type { Context } from './context.ts'
+import type { Comparison } from './gossip/comparison.ts'
 import type { Joining } from './gossip/joining.ts'
 import type { Publisher } from './gossip/publisher.ts'
 import type { HostKernel } from './host/kernel.ts'
 import { pathView } from './paths/diagnosis.ts'
 import type { Problem } from './problem.ts'
-import type { AgentView, ClaimView, Convergence, NodeView } from './view.ts'
+import type { AgentView, ClaimView, Convergence, NamesView, NodeView } from './view.ts'
 
 export interface ViewWorld {
   readonly cluster: Cluster
   readonly peers: Peers
   readonly admission: Admission
   readonly liveness: LivenessJudge
+  readonly comparison: Comparison
   readonly joining: Joining
   readonly publisher: Publisher
   readonly claimant: Claimant
@@ -32,6 +34,7 @@ export interface ViewWorld {
   readonly ipam: Ipam
   readonly leaks: Leaks
   readonly keeping: KeptAddresses
+  readonly names: NamesView | undefined
   said(): RecordContents
 }
 
@@ -49,6 +52,7 @@ export function viewOf(context: Context, world: ViewWorld): AgentView {
     bridge: config.bridge,
     looksForNobody: !(config.seeded || config.discovers || config.hasInventory),
     ipam: ipam.view(),
+    names: world.names,
     get uplink() {
       return own.uplink.name
     },
@@ -114,7 +118,7 @@ function claims({ config }: Context, { ownership, records }: Cluster): ClaimView
 
 function nodes(
   { config, now, wallMs }: Context,
-  { cluster, peers, liveness, kernel }: ViewWorld,
+  { cluster, peers, comparison, liveness, kernel }: ViewWorld,
 ): NodeView[] {
   const { records } = cluster
   return records.records().map((record) => {
@@ -126,7 +130,7 @@ function nodes(
       self: node === config.self,
       connected: peer !== undefined,
       address: peer?.address ?? '',
-      digestEqual: peer?.root === undefined ? undefined : peer.root === records.root,
+      digestEqual: comparison.agrees(node),
       liveness: state,
       sinceMs: since === undefined ? 0 : wallMs - (now - since),
       missedBy: state === 'alive' ? [] : liveness.missersOf(node),
@@ -165,10 +169,10 @@ function refusedAnnouncements({ config }: Context, { cluster, publisher }: ViewW
 
 function convergence(
   { isReady }: Context,
-  { cluster, peers, claimant, kernel }: ViewWorld,
+  { peers, comparison, claimant, kernel }: ViewWorld,
 ): Convergence {
   const claimed = isReady && claimant.complete
-  const digestsEqual = isReady && peers.differing(cluster.records.root).length === 0
+  const digestsEqual = isReady && peers.ids().every((peer) => comparison.agrees(peer))
   const kernelEqual = isReady && kernel.isEqual
   const pathsTested = kernel.prober.isSettled
   const converged = claimed && digestsEqual && kernelEqual && pathsTested

@@ -19,7 +19,7 @@ import { OwnRecord } from './cluster/own-record.ts'
 import { OwnStore } from './cluster/own-state.ts'
 import { Peers } from './cluster/peers.ts'
 import type { Claim, Entry, NodeId } from './cluster/record.ts'
-import { hasMoved, recordIn } from './cluster/record.ts'
+import { hasMoved, isRenamed, recordIn } from './cluster/record.ts'
 import type { RecordChange, RecordMapLimits } from './cluster/record-map.ts'
 import { RecordMap } from './cluster/record-map.ts'
 import { Trust } from './cluster/trust.ts'
@@ -39,6 +39,7 @@ import { invariant, unreachable } from './invariant.ts'
 import { isSubnet } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
 import { overlaps } from './ip/prefix.ts'
+import type { Names } from './names/names.ts'
 import type { Millis, Rng } from './rng.ts'
 import { Troubles } from './troubles.ts'
 import type { AgentView } from './view.ts'
@@ -47,6 +48,13 @@ import type { AgentView } from './view.ts'
 const flushesMax = 100
 /** Above the full mesh, members change in bursts. The overlay is computed once per burst. */
 const overlayMs = 100
+/** Containers come and go all the time in a large cluster, and each write stores all records. */
+const namesRememberMs = 60_000
+
+export interface AgentConfig extends CoreConfig {
+  /** Given together with `dns`, so that its code is not loaded otherwise. */
+  readonly Names?: typeof Names | undefined
+}
 
 /**
  * Connects the parts, each of which owns its state: assigns events to them, passes on their changes, and fixes the
@@ -77,10 +85,11 @@ export class Agent {
   readonly #leaks: Leaks
   readonly #unleased: Unleased
   readonly #keeping: KeptAddresses
+  readonly #names: Names | undefined
   readonly #commands: Commands
   readonly #view: AgentView
 
-  constructor(config: CoreConfig, restored: Snapshot, rng: Rng, now: Millis) {
+  constructor(config: AgentConfig, restored: Snapshot, rng: Rng, now: Millis) {
     const context = new Context(config, rng, now)
     const peers = this.#peers
     const trust = new Trust(config, restored.own)
@@ -106,8 +115,9 @@ export class Agent {
     const endings = new Endings(context, { records, peers, trust, liveness, inventory })
     const members = new MemberReport(context, records, peers)
     const { tenure } = cluster
-    const said = () => this.#settleSaid()
-    const publisher = new Publisher(context, own, { records, peers, trust, store, tenure, said })
+    const contents = { said: () => this.#settleSaid(), names: () => this.#names?.said ?? '' }
+    const published = { records, peers, trust, store, tenure, ...contents }
+    const publisher = new Publisher(context, own, published)
     const troubles = new Troubles(context)
     const joining = new Joining(context, { records, troubles, inventory }, () => this.#entered())
     const former = recordIn(restored.own.entry)
@@ -152,9 +162,19 @@ export class Agent {
     this.#leaks = leaks
     this.#unleased = unleased
     this.#keeping = keeping
+    const names = config.Names && new config.Names(context, { cluster, liveness, ipam })
+    this.#names = names
     const commanded = { ...shared, trust, endings, comparison, store, unleased }
     this.#commands = new Commands(context, commanded)
-    const viewed = { ...shared, liveness, leaks, keeping, said: () => this.#said }
+    const viewed = {
+      ...shared,
+      liveness,
+      comparison,
+      leaks,
+      keeping,
+      names,
+      said: () => this.#said,
+    }
     this.#view = viewOf(context, viewed)
     this.#restore(restored)
   }
@@ -335,6 +355,8 @@ export class Agent {
         return this.#commands.stopAnyway()
       case 'move':
         return this.#identity.completeMove()
+      case 'names':
+        return this.#names?.publish()
       case 'nat':
         return this.#nat.review()
       case 'overlay':
@@ -378,16 +400,19 @@ export class Agent {
   #changed(change: RecordChange): void {
     const context = this.#context
     const { node, before, after, fences } = change
+    const isOfNames = isRenamed(change)
     this.#cluster.changed(change)
     if (before?.body.kind === 'tombstone' || after?.body.kind === 'tombstone') {
       context.dueAt('tombstone', this.#records.nextExpiry())
     }
     if (node !== context.config.self || fences.length > 0) {
-      context.dueIn('remember', context.config.timing.rememberMs)
+      const { rememberMs } = context.config.timing
+      context.dueIn('remember', isOfNames ? namesRememberMs : rememberMs)
     }
     if (before === after) return
-    context.wake('digest')
+    this.#comparison.changed(isOfNames ? 'names' : 'more')
     this.#liveness.changed(change)
+    this.#names?.changed(change)
     if (isExcluding(before) || isExcluding(after)) context.wake('claims')
     this.#kernel.changed(change)
     if (node === context.config.self) return context.wake('subnets')
@@ -508,6 +533,7 @@ export class Agent {
     if (isContested) this.#publisher.witnessSoon()
     if (prefixes.length === 0) return
     this.#kernel.reselect(prefixes)
+    this.#names?.touched()
     const { pools } = this.#context.config
     if (!prefixes.some((prefix) => pools.some((pool) => overlaps(pool.prefix, prefix)))) return
     const isConcerned = this.#claimant.isConcernedBy(prefixes)
@@ -551,6 +577,7 @@ export class Agent {
     this.#leaks.flush()
     this.#ipam.flush()
     this.#keeping.flush()
+    this.#names?.flush()
   }
 
   #flushHost(): void {

@@ -46,6 +46,8 @@ export interface CoreConfig {
   /** True if there are configured or remembered nodes to wait for. */
   readonly seeded: boolean
   readonly discovers?: boolean
+  /** The gateways answer DNS. */
+  readonly dns?: boolean
   /** An orchestrator lists the hosts, by `hosts-listed`. */
   readonly hasInventory?: boolean
   readonly timing: CoreTiming

@@ -28,6 +28,7 @@ export type Deadline =
   | 'leases'
   | 'leave'
   | 'move'
+  | 'names'
   | 'nat'
   | 'overlay'
   | 'own-state'

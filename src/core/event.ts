@@ -15,6 +15,7 @@ import type {
 } from './host/route.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
+import type { Naming } from './names/naming.ts'
 import type { ProbeEcho, Probes } from './paths/probe.ts'
 
 /** An operator's command. The answer is one `reply` effect with the same id. */
@@ -43,6 +44,13 @@ export type Command =
       readonly attachment: Attachment
       /** Releases only this address, and fails if the attachment has another one. Undefined to release all. */
       readonly address: Address | undefined
+    }
+  /** Gives a lease the names that its runtime did not tell with the request. */
+  | {
+      readonly type: 'name'
+      readonly attachment: Attachment
+      readonly address: Address
+      readonly naming: Naming
     }
   /**
    * Restores lost leases: these addresses are in use, whatever the store says. Answered with the restored leases once
@@ -178,6 +186,8 @@ export interface Trouble {
     | 'network-preceded'
     | 'kubernetes-failed'
     | 'bridge-netfilter-off'
+    | 'dns-failed'
+    | 'docker-names-missing'
   readonly subject: string
   readonly reason: string
   readonly active: boolean

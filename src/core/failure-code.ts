@@ -10,6 +10,7 @@ export type FailureCode =
   | 'bundle-unwritable'
   | 'configured'
   | 'damaged'
+  | 'dns-off'
   | 'docker-refused'
   | 'docker-unreachable'
   | 'exhausted'

@@ -13,7 +13,7 @@ import type { Silence } from './paths/probe.ts'
 export type InSyncBy = 'peer' | 'no-seeds' | 'seeds-are-self' | 'nobody-heard' | 'timeout'
 
 /** `tunnel`: the guard of the tunnel. */
-export type FirewallPart = 'masquerade' | 'opening' | 'tunnel' | 'kill-switch'
+export type FirewallPart = 'masquerade' | 'opening' | 'tunnel' | 'kill-switch' | 'dns'
 
 export type Note =
   | { readonly code: 'in-sync'; readonly by: InSyncBy }
@@ -255,6 +255,8 @@ export type Note =
       readonly isProgramMissing?: true
     }
   | ({ readonly code: 'forward-dropped'; readonly bridge: string } & Blockage)
+  | ({ readonly code: 'dns-dropped'; readonly bridge: string } & Pick<Blockage, 'family' | 'rule'>)
+  | { readonly code: 'names-left-out'; readonly containers: number }
   | { readonly code: 'sweep-failed'; readonly resource: string; readonly error: string }
   | { readonly code: 'firewall-restored'; readonly part: FirewallPart }
   /** `again`: another program had switched it off. */
@@ -325,6 +327,8 @@ export type Note =
   | { readonly code: 'kubernetes-failed'; readonly subject: string; readonly reason: string }
   | { readonly code: 'bridge-netfilter-off'; readonly subject: string; readonly reason: string }
   | { readonly code: 'network-preceded'; readonly subject: string; readonly reason: string }
+  | { readonly code: 'dns-failed'; readonly subject: string; readonly reason: string }
+  | { readonly code: 'docker-names-missing'; readonly subject: string; readonly reason: string }
   | TrustNote
   | { readonly code: 'trouble-over'; readonly was: string; readonly subject: string }
 

@@ -43,6 +43,26 @@ export interface AgentView {
   readonly ipam: IpamView
   /** Leases in subnets that this node has lost. */
   readonly kept: readonly KeptView[]
+  /** Undefined if DNS is off. */
+  readonly names: NamesView | undefined
+}
+
+/** Knows only containers that packets reach: none on a host that is down, and none that has lost its address. */
+export interface NamesView {
+  /** Equal as long as all answers are. */
+  readonly revision: number
+  /** Looks in the project, then in those around it. If many containers have the name, `turn` selects some. */
+  resolve(asked: Record<'name' | 'project', string>, turn: number): readonly Address[]
+  nameOf(address: Address): string | undefined
+  /** Returns the node to which the address is routed. */
+  ownerOf(address: Address): NodeId | undefined
+  all(): Iterable<NameView>
+}
+
+export interface NameView {
+  readonly names: readonly string[]
+  readonly addresses: readonly Address[]
+  readonly node: NodeId
 }
 
 export interface DiscoveryView {
@@ -148,7 +168,7 @@ export interface NodeView {
   readonly self: boolean
   readonly connected: boolean
   readonly address: string
-  /** True if its last digest equals this node's. Undefined before the first comparison. */
+  /** True if its last digest equals this node's, apart from recent changes of names. Undefined before the first comparison. */
   readonly digestEqual: boolean | undefined
   readonly liveness: Liveness
   /** Wall clock in ms since 1970 when this node noticed, or 0 while the node is alive. */

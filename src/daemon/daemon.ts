@@ -7,6 +7,7 @@ import { type ApiServer, serveApi } from '../adapters/api/server.ts'
 import { clearSocket, listenOnSocket } from '../adapters/api/socket.ts'
 import { openCniDoor } from '../adapters/cni/door.ts'
 import { keepNetwork } from '../adapters/cni/kept-network.ts'
+import type { ContainerNames } from '../adapters/docker/container-names.ts'
 import { openDockerDoor } from '../adapters/docker/door.ts'
 import { programFirewall } from '../adapters/firewall/firewall.ts'
 import { judgeForwarded } from '../adapters/firewall/forwarded.ts'
@@ -27,12 +28,15 @@ import { type Log, logTelemetry } from '../adapters/telemetry/log.ts'
 import { type FanOut, fanOut, type History, rememberNotes } from '../adapters/telemetry/notes.ts'
 import type { LoadedConfig } from '../config/config.ts'
 import { type EffectiveSetting, writtenSetting } from '../config/config.ts'
+import { resolvConfPath } from '../config/files/resolv-conf.ts'
 import { cniSocketBeside, unusualCniSocket } from '../config/socket-path.ts'
 import { version } from '../config/version.ts'
 import { Agent } from '../core/agent.ts'
 import type { OwnState } from '../core/effect.ts'
 import type { Event, Trouble } from '../core/event.ts'
+import type { Names } from '../core/names/names.ts'
 import type { Discovery } from '../ports/discovery.ts'
+import type { DnsServer } from '../ports/dns.ts'
 import type { Door } from '../ports/door.ts'
 import { addDuration, noDurations } from '../ports/durations.ts'
 import type { Firewall } from '../ports/firewall.ts'
@@ -105,6 +109,7 @@ export async function runAgent(
       discover: config.discovers
         ? (await import('../adapters/mdns/discovery.ts')).MdnsDiscovery
         : undefined,
+      Names: config.dns ? (await import('../core/names/names.ts')).Names : undefined,
       log,
     }).run(stop)
     await leases.close()
@@ -127,6 +132,7 @@ interface DaemonParts extends CoreParts {
   readonly leases: OpenedLeases
   /** Undefined if discovery is off. The code is loaded only if needed. */
   readonly discover: typeof MdnsDiscovery | undefined
+  readonly Names: typeof Names | undefined
   readonly log: Log
 }
 
@@ -160,7 +166,8 @@ class Daemon {
     this.#kernel = new NetlinkKernel({ ...netlink, wireguardKey: parts.wireguardKey?.privateKey })
     this.#firewall = programFirewall({ name: firewallName(config), clock: systemClock })
     this.#probes = new UdpProbes(config.port, this.#deliver)
-    const agent = new Agent(coreConfig(parts), snapshot, Math.random, systemClock.now())
+    const core = { ...coreConfig(parts), Names: parts.Names }
+    const agent = new Agent(core, snapshot, Math.random, systemClock.now())
     const options = transportOptions(parts, agent, this.#traffic)
     this.#transport = libp2pTransport(options)
     this.#discovery = parts.discover && new parts.discover(options)
@@ -229,8 +236,11 @@ class Daemon {
       this.#firewall.watch(() => this.#deliver({ type: 'firewall-changed' }))
       this.#discovery?.start(this.#deliver)
       this.#deliver({ type: 'started' })
+      const dockerNames = await this.#followDocker()
+      const dns = await this.#serveDns(dockerNames)
+      doors.push(dockerNames, dns)
       docker = await this.#serveDocker()
-      doors.push(await this.#serveCni(), this.#keepNetwork(), await this.#followKubernetes())
+      doors.push(await this.#serveCni(dns), this.#keepNetwork(), await this.#followKubernetes())
       return await ended
     } finally {
       stopListening()
@@ -284,6 +294,34 @@ class Daemon {
     return page
   }
 
+  async #followDocker(): Promise<ContainerNames | undefined> {
+    const { dockerPlugin, dockerSocket, dns } = this.#parts.config
+    if (dockerPlugin === undefined || dockerSocket === undefined) return undefined
+    const { ContainerNames } = await import('../adapters/docker/container-names.ts')
+    const { engineAt } = await import('../adapters/docker/engine.ts')
+    return new ContainerNames({
+      engine: engineAt(`unix://${dockerSocket}`),
+      operator: this.#operator,
+      clock: systemClock,
+      // Without DNS the names are only shown.
+      tell: dns ? this.#tell : () => undefined,
+    })
+  }
+
+  async #serveDns(docker: ContainerNames | undefined): Promise<DnsServer | undefined> {
+    const { names } = this.#operator.view()
+    if (!names) return undefined
+    const { serveDns } = await import('../adapters/dns/server.ts')
+    return serveDns({
+      names,
+      operator: this.#operator,
+      isUnnamed: (client) => docker?.isUnnamed(client) ?? false,
+      resolvConf: resolvConfPath,
+      clock: systemClock,
+      tell: this.#tell,
+    })
+  }
+
   /** The agent runs even if this socket is unavailable. */
   async #serveDocker(): Promise<Door | undefined> {
     const { dockerPlugin } = this.#parts.config
@@ -298,7 +336,7 @@ class Daemon {
   }
 
   /** The plugin's socket and the directory for undelivered calls are next to the API's socket. */
-  async #serveCni(): Promise<Door> {
+  async #serveCni(dns: DnsServer | undefined): Promise<Door> {
     const directory = dirname(this.#parts.config.socket)
     return openCniDoor({
       listen: (server) =>
@@ -306,6 +344,7 @@ class Daemon {
       queue: join(directory, 'del'),
       operator: this.#operator,
       containers: hostContainers,
+      dns,
       clock: systemClock,
       bootId: this.#parts.bootId,
       wallMs: () => systemClock.now() + wallOffsetMs,

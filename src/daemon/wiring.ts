@@ -105,6 +105,7 @@ export function coreConfig({
     metric: config.metric,
     port: config.port,
     discovers: config.discovers,
+    dns: config.dns,
     hasInventory: config.kubernetes,
     seeded: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
     timing: config.timing,

@@ -54,6 +54,10 @@ export const failures: Readonly<Record<FailureCode, Failure>> = {
     meaning: 'A file of the state directory was altered.',
     fix: state,
   },
+  'dns-off': {
+    meaning: 'The setting dns is off, so this agent keeps no list of names.',
+    fix: 'Start it with --dns.',
+  },
   'docker-refused': {
     meaning: 'Docker refused.',
     fix: 'The message says why.',

@@ -6,6 +6,7 @@ import { admissionMessages } from './admission.ts'
 import { encryptionMessages } from './encryption.ts'
 import { hostMessages } from './host.ts'
 import type { Description, Level, Message, Messages, ProblemMessage } from './message.ts'
+import { nameMessages } from './names.ts'
 import { nodeMessages } from './nodes.ts'
 import { pathMessages } from './paths.ts'
 import { routeMessages } from './routes.ts'
@@ -18,6 +19,7 @@ const messages: Messages = {
   ...pathMessages,
   ...encryptionMessages,
   ...addressMessages,
+  ...nameMessages,
   ...hostMessages,
   ...admissionMessages,
 }
@@ -31,6 +33,7 @@ export const topics: ReadonlyMap<string, ReadonlyMap<string, Message>> = new Map
     'Paths to other hosts': pathMessages,
     'Encryption and NAT': encryptionMessages,
     'Addresses of containers': addressMessages,
+    'Names of containers': nameMessages,
     'The host': hostMessages,
     Admission: admissionMessages,
   }).map(([title, those]) => [title, new Map<string, Message>(Object.entries(those))]),

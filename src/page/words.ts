@@ -1,7 +1,7 @@
 /** Formats facts for the page, with the time of day and grouped digits. */
 
 import type * as api from '../adapters/api/proto/starling.ts'
-import { livenessText } from '../messages/status/facts.ts'
+import { livenessText, namesText } from '../messages/status/facts.ts'
 import { kernelRouteText } from '../messages/status/route.ts'
 
 /** Formats the local time, with the date if it is not today. */
@@ -33,8 +33,8 @@ export const kernelText = ({ kernel }: api.RouteMessage): string =>
   kernel ? kernelRouteText(kernel) : '–'
 
 /** Returns the name of the container, or how its runtime identifies it. */
-export const holderText = ({ name, id, network, door }: api.LeaseMessage): string =>
-  `${name || id || 'somebody'} (${[door, network].filter((part) => part !== '').join(', ')})`
+export const holderText = (lease: api.LeaseMessage): string =>
+  `${namesText(lease) || lease.id || 'somebody'} (${[lease.door, lease.network].filter((part) => part !== '').join(', ')})`
 
 export function addressText(answer: api.ExplainResponse): string {
   const { address, state, lease, unanswered, claims, route } = answer

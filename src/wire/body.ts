@@ -129,6 +129,7 @@ const packedRecord = (record: NodeRecord) => ({
   ...(record.formerly ? { formerly: record.formerly.map((hop) => hop.text) } : {}),
   ...(record.copies ? { copies: record.copies.map((copy) => copy.text) } : {}),
   ...packedOffers(record),
+  ...(record.names ? { names: record.names } : {}),
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
 
@@ -189,9 +190,14 @@ function recordFrom(fields: Record<string, unknown>, author: NodeId, parsed: Par
     software: printable(fields.software, recordLimits.nameLength, 'software'),
     ...placesFrom(fields, parsed),
     ...offersFrom(fields, parsed),
+    ...namesFrom(fields),
     ...certificateFrom(fields),
   }
 }
+
+/** Earlier versions pass any value on, so a wrong one must not make this version refuse the record. */
+const namesFrom = ({ names }: Record<string, unknown>): Pick<NodeRecord, 'names'> =>
+  typeof names === 'string' && names.length <= recordLimits.namesBytes ? { names } : {}
 
 function placesFrom(
   { moves, formerly, copies }: Record<string, unknown>,

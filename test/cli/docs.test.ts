@@ -13,7 +13,7 @@ import { after, before, test } from 'node:test'
 import { nodeOf } from '../core/specimens.ts'
 import { type Answered, answers, failure, wrongConfiguration } from '../docs/answers.ts'
 import { type Field, fieldsIn, mismatches, type Shape } from '../docs/shape.ts'
-import { type FakeAgent, startFakeAgent, troubledView } from './fake-agent.ts'
+import { type FakeAgent, namesView, startFakeAgent, troubledView } from './fake-agent.ts'
 import { type FakeEngine, startFakeEngine } from './fake-engine.ts'
 import { run, start } from './run.ts'
 
@@ -31,7 +31,7 @@ before(async () => {
     isUserspace: false,
     relays: [view.self],
   }
-  agent = await startFakeAgent({ ...view, own: { ...view.own, wireguard } })
+  agent = await startFakeAgent({ ...view, names: namesView, own: { ...view.own, wireguard } })
   engine = await startFakeEngine()
   // Runtimes would prefer this network to starling's.
   writeFileSync(join(directory, '00-other.conf'), '{}')
@@ -72,6 +72,7 @@ const lines: Readonly<Record<Exclude<Answered, 'watch'>, readonly string[]>> = {
   claims: ['claims'],
   routes: ['routes'],
   peers: ['peers'],
+  names: ['names'],
   'explain ADDRESS': ['explain', '172.16.8.5'],
   'explain PREFIX': ['explain', '172.16.8.0/22'],
   'explain NODE': ['explain', 'b'],

@@ -12,7 +12,7 @@ import { holds, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { Note } from '../../src/core/note.ts'
 import type { PathView } from '../../src/core/paths/findings.ts'
 import type { Problem } from '../../src/core/problem.ts'
-import type { AgentView, RouteView } from '../../src/core/view.ts'
+import type { AgentView, NamesView, RouteView } from '../../src/core/view.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { Inspection } from '../../src/ports/inspection.ts'
 import type { Operator } from '../../src/ports/operator.ts'
@@ -211,6 +211,14 @@ export const fakeInspection: Inspection = {
   firewall: async () => ({ verdict: 'pass', by: 'policy accept of FORWARD' }),
 }
 
+export const namesView: NamesView = {
+  revision: 1,
+  resolve: () => [],
+  nameOf: () => undefined,
+  ownerOf: () => undefined,
+  all: () => [{ names: ['db'], addresses: [addressOf('172.16.4.7')], node: nodeB }],
+}
+
 export function healthyView(): AgentView {
   const records = [record(nodeA, 'a', 0), record(nodeB, 'b', 1), record(nodeC, 'c', 2)] as const
   return {
@@ -219,6 +227,7 @@ export function healthyView(): AgentView {
     cluster: 'starling',
     bridge: 'starling0',
     looksForNobody: false,
+    names: undefined,
     uplink: 'eth0',
     discovery: { link: 'eth0', heard: 2 },
     admission: 'key',

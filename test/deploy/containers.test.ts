@@ -94,7 +94,10 @@ describe("the agent's container", () => {
       services: { starling: Service }
     }
     const { starling } = file.services
-    assert.deepEqual(ofService(starling), needed)
+    // Docker's socket is mounted only if .env names it.
+    const optional = /^\$\{STARLING_DOCKER_SOCKET:-\/dev\/null\}:/
+    const { mounts, ...rest } = ofService(starling)
+    assert.deepEqual({ ...rest, mounts: mounts.filter((each) => !optional.test(each)) }, needed)
     assert.deepEqual(starling.security_opt, ['no-new-privileges:true'])
     assert.equal(starling.restart, 'on-failure')
     assert.equal(starling.healthcheck, undefined, "the image's own")
@@ -119,7 +122,7 @@ describe("the agent's container", () => {
     for (const name of Object.keys(task.env[0] ?? {})) assert.ok(variables.includes(name), name)
   })
 
-  it('has in the Kubernetes manifest what the page says and the CNI directories, but nothing for Docker', async () => {
+  it('has in the Kubernetes manifest what the page says and the CNI directories, but nothing for Docker or DNS', async () => {
     const documents = parseAllDocuments(await read('deploy/kubernetes/starling.yaml'))
     const objects = documents.map((each) => each.toJS())
     const daemonSet: DaemonSet = objects.find(({ kind }) => kind === 'DaemonSet')
@@ -138,7 +141,8 @@ describe("the agent's container", () => {
       '/etc/cni/net.d:/etc/cni/net.d',
     ].sort()
     // Another user may own the node's CNI directories, and kube-proxy may use legacy iptables.
-    const added = [...needed.added, 'DAC_OVERRIDE', 'NET_RAW'].sort()
+    const withoutDns = needed.added.filter((each) => each !== 'NET_BIND_SERVICE')
+    const added = [...withoutDns, 'DAC_OVERRIDE', 'NET_RAW'].sort()
     assert.deepEqual(ofPod(pod, agent), { ...needed, added, mounts })
     assert.equal(agent.securityContext?.allowPrivilegeEscalation, false)
     // This is Docker's default.

@@ -16,6 +16,7 @@ export const answers = {
   claims: messageShape('ClaimsResponse'),
   routes: messageShape('RoutesResponse'),
   peers: messageShape('PeersResponse'),
+  names: messageShape('NamesResponse'),
   'explain ADDRESS': messageShape('ExplainResponse'),
   'explain PREFIX': messageShape('ExplainPrefixResponse'),
   'explain NODE': messageShape('ExplainNodeResponse'),

@@ -2,12 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { cp, mkdir, rm } from 'node:fs/promises'
+import { cp, mkdir, rm, symlink } from 'node:fs/promises'
 import { connect, createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { importPrograms } from '../../simulations/chaos/image.ts'
+import { startDnsAgent } from '../../simulations/lab/dns.ts'
 import { LabDockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { executable } from '../../simulations/lab/host.ts'
@@ -75,6 +76,8 @@ async function withDockerds(
 const flagsFor = (dockerd: LabDockerd | undefined): string[] => [
   '--docker-plugin',
   dockerd?.plugin ?? '',
+  '--docker-socket',
+  dockerd?.endpoint.replace('unix://', '') ?? '',
 ]
 
 async function restart(host: LabHost, flags: readonly string[]): Promise<void> {
@@ -375,4 +378,34 @@ test('a host with many Docker networks gets a subnet, and a collision names both
     assert.match(stdout.replace(/\s+/g, ' '), /of h2 .*Docker network shop.*docker network rm shop/)
     await docker.run('network', 'rm', 'shop')
     for (const host of [h1, h2]) await until(`${host.name} is well again`, () => isWell(host))
+  }))
+
+test("leases get their containers' names from Docker's API, whose absence is a problem only for DNS", () =>
+  withDockerds('dockernames', 1, [], async ([host], [dockerd]) => {
+    assert.ok(host && dockerd)
+    const named = (...expected: string[]) =>
+      until(`the names are ${expected}`, async () => {
+        const all = (await leases(host)).flatMap(({ names }) => names)
+        return all.sort().join() === expected.join()
+      })
+    await makeNetwork(host, dockerd)
+    await dockerd.run('One', ...onPods, '--network-alias', 'first', ...sleeps)
+    await named('first', 'one')
+    assert.match((await host.cli('ip', 'list')).stdout, / one, first /)
+    await dockerd.docker.run('rename', 'One', 'uno')
+    await named('first', 'uno')
+    await dockerd.docker.run('network', 'disconnect', 'pods', 'uno')
+    await dockerd.docker.run('network', 'connect', '--alias', 'again', 'pods', 'uno')
+    await named('again', 'uno')
+
+    const socket = join(host.directory, 'later.sock')
+    await host.stopAgent()
+    const options = ['--docker-plugin', dockerd.plugin, '--docker-socket', socket]
+    await startDnsAgent(host, [...options, '--seed', host.address])
+    await dockerd.run('two', ...onPods, ...sleeps)
+    await host.note('docker-names-missing')
+    await named('again', 'uno')
+    await symlink(dockerd.endpoint.replace('unix://', ''), socket)
+    await named('again', 'two', 'uno')
+    await until('the problem ends', async () => !(await problems(host)).has('docker-names-missing'))
   }))

@@ -9,6 +9,7 @@ import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { extractEarlier, releases } from '../../simulations/chaos/earlier-version.ts'
 import type { Container } from '../../simulations/lab/container.ts'
+import { startDnsAgent } from '../../simulations/lab/dns.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { converged, destinations, leasedTo, ready, subnetOf, until, withLab } from './lab.ts'
@@ -37,7 +38,7 @@ for (const commit of releases) {
       for (const host of hosts) await host.note('claim-confirmed')
       await converged(...hosts)
       for (const host of [first, second]) {
-        await host.ask('AllocateLease', { id: 'c1', name: '', addresses: [], families: [] })
+        await host.ask('AllocateLease', { id: 'c1', name: 'db', addresses: [], families: [] })
       }
       const look = async (host: LabHost) => ({
         subnet: await subnetOf(host),
@@ -122,6 +123,28 @@ test('hosts that encrypt meet through a released seed, and exchange plaintext wi
           `${from.name} reaches ${to.name}`,
           async () => (await from.ping(to, 1)).received === 1,
         )
+  }))
+
+test('a released agent passes names on', (t) =>
+  withLab('old-names', async (lab) => {
+    const released = await build(lab, releases[0])
+    if (!released) return t.skip('the released version is not in the history of this clone')
+    const [seed, first, second] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const options = ['--seed', seed.address]
+    await seed.startAgent(options, released)
+    await startDnsAgent(first, options)
+    await ready([seed, first])
+    await first.ask('AllocateLease', { id: 'c1', name: 'db' })
+    // The name is published before this prefix, or with it.
+    await first.ask('Announce', { prefix: '10.1.0.0/16' })
+    await until('the seed knows it', async () => (await destinations(seed)).includes('10.1.0.0/16'))
+    await first.stopAgent()
+    await startDnsAgent(second, options)
+    await second.note('in-sync')
+    assert.deepEqual(
+      (await second.ask('Names')).names.map(({ name }) => name),
+      ['db'],
+    )
   }))
 
 async function attach(host: LabHost): Promise<Container> {

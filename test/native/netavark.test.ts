@@ -11,7 +11,7 @@ import { installPlugin } from '../../src/adapters/cni/installation.ts'
 const directory = mkdtempSync(join(tmpdir(), 'starling-netavark-'))
 const plugin = await installPlugin(directory, undefined, 'starling')
 const options = { bridge: 'br7', mtu: '1400', cni_path: directory }
-const network = { labels: { name: '"}],\\' }, name: 'pods', id: '1', driver: 'starling', options }
+const network = { labels: { name: '"}],\\' }, name: 'pods', id: '1', driver: 'ipam', options }
 const container = {
   container_id: 'c1',
   network,
@@ -24,6 +24,7 @@ const container = {
 beforeEach(() => {
   writeFileSync(join(directory, 'calls'), '')
   fake('bridge', { interfaces: [{ name: 'eth0', mac: 'm', sandbox: '/n' }], ips: [] })
+  fake('ipam', { dns: {} })
   fake('portmap', {})
 })
 after(() => rmSync(directory, { recursive: true }))
@@ -58,10 +59,19 @@ test('the CNI plugins get the MTU, and each port of a range for each protocol', 
   })
 })
 
+test('the agent gets the names of the container, and podman the resolver if there is one', () => {
+  assert.deepEqual(Object.keys(call('setup', container)), ['interfaces'])
+  fake('ipam', { dns: { nameservers: ['10.0.0.1'], search: ['a.test'] } })
+  const wishes = { ...container.network_options, aliases: ['sql'] }
+  const status = call('setup', { ...container, container_name: 'db', network_options: wishes })
+  assert.deepEqual([status.dns_server_ips, status.dns_search_domains], [['10.0.0.1'], ['a.test']])
+  assert.deepEqual(JSON.parse(read('bridge.json')).args.starling, { name: 'db', aliases: ['sql'] })
+})
+
 test('a setup whose ports fail gives the address back', () => {
   fake('portmap', { msg: 'no "iptables"' }, 1)
   assert.deepEqual(call('setup', container), { error: 'no "iptables"' })
-  assert.equal(read('calls'), 'bridge ADD\nportmap ADD\nportmap DEL\nbridge DEL\n')
+  assert.equal(read('calls'), 'bridge ADD\nipam ADD\nportmap ADD\nportmap DEL\nbridge DEL\n')
 })
 
 test('input that is cut off anywhere does not crash the plugin', () => {

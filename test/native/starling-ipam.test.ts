@@ -204,6 +204,11 @@ describe('starling-ipam with an agent', () => {
 })
 
 describe('starling-ipam without an agent', () => {
+  it('keeps no DEL of the step that adds the resolver, which would take the place of the real one', async () => {
+    const { exitCode, stdout } = await plugin.run(del, '{"name":"net","addsDns":true}')
+    assert.deepEqual([exitCode, stdout, existsSync(plugin.queue)], [0, '', false])
+  })
+
   it('answers VERSION without reading stdin', async () => {
     const child = plugin.start({ CNI_COMMAND: 'VERSION' })
     const { exitCode, stdout, ms } = await ended(child)

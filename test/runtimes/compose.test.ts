@@ -14,6 +14,7 @@ const inWeb = 'docker exec web'
 const start = (index: number, words: Readonly<Record<string, string>> = {}): string =>
   blockOf(page, 'Start the agent', index, words)
 const starling = 'docker exec starling starling'
+const names = 'STARLING_DNS=true\nSTARLING_DOCKER_SOCKET=/run/docker.sock'
 const key = 'c5'.repeat(32)
 
 test('hosts with only the image', (t) =>
@@ -48,7 +49,7 @@ test('hosts with only the image', (t) =>
     })
 
     await t.test('refuse a host without the key in .env', async () => {
-      await h1.write('/srv/.env', `${settings}\nSTARLING_NETNS_MODE=ro,rslave`)
+      await h1.write('/srv/.env', `${settings}\nSTARLING_NETNS_MODE=ro,rslave\n${names}`)
       await h1.sh(start(2))
       await h1.sh('ip netns add later')
       assert.match(await h1.sh('docker exec starling cat /proc/mounts'), /netns\/later nsfs/)
@@ -70,6 +71,8 @@ test('hosts with only the image', (t) =>
         each.sh(`docker run -d --name web --restart always --network starling ${webImage}`),
       )
       await assertConnected(pair, inWeb)
+      await eventually(h1, `${starling} names`, /^web /m)
+      assert.doesNotMatch(await h1.sh(`${starling} status || true`), /dns-failed/)
     })
 
     await t.test('come back after a reboot', async () => {

@@ -9,6 +9,7 @@ import { startDockerd } from './dockerd.ts'
 import { blockOf } from './guide.ts'
 import { starlingImage, webImage } from './images.ts'
 import { eventually } from './machine.ts'
+import { assertFoundSoon } from './names.ts'
 import { configureNomad, startNomad } from './nomad.ts'
 import { assertConnected, exampleSeeds, onBoth, prepareHost, withPair } from './pair.ts'
 
@@ -21,11 +22,11 @@ const cni = (verb: string): string =>
     'starling cni install': `${starlingImage} cni ${verb}`,
   })
 
-const webJob = `job "web" {
-  type = "system"
-  group "web" {
+const jobOf = (name: string, placement: string): string => `job "${name}" {
+  ${placement}
+  group "${name}" {
     ${blockOf(page, 'Connect jobs')}
-    task "web" {
+    task "${name}" {
       driver = "docker"
       config { image = "${webImage}" }
     }
@@ -75,12 +76,26 @@ test('Nomad', (t) =>
           /started client.*(no servers|connection refused)/s,
         )
         await startNomad(h1)
-        await h1.write('/srv/web.hcl', webJob)
+        await h1.write('/srv/web.hcl', jobOf('web', 'type = "system"'))
         await eventually(h1, 'nomad job run -detach web.hcl')
         await assertConnected(pair, inWeb)
         assert.deepEqual(await onBoth(pair, (each) => each.sh(agent)), before)
       },
     )
+
+    await t.test('lets a job find another by name, also after it has moved', async (t) => {
+      for (const machine of pair) {
+        const place = `constraint {\nattribute = "\${node.unique.name}"\nvalue = "${machine.host.name}"\n}`
+        await h1.write('/srv/db.hcl', jobOf('db', place))
+        const start = async () => {
+          await h1.sh('nomad job run -detach db.hcl')
+          return eventually(machine, 'docker exec $(docker ps -q --filter name=^db-) hostname', /./)
+        }
+        t.diagnostic(`after ${await assertFoundSoon(h1, inWeb, start)} ms`)
+        await h1.sh('nomad job stop -detach -purge db')
+        await eventually(h1, `docker exec $(${agent}) starling names`, /^(?!.*\bdb\b)/s)
+      }
+    })
 
     await t.test('upgrades the agents', async () => {
       await onBoth(pair, (each) => each.sh(`docker tag ${starlingImage} starling:next`))

@@ -5,7 +5,8 @@ import { test } from 'node:test'
 import { startDockerd } from './dockerd.ts'
 import { blockOf } from './guide.ts'
 import { webImage } from './images.ts'
-import { eventually } from './machine.ts'
+import { eventually, type Machine } from './machine.ts'
+import { assertFoundSoon, whoIs } from './names.ts'
 import { addressIn, assertConnected, onBoth, sourceSeen, startPrinted, withPair } from './pair.ts'
 import { configurePodman } from './podman.ts'
 
@@ -13,6 +14,9 @@ const readme = blockOf.bind(null, 'README.md', 'Install and run')
 const [found = '', join = ''] = readme()
   .split('\n')
   .map((line) => line.replace(/ *#.*/, ''))
+const names = blockOf.bind(null, 'docs/names.md')
+const gatewayOf = async (machine: Machine): Promise<string> =>
+  JSON.parse(await machine.sh('starling status --wait --json')).dns.addresses[0]
 const written = 'find /etc/starling /etc/cni -type f -printf "%p %m %i %T@\\n" | sort'
 
 test('starling up connects the containers of two hosts', (t) =>
@@ -83,6 +87,72 @@ test('starling up connects the containers of two hosts', (t) =>
       assert.equal(
         await sourceSeen(first, { exec: 'docker exec web', target: second.host.address }),
         first.host.address,
+      )
+    })
+
+    await t.test("podman's containers find each other by name, and after a move", async (t) => {
+      const [db = '', ping = ''] = names('Names', 0, { IMAGE: webImage })
+        .replace(/^h\d# /gm, '')
+        .split('\n')
+      await first.sh(db.replace('-d', '-d --network-alias sql'))
+      await eventually(second, ping.replace('--rm', '--rm --cap-add NET_RAW'))
+      await second.sh(`podman exec web ${whoIs('sql')} | grep .`)
+      await first.sh('podman rm -f db')
+      const start = async () => (await second.sh(db)).slice(0, 12)
+      t.diagnostic(`after ${await assertFoundSoon(first, 'podman exec web', start)} ms`)
+      const withDocker = names('Docker', 0, { IMAGE: webImage, GATEWAY: await gatewayOf(first) })
+      await first.sh(withDocker)
+      await second.sh('podman rm -f db')
+    })
+
+    await t.test(
+      'a Compose application spans both hosts, beside another with the same services',
+      async (t) => {
+        const shop = 'cd deploy/examples/shop'
+        const [web = '', db = ''] = names('Compose', 1).split('\n')
+        const idOf = (machine: Machine, compose: string) =>
+          machine.sh(`${shop}; ${compose} ps -q db | cut -c -12`)
+        await onBoth(pair, (machine) =>
+          machine.sh(
+            `${shop}; printf '%s_IMAGE=${webImage}\\n' WEB DB > .env; ${names('Compose')}`,
+          ),
+        )
+        const blog = 'docker-compose -p blog'
+        await first.sh(`${shop}; ${web}; ${db}; ${blog} up -d`)
+        const inWeb = 'docker exec shop-web-1'
+        assert.equal(await first.sh(`${inWeb} ${whoIs('db')}`), await idOf(first, 'docker compose'))
+        await first.sh(`${shop}; docker compose rm -sf db`)
+        const start = async () => {
+          await second.sh(`${shop}; ${db}`)
+          return second.sh('docker ps -q --filter name=shop-db')
+        }
+        t.diagnostic(`after ${await assertFoundSoon(first, inWeb, start)} ms`)
+        assert.equal(
+          await first.sh(`docker exec blog_web_1 ${whoIs('db')}`),
+          await idOf(first, blog),
+        )
+        // This lookup comes before Docker has told the agent about the container.
+        const atOnce = `${shop}; docker compose run --rm -T web ${whoIs('db')}`
+        assert.equal(await first.sh(atOnce), await idOf(second, 'docker compose'))
+        assert.match(await second.sh('starling names'), /^db\.blog .* h1\ndb\.shop .* h2$/m)
+      },
+    )
+
+    await t.test('the printed lines give the resolver to all containers of Docker', async () => {
+      const [line] = /"dns": .*/.exec(await second.sh(found)) ?? assert.fail('no line')
+      await second.write('/etc/docker/daemon.json', `{${line}}`)
+      await second.stop('dockerd')
+      await startDockerd(second)
+      const expected = await first.sh('docker ps -q --filter name=blog_db')
+      assert.equal(
+        await second.sh(
+          `docker run --rm --network starling ${webImage} ${whoIs('db.blog.starling.internal')}`,
+        ),
+        expected,
+      )
+      assert.match(
+        await second.sh(`docker run --rm ${webImage} nslookup -type=a blog_db_1`),
+        /^Address: 10\.64\.\d+\.\d+$/m,
       )
     })
 

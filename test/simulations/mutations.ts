@@ -52,6 +52,12 @@ export const mutations: Readonly<Record<string, Mutation>> = {
       "liveness === 'suspect' ||",
     ),
   },
+  'new names are not published': {
+    checker: 'names',
+    scenario: 'leases-outlive-a-partition',
+    nodes: 4,
+    changes: one('src/core/names/names.ts', "this.#context.wake('record')", ''),
+  },
   'an alien in the way is replaced': {
     checker: 'aliens',
     scenario: 'aliens',
@@ -216,8 +222,8 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     scenario: 'cold-start',
     changes: one(
       'src/core/agent-view.ts',
-      'peers.differing(cluster.records.root).length === 0',
-      'peers.differing(cluster.records.root).length < 0',
+      'peers.ids().every((peer) => comparison.agrees(peer))',
+      'false',
     ),
   },
   'what a container has is left to another one': {

@@ -129,6 +129,13 @@ describe('an entry', () => {
     assert.deepEqual(carried?.entry.envelope, envelope)
   })
 
+  it('is accepted with names that are too long or no text, as earlier versions accept it', () => {
+    for (const names of [7, ['db'], 'n'.repeat(recordLimits.namesBytes + 1)]) {
+      const decoded = decodeEntry(altered(recordOf(author), { names }))
+      assert.deepEqual(decoded.ok && decoded.value.body, recordOf(author))
+    }
+  })
+
   it('keeps what a newer version appends to a claim', () => {
     const claims = [['172.16.4.0/22', 0, true, false, 1_000, 'more', 7]]
     const decoded = decodeEntry(altered(recordOf(author), { claims }))

@@ -25,6 +25,7 @@ import {
   routeMessage,
   statusMessage,
 } from './messages.ts'
+import { nameMessages } from './names.ts'
 import type * as api from './proto/starling.ts'
 import { convergenceWaits } from './wait.ts'
 import { streamNotes } from './watchers.ts'
@@ -86,6 +87,7 @@ export function operatorHandlers(
       return { routes: routes.map((route) => routeMessage(route, phase, links)) }
     },
     Peers: async () => ({ peers: operator.view().nodes.map(peerMessage) }),
+    Names: async () => ({ names: await nameMessages(operator.view()) }),
     Announce: async (request) => command({ type: 'announce', prefix: prefixOf(request) }),
     Withdraw: async (request) => command({ type: 'withdraw', prefix: prefixOf(request) }),
     Leave: ({ force }) => command({ type: 'leave', force }),
@@ -149,7 +151,7 @@ export function explainHandlers(parts: ExplainParts) {
 
 /** All other calls are refused, including those of later versions. */
 const reading: ReadonlySet<string> = new Set([
-  ...['Status', 'Claims', 'Routes', 'Peers', 'Leases', 'Watch', 'Events', 'Settings'],
+  ...['Status', 'Claims', 'Routes', 'Peers', 'Leases', 'Names', 'Watch', 'Events', 'Settings'],
   ...['Explain', 'ExplainPrefix', 'ExplainNode', 'ExplainPath', 'Inspect'],
 ])
 

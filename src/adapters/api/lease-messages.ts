@@ -25,6 +25,7 @@ const leaseMessage = (lease: Lease, lostTo: string | undefined): LeaseMessage =>
   mac: lease.mac,
   standing: lostTo === undefined ? 'current' : lostTo === '' ? 'kept' : 'lost',
   lostTo: lostTo ?? '',
+  names: lease.naming?.names ?? [],
 })
 
 export function keptMessages({

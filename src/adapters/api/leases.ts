@@ -3,6 +3,7 @@
 import type { Attachment, Door, HeldAddress } from '../../core/addresses/lease.ts'
 import type { CommandResult } from '../../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
+import { namingOf } from '../../core/names/naming.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { accepted, type Handlers, Refused } from './answer.ts'
 import { leaseMessages, subnetUseMessage } from './lease-messages.ts'
@@ -31,6 +32,7 @@ export function leaseHandlers(operator: Operator) {
           request: {
             attachment: manual(id),
             name,
+            naming: namingOf([name]),
             addresses: addresses.map(addressOf),
             families: families.length === 0 ? 'served' : families.map(familyOf),
             ...unwitnessed,

@@ -7,6 +7,7 @@ import { unreachable } from '../../core/invariant.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { contains } from '../../core/ip/prefix.ts'
+import { domain } from '../../core/names/naming.ts'
 import type { Note } from '../../core/note.ts'
 import type { PathView } from '../../core/paths/findings.ts'
 import { causesOf } from '../../core/problem-causes.ts'
@@ -68,6 +69,9 @@ export function statusMessage(
     versions: versionCounts(own.software, nodes),
     encryption: encryptionMessage(own, nodes),
     natAddress: own.nat?.outside.text ?? '',
+    dns: view.names
+      ? { addresses: view.ipam.subnets.map(({ gateway }) => gateway.text), domain }
+      : null,
   }
 }
 

@@ -8,6 +8,7 @@ import { unreachable } from '../../core/invariant.ts'
 import type { Millis } from '../../core/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
+import type { DnsServer } from '../../ports/dns.ts'
 import type { Operator } from '../../ports/operator.ts'
 import {
   difference,
@@ -16,6 +17,7 @@ import {
   resultText,
   serviceProblem,
   unusedLeases,
+  withDnsText,
 } from '../../wire/cni/answers.ts'
 import { wrongLength } from '../../wire/cni/asked.ts'
 import { type Call, parseCall } from '../../wire/cni/call.ts'
@@ -47,6 +49,7 @@ interface Adding {
 interface CallHandlerHost {
   readonly operator: Operator
   readonly containers: Containers
+  readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
   readonly clock: Clock
   readonly now: () => HostTime
   readonly directory: string
@@ -89,6 +92,10 @@ export class CallHandler {
     switch (request.type) {
       case 'add':
         return this.#add(request, call, caller)
+      case 'dns': {
+        const ours = this.#host.dns?.settingsFor(this.#held(request.attachment))
+        return this.#say(caller, { exitCode: 0, text: withDnsText(request.result, ours) })
+      }
       case 'del':
         return this.#del(request, call, caller)
       case 'check':
@@ -158,7 +165,7 @@ export class CallHandler {
 
   /** `former`: existing leases, whose addresses are used again. */
   async #allocate(request: AddRequest, former: readonly Lease[], call: Call): Promise<Answer> {
-    const { attachment, name, witness, conf } = request
+    const { attachment, name, naming, witness, conf } = request
     const subnets = this.#host.operator.view().ipam.subnets.map(({ prefix }) => prefix)
     const wrong = wrongLength(request.asked, subnets)
     if (wrong) return failed(wrong, call)
@@ -170,10 +177,11 @@ export class CallHandler {
     const addresses = [...asked, ...again]
     const result = await this.#host.operator.command({
       type: 'allocate',
-      request: { attachment, name, addresses, families: 'served', witness, mac: '' },
+      request: { attachment, name, naming, addresses, families: 'served', witness, mac: '' },
     })
     if (!result.ok) return failed(refusal(result), call)
-    return { exitCode: 0, text: resultText(result.leases ?? [], conf) }
+    const { leases = [] } = result
+    return { exitCode: 0, text: resultText(leases, conf, this.#host.dns?.settingsFor(leases)) }
   }
 
   async #undo(key: string, attachment: Attachment): Promise<void> {

@@ -7,6 +7,7 @@ import { dirname, join } from 'node:path'
 import type { Trouble } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
+import type { DnsServer } from '../../ports/dns.ts'
 import type { Door } from '../../ports/door.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { troubleReporter } from '../../ports/trouble-reporter.ts'
@@ -21,14 +22,15 @@ export async function openCniDoor(options: {
   readonly queue: string
   readonly operator: Operator
   readonly containers: Containers
+  readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
   readonly clock: Clock
   readonly bootId: string
   readonly wallMs: () => number
   readonly tell: (trouble: Trouble) => void
 }): Promise<Door> {
-  const { listen, queue, operator, containers, clock, tell } = options
+  const { listen, queue, operator, containers, dns, clock, tell } = options
   const now = hostClock(options.bootId, options.wallMs)
-  const handler = new CallHandler({ operator, containers, clock, now, directory: queue })
+  const handler = new CallHandler({ operator, containers, dns, clock, now, directory: queue })
   const callers = new Set<Caller>()
   const trouble = troubleReporter(tell, { code: 'door-shut', subject: 'CNI' })
 

@@ -34,6 +34,8 @@ export interface Wanted extends Places {
   readonly bridge: string
   /** The interface that leads to other hosts. Empty if unknown. */
   readonly uplink: string
+  /** The agent answers DNS. */
+  readonly dns?: boolean
   /** The path that the plugin must be told. Undefined for its default. */
   readonly cniSocket: string | undefined
 }
@@ -53,7 +55,7 @@ export class InstallationError extends CodedError<
 /** Rejects with an InstallationError. Unchanged files are not written again. */
 export async function install(wanted: Wanted): Promise<Installed> {
   const warnings: string[] = []
-  const { confDir, networks, bridge } = wanted
+  const { confDir, networks, bridge, dns } = wanted
   const { directory, versions, further, failsAtCheck } = await survey(wanted.binDir)
   for (const name of furtherPlugins) {
     if (further.includes(name)) continue
@@ -72,7 +74,7 @@ export async function install(wanted: Wanted): Promise<Installed> {
   const conflists: string[] = []
   for (const name of networks) {
     const path = join(confDir, fileOf(name))
-    const network = { name, bridge, mtu, further, failsAtCheck, versions }
+    const network = { name, bridge, mtu, further, dns, failsAtCheck, versions }
     await refuseForeign(path)
     await replace(path, conflistText(network), 0o644)
     conflists.push(path)

@@ -35,8 +35,8 @@ export function keepNetwork(options: {
     if (written === undefined && !servesAll(view)) return
     try {
       if (written === undefined || !(await isAsWritten(written))) {
-        const { bridge, uplink } = view
-        written = await asWritten(await install({ ...places, networks: [network], bridge, uplink }))
+        const host = { bridge: view.bridge, uplink: view.uplink, dns: view.names !== undefined }
+        written = await asWritten(await install({ ...places, ...host, networks: [network] }))
       }
       unwritten(undefined)
       preceded((await precedingNetworks(written.conflist)).join(', '))

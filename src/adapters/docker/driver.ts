@@ -5,6 +5,7 @@ import type { CommandResult } from '../../core/effect.ts'
 import type { NeighbourQuestion } from '../../core/host/route.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { holds, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
+import { namingOf } from '../../core/names/naming.ts'
 import type { SubnetView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
@@ -115,9 +116,11 @@ class Driver {
       id: mac === '' ? (asked?.text ?? '') : mac,
       ifname: '',
     }
+    const name = textIn(options, option.name)
     const lease = await this.#allocate(asked, {
       attachment,
-      name: textIn(options, option.name),
+      name,
+      naming: namingOf([name]),
       families: [prefix.family],
       mac,
     })
@@ -147,7 +150,7 @@ class Driver {
 
   async #allocate(
     asked: Address | undefined,
-    wanted: Pick<LeaseRequest, 'attachment' | 'name' | 'families' | 'mac'>,
+    wanted: Pick<LeaseRequest, 'attachment' | 'name' | 'naming' | 'families' | 'mac'>,
   ): Promise<Lease> {
     // Docker does not identify the container.
     const witness = { bootId: '', path: '', inode: '' }

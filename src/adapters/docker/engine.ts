@@ -1,6 +1,6 @@
 /** Calls dockerd's API over its unix socket. Every failure is an EngineError that says what to do. */
 
-import { request } from 'node:http'
+import { type IncomingMessage, request } from 'node:http'
 import { CodedError } from '../../ports/thrown.ts'
 
 export class EngineError extends CodedError<'usage' | 'docker-unreachable' | 'docker-refused'> {}
@@ -14,11 +14,31 @@ export interface Network {
   readonly options: ReadonlyMap<string, string>
 }
 
+export interface Container {
+  readonly id: string
+  readonly name: string
+  /** Its Compose project, or an empty text. */
+  readonly project: string
+  readonly endpoints: readonly Endpoint[]
+}
+
+/** A container's place on one network. */
+export interface Endpoint {
+  readonly addresses: readonly string[]
+  readonly mac: string
+  readonly aliases: readonly string[]
+}
+
 export interface Engine {
   version(): Promise<string>
   networks(): Promise<readonly Network[]>
   nameOf(id: string): Promise<string>
   create(network: Network): Promise<void>
+  /** The running containers. The list lacks their aliases. */
+  containers(): Promise<readonly Pick<Container, 'id' | 'endpoints'>[]>
+  container(id: string): Promise<Container>
+  /** The ids of containers that start, join a network or are renamed, from a few seconds ago on. */
+  changes(signal: AbortSignal): Promise<AsyncIterable<string>>
 }
 
 /** `host` has the format of DOCKER_HOST. Throws an EngineError if it is not a unix socket. */
@@ -37,6 +57,44 @@ export function engineAt(host: string, withinMs = answerMs): Engine {
     create: async (network) => {
       await call('POST', '/networks/create', bodyOf(network))
     },
+    containers: async () => listOf(await call('GET', '/containers/json')).map(containerOf),
+    container: async (id) => containerOf(await call('GET', `/containers/${id}/json`)),
+    changes: (signal) => changes(path, signal),
+  }
+}
+
+async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable<string>> {
+  const query = new URLSearchParams({
+    since: String(Math.floor(Date.now() / 1_000) - 5),
+    filters: JSON.stringify({
+      type: ['container', 'network'],
+      event: ['start', 'rename', 'connect'],
+    }),
+  })
+  const answer = await new Promise<IncomingMessage>((resolve, reject) => {
+    const headers = { host: 'docker' }
+    request({ socketPath: path, path: `/events?${query}`, signal, headers }, resolve)
+      .on('error', (error) => reject(unreachable(error, path)))
+      .end()
+  })
+  // Whoever reads the events gets the error.
+  answer.on('error', () => {})
+  if (answer.statusCode !== 200)
+    throw new EngineError('docker-refused', `Docker tells no events: status ${answer.statusCode}`)
+  return changedIn(answer.setEncoding('utf8'))
+}
+
+async function* changedIn(events: AsyncIterable<string>): AsyncGenerator<string> {
+  let rest = ''
+  for await (const chunk of events) {
+    const lines = `${rest}${chunk}`.split('\n')
+    rest = lines.pop()?.slice(0, answerBytesMax) ?? ''
+    for (const line of lines) {
+      const { Type, Actor } = objectOf(parse(line))
+      const { ID, Attributes } = objectOf(Actor)
+      const id = textOf(Type === 'network' ? objectOf(Attributes).container : ID)
+      if (id !== '') yield id
+    }
   }
 }
 
@@ -123,6 +181,21 @@ function networkOf(value: unknown): Network {
       ...(network.EnableIPv6 === true ? [6 as const] : []),
     ],
     options: new Map(options.map(([name, text]) => [name, textOf(text)])),
+  }
+}
+
+function containerOf(value: unknown): Container {
+  const { Id, Name, Config, NetworkSettings } = objectOf(value)
+  const networks = Object.values(objectOf(objectOf(NetworkSettings).Networks)).map(objectOf)
+  return {
+    id: textOf(Id),
+    name: textOf(Name).replace(/^\//, ''),
+    project: textOf(objectOf(objectOf(Config).Labels)['com.docker.compose.project']),
+    endpoints: networks.map(({ IPAddress, GlobalIPv6Address, MacAddress, Aliases }) => ({
+      addresses: [IPAddress, GlobalIPv6Address].map(textOf),
+      mac: textOf(MacAddress).toLowerCase(),
+      aliases: listOf(Aliases).map(textOf),
+    })),
   }
 }
 

@@ -38,7 +38,7 @@ export type Read = (words: readonly [string, ...string[]]) => Promise<string>
 
 /** True for the tables of any agent on this host. They are large, and the agent knows what they do. */
 export const isOwnTable = (name: string): boolean =>
-  /^starling(-\d+)?(-tunnel|-encrypt)?$/.test(name)
+  /^starling(-\d+)?(-tunnel|-encrypt|-dns)?$/.test(name)
 
 /** Rejects with a ProgramError. */
 export async function chainsOf(

@@ -152,7 +152,14 @@ function conditionOf(word: string, value: string): Condition | undefined {
 }
 
 /** Match modules whose options are supported. */
-const known: ReadonlySet<string> = new Set(['comment', 'conntrack', 'state', 'udp', 'multiport'])
+const known: ReadonlySet<string> = new Set([
+  'comment',
+  'conntrack',
+  'state',
+  'tcp',
+  'udp',
+  'multiport',
+])
 
 const negated =
   (condition: Condition): Condition =>

@@ -2,12 +2,13 @@
 
 import type { Blockage, OuterPackets, Survey, SurveyFindings } from '../../core/host/resources.ts'
 import type { Family } from '../../core/ip/address.ts'
+import { gatewayOf } from '../../core/ip/pool.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type { HostRules } from './host-rules.ts'
 import { type BaseChain, type Chain, type Flow, isForwarding, judge } from './verdict.ts'
 
 export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFindings> {
-  const { pools, bridge, links, outer, relay } = asked
+  const { pools, bridge, links, outer, relay, querying = [] } = asked
   let blockage: Blockage | undefined
   for (const pool of pools) {
     const chains = (await rules.chains(pool.family)) ?? []
@@ -20,7 +21,35 @@ export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFin
     const chains = await rules.chains(family)
     if (chains && !needsTracking(chains, family, port)) untracked.push({ family, port })
   }
-  return { blockage, untracked: rules.isCurrent ? untracked : [] }
+  let dnsBlockage: SurveyFindings['dnsBlockage']
+  for (const subnet of querying)
+    dnsBlockage ??= dnsBlockageOf((await rules.chains(subnet.family)) ?? [], subnet, bridge)
+  return {
+    blockage,
+    untracked: rules.isCurrent ? untracked : [],
+    ...(dnsBlockage && { dnsBlockage }),
+  }
+}
+
+export function dnsBlockageOf(
+  chains: readonly BaseChain[],
+  subnet: Prefix,
+  bridge: string,
+): SurveyFindings['dnsBlockage'] {
+  const { family } = subnet
+  const arriving = chains.filter(({ hook }) => hook === 'prerouting' || hook === 'input')
+  const flow = {
+    family,
+    from: subnet,
+    to: gatewayOf(subnet),
+    iif: bridge,
+    port: 53,
+    isReply: false,
+  }
+  const drop = (['udp', 'tcp'] as const)
+    .map((protocol) => judge(arriving, { ...flow, protocol }))
+    .find(({ verdict }) => verdict === 'drop')
+  return drop && { family, rule: drop.by }
 }
 
 /**

@@ -13,6 +13,7 @@ import type {
 import { unreachable } from '../../core/invariant.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
+import { namingOf } from '../../core/names/naming.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { temporaryOf } from './durable-file.ts'
 import { errorName, LeaseFileError, leaseFileError } from './store-error.ts'
@@ -50,6 +51,8 @@ export class LeaseDatabase {
   readonly #release: StatementSync
   readonly #forget: StatementSync
   readonly #seen: StatementSync
+  readonly #name: StatementSync
+  readonly #unname: StatementSync
   readonly #count: StatementSync
   #batch: number
 
@@ -86,6 +89,8 @@ export class LeaseDatabase {
     this.#release = database.prepare('UPDATE leases SET released_ms = ? WHERE address = ?')
     this.#forget = database.prepare('DELETE FROM leases WHERE address = ?')
     this.#seen = database.prepare('UPDATE leases SET seen_by = ? WHERE address = ?')
+    this.#name = database.prepare('INSERT OR REPLACE INTO meta VALUES (?, ?)')
+    this.#unname = database.prepare('DELETE FROM meta WHERE key = ?')
     this.#count = database.prepare("UPDATE meta SET value = ? WHERE key = 'batch'")
     this.#batch = Number(metaOf(database).get('batch'))
   }
@@ -107,8 +112,10 @@ export class LeaseDatabase {
     const rows = this.#database.prepare('SELECT * FROM leases ORDER BY released_ms, address').all()
     const leases: Lease[] = []
     const resting: RestingAddress[] = []
+    const meta = metaOf(this.#database)
     for (const row of rows) {
-      const lease = leaseOf(row)
+      const plain = leaseOf(row)
+      const lease = plain && named(plain, meta.get(namesKey(plain)))
       if (!lease)
         throw leaseFileError(
           'damaged',
@@ -138,8 +145,10 @@ export class LeaseDatabase {
           ...[address.text, subnet.text, door, network, id, ifname, name, sinceMs],
           ...[witness.bootId, witness.path, witness.inode, seenBy, mac],
         )
-        return
+        return this.#storeNames(change.lease)
       }
+      case 'name':
+        return this.#storeNames(change.lease)
       case 'release':
         this.#release.run(change.releasedAtMs, change.address.text)
         return
@@ -148,11 +157,29 @@ export class LeaseDatabase {
         return
       case 'forget':
         this.#forget.run(change.address.text)
+        this.#unname.run(namesKey(change))
         return
       default:
         return unreachable(change)
     }
   }
+
+  #storeNames(lease: Lease): void {
+    const { sinceMs, naming } = lease
+    if (naming)
+      this.#name.run(namesKey(lease), [sinceMs, naming.project, ...naming.names].join(' '))
+    else this.#unname.run(namesKey(lease))
+  }
+}
+
+/** Names are in the table `meta`, so that earlier versions can still write the file. */
+const namesKey = ({ address }: Pick<Lease, 'address'>): string => `names ${address.text}`
+
+/** An earlier version leaves the names in place when it grants the address again, which the time shows. */
+function named(lease: Lease, stored = ''): Lease {
+  const [sinceMs, project, ...names] = stored.split(' ')
+  const naming = sinceMs === String(lease.sinceMs) ? namingOf(names, project) : undefined
+  return naming ? { ...lease, naming } : lease
 }
 
 function connect(file: string): DatabaseSync {

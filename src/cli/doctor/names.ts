@@ -31,9 +31,9 @@ export function namesIn(sources: {
     ...of('node', ...(agent?.routes ?? []).map(({ name }) => name)),
     ...of('cluster', agent?.status.cluster ?? '', ...setting('cluster')),
     ...of('host', ...[...places, ...setting('webName')].filter((name) => !parseAddress(name))),
-    ...leases.flatMap(({ id, name, network, lostTo }) => [
+    ...leases.flatMap(({ id, name, names, network, lostTo }) => [
       ...of('container', id, id.slice(0, 12)),
-      ...of('lease', name),
+      ...of('lease', name, ...names),
       ...of('network', network),
       ...of('node', lostTo),
     ]),

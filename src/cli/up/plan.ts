@@ -80,8 +80,13 @@ export function planSettings(request: Request): Plan {
   const bare = { ...serviceEnv, [fileVariable]: '' }
   refuseChanges(load(new Map(), bare), firm, [...variables.keys()], variablesFile)
   const values = new Map([...conveniences, ...wishes].filter(([key]) => !variables.has(key)))
+  if (!values.has('dns') && !variables.has('dns') && canServeDns(load(values, bare).config))
+    values.set('dns', ['true'])
   return newSettings(values, path, { ...request, serviceEnv: bare })
 }
+
+const canServeDns = ({ bridge, kubernetes }: LoadedConfig['config']): boolean =>
+  bridge !== '' && !kubernetes
 
 /** `--encrypt` alone means `required`. */
 const withEncryptValue = (word: string, at: number, words: readonly string[]): string =>

@@ -20,10 +20,11 @@ import { verdictOf } from '../../messages/status/verdict.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { factLines } from '../layout.ts'
 import { exitCode, fail, printJson } from '../session.ts'
+import { dockerDnsLines } from './docker-dns.ts'
 import { hasLink, likelyNextHops, usedNetworks } from './host-networks.ts'
 import { type Plan, planSettings, valuesOf } from './plan.ts'
 import { isKeyNewer, isUp, reachText, runsAsPlanned, statusOnceUp } from './running-agent.ts'
-import { connect, findRuntimes } from './runtimes.ts'
+import { connect, findRuntimes, type Runtime } from './runtimes.ts'
 import { readService, startCommand, startService, variablesFile } from './service.ts'
 import { UpError } from './up-error.ts'
 
@@ -51,7 +52,12 @@ export async function up(args: readonly string[]): Promise<number> {
   }
   try {
     const options = await readOptions(args)
-    const { invitation, agentCommand, code } = await bringUp(options, {
+    const {
+      invitation,
+      agentCommand,
+      dockerDns = [],
+      code,
+    } = await bringUp(options, {
       isDry: args.includes('--dry-run'),
       say,
     })
@@ -62,9 +68,12 @@ export async function up(args: readonly string[]): Promise<number> {
         invitation,
         /** The command that starts the agent, if you must run it yourself. */
         agentCommand,
+        /** Lines that say how Docker gets the agent's resolver. Empty without Docker or `dns`. */
+        dockerDns,
       })
       return code
     }
+    if (dockerDns.length > 0) console.log(['', ...dockerDns.map(printable)].join('\n'))
     if (agentCommand)
       console.log(
         `\nStart the agent, then run starling up again:\n\n    ${printable(agentCommand)}`,
@@ -116,7 +125,7 @@ async function readOptions(args: readonly string[]): Promise<Options> {
 async function bringUp(
   options: Options,
   run: Run,
-): Promise<{ invitation: string; agentCommand: string; code: number }> {
+): Promise<{ invitation: string; agentCommand: string; dockerDns?: string[]; code: number }> {
   const { isDry, say } = run
   const [service, used] = await Promise.all([readService(), usedNetworks()])
   const plan = planSettings({
@@ -146,7 +155,12 @@ async function bringUp(
     say('service', `${isDry ? 'would run' : 'ran'} ${startCommand.join(' ')}`)
   }
   const agentCommand = isRunning || service ? '' : `starling agent --config ${plan.path}`
-  if (isDry) return { invitation: '', agentCommand: '', code: await connectRuntimes(plan, run) }
+  if (isDry)
+    return {
+      invitation: '',
+      agentCommand: '',
+      code: await connectRuntimes(await findRuntimes(plan.config), plan, run),
+    }
   if (agentCommand)
     return {
       invitation: invitationOf(plan, await likelyNextHops(plan.config)),
@@ -154,12 +168,15 @@ async function bringUp(
       code: exitCode.fine,
     }
   // Runtimes come last: a host that has not reached its cluster may still get another subnet.
-  const { nextHops, natAddress } = await awaitPath(plan, options.timeoutMs, run)
+  const { nextHops, natAddress, dns } = await awaitPath(plan, options.timeoutMs, run)
+  const runtimes = await findRuntimes(plan.config)
+  const hasDocker = runtimes.some((each) => each.name === 'Docker' && 'command' in each)
   return {
     // At another site, this host's private address would lead elsewhere.
     invitation: invitationOf(plan, [...(natAddress ? plan.config.seeds : []), ...nextHops]),
     agentCommand,
-    code: await connectRuntimes(plan, run),
+    dockerDns: dns && hasDocker ? await dockerDnsLines(dns) : [],
+    code: await connectRuntimes(runtimes, plan, run),
   }
 }
 
@@ -216,8 +233,11 @@ async function awaitPath(plan: Plan, timeoutMs: number, { say }: Run): Promise<S
   throw new UpError('not-up', `the network does not work after ${timeoutMs / 1_000} s: ${mend}`)
 }
 
-async function connectRuntimes({ config }: Plan, { isDry, say }: Run): Promise<number> {
-  const runtimes = await findRuntimes(config)
+async function connectRuntimes(
+  runtimes: readonly Runtime[],
+  { config }: Plan,
+  { isDry, say }: Run,
+): Promise<number> {
   if (runtimes.length === 0)
     say('runtimes', 'none found; run starling up again after you install one')
   let code: number = exitCode.fine

@@ -3,9 +3,11 @@
 import type { Context } from '../context.ts'
 import type { Refused } from '../effect.ts'
 import { refuse } from '../effect.ts'
+import { isEqual } from '../equal.ts'
 import type { Address, Family } from '../ip/address.ts'
 import { type AddressList, packAddresses } from '../ip/address-list.ts'
 import { holds, type Prefix } from '../ip/prefix.ts'
+import type { Naming } from '../names/naming.ts'
 import type { IpamView } from '../view.ts'
 import { FreeAddresses, type TakenAddress } from './free-addresses.ts'
 import {
@@ -236,6 +238,16 @@ export class Ipam {
     this.#writes.add([{ type: 'seen', address, by }])
   }
 
+  /** Does nothing if the address has gone to another container meanwhile. */
+  name(attachment: Attachment, address: Address, naming: Naming): void {
+    const before = this.#book.of(attachment).find((each) => each.address.text === address.text)
+    if (!before || isEqual(before.naming, naming)) return
+    const lease = { ...before, naming }
+    this.#book.replace(before, lease)
+    // If the write fails, the next run asks the runtime again.
+    this.#writes.add([{ type: 'name', lease }])
+  }
+
   free(lease: Lease): void {
     this.#release([lease], [])
   }
@@ -372,7 +384,7 @@ export class Ipam {
   #grant(
     id: number,
     {
-      request: { attachment, name, witness, mac },
+      request: { attachment, name, witness, mac, naming },
       held,
       takes,
     }: { request: LeaseRequest; held: readonly Lease[]; takes: readonly TakenAddress[] },
@@ -381,7 +393,8 @@ export class Ipam {
     const leases = takes.flatMap(({ address }): Lease[] => {
       const subnet = this.#free(address)?.subnet
       if (!subnet) return []
-      return [{ attachment, address, subnet, name, sinceMs, witness, seenBy: '', mac }]
+      const lease = { attachment, address, subnet, name, sinceMs, witness, seenBy: '', mac }
+      return [naming ? { ...lease, naming } : lease]
     })
     for (const lease of leases) this.#book.beginGrant(lease)
     const holds = [...held, ...leases].sort(byAddress)

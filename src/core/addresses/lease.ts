@@ -2,6 +2,7 @@
 
 import type { Address, Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
+import type { Naming } from '../names/naming.ts'
 
 export type Door = 'cni' | 'docker' | 'grpc' | 'manual'
 
@@ -38,6 +39,7 @@ export interface Lease {
   readonly seenBy: string
   /** Hardware address of the container's interface. Empty if unknown. */
   readonly mac: string
+  readonly naming?: Naming
 }
 
 export interface LeaseRequest {
@@ -54,6 +56,7 @@ export interface LeaseRequest {
   readonly within?: Prefix
   readonly witness: Witness
   readonly mac: string
+  readonly naming?: Naming | undefined
 }
 
 /** An address that a running container was found to have. */
@@ -70,6 +73,7 @@ export type LeaseChange =
   | { readonly type: 'grant'; readonly lease: Lease }
   | { readonly type: 'release'; readonly address: Address; readonly releasedAtMs: number }
   | { readonly type: 'seen'; readonly address: Address; readonly by: string }
+  | { readonly type: 'name'; readonly lease: Lease }
   /** Removes everything stored about the address. */
   | { readonly type: 'forget'; readonly address: Address }
 

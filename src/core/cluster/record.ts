@@ -1,5 +1,6 @@
 /** A node's record or tombstone: the unit that is signed, gossiped and stored. */
 
+import { isEqual } from '../equal.ts'
 import type { Address } from '../ip/address.ts'
 import type { AddressList } from '../ip/address-list.ts'
 import type { Pool } from '../ip/pool.ts'
@@ -150,6 +151,8 @@ export interface NodeRecord {
   readonly nat?: NatPlace
   /** Absent if the host does not encrypt. */
   readonly wireguard?: WireguardOffer
+  /** The names of its containers, in the format of `name-list.ts`. Absent if there are none. */
+  readonly names?: string
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
@@ -193,6 +196,21 @@ export function hasMoved({
 }: Record<'before' | 'after', Entry | undefined>): boolean {
   const [was, is] = [recordIn(before), recordIn(after)]
   return !was || !is || !isSamePlace(was, is)
+}
+
+/** True if only the names of containers have changed. */
+export function isRenamed({
+  before,
+  after,
+}: Record<'before' | 'after', Entry | undefined>): boolean {
+  const [was, is] = [recordIn(before), recordIn(after)]
+  if (!was || !is || was.names === is.names) return false
+  const rest = (record: NodeRecord) => ({
+    ...record,
+    names: '',
+    version: record.version.incarnation,
+  })
+  return isEqual(rest(was), rest(is))
 }
 
 /** All hosts without NAT count as one site. */
@@ -245,6 +263,7 @@ export const recordLimits = {
   copies: 8,
   awarded: 16,
   awardedBytes: 4_096,
+  namesBytes: 12_288,
 } as const
 
 /** Far below what the encoding can carry, so that an honest node can always answer with a higher number. */

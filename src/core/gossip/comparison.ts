@@ -23,6 +23,11 @@ import type { SyncMessage } from './message.ts'
 
 /** Digests often differ briefly while messages are in flight. Peers are asked only about lasting differences. */
 const agreementMs = 1_000
+/**
+ * While containers come and go, digests are seldom equal. If only names have changed since they last were, the peer is
+ * asked again after `askMs`, and counts as agreeing for `agreesMs`.
+ */
+const despiteNames = { askMs: 20_000, agreesMs: 60_000 }
 
 export interface ComparisonWorld {
   readonly records: RecordMap
@@ -41,6 +46,11 @@ export class Comparison {
   #rootTold = ''
   /** Delay before peers that still differ are asked again. */
   #agreementMs = agreementMs
+  /** When each peer last had this node's digest. Any change other than of names empties it. */
+  readonly #agreedAt = new Map<NodeId, Millis>()
+  #renamedAt: Millis = Number.NEGATIVE_INFINITY
+  /** More than names have changed since the digest was last sent. */
+  #hasNews = false
   readonly #skewed = new Set<string>()
 
   constructor(context: Context, world: ComparisonWorld) {
@@ -59,6 +69,7 @@ export class Comparison {
   }
 
   disconnected(peer: NodeId): void {
+    this.#agreedAt.delete(peer)
     this.#clocks.disconnected(peer)
     this.#tellClock(`clock/${peer}`, 0, { node: peer, name: '' })
     this.tellClocks()
@@ -82,21 +93,42 @@ export class Comparison {
     for (const peer of peers.differing(records.root)) this.#context.send(peer, probe(records))
   }
 
+  /** Undefined before the first comparison. */
+  agrees(peer: NodeId): boolean | undefined {
+    const { records, peers } = this.#world
+    const root = peers.get(peer)?.root
+    if (root === undefined) return undefined
+    return root === records.root || this.#differsByNames(peer, despiteNames.agreesMs)
+  }
+
+  changed(what: 'names' | 'more'): void {
+    if (what === 'names') this.#renamedAt = this.#context.now
+    else this.#hasNews = true
+    this.#context.wake('digest')
+  }
+
   /** A change of this node's digest makes what peers reported outdated. */
   flush(): void {
     const { records, peers } = this.#world
     const { root } = records
-    if (root === this.#rootTold) return
+    const { now, rng } = this.#context
+    const [before, hasNews] = [this.#rootTold, this.#hasNews]
+    this.#hasNews = false
+    if (root === before) return
+    if (hasNews) this.#agreedAt.clear()
+    else for (const peer of peers.ids()) this.#noteAgreement(peer, before)
     this.#rootTold = root
     this.#agreementMs = agreementMs
     this.#context.emit({ type: 'digest', root })
     if (peers.size === 0) return
-    const { now, rng } = this.#context
-    this.#context.dueAt('agreement', now + agreementMs * (0.75 + rng() / 2))
+    const at = now + agreementMs * (0.75 + rng() / 2)
+    // Names may change without a pause, so they postpone nothing.
+    if (hasNews) this.#context.dueAt('agreement', at)
+    else this.#context.dueBy('agreement', at)
   }
 
   digestHeard(peer: NodeId, root: string): void {
-    this.#world.peers.said(peer, root)
+    this.#rootHeard(peer, root)
     if (root === this.#world.records.root || this.#context.isDue('agreement')) return
     this.#context.dueIn('agreement', agreementMs)
   }
@@ -110,7 +142,9 @@ export class Comparison {
     const { records, peers } = this.#world
     const { self, timing } = this.#context.config
     const open = peers.differing(records.root)
+    const isRenaming = this.#context.now - this.#renamedAt < agreementMs / 2
     for (const peer of open) {
+      if (isRenaming && this.#differsByNames(peer, despiteNames.askMs)) continue
       if (self < peer || peers.waited(peer)) this.#context.send(peer, probe(records))
     }
     if (open.length === 0) return
@@ -120,8 +154,8 @@ export class Comparison {
   }
 
   heard(peer: NodeId, message: Exclude<SyncMessage, { type: 'path' | 'nat' }>): void {
-    const { records, peers, admission, joining } = this.#world
-    if ('root' in message) peers.said(peer, message.root)
+    const { records, admission, joining } = this.#world
+    if ('root' in message) this.#rootHeard(peer, message.root)
     switch (message.type) {
       case 'probe': {
         const answer = answerProbe(records, message.root)
@@ -162,6 +196,20 @@ export class Comparison {
       if (name === undefined) continue
       this.#tellClock(`clock/${node}`, this.#clocks.aheadMs(node), { node, name })
     }
+  }
+
+  #rootHeard(peer: NodeId, root: string): void {
+    this.#world.peers.said(peer, root)
+    this.#noteAgreement(peer, this.#world.records.root)
+  }
+
+  #noteAgreement(peer: NodeId, root: string): void {
+    if (this.#world.peers.get(peer)?.root === root) this.#agreedAt.set(peer, this.#context.now)
+  }
+
+  #differsByNames(peer: NodeId, withinMs: Millis): boolean {
+    const at = this.#agreedAt.get(peer)
+    return at !== undefined && at <= this.#renamedAt && this.#context.now - at < withinMs
   }
 
   #answer(peer: NodeId, answers: readonly SyncMessage[]): void {

@@ -12,7 +12,7 @@ import { isDown } from '../cluster/observations.ts'
 import type { TrustFault } from '../cluster/paper.ts'
 import type { Peers } from '../cluster/peers.ts'
 import type { Entry, NodeId, NodeRecord } from '../cluster/record.ts'
-import { compareVersions, recordIn } from '../cluster/record.ts'
+import { compareVersions, isRenamed, recordIn } from '../cluster/record.ts'
 import type { RecordChange } from '../cluster/record-map.ts'
 import { type RecordMap, supersedes } from '../cluster/record-map.ts'
 import type { Context } from '../context.ts'
@@ -25,6 +25,8 @@ import { fullMeshMax } from './overlay.ts'
 
 /** Limit on news passed on individually per second. */
 const newsMax = 16
+/** The part of it that changed names cannot use up. */
+const newsForRoutes = 8
 /** Limit on remembered untrusted nodes, so that strangers cannot fill the list. */
 const distrustedMax = 64
 
@@ -65,9 +67,14 @@ export class Hearing {
   /** Handles an entry that came by gossip. Gossipsub forwards it only if the verdict is `accept`. */
   gossip({ id, entry, from }: Extract<Event, { type: 'gossip-received' }>): void {
     const isForwarded = this.#needsForwarding(entry, from)
+    const isOfNames = isRenamed({
+      before: this.#world.records.get(entry.body.origin),
+      after: entry,
+    })
     const { tombstoneMs } = this.#context.config.timing
     const { verdict } = this.hear({ entry, remainMs: tombstoneMs }, from)
-    const isPassedOn = verdict === 'accept' && isForwarded && !this.isBurst()
+    const isPassedOn =
+      verdict === 'accept' && isForwarded && !this.isBurst(isOfNames ? newsForRoutes : 0)
     const judged = verdict === 'accept' && !isPassedOn ? 'ignore' : verdict
     this.#context.emitLast({ type: 'verdict', id, verdict: judged })
   }
@@ -116,16 +123,17 @@ export class Hearing {
 
   /**
    * True if comparing is the cheaper way to spread this much news. In a cluster that is not fully meshed, gossip
-   * delivers each entry several times, a comparison only once.
+   * delivers each entry several times, a comparison only once. `reserve`: the credit that must be left.
    */
-  isBurst(): boolean {
+  isBurst(reserve = 0): boolean {
     if (this.#world.records.size <= fullMeshMax) return false
     const { now } = this.#context
     const { news, at } = this.#credit
     const credit = Math.min(newsMax, news + ((now - at) / 1_000) * newsMax)
-    this.#credit = { news: credit >= 1 ? credit - 1 : credit, at: now }
-    if (credit < 1) spreadSoon(this.#context)
-    return credit < 1
+    const isSpent = credit < 1 + reserve
+    this.#credit = { news: isSpent ? credit : credit - 1, at: now }
+    if (isSpent) spreadSoon(this.#context)
+    return isSpent
   }
 
   changed({ node, after }: RecordChange): void {

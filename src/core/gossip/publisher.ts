@@ -4,7 +4,7 @@ import type { OwnRecord, RecordContents } from '../cluster/own-record.ts'
 import type { OwnStore } from '../cluster/own-state.ts'
 import type { Peers } from '../cluster/peers.ts'
 import type { Body, Entry, NodeId } from '../cluster/record.ts'
-import { tombstoneOf } from '../cluster/record.ts'
+import { recordLimits, tombstoneOf } from '../cluster/record.ts'
 import type { RecordMap } from '../cluster/record-map.ts'
 import type { Tenure } from '../cluster/tenure.ts'
 import type { Trust } from '../cluster/trust.ts'
@@ -37,6 +37,7 @@ export interface PublisherWorld {
   readonly tenure: Tenure
   /** Collects what other parts want in the record. They complete pending changes first. */
   said(): RecordContents
+  names(): string
 }
 
 export class Publisher {
@@ -150,7 +151,7 @@ export class Publisher {
   }
 
   #write(by: 'gossip' | 'comparing'): boolean {
-    const { store, tenure, peers, said } = this.#world
+    const { store, tenure, peers } = this.#world
     // A node that is not ready publishes nothing. Its changes are kept.
     if (!this.#context.isReady) return false
     // The incarnation must be stored before any node sees the record. Otherwise the node could publish a different
@@ -160,7 +161,7 @@ export class Publisher {
       store.changed()
       return false
     }
-    const entry = this.#context.config.seal(this.own.record(said()))
+    const entry = this.#seal()
     this.#take(entry)
     if (by === 'gossip') this.#context.emit({ type: 'publish', entry })
     else spreadSoon(this.#context)
@@ -173,6 +174,15 @@ export class Publisher {
     tenure.said(this.#context.now)
     this.#context.wake('claims')
     return true
+  }
+
+  /** Names give way if the record would be too long, because other nodes would refuse all of it. */
+  #seal(): Entry {
+    const { seal } = this.#context.config
+    const record = this.own.record(this.#world.said())
+    const names = this.#world.names()
+    const named = names === '' ? undefined : seal({ ...record, names })
+    return named && named.envelope.length <= recordLimits.recordBytes ? named : seal(record)
   }
 
   #take(entry: Entry): void {

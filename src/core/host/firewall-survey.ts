@@ -1,7 +1,8 @@
-/** The resource that reads other programs' firewall rules while there are other hosts. It writes nothing. */
+/** The resource that reads other programs' firewall rules while there are other hosts or DNS is on. It writes nothing. */
 
 import type { Context } from '../context.ts'
 import type { Family } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
 import type { Problem } from '../problem.ts'
 import type { Millis } from '../rng.ts'
 import { follower } from './firewall.ts'
@@ -18,14 +19,16 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
   readonly recheckMs = 10_000
   readonly #context: Context
   readonly #router: Router
+  readonly #subnets: () => readonly Prefix[]
   readonly #follow: ReturnType<typeof follower<Survey | undefined>>
   #wasDesired = false
   #blockedSince: Millis | undefined
   #untracked: readonly OuterPackets[] = []
 
-  constructor(context: Context, router: Router) {
+  constructor(context: Context, router: Router, subnets: () => readonly Prefix[]) {
     this.#context = context
     this.#router = router
+    this.#subnets = subnets
     this.#follow = follower(context)
   }
 
@@ -41,7 +44,9 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const revision =
       router.reachableRevision + router.paths.revision + router.paths.encryptedRevision
     const { passages } = router
-    const survey = this.#follow({ own: passages, revision }, () => this.#surveyOf(passages))
+    const querying = this.#context.config.dns ? this.#subnets() : []
+    const own = [passages, querying]
+    const survey = this.#follow({ own, revision }, () => this.#surveyOf(passages, querying))
     this.#wasDesired ||= survey !== undefined
     // An earlier run leaves nothing to sweep.
     return this.#wasDesired ? survey : 'undecided'
@@ -49,7 +54,9 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
 
   applied(_: Survey | undefined, { findings }: ResourceOutcome): void {
     const { config, now } = this.#context
-    const { blockage, untracked = [] } = findings ?? {}
+    const { blockage, dnsBlockage, untracked = [] } = findings ?? {}
+    const { bridge } = config
+    this.#context.report('dns', dnsBlockage && { code: 'dns-dropped', bridge, ...dnsBlockage })
     this.#untracked = untracked
     const since = this.#blockedSince ?? now
     this.#blockedSince = blockage && since
@@ -58,7 +65,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const isOpenable = blockage.isOpenable && !opens
     this.#context.report('forward', {
       code: 'forward-dropped',
-      bridge: config.bridge,
+      bridge,
       ...blockage,
       isOpenable,
     })
@@ -69,7 +76,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     return undefined
   }
 
-  #surveyOf(passages: readonly string[]): Survey | undefined {
+  #surveyOf(passages: readonly string[], querying: readonly Prefix[]): Survey | undefined {
     const { self, bridge, pools, tunnel, encryption, wireguardDevice } = this.#context.config
     const { reachable, paths } = this.#router
     const { senders } = paths
@@ -89,10 +96,11 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const relay =
       [...paths.encrypted].some(({ record }) => record.wireguard?.relays.includes(self)) &&
       wireguardDevice
-    if (links.length + outer.length === 0) return undefined
+    if (links.length + outer.length + querying.length === 0) return undefined
     return {
       ...{ bridge, links, outer, pools: pools.map(({ prefix }) => prefix) },
       ...(relay && { relay }),
+      ...(querying.length > 0 && { querying }),
     }
   }
 }

@@ -22,7 +22,7 @@ import type { Millis } from '../rng.ts'
 import { isAdmitted } from './admitted.ts'
 import { Bridge } from './bridge.ts'
 import { Doubts } from './doubts.ts'
-import { guardResource, masqueradeResource, openingResource } from './firewall.ts'
+import { dnsRetryResource, guardResource, masqueradeResource, openingResource } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
 import { ForwardingSwitch } from './forwarding.ts'
 import { killSwitchResource } from './kill-switch.ts'
@@ -33,7 +33,7 @@ import { tunnelResource } from './tunnel-device.ts'
 import { wireguardResource } from './wireguard-device.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
-const firewallResources = ['masquerade', 'opening', 'guard', 'killSwitch'] as const
+const firewallResources = ['masquerade', 'opening', 'guard', 'killSwitch', 'dnsRetry'] as const
 /** Number of changes to assume when notifications were lost. More than a quiet kernel has. */
 const lostChanges = 1_000
 
@@ -74,7 +74,7 @@ export class HostKernel {
     const { router } = this
     const { records } = world.cluster
     const subnets = () => [...this.#subnets, ...this.#kept]
-    const survey = new FirewallSurvey(context, router)
+    const survey = new FirewallSurvey(context, router, subnets)
     const own = {
       router,
       survey,
@@ -95,6 +95,7 @@ export class HostKernel {
         mayHaveContainers: () => this.#mayHaveContainers,
       }),
       wireguard: wireguardResource(context, router, world.own, () => this.offerChanged()),
+      dnsRetry: dnsRetryResource(context, own),
       survey,
     })
     this.relays = new Relays(context, {

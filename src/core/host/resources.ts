@@ -15,10 +15,11 @@ export interface Resources {
   readonly tunnel: TunnelState | undefined
   readonly killSwitch: KillSwitch | undefined
   readonly wireguard: WireguardState | undefined
+  readonly dnsRetry: DnsRetry | undefined
 }
 
 export type ResourceName = keyof Resources
-export type FirewallResource = 'masquerade' | 'opening' | 'guard' | 'killSwitch'
+export type FirewallResource = 'masquerade' | 'opening' | 'guard' | 'killSwitch' | 'dnsRetry'
 
 /** Asks an adapter to read a resource and to write what differs. */
 export type ResourceRequest<Names extends ResourceName = ResourceName> = {
@@ -130,6 +131,11 @@ export interface Masquerade {
   readonly probePort: number
 }
 
+/** While nothing listens at port 53 of these addresses, the host does not say so. */
+export interface DnsRetry {
+  readonly gateways: readonly Address[]
+}
+
 /** The agent's tables as they were last written. */
 export type OwnTables = Partial<Pick<Resources, 'guard' | 'masquerade' | 'killSwitch'>>
 
@@ -142,6 +148,8 @@ export interface Survey {
   /** The device on which this host relays. */
   readonly relay?: string
   readonly outer: readonly OuterPackets[]
+  /** The subnets whose containers send DNS queries to their gateway. */
+  readonly querying?: readonly Prefix[]
 }
 
 /** The UDP packets of a tunnel. */
@@ -154,6 +162,7 @@ export interface SurveyFindings {
   readonly blockage: Blockage | undefined
   /** The outer packets that the host's rules are known to pass without connection tracking. */
   readonly untracked: readonly OuterPackets[]
+  readonly dnsBlockage?: Pick<Blockage, 'family' | 'rule'>
 }
 
 /** A rule or policy that drops all connections from the bridge to `link`, or back. */

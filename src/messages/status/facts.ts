@@ -1,6 +1,6 @@
-/** Describes claims, nodes, times and durations. */
+/** Describes claims, leases, nodes, times and durations. */
 
-import type { ClaimMessage } from '../../adapters/api/proto/starling.ts'
+import type { ClaimMessage, LeaseMessage } from '../../adapters/api/proto/starling.ts'
 
 /** Returns `yielding: the claim of h2 was confirmed earlier`, or an empty text for the winner. */
 export const standingText = ({ standing, lostTo, lostBy }: ClaimMessage): string =>
@@ -27,6 +27,9 @@ const stepTexts: ReadonlyMap<string, (winner: string) => string> = new Map([
   ['node-id', (winner) => `everything else is equal, and ${winner} has the lower id`],
   ['prefix', (winner) => `${winner} claims another prefix that comes first`],
 ])
+
+/** Returns `shop-db-1, db.shop`, or an empty text. */
+export const namesText = ({ name, names }: LeaseMessage): string => names.join(', ') || name
 
 export const livenessText = (liveness: string): string => livenessTexts.get(liveness) ?? liveness
 

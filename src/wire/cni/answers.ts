@@ -9,14 +9,15 @@ import type { AgentView } from '../../core/view.ts'
 import { type CallTime, type HostTime, isNewer } from './call-time.ts'
 import { Failure } from './failure.ts'
 import { asObject, type JsonObject, quoted } from './json.ts'
-import { isAtLeast, type Netconf, type RouteSpec } from './netconf.ts'
+import { type Dns, isAtLeast, type Netconf, type RouteSpec } from './netconf.ts'
 
 /**
  * Formats the leases of one attachment for the requested CNI version. The bridge is not given as a gateway, because
  * routes name it.
  */
-export function resultText(leases: readonly Lease[], conf: Netconf): string {
-  const { version, dns } = conf
+export function resultText(leases: readonly Lease[], conf: Netconf, ours?: Dns): string {
+  const { version } = conf
+  const dns = merged(conf.dns, ours)
   const routes = conf.routes ?? defaultRoutes(leases)
   const shape = isAtLeast(version, '0.3.0')
     ? { ips: leases.map((lease) => ipOf(lease, !isAtLeast(version, '1.0.0'))), routes }
@@ -25,6 +26,14 @@ export function resultText(leases: readonly Lease[], conf: Netconf): string {
       )
   return `${JSON.stringify({ cniVersion: version, ...shape, dns })}\n`
 }
+
+/** Passes the result of earlier plugins on, with the agent's resolver. */
+export const withDnsText = (result: JsonObject, ours: Dns | undefined): string =>
+  `${JSON.stringify({ ...result, dns: merged(asObject(result.dns) ?? {}, ours) })}\n`
+
+/** The network's own configuration wins. */
+const merged = (written: Dns | JsonObject, ours: Dns | undefined): object =>
+  written.nameservers ? written : { ...ours, ...written }
 
 const anywhere: Readonly<Record<Family, string>> = { 4: '0.0.0.0/0', 6: '::/0' }
 

@@ -17,6 +17,8 @@ export interface Network {
   /** MTU of the interface that leads to other hosts. Undefined if unknown. */
   readonly mtu: number | undefined
   readonly further: readonly FurtherPlugin[]
+  /** The agent answers DNS. */
+  readonly dns?: boolean | undefined
   /** One of these plugins always fails at CHECK. */
   readonly failsAtCheck: boolean
   /** Versions that all plugins support, ascending. There is at least one. */
@@ -44,7 +46,11 @@ export function conflistText(network: Network): string {
     ipam: { type: ipamPlugin },
     capabilities: { ips: true, 'io.kubernetes.cri.pod-annotations': true },
   }
-  const plugins = [bridgePlugin, ...further.map((plugin) => configurations[plugin])]
+  const plugins = [
+    bridgePlugin,
+    ...(network.dns ? [{ type: ipamPlugin, addsDns: true }] : []),
+    ...further.map((plugin) => configurations[plugin]),
+  ]
   // A runtime may stop a container if CHECK fails.
   const flags = network.failsAtCheck ? { disableCheck: true } : {}
   const conflist = { ...versionsOf(network.versions), name, ...flags, plugins }

@@ -2,6 +2,7 @@
 
 import type { Attachment, Witness } from '../../core/addresses/lease.ts'
 import type { Address } from '../../core/ip/address.ts'
+import type { Naming } from '../../core/names/naming.ts'
 import {
   type PreviousAddresses,
   previousAddresses,
@@ -12,7 +13,8 @@ import { type Arguments, type Asked, askedAddresses, nameIn, parseArguments } fr
 import type { Call } from './call.ts'
 import type { CallTime } from './call-time.ts'
 import { Failure, withoutSwallowedWords } from './failure.ts'
-import { quoted } from './json.ts'
+import { asObject, type JsonObject, quoted } from './json.ts'
+import { namingIn } from './naming.ts'
 import { isAtLeast, isName, type Netconf, nameRule, parseNetconf } from './netconf.ts'
 
 export interface AddRequest {
@@ -20,8 +22,16 @@ export interface AddRequest {
   readonly conf: Netconf
   readonly attachment: Attachment
   readonly name: string
+  readonly naming: Naming | undefined
   readonly asked: readonly Asked[]
   readonly witness: Witness
+}
+
+/** The plugin runs after `bridge`, whose versions before 1.2 drop the resolver from the answer to ADD. */
+export interface DnsRequest {
+  readonly type: 'dns'
+  readonly attachment: Attachment
+  readonly result: JsonObject
 }
 
 export interface DelRequest {
@@ -45,6 +55,7 @@ export interface GcRequest {
 
 export type Request =
   | AddRequest
+  | DnsRequest
   | DelRequest
   | CheckRequest
   | GcRequest
@@ -95,7 +106,7 @@ function parse(command: string, call: Call): Request | Failure {
   if (attachment instanceof Failure) return attachment
   switch (command) {
     case 'ADD':
-      return add(call, conf, attachment)
+      return conf.json.addsDns === true ? dns(conf, attachment) : add(call, conf, attachment)
     case 'CHECK':
       return check(conf, attachment)
     default:
@@ -155,6 +166,7 @@ function add(call: Call, conf: Netconf, attachment: Attachment): AddRequest | Fa
     conf,
     attachment,
     name: nameIn(given, attachment.ifname),
+    naming: namingIn(given, conf.json, attachment.id),
     asked,
     witness: {
       bootId: call.entries.get('STARLING_BOOT_ID') ?? '',
@@ -162,6 +174,12 @@ function add(call: Call, conf: Netconf, attachment: Attachment): AddRequest | Fa
       inode: call.entries.get('STARLING_NETNS') ?? '',
     },
   }
+}
+
+function dns({ json }: Netconf, attachment: Attachment): DnsRequest | Failure {
+  const result = asObject(json.prevResult)
+  if (result) return { type: 'dns', attachment, result }
+  return new Failure('config', 'addsDns needs prevResult: put this plugin after bridge')
 }
 
 function check(conf: Netconf, attachment: Attachment): CheckRequest | Failure {

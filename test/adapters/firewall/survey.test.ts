@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseSaved } from '../../../src/adapters/firewall/iptables-chains.ts'
-import { blockageOf, needsTracking } from '../../../src/adapters/firewall/survey.ts'
+import { blockageOf, dnsBlockageOf, needsTracking } from '../../../src/adapters/firewall/survey.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
 
 const kubeProxy = `:KUBE-FORWARD - [0:0]
@@ -52,5 +52,24 @@ test('tracking is needed only if a rule for outer packets asks for it', () => {
   ] as const) {
     for (const chain of ['INPUT', 'OUTPUT'])
       assert.equal(needsTracking(dropping(chain, rules), 4, 4790), isNeeded, rules)
+  }
+})
+
+test('DNS counts as dropped only if no rule may accept it', () => {
+  const subnet = prefixOf('172.16.8.0/22')
+  const accepting = (name: string) => `-i starling0 -p ${name} -m ${name} --dport 53 -j ACCEPT`
+  for (const [isDropped, rules] of [
+    [true, '-i lo -j ACCEPT; -p tcp -m tcp --dport 22 -j ACCEPT'],
+    [
+      true,
+      '-m addrtype --dst-type BROADCAST -j DROP; -p udp -m udp --sport 67 --dport 68 -j ACCEPT',
+    ],
+    [true, '-p udp -m udp --dport 53 -j ACCEPT'],
+    [false, ['udp', 'tcp'].map(accepting).join('; ')],
+    [false, '-s 172.16.0.0/12 -j ACCEPT'],
+    [false, '-m set --match-set allowed src -j ACCEPT'],
+  ] as const) {
+    const found = dnsBlockageOf(dropping('INPUT', rules), subnet, 'starling0')
+    assert.equal(found !== undefined, isDropped, rules)
   }
 })

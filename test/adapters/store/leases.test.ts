@@ -71,6 +71,22 @@ describe('the file of the leases', () => {
     assert.deepEqual(await readBack(), { leases: [], resting: [] })
   })
 
+  it('keeps names with their lease, also if an earlier version grants the address again', async () => {
+    const { store } = await opened()
+    const [a, b] = ['172.16.8.2', '172.16.8.3'].map(leaseOf) as [Lease, Lease]
+    const first = { ...a, naming: { names: ['db'], project: '' } }
+    const second = { ...b, naming: { names: ['shop-db-1', 'db.shop'], project: 'shop' } }
+    await store.commit([first, b].map((lease) => ({ type: 'grant', lease })))
+    await store.commit([{ type: 'name', lease: second }])
+    assert.deepEqual(await readBack(), { leases: [first, second], resting: [] })
+    await open[0]?.store.commit([{ type: 'grant', lease: a }])
+    await closeAll()
+    const file = new DatabaseSync(join(directory, 'leases'))
+    file.exec(`UPDATE leases SET since_ms = 99 WHERE address = '${b.address.text}'`)
+    file.close()
+    assert.deepEqual(await readBack(), { leases: [a, { ...b, sinceMs: 99 }], resting: [] })
+  })
+
   it('is not started empty if leases were granted before', async () => {
     const { stored } = await opened(true)
     assert.match(

@@ -9,10 +9,10 @@ import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
 import { FakeProbes } from '../../../simulations/sim/probes.ts'
 import { Random } from '../../../simulations/sim/random.ts'
 import type { LeaseChange } from '../../../src/core/addresses/lease.ts'
-import { Agent } from '../../../src/core/agent.ts'
+import { Agent, type AgentConfig } from '../../../src/core/agent.ts'
 import type { Entry, NodeId } from '../../../src/core/cluster/record.ts'
 import type { ProbeAnswer } from '../../../src/core/cluster/watch.ts'
-import type { CoreConfig, CoreLimits, CoreTiming } from '../../../src/core/config.ts'
+import type { CoreLimits, CoreTiming } from '../../../src/core/config.ts'
 import { defaultLimits, defaultTiming } from '../../../src/core/config.ts'
 import type { CommandResult, Effect, Snapshot, Verdict } from '../../../src/core/effect.ts'
 import type { Command, Event } from '../../../src/core/event.ts'
@@ -46,7 +46,7 @@ const nothing: Snapshot = {
 }
 
 export interface HostOptions
-  extends Partial<Omit<CoreConfig, 'self' | 'seal' | 'timing' | 'limits'>> {
+  extends Partial<Omit<AgentConfig, 'self' | 'seal' | 'timing' | 'limits'>> {
   readonly timing?: Partial<CoreTiming>
   readonly limits?: Partial<CoreLimits>
   readonly snapshot?: Snapshot
@@ -432,7 +432,7 @@ export class Host {
       place: ___,
       ...core
     } = { ...this.#options, ...changed }
-    const config: CoreConfig = {
+    const config: AgentConfig = {
       ...configOf(this.node),
       ...core,
       timing: { ...defaultTiming, ...timing },

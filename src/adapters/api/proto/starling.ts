@@ -17,6 +17,7 @@ export interface Calls {
   readonly AllocateLease: [AllocateLeaseRequest, LeaseResponse]
   readonly ReleaseLease: [ReleaseLeaseRequest, LeaseResponse]
   readonly AdoptLeases: [AdoptLeasesRequest, LeaseResponse]
+  readonly Names: [NamesRequest, NamesResponse]
   readonly Explain: [ExplainRequest, ExplainResponse]
   readonly ExplainPrefix: [ExplainPrefixRequest, ExplainPrefixResponse]
   readonly ExplainNode: [ExplainNodeRequest, ExplainNodeResponse]
@@ -65,6 +66,12 @@ export interface StatusResponse {
   readonly paths: PathCountsMessage
   readonly encryption: EncryptionMessage | null
   readonly natAddress: string
+  readonly dns: DnsMessage | null
+}
+
+export interface DnsMessage {
+  readonly addresses: readonly string[]
+  readonly domain: string
 }
 
 export interface EncryptionMessage {
@@ -289,6 +296,20 @@ export interface LeaseMessage {
   readonly mac: string
   readonly standing: string
   readonly lostTo: string
+  readonly names: readonly string[]
+}
+
+export type NamesRequest = Readonly<Record<never, never>>
+
+export interface NamesResponse {
+  readonly names: readonly NameMessage[]
+}
+
+export interface NameMessage {
+  readonly name: string
+  readonly addresses: readonly string[]
+  readonly node: string
+  readonly nodeName: string
 }
 
 export interface InabilityMessage {

@@ -1,0 +1,90 @@
+/** Runs DNS clients and servers in namespaces of the lab. None of them sees this machine's resolv.conf. */
+
+import { spawn } from 'node:child_process'
+import { mkdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { path } from '../../setup/machine.ts'
+import { executable, type LabHost } from './host.ts'
+import { until } from './poll.ts'
+import { end, execute, run } from './programs.ts'
+
+interface Place {
+  readonly namespace: string
+}
+
+const inside = ({ namespace }: Place): string[] => ['ip', 'netns', 'exec', namespace]
+
+export const resolvConfOf = ({ directory }: LabHost): string => join(directory, 'resolv.conf')
+
+/** `ip netns exec` gives each program mounts of its own. */
+const mounting = (file: string): string => `mount --bind '${file}' /etc/resolv.conf`
+
+/** Starts the agent with `--dns`, and with a resolv.conf that is empty until the caller writes it. */
+export async function startDnsAgent(
+  host: LabHost,
+  options: readonly string[],
+  program = executable,
+): Promise<void> {
+  const wrapper = join(host.directory, 'with-resolv-conf')
+  await mkdir(host.directory, { recursive: true })
+  await writeFile(resolvConfOf(host), '', { flag: 'a' })
+  const script = `#!/bin/sh\n${mounting(resolvConfOf(host))} && exec '${program}' "$@"\n`
+  await writeFile(wrapper, script, { mode: 0o755 })
+  await host.startAgent(['--dns', ...options], wrapper)
+}
+
+/** Returns the output of a shell command that sees `file` as its resolv.conf, whether or not it succeeds. */
+export const runWithResolvConf = async (
+  place: Place,
+  file: string,
+  line: string,
+): Promise<string> =>
+  (await execute([...inside(place), 'sh', '-c', `${mounting(file)} && ${line}`])).stdout
+
+export interface DigResult {
+  /** Such as NXDOMAIN. Empty without a response. */
+  readonly status: string
+  /** The data of each answer, sorted. */
+  readonly answers: readonly string[]
+  readonly output: string
+}
+
+export async function dig(place: Place, server: string, ...words: string[]): Promise<DigResult> {
+  const options = ['-r', '+tries=1', '+timeout=8', '+noall', '+comments', '+answer']
+  const { stdout } = await execute([...inside(place), 'dig', ...options, `@${server}`, ...words])
+  const records = stdout.split('\n').filter((line) => line !== '' && !line.startsWith(';'))
+  return {
+    status: /status: (\w+)/.exec(stdout)?.[1] ?? '',
+    answers: records.map((line) => line.split(/\s+/).at(-1) ?? '').sort(),
+    output: stdout,
+  }
+}
+
+/** Starts a dnsmasq that knows only what `options` say, and resolves once it answers at `address`. */
+export async function startDnsmasq(
+  place: Place,
+  address: string,
+  options: readonly string[],
+): Promise<AsyncDisposable> {
+  const alone = ['--conf-file=', '--no-resolv', '--no-hosts', '--pid-file=', '--user=root']
+  const words = [...inside(place), 'dnsmasq', '--keep-in-foreground', ...alone, ...options]
+  const child = spawn('ip', words.slice(1), { env: { PATH: path }, stdio: 'inherit' })
+  await until('dnsmasq answers', async () => (await dig(place, address, 'up.test')).status !== '')
+  return { [Symbol.asyncDispose]: () => end(child) }
+}
+
+/** Sends the queries of a file again and again, with at most `open` of them unanswered. */
+export async function dnsperf(
+  place: Place,
+  server: string,
+  { file, seconds, open }: { file: string; seconds: number; open: number },
+): Promise<{ perSecond: number; sent: number; answered: number }> {
+  const words = ['-s', server, '-d', file, '-l', `${seconds}`, '-q', `${open}`, '-t', '1']
+  const output = await run([...inside(place), 'dnsperf', ...words])
+  const figure = (pattern: RegExp) => Number(pattern.exec(output)?.[1] ?? 0)
+  return {
+    perSecond: figure(/Queries per second: +([\d.]+)/),
+    answered: figure(/NOERROR (\d+)/),
+    sent: figure(/Queries sent: +(\d+)/),
+  }
+}

@@ -1,0 +1,185 @@
+/** Decides what each query gets: a refusal, an answer from the cluster's names, or that of the host's resolvers. */
+
+import type { Lease } from '../../core/addresses/lease.ts'
+import { parseAddress } from '../../core/ip/address.ts'
+import type { Millis } from '../../core/rng.ts'
+import type { AgentView, NamesView } from '../../core/view.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Forwarder } from './forwarder.ts'
+import type { Responder } from './listener.ts'
+import { LocalNetworks } from './local-networks.ts'
+import {
+  decodeQuery,
+  encodeAnswers,
+  encodeFailure,
+  isQuery,
+  type Query,
+  rcode,
+  type Transport,
+} from './message.ts'
+import { Shares } from './shares.ts'
+import { lookUp, mayBeOurs } from './zone.ts'
+
+export interface ResponderParts {
+  readonly view: Pick<AgentView, 'self' | 'phase' | 'ipam'>
+  readonly names: NamesView
+  readonly forwarder: Pick<Forwarder, 'forward'>
+  readonly clock: Clock
+  /** True while the runtime has yet to say to which project the container with this address belongs. */
+  readonly isUnnamed: (client: string) => boolean
+}
+
+interface Client {
+  readonly project: string
+  /** It belongs to a project, and asks through Docker's own resolver. */
+  readonly isOfCompose: boolean
+}
+
+const projectless: Client = { project: '', isOfCompose: false }
+
+/** How long after a start lookups wait for other nodes, rather than get what the last run stored. */
+const joiningMs = 3_000
+const lookAgainMs = 20
+const cachedMax = 4_096
+/** How long a full cache stays as it is. */
+const fullMs = 5_000
+const cachedQueryBytesMax = 128
+
+export class NameResponder implements Responder {
+  readonly #parts: ResponderParts
+  readonly #joinedBy: Millis
+  readonly #networks = new LocalNetworks()
+  readonly #waiting = new Shares({ each: 32, all: 1_024 })
+  /** The caches end with this revision of the names, so they are never out of date. */
+  #revision = -1
+  /** By the address of a container in this host's subnets. */
+  readonly #clients = new Map<string, Client>()
+  /** The services and aliases of this host's Compose containers. */
+  #composeAliases: ReadonlySet<string> | undefined
+  /** By kind of client and query without its id. */
+  readonly #responses = new Map<string, Buffer>()
+  #emptiedAt: Millis = Number.NEGATIVE_INFINITY
+  #turn = 0
+
+  constructor(parts: ResponderParts) {
+    this.#parts = parts
+    this.#joinedBy = parts.clock.now() + joiningMs
+  }
+
+  admits(client: string): boolean {
+    return this.#clientAt(client) !== undefined
+  }
+
+  respond(bytes: Buffer, client: string, transport: Transport): ReturnType<Responder['respond']> {
+    if (!isQuery(bytes)) return undefined
+    const known = this.#clientAt(client)
+    const isEarly = this.#isEarly(client)
+    const isCacheable = known && !isEarly && bytes.length <= cachedQueryBytesMax
+    const key = isCacheable
+      ? `${known.project} ${known.isOfCompose} ${bytes.toString('latin1', 2)}`
+      : ''
+    const cached = this.#responses.get(key)
+    if (cached) return withIdOf(bytes, cached)
+
+    const query = decodeQuery(bytes)
+    if (Buffer.isBuffer(query)) return query
+    if (!known) return encodeFailure(query, rcode.refused)
+    if (query.question.class !== 'IN') return encodeFailure(query, rcode.notImp)
+    if (isEarly && mayBeOurs(query.question))
+      return this.#waiting.during(client, () => this.#respondLater(bytes, client, transport))
+    this.#turn += 1
+    const found = lookUp(this.#parts.names, query.question, {
+      project: known.project,
+      turn: this.#turn,
+      isOthersInDocker: (name) => known.isOfCompose && this.#isComposeAlias(name),
+    })
+    if (found === 'outside') return this.#forward(query, bytes, client, transport)
+    const answers = found === 'absent' ? undefined : found
+    const response = encodeAnswers(query, answers, transport)
+    // Several answers come in a new order each time.
+    if (isCacheable && (answers?.length ?? 0) <= 1) this.#keep(key, response)
+    return response
+  }
+
+  /** A client that asks for ever new names would otherwise keep the garbage collector busy. */
+  #keep(key: string, response: Buffer): void {
+    if (this.#responses.size >= cachedMax) {
+      const now = this.#parts.clock.now()
+      if (now < this.#emptiedAt + fullMs) return
+      this.#emptiedAt = now
+      this.#responses.clear()
+    }
+    this.#responses.set(key, response)
+  }
+
+  /** Returns undefined for a client that is neither this host nor one of its containers. */
+  #clientAt(client: string): Client | undefined {
+    const { view, names, clock } = this.#parts
+    if (names.revision !== this.#revision) {
+      this.#revision = names.revision
+      this.#clients.clear()
+      this.#composeAliases = undefined
+      this.#responses.clear()
+    }
+    const known = this.#clients.get(client)
+    if (known) return known
+    const address = parseAddress(client)
+    if (!address) return undefined
+    const lease = view.ipam.at(address)
+    if (!lease && names.ownerOf(address) !== view.self)
+      return this.#networks.includes(address, clock.now()) ? projectless : undefined
+    const { project = '' } = lease?.naming ?? {}
+    const found = { project, isOfCompose: lease !== undefined && isOfCompose(lease) }
+    if (this.#clients.size < cachedMax) this.#clients.set(client, found)
+    return found
+  }
+
+  #isComposeAlias(name: string): boolean {
+    this.#composeAliases ??= new Set(
+      this.#parts.view.ipam.leases().filter(isOfCompose).flatMap(aliasesOf),
+    )
+    return this.#composeAliases.has(name)
+  }
+
+  #isEarly(client: string): boolean {
+    const { view, clock, isUnnamed } = this.#parts
+    return (view.phase === 'joining' && clock.now() < this.#joinedBy) || isUnnamed(client)
+  }
+
+  async #respondLater(
+    bytes: Buffer,
+    client: string,
+    transport: Transport,
+  ): Promise<Buffer | undefined> {
+    const { clock } = this.#parts
+    while (this.#isEarly(client))
+      await new Promise<void>((resolve) => clock.schedule(clock.now() + lookAgainMs, resolve))
+    return this.respond(bytes, client, transport)
+  }
+
+  async #forward(
+    query: Query,
+    bytes: Buffer,
+    client: string,
+    transport: Transport,
+  ): Promise<Buffer> {
+    const response = await this.#parts.forwarder.forward(bytes, client, transport)
+    return response ?? encodeFailure(query, rcode.servFail)
+  }
+}
+
+const isOfCompose = ({ attachment, naming }: Lease): boolean =>
+  attachment.door === 'docker' && Boolean(naming?.project)
+
+function aliasesOf({ naming }: Lease): string[] {
+  const end = `.${naming?.project}`
+  return (naming?.names ?? []).flatMap((name) =>
+    name.endsWith(end) ? name.slice(0, -end.length) : [],
+  )
+}
+
+function withIdOf(query: Buffer, cached: Buffer): Buffer {
+  const response = Buffer.from(cached)
+  response.writeUInt16BE(query.readUInt16BE(0))
+  return response
+}

@@ -1,0 +1,65 @@
+/**
+ * The names of one node as its record carries them: a line per container, such as `10.48.0.2,fd00::2 shop-db-1 db.shop`.
+ * The text is searched as it is, because objects for 100,000 names would take ten times the memory.
+ */
+
+import { attachmentKey, type Lease } from '../addresses/lease.ts'
+import { type Address, parseAddress } from '../ip/address.ts'
+import { isName } from './naming.ts'
+
+export interface NamedContainer {
+  readonly addresses: readonly Address[]
+  readonly names: readonly string[]
+}
+
+/** Limits what a forged line can cost. */
+const wordsMax = 16
+
+/** The oldest container comes first, so that a new one never pushes another out of the record. */
+export function linesOf(leases: readonly Lease[]): string[] {
+  const named = leases.filter(({ naming }) => naming).sort((a, b) => a.sinceMs - b.sinceMs)
+  // Docker asks for each family separately.
+  const containers = Map.groupBy(
+    named,
+    ({ mac, attachment, naming }) => `${mac || attachmentKey(attachment)} ${naming?.names}`,
+  )
+  return [...containers.values()].map((all) =>
+    [all.map(({ address }) => address.text).join(), ...(all[0]?.naming?.names ?? [])].join(' '),
+  )
+}
+
+/** Returns the first lines whose list has at most this many bytes. */
+export function within(lines: readonly string[], bytesMax: number): readonly string[] {
+  let bytes = -1
+  return lines.filter((line) => {
+    bytes += line.length + 1
+    return bytes <= bytesMax
+  })
+}
+
+/** May include words that are no names. */
+export const wordsIn = (list: string): string[] => list.match(/(?<= )\S+/g) ?? []
+
+export const containersIn = (list: string): NamedContainer[] => list.split('\n').map(parseLine)
+
+/** Yields the containers that have this name, or the address with this text. */
+export function* containersWith(list: string, word: string): Generator<NamedContainer> {
+  for (let at = list.indexOf(word); at >= 0; at = list.indexOf(word, at + 1)) {
+    if (!isBorder(list[at - 1]) || !isBorder(list[at + word.length])) continue
+    const start = list.lastIndexOf('\n', at) + 1
+    const end = list.indexOf('\n', at)
+    at = end < 0 ? list.length : end
+    yield parseLine(list.slice(start, at))
+  }
+}
+
+const isBorder = (character = ' '): boolean => ' ,\n'.includes(character)
+
+/** Skips what it does not understand, which later versions may add. */
+function parseLine(line: string): NamedContainer {
+  const [addresses = '', ...names] = line.split(' ', wordsMax + 1)
+  return {
+    addresses: addresses.split(',', wordsMax).flatMap((text) => parseAddress(text) ?? []),
+    names: names.filter(isName),
+  }
+}

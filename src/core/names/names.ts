@@ -1,0 +1,200 @@
+/** Publishes the names of this host's containers, and looks up those of the cluster. */
+
+import type { Ipam } from '../addresses/ipam.ts'
+import type { Cluster } from '../cluster/cluster.ts'
+import type { LivenessJudge } from '../cluster/liveness.ts'
+import { isGone } from '../cluster/observations.ts'
+import { type NodeId, recordIn, recordLimits } from '../cluster/record.ts'
+import type { RecordChange } from '../cluster/record-map.ts'
+import type { Context } from '../context.ts'
+import type { Address } from '../ip/address.ts'
+import type { Pool } from '../ip/pool.ts'
+import { holds, hostPrefix, prefix } from '../ip/prefix.ts'
+import type { Millis } from '../rng.ts'
+import type { NamesView, NameView } from '../view.ts'
+import { Directory } from './directory.ts'
+import { containersIn, containersWith, linesOf, within } from './name-list.ts'
+
+/** A container's changes often come in several steps. */
+const gatherMs = 10
+/** This many changes are published at once. Later ones are spaced. */
+const burst = 5
+const spacingMsMin = 1_000
+/** Limits on what the cluster sends per second if every host changes names all the time. */
+const perSecond = { records: 50, bytes: 200_000 }
+/** Limits what one lookup costs. */
+const containersMax = 128
+
+export interface NamesWorld {
+  readonly cluster: Cluster
+  readonly liveness: LivenessJudge
+  readonly ipam: Ipam
+}
+
+export class Names implements NamesView {
+  readonly #context: Context
+  readonly #world: NamesWorld
+  readonly #directory = new Directory()
+  /** Caches the holders of subnets until the next revision. */
+  readonly #holders = new Map<string, NodeId>()
+  #revision = 0
+  #leasesRevision = -1
+  #said = ''
+  #containers = { named: 0, said: 0 }
+  /** The rest of the last record left no room for its names. */
+  #isCrowdedOut = false
+  /** When the whole burst is available again. */
+  #restedAt: Millis = Number.NEGATIVE_INFINITY
+
+  constructor(context: Context, world: NamesWorld) {
+    this.#context = context
+    this.#world = world
+  }
+
+  get revision(): number {
+    return this.#revision
+  }
+
+  /** The list for this node's record. */
+  get said(): string {
+    return this.#said
+  }
+
+  changed({ node, after }: RecordChange): void {
+    const list = recordIn(after)?.names ?? ''
+    this.touched()
+    // This host answers from its leases, which may be newer and more.
+    if (node !== this.#context.config.self) return this.#directory.update(node, list)
+    this.#isCrowdedOut = list === '' && this.#said !== '' && recordIn(after) !== undefined
+    this.#report()
+  }
+
+  /** Called when a subnet may have another holder, or a host has gone or returned. */
+  touched(): void {
+    this.#revision += 1
+    this.#holders.clear()
+  }
+
+  /** Follows this host's leases. */
+  flush(): void {
+    const { ipam } = this.#world
+    const { config, now, isReady } = this.#context
+    if (ipam.revision === this.#leasesRevision) return
+    this.#leasesRevision = ipam.revision
+    this.touched()
+    const lines = linesOf(ipam.view().leases())
+    const said = within(lines, recordLimits.namesBytes)
+    this.#directory.update(config.self, lines.join('\n'))
+    this.#containers = { named: lines.length, said: said.length }
+    this.#report()
+    const before = this.#said
+    this.#said = said.join('\n')
+    if (this.#said === before || !isReady) return
+    const allowedAt = this.#restedAt - (burst - 1) * this.#spacingMs
+    this.#context.dueBy('names', Math.max(now + gatherMs, allowedAt))
+  }
+
+  /** Asks for a new record, unless another change has taken the names along. */
+  publish(): void {
+    const { config, now } = this.#context
+    if ((this.#world.cluster.records.record(config.self)?.names ?? '') === this.#said) return
+    this.#restedAt = Math.max(now, this.#restedAt) + this.#spacingMs
+    this.#context.wake('record')
+  }
+
+  resolve({ name, project }: Record<'name' | 'project', string>, turn: number): Address[] {
+    const labels = project === '' ? [] : project.split('.')
+    for (let skipped = 0; skipped <= labels.length; skipped += 1) {
+      const found = this.#find([name, ...labels.slice(skipped)].join('.'), turn)
+      if (found) return found
+    }
+    return []
+  }
+
+  nameOf(address: Address): string | undefined {
+    const node = this.ownerOf(address)
+    if (node === undefined || this.#isGone(node)) return undefined
+    for (const { addresses, names } of containersWith(this.#listOf(node), address.text)) {
+      if (addresses.some(({ text }) => text === address.text)) return names[0]
+    }
+    return undefined
+  }
+
+  ownerOf(address: Address): NodeId | undefined {
+    const { cluster } = this.#world
+    const { self, pools } = this.#context.config
+    const pool = pools.find((each) => holds(each.prefix, address))
+    if (!pool) return undefined
+    const holder = this.#holderOf(pool, address)
+    if (cluster.keepers.isEmpty) return holder
+    const isHolderGone = holder !== undefined && this.#isGone(holder)
+    return cluster.keepers.keeper(hostPrefix(address), holder, self, isHolderGone) ?? holder
+  }
+
+  *all(): Generator<NameView> {
+    for (const [node, list] of this.#directory.lists) {
+      if (this.#isGone(node)) continue
+      for (const container of containersIn(list)) {
+        const addresses = this.#routedTo(node, container.addresses)
+        if (addresses.length > 0) yield { ...container, addresses, node }
+      }
+    }
+  }
+
+  /**
+   * Returns undefined if no node has the name. One on a host that is down gives no addresses, and still hides the same
+   * name outside its project.
+   */
+  #find(name: string, turn: number): Address[] | undefined {
+    const nodes = this.#directory.candidates(name)
+    const found: Address[] = []
+    let isKnown = false
+    let containers = 0
+    for (let at = 0; at < nodes.length; at += 1) {
+      const node = nodes[(at + turn) % nodes.length]
+      if (node === undefined || (isKnown && this.#isGone(node))) continue
+      for (const { addresses, names } of containersWith(this.#listOf(node), name)) {
+        isKnown ||= names.includes(name)
+        if (this.#isGone(node)) break
+        if (names.includes(name)) found.push(...this.#routedTo(node, addresses))
+        containers += 1
+        if (containers === containersMax) return found
+      }
+    }
+    return isKnown ? found : undefined
+  }
+
+  #holderOf(pool: Pool, { family, value }: Address): NodeId | undefined {
+    const subnet = prefix(family, value, pool.subnetLength)
+    const known = this.#holders.get(subnet.text)
+    if (known) return known
+    const holder = this.#world.cluster.holder(subnet)?.origin
+    if (holder) this.#holders.set(subnet.text, holder)
+    return holder
+  }
+
+  /** A node can name only addresses whose packets go to it. */
+  #routedTo(node: NodeId, addresses: readonly Address[]): Address[] {
+    return addresses.filter((address) => this.ownerOf(address) === node)
+  }
+
+  #listOf(node: NodeId): string {
+    return this.#directory.lists.get(node) ?? ''
+  }
+
+  /** Containers outlive their agent, so only the end of the host counts. */
+  #isGone(node: NodeId): boolean {
+    return isGone(this.#world.liveness.of(node))
+  }
+
+  get #spacingMs(): Millis {
+    const seconds = Math.max(1 / perSecond.records, this.#said.length / perSecond.bytes)
+    return Math.max(spacingMsMin, 1_000 * seconds * this.#world.cluster.records.size)
+  }
+
+  #report(): void {
+    const { named, said } = this.#containers
+    const containers = this.#isCrowdedOut ? named : named - said
+    this.#context.report('names', containers > 0 && { code: 'names-left-out', containers })
+  }
+}

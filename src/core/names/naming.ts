@@ -1,0 +1,52 @@
+/** Turns what a runtime calls a container into DNS names. */
+
+export const domain = 'starling.internal'
+
+/** All names are relative to `domain`. */
+export interface Naming {
+  /** Not empty. The first one answers reverse lookups. */
+  readonly names: readonly string[]
+  /** The container looks for a name under this one first. Empty if it belongs to no project. */
+  readonly project: string
+}
+
+const namesMax = 16
+const labelLengthMax = 63
+/** Leaves room for the domain. */
+const nameLengthMax = 200
+
+/** Returns undefined if none of the texts gives a name. */
+export function namingOf(texts: readonly string[], project = ''): Naming | undefined {
+  const names = [...new Set(texts.map(dnsName))].filter(isName).slice(0, namesMax)
+  return names.length === 0 ? undefined : { names, project: dnsName(project) }
+}
+
+/** Aliases, among which Compose puts the service, count only inside the project. */
+export function containerNaming(container: {
+  readonly id: string
+  readonly name: string
+  readonly aliases: readonly string[]
+  readonly project: string
+}): Naming | undefined {
+  const { id, name, aliases, project } = container
+  // Runtimes add the short id and the name. A name that Compose has not made up may be that of the service too.
+  const added = [
+    id.slice(0, 12),
+    ...(['-', '_'].some((mark) => name.startsWith(project + mark)) ? [name] : []),
+  ]
+  const chosen = aliases.filter((alias) => !added.includes(alias) && dnsName(alias) !== '')
+  return namingOf([name, ...chosen.map((alias) => `${alias}.${project}`)], project)
+}
+
+export const isName = (text: string): boolean =>
+  text.length <= nameLengthMax && /^[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*$/.test(text)
+
+/** Underscores stay, because applications look up what their runtime allows. */
+const dnsName = (text: string): string =>
+  text
+    .toLowerCase()
+    .split('.')
+    .map((label) => label.match(/[a-z0-9_]+(?:-+[a-z0-9_]+)*/g)?.join('-') ?? '')
+    .filter((label) => label !== '')
+    .map((label) => label.slice(0, labelLengthMax).replace(/-+$/, ''))
+    .join('.')

@@ -1,0 +1,192 @@
+/** Tests the response to each kind of query, with a whole core behind it. */
+
+import assert from 'node:assert/strict'
+import { it } from 'node:test'
+import packet, { type Packet, type RecordType } from 'dns-packet'
+import fc from 'fast-check'
+import { rcode, rcodeOf, type Transport } from '../../../src/adapters/dns/message.ts'
+import { NameResponder } from '../../../src/adapters/dns/responder.ts'
+import type { Door } from '../../../src/core/addresses/lease.ts'
+import { Names } from '../../../src/core/names/names.ts'
+import { requestOf, textOf } from '../../core/addresses/desk.ts'
+import { Table } from '../../core/agent/harness.ts'
+import { claimOf, defaultPool, nodeOf, poolOf, recordOf } from '../../core/specimens.ts'
+import { FakeClock } from '../libp2p/fake-clock.ts'
+
+const upstream = Buffer.from('the answer of a resolver')
+
+function serve(names: string) {
+  const table = new Table()
+  const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
+  const host = table.running(nodeOf(1), { dns: true, Names, pools })
+  table.pass(5_000)
+  let seqno = 0
+  const hear = (list: string) => {
+    seqno += 1
+    const claims = ['172.20.0.0/22', 'fd00:10:0:20::/64'].map((text) => claimOf(text))
+    const more = { pools, claims, names: list, version: { incarnation: 1, seqno } }
+    host.hear(nodeOf(2).seal(recordOf(nodeOf(2), more)))
+    table.settle()
+  }
+  hear(names)
+  const containerOf = (project: string, door: Door = 'cni', names = ['client']) => {
+    const attachment = { door, network: '', id: `in-${project}`, ifname: '' }
+    const request = { ...requestOf('', {}), attachment, naming: { names, project } }
+    const asked = host.command({ type: 'allocate', request })
+    table.settle()
+    return textOf(host.replies.get(asked)).split(' ')[0] ?? ''
+  }
+  const [clock, unnamed, view] = [new FakeClock(), new Set<string>(), host.agent.view()]
+  const state = { self: view.self, ipam: view.ipam, phase: view.phase }
+  const responder = new NameResponder({
+    view: state,
+    names: view.names ?? assert.fail(),
+    forwarder: { forward: async () => upstream },
+    clock,
+    isUnnamed: (address) => unnamed.has(address),
+  })
+  const client = containerOf('')
+  const ask = async (
+    name: string,
+    type: RecordType = 'A',
+    { from = client, transport = 'udp' as Transport, more = {} as Packet } = {},
+  ) => {
+    const query = packet.encode({ id: 77, questions: [{ name, type }], ...more })
+    const response = await responder.respond(query, from, transport)
+    if (!response || response === upstream) return response ? 'forwarded' : 'nothing'
+    const { id, questions, answers = [], flag_tc: isCut } = packet.decode(response)
+    assert.equal(id, more.id ?? 77)
+    assert.equal(questions?.[0]?.name, name)
+    if (rcodeOf(response) !== rcode.noError) return rcodeOf(response)
+    const data = answers.map((answer) => ('data' in answer ? String(answer.data) : ''))
+    return isCut ? `${data.length} in ${response.length} bytes, and more` : data
+  }
+  return { ask, hear, containerOf, responder, client, clock, unnamed, state }
+}
+
+const dual = '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com'
+const reverse6 = `2.${'0.'.repeat(15)}0.2.0.0.0.0.0.0.0.1.0.0.0.0.d.f.ip6.arpa`
+
+for (const [name, type, expected] of [
+  ['db.starling.internal', 'A', ['172.20.0.2']],
+  ['dB.STARLING.Internal', 'AAAA', ['fd00:10:0:20::2']],
+  ['DB', 'A', ['172.20.0.2']],
+  ['old.starling.internal', 'AAAA', []],
+  ['old', 'AAAA', []],
+  ['db.starling.internal', 'MX', []],
+  ['starling.internal', 'A', []],
+  ['none.starling.internal', 'A', rcode.nxDomain],
+  ['db old.starling.internal', 'A', rcode.nxDomain],
+  ['2.0.20.172.IN-ADDR.arpa', 'PTR', ['db.starling.internal']],
+  [reverse6, 'PTR', ['db.starling.internal']],
+  ['9.0.20.172.in-addr.arpa', 'PTR', rcode.nxDomain],
+  ['9.0.31.172.in-addr.arpa', 'PTR', 'forwarded'],
+  ['none', 'A', 'forwarded'],
+  ['localhost', 'A', 'forwarded'],
+  ['com', 'NS', 'forwarded'],
+  ['db.notstarling.internal', 'A', 'forwarded'],
+] as const) {
+  it(`${type} of ${name.slice(0, 30)}: ${JSON.stringify(expected)}`, async () => {
+    const { ask } = serve(dual)
+    assert.deepEqual(await ask(name, type), expected)
+    assert.deepEqual(await ask(name, type, { more: { id: 78 } }), expected, 'when it is repeated')
+  })
+}
+
+it('gives each project its own answer, and no answer outlasts a change', async () => {
+  const { ask, hear, containerOf } = serve('172.20.0.2 db.shop\n172.20.0.3 db.blog')
+  const [shop, blog] = [{ from: containerOf('shop') }, { from: containerOf('blog') }]
+  assert.deepEqual(await ask('db', 'A', shop), ['172.20.0.2'])
+  assert.deepEqual(await ask('db', 'A', blog), ['172.20.0.3'])
+  hear('172.20.0.4 db.shop')
+  assert.deepEqual(await ask('db', 'A', shop), ['172.20.0.4'])
+})
+
+it("keeps Docker from answering with another project's container", async () => {
+  const { ask, hear, containerOf } = serve('')
+  const name = 'db.starling.internal'
+  const shop = { from: containerOf('shop', 'docker') }
+  assert.equal(await ask(name, 'A', shop), rcode.nxDomain)
+  containerOf('blog', 'docker', ['blog-db-1', 'db.blog'])
+  assert.deepEqual(await ask(name, 'A', shop), ['255.255.255.255'])
+  for (const from of [containerOf('shop'), containerOf('', 'docker')])
+    assert.equal(await ask(name, 'A', { from }), rcode.nxDomain)
+  hear('172.20.0.2 db.shop')
+  assert.deepEqual(await ask(name, 'A', shop), ['172.20.0.2'])
+})
+
+it("refuses other hosts' containers and strangers, and answers its own host", async () => {
+  const { ask } = serve(dual)
+  assert.deepEqual(await ask('db', 'A', { from: '127.0.0.1' }), ['172.20.0.2'])
+  for (const from of ['172.20.0.2', '198.51.100.7', 'fe80::1%eth0'])
+    for (const name of ['db', 'example.test'])
+      assert.equal(await ask(name, 'A', { from }), rcode.refused)
+})
+
+it('changes the order of several answers, and says if they do not fit', async () => {
+  const { ask } = serve(Array.from({ length: 60 }, (_, at) => `172.20.0.${at + 2} web`).join('\n'))
+  const name = 'web.starling.internal'
+  const edns = { additionals: [{ type: 'OPT', name: '.', udpPayloadSize: 4_096 }] } as Packet
+  assert.equal(await ask(name), '12 in 483 bytes, and more')
+  assert.equal(await ask(name, 'A', { more: edns }), '31 in 1197 bytes, and more')
+  const overTcp = () => ask(name, 'A', { transport: 'tcp' })
+  const [first, second] = [await overTcp(), await overTcp()]
+  assert.equal(new Set(first as string[]).size, 60)
+  assert.notDeepEqual(first, second)
+})
+
+it("waits for a container's project, but not with names outside", async () => {
+  const { ask, client, unnamed, clock, hear } = serve('')
+  unnamed.add(client)
+  const waiting = ask('db')
+  assert.equal(await ask('example.test'), 'forwarded')
+  await clock.advance(500)
+  hear(dual)
+  unnamed.clear()
+  await clock.advance(20)
+  assert.deepEqual(await waiting, ['172.20.0.2'])
+})
+
+it('waits for other nodes after a start, for three seconds', async () => {
+  const { ask, state, clock, hear } = serve('172.20.0.9 db')
+  state.phase = 'joining'
+  const waiting = ask('db')
+  await clock.advance(2_900)
+  hear(dual)
+  await clock.advance(100)
+  assert.deepEqual(await waiting, ['172.20.0.2'])
+})
+
+it('answers no response and no scrap, and survives any bytes', async () => {
+  const { ask, responder, client } = serve(dual)
+  assert.equal(await ask('db', 'A', { more: { type: 'response' } }), 'nothing')
+  assert.equal(responder.respond(Buffer.alloc(11), client, 'udp'), undefined)
+  const valid = packet.encode({ questions: [{ name: 'db.starling.internal', type: 'A' }] })
+  const change = fc.tuple(fc.nat(valid.length - 1), fc.nat(255))
+  await fc.assert(
+    fc.asyncProperty(fc.array(change, { maxLength: 4 }), fc.nat(8), async (changes, cut) => {
+      const bytes = Buffer.from(valid.subarray(0, valid.length - (cut > 4 ? cut : 0)))
+      for (const [at, value] of changes) bytes[at] = value
+      const response = await responder.respond(bytes, client, 'udp')
+      if (response && response !== upstream)
+        assert.equal(response.readUInt16BE(0), bytes.readUInt16BE(0))
+    }),
+    { numRuns: 5_000 },
+  )
+})
+
+it('survives labels of any bytes, which the library reads as text and writes back', async () => {
+  const { responder, client } = serve(dual)
+  const start = packet.encode({ questions: [{ name: '.', type: 'A' }] }).subarray(0, 12)
+  const end = packet.encode({ questions: [{ name: 'starling.internal', type: 'A' }] }).subarray(12)
+  const byte = fc.oneof(fc.constantFrom(0, 10, 13, 46, 92, 255), fc.nat(255))
+  const label = fc.array(byte, { minLength: 1, maxLength: 63, size: 'medium' })
+  await fc.assert(
+    fc.asyncProperty(fc.array(label, { maxLength: 3 }), async (labels) => {
+      const name = Buffer.from(labels.flatMap((bytes) => [bytes.length, ...bytes]))
+      for (const from of [client, '198.51.100.7'])
+        assert.ok(await responder.respond(Buffer.concat([start, name, end]), from, 'udp'))
+    }),
+    { numRuns: 5_000 },
+  )
+})

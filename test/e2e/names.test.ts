@@ -1,0 +1,234 @@
+/** Looks names up on real hosts, with dig, glibc and busybox, while agents and resolvers fail. */
+
+import assert from 'node:assert/strict'
+import { readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { CniRuntime } from '../../simulations/lab/cni-runtime.ts'
+import {
+  dig,
+  dnsperf,
+  resolvConfOf,
+  runWithResolvConf,
+  startDnsAgent,
+  startDnsmasq,
+} from '../../simulations/lab/dns.ts'
+import type { LabHost } from '../../simulations/lab/host.ts'
+import { addNamespace } from '../../simulations/lab/iproute.ts'
+import { execute } from '../../simulations/lab/programs.ts'
+import { destinations, isWell, problems, ready, shell, until, withLab } from './lab.ts'
+import { pools, type Side, sideOf } from './pair.ts'
+
+const db = 'db.starling.internal'
+
+const allocate = async (host: LabHost, name: string, more = {}): Promise<string[]> =>
+  (await host.ask('AllocateLease', { id: name, name, ...more })).leases.map(
+    ({ address }) => address,
+  )
+
+const ask = (side: Side, ...words: string[]) => dig(side.container, side.at(4, 1), ...words)
+
+function answers(side: Side, name: string, expected: readonly string[]): Promise<unknown> {
+  let last = ''
+  const isSo = async () => {
+    const { status, answers: all, output } = await ask(side, name)
+    last = output
+    return status !== '' && all.join() === expected.toSorted().join()
+  }
+  return until(() => `${name} is ${expected}\n${last}`, isSo)
+}
+
+test('names', (t) =>
+  withLab('names', async (lab) => {
+    const [h1, h2, outside] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const options = ['--seed', h1.address, ...pools]
+    for (const host of [h1, h2]) await startDnsAgent(host, options)
+    await ready([h1, h2])
+    const [near, far] = [await sideOf(h1), await sideOf(h2)]
+    const [four, six] = [far.at(4, 9), far.at(6, 9)]
+    const resolvConf = join(lab.directory, 'resolv.conf')
+    await writeFile(resolvConf, `nameserver ${near.at(4, 1)}\nsearch starling.internal\n`)
+    const inContainer = (line: string) => runWithResolvConf(near.container, resolvConf, line)
+
+    await t.test('are answered on another host, over UDP and TCP in both families', async () => {
+      const wishes = ['--name', 'DB', '--address', four, six]
+      assert.equal((await h2.cli('ip', 'allocate', 'one', ...wishes)).exitCode, 0)
+      await answers(near, db, [four])
+      for (const server of [near.at(4, 1), near.at(6, 1)]) {
+        for (const transport of ['+notcp', '+tcp']) {
+          const words = [transport, '+keepopen', db, 'AAAA', 'Db.Starling.Internal', '-x', six]
+          const { answers: all } = await dig(near.container, server, ...words)
+          assert.deepEqual(all, [four, `${db}.`, six].sort())
+        }
+      }
+      assert.deepEqual((await dig(h1, near.at(4, 1), db)).answers, [four], 'for the host too')
+    })
+
+    await t.test('work with glibc and busybox', async () => {
+      assert.match(await inContainer('getent ahosts db'), new RegExp(`^${four} `, 'm'))
+      assert.match(await inContainer(`getent hosts ${four}`), / db\.starling\.internal$/m)
+      assert.ok((await inContainer('busybox nslookup db')).includes(`Address: ${six}`))
+      assert.match(await inContainer('busybox ping -4 -c 1 db'), /1 packets received/)
+    })
+
+    await t.test('are shown by the commands', async () => {
+      assert.match((await h1.cli('names')).stdout, new RegExp(`^db +${four} ${six} +h2$`, 'm'))
+      const { names } = JSON.parse((await h1.cli('names', '--json')).stdout)
+      assert.deepEqual(names[0].addresses, [four, six])
+      assert.match((await h1.cli('explain', four)).stdout.replace(/\s+/g, ' '), /, for db\b/)
+      assert.match((await h1.cli('status')).stdout, /^dns +starling\.internal at 172/m)
+    })
+
+    await t.test('are not told to other hosts and their containers', async () => {
+      await outside.ip(`route add ${near.at(4, 1)} via ${h1.address}`)
+      for (const place of [outside, h2, far.container]) {
+        assert.equal((await dig(place, near.at(4, 1), db)).status, 'REFUSED')
+        assert.equal((await dig(place, near.at(4, 1), '+tcp', db)).status, '')
+      }
+    })
+
+    await t.test("outside go to the host's resolvers, as resolv.conf changes", async () => {
+      assert.equal((await ask(near, 'www.test')).status, 'SERVFAIL')
+      const stubOnly = ['--listen-address=127.0.0.53', '--bind-interfaces']
+      await using _stub = await startDnsmasq(h1, '127.0.0.53', [
+        ...[...stubOnly, '--address=/www.test/192.0.2.1'],
+      ])
+      await using _lan = await startDnsmasq(outside, '127.0.0.1', ['--address=/www.test/192.0.2.2'])
+      await writeFile(resolvConfOf(h1), 'nameserver 127.0.0.53\noptions edns0\nsearch .\n')
+      await answers(near, 'www.test', ['192.0.2.1'])
+      await shell(h2, 'iptables -A INPUT -i eth0 -p udp --dport 53 -j DROP')
+      const servers = [near.at(4, 1), h2.address, outside.address]
+      const lines = servers.map((address) => `nameserver ${address}\n`)
+      await writeFile(resolvConfOf(h1), `${lines.join('')}search corp.test\n`)
+      await answers(near, 'www.test', ['192.0.2.2'])
+      assert.deepEqual((await ask(near, '+tcp', 'www.test')).answers, ['192.0.2.2'])
+      await shell(h2, 'iptables -F INPUT')
+    })
+
+    await t.test("come from nerdctl's call, whose result has the resolver", async () => {
+      const runtime = new CniRuntime(h1)
+      await runtime.install()
+      const namespace = `${h1.namespace}-nerdctl`
+      await addNamespace(namespace)
+      const args = 'IgnoreUnknown=1;NERDCTL_CNI_DHCP_HOSTNAME=cache'
+      const attachment = { id: 'c', ifname: 'eth0', netns: `/run/netns/${namespace}`, args }
+      const result = await runtime.add(attachment)
+      assert.deepEqual(result.dns, {
+        nameservers: [near.at(4, 1), near.at(6, 1)],
+        search: ['starling.internal', 'corp.test'],
+      })
+      await answers(far, 'cache', [result.ips[0]?.address.split('/')[0] ?? ''])
+      await runtime.del(attachment)
+      await answers(far, 'cache.starling.internal', [])
+    })
+
+    await t.test('outlast a flood and garbage, and so do routes and liveness', async () => {
+      const [routes, since] = [await destinations(h2), h2.lines.length]
+      const file = join(lab.directory, 'queries')
+      await writeFile(file, `${db} A\nnone.starling.internal A\nwww.test A\n`)
+      const garbage = `const socket = dgram.createSocket('udp4'), end = Date.now() + 6000
+        const send = () => socket.send(crypto.randomBytes(Math.random() * 80 | 0), 53, '${near.at(4, 1)}',
+          () => Date.now() < end ? send() : process.exit())
+        const stream = () => net.connect(53, '${near.at(4, 1)}').on('error', () => {}).on('close', stream)
+          .resume().end(crypto.randomBytes(70000))
+        send(); stream()`
+      const flood = Promise.all([
+        dnsperf(near.container, near.at(4, 1), { file, seconds: 6, open: 20_000 }),
+        execute(['ip', 'netns', 'exec', near.container.namespace, process.execPath, '-e', garbage]),
+      ])
+      await h2.ask('Announce', { prefix: '10.99.0.0/16' })
+      await until('the route arrives', async () =>
+        (await destinations(h1)).includes('10.99.0.0/16'),
+      )
+      const [{ answered }, { exitCode }] = await flood
+      assert.ok(answered > 1_000 && exitCode === 0)
+      const alarms = ['node-down', 'peer-disconnected']
+      assert.deepEqual(
+        h2.lines.slice(since).filter(({ code = '' }) => alarms.includes(code)),
+        [],
+      )
+      assert.deepEqual(await destinations(h2), routes)
+      await answers(near, db, [four])
+    })
+
+    await t.test('cost one retry while the agent restarts', async () => {
+      await h1.stopAgent('SIGKILL')
+      await shell(
+        h1,
+        `nft 'add table inet seen; add chain inet seen in { type filter hook input priority 0; }
+        add rule inet seen in ip protocol udp th dport 53 counter
+        add rule inet seen in ip6 nexthdr udp th dport 53 counter
+        add rule inet seen in tcp dport 53 counter'`,
+      )
+      // A busy machine may need longer for a start than the 5 s that glibc waits by default.
+      const lookups = Promise.all([
+        inContainer('RES_OPTIONS="timeout:8 attempts:2" getent ahostsv4 db.starling.internal.'),
+        dig(near.container, near.at(6, 1), '+tries=2', db),
+        ask(near, '+tcp', '+timeout=20', db),
+      ])
+      await until(
+        'all have asked',
+        async () => !/packets 0 /.test(await shell(h1, 'nft list table inet seen')),
+      )
+      await startDnsAgent(h1, options)
+      const [glibc, ...digs] = await lookups
+      assert.ok(glibc.includes(four), glibc)
+      for (const { answers: all, output } of digs) assert.deepEqual(all, [four], output)
+    })
+
+    await t.test('beyond the budget are reported, and cost no address', async () => {
+      const names = Array.from({ length: 70 }, (_, at) => `${'long.'.repeat(35)}${at}`)
+      for (const name of names) assert.equal((await allocate(h1, name)).length, 2)
+      assert.match((await problems(h1)).get('names-left-out') ?? '', /look up \d+ containers/)
+      for (const id of names) await h1.ask('ReleaseLease', { id })
+      await until('h1 is well', () => isWell(h1))
+    })
+
+    await t.test('that a firewall drops are reported', async () => {
+      await shell(h1, 'iptables -A INPUT -i starling0 -p tcp --dport 53 -j DROP')
+      await until('it is reported', async () => (await problems(h1)).has('dns-dropped'))
+      await shell(h1, 'iptables -I INPUT -i starling0 -p tcp --dport 53 -j ACCEPT')
+      await until('h1 is well', () => isWell(h1))
+    })
+
+    await t.test('of a stopped agent stay, and those of a dead host go', async () => {
+      const here = await allocate(h1, 'db', { families: [4] })
+      await h2.stopAgent()
+      await until('it is missed', async () => (await problems(h1)).has('node-down'))
+      await answers(near, db, [...here, four])
+      await h2.cutOff()
+      await answers(near, db, here)
+      assert.equal((await ask(near, db, 'AAAA')).status, 'NOERROR')
+    })
+
+    await t.test('leave no rule when they are switched off', async () => {
+      await h1.stopAgent()
+      await h1.startAgent(options)
+      await until(
+        'the table goes',
+        async () => !/starling-dns/.test(await shell(h1, 'nft list tables')),
+      )
+      assert.match((await h1.cli('names')).stderr, /start it with --dns/)
+      assert.doesNotMatch(await readFile(`/proc/${h1.agentPid}/net/udp`, 'utf8'), /:0035 0/)
+    })
+  }))
+
+test('a taken port 53 is a problem, routing goes on, and runtimes keep their own resolver', () =>
+  withLab('port53', async (lab) => {
+    const [h1, h2] = [await lab.addHost(), await lab.addHost()]
+    const other = await startDnsmasq(h1, '127.0.0.1', [])
+    for (const host of [h1, h2]) await startDnsAgent(host, ['--seed', h1.address])
+    await ready([h1, h2])
+    assert.match(String((await h1.note('dns-failed')).msg), /cannot listen on 172.*EADDRINUSE/)
+    assert.equal((await destinations(h1)).length, 1)
+    const runtime = new CniRuntime(h1)
+    await runtime.install()
+    const namespace = `${h1.namespace}-c`
+    await addNamespace(namespace)
+    const result = await runtime.add({ id: 'c', ifname: 'eth0', netns: `/run/netns/${namespace}` })
+    assert.equal(result.dns?.nameservers, undefined)
+    await other[Symbol.asyncDispose]()
+    await until('h1 is well', () => isWell(h1))
+    const gateway = result.ips[0]?.gateway ?? ''
+    assert.equal((await dig({ namespace }, gateway, db)).status, 'NXDOMAIN')
+  }))

@@ -1,0 +1,30 @@
+/** Checks that a container reaches another by name, and how soon after that one has started. */
+
+import assert from 'node:assert/strict'
+import type { Machine } from './machine.ts'
+
+/** Prints the host name of the web image that answers to `name`. */
+export const whoIs = (name: string): string =>
+  `busybox wget -qO- http://${name}/cgi-bin/who | cut -d " " -f 1`
+
+/**
+ * `start` starts the container `db` and resolves with its host name. All the while, the container that `exec` enters on
+ * `machine` calls it. Returns the ms from the start to its first answer.
+ */
+export async function assertFoundSoon(
+  machine: Machine,
+  exec: string,
+  start: () => Promise<string>,
+): Promise<number> {
+  const calls = `touch /tmp/calling; for i in $(seq 600); do timeout 1 ${whoIs('db')} | grep . && exit; sleep .1; done; false`
+  const answer = machine
+    .sh(`${exec} sh -c '${calls}'`)
+    .then((who) => ({ who, at: performance.now() }))
+  await machine.sh(`until ${exec} rm /tmp/calling; do sleep .1; done`)
+  const started = start().then((who) => ({ who, at: performance.now() }))
+  const [found, db] = await Promise.all([answer, started])
+  assert.equal(found.who, db.who)
+  const tookMs = Math.max(0, Math.round(found.at - db.at))
+  assert.ok(tookMs < 2_000, `db answered ${tookMs} ms after its start`)
+  return tookMs
+}
