@@ -8,6 +8,7 @@ import { now } from '../simulations/lab/observer.ts'
 import { childrenOf, cpuMs, memoryMb } from '../simulations/lab/processes.ts'
 import { openIdentity } from '../src/adapters/store/identity.ts'
 import { openStore } from '../src/adapters/store/store.ts'
+import type { NodeRecord } from '../src/core/cluster/record.ts'
 import { keyPairFromSeed, sealer } from '../src/wire/signature.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, program, startAgents, withCluster } from './cluster.ts'
@@ -112,7 +113,11 @@ async function knowing({ hosts }: Cluster, count: number, settleMs: number): Pro
   return takenBy(pidsOf(host))
 }
 
-export async function remember({ directory }: LabHost, count: number): Promise<void> {
+export async function remember(
+  { directory }: LabHost,
+  count: number,
+  more: (index: number) => Partial<NodeRecord> = () => ({}),
+): Promise<void> {
   const state = join(directory, 'state')
   await mkdir(directory, { recursive: true })
   const seed = (number: number) => {
@@ -125,7 +130,7 @@ export async function remember({ directory }: LabHost, count: number): Promise<v
   await store.persistKnown(
     Array.from({ length: count }, (_, index) => {
       const keys = keyPairFromSeed(seed(index))
-      const entry = sealer(keys)(recordOf(index, { origin: keys.id }))
+      const entry = sealer(keys)(recordOf(index, { ...more(index), origin: keys.id }))
       return { entry, remainMs: Number.POSITIVE_INFINITY }
     }),
   )

@@ -20,6 +20,7 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   containers: async () => (await import('./containers.ts')).containers,
   allocate: async () => (await import('./allocate.ts')).allocate,
   cni: async () => (await import('./cni.ts')).cni,
+  names: async () => (await import('./names.ts')).names,
   busy: async () => (await import('./busy.ts')).busy,
   page: async () => (await import('./page.ts')).page,
   tunnel: async () => (await import('./tunnel.ts')).tunnel,

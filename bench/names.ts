@@ -1,0 +1,148 @@
+/** Measures the DNS server beside dnsmasq, how fast a name spreads, and what many names take. */
+
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
+import { dnsperf, startDnsAgent, startDnsmasq } from '../simulations/lab/dns.ts'
+import type { LabHost } from '../simulations/lab/host.ts'
+import { LineProgram } from '../simulations/lab/line-program.ts'
+import { now } from '../simulations/lab/observer.ts'
+import { until } from '../simulations/lab/poll.ts'
+import { memoryMb } from '../simulations/lab/processes.ts'
+import { requirePackages } from '../simulations/lab/programs.ts'
+import { type Benchmark, figure } from './benchmark.ts'
+import { type Cluster, noObserver, program, startAgents, wipe, withCluster } from './cluster.ts'
+import { agentPool, remember } from './memory.ts'
+
+const namesPerHost = 100
+const asker = new URL('./names-asker.ts', import.meta.url).pathname
+
+export const names: Benchmark = async ({ quick, say, hosts = quick ? 2 : 16 }) => {
+  requirePackages(['dnsmasq-base', 'dnsperf', 'bind9-dnsutils'])
+  const known = quick ? 16 : 1_024
+  say(`an agent that knows ${known} hosts with ${namesPerHost} names each`)
+  const alone = await withCluster(1, (cluster) => measureAlone(cluster, known, quick))
+  say(`${hosts} agents, each with new names in its turn`)
+  const spread = await withCluster(hosts, (cluster) => measureSpread(cluster, quick ? 1 : 3))
+  if (!alone || !spread) return { figures: [], notes: [noObserver] }
+  const rates = alone.rates.map(({ asked, ours, theirs }) =>
+    figure(`queries for ${asked} names`, '/s', ours, {
+      against: { what: 'dnsmasq', samples: theirs },
+      goal: { ratioMin: 0.5 },
+    }),
+  )
+  return {
+    figures: [
+      ...rates,
+      figure(`lease to answer on the last of ${hosts} hosts`, 'ms', spread, {
+        goal: { medianMax: 200 },
+      }),
+      figure(`memory for ${known * namesPerHost} names`, 'MB', alone.addedMb, {
+        goal: { medianMax: 40 },
+      }),
+    ],
+    notes: ['dnsperf asks from a container, with 100 queries open, and shares the cores'],
+  }
+}
+
+/** The invented containers of one invented host. */
+const containersOf = (host: number) =>
+  Array.from({ length: namesPerHost }, (_, at) => ({
+    address: `172.${16 + (host >> 8)}.${host & 255}.${at + 2}`,
+    name: `project${host}-service-${at}`,
+  }))
+
+const listOf = (host: number): string =>
+  containersOf(host)
+    .map(({ address, name }) => `${address} ${name}`)
+    .join('\n')
+
+async function measureAlone(cluster: Cluster, known: number, quick: boolean) {
+  const [host] = cluster.hosts
+  if (!host) throw new Error('a cluster has at least one host')
+  const options = [...agentPool, '--join-timeout-ms', '1000']
+  const rssAfter = async (start: () => Promise<void>): Promise<number> => {
+    await start()
+    await host.note('claim-confirmed', { timeoutMs: 60_000 })
+    await pause(quick ? 0 : 15_000)
+    return memoryMb(host.agentPid ?? 0).rss
+  }
+  const addedMb: number[] = []
+  for (let round = 0; round < (quick ? 1 : 3); round += 1) {
+    await wipe(cluster)
+    await remember(host, known, () => unwatched)
+    const plain = await rssAfter(() => host.startAgent(options, program))
+    await wipe(cluster)
+    await remember(host, known, (index) => ({ ...unwatched, names: listOf(index) }))
+    const named = await rssAfter(() => startDnsAgent(host, options, program))
+    addedMb.push(named - plain)
+  }
+  return { addedMb, rates: await measureRates(host, known, quick) }
+}
+
+/** Nobody can dial such a host, so it never counts as down. */
+const unwatched = { addresses: [] }
+
+async function measureRates(host: LabHost, known: number, quick: boolean) {
+  const gateway = await gatewayOf(host)
+  const at = (last: number) => gateway.replace(/1$/, `${last}`)
+  const container = await host.addContainer(`${at(9)}/24`, gateway)
+  await host.ip(`address add ${at(2)}/24 dev starling0`)
+  const all = Array.from({ length: known }, (_, index) => containersOf(index)).flat()
+  const [hostsFile, file] = [join(host.directory, 'hosts'), join(host.directory, 'queries')]
+  const lines = all.map(({ address, name }) => `${address} ${name}.starling.internal\n`)
+  await writeFile(hostsFile, lines.join(''))
+  await using _ = await startDnsmasq(host, at(2), [
+    ...[`--listen-address=${at(2)}`, '--bind-interfaces', `--addn-hosts=${hostsFile}`],
+  ])
+  const rates = []
+  for (const asked of [1_000, all.length]) {
+    // A prime step spreads the queries over all hosts.
+    const chosen = Array.from({ length: asked }, (_, step) => all[(step * 7_919) % all.length])
+    await writeFile(file, chosen.map((each) => `${each?.name}.starling.internal A\n`).join(''))
+    const rate = async (server: string): Promise<number> => {
+      const found = await dnsperf(container, server, { file, seconds: quick ? 1 : 5, open: 100 })
+      if (found.answered < 0.99 * found.sent) throw new Error(`${server} does not know the names`)
+      return found.perSecond
+    }
+    const [ours, theirs]: [number[], number[]] = [[], []]
+    for (let round = 0; round < (quick ? 1 : 3); round += 1) {
+      ours.push(await rate(gateway))
+      theirs.push(await rate(at(2)))
+    }
+    rates.push({ asked, ours, theirs })
+  }
+  return rates
+}
+
+async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]> {
+  await startAgents(cluster, program, ['--dns'])
+  const askers: LineProgram[] = []
+  const taken: number[] = []
+  const times: number[] = []
+  try {
+    for (const host of cluster.hosts) {
+      const gateway = await gatewayOf(host)
+      const heard = ([time]: readonly string[]) => times.push(Number(time))
+      askers.push(
+        await LineProgram.startIn(host.namespace, [process.execPath, asker, gateway], heard),
+      )
+    }
+    await pause(5_000)
+    for (const host of Array.from({ length: rounds }, () => cluster.hosts).flat()) {
+      const name = `c${taken.length}`
+      const startedAt = now()
+      await host.ask('AllocateLease', { id: name, name })
+      for (const each of askers) each.say(`${name}.starling.internal`)
+      await until(`all hosts know ${name}`, () => times.length === askers.length)
+      taken.push(Math.max(...times.splice(0)) - startedAt)
+      await pause(300)
+    }
+  } finally {
+    await Promise.all(askers.map((each) => each.stop()))
+  }
+  return taken
+}
+
+const gatewayOf = async (host: LabHost): Promise<string> =>
+  (await host.ask('Status')).claims[0]?.gateway ?? ''
