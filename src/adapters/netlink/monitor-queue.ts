@@ -115,9 +115,9 @@ export class MonitorQueue {
   #offerLink(message: Message): void {
     const link = readLink(message)
     if (link === undefined) return
-    const { ifindex, removed, up, carrier, name, master } = link
+    const { ifindex, removed, up, carrier, name, master, mtu } = link
     const state = removed ? 'removed' : up ? (carrier ? 'up' : 'up, no carrier') : 'down'
-    const known = `${state} ${name} ${master}`
+    const known = `${state} ${name} ${master} ${mtu}`
     if (this.#links.get(ifindex) === known) return
     if (removed) this.#links.delete(ifindex)
     else this.#links.set(ifindex, known)

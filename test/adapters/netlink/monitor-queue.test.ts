@@ -62,9 +62,9 @@ function link(state: 'up' | 'down'): Buffer {
   return linkWith(state === 'up' ? 1 : 0)
 }
 
-function linkWith(flags: number): Buffer {
+function linkWith(flags: number, mtu = 1500): Buffer {
   const writer = new MessageWriter(128)
-  writeLinkChange(writer, { up: true }, { ifindex: 3, seq: 0 })
+  writeLinkChange(writer, { up: true, mtu }, { ifindex: 3, seq: 0 })
   const bytes = Buffer.from(writer.bytes)
   bytes.writeUInt32LE(flags, 16 + 8)
   return bytes
@@ -229,6 +229,13 @@ test('a link that flaps is reported down and up, but one with other changes is n
   assert.deepEqual(textsOf(way.take()), ['0 link down', '0 link up'])
   way.offer(link('up'))
   assert.equal(way.hasNews, false)
+})
+
+test('a link is reported when only its MTU has changed', () => {
+  const way = wayOf(link('up'))
+  way.take()
+  way.offer(linkWith(1, 1280))
+  assert.deepEqual(textsOf(way.take()), ['0 link up'])
 })
 
 test('an address that disappears and returns is reported as both', () => {
