@@ -51,7 +51,13 @@ export async function adopt(options: AdoptOptions): Promise<number> {
 
 /** Fields that the cache lacks and the agent does not need. */
 const unremembered = {
-  ...{ subnet: '', name: '', names: [], since: '', mac: '', standing: '', lostTo: '' },
+  subnet: '',
+  name: '',
+  names: [],
+  since: '',
+  mac: '',
+  standing: '',
+  lostTo: '',
 }
 
 const columns: readonly Column<LeaseMessage>[] = [

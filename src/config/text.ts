@@ -83,7 +83,7 @@ export const interfaceName: TextType<string> = matching(
 export const absolutePath = (bytesMax: number): TextType<string> =>
   text((written) => pathOf(written, bytesMax))
 
-/** Docker finds plugins only by this kind of file name in its own directory. `none` becomes undefined. */
+/** Accepts a path that ends in .sock, because Docker finds no other plugin. `none` becomes undefined. */
 export const socketOrNone = (usual: string): TextType<string | undefined> =>
   text<string | undefined>((written) => {
     if (written === 'none') return { value: undefined }

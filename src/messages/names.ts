@@ -27,7 +27,7 @@ export const nameMessages = {
   },
   'dns-dropped': {
     meaning:
-      "The host's firewall drops the queries that containers send to their gateway, as ufw does by default. They can look up no name at all.",
+      "The host's firewall drops the queries that containers send to their gateway, as ufw does by default. They cannot look up any name.",
     examples: [
       {
         code: 'dns-dropped',

@@ -21,19 +21,16 @@ function topic(title: string, messages: readonly (readonly [string, Message])[])
     isProblem(message) ? [problem(code, message)] : [],
   )
   const others = messages.filter(([, message]) => !isProblem(message))
-  return [
-    `## ${title}`,
-    ...problems,
-    table(
-      ['other events', 'level', 'meaning', 'facts'],
-      others.map(([code, message]) => [
-        `\`${code}\``,
-        levelsOf(message).join(', '),
-        message.meaning,
-        factsIn(message),
-      ]),
-    ),
-  ].join('\n\n')
+  const events = table(
+    ['other events', 'level', 'meaning', 'facts'],
+    others.map(([code, message]) => [
+      `\`${code}\``,
+      levelsOf(message).join(', '),
+      message.meaning,
+      factsIn(message),
+    ]),
+  )
+  return [`## ${title}`, ...problems, ...(others.length > 0 ? [events] : [])].join('\n\n')
 }
 
 const problem = (code: string, message: ProblemMessage): string =>

@@ -89,9 +89,10 @@ test('names', (t) =>
 
     await t.test("outside go to the host's resolvers, as resolv.conf changes", async () => {
       assert.equal((await ask(near, 'www.test')).status, 'SERVFAIL')
-      const stubOnly = ['--listen-address=127.0.0.53', '--bind-interfaces']
       await using _stub = await startDnsmasq(h1, '127.0.0.53', [
-        ...[...stubOnly, '--address=/www.test/192.0.2.1'],
+        '--listen-address=127.0.0.53',
+        '--bind-interfaces',
+        '--address=/www.test/192.0.2.1',
       ])
       await using _lan = await startDnsmasq(outside, '127.0.0.1', ['--address=/www.test/192.0.2.2'])
       await writeFile(resolvConfOf(h1), 'nameserver 127.0.0.53\noptions edns0\nsearch .\n')

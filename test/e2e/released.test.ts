@@ -125,27 +125,31 @@ test('hosts that encrypt meet through a released seed, and exchange plaintext wi
         )
   }))
 
-test('a released agent passes names on', (t) =>
-  withLab('old-names', async (lab) => {
-    const released = await build(lab, releases[0])
-    if (!released) return t.skip('the released version is not in the history of this clone')
-    const [seed, first, second] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
-    const options = ['--seed', seed.address]
-    await seed.startAgent(options, released)
-    await startDnsAgent(first, options)
-    await ready([seed, first])
-    await first.ask('AllocateLease', { id: 'c1', name: 'db' })
-    // The name is published before this prefix, or with it.
-    await first.ask('Announce', { prefix: '10.1.0.0/16' })
-    await until('the seed knows it', async () => (await destinations(seed)).includes('10.1.0.0/16'))
-    await first.stopAgent()
-    await startDnsAgent(second, options)
-    await second.note('in-sync')
-    assert.deepEqual(
-      (await second.ask('Names')).names.map(({ name }) => name),
-      ['db'],
-    )
-  }))
+for (const commit of releases) {
+  test(`an agent of ${commit.slice(0, 7)} passes names on`, (t) =>
+    withLab('old-names', async (lab) => {
+      const released = await build(lab, commit)
+      if (!released) return t.skip('the released version is not in the history of this clone')
+      const [seed, first, second] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+      const options = ['--seed', seed.address]
+      await seed.startAgent(options, released)
+      await startDnsAgent(first, options)
+      await ready([seed, first])
+      await first.ask('AllocateLease', { id: 'c1', name: 'db' })
+      // The name is published before this prefix, or with it.
+      await first.ask('Announce', { prefix: '10.1.0.0/16' })
+      await until('the seed knows it', async () =>
+        (await destinations(seed)).includes('10.1.0.0/16'),
+      )
+      await first.stopAgent()
+      await startDnsAgent(second, options)
+      await second.note('in-sync')
+      assert.deepEqual(
+        (await second.ask('Names')).names.map(({ name }) => name),
+        ['db'],
+      )
+    }))
+}
 
 async function attach(host: LabHost): Promise<Container> {
   const { stdout } = await host.cli('ip', 'allocate', 'c1')

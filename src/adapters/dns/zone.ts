@@ -33,8 +33,8 @@ export function lookUp(names: NamesView, question: Question, asker: Asker): Find
   const name = question.name.toLowerCase()
   const relative = relativeOf(name)
   if (relative === '') return []
-  if (relative !== undefined) return forward(names, relative, question, asker) ?? 'absent'
-  if (isBare(name, type)) return forward(names, name, question, asker) ?? 'outside'
+  if (relative !== undefined) return addressRecords(names, relative, question, asker) ?? 'absent'
+  if (isBare(name, type)) return addressRecords(names, name, question, asker) ?? 'outside'
   const address = type === 'PTR' ? reversed(name) : undefined
   if (!address || names.ownerOf(address) === undefined) return 'outside'
   const found = names.nameOf(address)
@@ -51,7 +51,7 @@ function relativeOf(name: string): string | undefined {
 const isBare = (name: string, type: string): boolean =>
   (type === 'A' || type === 'AAAA') && !name.includes('.') && name !== 'localhost'
 
-function forward(
+function addressRecords(
   names: NamesView,
   name: string,
   question: Question,
@@ -63,11 +63,8 @@ function forward(
   const type = question.type === 'AAAA' ? 'AAAA' : 'A'
   // RFC 8482 lets a server choose one type for ANY.
   if (type !== question.type && String(question.type) !== 'ANY') return []
-  return shuffled(all.filter(({ family }) => family === (type === 'A' ? 4 : 6))).map(
-    ({ text }) => ({
-      ...{ type, name: question.name, ttl, data: text },
-    }),
-  )
+  const ofFamily = all.filter(({ family }) => family === (type === 'A' ? 4 : 6))
+  return shuffled(ofFamily).map(({ text }) => ({ type, name: question.name, ttl, data: text }))
 }
 
 const shuffled = (addresses: readonly Address[]): Address[] =>

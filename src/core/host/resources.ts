@@ -131,7 +131,7 @@ export interface Masquerade {
   readonly probePort: number
 }
 
-/** While nothing listens at port 53 of these addresses, the host does not say so. */
+/** The host drops DNS queries to these addresses silently while nothing listens, so that clients retry. */
 export interface DnsRetry {
   readonly gateways: readonly Address[]
 }
