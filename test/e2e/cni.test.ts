@@ -31,6 +31,7 @@ import {
   statusOf,
   subnetOf,
   until,
+  unusedBlock,
   withLab,
 } from './lab.ts'
 
@@ -387,8 +388,7 @@ async function everyVersion(context: TestContext, runtime: CniRuntime): Promise<
 /** Tests every way to ask for static addresses, and names. */
 async function askedFor(context: TestContext, runtime: CniRuntime): Promise<void> {
   const { host } = runtime
-  const [network = ''] = (await subnetOf(host)).split('/')
-  const base = network.slice(0, network.lastIndexOf('.'))
+  const base = unusedBlock(await subnetOf(host), (await leasedTo(host, 'ping')).join())
   const annotation = 'io.kubernetes.cri.pod-annotations'
   const ways: readonly (readonly [string, string, Partial<CniAttachment>])[] = [
     ['capability', `${base}.201`, { capabilities: { ips: [`${base}.201/22`] } }],

@@ -24,6 +24,7 @@ import {
   shell,
   subnetOf,
   until,
+  unusedBlock,
   withLab,
 } from './lab.ts'
 import { transfer } from './pair.ts'
@@ -119,13 +120,12 @@ test('containers of two hosts get addresses and reach each other, even after res
     const nat = await shell(h1, 'iptables -t nat -S POSTROUTING')
     assert.doesNotMatch(nat, /MASQUERADE/, 'others see the own addresses of containers')
 
-    // The first container may have any address, so the test picks another one.
-    const chosen = subnets[0].replace(/\.0\/22$/, here.address.endsWith('.77') ? '.78' : '.77')
+    const chosen = `${unusedBlock(subnets[0], here.address)}.77`
     const fixed = await d1.run('fixed', ...onPods, '--ip', chosen, ...sleeps)
     assert.equal(fixed.address, chosen)
     const twice = await d1.docker.attempt(['run', ...onPods, '--ip', chosen, ...sleeps])
     assert.notEqual(twice.exitCode, 0)
-    assert.match(twice.stderr, /IpamDriver\.RequestAddress: starling: .*7[78]/)
+    assert.match(twice.stderr, /IpamDriver\.RequestAddress: starling: .*\.77/)
 
     const stop = await there.stream(here)
     await d1.stop()

@@ -93,6 +93,15 @@ export const leases = async (host: LabHost): Promise<readonly LeaseMessage[]> =>
 export const leasedTo = async (host: LabHost, id: string): Promise<string[]> =>
   (await leases(host)).filter((lease) => lease.id === id).map(({ address }) => address)
 
+/** Returns three octets of the /22 `subnet` with no address in `taken`. Leases start at a random address. */
+export function unusedBlock(subnet: string, taken: string): string {
+  const [first, second, third] = subnet.split('.')
+  const blocks = [0, 1, 2, 3].map((offset) => `${first}.${second}.${Number(third) + offset}`)
+  const block = blocks.find((each) => !taken.includes(`${each}.`))
+  if (!block) throw new Error(`no block of ${subnet} is unused: ${taken}`)
+  return block
+}
+
 export async function subnetOf(host: LabHost): Promise<string> {
   const [first = ''] = await ownSubnets(host)
   return first

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { unusedBlock } from '../e2e/lab.ts'
 import { project } from '../tiers.ts'
 import { startDockerd } from './dockerd.ts'
 import { blockOf } from './guide.ts'
@@ -66,21 +67,23 @@ test('podman', (t) =>
     })
 
     await t.test('gets the addresses and ports that it asks for, and releases them', async () => {
-      const wishes = '--ip 172.16.0.99 --ip6 fd00:10::99 --mac-address 02:00:00:00:00:99'
+      const taken = [await addressIn(h1, exec), await addressIn(h1, 'docker exec web')]
+      const four = `${unusedBlock('172.16.0.0/22', taken.join())}.99`
+      const wishes = `--ip ${four} --ip6 fd00:10::99 --mac-address 02:00:00:00:00:99`
       await h1.sh(`${run} -d --name fixed ${wishes} -p 8079-8080:79-80 -p 53:53/udp ${webImage}`)
       assert.match(
         await h1.sh('podman exec fixed ip address'),
-        /02:00:00:00:00:99.*172\.16\.0\.99\/.*fd00:10::99\//s,
+        new RegExp(`02:00:00:00:00:99.*${four}/.*fd00:10::99/`, 's'),
       )
       assert.equal(await sourceSeen(h2, { target: `${seed}:8080` }), h2.host.address)
       await sourceSeen(h1, { target: '127.0.0.1:8080' })
-      await fails(h1, `${run} --rm --ip 172.16.0.99 ${webImage} true`, /172\.16\.0\.99/)
+      await fails(h1, `${run} --rm --ip ${four} ${webImage} true`, new RegExp(four))
       await h1.sh('podman restart fixed')
       await sourceSeen(h2, { target: `${seed}:8080` })
       await h1.sh('podman rm -f fixed')
       assert.doesNotMatch(
         await h1.sh('starling ip list; iptables-save; ip6tables-save'),
-        /172\.16\.0\.99|::99|dport 8080/,
+        new RegExp(`${four}|::99\\b|dport 8080`),
       )
     })
 
