@@ -20,11 +20,11 @@ interface Round extends Taken {
   readonly agentMs: number
 }
 
-export const allocate: Benchmark = async ({ quick, say }) => {
+export const allocate: Benchmark = async ({ quick, say, program }) => {
   const [rounds, ms] = quick ? [1, 250] : [12, 2_000]
   const held = Math.ceil((quick ? 0.02 : 0.99) * usable)
   const taken = await withCluster(2, async (cluster) => {
-    await startAgents(cluster, undefined, subnets)
+    await startAgents(cluster, program, subnets)
     const [empty, full] = cluster.hosts
     if (!empty || !full) throw new Error('a cluster of two has two hosts')
     say(`${held} of ${usable} addresses of a /16`)

@@ -33,11 +33,11 @@ interface Trips {
   readonly withdrawn: readonly Trip[]
 }
 
-export const announce: Benchmark = async ({ quick, say, hosts = quick ? 2 : 16 }) => {
+export const announce: Benchmark = async ({ quick, say, program, hosts = quick ? 2 : 16 }) => {
   const rounds = quick ? 3 : Math.ceil(100 / hosts) * hosts
   say(`${hosts} agents, ${rounds} announcements, each agent in its turn`)
   const taken = await withCluster(hosts, async (cluster) => {
-    await startAgents(cluster)
+    await startAgents(cluster, program)
     const idle = await cpuOver(cluster, () => pause(quick ? 500 : 10_000))
     const { agents, readers, elapsed, result } = await cpuOver(cluster, () =>
       measure(cluster, rounds),

@@ -7,6 +7,8 @@ export interface BenchmarkOptions {
   readonly quick: boolean
   /** The number of hosts, if the caller chose one. */
   readonly hosts?: number | undefined
+  /** The executable to measure. */
+  readonly program: string
   /** Reports progress. */
   readonly say: (text: string) => void
 }
@@ -78,7 +80,7 @@ export interface GoalOptions {
 
 const samplesForP99 = 20
 
-function compare(
+export function compare(
   unit: Figure['unit'],
   ours: readonly number[],
   { what, samples }: { readonly what: string; readonly samples: readonly number[] },

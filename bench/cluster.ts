@@ -2,6 +2,8 @@
 
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
+import { setTimeout as pause } from 'node:timers/promises'
+import { compileCache } from '../simulations/lab/agent-host.ts'
 import { canCompile } from '../simulations/lab/compiler.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { ip, namespacesNamed } from '../simulations/lab/iproute.ts'
@@ -60,7 +62,7 @@ async function sweep(): Promise<void> {
 /** Starts all agents at once. Resolves when every kernel has a route to every other host's subnet. */
 export async function startAgents(
   { hosts, observer }: Cluster,
-  which = program,
+  which: string,
   options: readonly string[] = [],
 ): Promise<{ readonly startedAt: number; readonly completeAt: number }> {
   const wanted = { places: hosts.length, routes: hosts.length - 1, protocol: owned }
@@ -77,6 +79,17 @@ export async function startAgents(
   }
 }
 
+/** After this time an agent has saved its compiled code. */
+export const keptMs = 6_000
+
+/** Replaces the kept code by that of agents that have joined a cluster, whatever ran before. */
+export async function warmUp(which: string): Promise<void> {
+  await rm(compileCache, { recursive: true, force: true })
+  await withCluster(3, (cluster) =>
+    Promise.all([startAgents(cluster, which), pause(keptMs + 1_000)]),
+  )
+}
+
 /** Never resolves, because agents that are killed at the end of the lab do not matter. */
 async function agentEnded(host: LabHost): Promise<never> {
   const line = await host.seen('its end', ({ level }) => level === 'exit', {
@@ -86,7 +99,7 @@ async function agentEnded(host: LabHost): Promise<never> {
 }
 
 /** Stops the agents and deletes their state, but not their compiled code, so that the next start is a first one. */
-export async function wipe({ hosts }: Cluster): Promise<void> {
+export async function wipe({ hosts }: Pick<Cluster, 'hosts'>): Promise<void> {
   await Promise.all(hosts.map((host) => host.stopAgent()))
   await Promise.all(hosts.map(({ directory }) => rm(directory, { recursive: true, force: true })))
   for (const host of hosts) {
@@ -125,7 +138,7 @@ export function completion(
       patienceMs,
     )
     const stop = observer.listen(({ place, type, destination, protocol, at }) => {
-      if (protocol !== wanted) return
+      if (protocol !== wanted || place >= places) return
       const table = tables[place]
       if (type === 'added') table?.add(destination)
       else table?.delete(destination)

@@ -20,7 +20,7 @@ const contestants = ['starling-ipam', 'host-local'] as const
 type Contestant = (typeof contestants)[number]
 type Taken = Readonly<Record<Contestant, number[]>>
 
-export const cni: Benchmark = async ({ quick, say }) => {
+export const cni: Benchmark = async ({ quick, say, program }) => {
   if (!existsSync(join(debianDir, 'host-local'))) {
     return {
       figures: [],
@@ -29,7 +29,7 @@ export const cni: Benchmark = async ({ quick, say }) => {
   }
   const rounds = quick ? 5 : 300
   const taken = await withCluster(2, async (cluster) => {
-    await startAgents(cluster)
+    await startAgents(cluster, program)
     const [host] = cluster.hosts
     if (!host) throw new Error('a cluster of two has a first host')
     const runtime = new CniRuntime(host)

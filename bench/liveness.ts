@@ -4,14 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { now } from '../simulations/lab/observer.ts'
 import { type Benchmark, figure } from './benchmark.ts'
-import {
-  type Cluster,
-  everywhere,
-  noObserver,
-  program,
-  startAgents,
-  withCluster,
-} from './cluster.ts'
+import { type Cluster, everywhere, noObserver, startAgents, withCluster } from './cluster.ts'
 
 interface Times {
   readonly silent: readonly number[]
@@ -25,7 +18,7 @@ const gapMs = 5_000
 /** Longer than the phase in which its neighbours dial it frequently. */
 const awayMs = 10_000
 
-export const liveness: Benchmark = async ({ quick, say, hosts = quick ? 3 : 16 }) => {
+export const liveness: Benchmark = async ({ quick, say, program, hosts = quick ? 3 : 16 }) => {
   const rounds = quick ? 1 : 10
   const play = (watchMs: number) =>
     withCluster(hosts, async (cluster) => {

@@ -11,12 +11,12 @@ import { openStore } from '../src/adapters/store/store.ts'
 import type { NodeRecord } from '../src/core/cluster/record.ts'
 import { keyPairFromSeed, sealer } from '../src/wire/signature.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
-import { type Cluster, noObserver, program, startAgents, withCluster } from './cluster.ts'
-import { recordOf } from './records.ts'
+import { type Cluster, noObserver, startAgents, withCluster } from './cluster.ts'
+import { recordOf, seedOf } from './records.ts'
 
 const reader = 'its reader'
 
-export const memory: Benchmark = async ({ quick, say }) => {
+export const memory: Benchmark = async ({ quick, say, program }) => {
   const peers = quick ? 1 : 16
   const idleMs = quick ? 1_000 : 60_000
   say(`${peers + 1} agents, idle for ${idleMs / 1_000} s`)
@@ -36,7 +36,9 @@ export const memory: Benchmark = async ({ quick, say }) => {
   ]
   for (const known of quick ? [3] : [3, 1_024]) {
     say(`one agent that knows ${known} nodes`)
-    const alone = await withCluster(1, (cluster) => knowing(cluster, known, quick ? 500 : 20_000))
+    const alone = await withCluster(1, (cluster) =>
+      knowing(cluster, program, known, quick ? 500 : 20_000),
+    )
     if (alone) figures.push(...figuresOf(`that knows ${known} nodes`, [alone]))
   }
   return {
@@ -100,7 +102,12 @@ async function idle({ hosts }: Cluster, idleMs: number) {
 }
 
 /** Starts an agent that remembers `count` nodes, none of which exists. */
-async function knowing({ hosts }: Cluster, count: number, settleMs: number): Promise<Taken> {
+async function knowing(
+  { hosts }: Cluster,
+  program: string,
+  count: number,
+  settleMs: number,
+): Promise<Taken> {
   const [host] = hosts
   if (!host) throw new Error('a cluster has at least one host')
   await remember(host, count)
@@ -120,16 +127,11 @@ export async function remember(
 ): Promise<void> {
   const state = join(directory, 'state')
   await mkdir(directory, { recursive: true })
-  const seed = (number: number) => {
-    const bytes = new Uint8Array(32)
-    new DataView(bytes.buffer).setUint32(0, number)
-    return bytes
-  }
-  const own = await openIdentity(state, () => seed(0xffff_ffff))
+  const own = await openIdentity(state, () => seedOf(0xffff_ffff))
   const store = await openStore(state, own.id)
   await store.persistKnown(
     Array.from({ length: count }, (_, index) => {
-      const keys = keyPairFromSeed(seed(index))
+      const keys = keyPairFromSeed(seedOf(index))
       const entry = sealer(keys)(recordOf(index, { ...more(index), origin: keys.id }))
       return { entry, remainMs: Number.POSITIVE_INFINITY }
     }),

@@ -39,6 +39,13 @@ export function unsigned(body: NodeRecord): Entry<NodeRecord> {
   return { body, envelope: new Uint8Array(), hash: seed.toString(16).padStart(64, '7') }
 }
 
+/** The secret from which the keys of node number `index` follow. */
+export function seedOf(index: number): Uint8Array {
+  const bytes = new Uint8Array(32)
+  new DataView(bytes.buffer).setUint32(0, index)
+  return bytes
+}
+
 const claimOf = (index: number) => ({
   prefix: prefixOf(`172.${16 + (index >> 8)}.${index & 255}.0/24`),
   fence: 0,

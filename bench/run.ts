@@ -2,7 +2,9 @@
 
 import { parseArgs } from 'node:util'
 import { interrupted, runCommand } from '../simulations/lab/command.ts'
+import { earlierVersion, inTurns } from './against.ts'
 import type { Benchmark, Report } from './benchmark.ts'
+import { program, warmUp } from './cluster.ts'
 import { machine } from './machine.ts'
 import { tableOf } from './table.ts'
 
@@ -11,6 +13,9 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   'fib-writer': async () => (await import('./fib-writer.ts')).fibWriter,
   announce: async () => (await import('./announce.ts')).announce,
   'cold-start': async () => (await import('./cold-start.ts')).coldStart,
+  join: async () => (await import('./join.ts')).join,
+  scale: async () => (await import('./scale.ts')).scale,
+  crowd: async () => (await import('./crowd.ts')).crowd,
   liveness: async () => (await import('./liveness.ts')).liveness,
   repair: async () => (await import('./repair.ts')).repair,
   core: async () => (await import('./core.ts')).core,
@@ -29,6 +34,12 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   peers: async () => (await import('./peers.ts')).peers,
 }
 
+/** These need only what released agents can do. */
+const comparable = [
+  ...['announce', 'cold-start', 'join', 'scale', 'crowd', 'liveness', 'repair', 'memory'],
+  ...['allocate', 'cni', 'busy'],
+]
+
 await runCommand(main)
 
 async function main(): Promise<number> {
@@ -39,17 +50,30 @@ async function main(): Promise<number> {
       json: { type: 'boolean', default: false },
       quick: { type: 'boolean', default: false },
       hosts: { type: 'string' },
+      against: { type: 'string' },
+      turns: { type: 'string', default: '2' },
     },
   })
-  const chosen = positionals.length > 0 ? positionals : names
+  const all = values.against === undefined ? names : comparable
+  const chosen = positionals.length > 0 ? positionals : all
   const unknown = chosen.filter((name) => !names.includes(name))
   if (unknown.length > 0) {
     console.error(`no benchmark ${unknown.join(', ')}: there are ${names.join(', ')}`)
     return 2
   }
+  const other = chosen.find((name) => !all.includes(name))
+  if (other !== undefined) {
+    console.error(`${other} cannot run --against another version: choose from ${all.join(', ')}`)
+    return 2
+  }
+  const turns = Number(values.turns)
+  if (!(Number.isInteger(turns) && turns >= 1)) {
+    console.error(`--turns ${values.turns}: write a whole number from 1 on`)
+    return 2
+  }
   const hosts = values.hosts === undefined ? undefined : Number(values.hosts)
-  if (hosts !== undefined && !(Number.isInteger(hosts) && hosts >= 2 && hosts <= 64)) {
-    console.error(`--hosts ${values.hosts}: write a number from 2 to 64`)
+  if (hosts !== undefined && !(Number.isInteger(hosts) && hosts >= 2 && hosts <= 256)) {
+    console.error(`--hosts ${values.hosts}: write a number from 2 to 256`)
     return 2
   }
   if (process.getuid?.() !== 0) {
@@ -57,6 +81,14 @@ async function main(): Promise<number> {
     return 1
   }
   const facts = machine()
+  await using earlier =
+    values.against === undefined ? undefined : await earlierVersion(values.against)
+  if (values.against !== undefined && !earlier) {
+    console.error(
+      `--against ${values.against}: this clone has no such commit; try git fetch --unshallow`,
+    )
+    return 2
+  }
   const say = (text: string) => console.error(`  ${text}`)
   const reports: Record<string, Report> = {}
   let failures = 0
@@ -64,7 +96,12 @@ async function main(): Promise<number> {
     console.error(name)
     try {
       const run = await benchmarks[name]?.()
-      if (run) reports[name] = await run({ quick: values.quick, say, hosts })
+      if (!run) continue
+      const measure = async (program: string): Promise<Report> => {
+        if (!values.quick && comparable.includes(name)) await warmUp(program)
+        return run({ quick: values.quick, say, hosts, program })
+      }
+      reports[name] = await (earlier ? inTurns(measure, earlier, turns) : measure(program))
     } catch (error) {
       interrupted.throwIfAborted()
       // Goes on with the other benchmarks.

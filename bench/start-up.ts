@@ -11,10 +11,7 @@ import { now } from '../simulations/lab/observer.ts'
 import { cpuMs } from '../simulations/lab/processes.ts'
 import { defaultTiming } from '../src/core/config.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
-import { built, noObserver, removeBridge, sources, withCluster } from './cluster.ts'
-
-/** After this time an agent has saved its compiled code. */
-const keptMs = 6_000
+import { built, keptMs, noObserver, removeBridge, sources, withCluster } from './cluster.ts'
 
 interface Variant {
   readonly name: string

@@ -1,6 +1,6 @@
 /** Provides an earlier version of starling for upgrades and downgrades under traffic. */
 
-import { mkdir, mkdtemp, rm } from 'node:fs/promises'
+import { mkdir, mkdtemp, rm, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Docker } from '../lab/docker.ts'
@@ -35,6 +35,14 @@ export async function extractEarlier(
   } finally {
     await rm(archive, { force: true })
   }
+}
+
+/** Builds it with today's dependencies, and returns its executable. Undefined if this clone lacks the commit. */
+export async function buildEarlier(place: string, commit: string): Promise<string | undefined> {
+  if (!(await extractEarlier(place, commit))) return undefined
+  await symlink(join(repository, 'node_modules'), join(place, 'node_modules'))
+  await run([process.execPath, 'build.ts'], { cwd: place })
+  return join(place, 'dist/starling.js')
 }
 
 /** Returns false if this clone lacks the commit. */

@@ -10,8 +10,11 @@ import { execute, type Outcome } from './programs.ts'
 export type HostPlace = Pick<AgentHost, 'name' | 'namespace' | 'address' | 'directory'>
 
 /** Compiled code is shared, so that sixteen agents do not compile it sixteen times. */
+export const compileCache = new URL('../../node_modules/.cache/starling-lab', import.meta.url)
+  .pathname
+
 export const env: NodeJS.ProcessEnv = {
-  NODE_COMPILE_CACHE: new URL('../../node_modules/.cache/starling-lab', import.meta.url).pathname,
+  NODE_COMPILE_CACHE: compileCache,
   ...process.env,
   // Programs find the same Node that runs this.
   PATH: `${dirname(process.execPath)}:${process.env.PATH}`,

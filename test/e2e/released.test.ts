@@ -1,17 +1,14 @@
 /** Tests the released version: together with this one in a cluster, and before it on the same state directory. */
 
 import assert from 'node:assert/strict'
-import { execFile } from 'node:child_process'
 import { readFileSync } from 'node:fs'
-import { symlink, writeFile } from 'node:fs/promises'
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { promisify } from 'node:util'
-import { extractEarlier, releases } from '../../simulations/chaos/earlier-version.ts'
+import { buildEarlier, releases } from '../../simulations/chaos/earlier-version.ts'
 import type { Container } from '../../simulations/lab/container.ts'
 import { startDnsAgent } from '../../simulations/lab/dns.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
 import { converged, destinations, leasedTo, ready, subnetOf, until, withLab } from './lab.ts'
 
 const repository = join(import.meta.dirname, '../..')
@@ -24,7 +21,7 @@ const answers = JSON.parse(
 for (const commit of releases) {
   test(`agents of ${commit.slice(0, 7)} and of this version route to each other, and replace each other`, (t) =>
     withLab('released', async (lab) => {
-      const released = await build(lab, commit)
+      const released = await buildEarlier(join(lab.directory, 'released'), commit)
       if (!released) return t.skip('the released version is not in the history of this clone')
       const hosts: LabHost[] = []
       for (let count = 0; count < 3; count += 1) hosts.push(await lab.addHost())
@@ -74,7 +71,7 @@ for (const commit of releases) {
 
 test('no packet through a tunnel is lost while the latest release and this version replace each other', (t) =>
   withLab('upgrade', async (lab) => {
-    const released = await build(lab, releases[0])
+    const released = await buildEarlier(join(lab.directory, 'released'), releases[0])
     if (!released) return t.skip('the released version is not in the history of this clone')
     const key = join(lab.directory, 'key')
     await writeFile(key, 'ab'.repeat(32), { mode: 0o600 })
@@ -102,7 +99,7 @@ test('no packet through a tunnel is lost while the latest release and this versi
 
 test('hosts that encrypt meet through a released seed, and exchange plaintext with it', (t) =>
   withLab('old-seed', async (lab) => {
-    const released = await build(lab, releases[0])
+    const released = await buildEarlier(join(lab.directory, 'released'), releases[0])
     if (!released) return t.skip('the released version is not in the history of this clone')
     const seed = await lab.addHost()
     const options = ['--seed', seed.address]
@@ -128,7 +125,7 @@ test('hosts that encrypt meet through a released seed, and exchange plaintext wi
 for (const commit of releases) {
   test(`an agent of ${commit.slice(0, 7)} passes names on`, (t) =>
     withLab('old-names', async (lab) => {
-      const released = await build(lab, commit)
+      const released = await buildEarlier(join(lab.directory, 'released'), commit)
       if (!released) return t.skip('the released version is not in the history of this clone')
       const [seed, first, second] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
       const options = ['--seed', seed.address]
@@ -168,13 +165,4 @@ function missing(before: unknown, now: unknown, at = 'answer'): string[] {
   return Object.entries(before).flatMap(([name, value]) =>
     missing(value, (now as Record<string, unknown>)[name], `${at}.${name}`),
   )
-}
-
-/** Builds it with today's dependencies. Returns undefined if this clone's history does not reach back that far. */
-async function build(lab: Lab, commit: string): Promise<string | undefined> {
-  const sources = join(lab.directory, 'released')
-  if (!(await extractEarlier(sources, commit))) return undefined
-  await symlink(join(repository, 'node_modules'), join(sources, 'node_modules'))
-  await promisify(execFile)(process.execPath, ['build.ts'], { cwd: sources })
-  return join(sources, 'dist/starling.js')
 }

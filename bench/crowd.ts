@@ -1,0 +1,152 @@
+/** Measures one real agent with its real kernel among thousands of nodes that a few processes play. */
+
+import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
+import { env } from '../simulations/lab/agent-host.ts'
+import type { LabHost } from '../simulations/lab/host.ts'
+import { LineProgram } from '../simulations/lab/line-program.ts'
+import { now } from '../simulations/lab/observer.ts'
+import { until } from '../simulations/lab/poll.ts'
+import { childrenOf, cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
+import { execute } from '../simulations/lab/programs.ts'
+import { openIdentity } from '../src/adapters/store/identity.ts'
+import { subnetAt } from '../src/core/ip/pool.ts'
+import { type Benchmark, type Figure, figure } from './benchmark.ts'
+import { type Cluster, completion, noObserver, owned, wipe, withCluster } from './cluster.ts'
+import { CrowdNodes, network, playedAddress } from './crowd-nodes.ts'
+
+const player = new URL('./crowd-player.ts', import.meta.url).pathname
+const players = 3
+const changeMs = 100
+
+const rows = {
+  table: ['start to a complete table', 'ms'],
+  memory: ['RSS of agent and reader, the most after start and changes', 'MB'],
+  cpu: ['CPU with ten changed records a second', '%'],
+  status: ['starling status', 'ms'],
+} as const
+type Row = keyof typeof rows
+type Taken = Readonly<Record<Row, readonly number[]>>
+
+interface Size {
+  readonly nodes: number
+  readonly goals: Partial<Record<Row, number>>
+}
+
+interface Plan {
+  readonly program: string
+  readonly starts: number
+  readonly restMs: number
+  readonly changes: number
+}
+
+const sizes: readonly Size[] = [
+  { nodes: 1_024, goals: { table: 3_000, memory: 150, cpu: 5 } },
+  { nodes: 4_096, goals: { table: 10_000, memory: 300, cpu: 5 } },
+]
+
+export const crowd: Benchmark = async ({ quick, say, program }) => {
+  const plan = quick
+    ? { program, starts: 1, restMs: 0, changes: 10 }
+    : { program, starts: 3, restMs: 10_000, changes: 300 }
+  const figures: Figure[] = []
+  for (const { nodes, goals } of quick ? [{ nodes: 64, goals: {} } as Size] : sizes) {
+    say(`one agent among ${nodes} nodes`)
+    const taken = await withCluster(2, (cluster) => measure(cluster, new CrowdNodes(nodes), plan))
+    if (!taken) return { figures: [], notes: [noObserver] }
+    for (const row of Object.keys(rows) as Row[]) {
+      const [what, unit] = rows[row]
+      const medianMax = goals[row]
+      const more = medianMax === undefined ? {} : { goal: { medianMax } }
+      figures.push(figure(`${nodes} nodes: ${what}`, unit, taken[row], more))
+    }
+  }
+  return { figures, notes: [] }
+}
+
+async function measure(cluster: Cluster, nodes: CrowdNodes, plan: Plan): Promise<Taken> {
+  const [host, stage] = cluster.hosts
+  if (!host || !stage) throw new Error('the cluster has two hosts')
+  const size = nodes.played.length + 1
+  // The last subnet is the only free one.
+  const subnet = subnetAt(nodes.pool, BigInt(size - 1))
+  for (const local of [network, nodes.pool.prefix.text])
+    await stage.ip(`route add local ${local} dev lo`)
+  await stage.ip(`route add ${subnet.text} via ${host.address}`)
+  const table: number[] = []
+  for (;;) {
+    const playing = await Promise.all(
+      Array.from({ length: players }, (_, at) =>
+        LineProgram.startIn(stage.namespace, [
+          process.execPath,
+          player,
+          ...[size, players, at].map(String),
+        ]),
+      ),
+    )
+    try {
+      table.push(await joined(cluster, host, nodes, plan.program))
+      if (table.length === plan.starts) return { table, ...(await running(host, playing, plan)) }
+    } finally {
+      await wipe({ hosts: [host] })
+      await Promise.all(playing.map((each) => each.stop()))
+    }
+  }
+}
+
+async function joined(
+  { observer }: Cluster,
+  host: LabHost,
+  { real, played, pool }: CrowdNodes,
+  program: string,
+): Promise<number> {
+  await openIdentity(join(host.directory, 'state'), () => real.seed)
+  const complete = completion(observer, { places: 1, routes: played.length, protocol: owned })
+  const pools = ['--pool', pool.prefix.text, '--prefix-length', `${pool.subnetLength}`]
+  const startedAt = now()
+  // The seed is its neighbour on the ring.
+  await host.startAgent(['--seed', playedAddress(0), ...pools], program)
+  return (await complete) - startedAt
+}
+
+async function running(
+  host: LabHost,
+  playing: readonly LineProgram[],
+  { program, restMs, changes }: Plan,
+): Promise<Omit<Taken, 'table'>> {
+  const { agentPid = 0 } = host
+  await wellOff(host)
+  const pids = [agentPid, ...childrenOf(agentPid)]
+  const total = (read: (pid: number) => number) => pids.reduce((sum, pid) => sum + read(pid), 0)
+  const rss = () => total((pid) => memoryMb(pid).rss)
+  const afterStart = rss()
+  await pause(restMs)
+  const [before, startedAt] = [total(cpuMsExact), now()]
+  for (const each of playing) each.say(`${startedAt + changeMs} ${changes} ${changeMs}`)
+  await pause((changes + 1) * changeMs)
+  const cpu = (100 * (total(cpuMsExact) - before)) / (now() - startedAt)
+  const memory = Math.max(afterStart, rss())
+  const last = `192.168.${(changes + 1) >> 8}.${(changes + 1) & 255}`
+  await until('the last change is routed', async () =>
+    (await host.routes()).some(({ dst }) => dst === last),
+  )
+  await wellOff(host)
+  const status: number[] = []
+  while (status.length < 5) {
+    const askedAt = now()
+    await execute([process.execPath, program, 'status', '--socket', host.socket], {
+      variables: env,
+    })
+    status.push(now() - askedAt)
+  }
+  return { memory: [memory], cpu: [cpu], status }
+}
+
+/** Figures count only for an agent that takes the played nodes for a healthy cluster. */
+async function wellOff(host: LabHost): Promise<void> {
+  const isWell = async () => {
+    const { convergence, problems } = await host.ask('Status')
+    return convergence.converged && problems.length === 0
+  }
+  await until(() => `the agent is well\n${host.tail()}`, isWell)
+}

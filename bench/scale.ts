@@ -1,0 +1,142 @@
+/** Measures a cluster of 128 real agents that grows, loses a tenth of its hosts, and restarts all at once. */
+
+import type { LabHost } from '../simulations/lab/host.ts'
+import { now, type Observer } from '../simulations/lab/observer.ts'
+import { until } from '../simulations/lab/poll.ts'
+import { cpuMs, memoryMb } from '../simulations/lab/processes.ts'
+import { type Benchmark, figure } from './benchmark.ts'
+import { type Cluster, noObserver, owned, withCluster } from './cluster.ts'
+
+/** How many hosts start at a time while the cluster grows. */
+const step = 8
+const patienceMs = 1_200_000
+const counted = ['peer-connected', 'peer-disconnected', 'claim-tentative', 'claim-lost'] as const
+
+export const scale: Benchmark = async ({ quick, say, program, hosts: count = quick ? 4 : 128 }) => {
+  const figures = await withCluster(count, async (cluster) => {
+    const { hosts } = cluster
+    const kernels = new Kernels(cluster.observer, count)
+    const start = (host: LabHost) => host.startAgent(['--seed', hosts[0]?.address ?? ''], program)
+    const growthMs = await timed(async () => {
+      for (let size = 0; size < count; size += step) {
+        const grown = hosts.slice(0, size + step)
+        for (const host of grown.slice(size)) await start(host)
+        await kernels.complete(grown.length)
+        say(`${grown.length} hosts`)
+      }
+    })
+    const pids = hosts.map(({ agentPid = 0 }) => agentPid)
+    const grown = [
+      figure(`growth to ${count} hosts, ${step} at a time`, 'ms', [growthMs]),
+      figure('  CPU of an early agent', 'ms', pids.slice(0, step).map(cpuMs)),
+      figure(
+        '  RSS of an agent',
+        'MB',
+        pids.map((pid) => memoryMb(pid).rss),
+      ),
+      ...counted.map((code) => figure(`  ${code}`, 'count', [logged(hosts, code)])),
+      figure('  routes lost', 'count', [kernels.takeLost(new Set())]),
+    ]
+    await converged(hosts)
+
+    say('a tenth dies')
+    const victims = hosts.filter((_, index) => index % 10 === 3)
+    const subnets = new Set(await Promise.all(victims.map(subnetOf)))
+    const deathMs = await timed(() => killed(cluster, kernels, victims, subnets))
+    const lostByDeath = kernels.takeLost(subnets)
+
+    say('all restart')
+    await Promise.all(hosts.map((host) => host.stopAgent()))
+    await Promise.all(victims.map((host) => host.reconnect()))
+    const restartMs = await timed(async () => {
+      for (const host of hosts) await start(host)
+      await converged(hosts)
+    })
+    const none = { goal: { medianMax: 0 } }
+    return [
+      ...grown,
+      figure('death of a tenth to unreachable in all kernels', 'ms', [deathMs]),
+      figure('  routes to living hosts lost', 'count', [lostByDeath], none),
+      figure('restart of all, until all have converged', 'ms', [restartMs]),
+      figure('  routes to living hosts lost', 'count', [kernels.takeLost(subnets)], none),
+    ]
+  })
+  return figures ? { figures, notes: [] } : { figures: [], notes: [noObserver] }
+}
+
+/** Follows the owned routes of all hosts. A route that turns unreachable is removed and added. */
+class Kernels {
+  readonly #tables: readonly Set<string>[]
+  /** For each removed destination, the hosts that removed it. */
+  readonly removed = new Map<string, number[]>()
+
+  constructor(observer: Observer, count: number) {
+    this.#tables = Array.from({ length: count }, () => new Set())
+    observer.listen(({ place, type, destination, protocol }) => {
+      if (protocol !== owned) return
+      if (type === 'added') return void this.#tables[place]?.add(destination)
+      this.#tables[place]?.delete(destination)
+      this.removed.set(destination, [...(this.removed.get(destination) ?? []), place])
+    })
+  }
+
+  /** Resolves when each of the first `count` hosts has a route to all others. */
+  async complete(count: number): Promise<void> {
+    const tables = this.#tables.slice(0, count)
+    const isComplete = () => tables.every(({ size }) => size === count - 1)
+    await until(() => `routes: ${tables.map(({ size }) => size)}`, isComplete, patienceMs)
+  }
+
+  /** Counts the removals since the last call, except of `dead` subnets. */
+  takeLost(dead: ReadonlySet<string>): number {
+    const lost = [...this.removed].flatMap(([subnet, places]) => (dead.has(subnet) ? [] : places))
+    this.removed.clear()
+    return lost.length
+  }
+}
+
+async function killed(
+  { hosts }: Cluster,
+  kernels: Kernels,
+  victims: readonly LabHost[],
+  subnets: ReadonlySet<string>,
+): Promise<void> {
+  const kill = async (host: LabHost) => {
+    await host.cutOff()
+    await host.stopAgent('SIGKILL')
+  }
+  await Promise.all(victims.map(kill))
+  const isTurned = (subnet: string) =>
+    new Set(kernels.removed.get(subnet)).size >= hosts.length - victims.length
+  await until('the dead are unreachable', () => [...subnets].every(isTurned), patienceMs)
+}
+
+/** Asks one agent at a time, because questions to all would slow them down. */
+async function converged(hosts: readonly LabHost[]): Promise<void> {
+  for (const host of hosts) {
+    const isWell = async () => {
+      // An agent that has just started does not answer yet.
+      const status = await host.ask('Status').catch(() => undefined)
+      return (
+        status?.convergence.converged &&
+        status.routes.installed === hosts.length - 1 &&
+        status.problems.every(({ code }) => code !== 'node-down')
+      )
+    }
+    await until(() => `${host.name} converges\n${host.tail()}`, isWell, patienceMs, {
+      pauseMs: 500,
+    })
+  }
+}
+
+const subnetOf = async (host: LabHost): Promise<string> =>
+  (await host.ask('Status')).claims[0]?.prefix ?? ''
+
+const logged = (hosts: readonly LabHost[], code: string): number =>
+  hosts.flatMap(({ lines }) => lines).filter((line) => line.code === code).length
+
+async function timed(work: () => Promise<void>): Promise<number> {
+  const startedAt = now()
+  await work()
+  return now() - startedAt
+}
