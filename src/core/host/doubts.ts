@@ -13,6 +13,8 @@ export type Belief =
   | 'next-hops'
   /** That the kernel uses our routes. Checked by looking up an address in each. */
   | 'usage'
+  /** The same for the routes that are marked, because they or routes inside them are new. */
+  | 'marked-usage'
   | 'uplink'
   | 'forwarding'
 
@@ -60,9 +62,9 @@ export const doubtedBeliefs: Readonly<Record<Cause, readonly Belief[]>> = {
   'link-went': ['fib', 'next-hops', 'usage', 'uplink', 'forwarding'],
   'address-came': ['next-hops', 'usage', 'uplink'],
   'address-went': ['fib', 'next-hops', 'usage', 'uplink'],
-  written: ['usage'],
+  written: ['marked-usage'],
   dumped: ['usage'],
-  'route-found': ['usage'],
+  'route-found': ['marked-usage'],
   'next-hop-moved': ['forwarding'],
   'route-missing': ['fib'],
   unknown: ['fib', 'next-hops', 'usage', 'uplink', 'forwarding'],

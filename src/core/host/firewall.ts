@@ -141,7 +141,10 @@ export function follower<T>(
   return (inputs, compute) => {
     const isStale = inputs.revision !== last?.revision
     if (!last || !isEqual(inputs.own, last.own) || (isStale && context.now >= last.until)) {
-      last = { ...inputs, value: compute(), until: context.now + followMs }
+      const fresh = compute()
+      // The reconciler compares the value in every step, which is free only for the same object.
+      const value = last && isEqual(last.value, fresh) ? last.value : fresh
+      last = { ...inputs, value, until: context.now + followMs }
     } else if (isStale) context.dueBy('resources', last.until)
     return last.value
   }

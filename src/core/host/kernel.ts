@@ -381,7 +381,7 @@ export class HostKernel {
       if (belief === 'uplink') this.locateUplink()
       else if (belief === 'forwarding') this.#checkForwarding()
       else this.router.ask(belief)
-      if (belief === 'usage') this.router.askUsage()
+      if (belief === 'usage' || belief === 'marked-usage') this.router.askUsage()
     }
   }
 

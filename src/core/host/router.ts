@@ -263,29 +263,30 @@ export class Router {
   applied(results: readonly RouteResult[]): void {
     let added = 0
     let removed = 0
-    let uncovered = 0
     for (const result of results) {
       this.#kernel.applied(result)
       const { change, outcome } = result
-      const isNews = outcome === 'done' && !this.#isForTests(change.key.prefix)
-      if (isNews && change.type === 'add') {
-        added += 1
-        if (!this.#wanted.isRefusal(change.key)) this.#usage.doubt(change.key)
-      }
-      if (isNews && change.type === 'remove') {
-        removed += 1
-        // A route with an earlier metric may have hidden the wanted one until now.
-        const current = this.#wanted.keyOf(change.key.prefix)
-        if (change.key.metric !== current.metric && this.#wanted.isSelected(current)) uncovered += 1
+      if (outcome === 'done' && !this.#isForTests(change.key.prefix)) {
+        if (change.type === 'add') added += 1
+        else removed += 1
+        this.#doubtAround(change.key.prefix)
       }
       // Compares again, since things may have changed. Failed writes wait for news.
       this.#mark(change.key)
     }
-    if (added + uncovered > 0) this.#doubts.raise('written')
-    if (added + removed > 0) this.#context.note({ code: 'routes-written', added, removed })
+    if (added + removed > 0) {
+      this.#doubts.raise('written')
+      this.#context.note({ code: 'routes-written', added, removed })
+    }
     if (results.some(({ outcome }) => outcome === 'forbidden')) {
       this.#context.note({ code: 'kernel-forbidden' })
     }
+  }
+
+  /** A route affects only those around it, and that of its own prefix, which it may hide by an earlier metric. */
+  #doubtAround(prefix: Prefix): void {
+    for (const around of [prefix, ...this.#rib.covering(address(prefix.family, prefix.first))])
+      this.#usage.doubt(this.#wanted.keyOf(around))
   }
 
   /** Tests route single addresses that no container has, several times a minute. */
@@ -297,10 +298,11 @@ export class Router {
   }
 
   lookedUp(answers: readonly NextHopAnswer[]): void {
+    const links = this.#nextHops.links()
     const moved = answers.flatMap((answer) => this.#nextHops.answer(answer))
     this.#touchUsersOf(moved)
     for (const address of moved) this.reselect(this.#rib.covering(address))
-    if (moved.length > 0) this.#doubts.raise('next-hop-moved')
+    if (!isEqual(links, this.#nextHops.links())) this.#doubts.raise('next-hop-moved')
   }
 
   used(answers: readonly UsageAnswer[]): void {

@@ -35,6 +35,10 @@ export class NextHops {
   readonly #trie = new PrefixTrie<Set<string>>()
   /** Next hops to look up, because they are new or the kernel has changed. */
   readonly #due = new Set<string>()
+  /** Link-local next hops by the IPv4 next hop beside them. */
+  readonly #followers = new Map<string, Set<string>>()
+  /** How many next hops are on each link, on none, or not yet known. Never 0. */
+  readonly #counts = new Map<number | 'off-link' | 'unknown', number>()
   #uplink = 0
 
   /** Sets the link of link-local next hops whose node has no IPv4 next hop. */
@@ -52,7 +56,10 @@ export class NextHops {
       return
     }
     this.#hops.set(text, { ...hop, users: 1, reach: 'unknown' })
+    this.#count('unknown', 1)
     this.#due.add(text)
+    const beside = hop.beside?.text
+    if (beside) this.#followers.set(beside, (this.#followers.get(beside) ?? new Set()).add(text))
     const key = hostPrefix(hop.address)
     this.#trie.set(key, (this.#trie.get(key) ?? new Set()).add(text))
   }
@@ -64,7 +71,11 @@ export class NextHops {
     known.users -= 1
     if (known.users > 0) return
     this.#hops.delete(text)
+    this.#count(known.reach, -1)
     this.#due.delete(text)
+    const beside = hop.beside?.text ?? ''
+    this.#followers.get(beside)?.delete(text)
+    if (this.#followers.get(beside)?.size === 0) this.#followers.delete(beside)
     const key = hostPrefix(hop.address)
     const rest = this.#trie.get(key)
     rest?.delete(text)
@@ -90,28 +101,19 @@ export class NextHops {
   }
 
   usesLink(ifindex: number): boolean {
-    for (const { reach } of this.#hops.values()) {
-      if (typeof reach === 'object' && reach.ifindex === ifindex) return true
-    }
-    return false
+    return this.#counts.has(ifindex)
   }
 
   links(): number[] {
-    const found = new Set<number>()
-    for (const { reach } of this.#hops.values()) {
-      if (typeof reach === 'object') found.add(reach.ifindex)
-    }
-    return [...found].sort((a, b) => a - b)
+    return [...this.#counts.keys()].filter((key) => typeof key === 'number').sort((a, b) => a - b)
   }
 
   get areKnown(): boolean {
-    for (const { reach } of this.#hops.values()) if (reach === 'unknown') return false
-    return true
+    return !this.#counts.has('unknown')
   }
 
   anyOffLink(): boolean {
-    for (const { reach } of this.#hops.values()) if (reach === 'off-link') return true
-    return false
+    return this.#counts.has('off-link')
   }
 
   /** Makes all next hops be looked up again. The old answers count until then. */
@@ -129,12 +131,11 @@ export class NextHops {
     for (const text of this.#due) {
       const hop = this.#hops.get(text)
       if (!hop) continue
-      const ifindex = this.#linkOf(hop)
+      const ifindex = this.#scopeOf(hop)
       // The next hop beside it is being looked up. The answer makes this one due again.
       if (ifindex === 'unknown') continue
       if (ifindex === 'off-link') {
-        if (hop.reach !== 'off-link') lost.push(hop.address)
-        hop.reach = 'off-link'
+        if (this.#settle(hop, undefined)) lost.push(hop.address)
         continue
       }
       const question = { nextHop: hop.address, ifindex }
@@ -149,34 +150,38 @@ export class NextHops {
     const moved: Address[] = []
     for (const text of this.#trie.get(hostPrefix(question.nextHop)) ?? []) {
       const hop = this.#hops.get(text)
-      if (!hop || this.#linkOf(hop) !== question.ifindex) continue
+      if (!hop || this.#scopeOf(hop) !== question.ifindex) continue
       if (this.#settle(hop, ifindex)) moved.push(hop.address)
     }
     return moved
   }
 
+  /** Returns true if the next hop's link changed. */
   #settle(hop: Known, ifindex: number | undefined): boolean {
-    const before = hop.reach
+    if (linkOf(hop.reach) === (ifindex ?? 'off-link')) return false
+    this.#count(hop.reach, -1)
     hop.reach = ifindex === undefined ? 'off-link' : { ifindex }
-    const same = typeof before === 'object' ? before.ifindex === ifindex : before === hop.reach
-    if (!same && hop.address.family === 4) this.#followers(hop.address)
-    return !same
+    this.#count(hop.reach, 1)
+    for (const text of this.#followers.get(hop.address.text) ?? []) this.#due.add(text)
+    return true
   }
 
-  #followers(address: Address): void {
-    for (const [text, { beside }] of this.#hops) {
-      if (beside?.text === address.text) this.#due.add(text)
-    }
+  #count(reach: Reach, by: 1 | -1): void {
+    const count = (this.#counts.get(linkOf(reach)) ?? 0) + by
+    if (count === 0) this.#counts.delete(linkOf(reach))
+    else this.#counts.set(linkOf(reach), count)
   }
 
   /** The link to look on, or 0 if the kernel decides. */
-  #linkOf(hop: Known): number | 'off-link' | 'unknown' {
+  #scopeOf(hop: Known): number | 'off-link' | 'unknown' {
     if (!isScoped(hop)) return 0
     if (!hop.beside) return this.#uplink === 0 ? 'off-link' : this.#uplink
-    const reach = this.reach({ address: hop.beside, beside: undefined })
-    return typeof reach === 'object' ? reach.ifindex : reach
+    return linkOf(this.reach({ address: hop.beside, beside: undefined }))
   }
 }
+
+const linkOf = (reach: Reach): number | 'off-link' | 'unknown' =>
+  typeof reach === 'object' ? reach.ifindex : reach
 
 const isScoped = ({ address }: Hop): boolean => address.family === 6 && isLinkLocal(address)
 

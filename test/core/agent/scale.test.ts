@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Entry, NodeId } from '../../../src/core/cluster/record.ts'
-import { addressOf, claimOf, nodeOf, poolOf, recordOf } from '../specimens.ts'
+import type { Entry, NodeId, NodeRecord } from '../../../src/core/cluster/record.ts'
+import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../specimens.ts'
 import { type Host, Table } from './harness.ts'
 
 const count = 4_095
@@ -50,6 +50,22 @@ describe(`an agent among ${count} others`, () => {
   it('has a route to each of them and a subnet of its own', () => {
     assert.equal(host.routes.length, count)
     assert.deepEqual(host.claims, ['172.31.255.0/24'])
+  })
+
+  it('asks the kernel only about a new route and the subnet around it', () => {
+    const before = host.of('look-up-usage').length
+    const entry = entryOf(7, 3)
+    const extras = [prefixOf('172.16.7.9/32')]
+    host.hear({ ...entry, body: { ...entry.body, extras } as NodeRecord })
+    table.pass(2_000)
+    const questions = host
+      .of('look-up-usage')
+      .slice(before)
+      .flatMap((each) => each.questions)
+    assert.deepEqual(questions.map(({ key }) => key.prefix.text).sort(), [
+      '172.16.7.0/24',
+      '172.16.7.9/32',
+    ])
   })
 
   it('processes a changed record in less than a five-hundredth of the time for all', (t) => {
