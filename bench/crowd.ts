@@ -8,7 +8,7 @@ import { LineProgram } from '../simulations/lab/line-program.ts'
 import { now } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { childrenOf, cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
-import { execute } from '../simulations/lab/programs.ts'
+import { run } from '../simulations/lab/programs.ts'
 import { openIdentity } from '../src/adapters/store/identity.ts'
 import { subnetAt } from '../src/core/ip/pool.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
@@ -134,7 +134,7 @@ async function running(
   const status: number[] = []
   while (status.length < 5) {
     const askedAt = now()
-    await execute([process.execPath, program, 'status', '--socket', host.socket], {
+    await run([program, 'status', '--socket', host.socket], {
       variables: env,
     })
     status.push(now() - askedAt)

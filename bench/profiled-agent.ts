@@ -1,4 +1,4 @@
-#!/usr/bin/env -S node --max-semi-space-size=1 --v8-pool-size=1
+#!/usr/bin/env -S node --max-semi-space-size=1 --v8-pool-size=1 --no-maglev --heap-growing-percent=30
 /**
  * Replaces `starling.ts` in a lab to profile its CPU use. SIGUSR2 writes the profile into `BENCH_PROFILES`, and the
  * next one starts another. `BENCH_PROGRAM` selects a program other than the sources, such as dist's.

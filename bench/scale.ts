@@ -9,8 +9,15 @@ import { type Cluster, noObserver, owned, withCluster } from './cluster.ts'
 
 /** How many hosts start at a time while the cluster grows. */
 const step = 8
-const patienceMs = 1_200_000
-const counted = ['peer-connected', 'peer-disconnected', 'claim-tentative', 'claim-lost'] as const
+const patienceMs = 600_000
+const counted = [
+  'peer-connected',
+  'peer-disconnected',
+  'claim-tentative',
+  'claim-lost',
+  'path-silent',
+  'node-down',
+] as const
 
 export const scale: Benchmark = async ({ quick, say, program, hosts: count = quick ? 4 : 128 }) => {
   const figures = await withCluster(count, async (cluster) => {
@@ -64,18 +71,21 @@ export const scale: Benchmark = async ({ quick, say, program, hosts: count = qui
   return figures ? { figures, notes: [] } : { figures: [], notes: [noObserver] }
 }
 
-/** Follows the owned routes of all hosts. A route that turns unreachable is removed and added. */
+/** Follows the routes to subnets in all kernels. A route that turns unreachable is removed and added. */
 class Kernels {
-  readonly #tables: readonly Set<string>[]
-  /** For each removed destination, the hosts that removed it. */
+  /** How many routes each host has to each subnet: two while it changes the path. */
+  readonly #tables: readonly Map<string, number>[]
+  /** For each subnet, the hosts that removed their last route to it. */
   readonly removed = new Map<string, number[]>()
 
   constructor(observer: Observer, count: number) {
-    this.#tables = Array.from({ length: count }, () => new Set())
+    this.#tables = Array.from({ length: count }, () => new Map())
     observer.listen(({ place, type, destination, protocol }) => {
-      if (protocol !== owned) return
-      if (type === 'added') return void this.#tables[place]?.add(destination)
-      this.#tables[place]?.delete(destination)
+      const table = this.#tables[place]
+      if (!table || protocol !== owned || destination.endsWith('/32')) return
+      const routes = (table.get(destination) ?? 0) + (type === 'added' ? 1 : -1)
+      if (routes > 0) return void table.set(destination, routes)
+      table.delete(destination)
       this.removed.set(destination, [...(this.removed.get(destination) ?? []), place])
     })
   }

@@ -1,8 +1,9 @@
-#!/usr/bin/env -S node --max-semi-space-size=1 --v8-pool-size=1
+#!/usr/bin/env -S node --max-semi-space-size=1 --v8-pool-size=1 --no-maglev --heap-growing-percent=30
 /**
  * The executable. Checks the version of Node before anything else runs. The flags save memory and time: a young
  * generation of 1 MiB is as fast as the default of 16 MiB and saves 13 MB, and one V8 worker thread instead of four
- * leaves the cores of a small host to the agent.
+ * leaves the cores of a small host to the agent. Among 1,024 nodes, the middle compiler would take 20 MB more, and a
+ * heap that may grow freely fills with garbage.
  */
 
 const neededMajor = 24

@@ -7,6 +7,7 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { describe, it } from 'node:test'
 import type { Report } from '../bench/benchmark.ts'
+import { earlierCommit } from '../simulations/chaos/earlier-version.ts'
 
 const script = new URL('../bench/run.ts', import.meta.url).pathname
 
@@ -15,7 +16,7 @@ interface Output {
   readonly benchmarks: Readonly<Record<string, Report>>
 }
 
-const names = ['fib-writer', 'repair', 'core', 'allocate', 'busy']
+const names = ['fib-writer', 'repair', 'core', 'allocate', 'busy', 'join', 'scale', 'crowd']
 
 // The results do not matter here and each benchmark mostly waits, so two run at a time.
 describe('npm run bench', { concurrency: 2 }, () => {
@@ -46,6 +47,30 @@ describe('npm run bench', { concurrency: 2 }, () => {
     assert.equal(exitCode, 0, stderr)
     assert.match(stdout, /^[0-9]+ cores .*, Linux .*, Node .*, load /)
     assert.match(stdout, /median +p99 +n +other +ratio +goal\n\ncore\n {2}merge/)
+  })
+
+  it('sets an earlier version beside this one', async (t) => {
+    const words = ['--quick', '--json', '--against', earlierCommit, '--turns', '1', 'repair']
+    const { exitCode, stdout, stderr } = await bench(...words)
+    if (stderr.includes('no such commit'))
+      return t.skip('the released version is not in the history of this clone')
+    assert.equal(exitCode, 0, stderr)
+    const [{ median, against } = {}] =
+      (JSON.parse(stdout) as Output).benchmarks.repair?.figures ?? []
+    assert.ok(median && against)
+    assert.equal(against.what, earlierCommit)
+    assert.equal(against.ratio, against.median / median)
+  })
+
+  it('refuses an unknown commit, and a benchmark that earlier versions cannot run', async () => {
+    for (const [name, line] of [
+      ['repair', /^--against nonsense: this clone has no such commit/],
+      ['core', /^core cannot run --against another version/],
+    ] as const) {
+      const { exitCode, stderr } = await bench('--against', 'nonsense', name)
+      assert.equal(exitCode, 2)
+      assert.match(stderr, line)
+    }
   })
 
   it('lists the benchmarks if it is asked for an unknown one', async () => {

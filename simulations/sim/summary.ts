@@ -69,6 +69,8 @@ function syncText(message: SyncMessage): string {
       return `${message.type} ${message.digest}`
     case 'nat':
       return `${message.type} ${message.outside?.text}`
+    case 'welcome':
+      return `${message.type} ${message.subnets.map(({ text }) => text)}`
     case 'papers':
       return `${message.type} ${message.papers.length}`
     default:

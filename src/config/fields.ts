@@ -473,7 +473,8 @@ const limits = grouped('Limits', {
 
 const timing = grouped('Timing', {
   settleMs: time([10, hour], defaultTiming.settleMs, {
-    about: 'How long a claim must stand without objection before this node uses it.',
+    about:
+      'How long a claim must stand without objection before this node uses it, unless all agree sooner.',
     trade: 'Shorter: a node is ready sooner, but more often loses a subnet that it already uses.',
     bounds: '10ms to 1h; below joinTimeoutMs',
   }),

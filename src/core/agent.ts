@@ -34,6 +34,7 @@ import { Hearing } from './gossip/hearing.ts'
 import { Joining } from './gossip/joining.ts'
 import { fullMeshMax, Overlay } from './gossip/overlay.ts'
 import { Publisher } from './gossip/publisher.ts'
+import { Sponsor } from './gossip/sponsor.ts'
 import { HostKernel } from './host/kernel.ts'
 import { invariant, unreachable } from './invariant.ts'
 import { isSubnet } from './ip/pool.ts'
@@ -50,6 +51,8 @@ const flushesMax = 100
 const overlayMs = 100
 /** Containers come and go all the time in a large cluster, and each write stores all records. */
 const namesRememberMs = 60_000
+/** More records are stored less often, so that the disk's load does not grow with the cluster. */
+const rememberedMax = 256
 
 export interface AgentConfig extends CoreConfig {
   /** Given together with `dns`, so that its code is not loaded otherwise. */
@@ -75,6 +78,7 @@ export class Agent {
   readonly #identity: Identity
   readonly #nat: NatDetection
   readonly #overlay: Overlay
+  readonly #sponsor: Sponsor
   readonly #hearing: Hearing
   readonly #comparison: Comparison
   readonly #store: OwnStore
@@ -122,17 +126,19 @@ export class Agent {
     const joining = new Joining(context, { records, troubles, inventory }, () => this.#entered())
     const former = recordIn(restored.own.entry)
     const identity = new Identity(context, { own, publisher, joining, peers }, former)
-    const spoken = { records, peers, admission, endings, liveness, members, identity }
-    const hearing = new Hearing(context, spoken)
     const locals = (pool: Prefix) => this.#kernel.router.locals.inside(pool)
     const claimed = former?.claims ?? []
     const claimant = new Claimant(context, { cluster, trust, store, inventory, locals }, claimed)
+    const sponsor = new Sponsor(context, { records, peers, liveness, claimant })
+    const overlay = new Overlay(context, records, peers, liveness)
+    const spoken = { records, peers, admission, endings, liveness, members, identity, sponsor }
+    const hearing = new Hearing(context, spoken)
     const kernel = new HostKernel(context, { cluster, liveness, peers, own, store, claimant })
     const ipam = new Ipam(context, restored.leases)
     const leaks = new Leaks(context, ipam)
     const unleased = new Unleased(context, ipam)
     const keeping = new KeptAddresses(context, { cluster, ipam, claimant, kernel }, former)
-    const compared = { records, peers, admission, hearing, joining, claimant }
+    const compared = { records, peers, admission, hearing, joining, claimant, sponsor, overlay }
     const comparison = new Comparison(context, compared)
     const shared = { cluster, peers, admission, joining, publisher, claimant, kernel, ipam }
     this.#context = context
@@ -151,7 +157,8 @@ export class Agent {
       isOnNetwork: (address) => kernel.router.locals.isOnNetwork(address),
       moved: () => kernel.offerChanged(),
     })
-    this.#overlay = new Overlay(context, records, peers, liveness)
+    this.#overlay = overlay
+    this.#sponsor = sponsor
     this.#hearing = hearing
     this.#comparison = comparison
     this.#store = store
@@ -291,6 +298,8 @@ export class Agent {
         return this.#kernel.prober.echoed(event)
       case 'probes-blocked':
         return this.#kernel.prober.blocked(event.probes, event.error)
+      case 'probes-overrun':
+        return this.#kernel.prober.overrun()
       case 'uplink-located':
         return this.#uplinkLocated(event.uplink)
       case 'own-persisted':
@@ -378,6 +387,8 @@ export class Agent {
         return this.#remember()
       case 'seek':
         return this.#joining.seek()
+      case 'sponsor':
+        return this.#sponsor.flush()
       case 'tombstone':
         return this.#records.collect(context.now)
       case 'trust':
@@ -406,13 +417,15 @@ export class Agent {
       context.dueAt('tombstone', this.#records.nextExpiry())
     }
     if (node !== context.config.self || fences.length > 0) {
-      const { rememberMs } = context.config.timing
+      const share = Math.max(1, this.#records.size / rememberedMax)
+      const rememberMs = context.config.timing.rememberMs * share
       context.dueIn('remember', isOfNames ? namesRememberMs : rememberMs)
     }
     if (before === after) return
     this.#comparison.changed(isOfNames ? 'names' : 'more')
     this.#liveness.changed(change)
     this.#names?.changed(change)
+    if (context.isDue('sponsor')) this.#sponsor.changed(change)
     if (isExcluding(before) || isExcluding(after)) context.wake('claims')
     this.#kernel.changed(change)
     if (node === context.config.self) return context.wake('subnets')
@@ -449,6 +462,7 @@ export class Agent {
     this.#admission.peerAdmitted(address)
     this.#context.note({ code: 'peer-connected', peer, address })
     this.#comparison.connected(peer)
+    this.#sponsor.connected(peer)
     this.#nat.met(peer)
     this.#kernel.prober.connected(peer)
     if (this.#publisher.own.uplink.nextHops.length === 0) this.#kernel.locateUplink()
@@ -458,6 +472,8 @@ export class Agent {
     this.#liveness.disconnected(peer)
     this.#comparison.disconnected(peer)
     this.#hearing.disconnected(peer)
+    this.#sponsor.disconnected(peer)
+    this.#overlay.disconnected(peer)
     this.#nat.disconnected(peer)
     this.#context.note({ code: 'peer-disconnected', peer })
   }
@@ -582,7 +598,8 @@ export class Agent {
 
   #flushHost(): void {
     this.#kernel.flushHost()
-    if (!this.#kernel.isSettled) return
+    const isAwaited = this.#commands.isWaiting || this.#context.phase === 'left'
+    if (!isAwaited || !this.#kernel.isSettled) return
     this.#commands.answer('settled')
     if (this.#context.phase === 'left' && this.#kernel.isBridgeSettled) this.#commands.stop()
   }

@@ -58,6 +58,10 @@ export class Commands {
     this.#world = world
   }
 
+  get isWaiting(): boolean {
+    return this.#pending.length > 0
+  }
+
   answer(until: Pending['until'], instead?: CommandResult): void {
     const ready = this.#pending.filter((pending) => pending.until === until)
     if (ready.length === 0) return

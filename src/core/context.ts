@@ -41,6 +41,7 @@ export type Deadline =
   | 'resources'
   | 'search'
   | 'seek'
+  | 'sponsor'
   | 'tombstone'
   | 'trust'
   | 'twice'

@@ -116,6 +116,8 @@ export type Event =
   | ({ readonly type: 'probe-echoed' } & ProbeEcho)
   /** This host itself refused to send a probe. `error` is empty in a dry run. */
   | { readonly type: 'probes-blocked'; readonly probes: Probes; readonly error: string }
+  /** Datagrams arrive faster than the agent reads them, so the kernel may have dropped probes and echoes. */
+  | { readonly type: 'probes-overrun' }
   /** Another program changed the host's firewall and may have removed our part. */
   | { readonly type: 'firewall-changed' }
   /** The last `persist-own` is stored, unless there is an `error`. */

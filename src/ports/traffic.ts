@@ -31,6 +31,8 @@ export function noTraffic(): Traffic {
     buckets: none(),
     summary: none(),
     delta: none(),
+    welcome: none(),
+    agreed: none(),
     clock: none(),
     trust: none(),
     papers: none(),

@@ -10,7 +10,17 @@ import type { PathMessage } from '../core/paths/probe.ts'
 import { pathSteps } from '../core/paths/probe.ts'
 import { decodeBody, decodeEnvelope, encodeEnvelope } from './body.ts'
 import { pack, unpack } from './packing.ts'
-import { bytes, canonicalAddress, fail, flag, list, natural, row, text } from './shape.ts'
+import {
+  bytes,
+  canonicalAddress,
+  canonicalPrefix,
+  fail,
+  flag,
+  list,
+  natural,
+  row,
+  text,
+} from './shape.ts'
 import { type Author, hashOf, isSigned } from './signature.ts'
 import { type SignatureLimit, Verified } from './verified.ts'
 
@@ -104,6 +114,7 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
   switch (message.type) {
     case 'probe':
     case 'match':
+    case 'agreed':
       return pack([message.type, message.root])
     case 'buckets':
       return pack([message.type, message.root, message.buckets])
@@ -114,8 +125,12 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
         message.stamps.map((stamp) => [stamp.id, ...stamp.version, stamp.hash]),
         message.last,
       ])
-    case 'delta':
-      return pack([message.type, message.carried.map(packCarried), message.want, message.last])
+    case 'delta': {
+      const { type, carried, want, last, isSponsored } = message
+      return pack([type, carried.map(packCarried), want, last, ...(isSponsored ? [true] : [])])
+    }
+    case 'welcome':
+      return pack([message.type, message.subnets.map(({ text }) => text)])
     case 'trust':
       return pack([message.type, message.digest, message.asks])
     case 'papers':
@@ -161,6 +176,7 @@ function messageFrom(
   switch (type) {
     case 'probe':
     case 'match':
+    case 'agreed':
       return { type, root: digest(fields[1]) }
     case 'buckets': {
       const buckets = list(fields[2], syncLimits.buckets, 'buckets', digest)
@@ -183,8 +199,14 @@ function messageFrom(
         carried: carried.filter((item) => item !== undefined),
         want,
         last: flag(fields[3], 'last'),
+        ...(fields[4] === true && { isSponsored: true }),
       }
     }
+    case 'welcome':
+      return {
+        type,
+        subnets: list(fields[1], 2, 'subnets', (value) => canonicalPrefix(value, 'a subnet')),
+      }
     case 'clock':
       return { type, wallMs: natural(fields[1], 'a time') }
     case 'trust':

@@ -195,13 +195,26 @@ const pathMessage = plainRecord({
   seenAt: maybeAddress,
 })
 
+const delta = plainRecord({
+  type: fc.constant('delta' as const),
+  carried: fc.array(carried, { maxLength: 6 }),
+  want: fc.array(
+    node.map(({ id }) => id as string),
+    { maxLength: 20 },
+  ),
+  last: fc.boolean(),
+})
+
 export const message: fc.Arbitrary<SyncMessage> = fc.oneof(
   pathMessage,
   fc
     .tuple(pathMessage, nodeId, nodeId)
     .map(([path, from, to]) => ({ ...path, relayed: { from, to } })),
   plainRecord({ type: fc.constant('nat' as const), dialled: dialable, outside: maybeAddress }),
-  plainRecord({ type: fc.constantFrom('probe' as const, 'match' as const), root: digest }),
+  plainRecord({
+    type: fc.constantFrom('probe' as const, 'match' as const, 'agreed' as const),
+    root: digest,
+  }),
   plainRecord({
     type: fc.constant('buckets' as const),
     root: digest,
@@ -218,18 +231,15 @@ export const message: fc.Arbitrary<SyncMessage> = fc.oneof(
     digest,
     asks: fc.boolean(),
   }),
+  plainRecord({
+    type: fc.constant('welcome' as const),
+    subnets: fc.array(anyPrefix, { maxLength: 2 }),
+  }),
+  delta,
+  delta.map((each) => ({ ...each, isSponsored: true as const })),
   plainRecord({ type: fc.constant('clock' as const), wallMs: natural }),
   plainRecord({
     type: fc.constant('papers' as const),
     papers: fc.array(certificate, { maxLength: paperLimits.sent }),
-  }),
-  plainRecord({
-    type: fc.constant('delta' as const),
-    carried: fc.array(carried, { maxLength: 6 }),
-    want: fc.array(
-      node.map(({ id }) => id as string),
-      { maxLength: 20 },
-    ),
-    last: fc.boolean(),
   }),
 )

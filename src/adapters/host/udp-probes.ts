@@ -13,6 +13,10 @@ const at = { size: 2, test: 4, sentAt: 8, tag: 16, end: 32 } as const
 const ipAndUdpBytes = { 4: 28, 6: 48 } as const
 /** A gateway and a trial address per family, now and before the subnets changed. */
 const socketsMax = 8
+/** libuv reads so many datagrams of a socket in one turn of the event loop. */
+const turnMax = 32
+/** Roughly what the kernel counts for a datagram beside its payload. */
+const overheadBytes = 800
 
 export class UdpProbes implements ProbePort {
   readonly #port: number
@@ -68,6 +72,7 @@ export class UdpProbes implements ProbePort {
       if (codeOf(error) !== 'EADDRNOTAVAIL') this.#errors.set(family, error)
     })
     socket.on('listening', () => this.#errors.delete(family))
+    this.#watchBacklog(socket)
     socket.on('message', (data, { address, port }) => {
       if (data.length < at.end || port === 0) return
       if (data[0] === kind.echo) this.#echoed(data)
@@ -77,6 +82,26 @@ export class UdpProbes implements ProbePort {
       socket.send(data.subarray(0, at.end), port, address, () => undefined)
     })
     return socket.bind(this.#port, text)
+  }
+
+  /** Node cannot ask whether the kernel dropped datagrams. Reading half a buffer without a pause is the sign of it. */
+  #watchBacklog(socket: Socket): void {
+    let [bufferBytes, bytes, inTurn] = [Number.POSITIVE_INFINITY, 0, 0]
+    const turnEnded = () => {
+      if (inTurn < turnMax) bytes = 0
+      inTurn = 0
+    }
+    socket.on('listening', () => {
+      bufferBytes = socket.getRecvBufferSize()
+    })
+    socket.on('message', ({ length }) => {
+      if (inTurn === 0) setImmediate(turnEnded)
+      inTurn += 1
+      bytes += length + overheadBytes
+      if (bytes < bufferBytes / 2) return
+      bytes = 0
+      this.#deliver({ type: 'probes-overrun' })
+    })
   }
 
   #echoed(echo: Buffer): void {

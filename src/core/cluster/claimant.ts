@@ -25,6 +25,8 @@ interface OwnClaim {
   readonly settlesAt: Millis
   /** The latest time to which that may be postponed. */
   readonly settlesAtMost: Millis
+  /** Every living node has had the claim without a rival. */
+  readonly isAgreed?: true
 }
 
 export interface ClaimantWorld {
@@ -66,6 +68,8 @@ export class Claimant {
   readonly #full = new Set<Family>()
   /** How far this host's clock is ahead of most others. Claims are stamped with the time that most clocks show. */
   clockAheadMs = 0
+  /** What the first sponsor offered, until this node has chosen. */
+  #offered: readonly Prefix[] = []
   #exclusions: readonly Prefix[] = []
   #rechooseAt: Millis = Number.POSITIVE_INFINITY
 
@@ -149,6 +153,39 @@ export class Claimant {
     this.#context.wake('record')
   }
 
+  /** Returns the lowest free subnet of each pool that is not in `offered`, for a newcomer. */
+  vacant(offered: readonly Prefix[]): Prefix[] {
+    const { cluster } = this.#world
+    return this.#context.config.pools.flatMap((pool) => {
+      const taken = [...offered, ...this.claims.map(({ prefix }) => prefix)]
+      const avoided = exclusionTrie([
+        ...taken,
+        ...this.#ownExclusions(pool),
+        ...this.#exclusionsOfOthers(pool, 1),
+      ])
+      const holder = (subnet: Prefix) =>
+        avoided.overlapping(subnet).next().value ?? cluster.holder(subnet)?.claim.prefix
+      return freeSubnet(pool, 0, { holder }) ?? []
+    })
+  }
+
+  /** Newcomers that take what their sponsor offers do not race each other. */
+  offered(subnets: readonly Prefix[]): void {
+    if (this.#offered.length === 0) this.#offered = subnets
+  }
+
+  /** Called when every living node has had the same records as this one. Claims without a rival need not wait. */
+  agreed(): void {
+    const { now, config } = this.#context
+    const { records, ownership } = this.#world.cluster
+    for (const { prefix } of records.record(config.self)?.claims ?? []) {
+      const own = this.#claims.get(prefix.family)
+      if (own?.claim.prefix.text !== prefix.text || ownership.standings(prefix).length > 1) continue
+      this.#claims.set(prefix.family, { ...own, settlesAt: now, isAgreed: true })
+      this.#context.wake('claims')
+    }
+  }
+
   /** Ends a claim. The node claims nothing in its place until `resume`. */
   giveUp({ family, text }: Prefix): void {
     this.#claims.delete(family)
@@ -217,7 +254,7 @@ export class Claimant {
       return this.#rechooseSoon()
     }
     if (this.#context.now < own.settlesAt || !store.isStored) return false
-    return this.#putOff(pool, own) ? false : this.#confirm(own)
+    return !own.isAgreed && this.#putOff(pool, own) ? false : this.#confirm(own)
   }
 
   /** True if the claim loses only by the reports of other nodes, which may still change. */
@@ -242,6 +279,7 @@ export class Claimant {
     const had = this.#claims.delete(family)
     const rank = this.#rank(pool)
     const prefix = this.#free(pool, rank)
+    this.#offered = this.#offered.filter((each) => each.family !== family)
     if (!prefix) {
       this.#wait(pool, rank)
       return had
@@ -355,8 +393,9 @@ export class Claimant {
       return shareMax > 0 || isSubnet(pool, prefix) ? prefix : undefined
     }
     const pinned = trust.pinned(pool.prefix.family)
+    const preferred = [assigned ?? [], this.#offered.filter((each) => isSubnet(pool, each))].flat()
     if (!pinned)
-      return assigned && !holder(assigned) ? assigned : freeSubnet(pool, rank, { holder })
+      return preferred.find((each) => !holder(each)) ?? freeSubnet(pool, rank, { holder })
     if (avoided.overlaps(pinned)) return undefined
     // A pinned subnet is claimed even if another node holds it.
     return trust.pinnedTo(pinned) === self || !holder(pinned) ? pinned : undefined

@@ -31,7 +31,7 @@ const freshShare = 2
  */
 const rememberMs = 100
 /** Withdrawing a report is not urgent, because no route depends on it. */
-const unsayMs = 5_000
+const unsayMs = 4_000
 /** The hosts of a site change their records together. */
 const redrawMs = 100
 /** Minimum time between two answers to nodes that miss this one: initially, and after repeated reports. */

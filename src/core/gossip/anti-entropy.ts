@@ -3,7 +3,7 @@
 import type { RecordMap } from '../cluster/record-map.ts'
 import type { Context } from '../context.ts'
 import type { Millis } from '../rng.ts'
-import { type Carried, type Stamp, type SyncMessage, syncLimits } from './message.ts'
+import { type Carried, type Delta, type Stamp, type SyncMessage, syncLimits } from './message.ts'
 
 const spreadMs = 200
 
@@ -61,11 +61,12 @@ export function answerWant(
   return deltas(set, { give: asked.want, want: [], last: asked.last }, now)
 }
 
-function deltas(
+/** Splits entries and requests into messages of bounded size. */
+export function deltas(
   set: RecordMap,
   exchange: { give: readonly string[]; want: readonly string[]; last: boolean },
   now: Millis,
-): SyncMessage[] {
+): Delta[] {
   // Keyed by hash because a tombstone may be requested both as itself and as proof of its fences.
   const byHash = new Map<string, Carried>()
   for (const id of exchange.give) {

@@ -19,7 +19,9 @@ import {
 import { Clocks } from './clocks.ts'
 import type { Hearing } from './hearing.ts'
 import type { Joining } from './joining.ts'
-import type { SyncMessage } from './message.ts'
+import type { Delta, SyncMessage } from './message.ts'
+import type { Overlay } from './overlay.ts'
+import type { Sponsor } from './sponsor.ts'
 
 /** Digests often differ briefly while messages are in flight. Peers are asked only about lasting differences. */
 const agreementMs = 1_000
@@ -36,6 +38,8 @@ export interface ComparisonWorld {
   readonly hearing: Hearing
   readonly joining: Joining
   readonly claimant: Claimant
+  readonly sponsor: Sponsor
+  readonly overlay: Overlay
 }
 
 export class Comparison {
@@ -154,7 +158,7 @@ export class Comparison {
   }
 
   heard(peer: NodeId, message: Exclude<SyncMessage, { type: 'path' | 'nat' }>): void {
-    const { records, admission, joining } = this.#world
+    const { records, admission, joining, claimant, overlay } = this.#world
     if ('root' in message) this.#rootHeard(peer, message.root)
     switch (message.type) {
       case 'probe': {
@@ -166,6 +170,12 @@ export class Comparison {
       case 'match':
         // This confirms the records at the time of the question: this node has them all, and perhaps more.
         return joining.enter('peer')
+      case 'welcome':
+        if (this.#context.isInSync) return
+        overlay.sponsored(peer)
+        return claimant.offered(message.subnets)
+      case 'agreed':
+        return message.root === records.root ? claimant.agreed() : undefined
       case 'buckets':
         return this.#answer(peer, answerBuckets(records, message.buckets))
       case 'summary':
@@ -200,6 +210,7 @@ export class Comparison {
 
   #rootHeard(peer: NodeId, root: string): void {
     this.#world.peers.said(peer, root)
+    this.#world.sponsor.answered(peer)
     this.#noteAgreement(peer, this.#world.records.root)
   }
 
@@ -216,11 +227,9 @@ export class Comparison {
     for (const answer of answers) this.#context.send(peer, answer)
   }
 
-  #deltaHeard(
-    peer: NodeId,
-    { carried, want, last }: Extract<SyncMessage, { type: 'delta' }>,
-  ): void {
-    const { records, hearing, joining } = this.#world
+  #deltaHeard(peer: NodeId, { carried, want, last, isSponsored }: Delta): void {
+    const { records, hearing, joining, overlay } = this.#world
+    if (isSponsored) overlay.sponsored(peer)
     let isNews = false
     for (const item of carried) {
       const heard = hearing.hear(item, peer)

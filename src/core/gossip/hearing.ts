@@ -22,6 +22,7 @@ import { isSubnet } from '../ip/pool.ts'
 import { spreadSoon } from './anti-entropy.ts'
 import type { Carried } from './message.ts'
 import { fullMeshMax } from './overlay.ts'
+import type { Sponsor } from './sponsor.ts'
 
 /** Limit on news passed on individually per second. */
 const newsMax = 16
@@ -38,6 +39,7 @@ export interface HearingWorld {
   readonly liveness: LivenessJudge
   readonly members: MemberReport
   readonly identity: Identity
+  readonly sponsor: Sponsor
 }
 
 /** `isNews`: the entry changed something here. */
@@ -152,14 +154,15 @@ export class Hearing {
 
   /**
    * Decides whether to forward an entry. In a full mesh its author reaches everybody, and forwarding would only
-   * multiply the traffic. If one connection is broken, a comparison brings the entry. An author that has just started,
-   * or an incomplete mesh, does need forwarding.
+   * multiply the traffic. If one connection is broken, a comparison brings the entry. An author that has just started
+   * and has no sponsor here, or an incomplete mesh, does need forwarding.
    */
   #needsForwarding({ body }: Entry, from: NodeId): boolean {
-    const { records, peers } = this.#world
+    const { records, peers, sponsor } = this.#world
     const isFullMesh = records.size <= fullMeshMax && peers.size >= records.size - 1
     if (from !== body.origin || !isFullMesh) return true
-    return records.record(body.origin)?.version.incarnation !== body.version.incarnation
+    const isNewRun = records.record(body.origin)?.version.incarnation !== body.version.incarnation
+    return isNewRun && !sponsor.sponsors(from)
   }
 
   /**

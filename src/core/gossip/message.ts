@@ -2,6 +2,7 @@
 
 import type { Entry } from '../cluster/record.ts'
 import type { Address } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
 import type { PathMessage } from '../paths/probe.ts'
 
 /** Identifies the version of one item that a node has: an origin's entry or the fence of a prefix. */
@@ -39,7 +40,13 @@ export type SyncMessage =
       readonly carried: readonly Carried[]
       readonly want: readonly string[]
       readonly last: boolean
+      /** The sender passes entries on for a newcomer, so connections to and from that node can wait. */
+      readonly isSponsored?: true
     }
+  /** A sponsor greets a newcomer with free subnets that it has offered to nobody else. */
+  | { readonly type: 'welcome'; readonly subnets: readonly Prefix[] }
+  /** A sponsor tells a newcomer that every living node has had this digest. */
+  | { readonly type: 'agreed'; readonly root: string }
   /**
    * Carries the sender's wall clock in ms since 1970. The first one opens a connection. Each later one is a question,
    * answered in kind.
@@ -51,6 +58,8 @@ export type SyncMessage =
   /** The result of a dial back, which began with the multiaddr `dialled`. `outside` is absent if it succeeded. */
   | { readonly type: 'nat'; readonly dialled: string; readonly outside: Address | undefined }
   | PathMessage
+
+export type Delta = Extract<SyncMessage, { type: 'delta' }>
 
 export const syncLimits = {
   /** Limit on one encoded message. The transport refuses longer ones. */

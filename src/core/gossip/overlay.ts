@@ -21,12 +21,16 @@ const chords = 6
  * comparing a hash of the pair with a bound that changes only when the cluster doubles or halves, so a node that joins
  * or leaves affects few connections.
  */
-export function neighbours(self: NodeId, members: Iterable<NodeId>): NodeId[] {
+export function neighbours(
+  self: NodeId,
+  members: Iterable<NodeId>,
+  meshMax = fullMeshMax,
+): NodeId[] {
   const ring = [...new Set([...members, self])].sort()
   const nearest = spanOf(self, ring, () => true)
   const bound = (2 ** 32 * chords) / 2 ** Math.ceil(Math.log2(ring.length))
   const isWanted = (other: NodeId): boolean =>
-    ring.length <= fullMeshMax || nearest.has(other) || pairHash(self, other) < bound
+    ring.length <= meshMax || nearest.has(other) || pairHash(self, other) < bound
   return ring.filter((other) => other !== self && isWanted(other))
 }
 
@@ -35,6 +39,13 @@ const pairHash = (a: NodeId, b: NodeId): number =>
 
 /** A newcomer needs its seed until it has neighbours. The delay also avoids reconnecting when nodes come and go. */
 const releaseMs = 20_000
+/**
+ * Handshakes cost more than anything else that a newcomer causes. So new neighbours are dialled once its sponsor has been
+ * quiet for `calmMs`, but before their watchers look for them.
+ */
+const leisure = { calmMs: 1_000, waitMsMax: 3_000 }
+/** A cluster that is still growing may outgrow the full mesh. Until `calmMs` after a join, only a smaller one is full. */
+const growing = { meshMax: 16, calmMs: 30_000 }
 
 /** Keeps this node connected to its neighbours among the living nodes, and closes connections that it does not need. */
 export class Overlay {
@@ -44,6 +55,12 @@ export class Overlay {
   readonly #liveness: LivenessJudge
   /** Connected nodes that are not neighbours, and since when. */
   readonly #unneededSince = new Map<NodeId, Millis>()
+  /** The neighbours that the transport has been given. */
+  #drawn: ReadonlySet<NodeId> = new Set()
+  /** The peer that last spoke as a sponsor, while it is connected. */
+  #sponsor: { readonly peer: NodeId; readonly at: Millis } | undefined
+  /** Since when new neighbours have been waiting to be dialled. */
+  #waitingSince: Millis | undefined
 
   constructor(context: Context, records: RecordMap, peers: Peers, liveness: LivenessJudge) {
     this.#context = context
@@ -57,13 +74,29 @@ export class Overlay {
     if (this.#records.size > fullMeshMax) this.#context.dueIn('overlay', releaseMs)
   }
 
+  disconnected(peer: NodeId): void {
+    const isSponsor = this.#sponsor?.peer === peer
+    if (isSponsor) this.#sponsor = undefined
+    if (isSponsor || this.#waitingSince !== undefined) this.#context.dueIn('overlay', 0)
+  }
+
+  /** Called for each message that a peer sends as a sponsor. */
+  sponsored(peer: NodeId): void {
+    this.#sponsor = { peer, at: this.#context.now }
+  }
+
+  get #sponsoredAt(): Millis {
+    return this.#sponsor?.at ?? Number.NEGATIVE_INFINITY
+  }
+
   draw(): void {
     const liveness = this.#liveness
     const living = this.#records.members.filter((node) => !isDown(liveness.of(node)))
     const { sites, watched } = liveness
     const wanted = this.#wanted(living)
     const mayBeHidden = this.#mayBeHidden
-    const peers = wanted.map(
+    this.#drawn = new Set(this.#withoutWaiting(wanted))
+    const peers = [...this.#drawn].map(
       (id): WantedPeer => ({
         id,
         watched: watched.nearest.has(id),
@@ -75,12 +108,34 @@ export class Overlay {
     this.#release(new Set(wanted), living.length)
   }
 
+  /** While a peer is still sending the records, it is too early to tell who the neighbours are. */
+  #withoutWaiting(wanted: readonly NodeId[]): readonly NodeId[] {
+    const { now, isInSync } = this.#context
+    const old = wanted.filter((id) => this.#drawn.has(id) || this.#peers.has(id))
+    const since = this.#waitingSince ?? now
+    const calmAt = (isInSync ? this.#sponsoredAt : now) + leisure.calmMs
+    const until = Math.min(calmAt, since + leisure.waitMsMax)
+    const waits = old.length < wanted.length && this.#peers.size > 0 && now < until
+    this.#waitingSince = waits ? since : undefined
+    if (waits) this.#context.dueBy('overlay', until)
+    return waits ? old : wanted
+  }
+
   /** The open nodes form one overlay, and each site another. Watchers join them. */
   #wanted(living: readonly NodeId[]): NodeId[] {
     const { self } = this.#context.config
     const { sites, watched } = this.#liveness
     const possible = living.filter((node) => sites.canConnect(node))
-    if (living.length <= fullMeshMax) return neighbours(self, possible)
+    if (living.length <= fullMeshMax) {
+      const grownAt = this.#sponsoredAt + growing.calmMs
+      if (living.length <= growing.meshMax || grownAt <= this.#context.now)
+        return neighbours(self, possible)
+      this.#context.dueBy('overlay', grownAt)
+      const sparse = new Set(neighbours(self, possible, growing.meshMax))
+      const isWanted = (node: NodeId) =>
+        sparse.has(node) || watched.span.has(node) || this.#peers.has(node)
+      return possible.filter(isWanted)
+    }
     const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
       sites.isHidden(node) === sites.isHidden(self) ? 'alike' : 'others',
     )

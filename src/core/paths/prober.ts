@@ -30,6 +30,8 @@ const testsMax = 32
 const startMs = 3_000
 /** The kernel also refuses a single datagram if two of one flow race for conntrack. */
 const refusalsMax = 3
+/** How long after an overrun silence proves nothing. The other agent asks more often than that. */
+const overrunMs = 2_000
 
 /**
  * How long each passing condition of a path lasts. A trial must outlast the patience of the agent that leads it.
@@ -51,6 +53,7 @@ export class Prober {
   readonly #unreached = new WeakSet<Path>()
   #ids = 0
   #mayStartAt: Millis = 0
+  #overrunAt: Millis = Number.NEGATIVE_INFINITY
   /** Probes that this host refused to send since the path's last test began. */
   readonly #refusals = new WeakMap<Path, { readonly count: number; readonly error: string }>()
   readonly #tools: TestTools = {
@@ -122,6 +125,10 @@ export class Prober {
   blocked({ node, to }: Probes, error: string): void {
     const path = this.#world.paths.get(node, to.family)
     if (path) this.#refusals.set(path, { count: 1 + (this.#refusals.get(path)?.count ?? 0), error })
+  }
+
+  overrun(): void {
+    this.#overrunAt = this.#context.now
   }
 
   heard(sender: NodeId, message: PathMessage): void {
@@ -394,7 +401,8 @@ export class Prober {
   }
 
   #readiness(path: Path, candidate: Candidate): Readiness {
-    if (this.#refusal(path) !== undefined) return 'unable'
+    const isOverrun = this.#context.now < this.#overrunAt + overrunMs
+    if (isOverrun || this.#refusal(path) !== undefined) return 'unable'
     return this.#ownSubnet(path) ? this.#world.readiness(path, candidate) : 'unready'
   }
 

@@ -1,9 +1,11 @@
 /** Tests probes with real sockets on the loopback interface. */
 
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { type TestContext, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { until } from '../../../simulations/lab/poll.ts'
 import { UdpProbes } from '../../../src/adapters/host/udp-probes.ts'
 import type { ProbeEvent } from '../../../src/ports/probes.ts'
@@ -53,4 +55,26 @@ test('a port that is taken is reported', async (t) => {
     return events[0]
   })
   assert.match('error' in event ? event.error : '', /EADDRINUSE/)
+})
+
+test('a backlog that may have overflowed the socket is reported, and a burst is not', async (t) => {
+  const { other, events } = await sent(t)
+  const [probe, { port }] = await once(other, 'message')
+  // Another process sends while this one cannot read.
+  const flood = (count: number) =>
+    execFileSync(process.execPath, [
+      '--eval',
+      `const socket = dgram.createSocket('udp4')
+      const next = (left) => left ? socket.send(Buffer.alloc(1372), ${port}, '127.0.0.1', () => next(left - 1)) : socket.close()
+      next(${count})`,
+    ])
+  for (let round = 0; round < 4; round += 1) {
+    flood(20)
+    other.send(probe, port, loopback.text)
+    await once(other, 'message')
+    await setImmediate()
+  }
+  assert.equal(events.length, 0)
+  flood(10_000)
+  assert.deepEqual(await until('it is reported', () => events[0]), { type: 'probes-overrun' })
 })

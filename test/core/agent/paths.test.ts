@@ -118,6 +118,22 @@ describe('a path that works', () => {
     assertBoth('vxlan 1450 works')
   })
 
+  it('stays while the socket of one agent overflows, and is tested again afterwards', () => {
+    const { table, a, b, assertBoth } = pair()
+    b.kernel.conditions = { checksSources: true }
+    for (let at = 0; at < 60_000; at += 500) {
+      b.push({ type: 'probes-overrun' })
+      table.pass(500)
+    }
+    assertBoth('direct 1500 untested')
+    assert.deepEqual(
+      [a, b].flatMap((host) => host.notes('path-silent')),
+      [],
+    )
+    table.pass(15_000)
+    assertBoth('vxlan 1450 works')
+  })
+
   it('carries the traffic until the tunnel answers, if one host says always', () => {
     const { table, a, b, keepsPassing, assertBoth } = pair({ blocksIpv4: true })
     b.restart({ tunnel: { ...tunnel, isAlways: true } })

@@ -62,6 +62,8 @@ function answersOf(set: RecordMap, message: SyncMessage): SyncMessage[] {
     case 'probe':
       return [answerProbe(set, message.root)]
     case 'match':
+    case 'welcome':
+    case 'agreed':
       return []
     case 'buckets':
       return answerBuckets(set, message.buckets)

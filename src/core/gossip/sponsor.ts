@@ -1,0 +1,154 @@
+/**
+ * Connects newcomers with the cluster until they have connections of their own: offers each another subnet, passes
+ * entries on in both directions, and tells them when all living nodes have their claims.
+ */
+
+import type { Claimant } from '../cluster/claimant.ts'
+import type { LivenessJudge } from '../cluster/liveness.ts'
+import { isDown } from '../cluster/observations.ts'
+import type { Peers } from '../cluster/peers.ts'
+import { type NodeId, recordIn } from '../cluster/record.ts'
+import type { RecordChange, RecordMap } from '../cluster/record-map.ts'
+import type { Context } from '../context.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { Millis } from '../rng.ts'
+import { deltas, probe } from './anti-entropy.ts'
+import { fullMeshMax } from './overlay.ts'
+
+/** Enough for a newcomer to put its dials off for as long as it may, and then to make them. */
+const sponsorMs = 10_000
+/** Minimum time between two rounds of messages, so that a burst of news is passed on once. */
+const passMs = 20
+/** Limit on the news that wait for one peer. Anti-entropy brings the rest. */
+const newsMax = 2 * fullMeshMax
+
+export interface SponsorWorld {
+  readonly records: RecordMap
+  readonly peers: Peers
+  readonly liveness: Pick<LivenessJudge, 'of'>
+  readonly claimant: Pick<Claimant, 'agreed' | 'vacant'>
+}
+
+export class Sponsor {
+  readonly #context: Context
+  readonly #world: SponsorWorld
+  /** The sponsored peers, and until when. */
+  readonly #newcomers = new Map<NodeId, Millis>()
+  /** The subnets offered to connected newcomers that have claimed none yet. */
+  readonly #offers = new Map<NodeId, readonly Prefix[]>()
+  /** For each peer, the nodes whose entries it is still to be sent. */
+  readonly #news = new Map<NodeId, Set<NodeId>>()
+  /** Peers that have yet to answer a probe. */
+  readonly #asked = new Set<NodeId>()
+  /** The digests that peers were last asked about, and that newcomers were last told. Each happens once. */
+  #polled = ''
+  #agreed = ''
+  #passedAt: Millis = Number.NEGATIVE_INFINITY
+
+  constructor(context: Context, world: SponsorWorld) {
+    this.#context = context
+    this.#world = world
+  }
+
+  sponsors(peer: NodeId): boolean {
+    return (this.#newcomers.get(peer) ?? 0) > this.#context.now
+  }
+
+  /** Newcomers beyond the limit get no greeting, so they dial their neighbours at once. */
+  connected(peer: NodeId): void {
+    const context = this.#context
+    const isNew = context.isInSync && !this.#world.records.record(peer)
+    if (!isNew || this.#newcomers.size >= fullMeshMax) return
+    this.#newcomers.set(peer, context.now + sponsorMs)
+    context.dueIn('sponsor', sponsorMs)
+    const subnets = this.#world.claimant.vacant([...this.#offers.values()].flat())
+    this.#offers.set(peer, subnets)
+    context.send(peer, { type: 'welcome', subnets })
+  }
+
+  disconnected(peer: NodeId): void {
+    this.#offers.delete(peer)
+    this.#asked.delete(peer)
+  }
+
+  /** Needs calling only while the deadline is set, which it is as long as there are newcomers. */
+  changed({ node, before, after }: RecordChange): void {
+    const { config, from, now } = this.#context
+    const { claims = [] } = recordIn(after) ?? {}
+    if (claims.length > 0) this.#offers.delete(node)
+    // It belongs to another part of the cluster, where it has connections.
+    if (!before && claims.some(({ state }) => state === 'confirmed')) this.#end(node)
+    this.#context.dueBy('sponsor', Math.max(now, this.#passedAt + passMs))
+    // Gossip takes this node's own record to all peers, and above the full mesh those of newcomers too.
+    if (node === config.self) return
+    const { records, peers } = this.#world
+    const isForAll = from && this.#newcomers.has(from) && records.size <= fullMeshMax
+    for (const peer of isForAll ? peers.ids() : this.#newcomers.keys()) {
+      const news = this.#news.get(peer) ?? new Set()
+      if (peer !== node && peer !== from && news.size < newsMax)
+        this.#news.set(peer, news.add(node))
+    }
+  }
+
+  /** Called when a peer has told its digest. */
+  answered(peer: NodeId): void {
+    if (this.#asked.delete(peer) && this.#asked.size === 0) this.#context.dueIn('sponsor', 0)
+  }
+
+  flush(): void {
+    const { now } = this.#context
+    const { records } = this.#world
+    for (const [peer, news] of this.#news) {
+      // Until a newcomer has a record, it is still comparing.
+      if (this.#newcomers.has(peer) && !records.record(peer)) continue
+      for (const delta of deltas(records, { give: [...news], want: [], last: false }, now))
+        this.#context.send(peer, { ...delta, isSponsored: true })
+      this.#news.delete(peer)
+      this.#passedAt = now
+    }
+    for (const [peer, until] of this.#newcomers) {
+      if (until > now) this.#context.dueBy('sponsor', until)
+      else this.#end(peer)
+    }
+    this.#seekAgreement()
+  }
+
+  #end(peer: NodeId): void {
+    if (!this.#newcomers.delete(peer)) return
+    this.#offers.delete(peer)
+    this.#news.delete(peer)
+  }
+
+  /**
+   * Of two rival claims, every node has one first, so at most one of them is ever alone in all maps. A sponsor that has
+   * only just started may not have met the rest of its cluster yet.
+   */
+  #seekAgreement(): void {
+    const { records, peers, liveness, claimant } = this.#world
+    const { root } = records
+    const { config, now, startedAt } = this.#context
+    const { self, timing } = config
+    if (this.#newcomers.size === 0 || now < startedAt + timing.settleMs) return
+    const waiting = [self, ...this.#newcomers.keys()].filter((node) =>
+      records.record(node)?.claims.some(({ state }) => state === 'tentative'),
+    )
+    if (waiting.length === 0 || root === this.#agreed || this.#asked.size > 0) return
+    if (records.size > fullMeshMax) return
+    const living = records.members.filter((node) => node !== self && !isDown(liveness.of(node)))
+    if (living.length === 0 || !living.every((node) => peers.isHeard(node))) return
+    const open = living.filter((node) => peers.get(node)?.root !== root)
+    if (open.length === 0) {
+      this.#agreed = root
+      for (const node of waiting) {
+        if (node === self) claimant.agreed()
+        else this.#context.send(node, { type: 'agreed', root })
+      }
+    } else if (root !== this.#polled) {
+      this.#polled = root
+      for (const peer of open) {
+        this.#asked.add(peer)
+        this.#context.send(peer, probe(records))
+      }
+    }
+  }
+}

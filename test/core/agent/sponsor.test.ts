@@ -1,0 +1,147 @@
+/** Tests how newcomers join through a sponsor: the subnets that they take, when they confirm them, and when they dial. */
+
+import assert from 'node:assert/strict'
+import { describe, it } from 'node:test'
+import { fullMeshMax } from '../../../src/core/gossip/overlay.ts'
+import { nodeOf, prefixOf } from '../specimens.ts'
+import { type Host, Table } from './harness.ts'
+
+/** A full mesh whose sponsorships have ended. */
+function cluster(size: number) {
+  const table = new Table()
+  const seed = table.running(nodeOf(1))
+  const members = [seed]
+  const join = (): Host => {
+    const host = table.running(nodeOf(members.length + 1), { seeded: true })
+    members.push(host)
+    return host
+  }
+  table.pass(1_000)
+  while (members.length < size) {
+    table.connect(join(), seed)
+    table.pass(100)
+  }
+  table.connectAll()
+  table.pass(31_000)
+  return { table, seed, members, join }
+}
+
+const wanted = (host: Host) =>
+  host
+    .of('connect')
+    .at(-1)
+    ?.peers.map(({ id }) => id) ?? []
+
+describe('a newcomer', () => {
+  it('has its route in every kernel long before the settling time, over one connection', () => {
+    const { table, seed, members, join } = cluster(4)
+    const newcomer = join()
+    table.connect(newcomer, seed)
+    table.pass(100)
+    assert.deepEqual(newcomer.claims, ['172.16.16.0/22'])
+    for (const host of members) assert.equal(host.routes.length, 4)
+  })
+
+  it('waits out the settling time if a living node cannot be asked', () => {
+    const { table, seed, members, join } = cluster(4)
+    table.close(seed, members[3] as Host)
+    const newcomer = join()
+    table.connect(newcomer, seed)
+    table.pass(550)
+    assert.deepEqual(newcomer.claims, ['(172.16.16.0/22)'])
+    table.pass(100)
+    assert.deepEqual(newcomer.claims, ['172.16.16.0/22'])
+  })
+
+  it('waits if a living node has a rival that the sponsor lacks', () => {
+    const { table, seed, members, join } = cluster(3)
+    const [first, second] = [join(), join()]
+    table.connect(first, seed)
+    table.connect(second, members[1] as Host)
+    table.pass(3_000)
+    assert.deepEqual([first, second].flatMap(({ claims }) => claims).sort(), [
+      '172.16.12.0/22',
+      '172.16.16.0/22',
+    ])
+    assert.equal([first, second].flatMap((host) => host.notes('claim-tentative')).length, 3)
+    assert.deepEqual(
+      [first, second].flatMap((host) => host.notes('claim-lost')),
+      [],
+    )
+  })
+
+  it('ignores an agreement about other records', () => {
+    const table = new Table()
+    const host = table.running(nodeOf(1))
+    const message = { type: 'agreed', root: '0123456789abcdef' } as const
+    host.push({ type: 'sync-received', peer: nodeOf(2).id, message })
+    table.pass(100)
+    assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
+  })
+
+  it('takes no offered subnet that is claimed or outside its pool', () => {
+    for (const subnet of ['172.16.0.0/22', '10.9.0.0/22', '172.16.8.0/24']) {
+      const { table, seed, join } = cluster(1)
+      const newcomer = join()
+      const message = { type: 'welcome', subnets: [prefixOf(subnet)] } as const
+      newcomer.push({ type: 'sync-received', peer: seed.node.id, message })
+      table.connect(newcomer, seed)
+      table.pass(100)
+      assert.deepEqual(newcomer.claims, ['172.16.4.0/22'])
+    }
+  })
+
+  it('dials and is dialled once the news have ended, or at once without its sponsor', () => {
+    const { table, seed, members, join } = cluster(3)
+    const [early, late, member] = [join(), join(), members[1] as Host]
+    for (const host of [early, late]) table.connect(host, seed)
+    table.pass(500)
+    assert.deepEqual([early, late].map(wanted), [[seed.node.id], [seed.node.id]])
+    assert.equal(wanted(member).length, 2)
+    table.close(early, seed)
+    table.settle()
+    assert.equal(wanted(early).length, 4)
+    table.pass(1_000)
+    for (const host of [late, member]) assert.equal(wanted(host).length, 4)
+  })
+
+  it('completes a large mesh only once the cluster has stopped growing', () => {
+    const { table, seed, join } = cluster(20)
+    const newcomer = join()
+    table.connect(newcomer, seed)
+    table.pass(2_000)
+    assert.ok(wanted(newcomer).length < 14, `${wanted(newcomer).length}`)
+    table.pass(30_000)
+    assert.equal(wanted(newcomer).length, 20)
+  })
+})
+
+describe('a sponsor', () => {
+  it('keeps newcomers from racing each other', () => {
+    const { table, seed, join } = cluster(2)
+    const newcomers = Array.from({ length: 8 }, () => join())
+    for (const host of newcomers) table.connect(host, seed)
+    table.pass(200)
+    assert.deepEqual(
+      newcomers.map(({ claims }) => claims.join()),
+      newcomers.map((_, at) => `172.16.${8 + 4 * at}.0/22`),
+    )
+    for (const host of newcomers) assert.equal(host.notes('claim-tentative').length, 1)
+  })
+
+  it('offers a subnet again if its newcomer went without it, and sponsors no crowd', () => {
+    const { table, seed } = cluster(1)
+    for (let stranger = 0; stranger < 100; stranger += 1) {
+      const peer = nodeOf(100 + stranger).id
+      seed.push({ type: 'peer-connected', peer, address: '10.0.9.9' })
+      seed.push({ type: 'peer-disconnected', peer })
+    }
+    table.settle()
+    const offers = seed
+      .of('send')
+      .flatMap(({ message }) =>
+        message.type === 'welcome' ? message.subnets.map(({ text }) => text) : [],
+      )
+    assert.deepEqual(offers, Array(fullMeshMax).fill('172.16.4.0/22'))
+  })
+})
