@@ -41,9 +41,9 @@ const pairHash = (a: NodeId, b: NodeId): number =>
 const releaseMs = 20_000
 /**
  * Handshakes cost more than anything else that a newcomer causes. So new neighbours are dialled once its sponsor has been
- * quiet for `calmMs`, but before their watchers look for them.
+ * quiet for `calmMs`, but before their watchers look for them. Up to `promptMax` neighbours are not worth the wait.
  */
-const leisure = { calmMs: 1_000, waitMsMax: 3_000 }
+const leisure = { calmMs: 1_000, waitMsMax: 3_000, promptMax: 4 }
 /** A cluster that is still growing may outgrow the full mesh. Until `calmMs` after a join, only a smaller one is full. */
 const growing = { meshMax: 16, calmMs: 30_000 }
 
@@ -115,7 +115,8 @@ export class Overlay {
     const since = this.#waitingSince ?? now
     const calmAt = (isInSync ? this.#sponsoredAt : now) + leisure.calmMs
     const until = Math.min(calmAt, since + leisure.waitMsMax)
-    const waits = old.length < wanted.length && this.#peers.size > 0 && now < until
+    const waits =
+      wanted.length > Math.max(old.length, leisure.promptMax) && this.#peers.size > 0 && now < until
     this.#waitingSince = waits ? since : undefined
     if (waits) this.#context.dueBy('overlay', until)
     return waits ? old : wanted

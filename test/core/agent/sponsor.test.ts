@@ -92,17 +92,25 @@ describe('a newcomer', () => {
   })
 
   it('dials and is dialled once the news have ended, or at once without its sponsor', () => {
-    const { table, seed, members, join } = cluster(3)
+    const { table, seed, members, join } = cluster(5)
     const [early, late, member] = [join(), join(), members[1] as Host]
     for (const host of [early, late]) table.connect(host, seed)
     table.pass(500)
     assert.deepEqual([early, late].map(wanted), [[seed.node.id], [seed.node.id]])
-    assert.equal(wanted(member).length, 2)
+    assert.equal(wanted(member).length, 4)
     table.close(early, seed)
     table.settle()
-    assert.equal(wanted(early).length, 4)
+    assert.equal(wanted(early).length, 6)
     table.pass(1_000)
-    for (const host of [late, member]) assert.equal(wanted(host).length, 4)
+    for (const host of [late, member]) assert.equal(wanted(host).length, 6)
+  })
+
+  it('dials at once in a small cluster', () => {
+    const { table, seed, join } = cluster(4)
+    const newcomer = join()
+    table.connect(newcomer, seed)
+    table.settle()
+    assert.equal(wanted(newcomer).length, 4)
   })
 
   it('completes a large mesh only once the cluster has stopped growing', () => {
