@@ -111,10 +111,10 @@ export function encryptedCandidate(
 export function commonRelays(...hosts: readonly [Underlay, Underlay]): NodeId[] {
   const [a = [], b = []] = hosts.map(({ wireguard }) => wireguard?.relays)
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
+  // Lists start in ascending order. So in a tie, one host has put the lower id last, because it failed or came later.
   return a
     .filter((relay) => b.includes(relay))
-    .sort()
-    .sort((x, y) => rank(x) - rank(y))
+    .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))
 }
 
 /** True if one fault would silence both. */
