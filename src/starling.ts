@@ -2,8 +2,8 @@
 /**
  * The executable. Checks the version of Node before anything else runs. The flags save memory and time: a young
  * generation of 1 MiB is as fast as the default of 16 MiB and saves 13 MB, and one V8 worker thread instead of four
- * leaves the cores of a small host to the agent. Among 1,024 nodes, the middle compiler would take 20 MB more, and a
- * heap that may grow freely fills with garbage.
+ * leaves the cores of a small host to the agent. The last two flags save memory in large clusters: Maglev needs
+ * much of it to compile, and a heap that may grow freely fills with garbage.
  */
 
 const neededMajor = 24

@@ -68,7 +68,7 @@ export class Claimant {
   readonly #full = new Set<Family>()
   /** How far this host's clock is ahead of most others. Claims are stamped with the time that most clocks show. */
   clockAheadMs = 0
-  /** What the first sponsor offered, until this node has chosen. */
+  /** The subnets that the first sponsor offered. Each is forgotten once this node has chosen one of its family. */
   #offered: readonly Prefix[] = []
   #exclusions: readonly Prefix[] = []
   #rechooseAt: Millis = Number.POSITIVE_INFINITY

@@ -71,7 +71,7 @@ export class Sponsor {
     this.#asked.delete(peer)
   }
 
-  /** Needs calling only while the deadline is set, which it is as long as there are newcomers. */
+  /** Called only while the deadline `sponsor` is set. It stays set as long as there are newcomers. */
   changed({ node, before, after }: RecordChange): void {
     const { config, from, now } = this.#context
     const { claims = [] } = recordIn(after) ?? {}
@@ -120,8 +120,8 @@ export class Sponsor {
   }
 
   /**
-   * Of two rival claims, every node has one first, so at most one of them is ever alone in all maps. A sponsor that has
-   * only just started may not have met the rest of its cluster yet.
+   * Two rival claims cannot both be agreed: a node that reports the later one already has the earlier one. A sponsor
+   * that has just started waits, because it may not have met the rest of its cluster yet.
    */
   #seekAgreement(): void {
     const { records, peers, liveness, claimant } = this.#world
