@@ -1,23 +1,14 @@
-/** Manages this node's own claims: chooses subnets, confirms claims after the settling time, and replaces lost ones. */
+/** Manages this node's own claims: makes them, confirms them after the settling time, and replaces lost ones. */
 
 import type { Context } from '../context.ts'
 import type { Family } from '../ip/address.ts'
 import { isSubnet, type Pool, poolText } from '../ip/pool.ts'
 import { overlaps, type Prefix } from '../ip/prefix.ts'
 import type { Millis } from '../rng.ts'
-import type { Cluster } from './cluster.ts'
-import type { Inventory } from './inventory.ts'
 import type { OwnStore } from './own-state.ts'
-import { type Claim, type NodeRecord, recordLimits } from './record.ts'
-import {
-  excludedShare,
-  exclusionsOf,
-  exclusionTrie,
-  freeSubnet,
-  rankAmong,
-  respectedExclusions,
-} from './subnets.ts'
-import type { Trust } from './trust.ts'
+import { type Claim, recordLimits } from './record.ts'
+import { type ChoiceWorld, SubnetChoice } from './subnet-choice.ts'
+import { excludedShare, exclusionsOf, rankAmong } from './subnets.ts'
 
 interface OwnClaim {
   readonly claim: Claim
@@ -29,12 +20,8 @@ interface OwnClaim {
   readonly isAgreed?: true
 }
 
-export interface ClaimantWorld {
-  readonly cluster: Cluster
-  readonly trust: Trust
+export interface ClaimantWorld extends ChoiceWorld {
   readonly store: OwnStore
-  readonly inventory: Inventory
-  locals(pool: Prefix): readonly Prefix[]
 }
 
 /**
@@ -48,15 +35,11 @@ const latenessMsMax = 50
 const settleTimesMax = 5
 /** Time for all nodes to report what they saw of a contested subnet. The first reports may be from a minority. */
 const heardMs = 1_000
-/**
- * A node avoids the exclusions of all others while that leaves room. Then it avoids only those of nodes that exclude at
- * most the next of these shares of the pool, so a greedy node neither starves the cluster nor exposes modest ones.
- */
-const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 
 export class Claimant {
   readonly #context: Context
   readonly #world: ClaimantWorld
+  readonly #choice: SubnetChoice
   readonly #claims = new Map<Family, OwnClaim>()
   /** Since when this node has been leaving free subnets to nodes that rank before it. */
   readonly #waitingFrom = new Map<Family, Millis>()
@@ -68,14 +51,13 @@ export class Claimant {
   readonly #full = new Set<Family>()
   /** How far this host's clock is ahead of most others. Claims are stamped with the time that most clocks show. */
   clockAheadMs = 0
-  /** The subnets that the first sponsor offered. Each is forgotten once this node has chosen one of its family. */
-  #offered: readonly Prefix[] = []
   #exclusions: readonly Prefix[] = []
   #rechooseAt: Millis = Number.POSITIVE_INFINITY
 
   constructor(context: Context, world: ClaimantWorld, restored: readonly Claim[]) {
     this.#context = context
     this.#world = world
+    this.#choice = new SubnetChoice(context, world)
     for (const claim of restored) {
       const isOurs = context.config.pools.some((pool) => isSubnet(pool, claim.prefix))
       if (isOurs) this.#set(claim)
@@ -153,25 +135,13 @@ export class Claimant {
     this.#context.wake('record')
   }
 
-  /** Returns the lowest free subnet of each pool that is not in `offered`, for a newcomer. */
+  /** Returns a subnet of each pool for a newcomer, other than those `offered` to earlier ones. */
   vacant(offered: readonly Prefix[]): Prefix[] {
-    const { cluster } = this.#world
-    return this.#context.config.pools.flatMap((pool) => {
-      const taken = [...offered, ...this.claims.map(({ prefix }) => prefix)]
-      const avoided = exclusionTrie([
-        ...taken,
-        ...this.#ownExclusions(pool),
-        ...this.#exclusionsOfOthers(pool, 1),
-      ])
-      const holder = (subnet: Prefix) =>
-        avoided.overlapping(subnet).next().value ?? cluster.holder(subnet)?.claim.prefix
-      return freeSubnet(pool, 0, { holder }) ?? []
-    })
+    return this.#choice.vacant([...offered, ...this.claims.map(({ prefix }) => prefix)])
   }
 
-  /** Newcomers that take what their sponsor offers do not race each other. */
   offered(subnets: readonly Prefix[]): void {
-    if (this.#offered.length === 0) this.#offered = subnets
+    this.#choice.offered(subnets)
   }
 
   /** Called when every living node has had the same records as this one. Claims without a rival need not wait. */
@@ -247,7 +217,7 @@ export class Claimant {
     }
     this.#outvotedAt.delete(family)
     if (claim.state === 'confirmed') return false
-    if (isLost || this.#isExcluded(pool, claim.prefix)) {
+    if (isLost || this.#choice.isExcluded(pool, claim.prefix)) {
       if (isDue) return this.#choose(pool)
       // If the claim wins after all, its settling time starts here.
       this.#set(claim)
@@ -278,8 +248,7 @@ export class Claimant {
     const { family } = pool.prefix
     const had = this.#claims.delete(family)
     const rank = this.#rank(pool)
-    const prefix = this.#free(pool, rank)
-    this.#offered = this.#offered.filter((each) => each.family !== family)
+    const prefix = this.#choice.choose(pool, rank)
     if (!prefix) {
       this.#wait(pool, rank)
       return had
@@ -303,7 +272,7 @@ export class Claimant {
   /** Called if no subnet is free, or only as many as higher-ranking nodes will take. */
   #wait(pool: Pool, rank: number): void {
     const { family } = pool.prefix
-    if (rank > 0 && this.#free(pool, 0)) {
+    if (rank > 0 && this.#choice.free(pool, 0)) {
       this.#rechooseSoon()
       if (!this.#waitingFrom.has(family)) this.#waitingFrom.set(family, this.#context.now)
       return
@@ -367,48 +336,10 @@ export class Claimant {
     return true
   }
 
-  /** Subnets that other nodes exclude, are assigned, or cut from another pool are chosen last. */
-  #free(pool: Pool, rank: number): Prefix | undefined {
-    for (const shareMax of respectedShares) {
-      const free = this.#freeAmong(pool, rank, shareMax)
-      if (free) return free
-    }
-    return undefined
-  }
-
-  #freeAmong(pool: Pool, rank: number, shareMax: number): Prefix | undefined {
-    const ofOthers = this.#exclusionsOfOthers(pool, shareMax)
-    const avoided = exclusionTrie([...this.#ownExclusions(pool), ...ofOthers])
-    const { cluster, trust, inventory } = this.#world
-    const { self } = this.#context.config
-    const assigned = inventory.assigned(pool)
-    const holder = (subnet: Prefix): Prefix | undefined => {
-      const [exclusion] = avoided.overlapping(subnet)
-      if (exclusion) return exclusion
-      if ((trust.pinnedTo(subnet) ?? self) !== self) return subnet
-      if (shareMax > 0 && subnet !== assigned && inventory.isAssigned(subnet)) return subnet
-      const winner = cluster.holder(subnet)
-      if (!winner || winner.origin === self) return undefined
-      const { prefix } = winner.claim
-      return shareMax > 0 || isSubnet(pool, prefix) ? prefix : undefined
-    }
-    const pinned = trust.pinned(pool.prefix.family)
-    const preferred = [assigned ?? [], this.#offered.filter((each) => isSubnet(pool, each))].flat()
-    if (!pinned)
-      return preferred.find((each) => !holder(each)) ?? freeSubnet(pool, rank, { holder })
-    if (avoided.overlaps(pinned)) return undefined
-    // A pinned subnet is claimed even if another node holds it.
-    return trust.pinnedTo(pinned) === self || !holder(pinned) ? pinned : undefined
-  }
-
   #report(pool: Pool): void {
     const { family } = pool.prefix
     const chosen = this.#claims.get(family)?.claim.prefix
-    const names = this.#excludingOthers
-      .filter(({ exclusions }) =>
-        respectedExclusions(exclusions, pool).some((each) => chosen && overlaps(each, chosen)),
-      )
-      .map(({ name }) => name)
+    const names = chosen ? this.#choice.excluders(pool, chosen) : []
     const shown = names.slice(0, 3).join(', ') + (names.length > 3 ? ' …' : '')
     const isCovered = excludedShare(this.#exclusions, pool) >= 1
     this.#context.report(
@@ -417,33 +348,6 @@ export class Claimant {
       !isCovered && this.#full.has(family) && { code: 'pool-full', pool: poolText(pool) },
       chosen &&
         names.length > 0 && { code: 'exclusions-overridden', prefix: chosen.text, names: shown },
-    )
-  }
-
-  get #excludingOthers(): NodeRecord[] {
-    const { self } = this.#context.config
-    return this.#world.cluster.records.excluding().filter(({ origin }) => origin !== self)
-  }
-
-  #ownExclusions(pool: Pool): Prefix[] {
-    return exclusionsOf(pool, this.#world.locals(pool.prefix), [])
-  }
-
-  #exclusionsOfOthers(pool: Pool, shareMax: number): Prefix[] {
-    return this.#excludingOthers.flatMap(({ exclusions, kept }) => {
-      // These nodes' containers still have addresses there.
-      const inUse = kept.map(({ prefix }) => prefix)
-      return [exclusions, inUse].flatMap((each) => respectedExclusions(each, pool, shareMax))
-    })
-  }
-
-  /** True if an unconfirmed claim should move to another subnet. */
-  #isExcluded(pool: Pool, prefix: Prefix): boolean {
-    const isHere = (exclusion: Prefix) => overlaps(exclusion, prefix)
-    if (this.#ownExclusions(pool).some(isHere)) return true
-    return respectedShares.some(
-      (shareMax) =>
-        this.#exclusionsOfOthers(pool, shareMax).some(isHere) && this.#freeAmong(pool, 0, shareMax),
     )
   }
 }
