@@ -74,6 +74,7 @@ const causedBy = {
   'pool-full': misconfigured,
   'pool-mismatch': misconfigured,
   'probes-blocked': 'e2e/underlays.ts',
+  'probes-overrun': causes,
   purged: 'e2e/firewall.test.ts',
   'reclaim-held': 'e2e/reclaim.test.ts',
   'record-refused': admission,

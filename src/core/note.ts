@@ -116,6 +116,7 @@ export type Note =
   /** `outside` is empty if other sites can dial this host. */
   | { readonly code: 'nat-changed'; readonly outside: string }
   | ({ readonly code: 'probes-blocked'; readonly error: string } & PathSubject)
+  | { readonly code: 'probes-overrun'; readonly port: number }
   | { readonly code: 'route-dead'; readonly prefix: string }
   | { readonly code: 'route-failed'; readonly prefix: string; readonly error: string }
   | { readonly code: 'pruned'; readonly routes: number }

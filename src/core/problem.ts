@@ -58,6 +58,7 @@ export const problemCodes = [
   'pool-full',
   'pool-mismatch',
   'probes-blocked',
+  'probes-overrun',
   'purged',
   'reclaim-held',
   'record-refused',

@@ -83,6 +83,17 @@ export const pathMessages = {
       ),
     check: '`nft list ruleset` and `ss -ulpn`',
   },
+  'probes-overrun': {
+    meaning:
+      'Datagrams reach the probe port faster than the agent reads them, so a lost probe proves nothing. Paths stay as they are, and nobody knows whether packets pass. The problem ends 10 s after the last overrun.',
+    examples: [{ code: 'probes-overrun', port: 7871 }],
+    describe: ({ port }) =>
+      warn(
+        `cannot test paths: UDP port ${port} receives more than the agent can read`,
+        'stop the program that floods this port of the gateway, or give the agent more CPU',
+      ),
+    check: '`tcpdump -ni any udp port 7871` and `top`',
+  },
   'route-off-link': {
     meaning:
       'The next hop of the route is behind a router, and no tunnel leads there, or nothing answers through it. The route through a silent tunnel stays.',

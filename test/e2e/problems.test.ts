@@ -154,6 +154,20 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
       for (const prefix of ['10.72.0.0/24', '10.71.0.0/24']) await h2.ask('Withdraw', { prefix })
       await ends(h1, 'routes-full')
     })
+    await t.test('a program floods the probe port', async () => {
+      const { prefix = '' } = (await h1.ask('Status')).claims[0] ?? {}
+      const gateway = prefix.replace(/(\d+)\/27$/, (_, first) => `${Number(first) + 1}`)
+      const script = `const socket = dgram.createSocket('udp4')
+        const next = () => socket.send(Buffer.alloc(1372, 1), 7871, '${gateway}', next)
+        for (let sender = 0; sender < 64; sender += 1) next()`
+      const flood = spawn('ip', ['netns', 'exec', h2.namespace, process.execPath, '--eval', script])
+      try {
+        assert.match(await shows(h1, 'probes-overrun'), /UDP port 7871 receives more/)
+      } finally {
+        flood.kill()
+      }
+      for (const host of hosts) await until(`${host.name} is well`, () => isWell(host), 60_000)
+    })
     await t.test('every address of a subnet is held', async () => {
       const ids = Array.from({ length: 29 }, (_, index) => `c${index}`)
       const allocate = (id: string) =>

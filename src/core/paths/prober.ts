@@ -32,6 +32,8 @@ const startMs = 3_000
 const refusalsMax = 3
 /** How long after an overrun silence proves nothing. The other agent asks more often than that. */
 const overrunMs = 2_000
+/** How long an overrun stays a problem, so that one that comes in bursts is reported once. */
+const overrunShownMs = 10_000
 
 /**
  * How long each passing condition of a path lasts. A trial must outlast the patience of the agent that leads it.
@@ -76,7 +78,7 @@ export class Prober {
   }
 
   flush(): void {
-    const { now, phase } = this.#context
+    const { now, phase, config } = this.#context
     this.#expire()
     this.#takeChanges()
     this.#schedule.tick()
@@ -95,7 +97,12 @@ export class Prober {
     let dueAt = now < this.#mayStartAt ? this.#mayStartAt : this.#schedule.dueAt
     for (const { test } of this.#tests.values()) dueAt = Math.min(dueAt, test.dueAt)
     for (const times of this.#expiries.values()) dueAt = Math.min(dueAt, ...times.values())
-    this.#context.dueAt('paths', dueAt)
+    const shownUntil = this.#overrunAt + overrunShownMs
+    this.#context.report(
+      'probes',
+      now < shownUntil && { code: 'probes-overrun', port: config.port },
+    )
+    this.#context.dueAt('paths', now < shownUntil ? Math.min(dueAt, shownUntil) : dueAt)
   }
 
   connected(peer: NodeId): void {
@@ -129,6 +136,7 @@ export class Prober {
 
   overrun(): void {
     this.#overrunAt = this.#context.now
+    this.#context.wake('paths')
   }
 
   heard(sender: NodeId, message: PathMessage): void {

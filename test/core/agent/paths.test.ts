@@ -118,14 +118,18 @@ describe('a path that works', () => {
     assertBoth('vxlan 1450 works')
   })
 
-  it('stays while the socket of one agent overflows, and is tested again afterwards', () => {
+  it('stays, and is a problem there, while the socket of one agent overflows', () => {
     const { table, a, b, assertBoth } = pair()
     b.kernel.conditions = { checksSources: true }
     for (let at = 0; at < 60_000; at += 500) {
       b.push({ type: 'probes-overrun' })
       table.pass(500)
     }
-    assertBoth('direct 1500 untested')
+    assert.deepEqual([a, b].map(pathText), [
+      'direct 1500 untested',
+      'direct 1500 untested probes-overrun',
+    ])
+    assert.equal(b.notes('probes-overrun').length, 1)
     assert.deepEqual(
       [a, b].flatMap((host) => host.notes('path-silent')),
       [],
