@@ -54,7 +54,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
   },
   'new names are not published': {
     checker: 'names',
-    scenario: 'leases-outlive-a-partition',
+    scenario: 'small-subnets',
     nodes: 4,
     changes: one('src/core/names/names.ts', "this.#context.wake('record')", ''),
   },
