@@ -85,7 +85,7 @@ export const pathMessages = {
   },
   'probes-overrun': {
     meaning:
-      'Datagrams reach the probe port faster than the agent reads them, so a lost probe proves nothing. Paths stay as they are, and nobody knows whether packets pass. The problem ends 10 s after the last overrun.',
+      'For 10 s or more, datagrams have reached the probe port faster than the agent reads them, so a lost probe proves nothing. Paths stay as they are, and nobody knows whether packets pass. The problem ends 10 s after the last overrun.',
     examples: [{ code: 'probes-overrun', port: 7871 }],
     describe: ({ port }) =>
       warn(

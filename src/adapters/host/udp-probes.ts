@@ -1,6 +1,6 @@
 /** Implements the probe port with one UDP socket for each address that probes leave from. */
 
-import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto'
+import { createHmac, generateKeySync, timingSafeEqual } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
 import type { Address, Family } from '../../core/ip/address.ts'
 import type { Probes } from '../../core/paths/probe.ts'
@@ -21,7 +21,8 @@ const overheadBytes = 800
 export class UdpProbes implements ProbePort {
   readonly #port: number
   readonly #deliver: (event: ProbeEvent) => void
-  readonly #secret = randomBytes(32)
+  /** With plain bytes as the key, each tag would cost four times as much. */
+  readonly #secret = generateKeySync('hmac', { length: 256 })
   /** The least recently used comes first. */
   readonly #sockets = new Map<string, Socket>()
   /** Why the last address of each family could not be bound. Every probe tries again. */

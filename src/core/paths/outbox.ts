@@ -12,7 +12,7 @@ import { gatewayOf } from '../ip/pool.ts'
 import type { Millis } from '../rng.ts'
 import { commonRelays } from './candidates.ts'
 import { type Path, trialAddressOf } from './path.ts'
-import type { PathTest } from './path-test.ts'
+import type { Asking, PathTest } from './path-test.ts'
 import type { Paths } from './paths.ts'
 import type { PathMessage } from './probe.ts'
 import type { Occasion } from './test-schedule.ts'
@@ -44,28 +44,29 @@ export class Outbox {
     this.#mayDialAt = 0
   }
 
-  /** Asks the other agent to join a round, or dials it. Returns false if a routine test is not worth that. */
-  ask(test: PathTest, occasion: Occasion | undefined): boolean {
+  /** Asks the other agent to join a round, or dials it, unless a routine test is not worth that. */
+  ask(test: PathTest, occasion: Occasion | undefined): Asking {
     const { now } = this.#context
     const { records, sites } = this.#world
     const { path, purpose } = test.plan
     const isRoutine = !test.isJoint && occasion === 'sample'
-    if (isRoutine && path.isSilent) return false
+    if (isRoutine && path.isSilent) return 'declined'
     if (this.#firstHop(path.node)) {
       this.tell(test, purpose === 'try' ? 'try' : 'check')
-      return true
+      return 'asked'
     }
-    if (!sites.canDial(path.node)) return false
-    if (isRoutine && now < this.#mayDialAt) return false
+    if (!sites.canDial(path.node)) return 'declined'
+    if (isRoutine && now < this.#mayDialAt) return 'declined'
     if (isRoutine) this.#mayDialAt = now + dialMs
-    if (test.dial || (records.size <= fullMeshMax && now < test.startedAt + meshDialMs)) return true
+    if (test.dial || (records.size <= fullMeshMax && now < test.startedAt + meshDialMs))
+      return 'unconnected'
     test.dial = 'pending'
     this.#context.emit({
       type: 'probe-peer',
       peer: path.node,
       addresses: sites.dialable(path.node, dialAddresses(path.record)),
     })
-    return true
+    return 'unconnected'
   }
 
   probe(path: Path, test: number, sizes: readonly number[]): void {

@@ -26,12 +26,17 @@ export interface TestPlan {
 export interface TestTools {
   readiness(test: PathTest): Readiness
   probe(test: PathTest, sizes: readonly number[]): void
-  /** Asks the other agent to join the next round. Returns false if that costs too much now. */
-  ask(test: PathTest): boolean
+  /** Asks the other agent to join the next round. */
+  ask(test: PathTest): Asking
 }
+
+/** `unconnected`: the question waits for a connection. `declined`: one would cost too much now. */
+export type Asking = 'asked' | 'unconnected' | 'declined'
 
 const roundMs = 100
 const askAgainMs = 2 * roundMs
+/** The pause between questions doubles up to this while the other agent is slow, because each makes it slower. */
+const pauseMsMax = 1_600
 /** How long a test waits for the other agent, or for this host's own kernel. */
 const patienceMs = 6_000
 /** Unanswered rounds before the other agent is asked, and then before the path counts as silent. */
@@ -60,7 +65,10 @@ export class PathTest {
   #rounds = 0
   #misses = 0
   #answers = 0
-  #waits = 0
+  /** The pause after the last question. Half a round if the other agent was ready. */
+  #pauseMs = roundMs / 2
+  /** The sum of the pauses after which one of the two was not ready. */
+  #waitedMs = 0
 
   constructor(id: number, plan: TestPlan, tools: TestTools, now: Millis) {
     const { path, candidate, purpose } = plan
@@ -85,16 +93,19 @@ export class PathTest {
 
   replied(theirs: Readiness | 'differs', now: Millis): void {
     if (this.result || this.#askedAt === undefined) return
-    this.dueAt = Math.max(now, this.#askedAt + roundMs)
+    const isReady = theirs === 'ready' && this.#tools.readiness(this) === 'ready'
+    this.dueAt = Math.max(now, this.#askedAt + (isReady ? roundMs : this.#pauseMs))
     this.#askedAt = undefined
     this.#progressAt = now
+    if (isReady) this.#pauseMs = roundMs / 2
     const { path, purpose } = this.plan
     // Nothing is lost if a better candidate gets few chances while the current one works.
     const isOptional = purpose === 'try' && !path.isSilent
     if (theirs === 'differs' || theirs === 'unable') this.result = theirs
-    else if (theirs === 'unready' || this.#tools.readiness(this) !== 'ready') {
-      this.#waits += 1
-      if (this.#waits * roundMs < patienceMs) return
+    else if (!isReady) {
+      const isLate = this.#waitedMs >= patienceMs
+      this.#waitedMs += this.#pauseMs
+      if (!isLate) return
       this.result = theirs === 'unready' ? 'unrouted' : 'unable'
     } else if (this.#misses >= missesMax[isOptional ? 'alone' : 'together']) this.result = 'dropped'
     else this.#probe()
@@ -112,7 +123,7 @@ export class PathTest {
   #next(now: Millis): TestResult | undefined {
     const readiness = this.#tools.readiness(this)
     this.#isHeld = !this.isJoint && readiness === 'unready'
-    const isLate = now - this.#progressAt >= patienceMs
+    const isLate = now >= this.#progressAt + patienceMs
     if (readiness === 'unable' || (isLate && this.#isHeld)) return 'unable'
     if (isLate || this.#rounds >= roundsMax) return this.dial === 'silent' ? 'unreached' : 'unknown'
     this.dueAt = now + askAgainMs
@@ -123,10 +134,16 @@ export class PathTest {
       this.#probe()
       return undefined
     }
-    if (!this.#tools.ask(this)) return 'unknown'
+    const asking = this.#tools.ask(this)
+    if (asking === 'declined') return 'unknown'
     if (!this.isJoint) this.#misses = 0
     this.isJoint = true
     this.#askedAt = now
+    this.#pauseMs = Math.min(2 * this.#pauseMs, pauseMsMax)
+    this.dueAt = Math.min(now + Math.max(askAgainMs, this.#pauseMs), this.#progressAt + patienceMs)
+    // The other host may only have been late, and then an answer saves the handshake.
+    if (asking === 'unconnected' && this.plan.purpose === 'check')
+      this.#tools.probe(this, this.search.takeRound())
     return undefined
   }
 

@@ -32,8 +32,8 @@ const startMs = 3_000
 const refusalsMax = 3
 /** How long after an overrun silence proves nothing. The other agent asks more often than that. */
 const overrunMs = 2_000
-/** How long an overrun stays a problem, so that one that comes in bursts is reported once. */
-const overrunShownMs = 10_000
+/** Overruns that follow each other within this time belong together, and are a problem once they have lasted as long. */
+const floodMs = 10_000
 
 /**
  * How long each passing condition of a path lasts. A trial must outlast the patience of the agent that leads it.
@@ -55,6 +55,7 @@ export class Prober {
   readonly #unreached = new WeakSet<Path>()
   #ids = 0
   #mayStartAt: Millis = 0
+  #overrunSince: Millis = 0
   #overrunAt: Millis = Number.NEGATIVE_INFINITY
   /** Probes that this host refused to send since the path's last test began. */
   readonly #refusals = new WeakMap<Path, { readonly count: number; readonly error: string }>()
@@ -97,12 +98,10 @@ export class Prober {
     let dueAt = now < this.#mayStartAt ? this.#mayStartAt : this.#schedule.dueAt
     for (const { test } of this.#tests.values()) dueAt = Math.min(dueAt, test.dueAt)
     for (const times of this.#expiries.values()) dueAt = Math.min(dueAt, ...times.values())
-    const shownUntil = this.#overrunAt + overrunShownMs
-    this.#context.report(
-      'probes',
-      now < shownUntil && { code: 'probes-overrun', port: config.port },
-    )
-    this.#context.dueAt('paths', now < shownUntil ? Math.min(dueAt, shownUntil) : dueAt)
+    const overAt = this.#overrunAt + floodMs
+    const isFlooded = now < overAt && this.#overrunAt >= this.#overrunSince + floodMs
+    this.#context.report('probes', isFlooded && { code: 'probes-overrun', port: config.port })
+    this.#context.dueAt('paths', isFlooded ? Math.min(dueAt, overAt) : dueAt)
   }
 
   connected(peer: NodeId): void {
@@ -135,7 +134,9 @@ export class Prober {
   }
 
   overrun(): void {
-    this.#overrunAt = this.#context.now
+    const { now } = this.#context
+    if (now >= this.#overrunAt + floodMs) this.#overrunSince = now
+    this.#overrunAt = now
     this.#context.wake('paths')
   }
 

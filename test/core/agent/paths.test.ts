@@ -138,6 +138,16 @@ describe('a path that works', () => {
     assertBoth('vxlan 1450 works')
   })
 
+  it('is no problem if the socket overflows now and then', () => {
+    const { table, b, assertBoth } = pair()
+    for (const pauseMs of [3_000, 3_000, 11_000, 3_000, 11_000]) {
+      b.push({ type: 'probes-overrun' })
+      table.pass(pauseMs)
+    }
+    assertBoth('direct 1500 works')
+    assert.deepEqual(b.notes('probes-overrun'), [])
+  })
+
   it('carries the traffic until the tunnel answers, if one host says always', () => {
     const { table, a, b, keepsPassing, assertBoth } = pair({ blocksIpv4: true })
     b.restart({ tunnel: { ...tunnel, isAlways: true } })
