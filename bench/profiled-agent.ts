@@ -1,4 +1,4 @@
-#!/usr/bin/env -S node --max-semi-space-size=1 --v8-pool-size=1 --no-maglev --heap-growing-percent=30
+#!/usr/bin/env -S MALLOC_ARENA_MAX=1 MALLOC_TOP_PAD_=65536 node --max-semi-space-size=1 --v8-pool-size=1
 /**
  * Replaces `starling.ts` in a lab to profile its CPU use. SIGUSR2 writes the profile into `BENCH_PROFILES`, and the
  * next one starts another. `BENCH_PROGRAM` selects a program other than the sources, such as dist's.

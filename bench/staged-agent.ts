@@ -1,4 +1,4 @@
-#!/usr/bin/env -S node --max-semi-space-size=1 --v8-pool-size=1 --no-maglev --heap-growing-percent=30
+#!/usr/bin/env -S MALLOC_ARENA_MAX=1 MALLOC_TOP_PAD_=65536 node --max-semi-space-size=1 --v8-pool-size=1
 /**
  * Replaces `starling.ts` in a lab and records when an announcement passes certain points of the agent. The result is
  * written next to its state directory when the agent ends. Only shared methods are wrapped. The agent's code is

@@ -132,7 +132,7 @@ async function isLoaded(file: string): Promise<boolean> {
 /** Makes the program use the included Node. */
 async function bindToNode(program: string): Promise<void> {
   const code = await readFile(program, 'utf8')
-  const bound = code.replace(/^(#!\/usr\/bin\/env -S )node /, `$1/${home}/bin/node `)
+  const bound = code.replace(/^(#!\/usr\/bin\/env -S .*?)\bnode /, `$1/${home}/bin/node `)
   if (bound === code) throw new Error(`${program} does not begin with what starts Node`)
   await writeFile(program, bound)
 }

@@ -1,9 +1,11 @@
-#!/usr/bin/env -S node --max-semi-space-size=1 --v8-pool-size=1 --no-maglev --heap-growing-percent=30
+#!/usr/bin/env -S MALLOC_ARENA_MAX=1 MALLOC_TOP_PAD_=65536 node --max-semi-space-size=1 --v8-pool-size=1
 /**
  * The executable. Checks the version of Node before anything else runs. The flags save memory and time: a young
  * generation of 1 MiB is as fast as the default of 16 MiB and saves 13 MB, and one V8 worker thread instead of four
- * leaves the cores of a small host to the agent. The last two flags save memory in large clusters: Maglev needs
- * much of it to compile, and a heap that may grow freely fills with garbage.
+ * leaves the cores of a small host to the agent. Most other V8 flags, such as `--no-maglev`, make Node discard the
+ * compiled code of its own modules, which slows each start by a third. The variables make glibc return the memory
+ * that a start frees, about 3 MB. Before Linux 5.1 the line must not exceed 127 characters, with the package's path
+ * of Node in it.
  */
 
 const neededMajor = 24
