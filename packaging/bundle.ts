@@ -60,6 +60,22 @@ const plainOrder: Plugin = {
   },
 }
 
+/** libp2p learns from an exception that it has read all frames. Its stack trace takes 4 % of a busy agent's CPU time. */
+const quietEnd: Plugin = {
+  name: 'quiet-end',
+  setup: ({ onLoad }) => {
+    onLoad(
+      { filter: /\/@libp2p\/utils\/dist\/src\/length-prefixed-decoder\.js$/ },
+      async ({ path }) => ({
+        contents: (await readFile(path, 'utf8')).replace(
+          'while (true) {',
+          'while (this.buffer.byteLength > 0) {',
+        ),
+      }),
+    )
+  },
+}
+
 /**
  * Builds the agent as a script instead of a module, because V8 can only save the functions compiled at run time for
  * scripts.
@@ -110,7 +126,7 @@ const modules = {
 
 const script = {
   ...common,
-  plugins: [requiredHttp, parsersAlone, plainOrder],
+  plugins: [requiredHttp, parsersAlone, plainOrder, quietEnd],
   entryPoints: { agent: 'src/daemon/agent-command.ts' },
   format: 'cjs',
   define: {
