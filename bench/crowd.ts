@@ -18,6 +18,8 @@ import { CrowdNodes, network, playedAddress } from './crowd-nodes.ts'
 const player = new URL('./crowd-player.ts', import.meta.url).pathname
 const players = 3
 const changeMs = 100
+/** Four times the nodes may cost five times as much. */
+const ratioMin = 1 / 5
 
 const rows = {
   table: ['start to a complete table', 'ms'],
@@ -50,6 +52,7 @@ export const crowd: Benchmark = async ({ quick, say, program }) => {
     ? { program, starts: 1, restMs: 0, changes: 10 }
     : { program, starts: 3, restMs: 10_000, changes: 300 }
   const figures: Figure[] = []
+  let smaller: { readonly nodes: number; readonly taken: Taken } | undefined
   for (const { nodes, goals } of quick ? [{ nodes: 64, goals: {} } as Size] : sizes) {
     say(`one agent among ${nodes} nodes`)
     const taken = await withCluster(2, (cluster) => measure(cluster, new CrowdNodes(nodes), plan))
@@ -57,9 +60,16 @@ export const crowd: Benchmark = async ({ quick, say, program }) => {
     for (const row of Object.keys(rows) as Row[]) {
       const [what, unit] = rows[row]
       const medianMax = goals[row]
-      const more = medianMax === undefined ? {} : { goal: { medianMax } }
+      const goal = { ...(medianMax && { medianMax }), ...(smaller && { ratioMin }) }
+      const more = {
+        ...(smaller && {
+          against: { what: `${smaller.nodes} nodes`, samples: smaller.taken[row] },
+        }),
+        ...(Object.keys(goal).length > 0 && { goal }),
+      }
       figures.push(figure(`${nodes} nodes: ${what}`, unit, taken[row], more))
     }
+    smaller = { nodes, taken }
   }
   return { figures, notes: [] }
 }

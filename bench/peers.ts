@@ -31,7 +31,8 @@ interface Sizes {
 
 const sizes: Readonly<Record<'quick' | 'whole', Sizes>> = {
   quick: { starts: 1, changes: 2, repairs: 2, settleMs: 500, idleMs: 500 },
-  whole: { starts: 3, changes: 32, repairs: 12, settleMs: 8_000, idleMs: 20_000 },
+  // For most of a minute after its start, an agent still compiles code and opens connections.
+  whole: { starts: 3, changes: 32, repairs: 12, settleMs: 60_000, idleMs: 20_000 },
 }
 
 export const peers: Benchmark = async ({ quick, say, hosts = quick ? 2 : 16 }) => {

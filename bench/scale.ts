@@ -10,6 +10,7 @@ import { type Cluster, noObserver, owned, withCluster } from './cluster.ts'
 /** How many hosts start at a time while the cluster grows. */
 const step = 8
 const patienceMs = 600_000
+const none = { goal: { medianMax: 0 } }
 const counted = [
   'peer-connected',
   'peer-disconnected',
@@ -42,7 +43,7 @@ export const scale: Benchmark = async ({ quick, say, program, hosts: count = qui
         pids.map((pid) => memoryMb(pid).rss),
       ),
       ...counted.map((code) => figure(`  ${code}`, 'count', [logged(hosts, code)])),
-      figure('  routes lost', 'count', [kernels.takeLost(new Set())]),
+      figure('  routes lost', 'count', [kernels.takeLost()], none),
     ]
     await converged(hosts)
 
@@ -59,32 +60,33 @@ export const scale: Benchmark = async ({ quick, say, program, hosts: count = qui
       for (const host of hosts) await start(host)
       await converged(hosts)
     })
-    const none = { goal: { medianMax: 0 } }
     return [
       ...grown,
       figure('death of a tenth to unreachable in all kernels', 'ms', [deathMs]),
       figure('  routes to living hosts lost', 'count', [lostByDeath], none),
       figure('restart of all, until all have converged', 'ms', [restartMs]),
-      figure('  routes to living hosts lost', 'count', [kernels.takeLost(subnets)], none),
+      figure('  routes to living hosts lost', 'count', [kernels.takeLost()], none),
     ]
   })
   return figures ? { figures, notes: [] } : { figures: [], notes: [noObserver] }
 }
 
-/** Follows the routes to subnets in all kernels. A route that turns unreachable is removed and added. */
+/** Follows the routes that lead to subnets in all kernels. `unreachable` counts as none. */
 class Kernels {
-  /** How many routes each host has to each subnet: two while it changes the path. */
-  readonly #tables: readonly Map<string, number>[]
-  /** For each subnet, the hosts that removed their last route to it. */
+  /** The metrics of each host's routes to each subnet: two while it changes the path. */
+  readonly #tables: readonly Map<string, Set<number>>[]
+  /** For each subnet, the hosts that lost their last route to it. */
   readonly removed = new Map<string, number[]>()
 
   constructor(observer: Observer, count: number) {
     this.#tables = Array.from({ length: count }, () => new Map())
-    observer.listen(({ place, type, destination, protocol }) => {
+    observer.listen(({ place, type, destination, metric, protocol, isUnicast }) => {
       const table = this.#tables[place]
       if (!table || protocol !== owned || destination.endsWith('/32')) return
-      const routes = (table.get(destination) ?? 0) + (type === 'added' ? 1 : -1)
-      if (routes > 0) return void table.set(destination, routes)
+      const metrics = table.get(destination) ?? new Set()
+      if (type === 'added' && isUnicast) return void table.set(destination, metrics.add(metric))
+      if (type === 'removed' && !isUnicast) return
+      if (!metrics.delete(metric) || metrics.size > 0) return
       table.delete(destination)
       this.removed.set(destination, [...(this.removed.get(destination) ?? []), place])
     })
@@ -98,7 +100,7 @@ class Kernels {
   }
 
   /** Counts the removals since the last call, except of `dead` subnets. */
-  takeLost(dead: ReadonlySet<string>): number {
+  takeLost(dead: ReadonlySet<string> = new Set()): number {
     const lost = [...this.removed].flatMap(([subnet, places]) => (dead.has(subnet) ? [] : places))
     this.removed.clear()
     return lost.length

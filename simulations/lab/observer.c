@@ -5,7 +5,7 @@
  *
  *     observer NAMESPACE...        (a name, the path of a namespace's file, or "-" for the one it runs in)
  *
- * Prints "ready", then one line per change: number of the namespace, + or -, destination, metric, protocol,
+ * Prints "ready", then one line per change: number of the namespace, + or -, destination, metric, protocol, type,
  * nanoseconds. Lines wait until nothing has happened for a moment, so that nobody is woken by them while something is
  * under way.
  * Ends with its standard input.
@@ -68,8 +68,8 @@ static void print(int index, struct nlmsghdr *message, long long at) {
         }
         if (attribute->rta_type == RTA_PRIORITY) metric = *(unsigned *)RTA_DATA(attribute);
     }
-    printf("%d %c %s/%d %u %d %lld\n", index, message->nlmsg_type == RTM_NEWROUTE ? '+' : '-', destination,
-           route->rtm_dst_len, metric, route->rtm_protocol, at);
+    printf("%d %c %s/%d %u %d %d %lld\n", index, message->nlmsg_type == RTM_NEWROUTE ? '+' : '-', destination,
+           route->rtm_dst_len, metric, route->rtm_protocol, route->rtm_type, at);
 }
 
 static void drain(int watcher, int index) {

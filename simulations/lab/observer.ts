@@ -10,6 +10,8 @@ export interface RouteChange {
   readonly destination: string
   readonly metric: number
   readonly protocol: number
+  /** False for `unreachable` and the like. */
+  readonly isUnicast: boolean
   /** Ms on the clock of `now`. */
   readonly at: number
 }
@@ -40,13 +42,14 @@ export class Observer {
   }
 
   #read(words: readonly string[]): void {
-    const [place, sign, destination = '', metric, protocol, nanoseconds] = words
+    const [place, sign, destination = '', metric, protocol, kind, nanoseconds] = words
     const change: RouteChange = {
       place: Number(place),
       type: sign === '+' ? 'added' : 'removed',
       destination,
       metric: Number(metric),
       protocol: Number(protocol),
+      isUnicast: kind === '1',
       at: Number(nanoseconds) / 1e6,
     }
     for (const listener of this.#listeners) listener(change)
