@@ -253,6 +253,10 @@ export class Agent {
         return this.#peerDisconnected(event.peer)
       case 'peer-overdue':
         return this.#liveness.overdue(event.peer)
+      case 'starved':
+        this.#comparison.starved()
+        this.#liveness.starved()
+        return this.#kernel.prober.overrun()
       case 'peer-probed':
         if (event.peer === context.config.self) return this.#identity.looked(event.answer)
         this.#kernel.prober.dialled(event.peer, event.answer)

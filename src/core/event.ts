@@ -67,6 +67,8 @@ export type Event =
   | { readonly type: 'peer-disconnected'; readonly peer: NodeId }
   /** A connected peer missed a heartbeat. Any message from it ends that. */
   | { readonly type: 'peer-overdue'; readonly peer: NodeId }
+  /** One turn of this process's event loop took long, because it has more work than CPU time. */
+  | { readonly type: 'starved' }
   | { readonly type: 'peer-probed'; readonly peer: NodeId; readonly answer: ProbeAnswer }
   | {
       readonly type: 'dialled-back'

@@ -85,14 +85,14 @@ export const pathMessages = {
   },
   'probes-overrun': {
     meaning:
-      'For 10 s or more, datagrams have reached the probe port faster than the agent reads them, so a lost probe proves nothing. Paths stay as they are, and nobody knows whether packets pass. The problem ends 10 s after the last overrun.',
+      'For 10 s or more the agent has lacked CPU time, or its probe port has been flooded, so a lost probe proves nothing. Paths stay as they are, and nobody knows whether packets pass. The problem ends 10 s after the agent has caught up.',
     examples: [{ code: 'probes-overrun', port: 7871 }],
     describe: ({ port }) =>
       warn(
-        `cannot test paths: UDP port ${port} receives more than the agent can read`,
-        'stop the program that floods this port of the gateway, or give the agent more CPU',
+        `cannot test paths: the agent does not read UDP port ${port} in time`,
+        'give the agent more CPU, or stop the program that floods this port of the gateway',
       ),
-    check: '`tcpdump -ni any udp port 7871` and `top`',
+    check: '`top` and `tcpdump -ni any udp port 7871`',
   },
   'route-off-link': {
     meaning:

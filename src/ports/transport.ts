@@ -12,6 +12,7 @@ export type TransportEvent = Extract<
       | 'peer-connected'
       | 'peer-disconnected'
       | 'peer-overdue'
+      | 'starved'
       | 'peer-probed'
       | 'dialled-back'
       | 'seeds-are-self'

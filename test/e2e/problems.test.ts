@@ -162,7 +162,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
         for (let sender = 0; sender < 64; sender += 1) next()`
       const flood = spawn('ip', ['netns', 'exec', h2.namespace, process.execPath, '--eval', script])
       try {
-        assert.match(await shows(h1, 'probes-overrun'), /UDP port 7871 receives more/)
+        assert.match(await shows(h1, 'probes-overrun'), /does not read UDP port 7871 in time/)
       } finally {
         flood.kill()
       }

@@ -41,6 +41,8 @@ export interface DialHost {
 
 /** Limit on simultaneous dials. More handshakes would slow each other down until they time out. */
 const dialsMax = 16
+/** After a handshake that took `handshakeMs`, a lower limit applies for `forMs`. */
+const slow = { handshakeMs: 1_000, forMs: 10_000, dialsMax: 2 }
 
 export class Dialler {
   readonly #host: DialHost
@@ -49,8 +51,10 @@ export class Dialler {
   readonly #keyRefusals = new Map<string, string>()
   readonly #answers = new Map<string, () => void>()
   readonly #waiting: (() => void)[] = []
-  readonly #probed = new Set<NodeId>()
+  /** The running probes, each with a way to end it. */
+  readonly #probed = new Map<NodeId, AbortController>()
   #running = 0
+  #slowUntil = Number.NEGATIVE_INFINITY
 
   constructor(host: DialHost) {
     this.#host = host
@@ -61,15 +65,29 @@ export class Dialler {
     addresses: readonly Multiaddr[],
     answers: () => void = () => undefined,
   ): Promise<DialOutcome> {
-    if (this.#running >= dialsMax) {
-      await new Promise<void>((resolve) => this.#waiting.push(resolve))
-    }
-    this.#running += 1
+    const { clock } = this.#host
+    await new Promise<void>((resolve) => {
+      this.#waiting.push(resolve)
+      this.#admit()
+    })
+    let reachedAt = Number.POSITIVE_INFINITY
     try {
-      return await this.#dial(addresses, answers)
+      return await this.#dial(addresses, () => {
+        reachedAt = clock.now()
+        answers()
+      })
     } finally {
+      if (clock.now() - reachedAt > slow.handshakeMs) this.#slowUntil = clock.now() + slow.forMs
       this.#running -= 1
-      this.#waiting.shift()?.()
+      this.#admit()
+    }
+  }
+
+  #admit(): void {
+    const most = this.#host.clock.now() < this.#slowUntil ? slow.dialsMax : dialsMax
+    for (const start of this.#waiting.splice(0, Math.max(0, most - this.#running))) {
+      this.#running += 1
+      start()
     }
   }
 
@@ -83,12 +101,19 @@ export class Dialler {
     silentMs: number,
   ): Promise<ProbeAnswer> {
     if (addresses.length === 0 || this.#probed.has(peer)) return { type: 'unknown' }
-    this.#probed.add(peer)
+    const needless = new AbortController()
+    this.#probed.set(peer, needless)
     try {
-      return await this.identify(peer, addresses, silentMs)
+      const answer = await this.identify(peer, addresses, silentMs, needless.signal)
+      return needless.signal.aborted ? { type: 'connected' } : answer
     } finally {
       this.#probed.delete(peer)
     }
+  }
+
+  /** Called when an overdue peer has answered after all. It is busy, and a handshake would make that worse. */
+  recovered(peer: NodeId): void {
+    this.#probed.get(peer)?.abort()
   }
 
   /** Like `probe`, but a peer that is already connected gets no second connection. */
@@ -96,9 +121,10 @@ export class Dialler {
     peer: NodeId,
     addresses: readonly Multiaddr[],
     silentMs: number,
+    signal?: AbortSignal,
   ): Promise<ProbeAnswer> {
     const answers = await Promise.all(
-      addresses.map((address) => this.#probeOne(peer, address, silentMs)),
+      addresses.map((address) => this.#probeOne(peer, address, silentMs, signal)),
     )
     // Hosts share further addresses, such as floating or private ones, so another node there proves nothing.
     const telling = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
@@ -106,21 +132,33 @@ export class Dialler {
     return { type: best ?? 'unknown' }
   }
 
-  async #probeOne(peer: NodeId, address: Multiaddr, silentMs: number): Promise<ProbeAnswer> {
+  async #probeOne(
+    peer: NodeId,
+    address: Multiaddr,
+    silentMs: number,
+    signal: AbortSignal | undefined,
+  ): Promise<ProbeAnswer> {
     const { clock } = this.#host
-    const dueAt = clock.now() + silentMs
     const abort = new AbortController()
+    signal?.addEventListener('abort', () => abort.abort())
     let answered = false
     let isLate = false
-    const cancel = clock.schedule(dueAt, () => {
-      isLate = clock.now() - dueAt > silentMs / 2
-      if (!answered) abort.abort()
-    })
+    let cancel = (): void => undefined
+    // A busy process may take longer than `silentMs` to get there.
+    const connects = () => {
+      const dueAt = clock.now() + silentMs
+      cancel = clock.schedule(dueAt, () => {
+        isLate = clock.now() - dueAt > silentMs / 2
+        // Timers run before sockets are read, so a busy process may not have seen the answer yet.
+        setImmediate(() => answered || abort.abort())
+      })
+    }
     try {
       const answers = () => {
         answered = true
       }
-      const found = await this.#reach([address], answers, { signal: abort.signal, force: true })
+      const options = { signal: abort.signal, force: true, connects }
+      const found = await this.#reach([address], answers, options)
       return { type: found === peer ? 'connected' : 'displaced' }
     } catch (thrown) {
       if (isOwnProcess(thrown)) return { type: 'displaced' }
@@ -165,11 +203,11 @@ export class Dialler {
     }
   }
 
-  /** Returns the peer at one of the addresses. `answers` may be called several times. */
+  /** Returns the peer at one of the addresses. `answers` may be called several times, `connects` before TCP starts. */
   async #reach(
     addresses: readonly Multiaddr[],
     answers: () => void,
-    options: { signal?: AbortSignal; force?: boolean } = {},
+    { connects, ...options }: { signal?: AbortSignal; force?: boolean; connects?(): void } = {},
   ): Promise<NodeId> {
     const keys = addresses.map(String)
     this.#forget(keys)
@@ -178,6 +216,7 @@ export class Dialler {
       const connection = await this.#host.dial(addresses, {
         ...options,
         onProgress: ({ type }) => {
+          if (type === 'tcp:open-connection') connects?.()
           if (type === 'upgrader:encrypt-outbound-connection') answers()
         },
       })

@@ -23,6 +23,8 @@ export interface LinksHost {
   readonly verified: Verified
   readonly deliver: (event: TransportEvent) => void
   readonly lost: (peer: NodeId, livedMs: number) => void
+  /** Called when an overdue peer is heard again. */
+  readonly recovered: (peer: NodeId) => void
   /** True if gossip flows in both directions over the peer's connections. */
   readonly gossips: (peer: NodeId, connections: Iterable<Connection>) => boolean
   readonly account: (connection: Connection) => Account
@@ -67,12 +69,16 @@ const overdueShare = 2.3
 const slackShare = 0.1
 /** While a peer is overdue, the others are asked more often too, because this host may be the one that is cut off. */
 const alarmShare = 4
+/** No alarm for this long after a false one. Among overloaded hosts, each alarm would cause the next. */
+const calmShare = 15
 /** Peers that are not watched are asked after `askMs` of silence and disconnected after `silenceMs`. */
 const ofOthers = { askMs: 18_000, silenceMs: 25_000 }
 /** A new peer first has to open its streams. */
 const settlingMs = 5_000
 /** In multiples of `watchMs`. If a wake-up is later than this, the silence was this process's own fault. */
 const stallShare = 0.5
+/** A wake-up this late means that the process cannot keep up. */
+const starvedMs = 500
 /** How long gossipsub may take to attach to a connection, even on an overloaded host. */
 const gossipMsMax = 30_000
 /** Interval between checks that gossip reaches all peers. Each costs as much as a heartbeat. */
@@ -86,6 +92,7 @@ export class Links {
   readonly #links = new Map<NodeId, Link>()
   #watched: ReadonlySet<NodeId> = new Set()
   #alarmUntil: Millis = 0
+  #calmUntil: Millis = 0
   #wakeAt: Millis = Number.POSITIVE_INFINITY
   #cancelWaking: (() => void) | undefined
   #gossipLookAt: Millis = 0
@@ -232,6 +239,7 @@ export class Links {
     const lane = link?.lanes.get(connection)
     if (!link || !lane || !this.met(peer)) return
     lane.heard = true
+    if (lane.overdue) this.#recovered(peer)
     this.#hear(lane, this.#host.clock.now())
     const beat = decodeBeat(frame)
     const { received } = this.#host.traffic.sync
@@ -275,7 +283,9 @@ export class Links {
     this.#wakeAt = at
     this.#cancelWaking = clock.schedule(at, () => {
       this.#wakeAt = Number.POSITIVE_INFINITY
-      this.#attendAll(clock.now() - at > watchMs * stallShare)
+      const lateMs = clock.now() - at
+      if (lateMs > starvedMs) this.#host.deliver({ type: 'starved' })
+      this.#attendAll(lateMs > watchMs * stallShare)
       this.#wakeWhenDue()
     })
   }
@@ -333,7 +343,13 @@ export class Links {
     if (overdueAt > now) return
     lane.overdue = true
     if (link.met) deliver({ type: 'peer-overdue', peer: link.peer })
-    this.#raiseAlarm(now)
+    if (now >= this.#calmUntil) this.#raiseAlarm(now)
+  }
+
+  #recovered(peer: NodeId): void {
+    const { clock, watchMs, recovered } = this.#host
+    this.#calmUntil = clock.now() + watchMs * calmShare
+    recovered(peer)
   }
 
   #raiseAlarm(now: Millis): void {

@@ -90,6 +90,7 @@ export async function openSession(
         if (seeker.found(peer)) redial.wake(seeker.key, { livedMs, pauseMs })
       }
     },
+    recovered: (peer) => dialler.recovered(peer),
     gossips: (peer, connections) => gossip.reaches(peer, connections),
     account: accountOf,
     traffic: setting.traffic,

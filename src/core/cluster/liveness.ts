@@ -195,6 +195,11 @@ export class LivenessJudge {
     if (this.#context.now - dueAt >= pauseMs) this.#watch.paused(this.#context.now)
   }
 
+  /** A handshake that timed out may have waited for this process. */
+  starved(): void {
+    this.#watch.paused(this.#context.now)
+  }
+
   /** Watches the neighbours on the ring, dials silent ones, and publishes what it finds. */
   flush(): void {
     const context = this.#context

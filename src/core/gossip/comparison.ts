@@ -7,6 +7,7 @@ import type { NodeId } from '../cluster/record.ts'
 import type { RecordMap } from '../cluster/record-map.ts'
 import type { Context } from '../context.ts'
 import { unreachable } from '../invariant.ts'
+import { Overload } from '../overload.ts'
 import type { Millis } from '../rng.ts'
 import {
   answerBuckets,
@@ -55,6 +56,7 @@ export class Comparison {
   #renamedAt: Millis = Number.NEGATIVE_INFINITY
   /** More than names have changed since the digest was last sent. */
   #hasNews = false
+  readonly #overload = new Overload()
   readonly #skewed = new Set<string>()
 
   constructor(context: Context, world: ComparisonWorld) {
@@ -131,6 +133,10 @@ export class Comparison {
     else this.#context.dueBy('agreement', at)
   }
 
+  starved(): void {
+    this.#overload.noticed(this.#context.now)
+  }
+
   digestHeard(peer: NodeId, root: string): void {
     this.#rootHeard(peer, root)
     if (root === this.#world.records.root || this.#context.isDue('agreement')) return
@@ -145,8 +151,11 @@ export class Comparison {
   seekAgreement(): void {
     const { records, peers } = this.#world
     const { self, timing } = this.#context.config
+    const { now } = this.#context
+    // Its digest differs because it is behind with the gossip, and comparing would keep it there.
+    if (this.#isResting) return this.#context.dueAt('agreement', this.#overload.until)
     const open = peers.differing(records.root)
-    const isRenaming = this.#context.now - this.#renamedAt < agreementMs / 2
+    const isRenaming = now - this.#renamedAt < agreementMs / 2
     for (const peer of open) {
       if (isRenaming && this.#differsByNames(peer, despiteNames.askMs)) continue
       if (self < peer || peers.waited(peer)) this.#context.send(peer, probe(records))
@@ -208,6 +217,10 @@ export class Comparison {
     }
   }
 
+  get #isResting(): boolean {
+    return this.#context.now < this.#overload.until
+  }
+
   #rootHeard(peer: NodeId, root: string): void {
     this.#world.peers.said(peer, root)
     this.#world.sponsor.answered(peer)
@@ -241,11 +254,11 @@ export class Comparison {
     if (want.length > 0) {
       this.#answer(peer, answerWant(records, { want, last }, this.#context.now))
     }
-    if (isNews) spreadSoon(this.#context)
+    if (isNews && !this.#isResting) spreadSoon(this.#context)
     if (!last) return
     joining.enter('peer')
     // Only after news. Otherwise two nodes that cannot agree would compare forever.
-    if (isNews && want.length === 0) this.#context.send(peer, probe(records))
+    if (isNews && want.length === 0 && !this.#isResting) this.#context.send(peer, probe(records))
   }
 
   #clockHeard(peer: NodeId, wallMs: number): void {

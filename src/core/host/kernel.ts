@@ -12,6 +12,7 @@ import type { Context } from '../context.ts'
 import { isEqual } from '../equal.ts'
 import type { Event } from '../event.ts'
 import { unreachable } from '../invariant.ts'
+import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Candidate } from '../paths/candidates.ts'
 import type { Path } from '../paths/path.ts'
@@ -110,6 +111,7 @@ export class HostKernel {
       records,
       sites: world.liveness.sites,
       readiness: (path, candidate) => this.#readiness(path, candidate),
+      hasGateway: (subnet) => router.host.has(gatewayOf(subnet)),
     })
   }
 

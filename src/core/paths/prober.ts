@@ -6,6 +6,7 @@ import type { Context } from '../context.ts'
 import { isEqual } from '../equal.ts'
 import { fullMeshMax } from '../gossip/overlay.ts'
 import type { Prefix } from '../ip/prefix.ts'
+import { Overload } from '../overload.ts'
 import type { Millis } from '../rng.ts'
 import type { Candidate } from './candidates.ts'
 import { isEncrypted, sharesFate } from './candidates.ts'
@@ -23,6 +24,8 @@ import { TestSchedule } from './test-schedule.ts'
 export interface ProberWorld extends OutboxWorld {
   /** Tells whether this host's kernel would send and admit probes of the candidate. */
   readiness(path: Path, candidate: Candidate): Readiness
+  /** True once the kernel has this host's gateway in the subnet. */
+  hasGateway(subnet: Prefix): boolean
 }
 
 const testsMax = 32
@@ -30,10 +33,6 @@ const testsMax = 32
 const startMs = 3_000
 /** The kernel also refuses a single datagram if two of one flow race for conntrack. */
 const refusalsMax = 3
-/** How long after an overrun silence proves nothing. The other agent asks more often than that. */
-const overrunMs = 2_000
-/** Overruns that follow each other within this time belong together, and are a problem once they have lasted as long. */
-const floodMs = 10_000
 
 /**
  * How long each passing condition of a path lasts. A trial must outlast the patience of the agent that leads it.
@@ -53,10 +52,11 @@ export class Prober {
   readonly #awaited = new Set<Path>()
   /** Paths whose last test reached neither the gateway nor the agent. */
   readonly #unreached = new WeakSet<Path>()
+  /** Paths whose other agent got no verdict from this one, and waits to hear that they work. */
+  readonly #owed = new WeakSet<Path>()
+  readonly #overload = new Overload()
   #ids = 0
   #mayStartAt: Millis = 0
-  #overrunSince: Millis = 0
-  #overrunAt: Millis = Number.NEGATIVE_INFINITY
   /** Probes that this host refused to send since the path's last test began. */
   readonly #refusals = new WeakMap<Path, { readonly count: number; readonly error: string }>()
   readonly #tools: TestTools = {
@@ -80,10 +80,12 @@ export class Prober {
 
   flush(): void {
     const { now, phase, config } = this.#context
+    const restsUntil = this.#overload.until
     this.#expire()
     this.#takeChanges()
     this.#schedule.tick()
-    const isFree = (path: Path) => !this.#tests.has(path) && !path.trial && !!this.#ownSubnet(path)
+    const isFree = (path: Path) => !this.#tests.has(path) && !path.trial && this.#hasGateway(path)
+    this.#mayStartAt = Math.max(this.#mayStartAt, restsUntil)
     while (phase !== 'joining' && now >= this.#mayStartAt && this.#tests.size < testsMax) {
       const [path, occasion] = this.#schedule.take(isFree) ?? []
       if (!path?.current || !occasion) break
@@ -92,16 +94,19 @@ export class Prober {
       if (this.#tests.size === testsMax) this.#mayStartAt = now + 1
     }
     for (const { test, occasion } of this.#tests.values()) {
+      if (now < restsUntil && !test.result) {
+        this.#putOff(test)
+        continue
+      }
       test.advance(now)
       if (test.result) this.#conclude(test, test.result, occasion)
     }
     let dueAt = now < this.#mayStartAt ? this.#mayStartAt : this.#schedule.dueAt
     for (const { test } of this.#tests.values()) dueAt = Math.min(dueAt, test.dueAt)
     for (const times of this.#expiries.values()) dueAt = Math.min(dueAt, ...times.values())
-    const overAt = this.#overrunAt + floodMs
-    const isFlooded = now < overAt && this.#overrunAt >= this.#overrunSince + floodMs
-    this.#context.report('probes', isFlooded && { code: 'probes-overrun', port: config.port })
-    this.#context.dueAt('paths', isFlooded ? Math.min(dueAt, overAt) : dueAt)
+    const isLasting = now < restsUntil && this.#overload.hasLasted
+    this.#context.report('probes', isLasting && { code: 'probes-overrun', port: config.port })
+    this.#context.dueAt('paths', dueAt)
   }
 
   connected(peer: NodeId): void {
@@ -133,10 +138,9 @@ export class Prober {
     if (path) this.#refusals.set(path, { count: 1 + (this.#refusals.get(path)?.count ?? 0), error })
   }
 
+  /** Called when the agent is starved, or its socket may have dropped probes. */
   overrun(): void {
-    const { now } = this.#context
-    if (now >= this.#overrunAt + floodMs) this.#overrunSince = now
-    this.#overrunAt = now
+    this.#overload.noticed(this.#context.now)
     this.#context.wake('paths')
   }
 
@@ -153,12 +157,23 @@ export class Prober {
         { here: seenAt, there: this.#outbox.seenAt(peer) },
       )
     if (step === 'check' || step === 'try') {
-      const reply = path && !path.isUndecided ? this.#follow(path, message) : this.#unprepared(path)
+      const reply = this.#reply(path, message)
       if (reply) this.#outbox.send(peer, { ...message, step: reply })
     } else if (path) this.#told(path, step, message)
   }
 
   // Tests that the other agent leads
+
+  /** An agent that is behind proves nothing by its silence. It tests the path itself when it has caught up. */
+  #reply(path: Path | undefined, message: PathMessage): Readiness | 'differs' | undefined {
+    if (this.#context.now < this.#overload.until) {
+      if (!path) return 'unable'
+      this.#owed.add(path)
+      this.#schedule.add(path, 'retry')
+      return 'unable'
+    }
+    return path && !path.isUndecided ? this.#follow(path, message) : this.#unprepared(path)
+  }
 
   /** An agent that cannot read its kernel knows nothing about the route, which may well carry traffic. */
   #unprepared(path: Path | undefined): Readiness {
@@ -245,6 +260,16 @@ export class Prober {
       this.#change(path, { trial: undefined, isWidened: false })
   }
 
+  /** Answers may be waiting to be read, so the test begins again later. */
+  #putOff(test: PathTest): void {
+    const { path, purpose } = test.plan
+    const isAwaited = this.#awaited.has(path)
+    if (purpose === 'try') this.#outbox.tell(test, 'discard')
+    this.#end(path)
+    if (isAwaited) this.#awaited.add(path)
+    this.#schedule.add(path, 'retry')
+  }
+
   #conclude(test: PathTest, result: TestResult, occasion: Occasion): void {
     const { path, candidate, purpose, rest = [] } = test.plan
     this.#context.wake('paths')
@@ -264,7 +289,7 @@ export class Prober {
       path.answered(test.search.largest, test.rttMs, this.#context.now),
     )
     const { mtu, better } = path
-    if (test.isJoint || wasSilent) this.#outbox.tell(test, 'works')
+    if (this.#owed.delete(path) || test.isJoint || wasSilent) this.#outbox.tell(test, 'works')
     if (wasSilent) this.#spread(path, 'news', (other) => other.isSilent)
     if (mtu !== before) {
       this.#context.note(changeNote(path))
@@ -410,14 +435,18 @@ export class Prober {
   }
 
   #readiness(path: Path, candidate: Candidate): Readiness {
-    const isOverrun = this.#context.now < this.#overrunAt + overrunMs
-    if (isOverrun || this.#refusal(path) !== undefined) return 'unable'
-    return this.#ownSubnet(path) ? this.#world.readiness(path, candidate) : 'unready'
+    if (this.#refusal(path) !== undefined) return 'unable'
+    return this.#hasGateway(path) ? this.#world.readiness(path, candidate) : 'unready'
   }
 
   #refusal(path: Path): string | undefined {
     const { count = 0, error } = this.#refusals.get(path) ?? {}
     return count >= refusalsMax ? error : undefined
+  }
+
+  #hasGateway(path: Path): boolean {
+    const subnet = this.#ownSubnet(path)
+    return subnet !== undefined && this.#world.hasGateway(subnet)
   }
 
   #ownSubnet({ family }: Path): Prefix | undefined {

@@ -31,6 +31,7 @@ function world(gossips = () => true) {
     verified: new Verified(),
     deliver: (event: TransportEvent) => void seen.push(event.type),
     lost: (_peer, livedMs) => void lost.push(livedMs),
+    recovered: () => void seen.push('recovered'),
     gossips,
     account: () => accounts.of(peer, ''),
     traffic: noTraffic(),
@@ -135,12 +136,13 @@ test('a peer that others watch may be silent for longer', async () => {
 })
 
 test("silence while this process was suspended is not the peer's fault", async () => {
-  const { clock, links, connect } = world()
+  const { clock, seen, links, connect } = world()
   const connection = connect()
   links.met(peer)
   await clock.stall(60_000)
   await clock.advance(4_000)
   assert.equal(connection.status, 'open')
+  assert.deepEqual(seen, ['peer-connected', 'starved'])
 })
 
 test('a peer that gossip cannot reach is dropped after some time', async () => {
@@ -157,5 +159,8 @@ test('a peer that gossip cannot reach is dropped after some time', async () => {
   attached = false
   await stallEvery(12_000)
   assert.equal(connection.status, 'aborted')
-  assert.deepEqual(seen, ['peer-connected', 'peer-disconnected'])
+  assert.deepEqual(
+    seen.filter((type) => type !== 'starved'),
+    ['peer-connected', 'peer-disconnected'],
+  )
 })

@@ -97,6 +97,7 @@ const event = fc.oneof<fc.Arbitrary<Event>[]>(
     type: fc.constant('kernel-changed' as const),
     changes: fc.array(change, { minLength: 1, maxLength: 4 }),
   }),
+  plainRecord({ type: fc.constantFrom('starved' as const, 'probes-overrun' as const) }),
   plainRecord({ type: fc.constant('kernel-dumped' as const), dump }),
   plainRecord({
     type: fc.constantFrom('kernel-overrun' as const, 'kernel-unreadable' as const),

@@ -49,6 +49,30 @@ describe('agents that compare', () => {
     assert.ok(sent(hosts) - before <= 2 * 3 * 17, `${sent(hosts) - before} messages`)
   })
 
+  it('put that off while they are starved', () => {
+    const table = new Table()
+    const timing = { antiEntropyMs: 600_000 }
+    const hosts = [
+      table.running(a, { timing }),
+      table.running(b, { timing, seeded: true }),
+    ] as const
+    table.connect(...hosts)
+    table.pass(10_000)
+    hosts[0].command({ type: 'announce', prefix: prefixOf('10.1.0.0/16') })
+    const before = sent(hosts)
+    for (let second = 0; second < 10; second += 1) {
+      for (const host of hosts) host.push({ type: 'starved' })
+      table.pass(1_000)
+    }
+    assert.equal(sent(hosts), before)
+    // The rest is as long as the overload.
+    table.pass(7_000)
+    assert.equal(sent(hosts), before)
+    table.pass(5_000)
+    assert.ok(sent(hosts) > before)
+    for (const { agent } of hosts) assert.ok(agent.view().convergence.converged)
+  })
+
   it('know within three seconds that all peers agree, even if each is connected to few', () => {
     const table = new Table()
     const hosts = nodesInOrder(40).map((node) => table.host(node, { seeded: true }))

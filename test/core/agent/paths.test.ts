@@ -118,24 +118,43 @@ describe('a path that works', () => {
     assertBoth('vxlan 1450 works')
   })
 
-  it('stays, and is a problem there, while the socket of one agent overflows', () => {
-    const { table, a, b, assertBoth } = pair()
-    b.kernel.conditions = { checksSources: true }
-    for (let at = 0; at < 60_000; at += 500) {
-      b.push({ type: 'probes-overrun' })
-      table.pass(500)
-    }
-    assert.deepEqual([a, b].map(pathText), [
-      'direct 1500 untested',
-      'direct 1500 untested probes-overrun',
-    ])
-    assert.equal(b.notes('probes-overrun').length, 1)
-    assert.deepEqual(
-      [a, b].flatMap((host) => host.notes('path-silent')),
-      [],
-    )
-    table.pass(15_000)
-    assertBoth('vxlan 1450 works')
+  for (const type of ['probes-overrun', 'starved'] as const) {
+    it(`stays, and is a problem there, while one agent is behind: ${type}`, () => {
+      const { table, a, b, assertBoth } = pair()
+      b.kernel.conditions = { checksSources: true }
+      const probes = b.of('send-probes').length
+      for (let at = 0; at < 60_000; at += 500) {
+        b.push({ type })
+        table.pass(500)
+      }
+      assert.deepEqual([a, b].map(pathText), [
+        'direct 1500 untested',
+        'direct 1500 works probes-overrun',
+      ])
+      assert.equal(b.of('send-probes').length, probes)
+      assert.equal(b.notes('probes-overrun').length, 1)
+      assert.deepEqual(
+        [a, b].flatMap((host) => host.notes('path-silent')),
+        [],
+      )
+      table.pass(15_000)
+      assertBoth('vxlan 1450 works')
+    })
+  }
+
+  it('is not tested from a gateway that the kernel does not have yet', () => {
+    const table = new Table()
+    const a = table.running(nodeOf(1), { tunnel })
+    table.pass(1_000)
+    const b = table.running(nodeOf(2), { tunnel, seeded: true })
+    b.failing.add('bridge')
+    table.connect(a, b)
+    table.pass(5_000)
+    assert.deepEqual(b.of('send-probes'), [])
+    assert.equal(pathText(a), 'direct 1500 untested')
+    b.failing.clear()
+    table.pass(10_000)
+    assert.deepEqual([a, b].map(pathText), ['direct 1500 works', 'direct 1500 works'])
   })
 
   it('is no problem if the socket overflows now and then', () => {
