@@ -105,7 +105,8 @@ export class Dialler {
     this.#probed.set(peer, needless)
     try {
       const answer = await this.identify(peer, addresses, silentMs, needless.signal)
-      return needless.signal.aborted ? { type: 'connected' } : answer
+      // `connected` promises a new connection, which the caller closes. A probe that was ended has none.
+      return needless.signal.aborted && answer.type !== 'connected' ? { type: 'unknown' } : answer
     } finally {
       this.#probed.delete(peer)
     }

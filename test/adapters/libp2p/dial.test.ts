@@ -60,12 +60,12 @@ test('an answer that is read right after the time limit counts', async () => {
   assert.deepEqual(await answer, { type: 'connected' })
 })
 
-test('a probe ends when the peer answers on its old connection', async () => {
+test('a probe ends without a verdict when the peer answers on its old connection', async () => {
   const { dials, dialler } = world()
   const answer = dialler.probe(peer, at(1), 1_200)
   dials[0]?.accept()
   dialler.recovered(peer)
-  assert.deepEqual(await answer, { type: 'connected' })
+  assert.deepEqual(await answer, { type: 'unknown' })
   assert.ok(dials[0]?.signal?.aborted)
 })
 
