@@ -43,13 +43,16 @@ export class KeptTable {
     const before = this.#written
     const listing = before && isUntouched ? before.listing : await this.#list()
     const isIntact = before !== undefined && listing === before.listing
-    const changes = isIntact && changesOf(this.#name, before.contents, contents)
+    const changes = isIntact
+      ? changesOf(this.#name, before.contents, contents)
+      : !before && listing && refillingTable(this.#name, listing, contents)
     if (changes === '') return 'as it was'
     // If this fails, the next call writes the whole table.
     this.#written = undefined
     const write = (input: string) => this.#write(['nft', '-f', '-'], input)
     const replace = () => write(replacingTable(this.#name, contents))
-    // Old versions of nft refuse an interval that overlaps one which the same transaction deletes.
+    // Old versions of nft refuse an interval that overlaps one which the same transaction deletes, and an earlier run
+    // may have declared a set or chain differently.
     await (changes ? write(changes).catch(replace) : replace()).catch((thrown) => {
       throw contents.sign.test(listing ?? '') ? thrown : new AbsentTable(reasonOf(thrown))
     })
@@ -80,14 +83,36 @@ export class KeptTable {
   }
 }
 
-/** Replaces the whole table atomically. */
-function replacingTable(name: string, { sets, chains }: TableContents): string {
-  const table = `table inet ${name}`
+/** Works whatever the table contains, and whether or not it exists. */
+const replacingTable = (name: string, contents: TableContents): string =>
+  `table inet ${name}\ndelete table inet ${name}\n${declaration(name, contents)}`
+
+/**
+ * Takes over the table of an earlier run. Its sets must remain the same objects: a packet that is amid the old rules
+ * when a transaction commits finds a deleted set empty, and would be dropped or let through wrongly.
+ */
+function refillingTable(name: string, listing: string, contents: TableContents): string {
+  const found = [...listing.matchAll(/^\t(chain|set|map) (\S+) \{$/gm)]
+  const sets = found.filter(([, kind]) => kind !== 'chain')
+  const chains = found.filter(([, kind]) => kind === 'chain')
+  const commands = (verb: string, objects: typeof found, except: readonly { name: string }[]) => {
+    const spared = new Set(except.map((each) => each.name))
+    return objects.flatMap(([, kind, object = '']) =>
+      spared.has(object) ? [] : `${verb} ${kind} inet ${name} ${object}\n`,
+    )
+  }
   return [
-    // Works whether or not the table exists.
-    table,
-    `delete ${table}`,
-    `${table} {`,
+    `flush table inet ${name}\n`,
+    ...commands('flush', sets, []),
+    ...commands('delete', sets, contents.sets),
+    ...commands('delete', chains, contents.chains),
+    declaration(name, contents),
+  ].join('')
+}
+
+function declaration(name: string, { sets, chains }: TableContents): string {
+  return [
+    `table inet ${name} {`,
     ...sets.map(
       ({ name: set, type, elements }) =>
         `  ${type.includes(' : ') ? 'map' : 'set'} ${set} { ${type}; ${elements.length === 0 ? '' : `elements = { ${elements.join(', ')} };`} }`,

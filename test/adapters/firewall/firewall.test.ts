@@ -36,6 +36,12 @@ async function configure(wanted: HostFirewall, port: Firewall = firewall) {
   }
 }
 
+async function restartWith(wanted: HostFirewall): Promise<void> {
+  await firewall.stop()
+  firewall = programFirewall({ name: 'starling', clock: realClock })
+  assert.deepEqual(await configure(wanted), fine)
+}
+
 const fine = { restored: [], failed: [] }
 const nothing: HostFirewall = { masquerade: undefined, opening: undefined }
 
@@ -156,6 +162,20 @@ function guard(): void {
     assert.deepEqual(await absences(), [true])
   })
 
+  test('keeps its sets through a restart, because a packet amid the rules finds deleted ones empty', async () => {
+    const wanted = letting(['10.9.0.1', '172.16.4.0/22'])
+    const plain = () => sh('nft list table inet starling-tunnel')
+    const sets = () => listed().match(/(set|map) \w+[46] \{ # handle \d+|^table.*/gm)
+    await configure(wanted)
+    const fresh = plain()
+    await configure(letting(['10.9.0.1', '172.16.8.0/22'], ['10.9.0.2', '172.16.12.0/22']))
+    sh(`nft 'table inet starling-tunnel { set old { type mark; }; chain input { policy drop; }; }'`)
+    const before = sets()
+    await restartWith(wanted)
+    assert.deepEqual(sets(), before)
+    assert.equal(plain(), fresh)
+  })
+
   test('is restored, and removed without a tunnel', async () => {
     await configure(letting(['10.9.0.1', '172.16.4.0/22']))
     sh('nft flush chain inet starling-tunnel input')
@@ -242,6 +262,23 @@ function table(): void {
     const third = programFirewall({ name: 'starling', clock: realClock })
     assert.deepEqual(await configure(nothing, third), fine)
     assert.equal(sh('nft list ruleset'), '')
+  })
+
+  test('left by an earlier run ends as a new one, whatever it contained', async () => {
+    const plain = () => sh('nft list table inet starling').split('\n').sort()
+    await configure(masquerade(pools))
+    const fresh = plain()
+    for (const contents of [
+      'flags dormant',
+      'set inside4 { type ipv4_addr; elements = { 10.0.0.1 }; }',
+      'set inside4 { type ipv4_addr; flags interval; elements = { 172.16.0.0/13 }; }',
+      'chain postrouting { type filter hook input priority 0; }',
+      'chain postrouting { }',
+    ]) {
+      sh(`nft 'flush ruleset; table inet starling { ${contents}; }'`)
+      await restartWith(masquerade(pools))
+      assert.deepEqual(plain(), fresh, contents)
+    }
   })
 
   test('is noticed if it was saved and restored, as with the rule', async () => {
