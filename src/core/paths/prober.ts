@@ -168,6 +168,8 @@ export class Prober {
   #reply(path: Path | undefined, message: PathMessage): Readiness | 'differs' | undefined {
     if (this.#context.now < this.#overload.until) {
       if (!path) return 'unable'
+      // `unable` would make the other agent forget that the path is silent.
+      if (path.isSilent) return undefined
       this.#owed.add(path)
       this.#schedule.add(path, 'retry')
       return 'unable'

@@ -52,6 +52,20 @@ const mendOf = (host: Host): string =>
     .problems.map((problem) => describeNote(problem).mend)
     .join()
 
+it('a silent path stays a problem on both hosts while one agent is behind', () => {
+  const { table, a, b } = pair()
+  b.kernel.conditions = { lossRate: 1 }
+  table.pass(30_000)
+  const silent = pathText(a)
+  assert.match(silent, /silent path-silent/)
+  for (let at = 0; at < 60_000; at += 500) {
+    b.push({ type: 'starved' })
+    table.pass(500)
+    assert.equal(pathText(a), silent)
+  }
+  assert.match(pathText(b), /path-silent/)
+})
+
 describe('a path that works', () => {
   it('is tested without a tunnel, a write or a message', () => {
     const { table, a, assertBoth } = pair()
@@ -141,6 +155,24 @@ describe('a path that works', () => {
       assertBoth('vxlan 1450 works')
     })
   }
+
+  it('is known to work again as soon as the other agent has caught up', () => {
+    const { table, a, b } = pair()
+    b.push({ type: 'starved' })
+    a.kernel.conditions = { lossRate: 1 }
+    for (let at = 0; pathText(a) !== 'direct 1500 untested'; at += 1) {
+      assert.ok(at < 100)
+      b.push({ type: 'starved' })
+      table.pass(100)
+    }
+    a.kernel.conditions = {}
+    const before = b.effects.length
+    table.pass(10_000)
+    const isWorks = (effect: Effect) =>
+      effect.type === 'send' && effect.message.type === 'path' && effect.message.step === 'works'
+    assert.equal(b.effects.slice(before).filter(isWorks).length, 1)
+    assert.equal(pathText(a), 'direct 1500 works')
+  })
 
   it('is not tested from a gateway that the kernel does not have yet', () => {
     const table = new Table()
