@@ -144,6 +144,7 @@ export class LivenessJudge {
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
     const isSilent = said.length + saidBefore.length === 0
     if (isSilent && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return
+    if (isRestarted && this.#missed.has(node)) this.#watch.refuted(this.#context.now)
     this.#judgeAll(this.#observations.update(node, said))
     if (isMoved) {
       this.#judgeAll(this.#observations.subjects)
@@ -197,7 +198,7 @@ export class LivenessJudge {
 
   /** A handshake that timed out may have waited for this process. */
   starved(): void {
-    this.#watch.paused(this.#context.now)
+    this.#watch.starved(this.#context.now)
   }
 
   /** Watches the neighbours on the ring, dials silent ones, and publishes what it finds. */

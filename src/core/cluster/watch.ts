@@ -41,6 +41,8 @@ export interface WatchWorld {
 }
 
 interface Target {
+  /** When the node was last known to answer. */
+  readonly since: Millis
   dueAt: Millis
   probing: boolean
   failures: number
@@ -83,6 +85,11 @@ const endedMs = 120_000
 const detourBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
 /** How many other nodes must report it before a node that no longer watches it withdraws its own report. */
 const successors = 3
+/**
+ * Every node must process a report and its refutation, which makes further agents slow. So each refutation counts for
+ * `eachMs`, and while more than one does, an agent that merely hangs is reported only after `patienceMs`.
+ */
+const unrest = { eachMs: 10_000, patienceMs: 60_000 }
 
 export class Watch {
   readonly #world: WatchWorld
@@ -98,6 +105,7 @@ export class Watch {
   readonly #haste = { credit: hasteMax, at: Number.NEGATIVE_INFINITY }
   /** Nothing has been heard since the process started or was suspended. Silence may then be this node's own fault. */
   #isDeaf = true
+  #unrestUntil: Millis = 0
   #news: 'said' | 'unsaid' | undefined
   #spanChanged = false
 
@@ -146,6 +154,19 @@ export class Watch {
 
   heard(): void {
     this.#isDeaf = false
+  }
+
+  /** Called when any node has refuted reports about itself. */
+  refuted(now: Millis): void {
+    const until = Math.max(now, this.#unrestUntil) + unrest.eachMs
+    this.#unrestUntil = Math.min(until, now + unrest.patienceMs)
+  }
+
+  /** A node that was never connected is probably still dialling, or being dialled. It gets its time again. */
+  starved(now: Millis): void {
+    this.paused(now)
+    for (const [node, target] of this.#targets)
+      if (!this.#world.isLost(node)) target.dueAt = Math.max(target.dueAt, now + graceMs)
   }
 
   /** Called after this process was suspended or starved. The silence that it noticed was its own. */
@@ -202,6 +223,7 @@ export class Watch {
     const isRingLost = [...ring].some((node) => this.#world.isLost(node))
     for (const node of fresh) {
       this.#targets.set(node, {
+        since: now,
         dueAt:
           now + (this.#waitMs(node) || this.#delayMs(node, isRingLost && !ring.has(node), now)),
         probing: false,
@@ -269,6 +291,10 @@ export class Watch {
     const isNowhere = answer.type === 'unknown' && !this.#world.isDialable(node)
     const type = isNowhere && this.#world.isLost(node) ? 'silent' : answer.type
     if (type === 'connected' || type === 'unknown' || this.#isDeaf) return
+    if (type === 'hung' && this.#isSpared(target, now)) {
+      target.dueAt = now + dialBackoff.maxMs
+      return
+    }
     const failing = failingBy[type]
     if (target.failing !== failing) target.evidence = 0
     const isFirst = target.failing === undefined
@@ -277,6 +303,11 @@ export class Watch {
     if (target.evidence < evidenceMin) {
       target.dueAt = now + (failing === 'host-down' ? silentAgainMs : restartMs)
     } else this.#say(node, failing, now)
+  }
+
+  #isSpared({ canDial, failing, since }: Target, now: Millis): boolean {
+    const isUnrest = this.#unrestUntil > now + unrest.eachMs
+    return isUnrest && canDial && failing !== 'host-down' && now < since + unrest.patienceMs
   }
 
   nextDeadline(): Millis {

@@ -127,6 +127,35 @@ describe('a watching node', () => {
     assert.deepEqual(around.said, ['a agent-down'])
   })
 
+  it('waits a minute for an agent that hangs, while others keep refuting reports', () => {
+    const saidAfter = (seconds: number, answer: ProbeAnswer['type'], refutedEvery: number) => {
+      const around = new Surroundings()
+      around.watch.refuted(around.now)
+      around.connected.delete(a)
+      for (let at = 0; at < seconds; at += 1) {
+        if (at % refutedEvery === 0) around.watch.refuted(around.now)
+        around.pass(1_000, answer)
+      }
+      return around.said
+    }
+    assert.deepEqual(saidAfter(59, 'hung', 5), [])
+    assert.deepEqual(saidAfter(62, 'hung', 5), ['a agent-down'])
+    assert.deepEqual(saidAfter(12, 'hung', 30), ['a agent-down'])
+    assert.deepEqual(saidAfter(2, 'refused', 5), ['a agent-down'])
+    assert.deepEqual(saidAfter(1, 'silent', 5), ['a host-down'])
+  })
+
+  it('begins again with its evidence after it was starved', () => {
+    const around = new Surroundings()
+    around.connected.delete(a)
+    around.pass(0, 'hung')
+    around.watch.paused(around.now)
+    around.pass(1_000, 'hung')
+    assert.deepEqual(around.said, [])
+    around.pass(1_000, 'hung')
+    assert.deepEqual(around.said, ['a agent-down'])
+  })
+
   it('needs two answers that agree', () => {
     const around = new Surroundings()
     around.connected.delete(a)
