@@ -179,6 +179,7 @@ export class Host {
       site: this.wireguard.outside?.address.text,
       seeds: this.#options.seeds,
       hasMember: (node) => this.#process?.agent.hasMember(node) === true,
+      memberAt: (address) => this.#process?.agent.memberAt(address),
       certificate: () => this.#process?.agent.certificate ?? new Uint8Array(),
       refusal: (peer, certificate) => this.#process?.agent.refusal(peer, certificate) ?? '',
       deliver: (event) => this.#deliver(event),

@@ -248,7 +248,8 @@ export class Network {
       this.#world.after(afterMs, () => {
         if (!from.isRunning) return
         const connection = from.connection(peer)
-        if (what !== 'connected' && what !== 'unknown' && connection) this.#end(from, connection)
+        const isUseless = what === 'refused' || what === 'silent' || what === 'displaced'
+        if (isUseless && connection) this.#end(from, connection)
         from.deliver({ type: 'peer-probed', peer, answer: { type: what } })
       })
     const roundTripMs = this.#latency(from) + this.#latency(from)

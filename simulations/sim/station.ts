@@ -17,6 +17,7 @@ export interface Attachment {
   readonly seeds: readonly string[]
   /** True if its agent knows that node as a member. */
   readonly hasMember: (node: NodeId) => boolean
+  readonly memberAt?: (address: string) => NodeId | undefined
   readonly deliver: (event: TransportEvent) => void
   /** The certificate that it shows to peers. */
   readonly certificate?: () => Uint8Array
@@ -53,7 +54,7 @@ export class Station {
   readonly deliver: (event: TransportEvent) => void
   readonly #dialler: Dialler
   readonly #seeds: readonly string[]
-  readonly #hasMember: (node: NodeId) => boolean
+  readonly #members: Pick<Attachment, 'hasMember' | 'memberAt'>
   readonly #certificate: () => Uint8Array
   readonly #refusal: (peer: NodeId, certificate: Uint8Array) => string
   /** Seeds that refuse this node. */
@@ -83,7 +84,7 @@ export class Station {
     this.addresses = attachment.addresses
     this.#seeds = attachment.seeds
     this.#wanted = attachment.seeds
-    this.#hasMember = attachment.hasMember
+    this.#members = attachment
     this.#certificate = attachment.certificate ?? (() => new Uint8Array())
     this.#refusal = attachment.refusal ?? (() => '')
     this.#dialler = dialler
@@ -263,9 +264,9 @@ export class Station {
   }
 
   #isLooseSeed(address: string): boolean {
-    const found = this.#found.get(address)
-    const isMember = found !== undefined && this.#hasMember(found) && this.#connections.size > 0
-    return isMember && !this.#mine.has(address)
+    if (this.#connections.size === 0 || this.#mine.has(address)) return false
+    const found = this.#found.get(address) ?? this.#members.memberAt?.(address)
+    return found !== undefined && this.#members.hasMember(found)
   }
 
   #isConnectedAt(address: string): boolean {

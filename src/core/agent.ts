@@ -209,6 +209,14 @@ export class Agent {
     )
   }
 
+  /** Returns the other member whose record has this multiaddr. */
+  memberAt(address: string): NodeId | undefined {
+    const isThere = (node: NodeId) => this.#records.record(node)?.addresses.includes(address)
+    return this.#records.members.find(
+      (node) => isThere(node) && node !== this.#context.config.self && this.hasMember(node),
+    )
+  }
+
   knows(node: NodeId): boolean {
     return this.#records.get(node) !== undefined
   }

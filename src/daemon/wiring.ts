@@ -68,6 +68,7 @@ export const transportOptions = (
   isListed: (ip) => agent.isListed(ip),
   knows: (node) => agent.knows(node),
   hasMember: (node) => agent.hasMember(node),
+  memberAt: (address) => agent.memberAt(address),
   joins: () => agent.joins,
   nodesMax: config.limits.nodes,
   watchMs: config.timing.watchMs,

@@ -8,6 +8,7 @@ import type { Clock } from '../../ports/clock.ts'
 import { codeOf, reasonOf } from '../../ports/thrown.ts'
 import { notAdmittedBy } from './certified.ts'
 import { ownProcess } from './own-identity.ts'
+import type { Sentinels } from './sentinels.ts'
 
 export type DialOutcome =
   | { readonly type: 'connected'; readonly peer: NodeId }
@@ -35,6 +36,7 @@ export interface DialHost {
   ) => Promise<Connection>
   readonly clock: Clock
   readonly self: NodeId
+  readonly sentinels: Pick<Sentinels, 'post' | 'stands'>
   /** Resolves with an empty text once the peer has proved to be in this cluster, otherwise with the reason. */
   readonly prove: (peer: NodeId) => Promise<string>
 }
@@ -139,6 +141,21 @@ export class Dialler {
     silentMs: number,
     signal: AbortSignal | undefined,
   ): Promise<ProbeAnswer> {
+    const { sentinels } = this.#host
+    const stands = sentinels.stands(address)
+    if (stands && (await stands)) return { type: 'hung' }
+    const answer = await this.#ask(peer, address, silentMs, signal)
+    if (answer.type === 'hung' && !signal?.aborted) sentinels.post(address)
+    return answer
+  }
+
+  async #ask(
+    peer: NodeId,
+    address: Multiaddr,
+    silentMs: number,
+    signal: AbortSignal | undefined,
+  ): Promise<ProbeAnswer> {
+    if (signal?.aborted) return { type: 'unknown' }
     const { clock } = this.#host
     const abort = new AbortController()
     signal?.addEventListener('abort', () => abort.abort())

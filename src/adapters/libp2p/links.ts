@@ -13,6 +13,7 @@ import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeMessage } from '../../wire/codec.ts'
 import type { Verified } from '../../wire/verified.ts'
 import type { Account } from './accounts.ts'
+import { handshakeMs } from './handshake-limit.ts'
 import { remoteAddress } from './remote-address.ts'
 import { beatBytes, decodeBeat, Outbox, readFrames } from './sync-stream.ts'
 
@@ -67,6 +68,8 @@ const askShare = 1.3
 const againShare = 0.5
 const overdueShare = 2.3
 const slackShare = 0.1
+/** TCP repeats the earlier questions by itself, and a slow peer would have to read them all. */
+const overdueAgainShare = 5
 /** While a peer is overdue, the others are asked more often too, because this host may be the one that is cut off. */
 const alarmShare = 4
 /** No alarm for this long after a false one. Among overloaded hosts, each alarm would cause the next. */
@@ -83,7 +86,6 @@ const starvedMs = 500
 const gossipMsMax = 30_000
 /** Interval between checks that gossip reaches all peers. Each costs as much as a heartbeat. */
 const gossipLookMs = 10_000
-const openStreamMsMax = 5_000
 
 const emptyRoot = '0'.repeat(16)
 
@@ -263,7 +265,7 @@ export class Links {
   async #openStream(link: Link, lane: Lane): Promise<void> {
     try {
       const stream = await lane.connection.newStream(this.#host.syncProtocol, {
-        signal: AbortSignal.timeout(openStreamMsMax),
+        signal: AbortSignal.timeout(handshakeMs.max),
       })
       if (this.#links.get(link.peer)?.lanes.get(lane.connection) !== lane) return
       lane.outbox.opened(stream)
@@ -307,7 +309,10 @@ export class Links {
     const askMs = isWatched ? watchMs * askShare : ofOthers.askMs
     const isJudged = isWatched && !overdue
     return {
-      askAt: Math.max(heardAt + askMs, askedAt + watchMs * againShare),
+      askAt: Math.max(
+        heardAt + askMs,
+        askedAt + watchMs * (overdue ? overdueAgainShare : againShare),
+      ),
       overdueAt: isJudged ? heardAt + watchMs * overdueShare : Number.POSITIVE_INFINITY,
       endAt: heardAt + ofOthers.silenceMs,
     }

@@ -17,6 +17,7 @@ import { reasonOf } from '../../ports/thrown.ts'
 import type { KeyPair } from '../../wire/signature.ts'
 import { type Credentials, encrypters, type Refused } from './certified.ts'
 import { gossipProtocol, gossipService } from './gossip.ts'
+import { handshakeMs } from './handshake-limit.ts'
 import { thriftyYamux } from './muxer.ts'
 import { selfAwareNoise } from './own-identity.ts'
 import type { HandshakeWatcher } from './protector.ts'
@@ -51,9 +52,6 @@ export class ListenError extends Error {
 }
 
 export type Node = Awaited<ReturnType<typeof createNode>>
-
-/** A handshake normally takes tens of ms, but seconds if a whole cluster starts on two cores. */
-const handshakeMsMax = 5_000
 
 /** The node must still be started. */
 export function createNode(options: NodeOptions) {
@@ -99,11 +97,12 @@ export function createNode(options: NodeOptions) {
       maxParallelDials: 32,
       maxDialQueueLength: 1_024,
       maxPeerAddrsToDial: 16,
-      addressDialTimeout: handshakeMsMax,
+      addressDialTimeout: handshakeMs.usual,
       dialTimeout: 30_000,
-      inboundUpgradeTimeout: handshakeMsMax,
-      inboundStreamProtocolNegotiationTimeout: handshakeMsMax,
-      outboundStreamProtocolNegotiationTimeout: handshakeMsMax,
+      inboundUpgradeTimeout: handshakeMs.usual,
+      // Giving up sooner would waste the handshake.
+      inboundStreamProtocolNegotiationTimeout: handshakeMs.max,
+      outboundStreamProtocolNegotiationTimeout: handshakeMs.max,
     },
     // The heartbeats in `Links` are cheaper and safer.
     connectionMonitor: { enabled: false },

@@ -14,6 +14,8 @@ export interface SeekerHost {
   readonly resolver: SeedResolver
   readonly dialler: Dialler
   readonly needs: (peer: NodeId) => boolean
+  /** Spares the seed the repeated dials of a whole cluster that has restarted and no longer knows who it is. */
+  readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
   readonly resolved: (ip: string) => void
   /** True if this node may dial the address. Seeds of the operator need no permission. */
   readonly mayDial: (ip: string) => boolean
@@ -98,7 +100,8 @@ export class SeedSeeker implements RedialTask {
   #seek(ip: string): Promise<DialOutcome> | DialOutcome {
     const { port, peer } = this.#seed
     if (this.#host.isOwn(ip, port)) return { type: 'self' }
-    const known = this.#identities.get(ip) ?? peer
+    const known =
+      this.#identities.get(ip) ?? peer ?? this.#host.memberAt?.(`${addressOf(ip, port)}`)
     if (known && !this.#host.needs(known)) return { type: 'connected', peer: known }
     return this.#dial(ip)
   }

@@ -19,11 +19,13 @@ import { Dialler } from './dial.ts'
 import { DialNetworks } from './dial-networks.ts'
 import { addressKey, Gate } from './gate.ts'
 import { Gossip } from './gossip.ts'
+import { HandshakeLimit } from './handshake-limit.ts'
 import { Links } from './links.ts'
 import { createNode, type Node, type NodeSetting, startNode } from './node.ts'
 import { Redial } from './redial.ts'
 import { isListening, SeedSeeker, type SeekerHost } from './seed-seeker.ts'
 import { addressOf, type LookUp, parseSeed, type Seed, SeedResolver } from './seeds.ts'
+import { Sentinels } from './sentinels.ts'
 
 export interface Session {
   readonly gossip: Gossip
@@ -67,7 +69,9 @@ export async function openSession(
 
   // Results of dials and lookups that are still running after the end are dropped.
   const deliver = (event: TransportEvent): void => {
-    if (!stopped) listener(event)
+    if (stopped) return
+    if (event.type === 'starved') handshakeLimit.starved()
+    listener(event)
   }
   const redial = new Redial(clock, setting.rng)
   const verified = new Verified()
@@ -95,8 +99,10 @@ export async function openSession(
     account: accountOf,
     traffic: setting.traffic,
   })
+  const sentinels = new Sentinels({ clock, limitMs: () => handshakeLimit.ms })
   const dialler = new Dialler({
     clock,
+    sentinels,
     self: keys.id,
     dial: (addresses, options) => node.dial([...addresses], options),
     prove: (peer) => links.prove(peer),
@@ -125,6 +131,7 @@ export async function openSession(
     selfMet: (address: Address) => deliver({ type: 'self-met', address }),
   }
   node = await createNode(nodeOptions)
+  const handshakeLimit = new HandshakeLimit(clock, node)
   const gossip: Gossip = new Gossip(node.services.gossip, {
     clock,
     topic,
@@ -197,11 +204,13 @@ export async function openSession(
     },
     probe(peer, addresses) {
       const targets = dialable(addresses, networks)
+      const hadLink = links.has(peer)
       void dialler.probe(peer, targets, setting.watchMs * silentShare).then((answer) => {
-        // If the peer does not answer a new connection, the old one is useless. The same is true if the old one stays
-        // silent.
-        if (answer.type === 'connected') links.refreshed(peer)
-        else if (answer.type !== 'unknown') links.disconnect(peer)
+        // If the peer is gone, the old connection is useless. The same is true if only a new one gets an answer. An
+        // agent that hangs may just be slow, and a new handshake would make it slower.
+        if (['refused', 'silent', 'displaced'].includes(answer.type)) links.disconnect(peer)
+        // Of two dials that crossed, the peer may take either for the first, and would close both if that one ended.
+        else if (answer.type === 'connected' && hadLink) links.refreshed(peer)
         deliver({ type: 'peer-probed', peer, answer })
       })
     },
@@ -222,6 +231,8 @@ export async function openSession(
     async stop() {
       stopped = true
       redial.stop()
+      sentinels.stop()
+      handshakeLimit.stop()
       accounts.stop()
       links.stop()
       gossip.stop()
@@ -260,7 +271,7 @@ function seekerMaker(setting: Libp2pOptions, { dialler, links, deliver }: Seeker
 }
 
 function seedSeekers(
-  { seeds, defaultPort }: Libp2pOptions,
+  { seeds, defaultPort, memberAt }: Libp2pOptions,
   { networks, deliver }: SeekerParts,
   seekerOf: SeekerOf,
 ): SeedSeeker[] {
@@ -279,6 +290,7 @@ function seedSeekers(
     const seeker = seekerOf(seed, {
       resolved: (ip) => networks.seedAt(ip),
       mayDial: () => true,
+      memberAt,
       isSelf() {
         if (told || !seekers.every(({ self }) => self)) return
         told = true
@@ -394,6 +406,8 @@ export interface Libp2pOptions extends NodeSetting {
   readonly knows: (node: NodeId) => boolean
   /** True if the node is a member, which is dialled only if the core wants it. */
   readonly hasMember: (node: NodeId) => boolean
+  /** Returns the member whose record has this multiaddr. */
+  readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
   /** True until this node knows the cluster. */
   readonly joins: () => boolean
   readonly nodesMax: number

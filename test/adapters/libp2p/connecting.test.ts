@@ -97,6 +97,19 @@ test('a seed that stops and returns on its port is redialled by the higher node 
   await Promise.all([b.connected(again, 2), again.connected(b)])
 })
 
+test('a seed that is known as a member is left to its watchers once another peer is connected', async (t) => {
+  const [own, seedKeys, otherKeys] = ascendingKeys(3)
+  const [port, other] = [await freePort(), await node(t, otherKeys!)]
+  const a = await node(t, own!, {
+    seeds: [`127.0.0.1:${port}`],
+    hasMember: () => true,
+    memberAt: (address) => (address === `/ip4/127.0.0.1/tcp/${port}` ? seedKeys?.id : undefined),
+  })
+  await a.event('trouble-reported', ({ trouble }) => trouble.active)
+  a.transport.connect([other.wanted])
+  await a.event('trouble-reported', ({ trouble }) => !trouble.active)
+})
+
 test('sixteen nodes on one address form a full mesh that gossip reaches', async (t) => {
   const keys = ascendingKeys(16)
   const first = await node(t, keys[0]!)

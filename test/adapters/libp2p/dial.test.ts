@@ -25,7 +25,14 @@ function world() {
         ...(signal && { signal }),
       })
     })
-  const dialler = new Dialler({ clock, self: 'self' as NodeId, dial, prove: async () => '' })
+  const sentinels = { post: () => undefined, stands: () => undefined }
+  const dialler = new Dialler({
+    clock,
+    sentinels,
+    self: 'self' as NodeId,
+    dial,
+    prove: async () => '',
+  })
   return { clock, dials, dialler }
 }
 

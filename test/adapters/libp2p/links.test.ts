@@ -1,9 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Connection } from '@libp2p/interface'
+import type { Connection, Stream } from '@libp2p/interface'
+import { lpStream, streamPair } from '@libp2p/utils'
 import { multiaddr } from '@multiformats/multiaddr'
+import { until } from '../../../simulations/lab/poll.ts'
 import { Accounts } from '../../../src/adapters/libp2p/accounts.ts'
 import { Links } from '../../../src/adapters/libp2p/links.ts'
+import { encodeBeat } from '../../../src/adapters/libp2p/sync-stream.ts'
 import type { NodeId } from '../../../src/core/cluster/record.ts'
 import { noTraffic } from '../../../src/ports/traffic.ts'
 import type { TransportEvent } from '../../../src/ports/transport.ts'
@@ -11,6 +14,13 @@ import { Verified } from '../../../src/wire/verified.ts'
 import { FakeClock } from './fake-clock.ts'
 
 const peer = 'peer' as NodeId
+
+/** Returns a stream on which the answer to a heartbeat arrives. */
+async function pong(): Promise<Stream> {
+  const [near, far] = await streamPair()
+  await lpStream(far).write(encodeBeat({ asks: false, root: '0'.repeat(16) }))
+  return near
+}
 
 /** Links to one peer, with connections that do nothing by themselves. */
 function world(gossips = () => true) {
@@ -37,10 +47,10 @@ function world(gossips = () => true) {
     traffic: noTraffic(),
   })
   links.start()
-  const connect = () => {
+  const connect = (id = peer) => {
     const connection = {
       status: 'open',
-      remotePeer: { toString: () => peer },
+      remotePeer: { toString: () => id },
       remoteAddr: multiaddr(
         '/ip6/fd00::1/tcp/7871/p2p/12D3KooWK99VoVxNE7XzyBwXEzW7xhK7Gpv85r9F3V3fyKSUKPH5',
       ),
@@ -111,6 +121,29 @@ test('a watched peer that does not answer is overdue within seconds, and reporte
   links.refreshed(peer)
   assert.deepEqual([connection.status, fresh.status], ['aborted', 'aborted'])
   assert.deepEqual(seen, ['peer-connected', 'peer-overdue', 'peer-disconnected'])
+})
+
+test('an overdue peer makes the others be asked, but not right after a false alarm', async () => {
+  const { clock, seen, links, connect } = world()
+  const [watched, other] = [connect(), connect('other' as NodeId)]
+  const overdue = () => seen.filter((type) => type === 'peer-overdue').length
+  const hearBoth = async () => {
+    const heard = () => seen.filter((type) => type === 'digest-heard').length
+    const wanted = heard() + 2
+    for (const connection of [watched, other]) links.read(await pong(), connection)
+    await until('both are heard', () => heard() === wanted, 30_000)
+  }
+  links.watch([{ id: peer, addresses: [], watched: true }])
+  await hearBoth()
+  await clock.advance(9_000)
+  assert.equal(overdue(), 2)
+  await hearBoth()
+  assert.ok(seen.includes('recovered'))
+  await clock.advance(4_000)
+  await hearBoth()
+  const before = overdue()
+  await clock.advance(9_000)
+  assert.equal(overdue() - before, 1)
 })
 
 test('a connection that answers again makes a new one beside it unnecessary', () => {

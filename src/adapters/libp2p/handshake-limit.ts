@@ -1,0 +1,56 @@
+/**
+ * Gives handshakes more time while this process stays starved. One that times out has cost both sides as much as one
+ * that succeeds, and is repeated, so with a fixed limit overloaded hosts would never connect.
+ */
+
+import type { Millis } from '../../core/rng.ts'
+import type { Clock } from '../../ports/clock.ts'
+
+/** A handshake normally takes tens of ms, but seconds if a whole cluster starts on two cores. */
+export const handshakeMs = { usual: 5_000, max: 25_000 } as const
+/** The starvation is over if it has not been noticed for this long. */
+const calmMs = 30_000
+
+/** Fields that libp2p's types hide. It reads them for each connection. */
+interface Limited {
+  readonly components: {
+    readonly upgrader: { inboundUpgradeTimeout: Millis }
+    readonly connectionManager: { readonly dialQueue: { addressDialTimeout: Millis } }
+  }
+}
+
+export class HandshakeLimit {
+  ms: Millis = handshakeMs.usual
+  readonly #clock: Clock
+  readonly #node: Limited
+  #since: Millis | undefined
+  #cancelEnd: (() => void) | undefined
+
+  constructor(clock: Clock, node: object) {
+    this.#clock = clock
+    this.#node = node as Limited
+  }
+
+  /** The limit grows by as much as the starvation has lasted. */
+  starved(): void {
+    const now = this.#clock.now()
+    this.#since ??= now
+    this.#set(Math.min(handshakeMs.max, handshakeMs.usual + Math.round(now - this.#since)))
+    this.#cancelEnd?.()
+    this.#cancelEnd = this.#clock.schedule(now + calmMs, () => {
+      this.#since = undefined
+      this.#set(handshakeMs.usual)
+    })
+  }
+
+  stop(): void {
+    this.#cancelEnd?.()
+  }
+
+  #set(ms: Millis): void {
+    const { upgrader, connectionManager } = this.#node.components
+    this.ms = ms
+    upgrader.inboundUpgradeTimeout = ms
+    connectionManager.dialQueue.addressDialTimeout = ms
+  }
+}
