@@ -43,7 +43,7 @@ export const scale: Benchmark = async ({ quick, say, program, hosts: count = qui
         pids.map((pid) => memoryMb(pid).rss),
       ),
       ...counted.map((code) => figure(`  ${code}`, 'count', [logged(hosts, code)])),
-      figure('  routes lost', 'count', [kernels.takeLost()], none),
+      figure('  routes lost', 'count', [kernels.take()], none),
     ]
     await converged(hosts)
 
@@ -51,7 +51,8 @@ export const scale: Benchmark = async ({ quick, say, program, hosts: count = qui
     const victims = hosts.filter((_, index) => index % 10 === 3)
     const subnets = new Set(await Promise.all(victims.map(subnetOf)))
     const deathMs = await timed(() => killed(cluster, kernels, victims, subnets))
-    const lostByDeath = kernels.takeLost(subnets)
+    kernels.take((subnet) => subnets.has(subnet))
+    const lostByDeath = kernels.take()
 
     say('all restart')
     await Promise.all(hosts.map((host) => host.stopAgent()))
@@ -60,12 +61,17 @@ export const scale: Benchmark = async ({ quick, say, program, hosts: count = qui
       for (const host of hosts) await start(host)
       await converged(hosts)
     })
+    // A host that returns learns only now that the others died, and may hear that before they refute it.
+    const places = new Set(victims.map((host) => hosts.indexOf(host)))
+    const isLateNews = (subnet: string, place: number) => subnets.has(subnet) && places.has(place)
+    const lateNews = kernels.take(isLateNews)
     return [
       ...grown,
       figure('death of a tenth to unreachable in all kernels', 'ms', [deathMs]),
       figure('  routes to living hosts lost', 'count', [lostByDeath], none),
       figure('restart of all, until all have converged', 'ms', [restartMs]),
-      figure('  routes to living hosts lost', 'count', [kernels.takeLost()], none),
+      figure('  routes to living hosts lost', 'count', [kernels.take()], none),
+      figure('  routes between the returning hosts turned', 'count', [lateNews]),
     ]
   })
   return figures ? { figures, notes: [] } : { figures: [], notes: [noObserver] }
@@ -99,11 +105,15 @@ class Kernels {
     await until(() => `routes: ${tables.map(({ size }) => size)}`, isComplete, patienceMs)
   }
 
-  /** Counts the removals since the last call, except of `dead` subnets. */
-  takeLost(dead: ReadonlySet<string> = new Set()): number {
-    const lost = [...this.removed].flatMap(([subnet, places]) => (dead.has(subnet) ? [] : places))
-    this.removed.clear()
-    return lost.length
+  /** Counts the removals that fit, and forgets them. */
+  take(fits: (subnet: string, place: number) => boolean = () => true): number {
+    let count = 0
+    for (const [subnet, places] of this.removed) {
+      const others = places.filter((place) => !fits(subnet, place))
+      count += places.length - others.length
+      this.removed.set(subnet, others)
+    }
+    return count
   }
 }
 
