@@ -28,6 +28,7 @@ interface Sentinel {
 export class Sentinels {
   readonly #host: SentinelHost
   readonly #all = new Map<string, Sentinel>()
+  #isStopped = false
 
   constructor(host: SentinelHost) {
     this.#host = host
@@ -36,7 +37,7 @@ export class Sentinels {
   /** The connection is closed for writing at once, so an agent that runs ends it as soon as it accepts it. */
   post(address: Multiaddr): void {
     const key = `${address}`
-    if (this.#all.has(key)) return
+    if (this.#isStopped || this.#all.has(key)) return
     const [network, transport] = address.getComponents()
     const socket = connect({ host: network?.value, port: Number(transport?.value) })
     const sentinel: Sentinel = { socket }
@@ -73,6 +74,7 @@ export class Sentinels {
   }
 
   stop(): void {
+    this.#isStopped = true
     for (const { socket } of this.#all.values()) socket.destroy()
   }
 
