@@ -72,10 +72,9 @@ export async function ready(hosts: readonly LabHost[]): Promise<readonly LabHost
 export async function statusOf(
   host: LabHost,
   asked: Partial<StatusRequest> = {},
-  answerMs = (asked.timeoutMs ?? 0) + 10_000,
 ): Promise<StatusResponse | undefined> {
   try {
-    return await host.ask('Status', asked, answerMs)
+    return await host.ask('Status', asked, (asked.timeoutMs ?? 0) + 10_000)
   } catch (error) {
     if (error instanceof ApiError && error.isAbsence) return undefined
     throw error

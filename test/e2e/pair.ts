@@ -121,12 +121,9 @@ export async function transfer(from: Place, to: Place, address: string): Promise
 
 /** Resolves when `status` is OK on all hosts, with routes of both families to all others. */
 export function allWell({ hosts }: Pick<Lab, 'hosts'>): Promise<unknown> {
-  const withinMs = 60_000
-  const end = performance.now() + withinMs
   let faults: string[] = []
   const faultsOf = async (host: LabHost): Promise<string[]> => {
-    // Agents that start together on a busy machine may use much of that time before their first answer.
-    const status = await statusOf(host, {}, Math.max(10_000, end - performance.now()))
+    const status = await statusOf(host)
     if (!status) return [`${host.name} does not answer`]
     const { routes, convergence, problems } = status
     return [
@@ -139,5 +136,5 @@ export function allWell({ hosts }: Pick<Lab, 'hosts'>): Promise<unknown> {
     faults = (await Promise.all(hosts.map(faultsOf))).flat()
     return faults.length === 0
   }
-  return until(() => ['status is OK', ...faults].join('\n'), isOk, withinMs)
+  return until(() => ['status is OK', ...faults].join('\n'), isOk, 60_000)
 }
