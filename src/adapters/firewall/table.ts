@@ -45,7 +45,7 @@ export class KeptTable {
     const isIntact = before !== undefined && listing === before.listing
     const changes = isIntact
       ? changesOf(this.#name, before.contents, contents)
-      : !before && listing && refillingTable(this.#name, listing, contents)
+      : !before && listing !== undefined && refillingTable(this.#name, listing, contents)
     if (changes === '') return 'as it was'
     // If this fails, the next call writes the whole table.
     this.#written = undefined
