@@ -209,7 +209,7 @@ export async function openSession(
         // If the peer is gone, the old connection is useless. The same is true if only a new one gets an answer. An
         // agent that hangs may just be slow, and a new handshake would make it slower.
         if (['refused', 'silent', 'displaced'].includes(answer.type)) links.disconnect(peer)
-        // Of two dials that crossed, the peer may take either for the first, and would close both if that one ended.
+        // If both nodes dialled at once, both connections stay. The peer might drop the link if we closed one.
         else if (answer.type === 'connected' && hadLink) links.refreshed(peer)
         deliver({ type: 'peer-probed', peer, answer })
       })

@@ -41,7 +41,7 @@ export interface WatchWorld {
 }
 
 interface Target {
-  /** When the node was last known to answer. */
+  /** When this node began to miss it. */
   readonly since: Millis
   dueAt: Millis
   probing: boolean

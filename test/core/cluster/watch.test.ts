@@ -149,7 +149,7 @@ describe('a watching node', () => {
     const around = new Surroundings()
     around.connected.delete(a)
     around.pass(0, 'hung')
-    around.watch.paused(around.now)
+    around.watch.starved(around.now)
     around.pass(1_000, 'hung')
     assert.deepEqual(around.said, [])
     around.pass(1_000, 'hung')
