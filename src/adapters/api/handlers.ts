@@ -52,10 +52,12 @@ export function operatorHandlers(
     }
     // Copied, because the view that ended the wait is the answer and may change at any moment.
     const view = { ...operator.view() }
-    // Names of links appear only in routes that differ.
-    const links: LinkNames = view.convergence.kernelEqual ? new Map() : await readLinkNames()
-    const message = statusMessage(view, process.uptime() * 1_000, links)
-    return { ...message, inabilities: await inabilities() }
+    const [links, lacks] = await Promise.all([
+      // Names of links appear only in routes that differ.
+      view.convergence.kernelEqual ? (new Map() as LinkNames) : readLinkNames(),
+      inabilities(),
+    ])
+    return { ...statusMessage(view, process.uptime() * 1_000, links), inabilities: lacks }
   }
   const command = async (wanted: Command): Promise<api.CommandResponse> => ({
     message: accepted(await operator.command(wanted)).message,

@@ -17,9 +17,14 @@ const named = '/run/netns'
 const firstPidNamespace = 'pid:[4026531836]'
 
 export async function readInabilities(): Promise<Inability[]> {
-  const isAmongAll = (await link('/proc/self/ns/pid')) === firstPidNamespace
-  const isOnHost =
-    isAmongAll && (await link('/proc/1/ns/mnt')) === (await link('/proc/self/ns/mnt'))
+  const [pids, ownMounts, firstMounts, seesAll] = await Promise.all([
+    link('/proc/self/ns/pid'),
+    link('/proc/self/ns/mnt'),
+    link('/proc/1/ns/mnt'),
+    seesProcesses(),
+  ])
+  const isAmongAll = pids === firstPidNamespace
+  const isOnHost = isAmongAll && firstMounts === ownMounts
   const found: Inability[] = []
   if (!isOnHost && !(await seesNamespaces())) {
     found.push({
@@ -28,7 +33,7 @@ export async function readInabilities(): Promise<Inability[]> {
       mend: `mount ${named}:${named}:ro,rslave into the agent's container (Compose: STARLING_NETNS_MODE=ro,rslave)`,
     })
   }
-  if (!isAmongAll || !(await seesProcesses())) {
+  if (!isAmongAll || !seesAll) {
     found.push({
       code: 'see-processes',
       message:

@@ -83,8 +83,7 @@ async function readDirectory(path: string): Promise<View> {
     const own = await stat(path)
     const inodes = new Set<string>()
     let isWhole = true
-    for (const name of await readdir(path)) {
-      const inode = await inodeOf(join(path, name))
+    for (const { inode } of await inodesOf(await readdir(path), (name) => join(path, name))) {
       // A name without a mount shows that the host's mounts are not propagated.
       if (inode === undefined || inode.startsWith(`${own.dev}:`)) isWhole = false
       else inodes.add(inode)
@@ -99,12 +98,11 @@ async function readDirectory(path: string): Promise<View> {
 async function readProcesses(): Promise<View> {
   try {
     const inodes = new Set<string>()
-    const names = await readdir(processes)
+    const names = (await readdir(processes)).filter((name) => /^[0-9]+$/.test(name))
     // Process 1 is hidden if other users' processes are.
     let isWhole = names.includes(first)
-    for (const name of names) {
-      if (!/^[0-9]+$/.test(name)) continue
-      const { inode, why = '' } = await inodeOrWhy(join(processes, name, 'ns/net'))
+    const found = await inodesOf(names, (name) => join(processes, name, 'ns/net'))
+    for (const { name, inode, why = '' } of found) {
       if (inode !== undefined) inodes.add(inode)
       // A process that must not be inspected may be in any namespace. One that has just ended is in none, and process
       // 1, which may have more rights than root in a container, is in the host's.
@@ -116,6 +114,13 @@ async function readProcesses(): Promise<View> {
     return blind
   }
 }
+
+/** Asks for all at once. One by one, each would take a turn of the event loop, and a busy agent's turns are long. */
+const inodesOf = (
+  names: readonly string[],
+  pathOf: (name: string) => string,
+): Promise<{ name: string; inode?: string; why?: string }[]> =>
+  Promise.all(names.map(async (name) => ({ name, ...(await inodeOrWhy(pathOf(name))) })))
 
 const inodeOf = async (path: string): Promise<string | undefined> => (await inodeOrWhy(path)).inode
 

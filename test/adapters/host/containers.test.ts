@@ -55,6 +55,23 @@ function suite(): void {
     rmSync(path)
   }
 
+  it('does not need a turn of a busy event loop for each name and process', async () => {
+    const count = 60
+    for (let index = 0; index < count; index += 1) nameFor(await process(), `other${index}`)
+    const ended = await process()
+    const question = questionOf(nameFor(ended))
+    removeName(question.path)
+    await end(ended)
+    let turns = 0
+    const busy = setInterval(() => {
+      turns += 1
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50)
+    })
+    const { life } = await look(question).finally(() => clearInterval(busy))
+    assert.equal(life, 'gone')
+    assert.ok(turns < count / 2, `${turns} turns`)
+  })
+
   describe('by name', () => {
     it('finds it, with and without a process in it', async () => {
       const child = await process()
