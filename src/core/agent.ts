@@ -209,8 +209,9 @@ export class Agent {
     )
   }
 
-  /** Returns the other member whose record has this multiaddr. */
+  /** Returns the other member whose record has this multiaddr, in a cluster that is large enough to flood it. */
   memberAt(address: string): NodeId | undefined {
+    if (this.#records.size <= fullMeshMax) return undefined
     const isThere = (node: NodeId) => this.#records.record(node)?.addresses.includes(address)
     return this.#records.members.find(
       (node) => isThere(node) && node !== this.#context.config.self && this.hasMember(node),

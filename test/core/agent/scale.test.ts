@@ -108,3 +108,17 @@ describe(`an agent among ${count} others`, () => {
     assert.equal(host.writes.length, writes + 1)
   })
 })
+
+it('leaves a seed to its watchers only among more than 32 nodes', () => {
+  const table = new Table()
+  const host = table.running(nodeOf(9_000), { pools })
+  const address = '/ip4/10.0.1.0/tcp/7871'
+  const seed = entryOf(0, 1)
+  host.hear({ ...seed, body: { ...seed.body, addresses: [address] } as NodeRecord })
+  for (let index = 1; index < 31; index += 1) host.hear(entryOf(index, 1))
+  table.settle()
+  assert.equal(host.agent.memberAt(address), undefined)
+  host.hear(entryOf(31, 1))
+  table.settle()
+  assert.equal(host.agent.memberAt(address), seed.body.origin)
+})
