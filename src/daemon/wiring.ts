@@ -1,5 +1,5 @@
+import type { Libp2pOptions } from '../adapters/libp2p/options.ts'
 import { seedAddresses } from '../adapters/libp2p/seeds.ts'
-import type { Libp2pOptions } from '../adapters/libp2p/session.ts'
 import type { NetlinkOptions } from '../adapters/netlink/kernel.ts'
 import type { Config } from '../config/config.ts'
 import { version } from '../config/version.ts'

@@ -1,15 +1,10 @@
 /** Connects the parts of a running transport: lost peers are dialled again, and successful dials become links. */
 
 import type { Connection, ConnectionGater } from '@libp2p/interface'
-import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import type { NodeId } from '../../core/cluster/record.ts'
 import type { WantedPeer } from '../../core/effect.ts'
 import type { Neighbour } from '../../core/event.ts'
 import type { Address } from '../../core/ip/address.ts'
-import type { Prefix } from '../../core/ip/prefix.ts'
-import type { Rng } from '../../core/rng.ts'
-import type { Clock } from '../../ports/clock.ts'
-import type { Traffic } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { Verified } from '../../wire/verified.ts'
 import { Accounts } from './accounts.ts'
@@ -21,11 +16,13 @@ import { addressKey, Gate } from './gate.ts'
 import { Gossip } from './gossip.ts'
 import { HandshakeLimit } from './handshake-limit.ts'
 import { Links } from './links.ts'
-import { createNode, type Node, type NodeSetting, startNode } from './node.ts'
+import { createNode, type Node, startNode } from './node.ts'
+import type { Libp2pOptions } from './options.ts'
 import { Redial } from './redial.ts'
-import { isListening, SeedSeeker, type SeekerHost } from './seed-seeker.ts'
-import { addressOf, type LookUp, parseSeed, type Seed, SeedResolver } from './seeds.ts'
+import type { SeedSeeker } from './seed-seeker.ts'
+import { neighbourSeeker, seedSeekers, seekerMaker } from './seekers.ts'
 import { Sentinels } from './sentinels.ts'
+import { dialable, wanting } from './wanted-peers.ts'
 
 export interface Session {
   readonly gossip: Gossip
@@ -239,182 +236,4 @@ export async function openSession(
       await node.stop()
     },
   }
-}
-
-interface SeekerParts {
-  readonly dialler: Dialler
-  readonly links: Links
-  readonly networks: DialNetworks
-  readonly deliver: (event: TransportEvent) => void
-}
-
-type SeekerOf = (
-  seed: Seed,
-  special: Pick<SeekerHost, 'resolved' | 'mayDial' | 'isSelf'> & Partial<SeekerHost>,
-) => SeedSeeker
-
-/** `special`: the differences between seeds and neighbours on the LAN. */
-function seekerMaker(setting: Libp2pOptions, { dialler, links, deliver }: SeekerParts): SeekerOf {
-  const { clock, listen, port, hasMember, publicAddresses = [] } = setting
-  const resolver = new SeedResolver(setting.lookUp)
-  return (seed, special) =>
-    new SeedSeeker(seed, {
-      clock,
-      resolver,
-      dialler,
-      // The watchers of a member dial it. The seed of a large cluster must not be connected to every node.
-      needs: (peer) => !links.has(peer) && !(hasMember(peer) && links.any),
-      isOwn: (ip, at) => at === port && (publicAddresses.includes(ip) || isListening(ip, listen)),
-      report: (trouble) => deliver({ type: 'trouble-reported', trouble }),
-      ...special,
-    })
-}
-
-function seedSeekers(
-  { seeds, defaultPort, memberAt }: Libp2pOptions,
-  { networks, deliver }: SeekerParts,
-  seekerOf: SeekerOf,
-): SeedSeeker[] {
-  const seekers: SeedSeeker[] = []
-  let told = false
-  for (const text of new Set(seeds)) {
-    const seed = parseSeed(text, defaultPort)
-    if (!seed) {
-      const reason = 'it is neither a host, host:port nor a multiaddr over TCP'
-      const trouble = { code: 'seed-unresolvable', subject: text, reason, active: true } as const
-      deliver({ type: 'trouble-reported', trouble })
-      // Cannot be recognized as this node itself, because the name may stand for other hosts too.
-      told = true
-      continue
-    }
-    const seeker = seekerOf(seed, {
-      resolved: (ip) => networks.seedAt(ip),
-      mayDial: () => true,
-      memberAt,
-      isSelf() {
-        if (told || !seekers.every(({ self }) => self)) return
-        told = true
-        deliver({ type: 'seeds-are-self' })
-      },
-    })
-    seekers.push(seeker)
-  }
-  return seekers
-}
-
-/** A discovered neighbour is treated like a seed, but its network does not become trusted. */
-function neighbourSeeker(
-  { address, port, isListed }: Neighbour,
-  { networks, deliver }: SeekerParts,
-  seekerOf: SeekerOf,
-): SeedSeeker {
-  const [plain = ''] = address.split('%')
-  const place = address.includes(':') ? `[${address}]` : address
-  const text = isListed ? address : `${place}:${port} (heard on the LAN)`
-  const seed = { text, host: address, port, family: undefined, peer: undefined }
-  return seekerOf(seed, {
-    resolved: () => undefined,
-    mayDial: () => networks.allows(plain),
-    isSelf: () => undefined,
-    report: (trouble) =>
-      deliver({
-        type: 'trouble-reported',
-        trouble: isListed ? trouble : { ...trouble, heard: true },
-      }),
-  })
-}
-
-/** Keeps one redial task for each wanted peer that this node must dial. */
-function wanting(parts: SeekerParts & { readonly self: NodeId; readonly redial: Redial }) {
-  const { self, redial, links, dialler, networks, deliver } = parts
-  let tasks = new Map<NodeId, string>()
-  let forbidden: string | undefined
-  const tellForbidden = (address: string | undefined): void => {
-    if (address === forbidden) return
-    const report = (subject: string, active: boolean) => {
-      const reason = 'it lies on no network that records may name'
-      const trouble = { code: 'dial-forbidden', subject, reason, active } as const
-      deliver({ type: 'trouble-reported', trouble })
-    }
-    if (forbidden !== undefined) report(forbidden, false)
-    if (address !== undefined) report(address, true)
-    forbidden = address
-  }
-  return (peers: readonly WantedPeer[]): void => {
-    const outside = peers.find(
-      ({ id, addresses }) =>
-        addresses.length > 0 && !links.has(id) && dialable(addresses, networks, id).length === 0,
-    )
-    // Reported once for all, because thousands of records may name the same stranger.
-    tellForbidden(outside?.addresses[0])
-    const before = tasks
-    tasks = new Map()
-    for (const { id, addresses, mustDial } of peers) {
-      // The peer with the lower id dials. Otherwise there would be two connections.
-      if (id <= self && !mustDial) continue
-      const text = addresses.join(' ')
-      tasks.set(id, text)
-      if (before.get(id) === text) continue
-      const attempt = async () => {
-        if (links.has(id)) return true
-        const targets = dialable(addresses, networks, id)
-        return targets.length === 0 || (await dialler.dial(targets)).type !== 'failed'
-      }
-      redial.add({ key: id, restMs: Number.POSITIVE_INFINITY, attempt })
-    }
-    for (const id of before.keys()) if (!tasks.has(id)) redial.remove(id)
-  }
-}
-
-/** Accepts only plain TCP addresses. A record must not cause name lookups or use other transports. */
-function dialable(addresses: readonly string[], networks: DialNetworks, id?: NodeId): Multiaddr[] {
-  return addresses.flatMap((text) => {
-    try {
-      const [network, transport, ...rest] = multiaddr(text).getComponents()
-      const plain = network?.name === 'ip4' || network?.name === 'ip6'
-      if (!plain || !network.value || transport?.name !== 'tcp' || rest.length > 0) return []
-      if (!networks.allows(network.value)) return []
-      return [addressOf(network.value, Number(transport.value), id)]
-    } catch {
-      // The multiaddr parser throws on malformed text from other nodes.
-      return []
-    }
-  })
-}
-
-export interface Libp2pOptions extends NodeSetting {
-  /** Part of the names of topics and protocols, so that clusters do not hear each other. */
-  readonly cluster: string
-  /** This node dials others but cannot be dialled. */
-  readonly dialsOnly?: boolean
-  /** See `parseSeed`. */
-  readonly seeds: readonly string[]
-  /**
-   * Networks that may be dialled because of a record. Undefined for private and link-local networks and those of the
-   * seeds.
-   */
-  readonly dialNetworks: readonly Prefix[] | undefined
-  /** This host's addresses outside its 1:1 NAT. */
-  readonly publicAddresses?: readonly string[]
-  /** The cluster may span the internet, where its hosts have no network in common. */
-  readonly isPublic?: boolean
-  /** True for the address of a host in the inventory. */
-  readonly isListed?: (ip: string) => boolean
-  /** For seeds without a port. */
-  readonly defaultPort: number
-  /** True if this node has a record of the other one. Unknown nodes are the first to lose at every limit. */
-  readonly knows: (node: NodeId) => boolean
-  /** True if the node is a member, which is dialled only if the core wants it. */
-  readonly hasMember: (node: NodeId) => boolean
-  /** Returns the member whose record has this multiaddr. */
-  readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
-  /** True until this node knows the cluster. */
-  readonly joins: () => boolean
-  readonly nodesMax: number
-  /** Interval between heartbeats of watched neighbours, in ms. */
-  readonly watchMs: number
-  readonly clock: Clock
-  readonly rng: Rng
-  readonly lookUp?: LookUp
-  readonly traffic: Traffic
 }

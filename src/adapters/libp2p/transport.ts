@@ -7,7 +7,8 @@ import type { Remote } from '../../ports/remote.ts'
 import type { Transport } from '../../ports/transport.ts'
 import { encodeMessage } from '../../wire/codec.ts'
 import { Answers } from './calls.ts'
-import { type Libp2pOptions, openSession, type Session } from './session.ts'
+import type { Libp2pOptions } from './options.ts'
+import { openSession, type Session } from './session.ts'
 
 export function libp2pTransport(options: Libp2pOptions): Transport & Remote {
   const answers = new Answers()

@@ -1,7 +1,7 @@
 /** Runs real transports in one process on loopback. Tests can wait for their events. */
 
 import type { TestContext } from 'node:test'
-import type { Libp2pOptions } from '../../../src/adapters/libp2p/session.ts'
+import type { Libp2pOptions } from '../../../src/adapters/libp2p/options.ts'
 import { libp2pTransport } from '../../../src/adapters/libp2p/transport.ts'
 import type { Entry, NodeId, NodeRecord } from '../../../src/core/cluster/record.ts'
 import type { Verdict, WantedPeer } from '../../../src/core/effect.ts'

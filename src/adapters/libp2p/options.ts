@@ -1,0 +1,46 @@
+/** What the libp2p transport needs to know about this node and its cluster. */
+
+import type { NodeId } from '../../core/cluster/record.ts'
+import type { Prefix } from '../../core/ip/prefix.ts'
+import type { Rng } from '../../core/rng.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Traffic } from '../../ports/traffic.ts'
+import type { NodeSetting } from './node.ts'
+import type { LookUp } from './seeds.ts'
+
+export interface Libp2pOptions extends NodeSetting {
+  /** Part of the names of topics and protocols, so that clusters do not hear each other. */
+  readonly cluster: string
+  /** This node dials others but cannot be dialled. */
+  readonly dialsOnly?: boolean
+  /** See `parseSeed`. */
+  readonly seeds: readonly string[]
+  /**
+   * Networks that may be dialled because of a record. Undefined for private and link-local networks and those of the
+   * seeds.
+   */
+  readonly dialNetworks: readonly Prefix[] | undefined
+  /** This host's addresses outside its 1:1 NAT. */
+  readonly publicAddresses?: readonly string[]
+  /** The cluster may span the internet, where its hosts have no network in common. */
+  readonly isPublic?: boolean
+  /** True for the address of a host in the inventory. */
+  readonly isListed?: (ip: string) => boolean
+  /** For seeds without a port. */
+  readonly defaultPort: number
+  /** True if this node has a record of the other one. Unknown nodes are the first to lose at every limit. */
+  readonly knows: (node: NodeId) => boolean
+  /** True if the node is a member, which is dialled only if the core wants it. */
+  readonly hasMember: (node: NodeId) => boolean
+  /** Returns the member whose record has this multiaddr. */
+  readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
+  /** True until this node knows the cluster. */
+  readonly joins: () => boolean
+  readonly nodesMax: number
+  /** Interval between heartbeats of watched neighbours, in ms. */
+  readonly watchMs: number
+  readonly clock: Clock
+  readonly rng: Rng
+  readonly lookUp?: LookUp
+  readonly traffic: Traffic
+}

@@ -1,0 +1,71 @@
+/** Dials the peers that the core wants, at those addresses of their records that this node may dial. */
+
+import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
+import type { NodeId } from '../../core/cluster/record.ts'
+import type { WantedPeer } from '../../core/effect.ts'
+import type { DialNetworks } from './dial-networks.ts'
+import type { Redial } from './redial.ts'
+import { addressOf } from './seeds.ts'
+import type { SeekerParts } from './seekers.ts'
+
+/** Keeps one redial task for each wanted peer that this node must dial. */
+export function wanting(parts: SeekerParts & { readonly self: NodeId; readonly redial: Redial }) {
+  const { self, redial, links, dialler, networks, deliver } = parts
+  let tasks = new Map<NodeId, string>()
+  let forbidden: string | undefined
+  const tellForbidden = (address: string | undefined): void => {
+    if (address === forbidden) return
+    const report = (subject: string, active: boolean) => {
+      const reason = 'it lies on no network that records may name'
+      const trouble = { code: 'dial-forbidden', subject, reason, active } as const
+      deliver({ type: 'trouble-reported', trouble })
+    }
+    if (forbidden !== undefined) report(forbidden, false)
+    if (address !== undefined) report(address, true)
+    forbidden = address
+  }
+  return (peers: readonly WantedPeer[]): void => {
+    const outside = peers.find(
+      ({ id, addresses }) =>
+        addresses.length > 0 && !links.has(id) && dialable(addresses, networks, id).length === 0,
+    )
+    // Reported once for all, because thousands of records may name the same stranger.
+    tellForbidden(outside?.addresses[0])
+    const before = tasks
+    tasks = new Map()
+    for (const { id, addresses, mustDial } of peers) {
+      // The peer with the lower id dials. Otherwise there would be two connections.
+      if (id <= self && !mustDial) continue
+      const text = addresses.join(' ')
+      tasks.set(id, text)
+      if (before.get(id) === text) continue
+      const attempt = async () => {
+        if (links.has(id)) return true
+        const targets = dialable(addresses, networks, id)
+        return targets.length === 0 || (await dialler.dial(targets)).type !== 'failed'
+      }
+      redial.add({ key: id, restMs: Number.POSITIVE_INFINITY, attempt })
+    }
+    for (const id of before.keys()) if (!tasks.has(id)) redial.remove(id)
+  }
+}
+
+/** Accepts only plain TCP addresses. A record must not cause name lookups or use other transports. */
+export function dialable(
+  addresses: readonly string[],
+  networks: DialNetworks,
+  id?: NodeId,
+): Multiaddr[] {
+  return addresses.flatMap((text) => {
+    try {
+      const [network, transport, ...rest] = multiaddr(text).getComponents()
+      const plain = network?.name === 'ip4' || network?.name === 'ip6'
+      if (!plain || !network.value || transport?.name !== 'tcp' || rest.length > 0) return []
+      if (!networks.allows(network.value)) return []
+      return [addressOf(network.value, Number(transport.value), id)]
+    } catch {
+      // The multiaddr parser throws on malformed text from other nodes.
+      return []
+    }
+  })
+}
