@@ -16,12 +16,16 @@ const named = '/run/netns'
 /** The host's first pid namespace always has this number (linux/proc_ns.h). */
 const firstPidNamespace = 'pid:[4026531836]'
 
+/** Kept, because the answer costs a look at each process, and the agent's rights do not change while it runs. */
+let sight: Promise<boolean> | undefined
+
 export async function readInabilities(): Promise<Inability[]> {
+  sight ??= seesProcesses()
   const [pids, ownMounts, firstMounts, seesAll] = await Promise.all([
     link('/proc/self/ns/pid'),
     link('/proc/self/ns/mnt'),
     link('/proc/1/ns/mnt'),
-    seesProcesses(),
+    sight,
   ])
   const isAmongAll = pids === firstPidNamespace
   const isOnHost = isAmongAll && firstMounts === ownMounts
