@@ -218,6 +218,8 @@ export class Host {
     this.#isFrozen = false
     if (!this.#process) return
     this.#options.network.thaw(this.#process.station)
+    // The real transport notices that its timers are late.
+    this.#deliver({ type: 'starved' })
     for (const callback of this.#held.splice(0)) callback()
   }
 
