@@ -8,8 +8,10 @@ import { executable } from '../../simulations/lab/host.ts'
 
 test("the kernel's WireGuard passes its tests on Debian's kernel", async (t) => {
   const tests = join(import.meta.dirname, 'wireguard-kernel.ts')
+  // Stripping the types of all sources again would take long in the emulator.
+  const cache = `NODE_COMPILE_CACHE=${process.env.NODE_COMPILE_CACHE ?? ''}`
   const { exitCode, stdout } = await runOnStockKernel(
-    ['env', `LAB_PROGRAM=${executable}`, process.execPath, '--test-reporter=tap', tests],
+    ['env', `LAB_PROGRAM=${executable}`, cache, process.execPath, '--test-reporter=tap', tests],
     14 * 60_000,
   )
   assert.equal(exitCode, 0, stdout)
