@@ -87,6 +87,7 @@ export function compare(
 ): Comparison {
   const ratioAt = (percent: number): number => {
     const [our, their] = [percentile(ours, percent), percentile(samples, percent)]
+    if (our === their) return 1
     return unit === '/s' ? our / their : their / our
   }
   const hasP99 = Math.min(ours.length, samples.length) >= samplesForP99

@@ -180,7 +180,7 @@ const config: CoreConfig = {
   port: 7871,
   seeded: false,
   timing: defaultTiming,
-  limits: defaultLimits,
+  limits: { ...defaultLimits, routes: 65_536 },
 }
 
 function entriesOf(routes: number, gateway: string) {
