@@ -16,17 +16,20 @@ const named = '/run/netns'
 /** The host's first pid namespace always has this number (linux/proc_ns.h). */
 const firstPidNamespace = 'pid:[4026531836]'
 
-/** Kept, because the answer costs a look at each process, and the agent's rights do not change while it runs. */
-let sight: Promise<boolean> | undefined
+/**
+ * Kept once true, because the answer costs a look at each process, and the agent's rights do not change. A refusal may
+ * come from a process that was just ending.
+ */
+let seesAll = false
 
 export async function readInabilities(): Promise<Inability[]> {
-  sight ??= seesProcesses()
-  const [pids, ownMounts, firstMounts, seesAll] = await Promise.all([
+  const [pids, ownMounts, firstMounts, seesAllNow] = await Promise.all([
     link('/proc/self/ns/pid'),
     link('/proc/self/ns/mnt'),
     link('/proc/1/ns/mnt'),
-    sight,
+    seesAll || seesProcesses(),
   ])
+  seesAll = seesAllNow
   const isAmongAll = pids === firstPidNamespace
   const isOnHost = isAmongAll && firstMounts === ownMounts
   const found: Inability[] = []
