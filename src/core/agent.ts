@@ -209,7 +209,7 @@ export class Agent {
     )
   }
 
-  /** Returns the other member whose record has this multiaddr, in a cluster that is large enough to flood it. */
+  /** Returns the other member with this multiaddr. Undefined in a small cluster, which cannot flood a seed. */
   memberAt(address: string): NodeId | undefined {
     if (this.#records.size <= fullMeshMax) return undefined
     const isThere = (node: NodeId) => this.#records.record(node)?.addresses.includes(address)

@@ -17,7 +17,7 @@ const named = '/run/netns'
 const firstPidNamespace = 'pid:[4026531836]'
 
 /**
- * Kept once true, because the answer costs a look at each process, and the agent's rights do not change. A refusal may
+ * Cached once true: the check reads every process, and the agent's rights do not change. A false result may
  * come from a process that was just ending.
  */
 let seesAll = false

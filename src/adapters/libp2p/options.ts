@@ -1,4 +1,4 @@
-/** What the libp2p transport needs to know about this node and its cluster. */
+/** Options of the libp2p transport. */
 
 import type { NodeId } from '../../core/cluster/record.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
