@@ -104,12 +104,14 @@ export class Stage {
     let wrong: readonly string[] = []
     const isSettled = async (): Promise<boolean> => {
       // Kernels are checked first, because asking an agent is more expensive.
-      const isRight = await this.#areKernelsRight(hosts, absent)
-      if (isRight) rightAfterMs ??= performance.now() - from
-      wrong = isRight ? await this.#look(hosts, absent) : ['the kernels are not complete']
+      wrong = await this.#missingRoutes(hosts, absent)
+      if (wrong.length > 0) return false
+      rightAfterMs ??= performance.now() - from
+      wrong = await this.#look(hosts, absent)
       return wrong.length === 0
     }
-    await until(() => `${what}:\n  ${wrong.join('\n  ')}`, isSettled, settledWithinMs)
+    const failure = () => [`${what}:`, ...wrong, ...hosts.map((host) => host.tail())].join('\n')
+    await until(failure, isSettled, settledWithinMs)
     const seconds = ((rightAfterMs ?? 0) / 1_000).toFixed(1)
     this.screen?.good(`${what}: all ${hosts.length} kernels right within ${seconds} s`)
   }
@@ -179,23 +181,26 @@ export class Stage {
     return host.addContainer(`${base}.77/${length}`, `${base}.1`)
   }
 
-  async #areKernelsRight(hosts: readonly LabHost[], absent: Absent): Promise<boolean> {
+  async #missingRoutes(hosts: readonly LabHost[], absent: Absent): Promise<string[]> {
     const last = hosts.flatMap((host) => this.#seen.get(host) ?? [])
-    if (last.length < hosts.length) return true
+    if (last.length < hosts.length) return []
     const kernels = await Promise.all(hosts.map((host) => host.routes()))
-    return last.every((host, index) => {
+    return last.flatMap((host, index) => {
       const found = new Set(kernels[index]?.map(routeText))
-      return expectedRoutes(host, last, absent).every((route) => found.has(route))
+      return expectedRoutes(host, last, absent).flatMap((route) =>
+        found.has(route) ? [] : `${host.name}: the kernel lacks ${route}`,
+      )
     })
   }
 
-  /** Describes what is wrong. */
+  /** Describes what is wrong. Only a settled state is remembered, because claims may still change before that. */
   async #look(hosts: readonly LabHost[], absent: Absent): Promise<readonly string[]> {
     const { observed, wrong } = await inspect(hosts, absent)
+    if (wrong.length > 0) return wrong
     for (const [index, host] of hosts.entries()) {
       const seen = observed[index]
       if (seen) this.#seen.set(host, seen)
     }
-    return wrong
+    return []
   }
 }
