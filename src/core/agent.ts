@@ -30,6 +30,7 @@ import { Context, parts } from './context.ts'
 import type { Effect, Snapshot } from './effect.ts'
 import type { Event, Uplink } from './event.ts'
 import { Comparison } from './gossip/comparison.ts'
+import { Farewell } from './gossip/farewell.ts'
 import { Hearing } from './gossip/hearing.ts'
 import { Joining } from './gossip/joining.ts'
 import { fullMeshMax, Overlay } from './gossip/overlay.ts'
@@ -83,6 +84,7 @@ export class Agent {
   readonly #comparison: Comparison
   readonly #store: OwnStore
   readonly #publisher: Publisher
+  readonly #farewell: Farewell
   readonly #claimant: Claimant
   readonly #kernel: HostKernel
   readonly #ipam: Ipam
@@ -120,8 +122,9 @@ export class Agent {
     const members = new MemberReport(context, records, peers)
     const { tenure } = cluster
     const contents = { said: () => this.#settleSaid(), names: () => this.#names?.said ?? '' }
-    const published = { records, peers, trust, store, tenure, ...contents }
+    const published = { records, trust, store, tenure, ...contents }
     const publisher = new Publisher(context, own, published)
+    const farewell = new Farewell(context, peers)
     const troubles = new Troubles(context)
     const joining = new Joining(context, { records, troubles, inventory }, () => this.#entered())
     const former = recordIn(restored.own.entry)
@@ -132,7 +135,7 @@ export class Agent {
     const sponsor = new Sponsor(context, { records, peers, liveness, claimant })
     const overlay = new Overlay(context, records, peers, liveness)
     const spoken = { records, peers, admission, endings, liveness, members, identity, sponsor }
-    const hearing = new Hearing(context, spoken)
+    const hearing = new Hearing(context, { ...spoken, farewell })
     const kernel = new HostKernel(context, { cluster, liveness, peers, own, store, claimant })
     const ipam = new Ipam(context, restored.leases)
     const leaks = new Leaks(context, ipam)
@@ -163,6 +166,7 @@ export class Agent {
     this.#comparison = comparison
     this.#store = store
     this.#publisher = publisher
+    this.#farewell = farewell
     this.#claimant = claimant
     this.#kernel = kernel
     this.#ipam = ipam
@@ -171,7 +175,7 @@ export class Agent {
     this.#keeping = keeping
     const names = config.Names && new config.Names(context, { cluster, liveness, ipam })
     this.#names = names
-    const commanded = { ...shared, trust, endings, comparison, store, unleased }
+    const commanded = { ...shared, trust, endings, comparison, store, unleased, farewell }
     this.#commands = new Commands(context, commanded)
     const viewed = {
       ...shared,
@@ -362,6 +366,8 @@ export class Agent {
         return this.#endings.endDue()
       case 'exclusions':
         return this.#kernel.exclude()
+      case 'farewell':
+        return this.#farewell.say()
       case 'identity':
         return this.#identity.lookAgain()
       case 'join':
@@ -474,8 +480,9 @@ export class Agent {
     this.#context.report('alone')
     this.#admission.peerAdmitted(address)
     this.#context.note({ code: 'peer-connected', peer, address })
-    this.#comparison.connected(peer)
+    // The offer goes first, because a newcomer chooses its subnet as soon as a comparison ends.
     this.#sponsor.connected(peer)
+    this.#comparison.connected(peer)
     this.#nat.met(peer)
     this.#kernel.prober.connected(peer)
     if (this.#publisher.own.uplink.nextHops.length === 0) this.#kernel.locateUplink()
@@ -612,7 +619,7 @@ export class Agent {
   #flushHost(): void {
     this.#kernel.flushHost()
     const isAwaited = this.#commands.isWaiting || this.#context.phase === 'left'
-    if (!isAwaited || !this.#kernel.isSettled) return
+    if (!isAwaited || !this.#kernel.isSettled || this.#farewell.isUnanswered) return
     this.#commands.answer('settled')
     if (this.#context.phase === 'left' && this.#kernel.isBridgeSettled) this.#commands.stop()
   }

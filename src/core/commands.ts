@@ -17,6 +17,7 @@ import type { CommandResult } from './effect.ts'
 import { agree, refuse } from './effect.ts'
 import type { Command } from './event.ts'
 import type { Comparison } from './gossip/comparison.ts'
+import type { Farewell } from './gossip/farewell.ts'
 import type { Joining } from './gossip/joining.ts'
 import type { Publisher } from './gossip/publisher.ts'
 import type { HostKernel } from './host/kernel.ts'
@@ -34,6 +35,7 @@ export interface CommandWorld {
   readonly endings: Endings
   readonly comparison: Comparison
   readonly publisher: Publisher
+  readonly farewell: Farewell
   readonly store: OwnStore
   readonly joining: Joining
   readonly claimant: Claimant
@@ -258,7 +260,7 @@ export class Commands {
   }
 
   #leave(id: number, isForced: boolean): void {
-    const { publisher, claimant, ipam, kernel } = this.#world
+    const { publisher, farewell, claimant, ipam, kernel } = this.#world
     const held = ipam.size
     if (held > 0 && !isForced) {
       return this.#reply(
@@ -270,7 +272,7 @@ export class Commands {
       )
     }
     this.#context.nothingDue()
-    publisher.leave()
+    farewell.begin(publisher.leave())
     claimant.end()
     ipam.abandon()
     this.#context.markUnmet('membership')

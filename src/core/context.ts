@@ -21,6 +21,7 @@ export type Deadline =
   | 'doubts'
   | 'eviction'
   | 'exclusions'
+  | 'farewell'
   | 'identity'
   | 'join'
   | 'kernel'

@@ -34,7 +34,10 @@ export interface Transport {
   start(deliver: (event: TransportEvent) => void): Promise<void>
   /** Online, it keeps dialling the seeds. Offline, it closes all connections and makes no new ones. */
   goOnline(isOnline: boolean): void
-  /** Sends the entry to all peers at once. Failures are silent, because anti-entropy repairs them. */
+  /**
+   * Sends the entry to all peers at once. Those that gossip does not reach yet get a record as a delta. Failures are
+   * silent, because anti-entropy repairs them.
+   */
   publish(entry: Entry): void
   /** Ends the validation of a gossip message. Only accepted ones are forwarded. */
   judge(id: number, verdict: Verdict): void

@@ -45,6 +45,8 @@ interface Link {
   readonly proof: PromiseWithResolvers<string>
   /** The peer has used a protocol of this cluster, and the core knows about it. */
   met: boolean
+  /** Gossip has been seen to flow in both directions. */
+  gossips: boolean
 }
 
 interface Lane {
@@ -153,6 +155,14 @@ export class Links {
     return this.#links.size > 0
   }
 
+  /** Returns the peers whose connections are so new that gossipsub does not use them yet. */
+  awaitingGossip(): NodeId[] {
+    return [...this.#links.values()].flatMap((link) => {
+      link.gossips ||= this.#host.gossips(link.peer, link.lanes.keys())
+      return link.met && !link.gossips ? link.peer : []
+    })
+  }
+
   /** Undefined if the peer is not connected. */
   connection(peer: NodeId): Connection | undefined {
     return this.#links.get(peer)?.lanes.keys().next().value
@@ -230,6 +240,7 @@ export class Links {
       openedAt,
       proof: Promise.withResolvers<string>(),
       met: false,
+      gossips: false,
     }
     this.#links.set(peer, link)
     return link

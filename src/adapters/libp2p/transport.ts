@@ -14,15 +14,24 @@ export function libp2pTransport(options: Libp2pOptions): Transport & Remote {
   const answers = new Answers()
   let session: Session | undefined
   let latest: string | undefined
+  const send: Transport['send'] = (peer, message) =>
+    session?.links.send(peer, message.type, encodeMessage(message))
   return {
     async start(deliver) {
       session = await openSession(options, answers, deliver)
       if (latest !== undefined) session.links.root = latest
     },
     goOnline: (isOnline) => session?.goOnline(isOnline),
-    publish: (entry) => session?.gossip.publish(entry),
+    publish(entry) {
+      session?.gossip.publish(entry)
+      if (entry.body.kind !== 'record') return
+      // A newcomer's claim would otherwise settle unseen. `last: false`, because a joining peer waits for the last delta.
+      const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
+      for (const peer of session?.links.awaitingGossip() ?? [])
+        send(peer, { type: 'delta', carried, want: [], last: false })
+    },
     judge: (id, verdict) => session?.gossip.judge(id, verdict),
-    send: (peer, message) => session?.links.send(peer, message.type, encodeMessage(message)),
+    send,
     digest: (root) => {
       latest = root
       if (session) session.links.root = root

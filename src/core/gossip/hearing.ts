@@ -20,6 +20,7 @@ import type { Verdict } from '../effect.ts'
 import type { Event } from '../event.ts'
 import { isSubnet } from '../ip/pool.ts'
 import { spreadSoon } from './anti-entropy.ts'
+import type { Farewell } from './farewell.ts'
 import type { Carried } from './message.ts'
 import { fullMeshMax } from './overlay.ts'
 import type { Sponsor } from './sponsor.ts'
@@ -40,6 +41,7 @@ export interface HearingWorld {
   readonly members: MemberReport
   readonly identity: Identity
   readonly sponsor: Sponsor
+  readonly farewell: Farewell
 }
 
 /** `isNews`: the entry changed something here. */
@@ -166,14 +168,15 @@ export class Hearing {
   }
 
   /**
-   * Handles an entry about this node that it did not write: an eviction, or a record of an earlier run or of a second
-   * host with the same identity.
+   * Handles an entry about this node: an eviction, its own farewell, or a record of an earlier run or of a second host
+   * with the same identity.
    */
   #hearOfSelf(entry: Entry): Heard {
-    const { records, admission, identity } = this.#world
+    const { records, admission, identity, farewell } = this.#world
     const { config, now, phase } = this.#context
     const { body } = entry
     if (body.cluster !== config.cluster) return { verdict: 'reject', isNews: false }
+    farewell.heard(entry)
     // An eviction that no other node accepts must not take effect here alone.
     if (body.kind === 'tombstone' && admission.refuses(body, 0)) {
       return { verdict: 'ignore', isNews: false }

@@ -2,8 +2,7 @@
 
 import type { OwnRecord, RecordContents } from '../cluster/own-record.ts'
 import type { OwnStore } from '../cluster/own-state.ts'
-import type { Peers } from '../cluster/peers.ts'
-import type { Body, Entry, NodeId } from '../cluster/record.ts'
+import type { Body, Entry } from '../cluster/record.ts'
 import { recordLimits, tombstoneOf } from '../cluster/record.ts'
 import type { RecordMap } from '../cluster/record-map.ts'
 import type { Tenure } from '../cluster/tenure.ts'
@@ -12,7 +11,6 @@ import type { Context } from '../context.ts'
 import type { Uplink } from '../event.ts'
 import type { Millis } from '../rng.ts'
 import { spreadSoon } from './anti-entropy.ts'
-import type { Carried } from './message.ts'
 import { fullMeshMax } from './overlay.ts'
 
 /** Minimum time between two publications, so that a burst of changes is published once. */
@@ -24,14 +22,9 @@ const witnessSpreadMs = 500
  * Minimum time between two answers to evictions. Nodes that heard the eviction wait longer than this for the answer.
  */
 const refuteMs = 1_000
-/** Enough peers that at least one of them passes the record on. */
-const toldMax = 4
-/** How many peers a leaving node tells directly. It will not be there to repair what gossip loses. */
-const farewells = 8
 
 export interface PublisherWorld {
   readonly records: RecordMap
-  readonly peers: Peers
   readonly trust: Trust
   readonly store: OwnStore
   readonly tenure: Tenure
@@ -47,8 +40,6 @@ export class Publisher {
   #publishedAt: Millis = Number.NEGATIVE_INFINITY
   #witnessedAt: Millis = Number.NEGATIVE_INFINITY
   #refutedAt: Millis = Number.NEGATIVE_INFINITY
-  /** The next record also goes to peers directly, because gossip may not reach them yet. */
-  #tellsPeers = false
   /** A record is waiting for its incarnation to be stored. */
   #isHeldBack = false
 
@@ -116,7 +107,6 @@ export class Publisher {
 
   /** Called when other nodes report this one missing. */
   refuteAbsence(by: readonly string[]): void {
-    this.#tellsPeers = true
     this.own.refuteAbsence()
     const { incarnation } = this.own
     this.#context.note({ code: 'missed-by-others', incarnation, by })
@@ -136,8 +126,9 @@ export class Publisher {
     this.#context.dueAt('publish', this.#refutedAt)
   }
 
-  leave(): void {
-    const { trust, peers } = this.#world
+  /** Returns the tombstone. */
+  leave(): Entry {
+    const { trust } = this.#world
     const { config } = this.#context
     const last = config.seal(this.own.record(this.#world.said()))
     const entry = config.seal(
@@ -145,13 +136,11 @@ export class Publisher {
     )
     this.#take(entry)
     this.#context.emit({ type: 'publish', entry })
-    for (const peer of peers.ids().slice(0, farewells)) {
-      this.#tell(peer, { entry, remainMs: config.timing.tombstoneMs })
-    }
+    return entry
   }
 
   #write(by: 'gossip' | 'comparing'): boolean {
-    const { store, tenure, peers } = this.#world
+    const { store, tenure } = this.#world
     // A node that is not ready publishes nothing. Its changes are kept.
     if (!this.#context.isReady) return false
     // The incarnation must be stored before any node sees the record. Otherwise the node could publish a different
@@ -165,12 +154,6 @@ export class Publisher {
     this.#take(entry)
     if (by === 'gossip') this.#context.emit({ type: 'publish', entry })
     else spreadSoon(this.#context)
-    if (this.#tellsPeers) {
-      for (const peer of peers.ids().slice(0, toldMax)) {
-        this.#tell(peer, { entry, remainMs: Number.POSITIVE_INFINITY })
-      }
-    }
-    this.#tellsPeers = false
     tenure.said(this.#context.now)
     this.#context.wake('claims')
     return true
@@ -189,10 +172,5 @@ export class Publisher {
     this.own.written(entry)
     this.#world.store.changed()
     this.#world.records.merge({ entry, remainMs: Number.POSITIVE_INFINITY }, this.#context.now)
-  }
-
-  /** `last: false`: a joining node must not take this for the answer that it waits for. */
-  #tell(peer: NodeId, carried: Carried): void {
-    this.#context.send(peer, { type: 'delta', carried: [carried], want: [], last: false })
   }
 }

@@ -87,6 +87,27 @@ test('a suspended peer does not delay gossip with others', async (t) => {
   )
 })
 
+test('a record reaches a peer that gossip does not reach yet, and no other peer twice', async (t) => {
+  const a = await node(t, keysOf(0))
+  const b = await node(t, keysOf(1), { seeds: [`127.0.0.1:${a.port}`] })
+  const deltas = () =>
+    a
+      .of('sync-received')
+      .flatMap(({ message }) => (message.type === 'delta' ? message : []))
+      .map(({ carried, last }) => ({ seqno: carried[0]?.entry.body.version.seqno, last }))
+  // The first event of a connection comes before gossipsub has exchanged subscriptions.
+  await b.connected(a)
+  b.transport.publish(b.entry(1))
+  await a.until(() => deltas().length + seqnosOf(a, b).length > 0, 'the first record')
+  assert.ok(deltas().every(({ seqno, last }) => seqno === 1 && !last))
+
+  await Promise.all([gossipReady(a, b), gossipReady(b, a)])
+  const { messages } = b.traffic.sync.sent.delta
+  b.transport.publish(b.entry(2))
+  await a.until(() => seqnosOf(a, b).includes(2), 'the second record')
+  assert.equal(b.traffic.sync.sent.delta.messages, messages)
+})
+
 test('publishing without connections is silent', async (t) => {
   const a = await node(t, keysOf(0))
   a.transport.publish(a.entry(1))

@@ -1,7 +1,7 @@
 /** Tests how nodes end: by leaving, by eviction, or because another one runs with their identity. */
 
 import assert from 'node:assert/strict'
-import { describe, it } from 'node:test'
+import { describe, it, mock } from 'node:test'
 import { tombstoneOf as endOf, isRecord, versionLimits } from '../../../src/core/cluster/record.ts'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
@@ -124,6 +124,34 @@ describe('a node that leaves', () => {
     table.pass(1)
     assert.equal(second.exitCode, 0)
     assert.equal(codeOf(second.replies.get(id)), true)
+  })
+
+  it('repeats its farewell until a peer has it', () => {
+    const { table, hosts } = cluster([a, b])
+    const [first, second] = hosts as [Host, Host]
+    // Only the other end notices, so what the leaver sends is lost.
+    const push = mock.method(second, 'push', () => second)
+    table.close(first, second)
+    push.mock.restore()
+    const id = second.command({ type: 'leave' })
+    table.pass(700)
+    assert.deepEqual([second.replies.has(id), second.exitCode], [false, undefined])
+    table.connect(first, second)
+    table.pass(500)
+    assert.equal(first.notes('node-left').length, 1)
+    assert.deepEqual([codeOf(second.replies.get(id)), second.exitCode], [true, 0])
+  })
+
+  it('waits 2 s at the most for peers that do not answer', () => {
+    const { table, hosts } = cluster([a])
+    const [host] = hosts as [Host]
+    host.push({ type: 'peer-connected', peer: b.id, address: b.nextHop.text })
+    host.command({ type: 'leave' })
+    table.pass(1_999)
+    assert.equal(host.exitCode, undefined)
+    assert.equal(host.of('send').filter(({ message }) => message.type === 'delta').length, 4)
+    table.pass(1)
+    assert.equal(host.exitCode, 0)
   })
 
   it('before it has joined leaves nothing behind and confuses nobody', () => {

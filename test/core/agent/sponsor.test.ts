@@ -137,6 +137,17 @@ describe('a sponsor', () => {
     for (const host of newcomers) assert.equal(host.notes('claim-tentative').length, 1)
   })
 
+  it('offers a subnet before any message that may let the newcomer choose one', () => {
+    const { table, seed } = cluster(1)
+    const peers = [2, 3, 4, 5, 6, 7].map((number) => nodeOf(number).id)
+    for (const peer of peers) seed.push({ type: 'peer-connected', peer, address: '10.0.9.9' })
+    table.settle()
+    const toldTo = (to: string) =>
+      seed.of('send').flatMap(({ peer, message }) => (peer === to ? message.type : []))
+    assert.ok(peers.some((peer) => toldTo(peer).includes('probe')))
+    for (const peer of peers) assert.equal(toldTo(peer)[0], 'welcome')
+  })
+
   it('offers a subnet again if its newcomer went without it, and sponsors no crowd', () => {
     const { table, seed } = cluster(1)
     for (let stranger = 0; stranger < 100; stranger += 1) {

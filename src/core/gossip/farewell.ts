@@ -1,0 +1,52 @@
+/** Repeats a leaving node's tombstone until a peer has it. The node will not be there to repair what gossip loses. */
+
+import type { Peers } from '../cluster/peers.ts'
+import type { Entry } from '../cluster/record.ts'
+import type { Context } from '../context.ts'
+
+const toldMax = 8
+/** Together they stay well within the time that a leave may take. */
+const repeats = { everyMs: 500, timesMax: 4 }
+
+export class Farewell {
+  readonly #context: Context
+  readonly #peers: Peers
+  #tombstone: Entry | undefined
+  #times = 0
+
+  constructor(context: Context, peers: Peers) {
+    this.#context = context
+    this.#peers = peers
+  }
+
+  get isUnanswered(): boolean {
+    return this.#tombstone !== undefined
+  }
+
+  begin(tombstone: Entry): void {
+    this.#tombstone = tombstone
+    this.say()
+  }
+
+  /** Asks for the tombstone back. `last: false`: a joining peer must not take this for the answer that it waits for. */
+  say(): void {
+    const { self, timing } = this.#context.config
+    const entry = this.#tombstone
+    if (!entry || this.#peers.size === 0 || this.#times === repeats.timesMax) return this.#end()
+    this.#times += 1
+    const carried = [{ entry, remainMs: timing.tombstoneMs }]
+    for (const peer of this.#peers.ids().slice(0, toldMax))
+      this.#context.send(peer, { type: 'delta', carried, want: [self], last: false })
+    this.#context.dueIn('farewell', repeats.everyMs)
+  }
+
+  /** Called for each entry about this node that a peer sends. */
+  heard({ hash }: Entry): void {
+    if (hash === this.#tombstone?.hash) this.#end()
+  }
+
+  #end(): void {
+    this.#tombstone = undefined
+    this.#context.wake('host')
+  }
+}
