@@ -156,6 +156,7 @@ export class HostKernel {
   resync(): void {
     this.router.wantDump()
     this.#doubtAll(1)
+    this.#doubts.settle('fib')
     this.#context.dueIn('kernel', this.#context.config.timing.resyncMs)
   }
 

@@ -549,6 +549,17 @@ describe('a dump', () => {
     assert.equal(host.of('dump-kernel').length - before, 2, 'and once more after it')
   })
 
+  it('is taken once for a resync, however long it takes', () => {
+    const { table, host } = settled()
+    const before = host.of('dump-kernel').length
+    host.kernelIsSlow = true
+    host.command({ type: 'resync' })
+    table.pass(2_000)
+    host.kernelIsSlow = false
+    table.pass(2_000)
+    assert.equal(host.of('dump-kernel').length - before, 1)
+  })
+
   it('that fails is tried again, and the problem ends with the first success', () => {
     const { table, host } = settled()
     host.kernelIsSlow = true
