@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Docker } from '../lab/docker.ts'
 import { run } from '../lab/programs.ts'
-import { buildImage } from './image.ts'
+import { provideImage } from './kept-image.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
 
@@ -51,7 +51,7 @@ export async function buildEarlierImage(docker: Docker, tag: string): Promise<bo
   const sources = join(place, 'sources')
   try {
     const isKnown = await extractEarlier(sources)
-    if (isKnown) await buildImage(docker, tag, { sources })
+    if (isKnown) await provideImage(docker, tag, sources)
     return isKnown
   } finally {
     await rm(place, { recursive: true })

@@ -22,6 +22,20 @@ const programs = [
   ]),
 ]
 
+/** The files and folders of a checkout that its image is built from. */
+export const imageSources: readonly string[] = [
+  'Dockerfile',
+  'package.json',
+  'package-lock.json',
+  'LICENSE',
+  'build.ts',
+  'native',
+  'packaging',
+  'tsconfig.json',
+  'src',
+  'deploy',
+]
+
 /** `default` is the classic builder up to Docker 20.10, and BuildKit from 23. */
 type Builder = 'default' | 'buildkit'
 
@@ -93,18 +107,7 @@ async function importRoot(docker: Docker, tag: string, root: string): Promise<vo
 
 /** Prepares what `npm ci` and `npm run build` would create, from the installed packages. */
 export async function prepareContext(context: string, checkout: string): Promise<void> {
-  const sources = [
-    'package.json',
-    'package-lock.json',
-    'LICENSE',
-    'build.ts',
-    'native',
-    'packaging',
-    'tsconfig.json',
-    'src',
-    'deploy',
-  ]
-  for (const file of ['Dockerfile', ...sources])
+  for (const file of imageSources)
     await cp(join(checkout, file), join(context, file), { recursive: true })
   // Built separately, because others may use the repository's dist at the same time.
   await symlink(join(repository, 'node_modules'), join(context, 'node_modules'))

@@ -13,6 +13,7 @@ import { collectEvents } from './events.ts'
 import { changes, type Footprint, footprint } from './footprint.ts'
 import { buildImage, importPrograms } from './image.ts'
 import type { Line } from './judge/record.ts'
+import { provideImage } from './kept-image.ts'
 import { kindOf } from './plan/catalogue.ts'
 import { faultsOf, type Schedule } from './plan/schedule.ts'
 import { Player } from './player.ts'
@@ -141,7 +142,7 @@ export class Session {
   async #makeImages(): Promise<void> {
     const { docker } = this.#daemon
     this.#screen.title('The images, built without a registry.')
-    await buildImage(docker, images.starling)
+    await provideImage(docker, images.starling)
     const root = join(this.#daemon.place.directory, 'holder')
     await importPrograms(docker, images.holder, { root, programs: ['sleep'] })
     // The hosts share this disk, and unwritten data of the images would delay everything that they store.

@@ -1,10 +1,11 @@
 /** Tests the released version: together with this one in a cluster, and before it on the same state directory. */
 
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
-import { writeFile } from 'node:fs/promises'
+import { mkdtempDisposableSync, readFileSync } from 'node:fs'
+import { mkdir, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { test } from 'node:test'
+import { after, test } from 'node:test'
 import { buildEarlier, releases } from '../../simulations/chaos/earlier-version.ts'
 import type { Container } from '../../simulations/lab/container.ts'
 import { startDnsAgent } from '../../simulations/lab/dns.ts'
@@ -18,10 +19,20 @@ const answers = JSON.parse(
   readFileSync(join(repository, 'test/released/answers.json'), 'utf8'),
 ) as readonly { command: readonly string[]; exitCode: number; answer: unknown }[]
 
+const builds = mkdtempDisposableSync(join(tmpdir(), 'starling-builds-'))
+after(() => builds.remove())
+const programs = new Map<string, string | undefined>()
+
+async function builtOnce(commit: string): Promise<string | undefined> {
+  if (!programs.has(commit))
+    programs.set(commit, await buildEarlier(join(builds.path, commit), commit))
+  return programs.get(commit)
+}
+
 for (const commit of releases) {
   test(`agents of ${commit.slice(0, 7)} and of this version route to each other, and replace each other`, (t) =>
     withLab('released', async (lab) => {
-      const released = await buildEarlier(join(lab.directory, 'released'), commit)
+      const released = await builtOnce(commit)
       if (!released) return t.skip('the released version is not in the history of this clone')
       const hosts: LabHost[] = []
       for (let count = 0; count < 3; count += 1) hosts.push(await lab.addHost())
@@ -71,9 +82,10 @@ for (const commit of releases) {
 
 test('no packet through a tunnel is lost while the latest release and this version replace each other', (t) =>
   withLab('upgrade', async (lab) => {
-    const released = await buildEarlier(join(lab.directory, 'released'), releases[0])
+    const released = await builtOnce(releases[0])
     if (!released) return t.skip('the released version is not in the history of this clone')
     const key = join(lab.directory, 'key')
+    await mkdir(lab.directory, { recursive: true })
     await writeFile(key, 'ab'.repeat(32), { mode: 0o600 })
     const options = ['--seed', '10.1.0.71,10.2.0.72', '--masquerade', '--cluster-key-file', key]
     for (const lan of [1, 2]) {
@@ -99,7 +111,7 @@ test('no packet through a tunnel is lost while the latest release and this versi
 
 test('hosts that encrypt meet through a released seed, and exchange plaintext with it', (t) =>
   withLab('old-seed', async (lab) => {
-    const released = await buildEarlier(join(lab.directory, 'released'), releases[0])
+    const released = await builtOnce(releases[0])
     if (!released) return t.skip('the released version is not in the history of this clone')
     const seed = await lab.addHost()
     const options = ['--seed', seed.address]
@@ -125,7 +137,7 @@ test('hosts that encrypt meet through a released seed, and exchange plaintext wi
 for (const commit of releases) {
   test(`an agent of ${commit.slice(0, 7)} passes names on`, (t) =>
     withLab('old-names', async (lab) => {
-      const released = await buildEarlier(join(lab.directory, 'released'), commit)
+      const released = await builtOnce(commit)
       if (!released) return t.skip('the released version is not in the history of this clone')
       const [seed, first, second] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
       const options = ['--seed', seed.address]
