@@ -57,12 +57,17 @@ export class Lines {
 
   /** True in both directions, as a new connection requires. */
   reaches(a: NodeId, b: NodeId): boolean {
-    return this.hears(a, b) && !this.#muted.has(`${b}>${a}`)
+    return this.hears(a, b) && !this.#isMuted(b, a)
   }
 
   /** True if messages arrive over an existing connection. */
   hears(from: NodeId, to: NodeId): boolean {
-    return this.#isLinked(from, to) && !this.#muted.has(`${from}>${to}`)
+    return this.#isLinked(from, to) && !this.#isMuted(from, to)
+  }
+
+  /** Checkers ask this for every pair of hosts, and building the key would take a sixth of their run. */
+  #isMuted(from: NodeId, to: NodeId): boolean {
+    return this.#muted.size > 0 && this.#muted.has(`${from}>${to}`)
   }
 
   #isLinked(a: NodeId, b: NodeId): boolean {
