@@ -45,9 +45,10 @@ const pair = (middle: number, high: number | undefined): string =>
   high === undefined ? number(middle) : `${number(middle)} (p99 ${number(high)})`
 
 const ratios = ({ ratio, ratioOfP99 }: Comparison): string =>
-  ratioOfP99 === undefined
-    ? `${ratio.toFixed(2)}x`
-    : `${ratio.toFixed(2)}x (p99 ${ratioOfP99.toFixed(2)}x)`
+  ratioOfP99 === undefined ? times(ratio) : `${times(ratio)} (p99 ${times(ratioOfP99)})`
+
+/** A count of 0 has no ratio. */
+const times = (ratio: number): string => (Number.isFinite(ratio) ? `${ratio.toFixed(2)}x` : '-')
 
 /** Shows three significant digits. */
 const number = (value: number): string =>
