@@ -131,7 +131,7 @@ test('sent and received messages are counted, whatever happens to them', async (
   for (const entry of entries) a.transport.publish(entry)
   await b.until(() => seqnosOf(b, a).length === 2, 'both')
   a.transport.send(b.id, { type: 'probe', root: '0123456789abcdef' })
-  await b.event('sync-received')
+  await b.event('sync-received', ({ message }) => message.type === 'probe')
   const bytes = entries.reduce((sum, { envelope }) => sum + envelope.length, 0)
   assert.equal(b.traffic.verdicts.accept - verdicts.accept, 1)
   assert.equal(b.traffic.verdicts.reject - verdicts.reject, 1)
