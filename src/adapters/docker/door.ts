@@ -57,6 +57,8 @@ export async function servePlugin(options: {
       void answerCall(calls, request, response)
     },
   )
+  // dockerd keeps its connections, and cannot repeat a request that it sends just as one is closed.
+  server.keepAliveTimeout = 0
   server.maxConnections = connectionsMax
   await listen(server)
   // After `listen` has succeeded, errors concern single callers.

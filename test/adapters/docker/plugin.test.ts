@@ -1,8 +1,9 @@
 /** Tests the socket of Docker's plugin with every call of the IPAM protocol, and with invalid calls. */
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { request as httpRequest } from 'node:http'
+import { request as httpRequest, type IncomingMessage } from 'node:http'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -94,6 +95,17 @@ const requestAddress = (options: object, rest: object = {}) =>
 
 describe('the driver', () => {
   beforeEach(() => open())
+
+  test('sets idle connections no time limit, because dockerd cannot repeat a request', async () => {
+    const answered = once(
+      httpRequest({ socketPath: socket, path: '/Plugin.Activate' }).end(),
+      'response',
+    )
+    const [answer] = (await answered) as [IncomingMessage]
+    answer.resume()
+    assert.equal(answer.headers.connection, 'keep-alive')
+    assert.equal(answer.headers['keep-alive'], undefined)
+  })
 
   test('describes itself, its needs and its address space', async () => {
     assert.deepEqual(await post('Plugin.Activate'), {
