@@ -159,6 +159,7 @@ async function addDocuments(
   const at = (name: string): string => join(root, documents, name)
   await mkdir(at(''), { recursive: true })
   await cp(join(project, 'docs'), at('docs'), { recursive: true })
+  await cp(join(project, 'deploy/examples'), at('examples'), { recursive: true })
   const licence = await readFile(join(project, 'LICENSE'), 'utf8')
   await writeFile(at('copyright'), `${licence}\n${await text(project, 'copyright')}`)
   await writeZipped(at('node-licence.gz'), await readFile(nodeLicence(project), 'utf8'))
@@ -224,7 +225,7 @@ async function addControl(
     ['Maintainer', maintainer],
     ['Installed-Size', kibibytes],
     ['Depends', depends],
-    ['Recommends', 'nftables, iptables'],
+    ['Recommends', 'nftables, iptables, iproute2'],
     ['Suggests', 'containernetworking-plugins'],
     ['Section', 'net'],
     ['Priority', 'optional'],

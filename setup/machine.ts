@@ -19,6 +19,9 @@ const needs = {
   // A DNS client, a resolver to forward to, and a flood of queries.
   'bind9-dnsutils': ['dig'],
   'dnsmasq-base': ['dnsmasq'],
+  // Clients whose lookups differ from glibc's.
+  'musl-tools': ['musl-gcc'],
+  nginx: ['nginx'],
   dnsperf: ['dnsperf'],
   // For encryption where the kernel has none, and for a VPN as the underlay.
   'wireguard-go': ['wireguard-go'],

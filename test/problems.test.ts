@@ -15,6 +15,7 @@ const uplink = 'e2e/uplink.test.ts'
 const leases = 'e2e/leases.test.ts'
 const encryption = 'e2e/encryption.test.ts'
 const names = 'e2e/names.test.ts'
+const guest = 'runtimes/bystanders.test.ts'
 const network = 'adapters/cni/kept-network.test.ts'
 
 /** The type checker demands every code, and refuses others. */
@@ -32,7 +33,11 @@ const causedBy = {
   'discovery-failed': 'e2e/discover.test.ts',
   'dns-dropped': names,
   'dns-failed': names,
+  'dns-no-resolver': names,
+  'docker-containers-down': guest,
+  'docker-dns-global': guest,
   'docker-names-missing': 'e2e/docker.test.ts',
+  'docker-network-missing': guest,
   'door-shut': 'e2e/docker.test.ts',
   'encrypted-path-silent': 'e2e/underlays.ts',
   'encryption-failed': encryption,

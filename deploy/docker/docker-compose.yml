@@ -13,7 +13,7 @@ services:
     network_mode: host
     pid: host
     cap_drop: [ALL]
-    cap_add: [NET_ADMIN, NET_BIND_SERVICE, SYS_PTRACE]
+    cap_add: [NET_ADMIN, SYS_PTRACE]
     security_opt: ["no-new-privileges:true"]
     read_only: true
     volumes:
@@ -46,6 +46,7 @@ services:
       STARLING_DISCOVER:
       STARLING_DISPLACED_AFTER:
       STARLING_DNS:
+      STARLING_DNS_RESOLVER:
       STARLING_DOCKER_PLUGIN:
       STARLING_DOCKER_SOCKET:
       STARLING_ENCRYPT:

@@ -15,17 +15,13 @@ export const evict = (node: string, shared: Shared): Promise<number> =>
 export async function purge(shared: Shared): Promise<number> {
   const code = await ask(shared, 'Purge', {}, sentence)
   if (code === exitCode.unreachable) {
-    // Without an agent, only the host's own tools can remove its routes.
+    // Without an agent, only the host's own tools can remove just its routes.
     console.error('without an agent, remove its routes by hand:')
     console.error('  ip route flush proto 83; ip -6 route flush proto 83')
-    console.error('  nft delete table inet starling     # where it ran with --masquerade')
-    console.error('  nft delete table inet starling-dns     # with --dns')
-    console.error(
-      '  ip link delete starling-w; nft delete table inet starling-encrypt     # with --encrypt',
-    )
     console.error(
       '(another number or table if the agent was configured with --protocol or --table)',
     )
+    console.error('starling down also removes its rules and devices, and leaves the cluster')
   }
   return code
 }

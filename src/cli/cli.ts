@@ -15,6 +15,7 @@ export async function runCli(args: readonly string[]): Promise<number> {
   const [command, ...rest] = args
   const asksForHelp = rest.includes('--help') || rest.includes('-h')
   if (command === 'up' && !asksForHelp) return (await import('./up/up.ts')).up(rest)
+  if (command === 'down' && !asksForHelp) return (await import('./down/down.ts')).down(rest)
   if (command === 'config' && !asksForHelp) return (await import('./config.ts')).config(rest)
   if (command === 'doctor' && !asksForHelp) return (await import('./doctor/doctor.ts')).doctor(rest)
   const outcome = { code: exitCode.fine as number }
@@ -52,6 +53,16 @@ export function createProgram(outcome: { code: number }): Command {
     .option('--join <invitation>', 'join the cluster whose host printed this (STARLING_JOIN)')
     .option('--join-file <path>', 'read the invitation from a file')
     .option('--timeout <seconds>', 'how long to wait for a tested path (default: 60)')
+    .option('--dry-run', 'print what it would do, and change nothing')
+    .option('--json', 'print JSON')
+    .helpGroup('Agent:')
+  program
+    .command('down')
+    .description('Undo up: leave the cluster, and remove service, networks, bridge and rules.')
+    .option(
+      '--delete-settings',
+      "also remove the settings, the cluster's key and the node's identity",
+    )
     .option('--dry-run', 'print what it would do, and change nothing')
     .option('--json', 'print JSON')
     .helpGroup('Agent:')

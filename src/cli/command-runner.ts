@@ -18,7 +18,7 @@ type Perform = (...given: never[]) => number | Promise<number>
  * These commands parse their flags themselves, so that they can report all errors at once. Commander only prints their
  * help.
  */
-export const settingsCommands: readonly string[] = ['up', 'agent', 'config', 'doctor']
+export const settingsCommands: readonly string[] = ['up', 'down', 'agent', 'config', 'doctor']
 
 /** For commands that talk to the agent. */
 export const shared = (command: Command, about: string): Command =>

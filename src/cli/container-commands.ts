@@ -3,6 +3,8 @@
 import { type Command, Option } from 'commander'
 import { type CommandRunner, shared } from './command-runner.ts'
 
+export const podmanPluginDir = '/usr/local/libexec/netavark'
+
 const leases = () => import('./ip.ts')
 
 export function addContainers({ program, run }: CommandRunner): void {
@@ -71,7 +73,7 @@ function addPodman({ program, run }: CommandRunner): void {
     shared(podman.command(name), about).option(
       '--plugin-dir <directory>',
       "directory of netavark's plugins",
-      '/usr/local/libexec/netavark',
+      podmanPluginDir,
     )
   add('network', "Install the plugin, and create a podman network on this host's bridge.")
     .argument('<name>')

@@ -18,6 +18,11 @@ up
   starling up --encrypt
   # What would a cluster with this pool change here?
   starling up --pool 10.200.0.0/14 --dry-run
+down
+  # What would be removed from this host?
+  starling down --dry-run
+  # Remove everything, also settings and keys:
+  starling down --delete-settings
 agent
   # The same on every host:
   starling agent --seed 10.0.1.71,10.0.1.72

@@ -10,9 +10,11 @@ import {
 import {
   createCommand,
   createNetwork,
+  driver,
   listNetworks,
   type Network,
   networkBackend,
+  ownNetworks,
   PodmanError,
 } from '../adapters/podman/networks.ts'
 import { unusualCniSocket } from '../config/socket-path.ts'
@@ -69,8 +71,6 @@ export const uninstall = (options: PluginOptions): Promise<number> =>
     return exitCode.fine
   })
 
-/** podman names a driver after its file. */
-const driver = 'starling'
 const usualMtu = 1_500
 
 const installDriver = ({ pluginDir, socket }: PluginOptions): Promise<string> =>
@@ -137,15 +137,6 @@ function difference(is: Network, wanted: Network): string | undefined {
 }
 
 const mtuIn = ({ options }: Network): number => Number(options.get('mtu') ?? usualMtu)
-
-async function ownNetworks(): Promise<readonly string[]> {
-  try {
-    return (await listNetworks()).filter((each) => each.driver === driver).map(({ name }) => name)
-  } catch (thrown) {
-    if (thrown instanceof PodmanError && thrown.code === 'no-podman') return []
-    throw thrown
-  }
-}
 
 async function reportingFailure(options: Shared, act: () => Promise<number>): Promise<number> {
   try {

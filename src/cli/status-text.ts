@@ -116,7 +116,7 @@ function facts(state: StatusResponse): string[] {
     [
       'dns',
       state.dns
-        ? `${state.dns.domain} at ${state.dns.addresses.join(', ') || 'no address yet'}`
+        ? `${state.dns.domain} at ${[...state.dns.nameservers, ...state.dns.addresses].join(', ') || 'no address yet'}`
         : '',
     ],
     ['announced', state.announced.join(', ')],

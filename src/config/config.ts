@@ -85,6 +85,8 @@ export interface Config {
   readonly dockerPlugin: string | undefined
   readonly dockerSocket: string | undefined
   readonly dns: boolean
+  /** Undefined for those of resolv.conf. */
+  readonly dnsResolvers: readonly Address[] | undefined
   /** Undefined if starling must not write a CNI network. */
   readonly cni: { readonly confDir: string; readonly binDir: string | undefined } | undefined
   readonly log: {
@@ -263,6 +265,10 @@ function assemble(
     dockerPlugin: settings.dockerPlugin,
     dockerSocket: settings.dockerSocket,
     dns: settings.dns,
+    dnsResolvers:
+      settings.dnsResolver.length > 0
+        ? settings.dnsResolver.filter((each) => each !== 'none')
+        : undefined,
     cni:
       settings.cniConfDir === undefined
         ? undefined

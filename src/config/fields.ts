@@ -7,6 +7,7 @@ import { defaultLimits, defaultTiming } from '../core/config.ts'
 import { defaultSocket } from './socket-path.ts'
 import {
   absolutePath,
+  addressOrNone,
   duration,
   endpoint,
   integer,
@@ -211,10 +212,16 @@ const hostNetwork = grouped('Host network', {
   }),
   dns: onOff({
     about:
-      "Publishes the names of this host's containers, and answers DNS at its gateway (docs/names.md).",
-    trade:
-      'Needs port 53 there, and nft. Containers that use it resolve nothing while the agent is down.',
+      "Publishes the names of this host's containers, and answers their DNS queries (docs/names.md).",
+    trade: 'Needs nft, and port 7853 of the gateway.',
     bounds: 'true or false; not with kubernetes or bridge none',
+  }),
+  dnsResolver: many(addressOrNone, 3, {
+    value: 'address',
+    defaultText: 'those of /etc/resolv.conf',
+    about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',
+    trade: 'It does not follow when DHCP gives the host other resolvers.',
+    bounds: 'up to 3',
   }),
   noMasquerade: many(prefix, 256, {
     value: 'prefix',
@@ -424,8 +431,7 @@ const processes = grouped('Process', {
   dockerSocket: one(socketOrNone('/run/docker.sock'), {
     value: 'path',
     default: ['/run/docker.sock'],
-    about:
-      "Socket of Docker's API, where the agent reads the names of containers that got an address.",
+    about: "Socket of Docker's API, where the agent reads the names and the state of containers.",
     bounds: 'as dockerPlugin',
   }),
   cniConfDir: maybe(absolutePath(4_000), {

@@ -179,6 +179,14 @@ export const nextHopAddress: TextType<Address> = text((written) => {
     : { value }
 })
 
+/** Accepts the address of a server. */
+export const addressOrNone: TextType<Address | 'none'> = text<Address | 'none'>((written) => {
+  const value = written === 'none' ? written : parseAddress(written)
+  return value === 'none' || (value && (isLoopback(value) || !isUnroutable(value)))
+    ? { value }
+    : wrong('is not the IP address of a server', 'write an address without a port, or none')
+})
+
 /** Accepts a host, `host:port`, `[v6]:port` or a multiaddr. */
 export const seedText: TextType<string> = text((written) =>
   seedPlace(written)

@@ -53,6 +53,9 @@ export function viewOf(context: Context, world: ViewWorld): AgentView {
     looksForNobody: !(config.seeded || config.discovers || config.hasInventory),
     ipam: ipam.view(),
     names: world.names,
+    get lacksDnsRedirect() {
+      return kernel.dnsRedirect.isMissing
+    },
     get uplink() {
       return own.uplink.name
     },

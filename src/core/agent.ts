@@ -310,6 +310,8 @@ export class Agent {
       case 'usage-looked-up':
       case 'reconciled':
       case 'firewall-changed':
+      case 'resolvers-changed':
+      case 'dns-clients-changed':
         return this.#kernel.heard(event)
       case 'probe-echoed':
         return this.#kernel.prober.echoed(event)

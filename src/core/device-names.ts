@@ -1,7 +1,10 @@
-/** Names the agent's VXLAN and WireGuard devices. Agents with different route protocols can share a host. */
+/** Names the agent's VXLAN and WireGuard devices, and its firewall tables. Agents with different route protocols can share a host. */
 
 export const tunnelDevice = (protocol: number): string => `starling-x${suffixOf(protocol)}`
 
 export const wireguardDevice = (protocol: number): string => `starling-w${suffixOf(protocol)}`
+
+export const firewallName = (protocol: number): string =>
+  protocol === 83 ? 'starling' : `starling-${protocol}`
 
 const suffixOf = (protocol: number): string => (protocol === 83 ? '' : `${protocol}`)

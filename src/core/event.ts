@@ -4,7 +4,7 @@ import type { Attachment, ContainerAnswer, HeldAddress, LeaseRequest } from './a
 import type { Entry, NodeId } from './cluster/record.ts'
 import type { ProbeAnswer } from './cluster/watch.ts'
 import type { SyncMessage } from './gossip/message.ts'
-import type { ResourceName, ResourceOutcome } from './host/resources.ts'
+import type { DnsClients, ResourceName, ResourceOutcome } from './host/resources.ts'
 import type {
   BridgeScan,
   KernelChange,
@@ -122,6 +122,10 @@ export type Event =
   | { readonly type: 'probes-overrun' }
   /** Another program changed the host's firewall and may have removed our part. */
   | { readonly type: 'firewall-changed' }
+  /** `fallbacks`: the host's resolvers to which the kernel can forward a container's query, the best first. */
+  | { readonly type: 'resolvers-changed'; readonly fallbacks: readonly Address[] }
+  /** All networks other than starling's from which containers may ask the agent's resolver. */
+  | { readonly type: 'dns-clients-changed'; readonly clients: readonly DnsClients[] }
   /** The last `persist-own` is stored, unless there is an `error`. */
   | { readonly type: 'own-persisted'; readonly error: string }
   /** All changes of the last `persist-leases` are stored, or none because of `error`. */
@@ -191,7 +195,11 @@ export interface Trouble {
     | 'kubernetes-failed'
     | 'bridge-netfilter-off'
     | 'dns-failed'
+    | 'dns-no-resolver'
+    | 'docker-dns-global'
     | 'docker-names-missing'
+    | 'docker-network-missing'
+    | 'docker-containers-down'
   readonly subject: string
   readonly reason: string
   readonly active: boolean

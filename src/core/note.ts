@@ -329,7 +329,15 @@ export type Note =
   | { readonly code: 'bridge-netfilter-off'; readonly subject: string; readonly reason: string }
   | { readonly code: 'network-preceded'; readonly subject: string; readonly reason: string }
   | { readonly code: 'dns-failed'; readonly subject: string; readonly reason: string }
+  /** `subject`: where the resolvers are listed. */
+  | { readonly code: 'dns-no-resolver'; readonly subject: string; readonly reason: string }
+  /** `subject`: Docker's settings file. `reason`: the agent's addresses in it. */
+  | { readonly code: 'docker-dns-global'; readonly subject: string; readonly reason: string }
   | { readonly code: 'docker-names-missing'; readonly subject: string; readonly reason: string }
+  /** `subject`: the network's name. `reason`: `removed`, or the subnets that it has in place of the host's. */
+  | { readonly code: 'docker-network-missing'; readonly subject: string; readonly reason: string }
+  /** `reason`: the names of the containers, separated by spaces. */
+  | { readonly code: 'docker-containers-down'; readonly subject: string; readonly reason: string }
   | TrustNote
   | { readonly code: 'trouble-over'; readonly was: string; readonly subject: string }
 

@@ -45,6 +45,8 @@ export interface AgentView {
   readonly kept: readonly KeptView[]
   /** Undefined if DNS is off. */
   readonly names: NamesView | undefined
+  /** The rules that lead DNS queries to the agent could not be written. */
+  readonly lacksDnsRedirect: boolean
 }
 
 /** Knows only containers that packets reach: none on a host that is down, and none that has lost its address. */
@@ -52,12 +54,16 @@ export interface NamesView {
   /** Equal as long as all answers are. */
   readonly revision: number
   /** Looks in the project, then in those around it. If many containers have the name, `turn` selects some. */
-  resolve(asked: Record<'name' | 'project', string>, turn: number): readonly Address[]
+  resolve(asked: AskedName, turn: number): readonly Address[]
+  /** True for `shop` while `db.shop` exists. */
+  hasBelow(asked: AskedName): boolean
   nameOf(address: Address): string | undefined
   /** Returns the node to which the address is routed. */
   ownerOf(address: Address): NodeId | undefined
   all(): Iterable<NameView>
 }
+
+export type AskedName = Readonly<Record<'name' | 'project', string>>
 
 export interface NameView {
   readonly names: readonly string[]

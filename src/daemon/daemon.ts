@@ -2,13 +2,14 @@
 
 import { randomBytes } from 'node:crypto'
 import { createServer, isIPv6 } from 'node:net'
-import { dirname, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { type ApiServer, serveApi } from '../adapters/api/server.ts'
 import { clearSocket, listenOnSocket } from '../adapters/api/socket.ts'
 import { openCniDoor } from '../adapters/cni/door.ts'
 import { keepNetwork } from '../adapters/cni/kept-network.ts'
-import type { ContainerNames } from '../adapters/docker/container-names.ts'
 import { openDockerDoor } from '../adapters/docker/door.ts'
+import type { FindSilent } from '../adapters/docker/driver.ts'
+import type { DockerWatch } from '../adapters/docker/watch.ts'
 import { programFirewall } from '../adapters/firewall/firewall.ts'
 import { judgeForwarded } from '../adapters/firewall/forwarded.ts'
 import { hasNetAdmin, readInabilities } from '../adapters/host/abilities.ts'
@@ -28,10 +29,10 @@ import { type Log, logTelemetry } from '../adapters/telemetry/log.ts'
 import { type FanOut, fanOut, type History, rememberNotes } from '../adapters/telemetry/notes.ts'
 import type { LoadedConfig } from '../config/config.ts'
 import { type EffectiveSetting, writtenSetting } from '../config/config.ts'
-import { resolvConfPath } from '../config/files/resolv-conf.ts'
 import { cniSocketBeside, unusualCniSocket } from '../config/socket-path.ts'
 import { version } from '../config/version.ts'
 import { Agent } from '../core/agent.ts'
+import { firewallName } from '../core/device-names.ts'
 import type { OwnState } from '../core/effect.ts'
 import type { Event, Trouble } from '../core/event.ts'
 import type { Names } from '../core/names/names.ts'
@@ -55,7 +56,6 @@ import { wireguardKeyOf } from '../wire/wireguard-key.ts'
 import {
   type CoreParts,
   coreConfig,
-  firewallName,
   netlinkOptions,
   transportOptions,
   wallOffsetMs,
@@ -153,6 +153,7 @@ class Daemon {
   readonly #applied = noDurations([0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500])
   readonly #deliver = (event: Event): void => this.#loop.push(event)
   readonly #tell = (trouble: Trouble): void => this.#deliver({ type: 'trouble-reported', trouble })
+  readonly #silent: FindSilent = async (asked) => (await this.#kernel.probeNeighbours(asked)).silent
   #end: (outcome: Outcome) => void = () => undefined
 
   constructor(parts: DaemonParts) {
@@ -164,7 +165,7 @@ class Daemon {
     const netlink = netlinkOptions(config, keys.id)
     this.#inspection = inspectKernel(netlink.scope)
     this.#kernel = new NetlinkKernel({ ...netlink, wireguardKey: parts.wireguardKey?.privateKey })
-    this.#firewall = programFirewall({ name: firewallName(config), clock: systemClock })
+    this.#firewall = programFirewall({ name: firewallName(config.protocol), clock: systemClock })
     this.#probes = new UdpProbes(config.port, this.#deliver)
     const core = { ...coreConfig(parts), Names: parts.Names }
     const agent = new Agent(core, snapshot, Math.random, systemClock.now())
@@ -236,9 +237,9 @@ class Daemon {
       this.#firewall.watch(() => this.#deliver({ type: 'firewall-changed' }))
       this.#discovery?.start(this.#deliver)
       this.#deliver({ type: 'started' })
-      const dockerNames = await this.#followDocker()
-      const dns = await this.#serveDns(dockerNames)
-      doors.push(dockerNames, dns)
+      const dockerWatch = await this.#followDocker()
+      const dns = await this.#serveDns(dockerWatch)
+      doors.push(dockerWatch, dns)
       docker = await this.#serveDocker()
       doors.push(await this.#serveCni(dns), this.#keepNetwork(), await this.#followKubernetes())
       return await ended
@@ -294,31 +295,35 @@ class Daemon {
     return page
   }
 
-  async #followDocker(): Promise<ContainerNames | undefined> {
-    const { dockerPlugin, dockerSocket, dns } = this.#parts.config
+  async #followDocker(): Promise<DockerWatch | undefined> {
+    const { dockerPlugin, dockerSocket, stateDir } = this.#parts.config
     if (dockerPlugin === undefined || dockerSocket === undefined) return undefined
-    const { ContainerNames } = await import('../adapters/docker/container-names.ts')
+    const { DockerWatch } = await import('../adapters/docker/watch.ts')
+    const { dockerdInstance } = await import('../adapters/docker/daemon.ts')
     const { engineAt } = await import('../adapters/docker/engine.ts')
-    return new ContainerNames({
+    return new DockerWatch({
       engine: engineAt(`unix://${dockerSocket}`),
+      instance: dockerdInstance,
+      driver: basename(dockerPlugin, '.sock'),
+      stateDir,
       operator: this.#operator,
+      silent: this.#silent,
       clock: systemClock,
-      // Without DNS the names are only shown.
-      tell: dns ? this.#tell : () => undefined,
+      tell: this.#tell,
     })
   }
 
-  async #serveDns(docker: ContainerNames | undefined): Promise<DnsServer | undefined> {
+  async #serveDns(docker: DockerWatch | undefined): Promise<DnsServer | undefined> {
     const { names } = this.#operator.view()
     if (!names) return undefined
     const { serveDns } = await import('../adapters/dns/server.ts')
     return serveDns({
       names,
+      docker,
       operator: this.#operator,
-      isUnnamed: (client) => docker?.isUnnamed(client) ?? false,
-      resolvConf: resolvConfPath,
+      resolvers: this.#parts.config.dnsResolvers,
       clock: systemClock,
-      tell: this.#tell,
+      deliver: this.#deliver,
     })
   }
 
@@ -329,7 +334,7 @@ class Daemon {
     return openDockerDoor({
       listen: (server) => listenOnSocket(server, dockerPlugin, '--docker-plugin'),
       operator: this.#operator,
-      silent: async (questions) => (await this.#kernel.probeNeighbours(questions)).silent,
+      silent: this.#silent,
       clock: systemClock,
       tell: this.#tell,
     })

@@ -7,6 +7,7 @@ import { listeningTransport } from '../adapters/libp2p/listener.ts'
 import { libp2pTransport } from '../adapters/libp2p/transport.ts'
 import { RehearsedKernel } from '../adapters/netlink/rehearsal.ts'
 import { Agent } from '../core/agent.ts'
+import { firewallName } from '../core/device-names.ts'
 import type { Snapshot } from '../core/effect.ts'
 import type { Event, Neighbour } from '../core/event.ts'
 import type { AgentView } from '../core/view.ts'
@@ -16,13 +17,7 @@ import { EffectRunner } from '../runtime/effect-runner.ts'
 import { EventLoop } from '../runtime/event-loop.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { keyPairFromSeed } from '../wire/signature.ts'
-import {
-  type CoreParts,
-  coreConfig,
-  firewallName,
-  netlinkOptions,
-  transportOptions,
-} from './wiring.ts'
+import { type CoreParts, coreConfig, netlinkOptions, transportOptions } from './wiring.ts'
 
 export interface Rehearsed {
   readonly view: AgentView
@@ -66,7 +61,7 @@ export async function rehearse(
     isUndone ? void commands.delete(line) : record(line, line),
   )
   const firewall = programFirewall({
-    name: firewallName(config),
+    name: firewallName(config.protocol),
     clock: systemClock,
     // The first line names the table or chain, whose latest change replaces earlier ones.
     write: async (words, input = '') =>

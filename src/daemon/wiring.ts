@@ -77,10 +77,6 @@ export const transportOptions = (
   traffic,
 })
 
-/** Each agent in a network namespace has its own table. */
-export const firewallName = ({ protocol }: Config): string =>
-  protocol === 83 ? 'starling' : `starling-${protocol}`
-
 export function coreConfig({
   config,
   keys,

@@ -95,6 +95,10 @@ export const failures: Readonly<Record<FailureCode, Failure>> = {
     meaning: 'The signature of the certificate is wrong.',
     fix: certificate,
   },
+  'in-use': {
+    meaning: 'Containers still depend on starling, so starling down changed nothing.',
+    fix: 'Remove what the message names.',
+  },
   'inside-extra': {
     meaning: 'The prefix overlaps one that another node announces.',
     fix: withdraw,
@@ -227,6 +231,10 @@ export const failures: Readonly<Record<FailureCode, Failure>> = {
     meaning: 'This node does not announce the prefix.',
     fix: 'starling status lists what it announces.',
   },
+  'not-removed': {
+    meaning: 'starling down could not remove something.',
+    fix: 'Correct what the message names, and run it again as root.',
+  },
   'not-signed': {
     meaning: 'The agent has no operatorKey.',
     fix: 'Set operatorKey on every node (docs/security.md).',
@@ -261,7 +269,7 @@ export const failures: Readonly<Record<FailureCode, Failure>> = {
     fix: 'Withdraw it there first.',
   },
   'service-failed': {
-    meaning: 'starling up could not start the agent.',
+    meaning: 'starling up could not start the agent, or starling down could not stop it.',
     fix: 'See journalctl -u starling.',
   },
   'settings-differ': {

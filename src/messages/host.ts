@@ -236,7 +236,7 @@ const rules: Readonly<Record<FirewallPart, string>> = {
   opening: 'the rule that opens the firewall',
   tunnel: 'the rules that keep strangers out of the tunnel',
   'kill-switch': 'the rules that drop plaintext',
-  dns: 'the rules that make DNS clients wait for a restart',
+  dns: 'the rules that lead DNS queries to the agent',
 }
 
 const firewallMends: Readonly<Record<FirewallPart, string>> = {
@@ -248,7 +248,7 @@ const firewallMends: Readonly<Record<FirewallPart, string>> = {
     'apt-get install nftables brings nft, and the agent tries again; or start with --tunnel never',
   'kill-switch':
     'apt-get install nftables brings nft, and the agent tries again; with encrypt: required, containers get no address until then',
-  dns: 'apt-get install nftables brings nft, and the agent tries again; until then lookups fail while it restarts',
+  dns: 'apt-get install nftables brings nft, and the agent tries again; or set dns to false',
 }
 
 function uplinkMissing(lack: UplinkLack): Description {

@@ -3,6 +3,7 @@
 import type { Note } from '../core/note.ts'
 import { addressMessages } from './addresses.ts'
 import { admissionMessages } from './admission.ts'
+import { dockerMessages } from './docker.ts'
 import { encryptionMessages } from './encryption.ts'
 import { hostMessages } from './host.ts'
 import type { Description, Level, Message, Messages, ProblemMessage } from './message.ts'
@@ -20,6 +21,7 @@ const messages: Messages = {
   ...encryptionMessages,
   ...addressMessages,
   ...nameMessages,
+  ...dockerMessages,
   ...hostMessages,
   ...admissionMessages,
 }
@@ -34,6 +36,7 @@ export const topics: ReadonlyMap<string, ReadonlyMap<string, Message>> = new Map
     'Encryption and NAT': encryptionMessages,
     'Addresses of containers': addressMessages,
     'Names of containers': nameMessages,
+    Docker: dockerMessages,
     'The host': hostMessages,
     Admission: admissionMessages,
   }).map(([title, those]) => [title, new Map<string, Message>(Object.entries(those))]),

@@ -1,29 +1,63 @@
 /** Messages about the names of containers. */
 
+import { nameserver } from '../core/host/dns-redirect.ts'
 import { counted } from '../core/listed.ts'
 import { type Messages, warn } from './message.ts'
 
 export const nameMessages = {
   'dns-failed': {
     meaning:
-      'The agent cannot answer DNS at its gateway, because another program has port 53 or the agent may not take it. Routing goes on, and runtimes are not told of the resolver.',
+      "The agent cannot answer DNS, because another program has its port. Routing goes on, the host's resolver answers outside names, and runtimes are not told of the agent's.",
     examples: [
       {
         code: 'dns-failed',
-        subject: 'port 53',
+        subject: 'port 7853',
         reason: 'cannot listen on 172.16.8.1 (EADDRINUSE)',
       },
-      { code: 'dns-failed', subject: 'port 53', reason: 'cannot listen on 172.16.8.1 (EACCES)' },
     ],
     describe: ({ subject, reason }) =>
       warn(
         `containers cannot look up names on ${subject}: ${reason}`,
-        reason.includes('EACCES')
-          ? 'give the agent the capability NET_BIND_SERVICE, or set dns to false'
-          : 'ss -tulpn sport 53 shows who has the port; bind that program to its own addresses, or set dns to false',
+        'ss -tulpn sport 7853 shows who has the port; bind that program to its own addresses, or set dns to false',
       ),
-    check: '`ss -tulpn sport 53`',
-    fix: 'For dnsmasq, set `bind-dynamic` and `except-interface=starling0`. The agent tries again every second. Restart the containers that started meanwhile.',
+    check: '`ss -tulpn sport 7853`',
+    fix: 'The agent tries again every second. Restart the containers that started meanwhile.',
+  },
+  'dns-no-resolver': {
+    meaning:
+      'The agent has no resolver that answers, so containers that use it find only the names of the cluster.',
+    examples: [
+      {
+        code: 'dns-no-resolver',
+        subject: '/etc/resolv.conf',
+        reason: 'lists only resolvers that do not answer (10.0.1.1)',
+      },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `containers cannot look up outside names: ${subject} ${reason}`,
+        'repair the resolver, or set dnsResolver to one that works (none if this host has none)',
+      ),
+    check: '`dig @ADDRESS example.com`',
+    fix: 'The agent tries again every few seconds. In a container it sees the copy of `/etc/resolv.conf` that its runtime made.',
+  },
+  'docker-dns-global': {
+    meaning:
+      "Docker gives the agent's resolver to all containers, also to those that do not use starling. They may reach a stranger's container by name, and lose all names when starling goes.",
+    examples: [
+      {
+        code: 'docker-dns-global',
+        subject: '/etc/docker/daemon.json',
+        reason: '"dns", "dns-search", "dns-opts"',
+      },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `${subject} makes all of Docker's containers depend on starling's resolver`,
+        `remove ${reason} from it and restart Docker; give --dns ${nameserver[4].text} to the containers that need names`,
+      ),
+    check: '`cat /etc/docker/daemon.json`',
+    fix: 'For Compose, see [compose.md](compose.md).',
   },
   'dns-dropped': {
     meaning:
@@ -42,7 +76,7 @@ export const nameMessages = {
         `accept UDP and TCP port 53 from ${bridge} before that rule; with ufw: ufw allow in on ${bridge} to any port 53`,
       ),
     check: '`iptables -S INPUT`; `nft list ruleset`',
-    fix: 'With firewalld, add the service `dns` to the zone of the bridge.',
+    fix: 'With firewalld, add the service `dns` to the zone of the bridge. A container with several networks asks through that of its default route.',
   },
   'docker-names-missing': {
     meaning:

@@ -66,6 +66,7 @@ const state = ['--state-dir', join(directory, 'state'), '--socket', join(directo
 /** The order gives each command what it needs. */
 const lines: Readonly<Record<Exclude<Answered, 'watch'>, readonly string[]>> = {
   up: ['up', '--dry-run', '--config', join(directory, 'up.yaml'), ...state],
+  down: ['down', '--dry-run'],
   'agent --dry-run': ['agent', '--dry-run', ...alone, ...state],
   config: ['config'],
   status: ['status'],
@@ -150,7 +151,7 @@ const assertDocumented = (shape: Shape, value: unknown): void =>
 
 async function json(words: readonly string[]): Promise<unknown> {
   // A podman of this machine must not be asked.
-  const path = words[0] === 'podman' ? { PATH: directory } : {}
+  const path = ['podman', 'down'].includes(words[0] ?? '') ? { PATH: directory } : {}
   const env = { STARLING_SOCKET: agent.socket, DOCKER_HOST: engine.host, ...path }
   const { out, err } = await run([...words, '--json'], env)
   assert.notEqual(out, '', err)

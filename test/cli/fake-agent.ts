@@ -214,6 +214,7 @@ export const fakeInspection: Inspection = {
 export const namesView: NamesView = {
   revision: 1,
   resolve: () => [],
+  hasBelow: () => false,
   nameOf: () => undefined,
   ownerOf: () => undefined,
   all: () => [{ names: ['db'], addresses: [addressOf('172.16.4.7')], node: nodeB }],
@@ -228,6 +229,7 @@ export function healthyView(): AgentView {
     bridge: 'starling0',
     looksForNobody: false,
     names: undefined,
+    lacksDnsRedirect: false,
     uplink: 'eth0',
     discovery: { link: 'eth0', heard: 2 },
     admission: 'key',

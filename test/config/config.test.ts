@@ -78,6 +78,7 @@ const samples: Readonly<Record<string, string>> = {
   wireguardPort: '51821',
   refuseRelay: 'true',
   dns: 'true',
+  dnsResolver: '10.0.1.1',
   publicAddress: '203.0.113.7',
   mtu: '1400',
   nextHop: '10.0.1.5',

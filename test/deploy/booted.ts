@@ -6,9 +6,9 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { LabHost } from '../../simulations/lab/host.ts'
+import { until } from '../../simulations/lab/poll.ts'
 import type { Outcome } from '../../simulations/lab/programs.ts'
-import { removeRemains } from '../../simulations/lab/remains.ts'
-import { until } from '../e2e/lab.ts'
+import { removeControlGroups, removeRemains } from '../../simulations/lab/remains.ts'
 import { type BareDebian, outcomeOf } from './bare-debian.ts'
 
 /** These units would change this machine's sysctls, and take time. */
@@ -49,10 +49,14 @@ export class Booted {
       const [first = ''] = (await present(`/proc/${pid}/task/${pid}/children`)).split(' ')
       return (await present(`/proc/${first}/comm`)) === 'systemd\n' && Number(first)
     })
-    await until('systemd has booted', async () => {
-      const { stdout } = await this.run('systemctl', 'is-system-running')
-      return ['running', 'degraded'].includes(stdout.trim())
-    })
+    await until(
+      'systemd has booted',
+      async () => {
+        const { stdout } = await this.run('systemctl', 'is-system-running')
+        return ['running', 'degraded'].includes(stdout.trim())
+      },
+      120_000,
+    )
   }
 
   /** Resolves whatever the outcome. */
@@ -64,6 +68,16 @@ export class Booted {
   /** Returns a property of a unit, as systemd prints it. */
   async property(unit: string, name: string): Promise<string> {
     return (await this.run('systemctl', 'show', '--value', '--property', name, unit)).stdout.trim()
+  }
+
+  /** Ends all of its processes at once. Its files and its network namespace stay. */
+  async powerOff(): Promise<void> {
+    this.#process.kill('SIGKILL')
+    // The first process ends last.
+    await until('systemd has ended', async () =>
+      /^$|\) Z /.test(await present(`/proc/${this.#pid}/stat`)),
+    )
+    await removeControlGroups(this.#host.namespace)
   }
 
   /** Removes everything that it created, including its host's namespace and the directory. */
@@ -115,10 +129,10 @@ function inside(name: string, root: string, groups: readonly string[]): string {
     'mount -t tmpfs -o mode=755 tmpfs run',
     ...(groups.includes(top) ? [] : [`mount -t tmpfs tmpfs .${top}`]),
     ...groups.flatMap((group) => [`mkdir -p .${group}`, `mount --bind ${group}/${name} .${group}`]),
-    // systemd does the same on a real machine.
-    'mount --make-rshared run',
     'pivot_root . mnt',
     'umount --lazy mnt',
+    // systemd does the same on a real machine.
+    'mount --make-rshared /',
     // This variable tells systemd that it runs in a container.
     'exec env -i container=starling PATH=/usr/sbin:/usr/bin /usr/lib/systemd/systemd --system --unit=multi-user.target --log-target=null',
   ].join('\n')

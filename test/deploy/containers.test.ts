@@ -122,7 +122,7 @@ describe("the agent's container", () => {
     for (const name of Object.keys(task.env[0] ?? {})) assert.ok(variables.includes(name), name)
   })
 
-  it('has in the Kubernetes manifest what the page says and the CNI directories, but nothing for Docker or DNS', async () => {
+  it('has in the Kubernetes manifest what the page says and the CNI directories, but nothing for Docker', async () => {
     const documents = parseAllDocuments(await read('deploy/kubernetes/starling.yaml'))
     const objects = documents.map((each) => each.toJS())
     const daemonSet: DaemonSet = objects.find(({ kind }) => kind === 'DaemonSet')
@@ -141,8 +141,7 @@ describe("the agent's container", () => {
       '/etc/cni/net.d:/etc/cni/net.d',
     ].sort()
     // Another user may own the node's CNI directories, and kube-proxy may use legacy iptables.
-    const withoutDns = needed.added.filter((each) => each !== 'NET_BIND_SERVICE')
-    const added = [...withoutDns, 'DAC_OVERRIDE', 'NET_RAW'].sort()
+    const added = [...needed.added, 'DAC_OVERRIDE', 'NET_RAW'].sort()
     assert.deepEqual(ofPod(pod, agent), { ...needed, added, mounts })
     assert.equal(agent.securityContext?.allowPrivilegeEscalation, false)
     // This is Docker's default.

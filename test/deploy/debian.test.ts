@@ -119,7 +119,7 @@ describe('the Debian package', () => {
     const log = '/var/log/starling'
 
     before(async () => {
-      await debian.add(['systemd', 'nftables', 'iptables'])
+      await debian.add(['systemd', 'nftables', 'iptables', 'iproute2'])
       machine = await Booted.boot(host, debian)
     })
     after(() => machine?.remove())
@@ -185,10 +185,10 @@ describe('the Debian package', () => {
     it('gives the agent the capabilities of the unit and no others', async () => {
       const pid = await machine.property(unit, 'MainPID')
       const status = await done(['cat', `/proc/${pid}/status`], machine)
-      // CAP_NET_ADMIN, CAP_NET_BIND_SERVICE and CAP_CHOWN.
+      // CAP_NET_ADMIN and CAP_CHOWN.
       for (const set of ['CapPrm', 'CapEff', 'CapBnd']) {
         const bits = new RegExp(`^${set}:\\s*(.*)$`, 'm').exec(status)?.[1]
-        assert.equal(Number.parseInt(bits ?? '', 16), (1 << 12) | (1 << 10) | (1 << 0), set)
+        assert.equal(Number.parseInt(bits ?? '', 16), (1 << 12) | (1 << 0), set)
       }
       assert.match(status, /^NoNewPrivs:\s*1$/m)
       assert.match(status, /^Seccomp:\s*2$/m)
@@ -224,7 +224,9 @@ describe('the Debian package', () => {
       const { stdout } = await machine.run('starling', 'doctor')
       assert.match(stdout, /systemd-networkd leaves starling0 alone/)
       assert.match(stdout, /network-manager|NetworkManager/)
-      await done(['systemctl', 'stop', 'systemd-networkd'], machine)
+      // Its socket would start it again at the next change of a route, and it removes routes that are not its own.
+      await done(['systemctl', 'stop', 'systemd-networkd.socket', 'systemd-networkd'], machine)
+      for (const port of ['veth7', 'other7']) await ip(`-n ${host.namespace} link delete ${port}`)
     })
 
     it('is upgraded, killed and restarted without a change of a route', async () => {

@@ -6,6 +6,7 @@ import type { Field, Shape } from './shape.ts'
 const directory = new URL('../../', import.meta.url).pathname
 const files = [
   'src/cli/up/up.ts',
+  'src/cli/down/down.ts',
   'src/daemon/dry-run.ts',
   'src/cli/admin.ts',
   'src/cli/cni.ts',

@@ -398,6 +398,13 @@ test("leases get their containers' names from Docker's API, whose absence is a p
     await dockerd.docker.run('network', 'connect', '--alias', 'again', 'pods', 'uno')
     await named('again', 'uno')
 
+    await dockerd.stop()
+    await dockerd.start()
+    await dockerd.docker.run('rename', 'uno', 'eins')
+    await named('again', 'eins')
+    await dockerd.docker.run('rename', 'eins', 'uno')
+    await named('again', 'uno')
+
     const socket = join(host.directory, 'later.sock')
     await host.stopAgent()
     const options = ['--docker-plugin', dockerd.plugin, '--docker-socket', socket]

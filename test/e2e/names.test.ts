@@ -15,18 +15,20 @@ import {
 } from '../../simulations/lab/dns.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { addNamespace } from '../../simulations/lab/iproute.ts'
+import { LineProgram } from '../../simulations/lab/line-program.ts'
 import { execute } from '../../simulations/lab/programs.ts'
 import { destinations, isWell, problems, ready, shell, until, withLab } from './lab.ts'
 import { pools, type Side, sideOf } from './pair.ts'
 
 const db = 'db.starling.internal'
+const [common4, common6] = ['169.254.83.53', 'fd53:83::53']
 
 const allocate = async (host: LabHost, name: string, more = {}): Promise<string[]> =>
   (await host.ask('AllocateLease', { id: name, name, ...more })).leases.map(
     ({ address }) => address,
   )
 
-const ask = (side: Side, ...words: string[]) => dig(side.container, side.at(4, 1), ...words)
+const ask = (side: Side, ...words: string[]) => dig(side.container, common4, ...words)
 
 function answers(side: Side, name: string, expected: readonly string[]): Promise<unknown> {
   let last = ''
@@ -42,26 +44,30 @@ test('names', (t) =>
   withLab('names', async (lab) => {
     const [h1, h2, outside] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
     const options = ['--seed', h1.address, ...pools]
-    for (const host of [h1, h2]) await startDnsAgent(host, options)
+    await using _lan = await startDnsmasq(outside, '127.0.0.1', ['--address=/www.test/192.0.2.2'])
+    await startDnsAgent(h1, options)
+    await startDnsAgent(h2, [...options, '--dns-resolver', 'none'])
     await ready([h1, h2])
     const [near, far] = [await sideOf(h1), await sideOf(h2)]
     const [four, six] = [far.at(4, 9), far.at(6, 9)]
     const resolvConf = join(lab.directory, 'resolv.conf')
-    await writeFile(resolvConf, `nameserver ${near.at(4, 1)}\nsearch starling.internal\n`)
+    await writeFile(resolvConf, `nameserver ${common4}\nsearch starling.internal\n`)
     const inContainer = (line: string) => runWithResolvConf(near.container, resolvConf, line)
 
     await t.test('are answered on another host, over UDP and TCP in both families', async () => {
       const wishes = ['--name', 'DB', '--address', four, six]
       assert.equal((await h2.cli('ip', 'allocate', 'one', ...wishes)).exitCode, 0)
       await answers(near, db, [four])
-      for (const server of [near.at(4, 1), near.at(6, 1)]) {
+      for (const server of [common4, common6, near.at(4, 1), near.at(6, 1)]) {
         for (const transport of ['+notcp', '+tcp']) {
           const words = [transport, '+keepopen', db, 'AAAA', 'Db.Starling.Internal', '-x', six]
           const { answers: all } = await dig(near.container, server, ...words)
           assert.deepEqual(all, [four, `${db}.`, six].sort())
         }
       }
-      assert.deepEqual((await dig(h1, near.at(4, 1), db)).answers, [four], 'for the host too')
+      await h1.ip(`route add ${common4} via ${outside.address}`)
+      for (const server of [common4, near.at(4, 1)])
+        assert.deepEqual((await dig(h1, server, db)).answers, [four], 'for the host too')
     })
 
     await t.test('work with glibc and busybox', async () => {
@@ -76,7 +82,10 @@ test('names', (t) =>
       const { names } = JSON.parse((await h1.cli('names', '--json')).stdout)
       assert.deepEqual(names[0].addresses, [four, six])
       assert.match((await h1.cli('explain', four)).stdout.replace(/\s+/g, ' '), /, for db\b/)
-      assert.match((await h1.cli('status')).stdout, /^dns +starling\.internal at 172/m)
+      assert.match(
+        (await h1.cli('status')).stdout,
+        /^dns +starling\.internal at 169\.254\.83\.53, /m,
+      )
     })
 
     await t.test('are not told to other hosts and their containers', async () => {
@@ -89,12 +98,17 @@ test('names', (t) =>
 
     await t.test("outside go to the host's resolvers, as resolv.conf changes", async () => {
       assert.equal((await ask(near, 'www.test')).status, 'SERVFAIL')
+      assert.match((await problems(h1)).get('dns-no-resolver') ?? '', /lists no resolver/)
+      assert.ok(await isWell(h2))
+      await writeFile(resolvConfOf(h1), `nameserver ${near.at(4, 1)}\nnameserver ${common4}\n`)
+      await until('it is reported', async () =>
+        (await problems(h1)).get('dns-no-resolver')?.includes('only the agent itself'),
+      )
       await using _stub = await startDnsmasq(h1, '127.0.0.53', [
         '--listen-address=127.0.0.53',
         '--bind-interfaces',
         '--address=/www.test/192.0.2.1',
       ])
-      await using _lan = await startDnsmasq(outside, '127.0.0.1', ['--address=/www.test/192.0.2.2'])
       await writeFile(resolvConfOf(h1), 'nameserver 127.0.0.53\noptions edns0\nsearch .\n')
       await answers(near, 'www.test', ['192.0.2.1'])
       await shell(h2, 'iptables -A INPUT -i eth0 -p udp --dport 53 -j DROP')
@@ -104,6 +118,7 @@ test('names', (t) =>
       await answers(near, 'www.test', ['192.0.2.2'])
       assert.deepEqual((await ask(near, '+tcp', 'www.test')).answers, ['192.0.2.2'])
       await shell(h2, 'iptables -F INPUT')
+      await until('h1 is well', () => isWell(h1))
     })
 
     await t.test("come from nerdctl's call, whose result has the resolver", async () => {
@@ -177,6 +192,27 @@ test('names', (t) =>
       for (const { answers: all, output } of digs) assert.deepEqual(all, [four], output)
     })
 
+    await t.test('outside return within 15 s of a stop, also on a socket that stays', async () => {
+      // The resolver has no route to containers.
+      const fromOnePort = ['-b', '0.0.0.0#5300', '+timeout=1']
+      const isAnswered = async (name: string) => (await ask(near, ...fromOnePort, name)).answers[0]
+      assert.equal(await isAnswered(db), four)
+      await h1.stopAgent('SIGKILL')
+      await until('the kernel forwards', () => isAnswered('www.test'), 15_000)
+      for (const server of [common4, near.at(4, 1)]) {
+        for (const place of [near.container, h1]) {
+          for (const transport of ['+notcp', '+tcp'])
+            assert.deepEqual((await dig(place, server, transport, 'www.test')).answers, [
+              '192.0.2.2',
+            ])
+        }
+      }
+      assert.deepEqual((await dig(h2, near.at(4, 1), '+timeout=1', 'www.test')).answers, [])
+      await startDnsAgent(h1, options)
+      await until('the agent answers', async () => (await isAnswered(db)) === four)
+      assert.ok(!h1.lines.some(({ code }) => code === 'firewall-restored'))
+    })
+
     await t.test('beyond the budget are reported, and cost no address', async () => {
       const names = Array.from({ length: 70 }, (_, at) => `${'long.'.repeat(35)}${at}`)
       for (const name of names) assert.equal((await allocate(h1, name)).length, 2)
@@ -210,16 +246,27 @@ test('names', (t) =>
         async () => !/starling-dns/.test(await shell(h1, 'nft list tables')),
       )
       assert.match((await h1.cli('names')).stderr, /start it with --dns/)
-      assert.doesNotMatch(await readFile(`/proc/${h1.agentPid}/net/udp`, 'utf8'), /:0035 0/)
+      assert.doesNotMatch(await readFile(`/proc/${h1.agentPid}/net/udp`, 'utf8'), /:1EAD 0/)
     })
   }))
 
-test('a taken port 53 is a problem, routing goes on, and runtimes keep their own resolver', () =>
+test('port 53 stays with other programs, and a taken port 7853 is a problem that leaves outside names', () =>
   withLab('port53', async (lab) => {
     const [h1, h2] = [await lab.addHost(), await lab.addHost()]
-    const other = await startDnsmasq(h1, '127.0.0.1', [])
-    for (const host of [h1, h2]) await startDnsAgent(host, ['--seed', h1.address])
+    const www = async (place: { namespace: string }, server: string) =>
+      (await dig(place, server, '+timeout=1', 'www.test')).answers[0]
+    const blocker = await LineProgram.startIn(h1.namespace, [
+      ...[
+        process.execPath,
+        '-e',
+        "net.createServer().listen(7853, () => console.log('ready')); process.stdin.resume().on('end', process.exit)",
+      ],
+    ])
+    await startDnsAgent(h1, ['--seed', h1.address])
+    await startDnsAgent(h2, ['--seed', h1.address, '--dns-resolver', h1.address])
     await ready([h1, h2])
+    await using _first = await startDnsmasq(h1, '127.0.0.1', ['--address=/www.test/192.0.2.1'])
+    await using _second = await startDnsmasq(h2, '127.0.0.1', ['--address=/www.test/192.0.2.2'])
     assert.match(String((await h1.note('dns-failed')).msg), /cannot listen on 172.*EADDRINUSE/)
     assert.equal((await destinations(h1)).length, 1)
     const runtime = new CniRuntime(h1)
@@ -228,8 +275,11 @@ test('a taken port 53 is a problem, routing goes on, and runtimes keep their own
     await addNamespace(namespace)
     const result = await runtime.add({ id: 'c', ifname: 'eth0', netns: `/run/netns/${namespace}` })
     assert.equal(result.dns?.nameservers, undefined)
-    await other[Symbol.asyncDispose]()
-    await until('h1 is well', () => isWell(h1))
-    const gateway = result.ips[0]?.gateway ?? ''
-    assert.equal((await dig({ namespace }, gateway, db)).status, 'NXDOMAIN')
+    await until('the program on port 53 stands in', () => www({ namespace }, common4))
+    await blocker.stop()
+    for (const host of [h1, h2]) await until('all is well', () => isWell(host))
+    assert.equal((await dig({ namespace }, common4, db)).status, 'NXDOMAIN')
+    assert.equal(await www(h1, h2.address), '192.0.2.2')
+    const { dns } = await h2.ask('Status')
+    assert.equal(await www(h2, dns?.addresses[0] ?? ''), '192.0.2.1', 'as the setting says')
   }))

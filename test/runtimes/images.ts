@@ -43,11 +43,16 @@ export async function saveImages(
 
 async function busybox(root: string): Promise<string> {
   await copyPrograms(root, ['busybox'])
+  await addWebServer(root)
+  await run(['tar', '--create', '--file', `${root}.tar`, '--directory', root, '.'])
+  return `${root}.tar`
+}
+
+/** Adds busybox's commands, and the files that its httpd serves. */
+export async function addWebServer(root: string): Promise<void> {
   for (const each of ['tmp', 'www/cgi-bin']) await mkdir(join(root, each), { recursive: true })
   const who = '#!/bin/sh\nprintf "\\n%s %s\\n" "$(hostname)" "$REMOTE_ADDR"\n'
   await writeFile(join(root, 'www/cgi-bin/who'), who, { mode: 0o755 })
   await writeFile(join(root, 'www/big'), Buffer.alloc(2 ** 20))
   await run(['chroot', root, '/bin/busybox', '--install', '-s', '/bin'])
-  await run(['tar', '--create', '--file', `${root}.tar`, '--directory', root, '.'])
-  return `${root}.tar`
 }

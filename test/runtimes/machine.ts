@@ -15,14 +15,34 @@ import { project } from '../tiers.ts'
 const kept = ['etc', 'opt', 'usr/local', 'usr/lib/cni', 'var/lib', 'var/log', 'srv']
 const path = `/usr/local/bin:/usr/bin:/usr/sbin:${runtimesDirectory}/bin`
 
-export class Machine {
+export abstract class Shell {
   readonly host: LabHost
+
+  protected constructor(host: LabHost) {
+    this.host = host
+  }
+
+  /** Runs lines of bash, and resolves with their output. Rejects at the first that fails. */
+  async sh(script: string): Promise<string> {
+    const { exitCode, stdout, stderr } = await this.attempt(script)
+    if (exitCode === 0) return stdout.trim()
+    throw new Error(`${this.host.name}# ${script}\nexit code ${exitCode}\n${stdout}${stderr}`)
+  }
+
+  async succeeds(script: string): Promise<boolean> {
+    return (await this.attempt(script)).exitCode === 0
+  }
+
+  abstract attempt(script: string): Promise<Outcome>
+}
+
+export class Machine extends Shell {
   /** The parent of its containers' control groups. */
   readonly controlGroup: string
   #init: LineProgram | undefined
 
   private constructor(host: LabHost) {
-    this.host = host
+    super(host)
     this.controlGroup = `/${host.namespace}`
   }
 
@@ -88,17 +108,6 @@ export class Machine {
     return this.write('/usr/local/bin/starling', script, 0o755)
   }
 
-  /** Runs lines of bash, and resolves with their output. Rejects at the first that fails. */
-  async sh(script: string): Promise<string> {
-    const { exitCode, stdout, stderr } = await this.attempt(script)
-    if (exitCode === 0) return stdout.trim()
-    throw new Error(`${this.host.name}# ${script}\nexit code ${exitCode}\n${stdout}${stderr}`)
-  }
-
-  async succeeds(script: string): Promise<boolean> {
-    return (await this.attempt(script)).exitCode === 0
-  }
-
   /** The environment is nearly empty, so that no proxy of the real machine applies. */
   attempt(script: string): Promise<Outcome> {
     return execute([
@@ -142,7 +151,7 @@ export class Machine {
 }
 
 /** Repeats a script until it succeeds with matching output, and returns that. */
-export function eventually(machine: Machine, script: string, wanted = /^/): Promise<string> {
+export function eventually(machine: Shell, script: string, wanted = /^/): Promise<string> {
   let last = ''
   const look = async (): Promise<string | false> => {
     const { exitCode, stdout, stderr } = await machine.attempt(script)

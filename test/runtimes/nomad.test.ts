@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { globSync } from 'node:fs'
 import { after, test } from 'node:test'
+import { startDnsmasq } from '../../simulations/lab/dns.ts'
 import { removeControlGroups } from '../../simulations/lab/remains.ts'
 import { project } from '../tiers.ts'
 import { startDockerd } from './dockerd.ts'
@@ -44,7 +45,9 @@ test('Nomad', (t) =>
       IMAGE: starlingImage,
       [exampleSeeds]: h1.host.address,
     })
+    await using _resolver = await startDnsmasq(h1.host, h1.host.address, [])
     await onBoth(pair, async (each) => {
+      await each.write('/etc/resolv.conf', `nameserver ${h1.host.address}\n`)
       await startDockerd(each, images)
       await prepareHost(each)
       await configureNomad(each, h1.host.address)

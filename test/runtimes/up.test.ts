@@ -15,8 +15,6 @@ const [found = '', join = ''] = readme()
   .split('\n')
   .map((line) => line.replace(/ *#.*/, ''))
 const names = blockOf.bind(null, 'docs/names.md')
-const gatewayOf = async (machine: Machine): Promise<string> =>
-  JSON.parse(await machine.sh('starling status --wait --json')).dns.addresses[0]
 const written = 'find /etc/starling /etc/cni -type f -printf "%p %m %i %T@\\n" | sort'
 
 test('starling up connects the containers of two hosts', (t) =>
@@ -100,8 +98,7 @@ test('starling up connects the containers of two hosts', (t) =>
       await first.sh('podman rm -f db')
       const start = async () => (await second.sh(db)).slice(0, 12)
       t.diagnostic(`after ${await assertFoundSoon(first, 'podman exec web', start)} ms`)
-      const withDocker = names('Docker', 0, { IMAGE: webImage, GATEWAY: await gatewayOf(first) })
-      await first.sh(withDocker)
+      await first.sh(names('Docker', 0, { 'IMAGE getent hosts': `${webImage} ping -c 1` }))
       await second.sh('podman rm -f db')
     })
 
@@ -109,13 +106,11 @@ test('starling up connects the containers of two hosts', (t) =>
       'a Compose application spans both hosts, beside another with the same services',
       async (t) => {
         const shop = 'cd deploy/examples/shop'
-        const [web = '', db = ''] = names('Compose', 1).split('\n')
+        const [web, db] = ['web', 'db'].map((each) => `docker compose up -d --no-deps ${each}`)
         const idOf = (machine: Machine, compose: string) =>
           machine.sh(`${shop}; ${compose} ps -q db | cut -c -12`)
         await onBoth(pair, (machine) =>
-          machine.sh(
-            `${shop}; printf '%s_IMAGE=${webImage}\\n' WEB DB > .env; ${names('Compose')}`,
-          ),
+          machine.sh(`${shop}; printf '%s_IMAGE=${webImage}\\n' WEB DB > .env`),
         )
         const blog = 'docker-compose -p blog'
         await first.sh(`${shop}; ${web}; ${db}; ${blog} up -d`)
@@ -132,29 +127,11 @@ test('starling up connects the containers of two hosts', (t) =>
           await idOf(first, blog),
         )
         // This lookup comes before Docker has told the agent about the container.
-        const atOnce = `${shop}; docker compose run --rm -T web ${whoIs('db')}`
+        const atOnce = `${shop}; docker compose run --rm --no-deps -T web ${whoIs('db')}`
         assert.equal(await first.sh(atOnce), await idOf(second, 'docker compose'))
         assert.match(await second.sh('starling names'), /^db\.blog .* h1\ndb\.shop .* h2$/m)
       },
     )
-
-    await t.test('the printed lines give the resolver to all containers of Docker', async () => {
-      const [line] = /"dns": .*/.exec(await second.sh(found)) ?? assert.fail('no line')
-      await second.write('/etc/docker/daemon.json', `{${line}}`)
-      await second.stop('dockerd')
-      await startDockerd(second)
-      const expected = await first.sh('docker ps -q --filter name=blog_db')
-      assert.equal(
-        await second.sh(
-          `docker run --rm --network starling ${webImage} ${whoIs('db.blog.starling.internal')}`,
-        ),
-        expected,
-      )
-      assert.match(
-        await second.sh(`docker run --rm ${webImage} nslookup -type=a blog_db_1`),
-        /^Address: 10\.64\.\d+\.\d+$/m,
-      )
-    })
 
     await t.test('a repeat changes nothing', async () => {
       // The network is edited, and the plugin is that of another version.
@@ -177,6 +154,21 @@ test('starling up connects the containers of two hosts', (t) =>
         await startPrinted(second, joinLine)
         await eventually(second, 'starling status || true', /10\.64\.0\.0\/24/)
         await assert.rejects(second.sh(`${found} --timeout 5`), /the network does not work/)
+      },
+    )
+
+    await t.test(
+      'down removes what all runtimes got, also after a crash of the agent',
+      async () => {
+        await second.sh('docker rm -f $(docker ps -aq); podman stop -t 0 web')
+        await assert.rejects(second.sh('starling down'), /nothing was changed.* remove web first/)
+        await second.sh('podman rm web; ip address del 10.64.0.9/24 dev eth0')
+        await second.stop('agent', 'SIGKILL')
+        await second.sh('starling down --delete-settings')
+        const left = `find /etc /usr/local/libexec /usr/lib/cni /var/lib -maxdepth 3; docker network ls; podman network ls
+        ip link; ip route; nft list ruleset`
+        assert.doesNotMatch(await second.sh(left), /starling|proto 83/i)
+        await eventually(first, 'starling status || true', /0 other nodes/)
       },
     )
   }))

@@ -25,6 +25,8 @@ const needs: readonly (readonly [string, readonly string[]])[] = [
   ['tcpdump', ['tcpdump']],
   ['bind9-dnsutils', ['dig']],
   ['dnsmasq-base', ['dnsmasq']],
+  ['musl-tools', ['musl-gcc']],
+  ['nginx', ['nginx']],
   ['dnsperf', ['dnsperf']],
   ['wireguard-go', ['wireguard-go']],
   ['wireguard-tools', ['wg']],

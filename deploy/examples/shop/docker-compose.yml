@@ -1,14 +1,17 @@
-# An application on two hosts, in which web finds db by name. docs/names.md has the commands.
+# An application on two hosts, in which web finds db by name. docs/compose.md has the commands.
 x-starling: &starling
   networks: [starling]
-  dns: ${GATEWAY:?set GATEWAY to the dns address that starling status shows}
+  dns: 169.254.83.53
+  # Without these two, Docker answers with any project's db on the host.
   dns_search: starling.internal
   dns_opt: ["ndots:1"]
+  restart: unless-stopped
 
 services:
   web:
     <<: *starling
     image: ${WEB_IMAGE:-nginx}
+    depends_on: [db]
   db:
     <<: *starling
     image: ${DB_IMAGE:-redis}

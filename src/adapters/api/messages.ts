@@ -1,6 +1,7 @@
 /** Converts an agent's view for the API. */
 
 import type { NodeRecord } from '../../core/cluster/record.ts'
+import { nameserver } from '../../core/host/dns-redirect.ts'
 import type { KernelRoute, RouteTarget } from '../../core/host/route.ts'
 import { isWrapping } from '../../core/host/route.ts'
 import { unreachable } from '../../core/invariant.ts'
@@ -69,11 +70,15 @@ export function statusMessage(
     versions: versionCounts(own.software, nodes),
     encryption: encryptionMessage(own, nodes),
     natAddress: own.nat?.outside.text ?? '',
-    dns: view.names
-      ? { addresses: view.ipam.subnets.map(({ gateway }) => gateway.text), domain }
-      : null,
+    dns: view.names ? dnsMessage(view.ipam.subnets.map(({ gateway }) => gateway)) : null,
   }
 }
+
+const dnsMessage = (gateways: readonly Address[]): api.DnsMessage => ({
+  addresses: gateways.map(({ text }) => text),
+  domain,
+  nameservers: gateways.map(({ family }) => nameserver[family].text),
+})
 
 function encryptionMessage(
   { origin, wireguard }: NodeRecord,

@@ -108,8 +108,17 @@ export async function removePlugin(directory: string, name: string): Promise<rea
   return paths
 }
 
-/** Returns the removed files. Networks written by others stay. */
-export async function uninstall({ binDir, confDir }: Places): Promise<readonly string[]> {
+/** Returns the removed files. */
+export async function uninstall(places: Places): Promise<readonly string[]> {
+  const ours = await installedFiles(places)
+  await writing(async () => {
+    for (const path of ours) await rm(path)
+  })
+  return ours
+}
+
+/** Leaves out networks written by others. */
+export async function installedFiles({ binDir, confDir }: Places): Promise<readonly string[]> {
   const ours: string[] = []
   for (const path of await networkFiles(confDir)) {
     const name = ownName(writtenText(await readFile(path)))
@@ -123,9 +132,6 @@ export async function uninstall({ binDir, confDir }: Places): Promise<readonly s
     const found = names.filter((name) => named.includes(name) || isTemporary(name))
     ours.push(...found.map((name) => join(directory, name)))
   }
-  await writing(async () => {
-    for (const path of ours) await rm(path)
-  })
   return ours
 }
 

@@ -1,132 +1,122 @@
-/** Passes queries to the host's resolvers unchanged, each from a port of its own. */
+/** Passes queries to the first of the host's resolvers that answers. */
 
-import { createSocket } from 'node:dgram'
-import { connect, isIPv6 } from 'node:net'
+import packet from 'dns-packet'
 import type { Millis } from '../../core/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { framed, headerBytes, rcode, rcodeOf, type Transport, unframed } from './message.ts'
+import { type Exchange, exchange } from './exchange.ts'
+import { rcode, rcodeOf, type Transport } from './message.ts'
 import { Shares } from './shares.ts'
 
 /** After this time the next resolver is asked too. */
 const patienceMs = 1_000
 /** Less than the 5 s after which glibc asks again. */
 const answerMs = 4_000
-/** A resolver that gave no answer is asked last for this long. */
-const distrustMs = 30_000
+/** Interval between probes of a resolver that does not answer, so that no client has to try it. */
+const probeMs = 5_000
+/** Every resolver has some response to this at hand, and any response will do. */
+const probeQuery = packet.encode({
+  flags: packet.RECURSION_DESIRED,
+  questions: [{ type: 'NS', name: '.' }],
+})
+
+interface Resolver {
+  readonly address: string
+  /** `suspect`: a query got no response in time. `down`: nor did a probe. */
+  state: 'untested' | 'up' | 'suspect' | 'down'
+  /** Infinite while a probe runs. */
+  probeAt: Millis
+}
 
 export class Forwarder {
   readonly #clock: Clock
   readonly #port: number
-  readonly #shares = new Shares({ each: 128, all: 512 })
-  /** When each resolver last failed, in the order of resolv.conf. */
-  #failedAt = new Map<string, Millis>()
-  readonly #closers = new Set<() => void>()
+  readonly #shares = new Shares({ each: 512, all: 1_024 })
+  readonly #exchanges = new Set<Exchange>()
+  #resolvers: readonly Resolver[] = []
 
   constructor(clock: Clock, port: number) {
     this.#clock = clock
     this.#port = port
   }
 
-  set resolvers(addresses: readonly string[]) {
-    const never = Number.NEGATIVE_INFINITY
-    this.#failedAt = new Map(addresses.map((each) => [each, this.#failedAt.get(each) ?? never]))
+  /** Called every second with the present resolvers. Probes those that may not answer. */
+  follow(addresses: readonly string[]): void {
+    const known = new Map(this.#resolvers.map((each) => [each.address, each]))
+    this.#resolvers = addresses.map(
+      (address) => known.get(address) ?? { address, state: 'untested', probeAt: 0 },
+    )
+    for (const resolver of this.#resolvers) void this.#probe(resolver)
+  }
+
+  /** The resolvers that are not known to be down, in their given order. */
+  get usable(): string[] {
+    return this.#resolvers.flatMap(({ address, state }) => (state === 'down' ? [] : address))
   }
 
   /** Resolves with undefined if no resolver answers, or the client has too many open queries. */
-  forward(query: Buffer, client: string, transport: Transport): Promise<Buffer | undefined> {
-    const { promise, resolve } = Promise.withResolvers<Buffer | undefined>()
-    // The share lasts as long as a socket is open, which may be longer than the client waits.
-    const asking = this.#shares.during(client, () => this.#askAll(query, transport, resolve))
-    if (!asking) resolve(undefined)
-    return promise
+  async forward(query: Buffer, client: string, transport: Transport): Promise<Buffer | undefined> {
+    return this.#shares.during(client, () => this.#askAll(query, transport))
   }
 
   close(): void {
-    this.resolvers = []
-    for (const close of this.#closers) close()
+    this.#resolvers = []
+    for (const each of this.#exchanges) each.close()
   }
 
-  async #askAll(
-    query: Buffer,
-    transport: Transport,
-    answered: (response: Buffer | undefined) => void,
-  ): Promise<void> {
+  async #askAll(query: Buffer, transport: Transport): Promise<Buffer | undefined> {
     const clock = this.#clock
-    const asked: Promise<Buffer | undefined>[] = []
-    let isAnswered = false
-    for (const resolver of this.#ordered()) {
-      if (isAnswered || !this.#failedAt.has(resolver)) continue
-      const turn = Promise.withResolvers<void>()
-      const cancel = clock.schedule(clock.now() + patienceMs, turn.resolve)
-      const heard = (response: Buffer | undefined) => {
-        if (response && isFinal(response)) {
-          isAnswered = true
-          answered(response)
-        }
-        cancel()
-        turn.resolve()
-        return response
-      }
-      asked.push(this.#ask(resolver, query, transport).then(heard))
-      await turn.promise
+    const asked: Exchange[] = []
+    const final = Promise.withResolvers<Buffer>()
+    let found: Buffer | undefined
+    for (const resolver of this.#resolvers.toSorted((a, b) => rankOf(a) - rankOf(b))) {
+      if (!this.#resolvers.includes(resolver)) continue
+      const one = this.#ask(resolver, query, transport)
+      asked.push(one)
+      const turn = Promise.withResolvers<undefined>()
+      const cancel = clock.schedule(clock.now() + patienceMs, () => turn.resolve(undefined))
+      void one.response.then((response) => response && isFinal(response) && final.resolve(response))
+      const response = await Promise.race([final.promise, one.response, turn.promise])
+      cancel()
+      if (!response) this.#suspect(resolver)
+      found = response && isFinal(response) ? response : undefined
+      if (found) break
     }
-    answered((await Promise.all(asked)).find((response) => response !== undefined))
+    const all = Promise.all(asked.map(({ response }) => response))
+    found ??= await Promise.race([final.promise, all.then((each) => each.find(Boolean))])
+    for (const each of asked) each.close()
+    return found
   }
 
-  #ordered(): string[] {
-    const since = this.#clock.now() - distrustMs
-    return [...this.#failedAt]
-      .sort(([, a], [, b]) => Number(a > since) - Number(b > since))
-      .map(([resolver]) => resolver)
-  }
-
-  async #ask(resolver: string, query: Buffer, transport: Transport): Promise<Buffer | undefined> {
+  #ask(resolver: Resolver, query: Buffer, transport: Transport): Exchange {
     const clock = this.#clock
-    const { promise, resolve } = Promise.withResolvers<Buffer | undefined>()
-    const fail = () => resolve(undefined)
-    const heard = (response: Buffer) => {
-      if (response.length >= headerBytes && response.readUInt16BE(0) === query.readUInt16BE(0))
-        resolve(response)
-    }
-    const exchange = { host: resolver, port: this.#port, query, heard, fail }
-    const close = transport === 'udp' ? overUdp(exchange) : overTcp(exchange)
-    const cancel = clock.schedule(clock.now() + answerMs, fail)
-    this.#closers.add(fail)
-    const response = await promise
-    this.#closers.delete(fail)
-    cancel()
-    close()
-    if (!response && this.#failedAt.has(resolver)) this.#failedAt.set(resolver, clock.now())
-    return response
+    const asked = exchange(query, { host: resolver.address, port: this.#port }, transport)
+    const cancel = clock.schedule(clock.now() + answerMs, asked.close)
+    this.#exchanges.add(asked)
+    void asked.response.then((response) => {
+      cancel()
+      this.#exchanges.delete(asked)
+      if (response) resolver.state = 'up'
+    })
+    return asked
+  }
+
+  /** One slow name says little, so a probe decides at once whether the resolver keeps its place. */
+  #suspect(resolver: Resolver): void {
+    if (resolver.state !== 'down') resolver.state = 'suspect'
+    void this.#probe(resolver)
+  }
+
+  async #probe(resolver: Resolver): Promise<void> {
+    const isDue = resolver.state !== 'up' && resolver.probeAt <= this.#clock.now()
+    if (!isDue || !this.#resolvers.includes(resolver)) return
+    resolver.probeAt = Number.POSITIVE_INFINITY
+    const isAnswered = await this.#ask(resolver, probeQuery, 'udp').response
+    resolver.probeAt = isAnswered ? 0 : this.#clock.now() + probeMs
+    if (!isAnswered && resolver.state !== 'up') resolver.state = 'down'
   }
 }
+
+const rankOf = ({ state }: Resolver): number => ({ untested: 0, up: 0, suspect: 1, down: 2 })[state]
 
 const isFinal = (response: Buffer): boolean =>
   rcodeOf(response) !== rcode.servFail && rcodeOf(response) !== rcode.refused
-
-interface Exchange {
-  readonly host: string
-  readonly port: number
-  readonly query: Buffer
-  heard(response: Buffer): void
-  fail(): void
-}
-
-/** A connected socket hears only the resolver, and learns at once that its port is closed. */
-function overUdp({ host, port, query, heard, fail }: Exchange): () => void {
-  const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
-  socket.on('error', fail).on('message', heard)
-  socket.on('connect', () => socket.send(query, (error) => error && fail()))
-  socket.connect(port, host)
-  return () => socket.close()
-}
-
-function overTcp({ host, port, query, heard, fail }: Exchange): () => void {
-  const socket = connect({ host, port })
-  socket.write(framed(query))
-  const read = async () => {
-    for await (const response of unframed(socket)) heard(response)
-  }
-  read().then(fail, fail)
-  return () => socket.destroy()
-}

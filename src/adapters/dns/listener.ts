@@ -9,7 +9,7 @@ import { framed, type Transport, unframed } from './message.ts'
 import { Shares } from './shares.ts'
 
 export interface Responder {
-  admits(client: string): boolean
+  admits(client: string): boolean | Promise<boolean>
   /** Undefined for no response. Never throws or rejects. */
   respond(
     query: Buffer,
@@ -22,12 +22,21 @@ const idleMs = 10_000
 /** Responses wait in the process if the kernel cannot find their receiver. */
 const unsentMax = 1_024
 
-/** Resolves with a function that closes both sockets. Rejects if either cannot be bound. */
+/** Open queries of one connection. */
+const pipelinedMax = 16
+
+export interface Listener {
+  /** Sends a datagram to itself, by which the kernel knows that the agent is alive. */
+  beat(): void
+  close(): void
+}
+
+/** Rejects if either socket cannot be bound. */
 export async function listen(
   { family, text: host }: Address,
   port: number,
   responder: Responder,
-): Promise<() => void> {
+): Promise<Listener> {
   const udp = createSocket({
     type: `udp${family}`,
     // The default takes a turn of the event loop for each response.
@@ -48,8 +57,7 @@ export async function listen(
     const client = socket.remoteAddress ?? ''
     connections.add(socket)
     socket.on('error', ignore).setTimeout(idleMs, () => socket.destroy())
-    if (responder.admits(client))
-      await shares.during(client, () => converse(socket, client, responder).catch(ignore))
+    await shares.during(client, () => converse(socket, client, responder).catch(ignore))
     socket.destroy()
     connections.delete(socket)
   })
@@ -65,21 +73,32 @@ export async function listen(
     udp.bind(port, host)
     await bound
     await once(tcp.on('error', ignore).listen(port, host), 'listening')
-    return close
+    return { close, beat: () => udp.send('', port, host, ignore) }
   } catch (thrown) {
     close()
     throw thrown
   }
 }
 
+/** Answers in any order, so that a slow query does not hold up the next (RFC 7766, 6.2.1.1). */
 async function converse(socket: Socket, client: string, responder: Responder): Promise<void> {
-  for await (const query of unframed(socket)) {
+  if (!(await responder.admits(client))) return
+  const answer = async (query: Buffer): Promise<void> => {
     const response = await responder.respond(query, client, 'tcp')
-    if (!response || socket.destroyed) return
+    if (!response) return void socket.destroy()
     await new Promise((written) => socket.write(framed(response), written))
+  }
+  const open = new Set<Promise<unknown>>()
+  // A client may close its side and still wait for the responses.
+  for await (const query of unframed(socket.iterator({ destroyOnReturn: false }))) {
+    if (socket.destroyed) return
+    const answering: Promise<unknown> = answer(query).then(() => open.delete(answering))
+    open.add(answering)
+    if (open.size >= pipelinedMax) await Promise.race(open)
     // One read can bring thousands of queries, and the agent has other work.
     await nextTurn()
   }
+  await Promise.all(open)
 }
 
 /** Once a socket is bound, its errors concern single clients. */

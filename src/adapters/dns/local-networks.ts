@@ -1,11 +1,12 @@
 /** Knows the host's own addresses, and the networks of its runtimes' other bridges. */
 
 import { networkInterfaces } from 'node:os'
+import type { DnsClients } from '../../core/host/resources.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { holds, hostPrefix, type Prefix, parseInterface } from '../../core/ip/prefix.ts'
 import type { Millis } from '../../core/rng.ts'
 
-/** A resolver in daemon.json serves the containers of all of Docker's networks. */
+/** A container's query takes its default route, which may be on any of its networks. */
 const runtimeBridge = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdctl0|nomad)$/
 /** Strangers must not make the agent list its interfaces all the time. */
 const freshMs = 100
@@ -23,13 +24,24 @@ export class LocalNetworks {
   }
 }
 
-function read(): Prefix[] | undefined {
+/** Returns the host's networks that contain one of the addresses. */
+export function networksOf(addresses: readonly Address[]): DnsClients[] {
+  return (addresses.length === 0 ? [] : (interfaces() ?? [])).flatMap(({ name, network }) =>
+    addresses.some((each) => holds(network, each)) ? { bridge: name, from: network } : [],
+  )
+}
+
+const read = (): Prefix[] | undefined =>
+  interfaces()?.map(({ name, address, network }) =>
+    runtimeBridge.test(name) ? network : hostPrefix(address),
+  )
+
+function interfaces(): { name: string; address: Address; network: Prefix }[] | undefined {
   try {
     return Object.entries(networkInterfaces()).flatMap(([name, all = []]) =>
-      all.flatMap(({ address, cidr }) => {
-        if (runtimeBridge.test(name)) return parseInterface(cidr ?? '')?.prefix ?? []
-        const own = parseAddress(address)
-        return own ? hostPrefix(own) : []
+      all.flatMap(({ address: text, cidr }) => {
+        const [address, network] = [parseAddress(text), parseInterface(cidr ?? '')?.prefix]
+        return address && network ? { name, address, network } : []
       }),
     )
   } catch {

@@ -5,13 +5,14 @@ import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/rng.ts'
 import type { AgentView, NamesView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
+import type { DockerContainer, DockerContainers } from '../../ports/dns.ts'
 import type { Forwarder } from './forwarder.ts'
 import type { Responder } from './listener.ts'
 import { LocalNetworks } from './local-networks.ts'
 import {
   decodeQuery,
-  encodeAnswers,
   encodeFailure,
+  encodeFinding,
   isQuery,
   type Query,
   rcode,
@@ -25,17 +26,19 @@ export interface ResponderParts {
   readonly names: NamesView
   readonly forwarder: Pick<Forwarder, 'forward'>
   readonly clock: Clock
-  /** True while the runtime has yet to say to which project the container with this address belongs. */
-  readonly isUnnamed: (client: string) => boolean
+  readonly docker: DockerContainers | undefined
 }
 
 interface Client {
   readonly project: string
   /** It belongs to a project, and asks through Docker's own resolver. */
   readonly isOfCompose: boolean
+  readonly container: DockerContainer | undefined
+  /** Equal for clients that get the same answers. */
+  readonly kind: string
 }
 
-const projectless: Client = { project: '', isOfCompose: false }
+const projectless: Client = { project: '', isOfCompose: false, container: undefined, kind: '' }
 
 /** How long after a start lookups wait for other nodes, rather than get what the last run stored. */
 const joiningMs = 3_000
@@ -50,9 +53,9 @@ export class NameResponder implements Responder {
   readonly #joinedBy: Millis
   readonly #networks = new LocalNetworks()
   readonly #waiting = new Shares({ each: 32, all: 1_024 })
-  /** The caches end with this revision of the names, so they are never out of date. */
+  /** The caches end with this revision of the names and of Docker's containers, so they are never out of date. */
   #revision = -1
-  /** By the address of a container in this host's subnets. */
+  /** By the address of a container. */
   readonly #clients = new Map<string, Client>()
   /** The services and aliases of this host's Compose containers. */
   #composeAliases: ReadonlySet<string> | undefined
@@ -66,7 +69,8 @@ export class NameResponder implements Responder {
     this.#joinedBy = parts.clock.now() + joiningMs
   }
 
-  admits(client: string): boolean {
+  async admits(client: string): Promise<boolean> {
+    await this.#until(() => this.#clientAt(client) !== undefined || !this.#isPending(client))
     return this.#clientAt(client) !== undefined
   }
 
@@ -75,29 +79,27 @@ export class NameResponder implements Responder {
     const known = this.#clientAt(client)
     const isEarly = this.#isEarly(client)
     const isCacheable = known && !isEarly && bytes.length <= cachedQueryBytesMax
-    const key = isCacheable
-      ? `${known.project} ${known.isOfCompose} ${bytes.toString('latin1', 2)}`
-      : ''
+    const key = isCacheable ? `${known.kind}\n${bytes.toString('latin1', 2)}` : ''
     const cached = this.#responses.get(key)
     if (cached) return withIdOf(bytes, cached)
 
     const query = decodeQuery(bytes)
     if (Buffer.isBuffer(query)) return query
+    if (known ? isEarly && mayBeOurs(query.question) : this.#isPending(client))
+      return this.#waiting.during(client, () => this.#respondLater(bytes, client, transport))
     if (!known) return encodeFailure(query, rcode.refused)
     if (query.question.class !== 'IN') return encodeFailure(query, rcode.notImp)
-    if (isEarly && mayBeOurs(query.question))
-      return this.#waiting.during(client, () => this.#respondLater(bytes, client, transport))
     this.#turn += 1
     const found = lookUp(this.#parts.names, query.question, {
       project: known.project,
       turn: this.#turn,
+      onOwnNetworks: (name) => known.container?.resolve(name) ?? [],
       isOthersInDocker: (name) => known.isOfCompose && this.#isComposeAlias(name),
     })
-    if (found === 'outside') return this.#forward(query, bytes, client, transport)
-    const answers = found === 'absent' ? undefined : found
-    const response = encodeAnswers(query, answers, transport)
+    if (!found) return this.#forward(query, bytes, client, transport)
+    const response = encodeFinding(query, found, transport)
     // Several answers come in a new order each time.
-    if (isCacheable && (answers?.length ?? 0) <= 1) this.#keep(key, response)
+    if (isCacheable && (found.answers?.length ?? 0) <= 1) this.#keep(key, response)
     return response
   }
 
@@ -114,9 +116,10 @@ export class NameResponder implements Responder {
 
   /** Returns undefined for a client that is neither this host nor one of its containers. */
   #clientAt(client: string): Client | undefined {
-    const { view, names, clock } = this.#parts
-    if (names.revision !== this.#revision) {
-      this.#revision = names.revision
+    const { view, names, docker, clock } = this.#parts
+    const revision = names.revision + (docker?.revision ?? 0)
+    if (revision !== this.#revision) {
+      this.#revision = revision
       this.#clients.clear()
       this.#composeAliases = undefined
       this.#responses.clear()
@@ -125,11 +128,14 @@ export class NameResponder implements Responder {
     if (known) return known
     const address = parseAddress(client)
     if (!address) return undefined
-    const lease = view.ipam.at(address)
-    if (!lease && names.ownerOf(address) !== view.self)
+    const container = docker?.at(client)
+    const lease = view.ipam.at(container?.leased ?? address)
+    if (!lease && !container && names.ownerOf(address) !== view.self)
       return this.#networks.includes(address, clock.now()) ? projectless : undefined
     const { project = '' } = lease?.naming ?? {}
-    const found = { project, isOfCompose: lease !== undefined && isOfCompose(lease) }
+    const facts = { project, isOfCompose: lease !== undefined && isOfCompose(lease) }
+    const kind = `${project} ${facts.isOfCompose} ${container?.networks ?? ''}`
+    const found = { ...facts, container, kind }
     if (this.#clients.size < cachedMax) this.#clients.set(client, found)
     return found
   }
@@ -142,8 +148,18 @@ export class NameResponder implements Responder {
   }
 
   #isEarly(client: string): boolean {
-    const { view, clock, isUnnamed } = this.#parts
-    return (view.phase === 'joining' && clock.now() < this.#joinedBy) || isUnnamed(client)
+    const { view, clock } = this.#parts
+    return (view.phase === 'joining' && clock.now() < this.#joinedBy) || this.#isPending(client)
+  }
+
+  #isPending(client: string): boolean {
+    return this.#parts.docker?.isPending(client) ?? false
+  }
+
+  async #until(isOver: () => boolean): Promise<void> {
+    const { clock } = this.#parts
+    while (!isOver())
+      await new Promise<void>((resolve) => clock.schedule(clock.now() + lookAgainMs, resolve))
   }
 
   async #respondLater(
@@ -151,9 +167,7 @@ export class NameResponder implements Responder {
     client: string,
     transport: Transport,
   ): Promise<Buffer | undefined> {
-    const { clock } = this.#parts
-    while (this.#isEarly(client))
-      await new Promise<void>((resolve) => clock.schedule(clock.now() + lookAgainMs, resolve))
+    await this.#until(() => !this.#isEarly(client))
     return this.respond(bytes, client, transport)
   }
 

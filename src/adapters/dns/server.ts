@@ -1,10 +1,7 @@
-/** Runs the DNS server at this host's gateways, and follows them and resolv.conf. */
+/** Runs the DNS server at this host's gateways, and follows them. */
 
-import { readFile } from 'node:fs/promises'
-import { isIP } from 'node:net'
-import { parseResolvConf } from '../../config/files/resolv-conf.ts'
-import { writtenText } from '../../config/files/text.ts'
-import type { Trouble } from '../../core/event.ts'
+import type { Event } from '../../core/event.ts'
+import { dnsListenPort, nameserver } from '../../core/host/dns-redirect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { domain } from '../../core/names/naming.ts'
@@ -14,29 +11,32 @@ import type { Operator } from '../../ports/operator.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { troubleReporter } from '../../ports/trouble-reporter.ts'
 import { Forwarder } from './forwarder.ts'
-import { listen } from './listener.ts'
+import { type Listener, listen } from './listener.ts'
+import { networksOf } from './local-networks.ts'
+import { Resolvers } from './resolvers.ts'
 import { NameResponder, type ResponderParts } from './responder.ts'
 
-export interface DnsOptions extends Pick<ResponderParts, 'names' | 'clock' | 'isUnnamed'> {
+export interface DnsOptions extends Pick<ResponderParts, 'names' | 'clock' | 'docker'> {
   readonly operator: Pick<Operator, 'view' | 'watch'>
-  readonly resolvConf: string
-  readonly tell: (trouble: Trouble) => void
+  /** Undefined for those of resolv.conf. */
+  readonly resolvers: readonly Address[] | undefined
+  readonly deliver: (event: Event) => void
 }
 
-const port = 53
 const followMs = 1_000
-/** As in the C library. */
-const resolversMax = 3
 
 export async function serveDns(options: DnsOptions): Promise<DnsServer> {
-  const { operator, clock, resolvConf } = options
+  const { operator, clock, docker, deliver } = options
   const view = operator.view()
-  const forwarder = new Forwarder(clock, port)
+  const forwarder = new Forwarder(clock, 53)
+  const resolvers = new Resolvers(forwarder, options.resolvers, deliver)
   const responder = new NameResponder({ ...options, view, forwarder })
-  const trouble = troubleReporter(options.tell, { code: 'dns-failed', subject: `port ${port}` })
-  /** By gateway: how to close its sockets, or why it has none. */
-  const listeners = new Map<string, (() => void) | string>()
-  let search: readonly string[] = []
+  const trouble = troubleReporter((trouble) => deliver({ type: 'trouble-reported', trouble }), {
+    code: 'dns-failed',
+    subject: `port ${dnsListenPort}`,
+  })
+  /** By gateway: its sockets, or why it has none. */
+  const listeners = new Map<string, Listener | string>()
 
   // Containers in a lost subnet still ask its gateway.
   const gateways = (): Map<string, Address> => {
@@ -46,15 +46,16 @@ export async function serveDns(options: DnsOptions): Promise<DnsServer> {
   }
 
   const listenAt = async (wanted: ReadonlyMap<string, Address>): Promise<void> => {
-    for (const [text, close] of listeners) {
+    for (const [text, listener] of listeners) {
       if (wanted.has(text)) continue
-      if (typeof close === 'function') close()
+      if (typeof listener === 'object') listener.close()
       listeners.delete(text)
     }
     for (const [text, gateway] of wanted) {
-      if (typeof listeners.get(text) === 'function') continue
-      listeners.set(text, await listen(gateway, port, responder).catch(codeOf))
+      if (typeof listeners.get(text) === 'object') continue
+      listeners.set(text, await listen(gateway, dnsListenPort, responder).catch(codeOf))
     }
+    for (const listener of listeners.values()) if (typeof listener === 'object') listener.beat()
     const [failed] = [...listeners].filter(([, state]) => isFailure(state))
     trouble(failed && `cannot listen on ${failed[0]} (${failed[1]})`)
   }
@@ -64,34 +65,28 @@ export async function serveDns(options: DnsOptions): Promise<DnsServer> {
     return listening
   }
 
-  const readResolvers = async (): Promise<void> => {
-    // The file is missing for a moment while some programs replace it.
-    const text = await readFile(resolvConf).then(writtenText, () => undefined)
-    if (text === undefined) return
-    const found = parseResolvConf(text)
-    const written = found.nameservers.filter(isIP).slice(0, resolversMax)
-    // A host may list its own gateway, to look up containers.
-    const own = gateways()
-    forwarder.resolvers = written.length > 0 ? written.filter((one) => !own.has(one)) : [loopback]
-    search = found.search
-  }
-  forwarder.resolvers = [loopback]
-
   const stopWatching = operator.watch(({ code }) => {
     if (code === 'bridge-configured') void follow()
   })
+  let toldRevision = 0
   const following = repeat(clock, async () => {
-    await readResolvers()
+    const own = gateways()
+    await resolvers.follow(({ family, text }) => own.has(text) || text === nameserver[family].text)
     await follow()
+    if (docker && docker.revision !== toldRevision) {
+      toldRevision = docker.revision
+      deliver({ type: 'dns-clients-changed', clients: networksOf(docker.sideAddresses()) })
+    }
     return followMs
   })
   await following.first
   return {
     settingsFor(leases) {
+      // Unlike the common address, a gateway needs no default route.
       const all = new Set(leases.map(({ subnet }) => gatewayOf(subnet).text))
       const nameservers = [...all].filter((gateway) => !isFailure(listeners.get(gateway)))
-      if (nameservers.length === 0) return undefined
-      return { nameservers, search: [...new Set([domain, ...search])] }
+      if (nameservers.length === 0 || view.lacksDnsRedirect) return undefined
+      return { nameservers, search: [...new Set([domain, ...resolvers.search])] }
     },
     async close() {
       stopWatching()
@@ -101,9 +96,6 @@ export async function serveDns(options: DnsOptions): Promise<DnsServer> {
     },
   }
 }
-
-/** Where the C library looks if resolv.conf names no resolver. */
-const loopback = '127.0.0.1'
 
 /** A gateway that is not on the bridge yet soon will be, or the bridge has its own problem. */
 const isFailure = (state: unknown): boolean =>

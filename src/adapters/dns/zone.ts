@@ -4,17 +4,34 @@ import type { Answer, Question } from 'dns-packet'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { domain, isName } from '../../core/names/naming.ts'
 import type { NamesView } from '../../core/view.ts'
-import { ttlSeconds as ttl } from './message.ts'
 
-/** `outside`: the host's resolvers must answer. `absent`: the name does not exist. */
-export type Finding = readonly Answer[] | 'absent' | 'outside'
+/** An answer's owner is always the name in the question. */
+export type Data = Pick<Answer & { type: 'A' | 'AAAA' | 'PTR' | 'SOA' }, 'type' | 'data'>
+
+export interface Finding {
+  /** Undefined if the name does not exist. */
+  readonly answers: readonly Data[] | undefined
+  /** The zone that a negative answer names. */
+  readonly zone: string
+}
 
 export interface Asker {
   readonly project: string
   /** Differs from call to call, so that clients spread over the containers of one name. */
   readonly turn: number
+  /** Looks the name up on the asker's networks other than starling's. */
+  onOwnNetworks(name: string): readonly Address[]
   /** True if the asker's Docker has this name for a container of another project. */
   isOthersInDocker(name: string): boolean
+}
+
+/** Short, because a container that restarts gets another address. */
+export const ttlSeconds = 1
+
+/** Tells caches how long a missing name stays missing. */
+export const soa: Data = {
+  type: 'SOA',
+  data: { mname: domain, rname: domain, serial: 1, minimum: ttlSeconds },
 }
 
 /**
@@ -28,19 +45,35 @@ export function mayBeOurs({ name, type }: Question): boolean {
   return type === 'PTR' || relativeOf(name.toLowerCase()) !== undefined || isBare(name, type)
 }
 
-export function lookUp(names: NamesView, question: Question, asker: Asker): Finding {
+/** Returns undefined if the host's resolvers must answer. */
+export function lookUp(names: NamesView, question: Question, asker: Asker): Finding | undefined {
   const { type } = question
   const name = question.name.toLowerCase()
   const relative = relativeOf(name)
-  if (relative === '') return []
-  if (relative !== undefined) return addressRecords(names, relative, question, asker) ?? 'absent'
-  if (isBare(name, type)) return addressRecords(names, name, question, asker) ?? 'outside'
-  const address = type === 'PTR' ? reversed(name) : undefined
-  if (!address || names.ownerOf(address) === undefined) return 'outside'
+  if (relative === '') return { answers: isAsked('SOA', type) ? [soa] : [], zone: domain }
+  if (relative !== undefined) {
+    const answers = addressRecords(names, relative, type, asker)
+    // NXDOMAIN would deny the names below, too (RFC 8020).
+    const isParent = () => isName(relative) && names.hasBelow({ ...asker, name: relative })
+    return { answers: answers ?? (isParent() ? [] : undefined), zone: domain }
+  }
+  if (isBare(name, type)) {
+    const answers = addressRecords(names, name, type, asker)
+    return answers && { answers, zone: name }
+  }
+  const address = reversed(name)
+  if (!address || names.ownerOf(address) === undefined) return undefined
   const found = names.nameOf(address)
-  if (found === undefined) return 'absent'
-  return [{ type: 'PTR', name: question.name, ttl, data: `${found}.${domain}` }]
+  const zone = name.slice(name.indexOf('.') + 1)
+  if (found === undefined) return { answers: undefined, zone }
+  return {
+    answers: isAsked('PTR', type) ? [{ type: 'PTR', data: `${found}.${domain}` }] : [],
+    zone,
+  }
 }
+
+/** RFC 8482 lets a server choose one type for ANY. */
+const isAsked = (type: string, asked: string): boolean => asked === type || asked === 'ANY'
 
 function relativeOf(name: string): string | undefined {
   if (name === domain) return ''
@@ -54,17 +87,22 @@ const isBare = (name: string, type: string): boolean =>
 function addressRecords(
   names: NamesView,
   name: string,
-  question: Question,
-  { project, turn, isOthersInDocker }: Asker,
-): Answer[] | undefined {
-  const found = isName(name) ? names.resolve({ name, project }, turn) : []
-  const all = found.length === 0 && isOthersInDocker(name) ? nowhere : found
+  asked: string,
+  asker: Asker,
+): Data[] | undefined {
+  const all = addressesOf(names, name, asker)
   if (all.length === 0) return undefined
-  const type = question.type === 'AAAA' ? 'AAAA' : 'A'
-  // RFC 8482 lets a server choose one type for ANY.
-  if (type !== question.type && String(question.type) !== 'ANY') return []
+  const type = asked === 'AAAA' ? 'AAAA' : 'A'
+  if (!isAsked(type, asked)) return []
   const ofFamily = all.filter(({ family }) => family === (type === 'A' ? 4 : 6))
-  return shuffled(ofFamily).map(({ text }) => ({ type, name: question.name, ttl, data: text }))
+  return shuffled(ofFamily).map(({ text }) => ({ type, data: text }))
+}
+
+function addressesOf(names: NamesView, name: string, asker: Asker): readonly Address[] {
+  const own = asker.onOwnNetworks(name)
+  if (own.length > 0) return own
+  const found = isName(name) ? names.resolve({ name, project: asker.project }, asker.turn) : []
+  return found.length === 0 && asker.isOthersInDocker(name) ? nowhere : found
 }
 
 const shuffled = (addresses: readonly Address[]): Address[] =>
@@ -74,6 +112,7 @@ const shuffled = (addresses: readonly Address[]): Address[] =>
     .map(({ address }) => address)
 
 function reversed(name: string): Address | undefined {
+  if (!name.endsWith('.arpa')) return undefined
   const [, octets] = /^((?:\d+\.){4})in-addr\.arpa$/.exec(name) ?? []
   if (octets) return parseAddress(octets.split('.', 4).reverse().join('.'))
   const [, nibbles = ''] = /^((?:[0-9a-f]\.){32})ip6\.arpa$/.exec(name) ?? []

@@ -20,26 +20,57 @@ export interface Container {
   /** Its Compose project, or an empty text. */
   readonly project: string
   readonly endpoints: readonly Endpoint[]
+  /** From `--dns`. */
+  readonly resolvers: readonly string[]
+  readonly isRunning: boolean
+  /** It has a restart policy. */
+  readonly restarts: boolean
+  /** Why its last start failed, or an empty text. */
+  readonly error: string
 }
 
 /** A container's place on one network. */
 export interface Endpoint {
+  /** The id of the network. */
+  readonly network: string
+  /** The network is the one that Docker calls `bridge`. */
+  readonly isDefault: boolean
   readonly addresses: readonly string[]
   readonly mac: string
   readonly aliases: readonly string[]
 }
+
+export type Change =
+  /** It started, joined a network or was renamed. */
+  | { readonly type: 'container'; readonly id: string }
+  | { readonly type: 'disconnected'; readonly id: string; readonly network: string }
+  | { readonly type: 'removed'; readonly id: string }
+  /** A network was created or removed. */
+  | { readonly type: 'networks' }
 
 export interface Engine {
   version(): Promise<string>
   networks(): Promise<readonly Network[]>
   nameOf(id: string): Promise<string>
   create(network: Network): Promise<void>
+  remove(network: string): Promise<void>
+  /** What has addresses on the network, including containers that are still starting. */
+  attached(network: string): Promise<readonly { name: string; addresses: readonly string[] }[]>
   /** The running containers. The list lacks their aliases. */
   containers(): Promise<readonly Pick<Container, 'id' | 'endpoints'>[]>
+  /** The ids of the network's containers that do not run. */
+  stopped(network: string): Promise<readonly string[]>
   container(id: string): Promise<Container>
-  /** The ids of containers that start, join a network or are renamed, from a few seconds ago on. */
-  changes(signal: AbortSignal): Promise<AsyncIterable<string>>
+  /** The changes from a few seconds ago on. */
+  changes(signal: AbortSignal): Promise<AsyncIterable<Change>>
 }
+
+/** Resolves with undefined if Docker has removed the thing meanwhile. */
+export const unlessGone = <T>(answer: Promise<T>): Promise<T | undefined> =>
+  answer.catch((thrown) => {
+    if (thrown instanceof EngineError && thrown.code === 'docker-refused') return undefined
+    throw thrown
+  })
 
 /** `host` has the format of DOCKER_HOST. Throws an EngineError if it is not a unix socket. */
 export function engineAt(host: string, withinMs = answerMs): Engine {
@@ -48,7 +79,7 @@ export function engineAt(host: string, withinMs = answerMs): Engine {
     const message = `Docker at ${JSON.stringify(host)} is not on this host: write --docker-host unix:///var/run/docker.sock`
     throw new EngineError('usage', message)
   }
-  const call = (method: 'GET' | 'POST', url: string, body?: unknown) =>
+  const call = (method: Exchange['method'], url: string, body?: unknown) =>
     exchange({ path, method, url, body, withinMs })
   return {
     version: async () => textOf(objectOf(await call('GET', '/version')).Version),
@@ -57,18 +88,27 @@ export function engineAt(host: string, withinMs = answerMs): Engine {
     create: async (network) => {
       await call('POST', '/networks/create', bodyOf(network))
     },
+    remove: async (network) => {
+      await call('DELETE', `/networks/${network}`)
+    },
+    attached: async (network) => attachedTo(await call('GET', `/networks/${network}`)),
+    stopped: async (network) => {
+      const filters = JSON.stringify({ network: [network], status: ['created', 'exited'] })
+      const listed = await call('GET', `/containers/json?${new URLSearchParams({ filters })}`)
+      return listOf(listed).map((each) => containerOf(each).id)
+    },
     containers: async () => listOf(await call('GET', '/containers/json')).map(containerOf),
     container: async (id) => containerOf(await call('GET', `/containers/${id}/json`)),
     changes: (signal) => changes(path, signal),
   }
 }
 
-async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable<string>> {
+async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable<Change>> {
   const query = new URLSearchParams({
     since: String(Math.floor(Date.now() / 1_000) - 5),
     filters: JSON.stringify({
       type: ['container', 'network'],
-      event: ['start', 'rename', 'connect'],
+      event: ['start', 'rename', 'connect', 'disconnect', 'create', 'destroy'],
     }),
   })
   const answer = await new Promise<IncomingMessage>((resolve, reject) => {
@@ -84,18 +124,24 @@ async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable
   return changedIn(answer.setEncoding('utf8'))
 }
 
-async function* changedIn(events: AsyncIterable<string>): AsyncGenerator<string> {
+async function* changedIn(events: AsyncIterable<string>): AsyncGenerator<Change> {
   let rest = ''
   for await (const chunk of events) {
     const lines = `${rest}${chunk}`.split('\n')
     rest = lines.pop()?.slice(0, answerBytesMax) ?? ''
-    for (const line of lines) {
-      const { Type, Actor } = objectOf(parse(line))
-      const { ID, Attributes } = objectOf(Actor)
-      const id = textOf(Type === 'network' ? objectOf(Attributes).container : ID)
-      if (id !== '') yield id
-    }
+    yield* lines.flatMap((line) => changeOf(parse(line)) ?? [])
   }
+}
+
+function changeOf(event: unknown): Change | undefined {
+  const { Type, Action, Actor } = objectOf(event)
+  const { ID, Attributes } = objectOf(Actor)
+  if (Type === 'container' && Action !== 'create')
+    return { type: Action === 'destroy' ? 'removed' : 'container', id: textOf(ID) }
+  if (Type !== 'network') return undefined
+  const id = textOf(objectOf(Attributes).container)
+  if (Action === 'disconnect') return { type: 'disconnected', id, network: textOf(ID) }
+  return Action === 'connect' ? { type: 'container', id } : { type: 'networks' }
 }
 
 /** A little longer than Docker waits for a missing driver. */
@@ -104,7 +150,7 @@ const answerBytesMax = 16 * 1_048_576
 
 interface Exchange {
   readonly path: string
-  readonly method: 'GET' | 'POST'
+  readonly method: 'GET' | 'POST' | 'DELETE'
   readonly url: string
   readonly body: unknown
   readonly withinMs: number
@@ -184,18 +230,35 @@ function networkOf(value: unknown): Network {
   }
 }
 
+const attachedTo = (network: unknown) =>
+  Object.values(objectOf(objectOf(network).Containers))
+    .map(objectOf)
+    .map(({ Name, IPv4Address, IPv6Address }) => ({
+      name: textOf(Name),
+      addresses: [IPv4Address, IPv6Address].map((each) => textOf(each).replace(/\/.*/, '')),
+    }))
+
 function containerOf(value: unknown): Container {
-  const { Id, Name, Config, NetworkSettings } = objectOf(value)
-  const networks = Object.values(objectOf(objectOf(NetworkSettings).Networks)).map(objectOf)
+  const { Id, Name, Config, HostConfig, State, NetworkSettings } = objectOf(value)
+  const networks = Object.entries(objectOf(objectOf(NetworkSettings).Networks))
   return {
     id: textOf(Id),
     name: textOf(Name).replace(/^\//, ''),
     project: textOf(objectOf(objectOf(Config).Labels)['com.docker.compose.project']),
-    endpoints: networks.map(({ IPAddress, GlobalIPv6Address, MacAddress, Aliases }) => ({
-      addresses: [IPAddress, GlobalIPv6Address].map(textOf),
-      mac: textOf(MacAddress).toLowerCase(),
-      aliases: listOf(Aliases).map(textOf),
-    })),
+    endpoints: networks.map(([name, endpoint]) => {
+      const { NetworkID, IPAddress, GlobalIPv6Address, MacAddress, Aliases } = objectOf(endpoint)
+      return {
+        network: textOf(NetworkID),
+        isDefault: name === 'bridge',
+        addresses: [IPAddress, GlobalIPv6Address].map(textOf),
+        mac: textOf(MacAddress).toLowerCase(),
+        aliases: listOf(Aliases).map(textOf),
+      }
+    }),
+    resolvers: listOf(objectOf(HostConfig).Dns).map(textOf),
+    isRunning: objectOf(State).Running === true,
+    restarts: !['', 'no'].includes(textOf(objectOf(objectOf(HostConfig).RestartPolicy).Name)),
+    error: textOf(objectOf(State).Error),
   }
 }
 

@@ -13,7 +13,7 @@ import type {
 import type { Clock } from '../../ports/clock.ts'
 import type { Firewall } from '../../ports/firewall.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import { dnsRetryContents } from './dns-retry.ts'
+import { dnsRedirectContents } from './dns-redirect.ts'
 import { guardContents } from './guard.ts'
 import { HostRules } from './host-rules.ts'
 import { killSwitchContents } from './kill-switch.ts'
@@ -21,7 +21,7 @@ import { masqueradeContents } from './masquerade.ts'
 import { type NftWatch, trustMs, watchNftables } from './monitor.ts'
 import { OpeningRule } from './opening.ts'
 import { ProgramError, run, type Write } from './program.ts'
-import { dnsRetryName, guardName, killSwitchName, remainsOf } from './remains.ts'
+import { dnsRedirectName, guardName, killSwitchName, remainsOf } from './remains.ts'
 import { survey } from './survey.ts'
 import type { TableOutcome } from './table.ts'
 import { AbsentTable, KeptTable } from './table.ts'
@@ -41,7 +41,7 @@ export function programFirewall({ name, clock, write = run }: FirewallOptions): 
     opening: new OpeningRule(name, (...args) => write(...args).finally(() => rules.markDirty())),
     guard: new KeptTable(guardName(name), write),
     killSwitch: new KeptTable(killSwitchName(name), write),
-    dnsRetry: new KeptTable(dnsRetryName(name), write),
+    dnsRedirect: new KeptTable(dnsRedirectName(name), write),
   }
   /** The resources that this run may have written. */
   const kept = new Set<FirewallResource>()
@@ -113,7 +113,8 @@ export function programFirewall({ name, clock, write = run }: FirewallOptions): 
     if (resource === 'guard') return keepGuard(desired)
     if (resource === 'killSwitch')
       return keepers.killSwitch.keep(killSwitchContents(checked(desired)))
-    if (resource === 'dnsRetry') return keepers.dnsRetry.keep(dnsRetryContents(desired))
+    if (resource === 'dnsRedirect')
+      return keepers.dnsRedirect.keep(dnsRedirectContents(checked(desired)))
     if (resource === 'opening') return keepers.opening.keep(checked(desired))
     return keepers.masquerade.keep(masqueradeContents(checked(desired)))
   }
@@ -122,7 +123,7 @@ export function programFirewall({ name, clock, write = run }: FirewallOptions): 
       try {
         if (request.resource === 'survey') return await inspect(request.desired)
         const outcome = await apply(request)
-        if (request.resource !== 'opening' && request.resource !== 'dnsRetry')
+        if (request.resource !== 'opening' && request.resource !== 'dnsRedirect')
           tables = { ...tables, [request.resource]: request.desired }
         return { error: '', restored: outcome === 'restored' ? [request.resource] : [] }
       } catch (thrown) {

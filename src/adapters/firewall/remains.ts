@@ -14,7 +14,7 @@ export async function remainsOf(name: string): Promise<FirewallResource[]> {
 
 export const guardName = (name: string): string => `${name}-tunnel`
 export const killSwitchName = (name: string): string => `${name}-encrypt`
-export const dnsRetryName = (name: string): string => `${name}-dns`
+export const dnsRedirectName = (name: string): string => `${name}-dns`
 
 /** Reading the rules is expensive, and few hosts have legacy tables. */
 async function isInLegacy(): Promise<boolean> {
@@ -28,7 +28,7 @@ async function inNftables(name: string): Promise<FirewallResource[]> {
     ['masquerade', `table inet ${name} {`],
     ['guard', `table inet ${guardName(name)} {`],
     ['killSwitch', `table inet ${killSwitchName(name)} {`],
-    ['dnsRetry', `table inet ${dnsRetryName(name)} {`],
+    ['dnsRedirect', `table inet ${dnsRedirectName(name)} {`],
     ['opening', `chain ${ownRulesOf(name).chain} {`],
     ['opening', `chain ${openingChain(name)} {`],
   ]

@@ -1,8 +1,13 @@
 /** Determines what other programs' rules mean for the cluster's traffic as a whole. */
 
-import type { Blockage, OuterPackets, Survey, SurveyFindings } from '../../core/host/resources.ts'
+import type {
+  Blockage,
+  DnsQueries,
+  OuterPackets,
+  Survey,
+  SurveyFindings,
+} from '../../core/host/resources.ts'
 import type { Family } from '../../core/ip/address.ts'
-import { gatewayOf } from '../../core/ip/pool.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type { HostRules } from './host-rules.ts'
 import { type BaseChain, type Chain, type Flow, isForwarding, judge } from './verdict.ts'
@@ -22,8 +27,8 @@ export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFin
     if (chains && !needsTracking(chains, family, port)) untracked.push({ family, port })
   }
   let dnsBlockage: SurveyFindings['dnsBlockage']
-  for (const subnet of querying)
-    dnsBlockage ??= dnsBlockageOf((await rules.chains(subnet.family)) ?? [], subnet, bridge)
+  for (const queries of querying)
+    dnsBlockage ??= dnsBlockageOf((await rules.chains(queries.to.family)) ?? [], queries)
   return {
     blockage,
     untracked: rules.isCurrent ? untracked : [],
@@ -33,23 +38,15 @@ export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFin
 
 export function dnsBlockageOf(
   chains: readonly BaseChain[],
-  subnet: Prefix,
-  bridge: string,
+  { bridge, from, to }: DnsQueries,
 ): SurveyFindings['dnsBlockage'] {
-  const { family } = subnet
+  const { family } = to
   const arriving = chains.filter(({ hook }) => hook === 'prerouting' || hook === 'input')
-  const flow = {
-    family,
-    from: subnet,
-    to: gatewayOf(subnet),
-    iif: bridge,
-    port: 53,
-    isReply: false,
-  }
+  const flow = { family, from, to, iif: bridge, port: 53, isReply: false }
   const drop = (['udp', 'tcp'] as const)
     .map((protocol) => judge(arriving, { ...flow, protocol }))
     .find(({ verdict }) => verdict === 'drop')
-  return drop && { family, rule: drop.by }
+  return drop && { family, bridge, rule: drop.by }
 }
 
 /**

@@ -74,14 +74,16 @@ export class KeptTable {
     }
   }
 
-  /** Without counters. Undefined if the table does not exist. */
+  /** Without what packets change. Undefined if the table does not exist. */
   async #list(): Promise<string | undefined> {
     const outcome = await attempt(['nft', '-s', 'list', 'table', 'inet', this.#name])
-    if (outcome.exitCode === 0) return outcome.stdout
+    if (outcome.exitCode === 0) return outcome.stdout.replaceAll(expiringElements, '$1')
     if (outcome.stderr.includes('No such file or directory')) return undefined
     throw new ProgramError(`nft list table inet ${this.#name}: ${complaint(outcome)}`, false)
   }
 }
+
+const expiringElements = /(\n\t\ttimeout \w+)\n\t\telements = \{[^}]*\}/g
 
 /** Works whatever the table contains, and whether or not it exists. */
 const replacingTable = (name: string, contents: TableContents): string =>

@@ -1,4 +1,4 @@
-/** Lists and creates networks with the command `podman`, which has no daemon to ask. */
+/** Lists, creates and removes networks with the command `podman`, which has no daemon to ask. */
 
 import { execFile } from 'node:child_process'
 import { CodedError } from '../../ports/thrown.ts'
@@ -10,6 +10,9 @@ export interface Network {
   readonly driver: string
   readonly options: ReadonlyMap<string, string>
 }
+
+/** podman names a driver after its file. */
+export const driver = 'starling'
 
 /** Returns `netavark` or `cni`. */
 export const networkBackend = (): Promise<string> =>
@@ -30,6 +33,26 @@ export async function listNetworks(): Promise<readonly Network[]> {
       `podman network ls prints no list: ${text.slice(0, 80)}`,
     )
   }
+}
+
+/** Returns the names of starling's networks, or none without podman. */
+export async function ownNetworks(): Promise<readonly string[]> {
+  try {
+    return (await listNetworks()).filter((each) => each.driver === driver).map(({ name }) => name)
+  } catch (thrown) {
+    if (thrown instanceof PodmanError && thrown.code === 'no-podman') return []
+    throw thrown
+  }
+}
+
+/** Includes those that do not run. */
+export async function containersOn(network: string): Promise<readonly string[]> {
+  const names = await podman(['ps', '--all', `--filter=network=${network}`, '--format={{.Names}}'])
+  return names.match(/\S+/g) ?? []
+}
+
+export async function removeNetwork(name: string): Promise<void> {
+  await podman(['network', 'rm', name])
 }
 
 export async function createNetwork(network: Network): Promise<void> {

@@ -1,4 +1,4 @@
-/** Reads and starts starling's systemd service. */
+/** Reads, starts and stops starling's systemd service. */
 
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -9,6 +9,7 @@ import { reasonOf } from '../../ports/thrown.ts'
 import { UpError } from './up-error.ts'
 
 export const variablesFile = '/etc/default/starling'
+export const usualSettings = '/etc/starling/starling.yaml'
 export const startCommand = ['systemctl', 'enable', '--now', 'starling'] as const
 
 /** Returns the service's variables, or undefined if systemd does not run or lacks the unit. */
@@ -23,8 +24,23 @@ export async function readService(): Promise<Environment | undefined> {
   return parseEnv([...ofUnit, text.value ?? ''].join('\n'))
 }
 
-export async function startService(): Promise<void> {
-  const [program, ...words] = startCommand
+export const startService = (): Promise<void> => change(startCommand, 'start')
+
+export const stopService = (): Promise<void> => change(['systemctl', 'stop', 'starling'], 'stop')
+
+export const disableService = (): Promise<void> =>
+  change(['systemctl', 'disable', '--now', 'starling'], 'stop')
+
+/** True if it runs, or would start at the next boot. */
+export async function isServiceOn(): Promise<boolean> {
+  const shown = await ask('systemctl', 'show', '--property=UnitFileState,ActiveState', 'starling')
+  return !shown.isKnown || /=(enabled|activ|reloading)/.test(shown.value)
+}
+
+async function change(
+  [program, ...words]: readonly [string, ...string[]],
+  verb: string,
+): Promise<void> {
   try {
     await promisify(execFile)(program, words)
   } catch (thrown) {
@@ -33,7 +49,7 @@ export async function startService(): Promise<void> {
       .findLast((line) => /fail/i.test(line))
     throw new UpError(
       'service-failed',
-      `the service does not start (${reason}): see journalctl -u starling`,
+      `the service does not ${verb} (${reason}): see journalctl -u starling`,
     )
   }
 }

@@ -1,4 +1,4 @@
-/** Ends `starling up` with one line. */
+/** Ends `starling up` or `down` with one line. */
 
 import type { FailureCode } from '../../core/failure-code.ts'
 import { CodedError } from '../../ports/thrown.ts'

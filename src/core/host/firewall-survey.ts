@@ -2,12 +2,13 @@
 
 import type { Context } from '../context.ts'
 import type { Family } from '../ip/address.ts'
+import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Problem } from '../problem.ts'
 import type { Millis } from '../rng.ts'
 import { follower } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
-import type { OuterPackets, ResourceOutcome, Survey } from './resources.ts'
+import type { DnsClients, DnsQueries, OuterPackets, ResourceOutcome, Survey } from './resources.ts'
 import type { Router } from './router.ts'
 
 /** The time that `--open-forward` gets to undo a drop before it is reported. */
@@ -17,6 +18,8 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
   readonly backoff = { minMs: 10_000, maxMs: 60_000 }
   readonly spacingMs = 250
   readonly recheckMs = 10_000
+  /** Networks other than starling's, from which containers with several networks send their queries. */
+  dnsClients: readonly DnsClients[] = []
   readonly #context: Context
   readonly #router: Router
   readonly #subnets: () => readonly Prefix[]
@@ -44,7 +47,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const revision =
       router.reachableRevision + router.paths.revision + router.paths.encryptedRevision
     const { passages } = router
-    const querying = this.#context.config.dns ? this.#subnets() : []
+    const querying = this.#context.config.dns ? this.#queries() : []
     const own = [passages, querying]
     const survey = this.#follow({ own, revision }, () => this.#surveyOf(passages, querying))
     this.#wasDesired ||= survey !== undefined
@@ -56,7 +59,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const { config, now } = this.#context
     const { blockage, dnsBlockage, untracked = [] } = findings ?? {}
     const { bridge } = config
-    this.#context.report('dns', dnsBlockage && { code: 'dns-dropped', bridge, ...dnsBlockage })
+    this.#context.report('dns', dnsBlockage && { code: 'dns-dropped', ...dnsBlockage })
     this.#untracked = untracked
     const since = this.#blockedSince ?? now
     this.#blockedSince = blockage && since
@@ -76,7 +79,16 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     return undefined
   }
 
-  #surveyOf(passages: readonly string[], querying: readonly Prefix[]): Survey | undefined {
+  #queries(): DnsQueries[] {
+    const { bridge } = this.#context.config
+    return this.#subnets().flatMap((subnet) =>
+      [{ bridge, from: subnet }, ...this.dnsClients]
+        .filter(({ from }) => from.family === subnet.family)
+        .map((clients) => ({ ...clients, to: gatewayOf(subnet) })),
+    )
+  }
+
+  #surveyOf(passages: readonly string[], querying: readonly DnsQueries[]): Survey | undefined {
     const { self, bridge, pools, tunnel, encryption, wireguardDevice } = this.#context.config
     const { reachable, paths } = this.#router
     const { senders } = paths

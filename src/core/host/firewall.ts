@@ -65,17 +65,6 @@ export function openingResource(context: Context, router: Router): Resource<Reso
   )
 }
 
-export function dnsRetryResource(
-  context: Context,
-  { router, subnets }: FirewallWorld,
-): Resource<Resources['dnsRetry']> {
-  return firewallResource(context, 'dns', () => {
-    if (!context.config.dns || router.mode === 'purged') return undefined
-    const gateways = subnets().map(gatewayOf)
-    return gateways.length > 0 ? { gateways } : 'undecided'
-  })
-}
-
 export function guardResource(
   context: Context,
   { router, subnets, served, extras, survey }: FirewallWorld,

@@ -22,8 +22,9 @@ import { Relays } from '../paths/relays.ts'
 import type { Millis } from '../rng.ts'
 import { isAdmitted } from './admitted.ts'
 import { Bridge } from './bridge.ts'
+import { DnsRedirect } from './dns-redirect.ts'
 import { Doubts } from './doubts.ts'
-import { dnsRetryResource, guardResource, masqueradeResource, openingResource } from './firewall.ts'
+import { guardResource, masqueradeResource, openingResource } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
 import { ForwardingSwitch } from './forwarding.ts'
 import { killSwitchResource } from './kill-switch.ts'
@@ -34,7 +35,7 @@ import { tunnelResource } from './tunnel-device.ts'
 import { wireguardResource } from './wireguard-device.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
-const firewallResources = ['masquerade', 'opening', 'guard', 'killSwitch', 'dnsRetry'] as const
+const firewallResources = ['masquerade', 'opening', 'guard', 'killSwitch', 'dnsRedirect'] as const
 /** Number of changes to assume when notifications were lost. More than a quiet kernel has. */
 const lostChanges = 1_000
 
@@ -48,11 +49,13 @@ export class HostKernel {
   readonly router: Router
   readonly prober: Prober
   readonly relays: Relays
+  readonly dnsRedirect: DnsRedirect
   readonly #context: Context
   readonly #world: HostWorld
   readonly #doubts: Doubts
   readonly #bridge: Bridge
   readonly #forwarding: ForwardingSwitch
+  readonly #survey: FirewallSurvey
   readonly #reconciler: Reconciler
   /** The revision of `reachable` that the firewall knows. */
   #reachableRevision = 0
@@ -76,6 +79,7 @@ export class HostKernel {
     const { records } = world.cluster
     const subnets = () => [...this.#subnets, ...this.#kept]
     const survey = new FirewallSurvey(context, router, subnets)
+    this.#survey = survey
     const own = {
       router,
       survey,
@@ -83,6 +87,7 @@ export class HostKernel {
       served: () => this.#subnets,
       extras: () => world.own.extras,
     }
+    this.dnsRedirect = new DnsRedirect(context, own)
     this.#reconciler = new Reconciler(context, {
       bridge: this.#bridge,
       forwarding: this.#forwarding,
@@ -96,7 +101,7 @@ export class HostKernel {
         mayHaveContainers: () => this.#mayHaveContainers,
       }),
       wireguard: wireguardResource(context, router, world.own, () => this.offerChanged()),
-      dnsRetry: dnsRetryResource(context, own),
+      dnsRedirect: this.dnsRedirect.resource,
       survey,
     })
     this.relays = new Relays(context, {
@@ -298,6 +303,12 @@ export class HostKernel {
           this.#context.wake('subnets')
         }
         return
+      case 'resolvers-changed':
+        this.dnsRedirect.fallbacks = event.fallbacks
+        return
+      case 'dns-clients-changed':
+        this.#survey.dnsClients = event.clients
+        return
       case 'firewall-changed':
         this.#reconciler.markDirty('survey')
         // A saved rule set that is restored may also bring back parts that are off.
@@ -400,6 +411,8 @@ export type KernelReport = Extract<
     type:
       | `kernel-${string}`
       | 'firewall-changed'
+      | 'resolvers-changed'
+      | 'dns-clients-changed'
       | 'routes-applied'
       | 'next-hops-looked-up'
       | 'usage-looked-up'

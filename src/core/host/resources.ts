@@ -15,11 +15,11 @@ export interface Resources {
   readonly tunnel: TunnelState | undefined
   readonly killSwitch: KillSwitch | undefined
   readonly wireguard: WireguardState | undefined
-  readonly dnsRetry: DnsRetry | undefined
+  readonly dnsRedirect: DnsRedirect | undefined
 }
 
 export type ResourceName = keyof Resources
-export type FirewallResource = 'masquerade' | 'opening' | 'guard' | 'killSwitch' | 'dnsRetry'
+export type FirewallResource = 'masquerade' | 'opening' | 'guard' | 'killSwitch' | 'dnsRedirect'
 
 /** Asks an adapter to read a resource and to write what differs. */
 export type ResourceRequest<Names extends ResourceName = ResourceName> = {
@@ -131,9 +131,13 @@ export interface Masquerade {
   readonly probePort: number
 }
 
-/** The host drops DNS queries to these addresses silently while nothing listens, so that clients retry. */
-export interface DnsRetry {
+/** DNS queries to the gateways and to the common address reach the agent, or a fallback while the agent is down. */
+export interface DnsRedirect {
+  /** The first of each family also gets the queries to the common address. */
   readonly gateways: readonly Address[]
+  readonly bridge: string
+  /** The first of each family counts. */
+  readonly fallbacks: readonly Address[]
 }
 
 /** The agent's tables as they were last written. */
@@ -148,8 +152,17 @@ export interface Survey {
   /** The device on which this host relays. */
   readonly relay?: string
   readonly outer: readonly OuterPackets[]
-  /** The subnets whose containers send DNS queries to their gateway. */
-  readonly querying?: readonly Prefix[]
+  readonly querying?: readonly DnsQueries[]
+}
+
+/** A network of containers that use the agent's resolver. */
+export interface DnsClients {
+  readonly bridge: string
+  readonly from: Prefix
+}
+
+export interface DnsQueries extends DnsClients {
+  readonly to: Address
 }
 
 /** The UDP packets of a tunnel. */
@@ -162,7 +175,7 @@ export interface SurveyFindings {
   readonly blockage: Blockage | undefined
   /** The outer packets that the host's rules are known to pass without connection tracking. */
   readonly untracked: readonly OuterPackets[]
-  readonly dnsBlockage?: Pick<Blockage, 'family' | 'rule'>
+  readonly dnsBlockage?: Required<Pick<Blockage, 'family' | 'bridge' | 'rule'>>
 }
 
 /** A rule or policy that drops all connections from the bridge to `link`, or back. */

@@ -28,7 +28,7 @@ export class Directory {
     }
   }
 
-  /** Includes every node that has the name, and rarely another. */
+  /** Includes every node that has the name or one below it, and rarely another. */
   candidates(name: string): readonly NodeId[] {
     return this.#at(hashOf(name))
   }

@@ -5,7 +5,7 @@
 
 import { attachmentKey, type Lease } from '../addresses/lease.ts'
 import { type Address, parseAddress } from '../ip/address.ts'
-import { isName } from './naming.ts'
+import { isName, nameLengthMax } from './naming.ts'
 
 export interface NamedContainer {
   readonly addresses: readonly Address[]
@@ -37,15 +37,25 @@ export function within(lines: readonly string[], bytesMax: number): readonly str
   })
 }
 
-/** May include words that are no names. */
-export const wordsIn = (list: string): string[] => list.match(/(?<= )\S+/g) ?? []
+/** Returns the names and their parents, such as `shop` for `db.shop`. May include words that are no names. */
+export const wordsIn = (list: string): string[] =>
+  (list.match(/(?<= )\S+/g) ?? []).flatMap((name) => [name, ...parentsOf(name)])
+
+function parentsOf(name: string): string[] {
+  const parents: string[] = []
+  if (name.length > nameLengthMax) return parents
+  for (let at = name.indexOf('.'); at >= 0; at = name.indexOf('.', at + 1))
+    parents.push(name.slice(at + 1))
+  return parents
+}
 
 export const containersIn = (list: string): NamedContainer[] => list.split('\n').map(parseLine)
 
-/** Yields the containers that have this name, or the address with this text. */
+/** Yields the containers that have this name, or the address with this text. `.shop` finds the names below `shop`. */
 export function* containersWith(list: string, word: string): Generator<NamedContainer> {
   for (let at = list.indexOf(word); at >= 0; at = list.indexOf(word, at + 1)) {
-    if (!isBorder(list[at - 1]) || !isBorder(list[at + word.length])) continue
+    const isStart = word.startsWith('.') || isBorder(list[at - 1])
+    if (!isStart || !isBorder(list[at + word.length])) continue
     const start = list.lastIndexOf('\n', at) + 1
     const end = list.indexOf('\n', at)
     at = end < 0 ? list.length : end

@@ -11,7 +11,7 @@ import type { Address } from '../ip/address.ts'
 import type { Pool } from '../ip/pool.ts'
 import { holds, hostPrefix, prefix } from '../ip/prefix.ts'
 import type { Millis } from '../rng.ts'
-import type { NamesView, NameView } from '../view.ts'
+import type { AskedName, NamesView, NameView } from '../view.ts'
 import { Directory } from './directory.ts'
 import { containersIn, containersWith, linesOf, within } from './name-list.ts'
 
@@ -102,13 +102,23 @@ export class Names implements NamesView {
     this.#context.wake('record')
   }
 
-  resolve({ name, project }: Record<'name' | 'project', string>, turn: number): Address[] {
-    const labels = project === '' ? [] : project.split('.')
-    for (let skipped = 0; skipped <= labels.length; skipped += 1) {
-      const found = this.#find([name, ...labels.slice(skipped)].join('.'), turn)
+  resolve(asked: AskedName, turn: number): Address[] {
+    for (const name of scoped(asked)) {
+      const found = this.#find(name, turn)
       if (found) return found
     }
     return []
+  }
+
+  hasBelow(asked: AskedName): boolean {
+    for (const name of scoped(asked)) {
+      for (const node of this.#directory.candidates(name)) {
+        if (this.#isGone(node)) continue
+        for (const { addresses } of containersWith(this.#listOf(node), `.${name}`))
+          if (this.#routedTo(node, addresses).length > 0) return true
+      }
+    }
+    return false
   }
 
   nameOf(address: Address): string | undefined {
@@ -197,4 +207,10 @@ export class Names implements NamesView {
     const containers = this.#isCrowdedOut ? named : named - said
     this.#context.report('names', containers > 0 && { code: 'names-left-out', containers })
   }
+}
+
+/** Returns the name in the asker's project, then in those around it. */
+function scoped({ name, project }: AskedName): string[] {
+  const labels = project === '' ? [] : project.split('.')
+  return [...labels.map((_, skipped) => [name, ...labels.slice(skipped)].join('.')), name]
 }

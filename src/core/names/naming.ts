@@ -13,7 +13,7 @@ export interface Naming {
 const namesMax = 16
 const labelLengthMax = 63
 /** Leaves room for the domain. */
-const nameLengthMax = 200
+export const nameLengthMax = 200
 
 /** Returns undefined if none of the texts gives a name. */
 export function namingOf(texts: readonly string[], project = ''): Naming | undefined {

@@ -4,7 +4,8 @@ import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { it, type TestContext } from 'node:test'
-import packet from 'dns-packet'
+import packet, { type Packet } from 'dns-packet'
+import { until } from '../../../simulations/lab/poll.ts'
 import { Forwarder } from '../../../src/adapters/dns/forwarder.ts'
 import { rcode, rcodeOf } from '../../../src/adapters/dns/message.ts'
 import { freePort } from '../free-port.ts'
@@ -12,40 +13,63 @@ import { FakeClock } from '../libp2p/fake-clock.ts'
 
 const query = packet.encode({ id: 7, questions: [{ type: 'A', name: 'example.test' }] })
 
-/** `closed`: nothing listens. A number is the code of the response. */
-type Manner = number | 'silent' | 'closed' | 'wrong id'
+/** What is wrong with a response. */
+const faults: Readonly<Record<string, (id: number) => Packet>> = {
+  'wrong id': (id) => ({ id: id ^ 1 }),
+  'another name': () => ({ questions: [{ type: 'A', name: 'other.test' }] }),
+  'another type': () => ({ questions: [{ type: 'MX', name: 'example.test' }] }),
+  'no question': () => ({ questions: [] }),
+  'an echo': () => ({ type: 'query' }),
+}
 
-async function withResolvers(t: TestContext, manners: readonly Manner[]) {
+/** A number is the code of the response. `closed`: nothing listens. `slow`: it answers only probes. */
+type Manner = number | 'silent' | 'slow' | 'closed' | keyof typeof faults
+
+async function withResolvers(t: TestContext, manners: Manner[]) {
   const [clock, port] = [new FakeClock(), await freePort()]
   const forwarder = new Forwarder(clock, port)
   const addresses = manners.map((_, at) => `127.0.53.${at + 1}`)
-  const asked: number[] = []
-  const sockets = manners.map(() => createSocket('udp4'))
-  for (const [at, socket] of sockets.entries()) {
-    const manner = manners[at]
-    socket.on('message', (_, from) => {
-      asked.push(at)
-      const header = typeof manner === 'number' ? { id: 7, flags: manner } : { id: 8 }
-      if (manner !== 'silent')
-        socket.send(packet.encode({ type: 'response', ...header }), from.port, from.address)
+  const [asked, ids]: [number[], number[]] = [[], []]
+  for (const [at, address] of addresses.entries()) {
+    const socket = createSocket('udp4')
+    socket.on('message', (bytes, from) => {
+      const { id = 0, questions = [] } = packet.decode(bytes)
+      const manner = manners[at] ?? 'silent'
+      const isProbe = questions[0]?.type === 'NS'
+      if (!isProbe) asked.push(at)
+      if (!isProbe) ids.push(id)
+      if (manner === 'silent' || (manner === 'slow' && !isProbe)) return
+      const more = typeof manner === 'number' ? { flags: manner } : faults[manner]?.(id)
+      const response = packet.encode({ type: 'response', id, questions, ...more })
+      socket.send(response, from.port, from.address)
     })
-    if (manner !== 'closed') await once(socket.bind(port, addresses[at]), 'listening')
+    if (manners[at] !== 'closed') await once(socket.bind(port, address), 'listening')
     t.after(() => socket.close())
   }
   t.after(() => forwarder.close())
-  forwarder.resolvers = addresses
+  const follow = () => forwarder.follow(addresses)
+  follow()
   const ask = async (client = 'client') => {
     const response = await forwarder.forward(query, client, 'udp')
+    if (response) assert.equal(response.readUInt16BE(0), 7)
     return response && rcodeOf(response)
   }
-  const heard = (at: number) => once(sockets[at] ?? assert.fail(), 'message')
-  return { clock, asked, ask, heard }
+  const heard = (count: number) =>
+    until('it is asked', () => asked.length >= count, 10_000, { pauseMs: 0 })
+  const usable = (count: number) => until('it is probed', () => forwarder.usable.length === count)
+  return { clock, asked, ids, ask, heard, follow, usable }
 }
 
 it('takes a missing name for an answer, and asks nobody else', async (t) => {
   const { ask, asked } = await withResolvers(t, [rcode.nxDomain, rcode.noError])
   assert.equal(await ask(), rcode.nxDomain)
   assert.deepEqual(asked, [0])
+})
+
+it("does not pass the client's id on", async (t) => {
+  const { ask, ids } = await withResolvers(t, [rcode.noError])
+  for (let count = 0; count < 8; count += 1) await ask()
+  assert.ok(new Set(ids).size > 4)
 })
 
 for (const manner of ['closed', rcode.servFail, rcode.refused] as const) {
@@ -55,21 +79,56 @@ for (const manner of ['closed', rcode.servFail, rcode.refused] as const) {
   })
 }
 
-for (const manner of ['silent', 'wrong id'] as const) {
-  it(`asks the next after a second of ${manner}, and first for half a minute`, async (t) => {
-    const { ask, asked, clock, heard } = await withResolvers(t, [manner, rcode.noError])
+for (const manner of Object.keys(faults)) {
+  it(`takes no response with ${manner}`, async (t) => {
+    const { ask, clock, heard } = await withResolvers(t, [manner, rcode.nxDomain])
     const waiting = ask()
-    await heard(0)
+    await heard(1)
     await clock.advance(1_000)
-    assert.equal(await waiting, rcode.noError)
-    await clock.advance(3_000)
-    assert.equal(await ask(), rcode.noError)
-    await clock.advance(30_000)
-    void ask()
-    await heard(0)
-    assert.deepEqual(asked, [0, 1, 1, 0])
+    assert.equal(await waiting, rcode.nxDomain)
   })
 }
+
+it('asks the next after a second of silence, and first until a probe is answered', async (t) => {
+  const manners: Manner[] = ['silent', rcode.noError]
+  const { ask, asked, clock, heard, follow, usable } = await withResolvers(t, manners)
+  const waiting = ask()
+  await heard(1)
+  await clock.advance(1_000)
+  assert.deepEqual([await waiting, await ask()], [rcode.noError, rcode.noError])
+  await clock.advance(3_000)
+  await usable(1)
+  manners[0] = rcode.nxDomain
+  await clock.advance(5_000)
+  assert.equal(await ask(), rcode.noError)
+  follow()
+  await usable(2)
+  assert.equal(await ask(), rcode.nxDomain)
+  assert.deepEqual(asked, [0, 1, 1, 1, 0])
+})
+
+it('keeps a resolver first that is slow with one name', async (t) => {
+  const manners: Manner[] = ['slow', rcode.noError]
+  const { ask, clock, heard } = await withResolvers(t, manners)
+  const waiting = ask()
+  await heard(1)
+  manners[0] = rcode.nxDomain
+  await clock.advance(1_000)
+  assert.equal(await waiting, rcode.noError)
+  await until('it is asked again', async () => (await ask()) === rcode.nxDomain)
+})
+
+it('fails none of 100 queries a second while the first resolver is silent', async (t) => {
+  const { ask, clock } = await withResolvers(t, ['silent', rcode.noError])
+  const codes: Promise<number | undefined>[] = []
+  for (let at = 0; at < 600; at += 1) {
+    codes.push(ask())
+    await clock.advance(10)
+    // Virtual time must not outrun the sockets.
+    if (at >= 100) await codes[at - 100]
+  }
+  assert.deepEqual(new Set(await Promise.all(codes)), new Set([rcode.noError]))
+})
 
 it('passes a failure on if no resolver knows better', async (t) => {
   const { ask } = await withResolvers(t, ['closed', rcode.refused])
@@ -79,7 +138,7 @@ it('passes a failure on if no resolver knows better', async (t) => {
 it('limits the open queries of one client, and serves others meanwhile', async (t) => {
   const { ask, clock } = await withResolvers(t, ['silent'])
   const ended: string[] = []
-  const open = [...Array.from({ length: 129 }, () => 'greedy'), 'modest'].map(async (client) => {
+  const open = [...Array.from({ length: 513 }, () => 'greedy'), 'modest'].map(async (client) => {
     await ask(client)
     ended.push(client)
   })

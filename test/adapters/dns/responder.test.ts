@@ -6,7 +6,9 @@ import packet, { type Packet, type RecordType } from 'dns-packet'
 import fc from 'fast-check'
 import { rcode, rcodeOf, type Transport } from '../../../src/adapters/dns/message.ts'
 import { NameResponder } from '../../../src/adapters/dns/responder.ts'
+import { ContainerIndex } from '../../../src/adapters/docker/container-index.ts'
 import type { Door } from '../../../src/core/addresses/lease.ts'
+import { parseAddress } from '../../../src/core/ip/address.ts'
 import { Names } from '../../../src/core/names/names.ts'
 import { requestOf, textOf } from '../../core/addresses/desk.ts'
 import { Table } from '../../core/agent/harness.ts'
@@ -38,12 +40,44 @@ function serve(names: string) {
   }
   const [clock, unnamed, view] = [new FakeClock(), new Set<string>(), host.agent.view()]
   const state = { self: view.self, ipam: view.ipam, phase: view.phase }
+  const index = new ContainerIndex(({ network, addresses: [text = ''] }) =>
+    network === 'starling' ? parseAddress(text) : undefined,
+  )
+  /** `places`: its address on each network. */
+  const inDocker = (name: string, places: Readonly<Record<string, string>>) => {
+    const endpoints = Object.entries(places).map(([network, address]) => {
+      return {
+        network,
+        isDefault: network === 'bridge',
+        addresses: [address],
+        mac: '',
+        aliases: [],
+      }
+    })
+    index.set({
+      id: name,
+      name,
+      project: '',
+      endpoints,
+      resolvers: [],
+      isRunning: true,
+      restarts: false,
+      error: '',
+    })
+  }
   const responder = new NameResponder({
     view: state,
     names: view.names ?? assert.fail(),
     forwarder: { forward: async () => upstream },
     clock,
-    isUnnamed: (address) => unnamed.has(address),
+    docker: {
+      get revision() {
+        return index.revision
+      },
+      at: (address) => index.at(address),
+      sideAddresses: () => [],
+      isPending: (address) => unnamed.has(address),
+    },
   })
   const client = containerOf('')
   const ask = async (
@@ -61,10 +95,27 @@ function serve(names: string) {
     const data = answers.map((answer) => ('data' in answer ? String(answer.data) : ''))
     return isCut ? `${data.length} in ${response.length} bytes, and more` : data
   }
-  return { ask, hear, containerOf, responder, client, clock, unnamed, state }
+  const decoded = async (name: string, type: RecordType, more: Packet = {}) => {
+    const query = packet.encode({ questions: [{ name, type }], ...more })
+    return packet.decode((await responder.respond(query, client, 'udp')) ?? assert.fail())
+  }
+  return {
+    ask,
+    decoded,
+    index,
+    inDocker,
+    hear,
+    containerOf,
+    responder,
+    client,
+    clock,
+    unnamed,
+    state,
+  }
 }
 
-const dual = '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com'
+const dual =
+  '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com db.shop a.b.blog\n172.21.0.3 db.stolen'
 const reverse6 = `2.${'0.'.repeat(15)}0.2.0.0.0.0.0.0.0.1.0.0.0.0.d.f.ip6.arpa`
 
 for (const [name, type, expected] of [
@@ -75,6 +126,13 @@ for (const [name, type, expected] of [
   ['old', 'AAAA', []],
   ['db.starling.internal', 'MX', []],
   ['starling.internal', 'A', []],
+  ['shop.starling.internal', 'A', []],
+  ['b.blog.starling.internal', 'TXT', []],
+  ['blog.starling.internal', 'AAAA', []],
+  ['hop.starling.internal', 'A', rcode.nxDomain],
+  ['stolen.starling.internal', 'A', rcode.nxDomain],
+  ['shop', 'A', 'forwarded'],
+  ['2.0.20.172.in-addr.arpa', 'TXT', []],
   ['none.starling.internal', 'A', rcode.nxDomain],
   ['db old.starling.internal', 'A', rcode.nxDomain],
   ['2.0.20.172.IN-ADDR.arpa', 'PTR', ['db.starling.internal']],
@@ -115,6 +173,70 @@ it("keeps Docker from answering with another project's container", async () => {
   assert.deepEqual(await ask(name, 'A', shop), ['172.20.0.2'])
 })
 
+it("answers from the asker's own networks first, at any of its addresses", async () => {
+  const { ask, containerOf, inDocker, index } = serve('172.20.0.2 web db.shop cache')
+  const [web, db] = ['web.starling.internal', 'db.starling.internal']
+  const leased = containerOf('shop', 'docker')
+  const neighbour = containerOf('shop', 'cni')
+  assert.deepEqual(await ask(web, 'A', { from: leased }), ['172.20.0.2'])
+  inDocker('proxy', { backend: '192.0.2.2', starling: leased, bridge: '198.51.100.2' })
+  inDocker('Web', { backend: '192.0.2.3' })
+  inDocker('cache', { bridge: '198.51.100.3', other: '203.0.113.3' })
+  for (const from of [leased, '192.0.2.2']) {
+    assert.deepEqual(await ask(web, 'A', { from }), ['192.0.2.3'])
+    assert.deepEqual(await ask(web, 'AAAA', { from }), [])
+    assert.deepEqual(await ask(db, 'A', { from }), ['172.20.0.2'])
+    assert.deepEqual(await ask('cache', 'A', { from }), ['172.20.0.2'])
+  }
+  assert.deepEqual(await ask(web, 'A', { from: neighbour }), ['172.20.0.2'])
+  assert.equal(await ask(db, 'A', { from: '192.0.2.3' }), rcode.nxDomain)
+  index.disconnect('Web', 'backend')
+  assert.deepEqual(await ask(web, 'A', { from: leased }), ['172.20.0.2'])
+  assert.equal(await ask(web, 'A', { from: '192.0.2.3' }), rcode.refused)
+})
+
+it('refuses no client about whom Docker may still tell', async () => {
+  const { ask, inDocker, unnamed, clock, responder } = serve('')
+  unnamed.add('192.0.2.2')
+  const waiting = [ask('example.test', 'A', { from: '192.0.2.2' }), responder.admits('192.0.2.2')]
+  inDocker('app', { backend: '192.0.2.2' })
+  unnamed.clear()
+  await clock.advance(20)
+  assert.deepEqual(await Promise.all(waiting), ['forwarded', true])
+})
+
+it('names a zone above the name in every negative answer', async () => {
+  const { decoded } = serve(dual)
+  for (const [name, type, zone] of [
+    ['none.starling.internal', 'A', 'starling.internal'],
+    ['db.starling.internal', 'MX', 'starling.internal'],
+    ['9.0.20.172.in-addr.arpa', 'PTR', '0.20.172.in-addr.arpa'],
+    ['old', 'AAAA', 'old'],
+  ] as const) {
+    const { authorities = [] } = await decoded(name, type)
+    assert.deepEqual(
+      authorities.map((each) => [each.type, each.name]),
+      [['SOA', zone]],
+    )
+  }
+  assert.equal((await decoded('starling.internal', 'SOA')).answers?.[0]?.type, 'SOA')
+})
+
+it('follows the rules of EDNS', async () => {
+  const { decoded } = serve(dual)
+  const opt = { type: 'OPT', name: '.', udpPayloadSize: 1_232 }
+  const withOpts = (...additionals: object[]) =>
+    decoded('db', 'A', { additionals, flags: packet.CHECKING_DISABLED } as Packet)
+  const later = await withOpts({ ...opt, ednsVersion: 1 })
+  assert.partialDeepStrictEqual(later, { additionals: [{ extendedRcode: 1, ednsVersion: 0 }] })
+  assert.equal(later.answers?.length, 0)
+  assert.partialDeepStrictEqual(await withOpts({ ...opt, flags: packet.DNSSEC_OK }), {
+    flag_cd: true,
+    additionals: [{ flag_do: true }],
+  })
+  assert.partialDeepStrictEqual(await withOpts(opt, opt), { rcode: 'FORMERR' })
+})
+
 it("refuses other hosts' containers and strangers, and answers its own host", async () => {
   const { ask } = serve(dual)
   assert.deepEqual(await ask('db', 'A', { from: '127.0.0.1' }), ['172.20.0.2'])
@@ -124,14 +246,14 @@ it("refuses other hosts' containers and strangers, and answers its own host", as
 })
 
 it('changes the order of several answers, and says if they do not fit', async () => {
-  const { ask } = serve(Array.from({ length: 60 }, (_, at) => `172.20.0.${at + 2} web`).join('\n'))
+  const { ask } = serve(Array.from({ length: 80 }, (_, at) => `172.20.0.${at + 2} web`).join('\n'))
   const name = 'web.starling.internal'
   const edns = { additionals: [{ type: 'OPT', name: '.', udpPayloadSize: 4_096 }] } as Packet
-  assert.equal(await ask(name), '12 in 483 bytes, and more')
-  assert.equal(await ask(name, 'A', { more: edns }), '31 in 1197 bytes, and more')
+  assert.equal(await ask(name), '29 in 503 bytes, and more')
+  assert.equal(await ask(name, 'A', { more: edns }), '73 in 1218 bytes, and more')
   const overTcp = () => ask(name, 'A', { transport: 'tcp' })
   const [first, second] = [await overTcp(), await overTcp()]
-  assert.equal(new Set(first as string[]).size, 60)
+  assert.equal(new Set(first as string[]).size, 80)
   assert.notDeepEqual(first, second)
 })
 
@@ -175,7 +297,7 @@ it('answers no response and no scrap, and survives any bytes', async () => {
   )
 })
 
-it('survives labels of any bytes, which the library reads as text and writes back', async () => {
+it('repeats labels of any bytes, which the library reads as text', async () => {
   const { responder, client } = serve(dual)
   const start = packet.encode({ questions: [{ name: '.', type: 'A' }] }).subarray(0, 12)
   const end = packet.encode({ questions: [{ name: 'starling.internal', type: 'A' }] }).subarray(12)
@@ -184,8 +306,11 @@ it('survives labels of any bytes, which the library reads as text and writes bac
   await fc.assert(
     fc.asyncProperty(fc.array(label, { maxLength: 3 }), async (labels) => {
       const name = Buffer.from(labels.flatMap((bytes) => [bytes.length, ...bytes]))
-      for (const from of [client, '198.51.100.7'])
-        assert.ok(await responder.respond(Buffer.concat([start, name, end]), from, 'udp'))
+      const query = Buffer.concat([start, name, end])
+      for (const from of [client, '198.51.100.7']) {
+        const response = await responder.respond(query, from, 'udp')
+        assert.deepEqual(response?.subarray(12, query.length), query.subarray(12))
+      }
     }),
     { numRuns: 5_000 },
   )

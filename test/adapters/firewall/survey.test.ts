@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseSaved } from '../../../src/adapters/firewall/iptables-chains.ts'
 import { blockageOf, dnsBlockageOf, needsTracking } from '../../../src/adapters/firewall/survey.ts'
+import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
 
 const kubeProxy = `:KUBE-FORWARD - [0:0]
@@ -69,7 +70,11 @@ test('DNS counts as dropped only if no rule may accept it', () => {
     [false, '-s 172.16.0.0/12 -j ACCEPT'],
     [false, '-m set --match-set allowed src -j ACCEPT'],
   ] as const) {
-    const found = dnsBlockageOf(dropping('INPUT', rules), subnet, 'starling0')
+    const found = dnsBlockageOf(dropping('INPUT', rules), {
+      bridge: 'starling0',
+      from: subnet,
+      to: gatewayOf(subnet),
+    })
     assert.equal(found !== undefined, isDropped, rules)
   }
 })

@@ -72,6 +72,7 @@ export interface StatusResponse {
 export interface DnsMessage {
   readonly addresses: readonly string[]
   readonly domain: string
+  readonly nameservers: readonly string[]
 }
 
 export interface EncryptionMessage {

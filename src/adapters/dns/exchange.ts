@@ -1,0 +1,81 @@
+/** Sends one query to one resolver, from a port and with an id of its own. */
+
+import { randomInt } from 'node:crypto'
+import { createSocket } from 'node:dgram'
+import { connect, isIPv6 } from 'node:net'
+import {
+  framed,
+  headerBytes,
+  isQuery,
+  questionEnd,
+  rcode,
+  rcodeOf,
+  type Transport,
+  unframed,
+} from './message.ts'
+
+export interface Exchange {
+  /** Has the id of the original query. Undefined after a failure or `close`. */
+  readonly response: Promise<Buffer | undefined>
+  close(): void
+}
+
+interface Server {
+  readonly host: string
+  readonly port: number
+}
+
+export function exchange(original: Buffer, server: Server, transport: Transport): Exchange {
+  const { promise, resolve } = Promise.withResolvers<Buffer | undefined>()
+  // A client's ids may be easy to guess (RFC 5452, 9.2).
+  const query = Buffer.from(original)
+  query.writeUInt16BE(randomInt(0x10000))
+  const close = () => resolve(undefined)
+  const heard = (response: Buffer) => {
+    if (!isResponseTo(query, response)) return
+    original.copy(response, 0, 0, 2)
+    resolve(response)
+  }
+  const end = (transport === 'udp' ? overUdp : overTcp)({ ...server, query, heard, fail: close })
+  return { response: promise.finally(end), close }
+}
+
+function isResponseTo(query: Buffer, response: Buffer): boolean {
+  if (response.length < headerBytes || isQuery(response)) return false
+  if (response.readUInt16BE(0) !== query.readUInt16BE(0)) return false
+  // A server that does not understand a query may not repeat its question.
+  if (response.readUInt16BE(4) === 0)
+    return rcodeOf(response) !== rcode.noError && rcodeOf(response) !== rcode.nxDomain
+  return questionIn(response) === questionIn(query)
+}
+
+/** Letter case counts in the type and the class, but not in the name. */
+function questionIn(message: Buffer): string {
+  const question = message.toString('latin1', headerBytes, questionEnd(message) ?? 0)
+  return question.slice(0, -4).toLowerCase() + question.slice(-4)
+}
+
+interface Call extends Server {
+  readonly query: Buffer
+  heard(response: Buffer): void
+  fail(): void
+}
+
+/** A connected socket hears only the resolver, and learns at once that its port is closed. */
+function overUdp({ host, port, query, heard, fail }: Call): () => void {
+  const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
+  socket.on('error', fail).on('message', heard)
+  socket.on('connect', () => socket.send(query, (error) => error && fail()))
+  socket.connect(port, host)
+  return () => socket.close()
+}
+
+function overTcp({ host, port, query, heard, fail }: Call): () => void {
+  const socket = connect({ host, port })
+  socket.write(framed(query))
+  const read = async () => {
+    for await (const response of unframed(socket)) heard(response)
+  }
+  read().then(fail, fail)
+  return () => socket.destroy()
+}

@@ -1,0 +1,97 @@
+/** Knows Docker's running containers by address, and the names on their networks other than starling's. */
+
+import { nameserver } from '../../core/host/dns-redirect.ts'
+import { type Address, parseAddress } from '../../core/ip/address.ts'
+import type { DockerContainer } from '../../ports/dns.ts'
+import type { Container, Endpoint } from './engine.ts'
+
+const commonAddresses = [nameserver[4].text, nameserver[6].text]
+
+interface Tables {
+  readonly byAddress: Map<string, DockerContainer>
+  /** By the id of a network and a name on it. */
+  readonly byName: Map<string, Address[]>
+}
+
+export class ContainerIndex {
+  readonly #leased: (endpoint: Endpoint) => Address | undefined
+  readonly #containers = new Map<string, Container>()
+  /** Built at the first lookup after a change. */
+  #tables: Tables | undefined
+  #revision = 0
+
+  /** `leased`: returns an address of an endpoint if that is on starling's network. */
+  constructor(leased: (endpoint: Endpoint) => Address | undefined) {
+    this.#leased = leased
+  }
+
+  get revision(): number {
+    return this.#revision
+  }
+
+  at(address: string): DockerContainer | undefined {
+    this.#tables ??= this.#build()
+    return this.#tables.byAddress.get(address)
+  }
+
+  sideAddresses(): Address[] {
+    return [...this.#containers.values()]
+      .filter(({ resolvers }) => resolvers.some((text) => commonAddresses.includes(text)))
+      .flatMap(({ endpoints }) => endpoints.filter((each) => !this.#leased(each)))
+      .flatMap(addressesOf)
+  }
+
+  set(container: Container): void {
+    const endpoints = container.endpoints.filter((each) => addressesOf(each).length > 0)
+    if (endpoints.length > 0) this.#containers.set(container.id, { ...container, endpoints })
+    else this.#containers.delete(container.id)
+    this.#changed()
+  }
+
+  disconnect(id: string, network: string): void {
+    const container = this.#containers.get(id)
+    if (!container) return
+    const endpoints = container.endpoints.filter((each) => each.network !== network)
+    this.set({ ...container, endpoints })
+  }
+
+  remove(id: string): void {
+    if (this.#containers.delete(id)) this.#changed()
+  }
+
+  keepOnly(ids: readonly string[]): void {
+    const kept = new Set(ids)
+    for (const id of this.#containers.keys()) if (!kept.has(id)) this.#containers.delete(id)
+    this.#changed()
+  }
+
+  #changed(): void {
+    this.#tables = undefined
+    this.#revision += 1
+  }
+
+  #build(): Tables {
+    const { byAddress, byName }: Tables = { byAddress: new Map(), byName: new Map() }
+    for (const { name, endpoints } of this.#containers.values()) {
+      // Docker's default network has no names.
+      const others = endpoints.filter((each) => !each.isDefault && !this.#leased(each))
+      for (const endpoint of others) {
+        for (const each of new Set([name, ...endpoint.aliases].map((one) => one.toLowerCase()))) {
+          const key = `${endpoint.network} ${each}`
+          byName.set(key, [...(byName.get(key) ?? []), ...addressesOf(endpoint)])
+        }
+      }
+      const networks = others.map(({ network }) => network)
+      const container: DockerContainer = {
+        leased: endpoints.map(this.#leased).find(Boolean),
+        networks: networks.join(),
+        resolve: (asked) => networks.map((id) => byName.get(`${id} ${asked}`)).find(Boolean) ?? [],
+      }
+      for (const { text } of endpoints.flatMap(addressesOf)) byAddress.set(text, container)
+    }
+    return { byAddress, byName }
+  }
+}
+
+const addressesOf = ({ addresses }: Endpoint): Address[] =>
+  addresses.flatMap((text) => parseAddress(text) ?? [])

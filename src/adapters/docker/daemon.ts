@@ -1,0 +1,37 @@
+/** Learns about dockerd from files, without a connection that could start it. */
+
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { parseJson } from '../../config/files/json.ts'
+import { writtenText } from '../../config/files/text.ts'
+import { nameserver } from '../../core/host/dns-redirect.ts'
+import { domain } from '../../core/names/naming.ts'
+
+export const daemonJson = '/etc/docker/daemon.json'
+
+/** The file with the name of Docker's network, by which the agent knows that there was one. */
+export const networkMemo = (stateDir: string): string => join(stateDir, 'docker-network')
+
+/**
+ * Identifies the dockerd of this network namespace by the socket that its libnetwork listens on, because that of its API
+ * exists even while it is stopped. Empty if none runs.
+ */
+export async function dockerdInstance(): Promise<string> {
+  const sockets = await readFile('/proc/net/unix', 'latin1').catch(() => '')
+  return / 00010000 .* (\d+) \S*\/libnetwork\/\w+\.sock$/m.exec(sockets)?.[1] ?? ''
+}
+
+/**
+ * Returns the keys of daemon.json that give all containers the agent as resolver, or an empty text. The search domain
+ * also gives away the gateway of a former subnet.
+ */
+export async function globalDns(gateways: readonly string[]): Promise<string> {
+  const parsed = parseJson(await readFile(daemonJson).then(writtenText, () => '{}'))
+  const settings: Record<string, unknown> = Object('value' in parsed && parsed.value)
+  const has = (key: string, texts: readonly string[]) =>
+    [settings[key]].flat().some((value) => texts.includes(String(value)))
+  const addresses = [nameserver[4].text, nameserver[6].text, ...gateways]
+  if (!has('dns', addresses) && !has('dns-search', [domain])) return ''
+  const keys = ['dns', 'dns-search', 'dns-opts'].filter((key) => key in settings)
+  return keys.map((key) => `"${key}"`).join(', ')
+}

@@ -1,0 +1,55 @@
+/** Releases the addresses that Docker could not return, because the agent or the host was down. */
+
+import type { Lease } from '../../core/addresses/lease.ts'
+import { isAmong } from '../../core/ip/address.ts'
+import { gatewayOf } from '../../core/ip/pool.ts'
+import type { Operator } from '../../ports/operator.ts'
+import type { FindSilent } from './driver.ts'
+import { type Engine, unlessGone } from './engine.ts'
+
+export interface StaleLeaseParts {
+  readonly engine: Pick<Engine, 'networks' | 'attached'>
+  readonly operator: Operator
+  readonly silent: FindSilent
+  readonly signal: AbortSignal
+}
+
+/**
+ * Docker's word alone is not enough: it lists a container a moment after it asked for the address, and the socket may
+ * belong to another dockerd. So the address must also be silent on the bridge, and still be unlisted after that.
+ */
+export async function releaseStale(parts: StaleLeaseParts): Promise<void> {
+  const { engine, operator, silent, signal } = parts
+  const { ipam } = operator.view()
+  // A lease without a hardware address is a reservation by `--aux-address`.
+  const all = ipam.leases().filter(({ attachment, mac }) => attachment.door === 'docker' && mac)
+  const unlisted = await unlistedOf(all, engine)
+  if (unlisted.length === 0) return
+  const unanswered = await silent(
+    unlisted.map(({ address, subnet }) => ({ address, from: gatewayOf(subnet) })),
+  )
+  if (signal.aborted) return
+  const stale = unlisted.filter(({ address }) => isAmong(unanswered, address))
+  const releases = (await unlistedOf(stale, engine)).flatMap((lease) => {
+    const { attachment, address } = lease
+    return ipam.at(address) === lease
+      ? operator.command({ type: 'release', attachment, address })
+      : []
+  })
+  await Promise.all(releases)
+}
+
+async function unlistedOf(
+  leases: readonly Lease[],
+  engine: StaleLeaseParts['engine'],
+): Promise<readonly Lease[]> {
+  if (leases.length === 0) return []
+  const subnets = new Set(leases.map(({ subnet }) => subnet.text))
+  const listed = new Set<string>()
+  for (const network of await engine.networks()) {
+    if (!network.subnets.some((subnet) => subnets.has(subnet))) continue
+    for (const { addresses } of (await unlessGone(engine.attached(network.name))) ?? [])
+      for (const address of addresses) listed.add(address)
+  }
+  return leases.filter(({ address }) => !listed.has(address.text))
+}

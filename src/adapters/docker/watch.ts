@@ -1,0 +1,236 @@
+/** Follows Docker through its API for as long as dockerd runs, and compares its state with the agent's. */
+
+import { isFound, type Lease } from '../../core/addresses/lease.ts'
+import { type Backoff, backoffMs } from '../../core/backoff.ts'
+import type { Trouble } from '../../core/event.ts'
+import { type Address, parseAddress } from '../../core/ip/address.ts'
+import { containerNaming } from '../../core/names/naming.ts'
+import type { Millis } from '../../core/rng.ts'
+import { type Clock, repeat } from '../../ports/clock.ts'
+import type { DockerContainer, DockerContainers } from '../../ports/dns.ts'
+import type { Door } from '../../ports/door.ts'
+import type { Operator } from '../../ports/operator.ts'
+import { troubleReporter } from '../../ports/trouble-reporter.ts'
+import { ContainerIndex } from './container-index.ts'
+import type { FindSilent } from './driver.ts'
+import { type Change, type Endpoint, type Engine, unlessGone } from './engine.ts'
+import { DockerHealth } from './health.ts'
+import { releaseStale } from './stale-leases.ts'
+
+export interface DockerWatchParts {
+  readonly engine: Engine
+  /** Identifies the dockerd that runs on this host. Empty if none does. */
+  readonly instance: () => Promise<string>
+  /** The name under which Docker knows the agent's IPAM driver. */
+  readonly driver: string
+  readonly stateDir: string
+  readonly operator: Operator
+  readonly silent: FindSilent
+  readonly clock: Clock
+  readonly tell: (trouble: Trouble) => void
+}
+
+const backoff: Backoff = { minMs: 250, maxMs: 10_000 }
+const lookMs = 2_000
+/** A dockerd that ends its connections is probably stopping, which can take this long. */
+const stoppingMs = 30_000
+/** How long a container's lookups wait until Docker has told about it. */
+const patienceMs = 10_000
+
+/**
+ * A new connection makes systemd start a dockerd that the operator has stopped. So this connects only to one that is
+ * known to run, and asks nothing when containers end.
+ */
+export class DockerWatch implements Door, DockerContainers {
+  readonly #parts: DockerWatchParts
+  readonly #index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
+  readonly #health: DockerHealth
+  readonly #trouble: (thrown: unknown) => void
+  readonly #stopWatching: () => void
+  readonly #looking: ReturnType<typeof repeat>
+  /** The leases that Docker has not told about, by address: until when their lookups wait. */
+  readonly #unnamed = new Map<string, Millis>()
+  /** The same for the questions that Docker has not answered yet. */
+  readonly #asked = new Set<{ readonly until: Millis }>()
+  #connection: AbortController | undefined
+  #hasListed = false
+  /** The dockerd that was tried last, and when it may be tried again. */
+  #tried = { instance: '', againAt: 0 }
+  /** Docker has asked for an address, and not told about its container since. */
+  #isExpected = false
+  #failures = 0
+  #isClosed = false
+
+  constructor(parts: DockerWatchParts) {
+    const { operator, clock, tell } = parts
+    this.#parts = parts
+    this.#health = new DockerHealth(parts)
+    // Without DNS the names are only shown.
+    this.#trouble = troubleReporter(operator.view().names ? tell : () => undefined, {
+      code: 'docker-names-missing',
+      subject: 'Docker',
+    })
+    this.#stopWatching = operator.watch((note) => {
+      if (note.code === 'lease-released') this.#unnamed.delete(note.address)
+      if (note.code === 'bridge-configured') this.#health.judgeNetwork()
+      if (note.code === 'lease-granted' && mayBeDockers({ attachment: note })) this.#granted(note)
+    })
+    const leases = operator.view().ipam.leases().filter(mayBeDockers)
+    for (const lease of leases) if (!lease.naming) this.#expect(lease)
+    this.#looking = repeat(clock, () => this.#look().then(() => lookMs))
+  }
+
+  get revision(): number {
+    return this.#index.revision
+  }
+
+  at(address: string): DockerContainer | undefined {
+    return this.#index.at(address)
+  }
+
+  sideAddresses(): readonly Address[] {
+    return this.#index.sideAddresses()
+  }
+
+  isPending(text: string): boolean {
+    if (this.#failures > 0 || this.#unnamed.size + this.#asked.size === 0) return false
+    const { clock, operator } = this.#parts
+    const now = clock.now()
+    const address = parseAddress(text)
+    if (address && operator.view().ipam.at(address)) return now < (this.#unnamed.get(text) ?? 0)
+    // Any container that is starting may ask from one of its other networks.
+    const untils = [...this.#unnamed.values(), ...[...this.#asked].map(({ until }) => until)]
+    return !this.#index.at(text) && untils.some((until) => now < until)
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true
+    this.#stopWatching()
+    this.#connection?.abort()
+    await this.#looking.stop()
+  }
+
+  #granted({ address: text, door }: Record<'address' | 'door', string>): void {
+    const address = parseAddress(text)
+    const lease = address && this.#parts.operator.view().ipam.at(address)
+    if (lease) this.#expect(lease)
+    if (door === 'docker') this.#isExpected ||= !this.#isConnected
+    // No event tells of a container that the agent has found on its bridge.
+    else if (this.#isConnected) this.#connection?.abort()
+    this.#tried.againAt = 0
+    void this.#look()
+  }
+
+  /** Without a hardware address, the lease may belong to no container. */
+  #expect({ address, mac }: Lease): void {
+    if (mac !== '') this.#unnamed.set(address.text, this.#parts.clock.now() + patienceMs)
+  }
+
+  get #isConnected(): boolean {
+    return this.#connection?.signal.aborted === false
+  }
+
+  async #look(): Promise<void> {
+    if (this.#isConnected) return
+    const instance = await this.#parts.instance()
+    if (this.#unnamed.size === 0) {
+      this.#isExpected = false
+      this.#trouble(undefined)
+    }
+    if (this.#isConnected || this.#isClosed || (instance === '' && !this.#isExpected)) return
+    if (instance === this.#tried.instance && this.#parts.clock.now() < this.#tried.againAt) return
+    const connection = new AbortController()
+    this.#connection = connection
+    this.#tried = { instance, againAt: 0 }
+    this.#hasListed = false
+    this.#follow(connection).catch((thrown) => this.#failed(connection, thrown))
+  }
+
+  async #follow(connection: AbortController): Promise<never> {
+    const { signal } = connection
+    const failed = (thrown: unknown) => this.#failed(connection, thrown)
+    const changes = await this.#asking(() => this.#list(signal))
+    this.#hasListed = true
+    this.#isExpected = false
+    this.#failures = 0
+    this.#trouble(undefined)
+    await this.#health.connected()
+    releaseStale({ ...this.#parts, signal }).catch(failed)
+    // Docker answers about a container only once it has started, which must not hold up the others.
+    for await (const change of changes) this.#changed(change).catch(failed)
+    throw new Error('Docker closed the connection')
+  }
+
+  /** Reads the running containers, and returns the changes from then on. */
+  async #list(signal: AbortSignal): Promise<AsyncIterable<Change>> {
+    const { engine, operator } = this.#parts
+    const changes = await engine.changes(signal)
+    const running = await engine.containers()
+    this.#index.keepOnly(running.map(({ id }) => id))
+    for (const { id, endpoints } of running) {
+      const isOurs = endpoints.some((each) => this.#leasesOf(each).length > 0)
+      if (isOurs || operator.view().names) await this.#inspect(id)
+    }
+    return changes
+  }
+
+  async #changed(change: Change): Promise<void> {
+    switch (change.type) {
+      case 'container':
+        return this.#asking(() => this.#inspect(change.id))
+      case 'disconnected':
+        return this.#index.disconnect(change.id, change.network)
+      case 'removed':
+        this.#index.remove(change.id)
+        return this.#health.recovered(change.id)
+      case 'networks':
+        return this.#health.readNetworks()
+      default:
+        return change satisfies never
+    }
+  }
+
+  async #asking<T>(ask: () => Promise<T>): Promise<T> {
+    const question = { until: this.#parts.clock.now() + patienceMs }
+    this.#asked.add(question)
+    return ask().finally(() => this.#asked.delete(question))
+  }
+
+  #failed(connection: AbortController, thrown: unknown): void {
+    if (connection.signal.aborted) return
+    connection.abort()
+    // One failure may be a restart of Docker.
+    this.#failures = this.#hasListed ? 0 : this.#failures + 1
+    const waitMs = this.#hasListed ? stoppingMs : backoffMs(backoff, this.#failures)
+    this.#tried.againAt = this.#parts.clock.now() + waitMs
+    this.#health.disconnected()
+    if (this.#failures > 1 && this.#unnamed.size > 0) this.#trouble(thrown)
+  }
+
+  async #inspect(id: string): Promise<void> {
+    const { engine, operator } = this.#parts
+    const container = await unlessGone(engine.container(id))
+    if (!container) return
+    this.#index.set(container)
+    if (container.isRunning) this.#health.recovered(id)
+    for (const endpoint of container.endpoints) {
+      const naming = containerNaming({ ...container, aliases: endpoint.aliases })
+      for (const { attachment, address } of this.#leasesOf(endpoint)) {
+        if (naming) await operator.command({ type: 'name', attachment, address, naming })
+        this.#unnamed.delete(address.text)
+      }
+    }
+  }
+
+  /** The hardware address tells a container from an earlier one with the same address. */
+  #leasesOf({ addresses, mac }: Endpoint): Lease[] {
+    const { ipam } = this.#parts.operator.view()
+    return addresses
+      .flatMap((text) => parseAddress(text) ?? [])
+      .flatMap((address) => ipam.at(address) ?? [])
+      .filter((lease) => mayBeDockers(lease) && (lease.mac === '' || lease.mac === mac))
+  }
+}
+
+const mayBeDockers = (lease: Pick<Lease, 'attachment'>): boolean =>
+  lease.attachment.door === 'docker' || isFound(lease)

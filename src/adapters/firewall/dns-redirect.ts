@@ -1,0 +1,144 @@
+/** The table that leads DNS queries to the agent, and to the host's resolver once the agent has fallen silent. */
+
+import { dnsListenPort, nameserver } from '../../core/host/dns-redirect.ts'
+import type { DnsRedirect } from '../../core/host/resources.ts'
+import type { Address } from '../../core/ip/address.ts'
+import type { TableChain, TableContents } from './table.ts'
+import { families, ip } from './translation.ts'
+
+/** Longer than a restart takes, during which clients must ask again rather than hear that a name does not exist. */
+const aliveSeconds = 12
+/**
+ * Queries that pass the agent by are tracked apart. Otherwise a client that keeps its socket, as nginx does, would stay
+ * with whoever got its first query.
+ */
+const zone = 8353
+/** An ICMP error quotes the packet. This is the bit at which its destination port begins. */
+const quotedPort = { 4: 240, 6: 400 } as const
+const icmp = { 4: 'icmp', 6: 'icmpv6' } as const
+
+const query = 'meta l4proto { tcp, udp } th dport 53'
+const fromContainer = 'meta iifkind "bridge"'
+
+export function dnsRedirectContents(redirect: DnsRedirect): TableContents {
+  const { gateways } = redirect
+  const served = families.filter((v) => gateways.some(({ family }) => family === v))
+  const addressSets = (name: string, addresses: readonly Address[]) =>
+    families.map((v) => ({
+      name: `${name}${v}`,
+      type: `type ipv${v}_addr`,
+      elements: addresses.filter(({ family }) => family === v).map(({ text }) => text),
+    }))
+  return {
+    sets: [
+      ...addressSets('gateways', gateways),
+      ...addressSets('nameservers', [...served.map((v) => nameserver[v]), ...gateways]),
+      {
+        name: 'alive',
+        type: `type nf_proto; flags dynamic, timeout; timeout ${aliveSeconds}s`,
+        elements: served.map((v) => `ipv${v}`),
+      },
+    ],
+    chains: [...switchChains, ...natChains(redirect), ...portChains],
+    sign: /udp dport set \d+$/m,
+  }
+}
+
+/** A dead man's switch. The agent holds it with a datagram to itself, every second. */
+const switchChains: readonly TableChain[] = [
+  {
+    name: 'switch',
+    rules: families.map(
+      (v) => `meta nfproto != @alive ${ip[v]} daddr @nameservers${v} ct original zone set ${zone}`,
+    ),
+  },
+  {
+    name: 'prerouting',
+    base: 'type filter hook prerouting priority raw',
+    rules: [`${query} ${fromContainer} jump switch`],
+  },
+  {
+    name: 'heartbeat',
+    base: 'type filter hook output priority -301',
+    rules: [
+      `${query} jump switch`,
+      ...families.map(
+        (v) =>
+          `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${ip[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,
+      ),
+    ],
+  },
+]
+
+/** The first translation of a flow wins, so these come before Docker's, which publish port 53 at every address. */
+function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
+  const destinations = families.flatMap((v) => {
+    const [gateway, fallback] = [gateways, fallbacks].map((all) =>
+      all.find(({ family }) => family === v),
+    )
+    const [to, dnat] = [`${ip[v]} daddr`, `dnat ${ip[v]} to`]
+    return [
+      fallback && `ct original zone ${zone} ${to} @nameservers${v} ${dnat} ${fallback.text}`,
+      gateway && `${to} ${nameserver[v].text} ${dnat} ${gateway.text}`,
+      `${to} @gateways${v} ${dnat} ${to}`,
+    ].filter((rule) => rule !== undefined)
+  })
+  const entry = (name: string, place: string, match: string): TableChain => ({
+    name,
+    base: `type nat hook ${place}`,
+    rules: [`${query} ${match} jump destination`],
+  })
+  return [
+    { name: 'destination', rules: destinations },
+    // Each of several agents on a host gets the queries of its own bridge.
+    entry('own-bridge', 'prerouting priority -111', `iifname "${bridge}"`),
+    entry('other-bridges', 'prerouting priority -110', fromContainer),
+    entry('host', 'output priority -110', ''),
+    {
+      name: 'source',
+      base: 'type nat hook postrouting priority 110',
+      // The resolver may have no route to containers.
+      rules: families.map(
+        (v) =>
+          `ct original zone ${zone} oif != "lo" ct original ${ip[v]} daddr @nameservers${v} masquerade`,
+      ),
+    },
+  ]
+}
+
+/**
+ * The port changes after the host's firewall on the way in, and before connection tracking on the way out. So the
+ * operator's rules see port 53, which NAT could not achieve.
+ */
+const portChains: readonly TableChain[] = [
+  {
+    name: 'to-agent',
+    base: 'type filter hook input priority 300',
+    rules: eachProtocol(
+      (protocol, v) =>
+        `${protocol} dport 53 ${ip[v]} daddr @gateways${v} meta nfproto @alive ${protocol} dport set ${dnsListenPort}`,
+    ),
+  },
+  {
+    name: 'from-agent',
+    base: 'type filter hook output priority raw',
+    rules: [
+      // While the agent restarts, a refusal would make lookups fail at once.
+      ...families.flatMap((v) =>
+        [
+          `${icmp[v]} type destination-unreachable @th,${quotedPort[v]},16 ${dnsListenPort}`,
+          // Only the reset that answers a SYN has this sequence number.
+          `tcp sport ${dnsListenPort} tcp flags & rst == rst tcp sequence 0`,
+        ].map((refusal) => `${refusal} ${ip[v]} saddr @gateways${v} drop`),
+      ),
+      ...eachProtocol(
+        (protocol, v) =>
+          `${protocol} sport ${dnsListenPort} ${ip[v]} saddr @gateways${v} ${protocol} sport set 53`,
+      ),
+    ],
+  },
+]
+
+function eachProtocol(rule: (protocol: 'udp' | 'tcp', family: 4 | 6) => string): string[] {
+  return families.flatMap((v) => [rule('udp', v), rule('tcp', v)])
+}

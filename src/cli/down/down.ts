@@ -1,0 +1,74 @@
+/** Implements `starling down`, which undoes `starling up`. Each step looks first, so the command can be repeated. */
+
+import { daemonJson, globalDns } from '../../adapters/docker/daemon.ts'
+import type { FailureCode } from '../../core/failure-code.ts'
+import { listed } from '../../core/listed.ts'
+import { CodedError } from '../../ports/thrown.ts'
+import { exitCode, fail, printJson } from '../session.ts'
+import { disableService, isServiceOn } from '../up/service.ts'
+import { UpError } from '../up/up-error.ts'
+import { findInstallation, type Installation, removeSettings } from './installation.ts'
+import { bridgePorts, removeFromKernel } from './kernel.ts'
+import { leaveCluster, withAgentRunning } from './membership.ts'
+import { findNetworks, type Networks, removeDockerNetworks, removePlugins } from './runtimes.ts'
+import { Steps } from './steps.ts'
+
+const asJson = { json: true } as const
+const flags = ['--json', '--dry-run', '--delete-settings']
+
+export async function down(args: readonly string[]): Promise<number> {
+  const isJson = args.includes('--json')
+  const steps = new Steps(args)
+  try {
+    if (process.getuid?.() !== 0)
+      throw new UpError('not-removed', 'only root can take this host down: use sudo')
+    const installation = await findInstallation(
+      args.filter((arg) => !flags.includes(arg)),
+      flags,
+    )
+    await takeDown(installation, steps)
+    if (args.includes('--delete-settings')) await removeSettings(installation, steps)
+    else if (installation.path)
+      steps.say('settings', `kept ${installation.path}; --delete-settings removes it and the keys`)
+    if (steps.all.length === 0) steps.say('cluster', 'this host is in none; nothing to remove')
+    if (isJson) printJson({ steps: steps.all })
+    return exitCode.fine
+  } catch (thrown) {
+    if (!(thrown instanceof CodedError)) throw thrown
+    return fail(isJson ? asJson : {}, thrown.code as FailureCode, thrown.message)
+  }
+}
+
+async function takeDown(installation: Installation, steps: Steps): Promise<void> {
+  const networks = await findNetworks(installation.config)
+  await refuseWhileInUse(installation, networks)
+  await withAgentRunning(installation, steps, async () => {
+    // Without its driver, Docker waits 15 s for each address of the network.
+    await removeDockerNetworks(networks, installation.config, steps)
+    await leaveCluster(installation, steps)
+  })
+  if (installation.hasService && (await isServiceOn()))
+    await steps.take('service', ['disable', 'starling.service'], disableService)
+  // A running agent may write the CNI network again.
+  await removePlugins(networks, installation.config, steps)
+  await removeFromKernel(installation.config, steps)
+}
+
+async function refuseWhileInUse(
+  { config, status }: Installation,
+  { users }: Networks,
+): Promise<void> {
+  const inUse = (text: string) => new UpError('in-use', `nothing was changed, because ${text}`)
+  if (users.length > 0)
+    throw inUse(`containers use starling's network: remove ${listed(users)} first`)
+  const ports = await bridgePorts(config)
+  if (ports.length > 0)
+    throw inUse(
+      `${config.bridge} still has ${listed(ports)}: stop those containers first (starling ip list)`,
+    )
+  const keys = await globalDns(status?.claims.map(({ gateway }) => gateway) ?? [])
+  if (keys !== '')
+    throw inUse(
+      `Docker's containers would lose their resolver: remove ${keys} from ${daemonJson}, and restart Docker`,
+    )
+}

@@ -1,0 +1,106 @@
+/** Finds the settings with which starling runs or last ran on this host, and removes them on request. */
+
+import { existsSync } from 'node:fs'
+import { readdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { ApiError, talkTo } from '../../adapters/api/client.ts'
+import type { StatusResponse } from '../../adapters/api/proto/starling.ts'
+import { type Config, loadConfig } from '../../config/config.ts'
+import type { Environment } from '../../config/environment.ts'
+import { readFlags } from '../../config/flags.ts'
+import { fileVariable, flagOf } from '../../config/names.ts'
+import { problemText } from '../../config/source.ts'
+import { codeOf } from '../../ports/thrown.ts'
+import { answerMs, statusOf } from '../session.ts'
+import { readService, usualSettings, variablesFile } from '../up/service.ts'
+import { UpError } from '../up/up-error.ts'
+import type { Steps } from './steps.ts'
+
+export interface Installation {
+  readonly config: Config
+  /** The flags and variables that start its agent. */
+  readonly args: readonly string[]
+  readonly env: Environment
+  /** The settings file. Undefined if there is none. */
+  readonly path: string | undefined
+  readonly hasService: boolean
+  /** Undefined if no agent runs. */
+  readonly status: StatusResponse | undefined
+}
+
+/** These settings say where an agent leaves something. One that was started by hand has its own. */
+const places = ['stateDir', 'bridge', 'protocol', 'table', 'dockerPlugin', 'dockerSocket'] as const
+
+/** `others`: the command's flags that are no settings. Throws an UpError. */
+export async function findInstallation(
+  args: readonly string[],
+  others: readonly string[],
+): Promise<Installation> {
+  const load = (words: readonly string[], given: Environment): Config => {
+    const loaded = loadConfig({ args: words, env: given, others })
+    if (loaded.ok) return loaded.config
+    throw new UpError('usage', loaded.problems.map(problemText).join('. '))
+  }
+  const settingsOf = (words: readonly string[], variables: Environment, usual = '') => {
+    const named = readFlags(words, others).file ?? variables[fileVariable]
+    const path = [named || usual].find((each) => existsSync(each))
+    const env = { ...variables, [fileVariable]: path ?? '' }
+    return { config: load(words, env), args, env, path }
+  }
+  const service = await readService()
+  const usual = settingsOf(args, { ...service, ...process.env }, usualSettings)
+  // With another socket, the operator means a second agent on this host.
+  const isUsual = usual.config.socket === settingsOf([], service ?? {}, usualSettings).config.socket
+  const written = isUsual
+    ? { ...usual, hasService: service !== undefined }
+    : { ...settingsOf(args, process.env), hasService: false }
+  const { socket } = written.config
+  const told = await talkTo(socket, (agent) =>
+    Promise.all([statusOf(agent), agent.call('Settings', {}, answerMs)]),
+  )
+  if (told instanceof ApiError) {
+    if (told.isAbsence) return { ...written, status: undefined }
+    throw new UpError(told.code, told.message)
+  }
+  const [status, { settings }] = told
+  const words = places.flatMap((key) => {
+    const [value] = settings.find((each) => each.key === key)?.values ?? []
+    return value === undefined ? [] : `${flagOf(key)}=${value}`
+  })
+  return { ...written, status, config: { ...load(words, {}), socket, cni: written.config.cni } }
+}
+
+/** The directories may be ones that the operator uses for other things, too. */
+const stateFile = /^(identity|wireguard-secret|own|known|leases|lock|reserve|docker-network)\b/
+
+export async function removeSettings(
+  { config: { stateDir }, path, hasService }: Installation,
+  steps: Steps,
+): Promise<void> {
+  const written = path ? [path, join(dirname(path), 'cluster.key')].filter(existsSync) : []
+  const names = existsSync(stateDir) ? await readdir(stateDir) : []
+  const state = names.filter((name) => stateFile.test(name)).map((name) => join(stateDir, name))
+  const variables =
+    hasService && existsSync(variablesFile) ? await readFile(variablesFile, 'utf8') : ''
+  const without = variables.replace(/^\s*STARLING_.*\n?/gm, '')
+  const remove = (what: string, act: () => Promise<void>) =>
+    steps.take('settings', ['remove', what], () =>
+      act().catch((thrown) => {
+        throw new UpError(
+          'not-removed',
+          `cannot remove ${what} (${codeOf(thrown)}): check its disk`,
+        )
+      }),
+    )
+  if (state.length > 0) await remove(`the node's state in ${stateDir}`, () => removeFiles(state))
+  if (without !== variables)
+    await remove(`the variables in ${variablesFile}`, () => writeFile(variablesFile, without))
+  if (written.length > 0) await remove(written.join(' and '), () => removeFiles(written))
+}
+
+/** Also removes their directory, if that is starling's and has nothing else. */
+async function removeFiles(paths: readonly string[]): Promise<void> {
+  for (const path of paths) await rm(path)
+  const directory = dirname(paths[0] ?? '')
+  if (directory.endsWith('/starling')) await rmdir(directory).catch(() => undefined)
+}

@@ -1,0 +1,57 @@
+/** Removes what an agent has left in the kernel. */
+
+import { ask } from '../../adapters/doctor/fact.ts'
+import { remainsOf } from '../../adapters/firewall/remains.ts'
+import { removeRules } from '../../adapters/firewall/removal.ts'
+import type { Config } from '../../config/config.ts'
+import { firewallName, tunnelDevice, wireguardDevice } from '../../core/device-names.ts'
+import { reasonOf } from '../../ports/thrown.ts'
+import { UpError } from '../up/up-error.ts'
+import type { Steps } from './steps.ts'
+
+/** A bridge with another name may be the operator's. */
+export const hasOwnBridge = ({ bridge }: Config): boolean => bridge.startsWith('starling')
+
+/** Returns nothing for a bridge of the operator, whose ports may have other uses. */
+export async function bridgePorts(config: Config): Promise<string[]> {
+  if (!hasOwnBridge(config)) return []
+  return (await links()).flatMap(({ ifname, master }) => (master === config.bridge ? ifname : []))
+}
+
+export async function removeFromKernel(config: Config, steps: Steps): Promise<void> {
+  const { protocol, table, bridge } = config
+  const own = ['proto', `${protocol}`, 'table', `${table}`]
+  for (const family of ['-4', '-6']) {
+    // A table without routes does not exist, which ip counts as a failure.
+    const routes = await ask('ip', family, 'route', 'show', ...own)
+    if (!routes.isKnown || routes.value === '') continue
+    await steps.take(
+      'routes',
+      ['remove', `the IPv${family[1]} routes of protocol ${protocol}`],
+      () => ip(family, 'route', 'flush', ...own),
+    )
+  }
+  for (const { ifname } of await links()) {
+    if (ifname === bridge && !hasOwnBridge(config))
+      steps.say('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
+    else if ([bridge, tunnelDevice(protocol), wireguardDevice(protocol)].includes(ifname))
+      await steps.take('links', ['remove', ifname], () => ip('link', 'delete', 'dev', ifname))
+  }
+  const name = firewallName(protocol)
+  if ((await remainsOf(name)).length === 0) return
+  await steps.take('firewall', ['remove', "starling's rules"], () =>
+    removeRules(name).catch((thrown) => {
+      throw new UpError('not-removed', `cannot remove the firewall rules: ${reasonOf(thrown)}`)
+    }),
+  )
+}
+
+const links = async (): Promise<readonly { ifname: string; master?: string }[]> =>
+  JSON.parse(await ip('-json', 'link', 'show'))
+
+async function ip(...words: readonly string[]): Promise<string> {
+  const output = await ask('ip', ...words)
+  if (output.isKnown) return output.value
+  const mend = output.mend.startsWith('apt-get') ? output.mend : 'run starling down again'
+  throw new UpError('not-removed', `${output.why}: ${mend}`)
+}

@@ -1,0 +1,86 @@
+/** Takes this host out of its cluster, which only its agent can do. */
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { ApiError, talkTo } from '../../adapters/api/client.ts'
+import { readIdentity } from '../../adapters/store/identity.ts'
+import { readStored } from '../../adapters/store/store.ts'
+import type { Config } from '../../config/config.ts'
+import { actionMs, answerMs, statusOf } from '../session.ts'
+import { stopService } from '../up/service.ts'
+import { UpError } from '../up/up-error.ts'
+import type { Installation } from './installation.ts'
+import { hasOwnBridge } from './kernel.ts'
+import type { Steps } from './steps.ts'
+
+/** How long an agent gets to start or to end, and to find a peer. */
+const patienceMs = 20_000
+
+/** Starts an agent for the time of `use` if the host is a member without one. */
+export async function withAgentRunning(
+  { config, args, env, hasService, status }: Installation,
+  steps: Steps,
+  use: () => Promise<void>,
+): Promise<void> {
+  if (status || steps.isDry || !(await isMember(config))) return use()
+  // systemd may be about to try again.
+  if (hasService) await stopService()
+  const words = [process.argv[1] ?? '', 'agent', ...args]
+  const agent = spawn(process.execPath, words, { env, stdio: 'ignore' })
+  const ended = once(agent, 'exit')
+  try {
+    await until(async () => agent.exitCode !== null || (await isAnswering(config)))
+    await use()
+  } finally {
+    agent.kill()
+    await ended
+  }
+}
+
+export async function leaveCluster({ config }: Installation, steps: Steps): Promise<void> {
+  const unheard = (node: string) =>
+    steps.say('warning', `no other host heard it leave: run starling evict ${node} on one of them`)
+  const status = await talkTo(config.socket, statusOf)
+  if (status instanceof ApiError) {
+    if (!(await isMember(config))) return
+    if (steps.isDry) return steps.say('cluster', 'would start the agent, and leave the cluster')
+    return unheard(config.name)
+  }
+  let isHeard = true
+  await steps.take('cluster', ['leave', 'the cluster, which frees the subnet'], async () => {
+    const outcome = await talkTo(config.socket, async (agent) => {
+      await until(async () => {
+        const { nodes, peersConnected, phase } = await statusOf(agent)
+        isHeard = nodes === 1 || (peersConnected > 0 && phase !== 'joining')
+        return isHeard
+      })
+      // An empty bridge proves that no container uses the remaining leases.
+      await agent.call('Leave', { force: hasOwnBridge(config) }, actionMs + answerMs)
+    })
+    if (outcome instanceof ApiError && outcome.code !== 'left')
+      throw new UpError(outcome.code, outcome.message)
+    await until(async () => !(await isAnswering(config)))
+  })
+  if (!isHeard) unheard(status.name)
+}
+
+/** A damaged state may be that of a member. */
+async function isMember({ stateDir }: Config): Promise<boolean> {
+  try {
+    const identity = await readIdentity(stateDir)
+    const stored = identity && (await readStored(stateDir, identity.id))
+    return stored?.own.entry?.body.kind === 'record'
+  } catch {
+    return true
+  }
+}
+
+const isAnswering = async ({ socket }: Config): Promise<boolean> =>
+  !((await talkTo(socket, statusOf)) instanceof ApiError)
+
+/** Gives up silently. */
+async function until(isSo: () => Promise<boolean>): Promise<void> {
+  const end = performance.now() + patienceMs
+  while (!(await isSo()) && performance.now() < end) await sleep(100)
+}

@@ -1,0 +1,38 @@
+/** Performs and reports the steps of `starling down`. */
+
+import { factLines } from '../layout.ts'
+
+interface Step {
+  /** `cluster`, `service`, `routes`, `links`, `firewall`, `settings`, `warning`, or the name of a runtime. */
+  readonly subject: string
+  /** The step's result. In a dry run, the planned action. */
+  readonly text: string
+}
+
+const past = { remove: 'removed', leave: 'left', disable: 'disabled' } as const
+
+export class Steps {
+  readonly all: Step[] = []
+  readonly isDry: boolean
+  readonly #isJson: boolean
+
+  constructor(flags: readonly string[]) {
+    this.isDry = flags.includes('--dry-run')
+    this.#isJson = flags.includes('--json')
+  }
+
+  say(subject: string, text: string): void {
+    this.all.push({ subject, text })
+    if (!this.#isJson) console.log(factLines([[subject, text]]).join('\n'))
+  }
+
+  /** A dry run only says what it would do. */
+  async take(
+    subject: string,
+    [verb, object]: readonly [keyof typeof past, string],
+    act: () => Promise<unknown>,
+  ): Promise<void> {
+    if (!this.isDry) await act()
+    this.say(subject, `${this.isDry ? `would ${verb}` : past[verb]} ${object}`)
+  }
+}

@@ -1,0 +1,40 @@
+/** Tests which resolvers stand in for the agent. */
+
+import assert from 'node:assert/strict'
+import { it } from 'node:test'
+import { Resolvers } from '../../../src/adapters/dns/resolvers.ts'
+
+const gateway = '172.16.0.1'
+const upstreams = new Map([
+  ['/run/systemd/resolve/resolv.conf', [gateway, '192.0.2.1']],
+  ['/run/NetworkManager/no-stub-resolv.conf', ['192.0.2.2']],
+])
+
+for (const [listed, down, expected] of [
+  [['10.0.0.1', 'fd00::1', '10.0.0.2'], [], '10.0.0.1,fd00::1'],
+  [['10.0.0.1', '10.0.0.2'], ['10.0.0.1'], '10.0.0.2'],
+  [['10.0.0.1'], ['10.0.0.1'], '10.0.0.1'],
+  [[gateway, 'fe80::1%eth0', '10.0.0.2'], [], '10.0.0.2'],
+  [['127.0.0.53'], [], '192.0.2.1'],
+  [['127.0.0.1'], [], '192.0.2.2'],
+] as [string[], string[], string][]) {
+  it(`${expected} for ${listed}, while ${down.length} do not answer`, async () => {
+    const forwarder = {
+      usable: [] as string[],
+      follow(all: readonly string[]) {
+        this.usable = all.filter((each) => !down.includes(each))
+      },
+    }
+    const told: string[] = []
+    const resolvers = new Resolvers(
+      forwarder,
+      undefined,
+      (event) =>
+        event.type === 'resolvers-changed' &&
+        told.push(`${event.fallbacks.map(({ text }) => text)}`),
+      async (path) => ({ nameservers: upstreams.get(path) ?? listed, search: [] }),
+    )
+    for (const _ of ['once', 'again']) await resolvers.follow(({ text }) => text === gateway)
+    assert.deepEqual(told, [expected])
+  })
+}

@@ -1,0 +1,42 @@
+/** Tests which of Docker's leases count as stale. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Network } from '../../../src/adapters/docker/engine.ts'
+import { releaseStale } from '../../../src/adapters/docker/stale-leases.ts'
+import type { Door } from '../../../src/core/addresses/lease.ts'
+import { prefixOf } from '../../cli/fake-agent.ts'
+import { requestOf } from '../../core/addresses/desk.ts'
+import { FakeOperator } from './fake-operator.ts'
+
+test('a lease ends only if Docker lists it neither before nor after it was silent', async () => {
+  const subnet = '172.16.8.0/22'
+  const operator = new FakeOperator(prefixOf(subnet))
+  const grant = async (id: string, door: Door = 'docker', mac = '02:00:00:00:00:01') => {
+    const attachment = { door, network: subnet, id, ifname: '' }
+    await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment, mac } })
+    return operator.view().ipam.of(attachment)[0]?.address.text ?? ''
+  }
+  const listed = [await grant('listed')]
+  const [starting, answering] = [await grant('starting'), await grant('answering')]
+  await grant('removed')
+  await grant('reserved', 'docker', '')
+  await grant('of CNI', 'cni')
+  await releaseStale({
+    operator,
+    engine: {
+      networks: async () => [{ name: 'pods', subnets: [subnet] } as Partial<Network> as Network],
+      attached: async () => [{ name: 'any', addresses: [...listed] }],
+    },
+    async silent(questions) {
+      listed.push(starting)
+      await grant('new')
+      return questions.flatMap(({ address }) => (address.text === answering ? [] : address))
+    },
+    signal: new AbortController().signal,
+  })
+  assert.deepEqual(
+    [...operator.leases.values()].map(({ attachment }) => attachment.id),
+    ['listed', 'starting', 'answering', 'reserved', 'of CNI', 'new'],
+  )
+})

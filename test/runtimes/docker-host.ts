@@ -1,0 +1,86 @@
+/** Boots a Debian with systemd and the packaged Docker on a host of the lab. */
+
+import { cp, mkdir, writeFile } from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
+import { runtimesDirectory } from '../../setup/runtimes.ts'
+import { copyPrograms } from '../../simulations/chaos/image.ts'
+import type { LabHost } from '../../simulations/lab/host.ts'
+import { type Outcome, run } from '../../simulations/lab/programs.ts'
+import { BareDebian } from '../deploy/bare-debian.ts'
+import { Booted } from '../deploy/booted.ts'
+import { shell } from '../e2e/lab.ts'
+import { addWebServer } from './images.ts'
+import { Shell } from './machine.ts'
+
+const packages = ['systemd', 'docker.io', 'apt', 'nftables', 'iptables', 'iproute2', 'hostname']
+
+/** Stands in for the public images. Each says who it is on its port, and has the lookups of glibc and musl. */
+export async function saveStandIn(directory: string): Promise<string> {
+  const root = join(directory, 'stand-in')
+  await copyPrograms(root, ['bash', 'getent', 'nginx', 'dnsmasq', 'busybox'])
+  await addWebServer(root)
+  const source = join(import.meta.dirname, 'getaddrinfo.c')
+  await run(['musl-gcc', '-static', '-o', join(root, 'bin/musl-lookup'), source])
+  await run(['mkdir', '-p', ...['etc', 'var/lib/nginx', 'run'].map((each) => join(root, each))])
+  for (const file of ['passwd', 'group'])
+    await cp(`/usr/share/base-passwd/${file}.master`, join(root, 'etc', file))
+  await run(['tar', '--create', '--file', `${root}.tar`, '--directory', root, '.'])
+  return `${root}.tar`
+}
+
+export class DockerHost extends Shell {
+  readonly #debian: BareDebian
+  #booted: Booted | undefined
+
+  private constructor(host: LabHost, debian: BareDebian) {
+    super(host)
+    this.#debian = debian
+  }
+
+  /** `files` go to /root, where commands run. */
+  static async on(host: LabHost, files: readonly string[]): Promise<DockerHost> {
+    const debian = await BareDebian.make(join(host.directory, 'debian'), packages)
+    const machine = new DockerHost(host, debian)
+    const at = (path: string) => join(debian.root, path)
+    for (const file of files) await cp(file, at(`root/${basename(file)}`))
+    const compose = at('usr/local/lib/docker/cli-plugins/docker-compose')
+    await cp(join(runtimesDirectory, 'bin/docker-compose'), compose, { dereference: true })
+    await machine.write('/etc/hostname', `${host.name}\n`)
+    await machine.write('/etc/hosts', `127.0.0.1 localhost ${host.name}\n`)
+    // Without an id, each boot is the first one, which enables all services.
+    await machine.write('/etc/machine-id', `${crypto.randomUUID().replaceAll('-', '')}\n`)
+    // The packages' scripts would do this.
+    const script = `echo docker:x:997: >> /etc/group
+      for name in ip{,6}tables{,-save,-restore}; do ln -s xtables-nft-multi /usr/sbin/$name; done
+      systemctl enable docker.socket docker containerd
+      systemctl add-wants sysinit.target systemd-sysctl.service`
+    await run(debian.command(['bash', '-ec', script]))
+    return machine
+  }
+
+  /** The kernel forgets bridges, rules and routes, as it does in a power cut. */
+  async boot(): Promise<void> {
+    await this.#booted?.powerOff()
+    await shell(
+      this.host,
+      `nft flush ruleset; ip route flush proto 83; sysctl -qw net.ipv4.ip_forward=0
+      for link in $(ip -brief link show type bridge | cut -d ' ' -f 1); do ip link delete $link; done`,
+    )
+    this.#booted = await Booted.boot(this.host, this.#debian)
+  }
+
+  async attempt(script: string): Promise<Outcome> {
+    if (!this.#booted) throw new Error(`${this.host.name} is off`)
+    return this.#booted.run('bash', '-eo', 'pipefail', '-c', `exec < /dev/null; cd\n${script}`)
+  }
+
+  async write(file: string, text: string): Promise<void> {
+    const path = join(this.#debian.root, file)
+    await mkdir(dirname(path), { recursive: true })
+    await writeFile(path, text)
+  }
+
+  async remove(): Promise<void> {
+    await this.#booted?.remove()
+  }
+}
