@@ -125,7 +125,7 @@ export class Agent {
     const published = { records, trust, store, tenure, ...contents }
     const publisher = new Publisher(context, own, published)
     const farewell = new Farewell(context, peers)
-    const troubles = new Troubles(context)
+    const troubles = new Troubles(context, (trouble) => !this.#joining.isFormerSeed(trouble))
     const joining = new Joining(context, { records, troubles, inventory }, () => this.#entered())
     const former = recordIn(restored.own.entry)
     const identity = new Identity(context, { own, publisher, joining, peers }, former)
@@ -390,6 +390,7 @@ export class Agent {
       case 'nat':
         return this.#nat.review()
       case 'overlay':
+        this.#joining.membersChanged()
         return this.#overlay.draw()
       case 'own-state':
         return this.#store.expire()

@@ -84,7 +84,7 @@ function areOfOneNode(
 }
 
 /** Compares `10.0.1.71`, `10.0.1.71:7871` or `[fd00::1]:7871` with a multiaddr such as `/ip4/10.0.1.71/tcp/7871`. */
-function isDialledBy(seed: string, multiaddr: string): boolean {
+export function isDialledBy(seed: string, multiaddr: string): boolean {
   const [, , host = '', , port = ''] = multiaddr.split('/')
   return [host, `${host}:${port}`, `[${host}]:${port}`].includes(seed)
 }

@@ -52,7 +52,7 @@ export const nodeMessages = {
   },
   'seed-unreachable': {
     meaning:
-      'The seed is down, runs no agent, or is behind a firewall. Harmless while another seed answers.',
+      'The seed is down, runs no agent, or is behind a firewall. Once this node has found its cluster, only a seed with the address of a node is reported.',
     examples: [
       {
         code: 'seed-unreachable',
@@ -68,7 +68,8 @@ export const nodeMessages = {
     check: '`ip route get 10.0.1.72`',
   },
   'seed-unresolvable': {
-    meaning: 'The seed has no address in DNS or /etc/hosts. Harmless while another seed answers.',
+    meaning:
+      'The seed has no address in DNS or /etc/hosts. Reported until this node has found its cluster.',
     examples: [
       {
         code: 'seed-unresolvable',

@@ -5,10 +5,13 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
+import { peerMessage } from '../../src/adapters/api/messages.ts'
+import { livingSeeds } from '../../src/cli/up/invitation.ts'
 import { type Plan, planSettings, type Request } from '../../src/cli/up/plan.ts'
 import { parseInvitation, printInvitation } from '../../src/config/invitation.ts'
 import type { Values } from '../../src/config/source.ts'
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
+import { addressOf, healthyView } from './fake-agent.ts'
 import { run } from './run.ts'
 
 const key = '12'.repeat(32)
@@ -67,6 +70,20 @@ describe('an invitation', () => {
         /copy it whole/,
       )
     }
+  })
+
+  it('names other nodes in place of seeds that have left, but none that is down or behind NAT', async () => {
+    const [self, second, down] = healthyView().nodes
+    assert.ok(self && second && down)
+    const nodes = [self, second, down].map(peerMessage)
+    const kept = ['10.0.1.72:7871', '10.0.1.70']
+    assert.deepEqual(await livingSeeds(kept, nodes), kept)
+    assert.deepEqual(await livingSeeds([], nodes), [])
+    const left = ['10.0.1.8', '10.0.1.9']
+    assert.deepEqual(await livingSeeds(left, nodes), ['10.0.1.71'])
+    const nat = { outside: addressOf('203.0.113.7'), site: 1 }
+    const hidden = peerMessage({ ...second, record: { ...second.record, nat } })
+    assert.deepEqual(await livingSeeds(left, [hidden]), [])
   })
 
   it('cannot set paths or listeners', () => {

@@ -213,6 +213,7 @@ export const peerMessage = ({ record, self, liveness, ...view }: NodeView): api.
   since: liveness === 'alive' ? '' : timeText(view.sinceMs),
   missedBy: [...view.missedBy],
   paths: view.paths.map(pathMessage),
+  seedAddresses: record.nat ? [] : record.addresses.flatMap((each) => each.split('/')[2] ?? []),
 })
 
 export function eventMessage(note: Note, timeMs: number, dropped: number): api.EventMessage {

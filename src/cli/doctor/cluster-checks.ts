@@ -63,7 +63,7 @@ export const clusterChecks: readonly Check[] = [
   {
     code: 'seed',
     wrong:
-      'This host is alone, and has neither seeds nor a cluster key to find others. Or a seed does not resolve, or does not answer within 2 s.',
+      'This host is alone, and has neither seeds nor a cluster key to find others. Or a seed does not resolve, or does not answer within 2 s. A seed that has left the cluster need not answer.',
     mend: 'Start the agent there, open the port, or correct --seed.',
     judge: judgeSeeds,
   },
@@ -143,8 +143,18 @@ function judgeSeeds({ agent, seeds }: Facts): Findings {
   if (others.length === 0) return ok(answerText)
   const mend = 'start an agent there, open its port, or correct --seed'
   const text = `${answerText}: ${listed(others.map(seedText))}`
+  if (agent && others.every((seed) => isFormerSeed(seed, agent)))
+    return ok(`${text}; no node of the cluster is there`)
   const isAlone = answering.length === 0 && (agent?.status.peersConnected ?? 0) === 0
   return [isAlone ? fail(text, mend) : warn(text, mend)]
+}
+
+/** True if the agent has found its cluster, and no node has the seed's address, as after that host has left. */
+function isFormerSeed({ addresses }: SeedFacts, { status, peers }: AgentFacts): boolean {
+  const isAlone = status.problems.some(({ code }) => code === 'joined-alone')
+  if (addresses.length === 0 || status.phase === 'joining' || isAlone) return false
+  const ofNodes = peers.flatMap(({ nextHops, seedAddresses }) => [...nextHops, ...seedAddresses])
+  return !addresses.some((address) => ofNodes.includes(address))
 }
 
 function seedText({ seed, addresses, answer }: SeedFacts): string {

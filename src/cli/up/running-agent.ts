@@ -3,7 +3,7 @@
 import { statSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ApiError, talkTo } from '../../adapters/api/client.ts'
-import type { StatusResponse } from '../../adapters/api/proto/starling.ts'
+import type { PeerMessage, StatusResponse } from '../../adapters/api/proto/starling.ts'
 import { writtenSetting } from '../../config/config.ts'
 import { fields } from '../../config/fields.ts'
 import { counted, listed } from '../../core/listed.ts'
@@ -56,6 +56,12 @@ export async function statusOnceUp(socket: string, timeoutMs: number): Promise<S
     if (isLate)
       throw new UpError('service-failed', 'the agent does not answer: see journalctl -u starling')
   }
+}
+
+export async function nodesOf(socket: string): Promise<readonly PeerMessage[]> {
+  const answer = await talkTo(socket, (agent) => agent.call('Peers', {}, answerMs))
+  if (answer instanceof ApiError) throw new UpError(answer.code, answer.message)
+  return answer.peers
 }
 
 /** A host converges despite these, but its containers reach nobody. */

@@ -3,15 +3,9 @@
 import { appendFile, link, mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import type { StatusResponse } from '../../adapters/api/proto/starling.ts'
-import { isGiven } from '../../config/config.ts'
 import { writtenText } from '../../config/files/text.ts'
 import { takeOption } from '../../config/flags.ts'
-import {
-  essentialKeys,
-  parseInvitation,
-  printInvitation,
-  sharedKeys,
-} from '../../config/invitation.ts'
+import { parseInvitation } from '../../config/invitation.ts'
 import { fileVariable, invitationVariable } from '../../config/names.ts'
 import type { Values } from '../../config/source.ts'
 import { poolText } from '../../core/ip/pool.ts'
@@ -22,8 +16,16 @@ import { factLines } from '../layout.ts'
 import { exitCode, fail, printJson } from '../session.ts'
 import { dockerDnsLines } from './docker-dns.ts'
 import { hasLink, likelyNextHops, usedNetworks } from './host-networks.ts'
-import { type Plan, planSettings, valuesOf } from './plan.ts'
-import { isKeyNewer, isUp, reachText, runsAsPlanned, statusOnceUp } from './running-agent.ts'
+import { invitationOf, livingSeeds } from './invitation.ts'
+import { type Plan, planSettings } from './plan.ts'
+import {
+  isKeyNewer,
+  isUp,
+  nodesOf,
+  reachText,
+  runsAsPlanned,
+  statusOnceUp,
+} from './running-agent.ts'
 import { connect, findRuntimes, type Runtime } from './runtimes.ts'
 import { readService, startCommand, startService, variablesFile } from './service.ts'
 import { UpError } from './up-error.ts'
@@ -163,17 +165,18 @@ async function bringUp(
     }
   if (agentCommand)
     return {
-      invitation: invitationOf(plan, await likelyNextHops(plan.config)),
+      invitation: invitationOf(plan, await likelyNextHops(plan.config), plan.config.seeds),
       agentCommand,
       code: exitCode.fine,
     }
   // Runtimes come last: a host that has not reached its cluster may still get another subnet.
   const { nextHops, natAddress, dns } = await awaitPath(plan, options.timeoutMs, run)
+  const seeds = await livingSeeds(plan.config.seeds, await nodesOf(plan.config.socket))
   const runtimes = await findRuntimes(plan.config)
   const hasDocker = runtimes.some((each) => each.name === 'Docker' && 'command' in each)
   return {
     // At another site, this host's private address would lead elsewhere.
-    invitation: invitationOf(plan, [...(natAddress ? plan.config.seeds : []), ...nextHops]),
+    invitation: invitationOf(plan, [...(natAddress ? seeds : []), ...nextHops], seeds),
     agentCommand,
     dockerDns: dns && hasDocker ? await dockerDnsLines(dns) : [],
     code: await connectRuntimes(runtimes, plan, run),
@@ -251,18 +254,4 @@ async function connectRuntimes(
     }
   }
   return code
-}
-
-/** Returns an empty text if this host has no address to offer. */
-function invitationOf(plan: Plan, nextHops: readonly string[]): string {
-  const { publicAddresses, seeds } = plan.config
-  const own = [...publicAddresses.map(({ text }) => text), ...nextHops].find(
-    (text) => !text.startsWith('fe80:'),
-  )
-  if (own === undefined) return ''
-  const keys = sharedKeys.filter(
-    (key) => isGiven(plan, key) || (essentialKeys.includes(key) && valuesOf(plan, key).length > 0),
-  )
-  const values = new Map(keys.map((key) => [key, valuesOf(plan, key)]))
-  return printInvitation(values.set('seed', [...new Set([own, ...seeds])].slice(0, 3)))
 }

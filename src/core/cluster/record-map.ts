@@ -168,6 +168,13 @@ export class RecordMap {
     return raised !== undefined && fence < raised.fence && raised.proof.body.origin === origin
   }
 
+  /** True if another node is or was in the cluster. Fences still show that when its tombstone has expired. */
+  knowsOtherThan(self: NodeId): boolean {
+    for (const node of this.#entries.keys()) if (node !== self) return true
+    for (const { proof } of this.#fences.values()) if (proof.body.origin !== self) return true
+    return false
+  }
+
   /** All entries, for deriving everything again. */
   entries(): Iterable<Entry> {
     return this.#entries.values()

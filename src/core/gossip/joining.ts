@@ -3,8 +3,9 @@
 import type { Inventory } from '../cluster/inventory.ts'
 import type { RecordMap } from '../cluster/record-map.ts'
 import type { Context } from '../context.ts'
-import type { ListedHost, Neighbour, Uplink } from '../event.ts'
+import type { ListedHost, Neighbour, Trouble, Uplink } from '../event.ts'
 import type { InSyncBy } from '../note.ts'
+import { isDialledBy } from '../problem-causes.ts'
 import type { Millis } from '../rng.ts'
 import type { Troubles } from '../troubles.ts'
 
@@ -77,13 +78,39 @@ export class Joining {
     this.#review()
   }
 
+  /**
+   * True for a seed that does not answer and is not missed: this node has found its cluster, and no node of it has that
+   * address. A seed that has left looks like that for good.
+   */
+  isFormerSeed({ code, subject, heard }: Trouble): boolean {
+    if (code !== 'seed-unreachable' && code !== 'seed-unresolvable') return false
+    // Discovery and the inventory name only hosts that are there.
+    if (heard || this.#inventory.hasAddress(subject)) return false
+    if (!this.#records.knowsOtherThan(this.#context.config.self)) return false
+    const addresses = this.#records.records().flatMap((record) => record.addresses)
+    return !addresses.some((address) => isDialledBy(subject, address))
+  }
+
+  /** Called when nodes have come, gone or moved. */
+  membersChanged(): void {
+    this.#troubles.review()
+    if (this.#isLast) this.#context.report('alone')
+  }
+
+  /** True if all other nodes have left or were evicted, so that nobody is there to answer. */
+  get #isLast(): boolean {
+    const { self } = this.#context.config
+    const { members } = this.#records
+    return members.every((node) => node === self) && this.#records.knowsOtherThan(self)
+  }
+
   enter(by: InSyncBy): void {
     if (this.#context.isInSync) return
     const { joinTimeoutMs } = this.#context.config.timing
     this.#context.markMet('cluster')
     this.#context.dueAt('join', Number.POSITIVE_INFINITY)
     this.#context.report('join-held')
-    if (by === 'timeout') {
+    if (by === 'timeout' && !this.#isLast) {
       this.#context.report('alone', { code: 'joined-alone', waitedMs: joinTimeoutMs })
     }
     this.#context.note({ code: 'in-sync', by })

@@ -666,7 +666,17 @@ const cases: readonly Case[] = [
     'seed',
     'warn',
     /no agent listens/,
-    seed({ answer: { outcome: 'refused', error: 'ECONNREFUSED', ms: 1 } }),
+    seed({
+      addresses: ['10.0.1.71'],
+      answer: { outcome: 'refused', error: 'ECONNREFUSED', ms: 1 },
+    }),
+  ],
+  ['seed', 'ok', /h9 is silent; no node of the cluster is there/, seed({ answer: dropped })],
+  [
+    'seed',
+    'warn',
+    /h9 is silent/,
+    { ...agentWith({ phase: 'joining' }), ...seed({ answer: dropped }) },
   ],
   [
     'clock',

@@ -399,3 +399,66 @@ describe('an agent that was killed and restarted', () => {
     )
   })
 })
+
+describe('a seed that does not answer', () => {
+  const fails = (host: Host, subject = a.nextHop.text) =>
+    host.push({
+      type: 'trouble-reported',
+      trouble: { code: 'seed-unreachable', subject, reason: 'refused', active: true },
+    })
+  const codesOf = (host: Host) => host.agent.view().problems.map(({ code }) => code)
+  const timing = { tombstoneMs: 100_000 }
+
+  function pair(): { table: Table; first: Host; second: Host } {
+    const table = new Table()
+    const first = table.running(a, { timing })
+    table.pass(3_000)
+    const second = table.running(b, { seeded: true, timing })
+    table.connectAll()
+    table.pass(3_000)
+    return { table, first, second }
+  }
+
+  it('is no problem once it has left, also after restarts and without its tombstone', () => {
+    const { table, first, second } = pair()
+    first.command({ type: 'leave' })
+    table.pass(3_000)
+    for (const tombstones of [1, 0]) {
+      fails(second)
+      table.pass(tombstones === 1 ? 3_000 : timing.tombstoneMs)
+      assert.deepEqual([codesOf(second), second.agent.view().tombstones], [[], tombstones])
+      fails(second.restart())
+      table.pass(31_000)
+      assert.deepEqual([codesOf(second), second.agent.view().phase], [[], 'in-sync'])
+    }
+    assert.deepEqual(second.notes('seed-unreachable'), [])
+
+    const late = fails(table.running(c, { seeded: true }))
+    table.settle()
+    assert.deepEqual(codesOf(late), ['seed-unreachable'])
+    table.connect(late, second)
+    table.pass(3_000)
+    assert.deepEqual(codesOf(late), [])
+  })
+
+  it('is a problem while it is a node, and none after its eviction', () => {
+    const { table, first, second } = pair()
+    first.end()
+    fails(second.restart())
+    table.pass(31_000)
+    for (const code of ['seed-unreachable', 'joined-alone'] as const)
+      assert.equal(second.problems(code).length, 1, code)
+    second.command({ type: 'evict', node: a.id })
+    table.pass(70_000)
+    assert.deepEqual(codesOf(second), [])
+  })
+
+  it('stays a problem of a node that has never met another, also after a restart', () => {
+    const table = new Table()
+    const host = table.running(b, { seeded: true })
+    table.pass(40_000)
+    fails(host.restart(), '10.0.1.99')
+    table.pass(40_000)
+    assert.deepEqual(codesOf(host), ['joined-alone', 'seed-unreachable'])
+  })
+})

@@ -238,6 +238,7 @@ export interface PeerMessage {
   readonly since: string
   readonly missedBy: readonly string[]
   readonly paths: readonly PathMessage[]
+  readonly seedAddresses: readonly string[]
 }
 
 export interface AnnounceRequest {

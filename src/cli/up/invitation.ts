@@ -1,0 +1,56 @@
+/** Chooses what the invitation of this host says. */
+
+import type { PeerMessage } from '../../adapters/api/proto/starling.ts'
+import { resolveName } from '../../adapters/host/probe.ts'
+import { isGiven } from '../../config/config.ts'
+import { essentialKeys, printInvitation, sharedKeys } from '../../config/invitation.ts'
+import { seedPlace } from '../../config/seed.ts'
+import { parseAddress } from '../../core/ip/address.ts'
+import { type Plan, valuesOf } from './plan.ts'
+
+const seedsMax = 3
+const addressesMax = 64
+
+/** Returns an empty text if this host has no address to offer. */
+export function invitationOf(
+  plan: Plan,
+  nextHops: readonly string[],
+  seeds: readonly string[],
+): string {
+  const own = [...plan.config.publicAddresses.map(({ text }) => text), ...nextHops].find(
+    (text) => !text.startsWith('fe80:'),
+  )
+  if (own === undefined) return ''
+  const keys = sharedKeys.filter(
+    (key) => isGiven(plan, key) || (essentialKeys.includes(key) && valuesOf(plan, key).length > 0),
+  )
+  const values = new Map(keys.map((key) => [key, valuesOf(plan, key)]))
+  return printInvitation(values.set('seed', [...new Set([own, ...seeds])].slice(0, seedsMax)))
+}
+
+/**
+ * Replaces each seed that leads to no node with another node. It adds no more than that, so that the invitation stays
+ * the same while the cluster grows.
+ */
+export async function livingSeeds(
+  seeds: readonly string[],
+  nodes: readonly PeerMessage[],
+): Promise<string[]> {
+  const found = await Promise.all(seeds.map(addressesOf))
+  const isAt = ({ seedAddresses, nextHops, address }: PeerMessage, addresses: readonly string[]) =>
+    [...seedAddresses, ...nextHops, address.split('/')[2]].some((one) =>
+      addresses.includes(one ?? ''),
+    )
+  const kept = seeds.filter((_, at) => nodes.some((node) => isAt(node, found[at] ?? [])))
+  const spare = nodes
+    .filter(({ self, liveness }) => !self && !['host-down', 'displaced'].includes(liveness))
+    .filter((node) => !isAt(node, found.flat()))
+    .flatMap(({ seedAddresses }) => seedAddresses.slice(0, 1))
+  return [...kept, ...spare.sort()].slice(0, seeds.length)
+}
+
+async function addressesOf(seed: string): Promise<readonly string[]> {
+  const { host = '' } = seedPlace(seed) ?? {}
+  const address = parseAddress(host)
+  return address ? [address.text] : resolveName(host, addressesMax)
+}
