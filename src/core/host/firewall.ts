@@ -37,17 +37,20 @@ export function masqueradeResource(
   const follow = follower<Masquerade>(context)
   return firewallResource(context, 'masquerade', () => {
     if (!firewall?.masquerades || router.mode === 'purged') return undefined
-    if (!context.isInSync) return 'undecided'
+    const { isInSync } = context
     const sources = subnets()
+    if (!isInSync && sources.length === 0) return 'undecided'
     const accepted = firewall.accepted.filter((prefix) => !router.locals.touches(prefix))
     const own = [...sources, ...extras(), ...accepted, ...firewall.inside]
+    // Stored records count, so that containers get out before a peer answers. They may lack the latest nodes, to which
+    // the routes of the last run still lead.
     const compute = () => ({
       sources,
-      inside: outermost([...own, ...router.reachable]),
+      inside: outermost([...own, ...router.reachable, ...(isInSync ? [] : router.routed)]),
       bridge,
       probePort,
     })
-    return follow({ own, revision: router.reachableRevision }, compute)
+    return follow({ own: [own, isInSync], revision: router.reachableRevision }, compute)
   })
 }
 

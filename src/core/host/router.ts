@@ -160,6 +160,13 @@ export class Router {
       .map(({ prefix }) => prefix)
   }
 
+  /** Prefixes to which owned routes in the kernel lead, whether or not anybody announces them. */
+  get routed(): Prefix[] {
+    return [...this.#kernel.fib.allOwned()]
+      .filter(({ target }) => target.type !== 'unreachable')
+      .map(({ prefix }) => prefix)
+  }
+
   /** Everything that other nodes announce, whether or not it gets a route. */
   get announced(): Pick<Rib, 'all' | 'covering'> {
     return this.#rib

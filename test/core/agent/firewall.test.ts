@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { FirewallConfig } from '../../../src/core/config.ts'
 import {
+  addressOf,
   claimOf,
   nodeOf,
   nodesInOrder,
@@ -138,16 +139,48 @@ describe('masquerading', () => {
     assert.equal(first.desired('masquerade').length, asked)
   })
 
-  it('is not touched by a restarted agent before it is in sync', () => {
-    const { table, first } = pair({ firewall: masquerading })
+  it('starts at a boot before any peer answers, as do the gateway, forwarding and the opening', () => {
+    const options = { firewall: { ...masquerading, opens: true } }
+    const { table, first, second } = pair(options)
+    for (const host of [first, second]) host.end()
+    const booted = table.running(a, { ...options, seeded: true, snapshot: first.stored })
+    assert.equal(booted.agent.view().phase, 'joining')
+    assert.ok(booted.kernel.has(addressOf('172.16.0.1')))
+    assert.deepEqual(booted.desired('forwarding').at(-1)?.families, [4])
+    assert.ok(wantedBy(booted).opening)
+    assert.equal(masqueradeOf(booted), '172.16.0.0/22 but to 172.16.0.0/22, 172.16.4.0/22')
+  })
+
+  it('stays as it is at a restart, also if the stored records lack a node', () => {
+    const { table, first } = pair({ firewall: masquerading, refusesUnclaimed: true })
+    const before = wantedBy(first).masquerade
     const asked = first.desired('masquerade').length
+    for (const known of [first.stored.known, []]) {
+      first.stored = { ...first.stored, known }
+      first.restart({ seeded: true })
+      table.pass(10_000)
+      table.connectAll()
+      table.pass(2_000)
+    }
+    const later = first.desired('masquerade').slice(asked)
+    assert.ok(later.length > 0)
+    for (const each of later) assert.deepEqual(each, before)
+  })
+
+  it('spares the routes of the last run only until the agent is in sync', () => {
+    const { table, first, second } = pair({ firewall: masquerading })
+    second.end()
+    first.stored = { ...first.stored, known: [] }
     first.restart({ seeded: true })
+    table.pass(31_000)
+    assert.equal(masqueradeOf(first), '172.16.0.0/22 but to 172.16.0.0/22')
+  })
+
+  it('is not touched by a joining agent without a subnet', () => {
+    const table = new Table()
+    const host = table.running(a, { firewall: masquerading, seeded: true })
     table.pass(10_000)
-    assert.equal(first.desired('masquerade').length, asked)
-    first.push({ type: 'firewall-changed' })
-    table.connectAll()
-    table.pass(2_000)
-    assert.equal(masqueradeOf(first), '172.16.0.0/22 but to 172.16.0.0/22, 172.16.4.0/22')
+    assert.deepEqual(host.desired('masquerade'), [])
   })
 
   it('is removed before a purge or a leave is answered, and returns after a resync', () => {
