@@ -57,7 +57,10 @@ export const encryptionMessages = {
             'this host requires encryption, and that one offers none',
             `set --encrypt on or required on ${name}; upgrade it first if it has no such setting`,
           ],
-          'required-there': ['it requires encryption', 'set --encrypt on or required on this host'],
+          'required-there': [
+            'it requires encryption',
+            "set encrypt to on or required in this host's settings, and restart its agent",
+          ],
           'unproven-key': [
             'its WireGuard key is not its own',
             `no genuine agent does that: remove ${name} from the cluster (docs/security.md)`,

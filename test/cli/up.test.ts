@@ -1,13 +1,14 @@
 /** Tests what `starling up` decides. test/runtimes/up.test.ts and test/deploy/debian.test.ts run it. */
 
 import assert from 'node:assert/strict'
+import { execSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import { peerMessage } from '../../src/adapters/api/messages.ts'
 import { livingSeeds } from '../../src/cli/up/invitation.ts'
-import { type Plan, planSettings, type Request } from '../../src/cli/up/plan.ts'
+import { commandToSet, type Plan, planSettings, type Request } from '../../src/cli/up/plan.ts'
 import { parseInvitation, printInvitation } from '../../src/config/invitation.ts'
 import type { Values } from '../../src/config/source.ts'
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
@@ -132,6 +133,21 @@ describe('the settings', () => {
   for (const [name, request] of Object.entries({
     'a new cluster': { args: ['--cluster', '007', '--watch-ms', '2s', '--masquerade=false'] },
     'an invited host': { invitation },
+    'two pools with one length': {
+      args: ['--pool', '10.200.0.0/14,fd00:5::/48', '--prefix-length', '24'],
+    },
+    'an invited host that repeats one length': {
+      invitation: new Map(invitation).set('prefixLength', ['24', '58']),
+      args: ['--prefix-length', '24'],
+    },
+    'values in another notation': {
+      args: [
+        ...['--pool', 'FD00:0005::/48', '--mtu', '01400', '--discover', '--open-forward=TRUE'],
+        ...['--docker-plugin', 'none', '--bridge', 'none', '--next-hop', 'FD00:0:0::1'],
+        ...['--name', 'n'.repeat(80), '--cluster-key', 'AB'.repeat(32), '--accept-prefixes='],
+        ...['--reserve', '+10', '--cluster-key-accept', 'CD'.repeat(32), '--reclaim-after', '2d'],
+      ],
+    },
   })) {
     it(`of ${name} are read back as planned, and written once`, () => {
       const first = applied(request)
@@ -161,6 +177,8 @@ describe('the settings', () => {
     applied()
     assert.throws(() => plan({ invitation }), /yaml differs in clusterKey and pool/)
     assert.throws(() => plan({ args: ['--mtu', '1400'] }), /yaml differs in mtu/)
+    for (const lengths of ['24', '22,64'])
+      assert.throws(() => plan({ args: ['--prefix-length', lengths] }), /differs in prefixLength/)
   })
 
   it('get neither key nor pool for a cluster that exists', () => {
@@ -194,6 +212,16 @@ describe('the settings', () => {
       /differs in encrypt/,
     )
   })
+
+  for (const args of [[], ['--encrypt', 'off']]) {
+    it(`can be changed with the printed command after up ${args.join(' ')}`, () => {
+      const serviceEnv = { STARLING_CONFIG: join(directory, "the host's.yaml") }
+      execSync(commandToSet(applied({ invitation, args, serviceEnv }), 'encrypt', 'required'))
+      const newer: Values = new Map([...invitation, ['encrypt', ['required']]])
+      for (const again of [invitation, newer])
+        assert.equal(plan({ invitation: again, serviceEnv }).config.encryption?.isRequired, true)
+    })
+  }
 
   it('keep the key of an interrupted run', () => {
     const { config } = applied()

@@ -212,7 +212,10 @@ describe('encryption', { concurrency: 2 }, () => {
       const [near, far] = await startPair(lab, { lan: 1 })
       await restart(near, 'required')
       assert.match((await hasProblem(near, 'encryption-refused')).mend, /--encrypt .* on h2/)
-      assert.match((await hasProblem(far, 'encryption-refused')).mend, /--encrypt .* on this host/)
+      assert.match(
+        (await hasProblem(far, 'encryption-refused')).mend,
+        /encrypt .* this host's settings/,
+      )
       assert.match(
         (await near.host.cli('explain', near.at(4, 9), far.at(4, 9))).stdout,
         /requires\s+encryption/,

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { parseInvitation, printInvitation } from '../../src/config/invitation.ts'
 import { addServer, addSite } from '../e2e/internet.ts'
 import { until, withLab } from '../e2e/lab.ts'
 import { capture, marker } from '../e2e/markers.ts'
@@ -35,10 +36,9 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
     await t.test('all containers reach each other', async () => {
       await startPrinted(server, found)
       const [join = ''] = /starling up --join \S+$/.exec(await server.sh(found)) ?? []
-      for (const machine of [home, twin]) {
-        await startPrinted(machine, join)
-        await machine.sh(join)
-      }
+      await startPrinted(home, join)
+      await home.sh(join)
+      await joinWithOlderInvitation(twin, join)
       for (const machine of machines)
         await machine.sh(blockOf('README.md', 'Install and run', 1, { nginx: webImage }))
       await assertConnected([home, server], exec)
@@ -69,3 +69,18 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
       },
     )
   }))
+
+/** Joins with the invitation as it was before the cluster encrypted, and does what `up` then advises. */
+async function joinWithOlderInvitation(machine: Machine, join: string): Promise<void> {
+  const values = parseInvitation(join)
+  assert.ok(typeof values === 'object')
+  const older = new Map([...values].filter(([key]) => key !== 'encrypt'))
+  const line = `starling up --join ${printInvitation(older)}`
+  await startPrinted(machine, line)
+  const { exitCode, stderr } = await machine.attempt(`timeout 50 ${line}`)
+  assert.equal(exitCode, 1, stderr)
+  await machine.sh(/requires encryption.*: (sed .*)/.exec(stderr)?.[1] ?? assert.fail(stderr))
+  await machine.stop('agent')
+  await startPrinted(machine, 'starling up')
+  await machine.sh('starling up')
+}

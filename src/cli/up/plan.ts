@@ -10,7 +10,8 @@ import { printFile } from '../../config/file.ts'
 import { writtenEnvironment } from '../../config/files/text.ts'
 import { readFlags } from '../../config/flags.ts'
 import { essentialKeys } from '../../config/invitation.ts'
-import { fileVariable, flagOf } from '../../config/names.ts'
+import { fileVariable, flagOf, variableOf } from '../../config/names.ts'
+import { zipPools } from '../../config/rules.ts'
 import type { Values } from '../../config/source.ts'
 import { type Problem, problemText, type Source } from '../../config/source.ts'
 import { clashesWith, clearPool } from '../../core/ip/clear-pool.ts'
@@ -176,9 +177,7 @@ function refuseChanges(
 ): void {
   const differing = keys.filter((key) => {
     const wish = wishes.get(key)
-    const { data } = fields[key].type.safeParse(wish)
-    const texts = [data ?? []].flat().map((each) => (typeof each === 'object' ? each.text : each))
-    return wish && texts.join() !== valuesOf(has, key).join()
+    return wish && effectOf(has, key, wish).join() !== valuesOf(has, key).join()
   })
   if (differing.length === 0) return
   const mend = differing.includes('clusterKey')
@@ -188,6 +187,25 @@ function refuseChanges(
     'settings-differ',
     `${place} differs in ${differing.join(' and ')}, so nothing was changed: ${mend}`,
   )
+}
+
+/** Returns what `valuesOf` would give if the setting were written like this. */
+function effectOf({ config }: LoadedConfig, key: FieldKey, written: readonly string[]): string[] {
+  const { data } = fields[key].type.safeParse(written)
+  const texts = [data ?? []].flat().map((each) => `${typeof each === 'object' ? each.text : each}`)
+  if (key !== 'prefixLength') return texts
+  // Pools without a length of their own get the default.
+  const rest = config.pools.slice(texts.length).map(({ prefix }) => prefix)
+  return [...texts, ...zipPools(rest, []).map(({ subnetLength }) => `${subnetLength}`)]
+}
+
+/** Returns a shell command that changes a setting where this host has it, or else in its settings file. */
+export function commandToSet({ settings, path }: Plan, key: FieldKey, value: string): string {
+  const isVariable = settings.some((each) => each.key === key && each.from === 'environment')
+  const [file, start] =
+    path === undefined || isVariable ? [variablesFile, `${variableOf(key)}=`] : [path, `${key}: `]
+  const word = /^[\w./-]+$/.test(file) ? file : `'${file.replaceAll("'", "'\\''")}'`
+  return `sed -i -e '$a ${start}${value}' -e '/^${start.trim()}/d' ${word}`
 }
 
 /** Later sources win. */

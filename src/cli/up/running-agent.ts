@@ -46,13 +46,14 @@ export async function runsAsPlanned({ config, settings, files }: Plan): Promise<
 export const isKeyNewer = (plan: Plan, { uptimeMs }: StatusResponse): boolean =>
   valuesOf(plan, 'clusterKeyFile').some((file) => statSync(file).mtimeMs > Date.now() - uptimeMs)
 
-/** At the timeout it returns the last status. */
+/** At the timeout, or if waiting cannot help, it returns the last status. */
 export async function statusOnceUp(socket: string, timeoutMs: number): Promise<StatusResponse> {
   const until = performance.now() + timeoutMs
   for (; ; await sleep(200)) {
     const status = await talkTo(socket, statusOf)
     const isLate = performance.now() >= until
-    if (!(status instanceof ApiError) && (isLate || isUp(status))) return status
+    if (!(status instanceof ApiError) && (isLate || isUp(status) || isRefusedByAll(status)))
+      return status
     if (isLate)
       throw new UpError('service-failed', 'the agent does not answer: see journalctl -u starling')
   }
@@ -80,6 +81,12 @@ export function isUp({ convergence, problems, nodes, paths, routes }: StatusResp
   if (routes.installed === 0) return nodes === 1
   // Agents of earlier versions answer no tests.
   return paths.works > 0 || (paths.untested > 0 && problems.length === 0)
+}
+
+/** True if this host's setting `encrypt` fits that of no other host. */
+export function isRefusedByAll({ problems, nodes }: StatusResponse): boolean {
+  const code: ProblemCode = 'encryption-refused'
+  return nodes > 1 && problems.filter((problem) => problem.code === code).length >= nodes - 1
 }
 
 export function reachText({ name, claims, nodes, paths }: StatusResponse): string {

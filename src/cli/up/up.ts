@@ -17,9 +17,10 @@ import { exitCode, fail, printJson } from '../session.ts'
 import { dockerDnsLines } from './docker-dns.ts'
 import { hasLink, likelyNextHops, usedNetworks } from './host-networks.ts'
 import { invitationOf, livingSeeds } from './invitation.ts'
-import { type Plan, planSettings } from './plan.ts'
+import { commandToSet, type Plan, planSettings } from './plan.ts'
 import {
   isKeyNewer,
+  isRefusedByAll,
   isUp,
   nodesOf,
   reachText,
@@ -170,7 +171,11 @@ async function bringUp(
       code: exitCode.fine,
     }
   // Runtimes come last: a host that has not reached its cluster may still get another subnet.
-  const { nextHops, natAddress, dns } = await awaitPath(plan, options.timeoutMs, run)
+  const { nextHops, natAddress, dns } = await awaitPath(
+    plan,
+    { timeoutMs: options.timeoutMs, hasService: service !== undefined },
+    run,
+  )
   const seeds = await livingSeeds(plan.config.seeds, await nodesOf(plan.config.socket))
   const runtimes = await findRuntimes(plan.config)
   const hasDocker = runtimes.some((each) => each.name === 'Docker' && 'command' in each)
@@ -221,7 +226,11 @@ const writing = (path: string, write: () => Promise<void>): Promise<void> =>
     throw new UpError('unwritable', `cannot write ${path} (${codeOf(thrown)}): ${mend}`)
   })
 
-async function awaitPath(plan: Plan, timeoutMs: number, { say }: Run): Promise<StatusResponse> {
+async function awaitPath(
+  plan: Plan,
+  { timeoutMs, hasService }: { readonly timeoutMs: number; readonly hasService: boolean },
+  { say }: Run,
+): Promise<StatusResponse> {
   const status = await statusOnceUp(plan.config.socket, timeoutMs)
   say('network', isUp(status) ? reachText(status) : verdictOf(status).text)
   for (const { message, code, mend } of status.problems.slice(0, 3))
@@ -233,6 +242,14 @@ async function awaitPath(plan: Plan, timeoutMs: number, { say }: Run): Promise<S
     )
   if (isUp(status)) return status
   const mend = 'mend what starling status names, and run starling up again'
+  if (isRefusedByAll(status)) {
+    if (status.encryption) throw new UpError('not-up', `no other host encrypts: ${mend}`)
+    const set = commandToSet(plan, 'encrypt', 'required')
+    const steps = hasService
+      ? `run: ${set} && systemctl restart starling && starling up`
+      : `run this, restart the agent, and run starling up again: ${set}`
+    throw new UpError('not-up', `the cluster requires encryption, which is off here; ${steps}`)
+  }
   throw new UpError('not-up', `the network does not work after ${timeoutMs / 1_000} s: ${mend}`)
 }
 
