@@ -222,7 +222,7 @@ class Daemon {
         firewall: (packet) => judgeForwarded(packet, config.firewall?.opens ? '' : config.bridge),
         tables: this.#firewall.tables,
       },
-      inabilities: readInabilities,
+      inabilities: () => readInabilities(this.#operator.view().ipam.leases()),
       settings: this.#parts.settings.map(writtenSetting),
       recent: this.#history.last,
       clock: systemClock,
@@ -277,7 +277,7 @@ class Daemon {
     const page = await openPage({
       ...(await followBoard({
         operator: this.#operator,
-        inabilities: readInabilities,
+        inabilities: () => readInabilities(this.#operator.view().ipam.leases()),
         clock: systemClock,
       })),
       endpoint: config.ui,

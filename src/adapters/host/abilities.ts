@@ -1,9 +1,10 @@
-/** Finds out what the agent can see of the host from its container. Each missing mount costs one ability. */
+/** Finds out what the agent can see of the host from its container or service. Each missing right costs one ability. */
 
 import { readFileSync } from 'node:fs'
 import { readdir, readlink, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { seesProcesses } from './containers.ts'
+import type { Lease } from '../../core/addresses/lease.ts'
+import { isOfProcess, seesProcesses } from './containers.ts'
 
 export interface Inability {
   readonly code: 'see-namespaces' | 'see-processes'
@@ -22,36 +23,47 @@ const firstPidNamespace = 'pid:[4026531836]'
  */
 let seesAll = false
 
-export async function readInabilities(): Promise<Inability[]> {
-  const [pids, ownMounts, firstMounts, seesAllNow] = await Promise.all([
-    link('/proc/self/ns/pid'),
-    link('/proc/self/ns/mnt'),
-    link('/proc/1/ns/mnt'),
-    seesAll || seesProcesses(),
-  ])
-  seesAll = seesAllNow
-  const isAmongAll = pids === firstPidNamespace
-  const isOnHost = isAmongAll && firstMounts === ownMounts
+/** Returns only what affects one of these leases. Docker's driver, for one, needs neither ability. */
+export async function readInabilities(
+  leases: Iterable<Pick<Lease, 'witness'>>,
+): Promise<Inability[]> {
+  const paths = [...leases].map(({ witness }) => witness.path).filter((path) => path !== '')
+  if (paths.length === 0) return []
+  const isAmongAll = (await link('/proc/self/ns/pid')) === firstPidNamespace
+  // systemd sets this variable. Its services see the processes of their host, even if that host is a container.
+  const isService = process.env.INVOCATION_ID !== undefined
   const found: Inability[] = []
-  if (!isOnHost && !(await seesNamespaces())) {
+  if (
+    !paths.every(isOfProcess) &&
+    !(isAmongAll && (await hasFirstMounts())) &&
+    !(await seesNamespaces())
+  ) {
     found.push({
       code: 'see-namespaces',
       message: 'the agent does not notice when containers of CNI runtimes are gone',
-      mend: `mount ${named}:${named}:ro,rslave into the agent's container (Compose: STARLING_NETNS_MODE=ro,rslave)`,
+      mend: isService
+        ? "let the service see the host's mounts: mount --make-rshared / && systemctl restart starling"
+        : `mount ${named}:${named}:ro,rslave into the agent's container (Compose: STARLING_NETNS_MODE=ro,rslave)`,
     })
   }
-  if (!isAmongAll || !seesAll) {
-    found.push({
-      code: 'see-processes',
-      message:
-        'the agent does not notice when containers of ctr are gone: their namespaces have no names',
-      mend: isAmongAll
-        ? 'give the agent CAP_SYS_PTRACE, and under systemd ProtectProc=default besides (systemctl edit starling)'
+  if (!paths.some(isOfProcess)) return found
+  seesAll ||= await seesProcesses()
+  if (seesAll && (isAmongAll || isService)) return found
+  found.push({
+    code: 'see-processes',
+    message:
+      'the agent does not notice when containers of ctr are gone: their namespaces have no names',
+    mend: isService
+      ? 'add CapabilityBoundingSet=CAP_SYS_PTRACE and ProtectProc=default under [Service] with systemctl edit starling, and restart it'
+      : isAmongAll
+        ? 'give the agent CAP_SYS_PTRACE (in a container: --cap-add SYS_PTRACE)'
         : "start the agent's container with --pid host and --cap-add SYS_PTRACE",
-    })
-  }
+  })
   return found
 }
+
+const hasFirstMounts = async (): Promise<boolean> =>
+  (await link('/proc/self/ns/mnt')) === (await link('/proc/1/ns/mnt'))
 
 /** A name without a mount shows that the host's mounts are not propagated. */
 async function seesNamespaces(): Promise<boolean> {

@@ -6,8 +6,8 @@ import type { ContainerAnswer, ContainerQuestion } from '../../core/addresses/le
 import type { Containers } from '../../ports/containers.ts'
 import { codeOf } from '../../ports/thrown.ts'
 
-/** A namespace without a name, found through a process: `/proc/4711/ns/net`. */
-const ofProcess = /^\/proc\/[0-9]+\/ns\/net$/
+/** True for a namespace without a name, found through a process: `/proc/4711/ns/net`. */
+export const isOfProcess = (path: string): boolean => /^\/proc\/[0-9]+\/ns\/net$/.test(path)
 
 export const hostContainers: Containers = {
   async look(questions) {
@@ -21,7 +21,7 @@ export const seesProcesses = async (): Promise<boolean> => (await readProcesses(
 
 async function answer(question: ContainerQuestion, sight: Sight): Promise<ContainerAnswer> {
   const { address, path, inode } = question
-  const place = ofProcess.test(path) ? processes : dirname(path)
+  const place = isOfProcess(path) ? processes : dirname(path)
   const by = await sight.nameOf(place)
   if ((await inodeOf(path)) === inode) return { address, life: 'alive', by }
   const view = await sight.view(place)

@@ -9,6 +9,9 @@ import { inNamespace } from '../netlink/in-namespace.ts'
 
 const module = new URL('../../../src/adapters/host/abilities.ts', import.meta.url).pathname
 
+const contained = ['unshare', '--pid', '--fork', '--mount-proc']
+const ofCtr = '/proc/4711/ns/net'
+
 // Mounts over /proc are visible only in this namespace.
 if (await inNamespace(import.meta.url, '--mount')) describe('what an agent cannot do', suite)
 
@@ -19,7 +22,7 @@ function suite(): void {
 
   it('is noticing that unnamed containers are gone, if it cannot see processes', () => {
     const mend = blindness('setpriv', '--bounding-set=-sys_ptrace,-sys_admin')?.mend
-    assert.match(mend ?? '', isFirst() ? /CAP_SYS_PTRACE.*ProtectProc=default/ : /--pid host/)
+    assert.match(mend ?? '', isFirst() ? /give the agent CAP_SYS_PTRACE/ : /--pid host/)
   })
 
   it("is the same if other users' processes are hidden, as in the systemd unit", () => {
@@ -32,8 +35,33 @@ function suite(): void {
   })
 
   it('is the same in its own process namespace, as in a container', () => {
-    const mend = blindness('unshare', '--pid', '--fork', '--mount-proc')?.mend
+    const mend = blindness(...contained)?.mend
     assert.match(mend ?? '', /--pid host/)
+  })
+
+  it('comes with advice for the unit under systemd, also if the host is itself a container', () => {
+    const service = [...contained, 'env', 'INVOCATION_ID=1']
+    assert.equal(blindness(...service), undefined)
+    const hidden = 'mount -t proc -o hidepid=2 proc /proc; setpriv --bounding-set=-all "$@"; true'
+    const mend = blindness(
+      ...service,
+      'setpriv',
+      '--regid=1',
+      '--clear-groups',
+      'sh',
+      '-c',
+      hidden,
+      'sh',
+    )?.mend
+    assert.match(mend ?? '', /CAP_SYS_PTRACE and ProtectProc=default .*systemctl edit/)
+  })
+
+  it('is told only if it affects a container', () => {
+    const withoutRun = [...contained, 'sh', '-c', 'mount -t tmpfs none /run && exec "$@"', 'sh']
+    const codes = (...paths: string[]) => inabilities(paths, withoutRun).map(({ code }) => code)
+    assert.deepEqual(codes(''), [])
+    assert.deepEqual(codes('', '/run/netns/pod'), ['see-namespaces'])
+    assert.deepEqual(codes(ofCtr), ['see-processes'])
   })
 }
 
@@ -47,10 +75,14 @@ function isFirst(): boolean {
 
 /** Returns the inability to see processes, as reported by an agent started through `within`. */
 function blindness(...within: string[]): Inability | undefined {
+  return inabilities([ofCtr], within).find(({ code }) => code === 'see-processes')
+}
+
+/** `paths`: the network namespaces of the agent's leases. */
+function inabilities(paths: readonly string[], within: readonly string[]): Inability[] {
+  const leases = paths.map((path) => ({ witness: { path } }))
   const program = `import { readInabilities } from ${JSON.stringify(module)}
-    console.log(JSON.stringify(await readInabilities()))`
+    console.log(JSON.stringify(await readInabilities(${JSON.stringify(leases)})))`
   const node = [process.execPath, '--input-type=module', '--eval', program]
-  const [first = '', ...words] = [...within, ...node]
-  const found: Inability[] = JSON.parse(run(first, ...words))
-  return found.find(({ code }) => code === 'see-processes')
+  return JSON.parse(run('env', '--unset=INVOCATION_ID', ...within, ...node))
 }
