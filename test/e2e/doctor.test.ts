@@ -310,9 +310,14 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
       reachability: ['unknown', /no confirmed subnet/],
       clock: ['unknown', /no peer/],
     })
-    says(await doctor(h2, { socket: h1.socket }), {
+    const sent = `type filter hook output priority 0; ip daddr ${h1.address} counter;`
+    await shell(late, `nft 'table ip sent { chain output { ${sent} }; }'`)
+    const elsewhere = await doctor(late, { socket: h1.socket })
+    assert.match(await shell(late, 'nft list table ip sent'), /counter packets 0 /)
+    says(elsewhere, {
       'agent-here': ['unknown', /docker exec/],
-      reachability: ['unknown', /does not have 172.16.0.1/],
+      seed: ['unknown', /not asked, because the agent may be in another network namespace/],
+      reachability: ['unknown', /not asked/],
     })
     assert.deepEqual(
       checks.map(({ code }) => code).filter((code) => !seen.has(code)),

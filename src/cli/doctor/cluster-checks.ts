@@ -32,7 +32,7 @@ export const clusterChecks: readonly Check[] = [
   {
     code: 'agent-here',
     wrong:
-      'The agent may run in another network namespace; then the lines on network and firewall are not about its host.',
+      'The agent may run in another network namespace; then the lines on network and firewall are not about its host, and no seed or gateway is asked.',
     mend: 'Run it where the agent runs: docker exec CONTAINER starling doctor.',
     judge: whereAgentIs(({ isHere }) =>
       isHere
@@ -128,7 +128,14 @@ function judgeProblems({ status }: AgentFacts): Findings {
 
 const problemsMax = 30
 
-function judgeSeeds({ agent, seeds }: Facts): Findings {
+const notFromHere = (what: string): Findings =>
+  unknown(
+    `${what}: not asked, because the agent may be in another network namespace`,
+    'run it where the agent runs: docker exec CONTAINER starling doctor',
+  )
+
+function judgeSeeds({ agent, seeds, setup }: Facts): Findings {
+  if (agent?.isHere === false && setup.seeds.length > 0) return notFromHere('seeds')
   if (seeds.length === 0) {
     const isAlone = agent?.status.nodes === 1 && agent.status.looksForNobody
     const mend =
@@ -191,6 +198,7 @@ function judgeVersions({ peers, status }: AgentFacts, ownSoftware: string): Find
 
 function judgeWays({ agent, ways, unprobed }: Facts): Findings {
   if (!agent) return []
+  if (!agent.isHere) return notFromHere('reachability')
   if (!ways) return unknown(`reachability: ${unprobed}`, 'starling status')
   const of = (...outcomes: Way['outcome'][]): Way[] =>
     ways.probed.filter(({ outcome }) => outcomes.includes(outcome))

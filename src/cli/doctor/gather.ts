@@ -26,13 +26,21 @@ export async function gatherFacts(socket: string, given: Setup, all: boolean): P
   const agent = await askAgent(socket)
   const answering = typeof agent === 'string' ? undefined : agent
   const setup = answering ? setupOf(answering.settings) : given
-  const [seeds, routes, links] = await Promise.all([askSeeds(setup), readRoutes(), readLinks()])
+  // The agent's addresses and names may mean other hosts in another network namespace.
+  const isElsewhere = answering?.isHere === false
+  const [seeds, routes, links] = await Promise.all([
+    isElsewhere ? [] : askSeeds(setup),
+    readRoutes(),
+    readLinks(),
+  ])
   const places = seeds.flatMap(({ addresses }) => addresses)
   const uplink =
     answering?.status.uplink || setup.interface || uplinkBy(routes.routes, places, setup.bridge)
   const state = await readStateDirectory(setup.stateDir)
   const looked = [uplink, setup.bridge].filter((link) => links.has(link))
-  const ways = answering ? await probeWays(answering, setup.port, all) : 'no agent answers'
+  const ways = answering?.isHere
+    ? await probeWays(answering, setup.port, all)
+    : 'no agent answers here'
   const [netAdmin, kernel, write, sysctls, canWriteSysctls] = await Promise.all([
     readNetAdmin(),
     readKernel(),
