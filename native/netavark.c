@@ -21,6 +21,8 @@
 
 #define USUAL_DIRECTORIES "/opt/cni/bin:/usr/lib/cni:/usr/libexec/cni"
 #define PORT_MAX 65535
+/* portmap runs iptables several times for each port, and each run is slower than the last. */
+#define PUBLISHED_MAX 100
 
 /* The outcome of a CNI plugin. `error` is NULL if it succeeded. */
 struct outcome {
@@ -160,6 +162,18 @@ static void print_mapping(FILE *to, json mapping)
                     ftell(to) > 0 ? "," : "", host + at, container + at, protocol, address);
 }
 
+/* A port counts once for each of its protocols. */
+static long count_ports(json call)
+{
+    long ports = 0;
+    for (json each = json_first(json_member(call, "port_mappings")); each; each = json_next(each)) {
+        long range = number_at(each, "range");
+        for (const char *at = text_at(each, "protocol"); at && *at; at = strchr(at + 1, ','))
+            ports += range < 1 ? 1 : range < PORT_MAX ? range : PORT_MAX;
+    }
+    return ports;
+}
+
 /* Returns an error or NULL. A container without published ports does not need the plugin. */
 static const char *run_portmap(const char *command, json call, json attached)
 {
@@ -243,6 +257,11 @@ static void print_status(json attached, json dns)
 
 static int setup(json call)
 {
+    long ports = count_ports(call);
+    if (ports > PUBLISHED_MAX)
+        return refuse(format("this network publishes at most %d ports of a container, not %ld: publish fewer (the cluster "
+                             "reaches all ports without -p), or use --network host",
+                             PUBLISHED_MAX, ports));
     struct outcome attached = run_bridge("ADD", call);
     struct outcome named = attached.error ? attached : add_dns(call, attached.result);
     const char *error = named.error ? named.error : run_portmap("ADD", call, attached.result);

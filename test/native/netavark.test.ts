@@ -17,7 +17,7 @@ const container = {
   network,
   network_options: { static_ips: null, interface_name: 'eth0' },
   port_mappings: [
-    { host_ip: '', host_port: 1_000, container_port: 1, protocol: 'tcp,udp', range: 2_000 },
+    { host_ip: '', host_port: 1_000, container_port: 1, protocol: 'tcp,udp', range: 50 },
   ],
 }
 
@@ -50,13 +50,27 @@ test('the CNI plugins get the MTU, and each port of a range for each protocol', 
   assert.equal(call('setup', container).error, undefined)
   assert.equal(JSON.parse(read('bridge.json')).mtu, 1_400)
   const { portMappings } = JSON.parse(read('portmap.json')).runtimeConfig
-  assert.equal(portMappings.length, 4_000)
+  assert.equal(portMappings.length, 100)
   assert.deepEqual(portMappings.at(-1), {
-    hostPort: 2_999,
-    containerPort: 2_000,
+    hostPort: 1_049,
+    containerPort: 50,
     protocol: 'udp',
     hostIP: '',
   })
+})
+
+test('more than 100 ports are refused before anything is done, but can be torn down', () => {
+  const one = { host_ip: '', host_port: 80, container_port: 80, protocol: 'tcp', range: 1 }
+  const { error } = call('setup', {
+    ...container,
+    port_mappings: [...container.port_mappings, one],
+  })
+  assert.match(`${error}`, /at most 100 ports of a container, not 101: .*--network host/)
+  assert.equal(read('calls'), '')
+  const input = JSON.stringify({ ...container, port_mappings: [{ ...one, range: 4_000 }] })
+  assert.equal(spawnSync(plugin, ['teardown', '/n'], { input }).status, 0)
+  assert.equal(read('calls'), 'portmap DEL\nbridge DEL\n')
+  assert.equal(JSON.parse(read('portmap.json')).runtimeConfig.portMappings.length, 4_000)
 })
 
 test('the agent gets the names of the container, and podman the resolver if there is one', () => {

@@ -88,6 +88,7 @@ test('podman', (t) =>
     })
 
     await t.test('says what is missing or in the way', async () => {
+      await fails(h1, `${run} --rm -p 2000-2399:2000-2399 ${webImage} true`, /at most 100 ports/)
       await h1.sh('mv /usr/lib/cni/bridge /opt')
       for (const script of ['starling podman network other', `${run} --rm ${webImage} true`])
         await fails(h1, script, /no CNI plugin bridge.*install containernetworking-plugins/)
