@@ -15,6 +15,7 @@ import { judgeForwarded } from '../adapters/firewall/forwarded.ts'
 import { hasNetAdmin, readInabilities } from '../adapters/host/abilities.ts'
 import { readBootId } from '../adapters/host/boot.ts'
 import { hostContainers } from '../adapters/host/containers.ts'
+import { answers } from '../adapters/host/probe.ts'
 import { UdpProbes } from '../adapters/host/udp-probes.ts'
 import { libp2pTransport } from '../adapters/libp2p/transport.ts'
 import type { MdnsDiscovery } from '../adapters/mdns/discovery.ts'
@@ -219,6 +220,7 @@ class Daemon {
       remote: this.#transport,
       inspection: {
         ...this.#inspection,
+        answers,
         firewall: (packet) => judgeForwarded(packet, config.firewall?.opens ? '' : config.bridge),
         tables: this.#firewall.tables,
       },

@@ -19,6 +19,8 @@ export interface Inspection {
   comeIn(packet: { from: Address; to: Address; ifindex: number }): Promise<string | undefined>
   /** May ask the neighbour on the link, which takes up to 3 s. */
   neighbour(address: Address, ifindex: number): Promise<Neighbour>
+  /** True if `to` accepts or refuses a connection from this address of the host. Takes up to 1 s. */
+  answers(ends: { from: Address; to: Address }): Promise<boolean>
   forwarding(family: Family, link: string): Promise<'on' | 'off' | 'unknown'>
   firewall(packet: Packet): Promise<FirewallVerdict>
   /** Absent where only the kernel is inspected. */

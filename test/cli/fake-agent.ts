@@ -207,6 +207,7 @@ export const fakeInspection: Inspection = {
   },
   comeIn: async () => '',
   neighbour: async () => 'answers',
+  answers: async () => true,
   forwarding: async () => 'on',
   firewall: async () => ({ verdict: 'pass', by: 'policy accept of FORWARD' }),
 }

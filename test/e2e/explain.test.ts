@@ -118,6 +118,33 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
     await shell(h2, `ip rule del to ${a.address} table 77; ip link del other0`)
     await fine()
 
+    // The container's default route is on another network. Its own filter drops what comes in, and the host's the answer.
+    const inB = (script: string) =>
+      promisify(execFile)('ip', ['netns', 'exec', b.namespace, 'sh', '-ec', script])
+    const filter = (mode: number) => `sysctl -qw net.ipv4.conf.all.rp_filter=${mode}`
+    await shell(h2, `ip link add other0 type veth peer name eth1 netns ${b.namespace}`)
+    await shell(h2, 'ip addr add 10.9.0.1/24 dev other0; ip link set other0 up')
+    await inB('ip link set eth1 up; ip addr add 10.9.0.2/24 dev eth1')
+    await inB(`ip route replace default via 10.9.0.1; ${filter(2)}`)
+    await shell(h2, filter(2))
+    await fine()
+    const unanswered = () =>
+      until('the filter is named', async () => {
+        const told = await path()
+        return (
+          /^h2: \S+ answers its gateway, but not .* strict rp_filter/.test(told.message) && told
+        )
+      })
+    await shell(h2, filter(1))
+    assert.equal((await unanswered()).verdict, 'wrong')
+    await inB(filter(1))
+    assert.equal((await a.ping(b)).received, 0)
+    const { mend } = await unanswered()
+    await inB(mend.replace(/.*nsenter -n -t PID /, ''))
+    assert.notEqual((await a.ping(b)).received, 0)
+    await fine()
+    await shell(h2, 'ip link del other0')
+
     // The container is gone, but its address is still granted.
     await b.stop()
     await shell(h2, 'ip link del v-c1')

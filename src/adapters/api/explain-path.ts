@@ -33,10 +33,7 @@ export async function explainPath(
     toldBy(near, from, (node) => ask(node, ends)),
     ...(isOne ? [] : [toldBy(far, to, (node) => ask(node, ends))]),
   ])
-  const hops = [
-    ...told.map((host) => hopOf(host, 'there')),
-    ...told.toReversed().map((host) => hopOf(host, 'back')),
-  ]
+  const hops = [...wayOf(told, 'there'), ...wayOf(told.toReversed(), 'back')]
   return { from: from.text, to: to.text, hops, ...conclude(hops) }
 }
 
@@ -69,8 +66,18 @@ async function toldBy(
   }
 }
 
-function hopOf({ name, node, unanswered, ...told }: Told, direction: 'there' | 'back') {
-  return { direction, name, node, unanswered, steps: told[direction].map(verdictOf) }
+/**
+ * A container with a route to the pool answers the sender's host, but perhaps not the address from which its own host
+ * asks. Only the first matters.
+ */
+function wayOf(hosts: readonly Told[], direction: 'there' | 'back') {
+  const all = hosts.flatMap((host) => host[direction])
+  const answered = all.find(({ code, verdict }) => code === 'reply' && verdict === 'ok')
+  const counts = (step: StepMessage) => step.code !== 'reply' || !answered || step === answered
+  return hosts.map(({ name, node, unanswered, [direction]: steps }) => ({
+    ...{ direction, name, node, unanswered },
+    steps: steps.filter(counts).map(verdictOf),
+  }))
 }
 
 /** Limits the length of a peer's answer and accepts only known words. */

@@ -4,10 +4,10 @@ import { attachmentText } from '../../core/addresses/lease.ts'
 import { isGone } from '../../core/cluster/observations.ts'
 import type { NodeId } from '../../core/cluster/record.ts'
 import { isWrapping } from '../../core/host/route.ts'
-import type { Address } from '../../core/ip/address.ts'
+import { type Address, isLinkLocal } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
-import { holds } from '../../core/ip/prefix.ts'
-import { type HostFacts, judgeHost } from '../../core/paths/explain/judge.ts'
+import { holds, hostPrefix } from '../../core/ip/prefix.ts'
+import { type HostFacts, judgeHost, type Reply } from '../../core/paths/explain/judge.ts'
 import { type FirewallVerdict, isUsable, type Neighbour } from '../../core/paths/explain/lookup.ts'
 import { ownerOf, routeTo } from '../../core/paths/explain/owner.ts'
 import type { Step } from '../../core/paths/explain/step.ts'
@@ -90,7 +90,7 @@ async function inspectWay(
   // A first judgement without these answers shows which of them are needed.
   const asked = judgeHost({ ...known, ...unasked }).map(({ code }) => code)
   const isForwarded = asked.includes('firewall')
-  const [inputError, forwarding, firewall, neighbour] = await Promise.all([
+  const [inputError, forwarding, firewall, neighbour, reply] = await Promise.all([
     isForwarded ? inspection.comeIn({ from, to, ifindex: back.ifindex }) : undefined,
     isForwarded ? inspection.forwarding(from.family, iif) : unasked.forwarding,
     isForwarded
@@ -99,8 +99,37 @@ async function inspectWay(
     asked.includes('neighbour') && ahead.type !== 'tunnel'
       ? inspection.neighbour(ahead.nextHop ?? to, ahead.ifindex)
       : unasked.neighbour,
+    asked.includes('neighbour') ? replyOf(view, inspection, { from, to }) : undefined,
   ])
-  return judgeHost({ ...known, inputError, forwarding, firewall, neighbour })
+  return judgeHost({ ...known, inputError, forwarding, firewall, neighbour, reply })
+}
+
+/**
+ * The agent may not enter a container to read its routes, so it asks from outside the container's subnet. The
+ * container's own host also asks from the gateway, which tells a wrong route from a container that answers nobody.
+ */
+async function replyOf(
+  view: AgentView,
+  inspection: Inspection,
+  { from, to }: Ends,
+): Promise<Reply | undefined> {
+  const subnet = view.ipam.subnets.find(({ prefix }) => prefix.family === to.family)?.prefix
+  const far = ownerOf(view, to)?.claims.find(({ prefix }) => holds(prefix, to))?.prefix
+  if (!subnet || !far || holds(far, from)) return undefined
+  const gateway = gatewayOf(subnet)
+  const hop = view.own.nextHops.find((each) => each.family === to.family && !isLinkLocal(each))
+  if (!holds(subnet, to)) {
+    const asker = holds(subnet, from) ? gateway : from
+    return (await inspection.answers({ from: asker, to })) ? { type: 'answered', asker } : undefined
+  }
+  if (!hop) return undefined
+  const [answersHop, answersGateway] = await Promise.all(
+    [hop, gateway].map((asker) => inspection.answers({ from: asker, to })),
+  )
+  if (answersHop) return { type: 'answered', asker: hop }
+  const pool = view.own.pools.find(({ prefix }) => holds(prefix, from))?.prefix
+  const missing = pool ?? hostPrefix(from)
+  return answersGateway ? { type: 'gateway-only', asker: hop, gateway, missing } : undefined
 }
 
 const unasked: Pick<HostFacts, 'inputError' | 'forwarding' | 'firewall' | 'neighbour'> = {

@@ -2,6 +2,7 @@
 
 import { lookup } from 'node:dns/promises'
 import { connect } from 'node:net'
+import type { Address } from '../../core/ip/address.ts'
 import { codeOf } from '../../ports/thrown.ts'
 
 export interface Target {
@@ -49,6 +50,15 @@ const outcomes: ReadonlyMap<string, Answer['outcome']> = new Map([
   ['ETIMEDOUT', 'silent'],
   ['EADDRNOTAVAIL', 'no-source'],
 ])
+
+const discardPort = 9
+const answerMs = 1_000
+
+/** True if `to` accepts or refuses a connection. The kernel would limit the rate of its answers to UDP. */
+export async function answers({ from, to }: Record<'from' | 'to', Address>): Promise<boolean> {
+  const { outcome } = await probe({ host: to.text, port: discardPort, from: from.text }, answerMs)
+  return outcome === 'answered' || outcome === 'refused'
+}
 
 /** Returns up to `most` addresses of a name, or none if it has no address or the lookup takes too long. */
 export async function resolveName(name: string, most: number): Promise<readonly string[]> {

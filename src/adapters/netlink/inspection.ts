@@ -19,7 +19,7 @@ import { neighbourState, nextHopFlag, routeType } from './rtnetlink.ts'
 import { byteScope, ScopeFilter } from './scope.ts'
 import { failureOf, RequestSocket } from './socket.ts'
 
-export interface KernelInspection extends Omit<Inspection, 'firewall'> {
+export interface KernelInspection extends Omit<Inspection, 'firewall' | 'answers'> {
   stop(): Promise<void>
 }
 

@@ -67,6 +67,7 @@ describe('the path between two addresses', () => {
         'firewall ok',
         'lease unknown',
         'neighbour ok',
+        'reply ok',
       ],
     )
   })
@@ -78,7 +79,7 @@ describe('the path between two addresses', () => {
     await assert.rejects(ask(record, way), { code: 'too-many-callers' })
     assert.equal(waiting.length, 3)
     for (const begin of waiting) begin()
-    for (const { there } of await Promise.all(late)) assert.equal(there.length, 7)
+    for (const { there } of await Promise.all(late)) assert.equal(there.length, 8)
   })
 
   test('is unknown if an agent is too old to answer, and names its version', async () => {

@@ -1,6 +1,7 @@
 /** Predicts what one host does with a packet between two addresses, from the answers of its kernel and its agent. */
 
 import type { Address } from '../../ip/address.ts'
+import type { Prefix } from '../../ip/prefix.ts'
 import { sysctlName } from '../../sysctl.ts'
 import { type FirewallVerdict, isUsable, type Neighbour, type RouteLookup } from './lookup.ts'
 import { type Step, step } from './step.ts'
@@ -29,9 +30,22 @@ export interface HostFacts {
   /** True if probes to the host of `to` get no answer. */
   readonly isPathSilent?: boolean
   readonly lease: string
+  /** Undefined if the container at `to` was not asked, or nothing follows from its silence. */
+  readonly reply?: Reply | undefined
   /** What the agent reports about its route to `to`. Both are empty if all is well. */
   readonly routing: { readonly reason: string; readonly mend: string }
 }
+
+/** Whether a container answers an address outside its subnet. */
+export type Reply =
+  | { readonly type: 'answered'; readonly asker: Address }
+  /** It answers only its gateway. `missing`: what it needs a route to. */
+  | {
+      readonly type: 'gateway-only'
+      readonly asker: Address
+      readonly gateway: Address
+      readonly missing: Prefix
+    }
 
 /** Stops at the first step that drops the packet: the steps after it cannot be judged. */
 export function judgeHost(facts: HostFacts): Step[] {
@@ -52,6 +66,7 @@ export function judgeHost(facts: HostFacts): Step[] {
   if (tables && !ends.to) steps.push(...natSteps(facts, tables))
   if (facts.subnet !== '' && ahead.type !== 'own') steps.push(leaseStep(facts))
   if (ahead.type !== 'own') steps.push(neighbourStep(facts))
+  if (facts.reply) steps.push(replyStep(facts.to, facts.reply))
   if (facts.isPathSilent && !ends.to) {
     steps.push(
       step(
@@ -183,6 +198,18 @@ const leaseStep = ({ to, lease }: HostFacts): Step =>
   lease === ''
     ? step('lease', 'unknown', `${to.text} has no lease: whatever uses it did not ask the agent`)
     : step('lease', 'ok', lease)
+
+function replyStep(to: Address, reply: Reply): Step {
+  if (reply.type === 'answered')
+    return step('reply', 'ok', `${to.text} answers ${reply.asker.text}`)
+  const { asker, gateway, missing } = reply
+  return step(
+    'reply',
+    'wrong',
+    `${to.text} answers its gateway, but not ${asker.text}: its default route is missing, or is on another network and a strict rp_filter drops the packets`,
+    `docs/networks.md has lasting fixes; until the container restarts, with its PID: nsenter -n -t PID ip route add ${missing.text} via ${gateway.text}`,
+  )
+}
 
 function neighbourStep({ to, ahead, neighbour, ends }: HostFacts): Step {
   const who = (ahead.nextHop ?? to).text

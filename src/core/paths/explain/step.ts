@@ -16,6 +16,7 @@ export interface Step {
     | 'path'
     | 'lease'
     | 'neighbour'
+    | 'reply'
   readonly verdict: StepVerdict
   readonly message: string
   readonly mend: string
