@@ -1,5 +1,6 @@
-/** Implements `starling explain` for an address, a prefix, a node or a path. */
+/** Implements `starling explain` for an address, a prefix, a node, a container or a path. */
 
+import type { ApiClient } from '../adapters/api/client.ts'
 import type * as api from '../adapters/api/proto/starling.ts'
 import { parseAddress } from '../core/ip/address.ts'
 import { parseInterface, parsePrefix } from '../core/ip/prefix.ts'
@@ -15,6 +16,7 @@ import { lookupText, routeStateText, wantedText } from '../messages/status/route
 import { factLines, paint, wrap } from './layout.ts'
 import { attachmentText } from './lease-text.ts'
 import { isMissed, missedText } from './lists.ts'
+import { findNamed } from './named.ts'
 import { actionMs, ask, exitCode, fail, print, type Shared, withAgent } from './session.ts'
 
 type Rows = readonly (readonly [label: string, text: string])[]
@@ -24,14 +26,8 @@ export async function explain(
   destination: string | undefined,
   shared: Shared,
 ): Promise<number> {
+  if (destination !== undefined) return explainEnds([target, destination], shared)
   const address = parseAddress(target)
-  if (destination !== undefined) {
-    const to = parseAddress(destination)
-    if (address && to) return explainPath({ from: address.text, to: to.text }, shared)
-    const wrong = JSON.stringify(address ? destination : target)
-    const message = `${wrong} is not an IP address: give two addresses, or one subject`
-    return fail(shared, 'usage', message)
-  }
   if (address) {
     return ask(shared, 'Explain', { address: address.text }, (answer) =>
       textOf(addressRows(answer)),
@@ -46,10 +42,49 @@ export async function explain(
   const canonical = parseInterface(target)?.prefix.text
   if (canonical) return fail(shared, 'usage', `${target} has host bits set: write ${canonical}`)
   if (!isName(target)) {
-    const text = `${JSON.stringify(target)} is no address, prefix or name of a node`
+    const text = `${JSON.stringify(target)} is no address, prefix or name`
     return fail(shared, 'usage', `${text}: starling peers lists the nodes`)
   }
-  return ask(shared, 'ExplainNode', { node: target }, (answer) => textOf(nodeRows(answer)))
+  return withAgent(shared, async (agent) => {
+    const named = await findNamed(agent, target)
+    if ('code' in named) return fail(shared, named.code, named.message)
+    if (named.node) return print(shared, named.node, (answer) => textOf(nodeRows(answer)))
+    const [address = ''] = named.addresses
+    const row = ['name', `${target} has ${named.addresses.join(' and ')}`] as const
+    const answer = await agent.call('Explain', { address }, actionMs)
+    return print(shared, answer, () => textOf([row, ...addressRows(answer)]))
+  })
+}
+
+/** Each end is an address or a name. Names take the first family that both ends have. */
+async function explainEnds(ends: readonly string[], shared: Shared): Promise<number> {
+  const wrong = ends.find((end) => !parseAddress(end) && !isName(end))
+  if (wrong !== undefined) {
+    const message = `${JSON.stringify(wrong)} is no address or name: give two of those, or one subject`
+    return fail(shared, 'usage', message)
+  }
+  return withAgent(shared, async (agent) => {
+    const found: (readonly string[])[] = []
+    for (const end of ends) {
+      const address = parseAddress(end)
+      const named = address ? { addresses: [address.text] } : await findNamed(agent, end)
+      if ('code' in named) return fail(shared, named.code, named.message)
+      if (named.addresses.length === 0)
+        return fail(
+          shared,
+          'unknown-address',
+          `node ${end} has no address: starling explain ${end}`,
+        )
+      found.push(named.addresses)
+    }
+    const [sources = [], destinations = []] = found
+    const pairs = sources.flatMap((from) => destinations.map((to) => ({ from, to })))
+    const isOfOneFamily = ({ from, to }: api.ExplainPathRequest) =>
+      from.includes(':') === to.includes(':')
+    // The agent refuses a pair of two families, and says why.
+    const [pair = { from: '', to: '' }] = [...pairs.filter(isOfOneFamily), ...pairs]
+    return explainPath(agent, pair, shared)
+  })
 }
 
 /** Text with a slash or a colon must be a prefix or an address. */
@@ -195,12 +230,15 @@ function routeFacts(route: api.RouteMessage): string {
 }
 
 /** Follows a packet and its answer from host to host, and marks the first problem. */
-export const explainPath = (request: api.ExplainPathRequest, shared: Shared): Promise<number> =>
-  withAgent(shared, async (agent) => {
-    const answer = await agent.call('ExplainPath', request, actionMs)
-    print(shared, answer, () => pathText(answer).join('\n'))
-    return answer.verdict === 'ok' ? exitCode.fine : exitCode.failed
-  })
+async function explainPath(
+  agent: ApiClient,
+  request: api.ExplainPathRequest,
+  shared: Shared,
+): Promise<number> {
+  const answer = await agent.call('ExplainPath', request, actionMs)
+  print(shared, answer, () => pathText(answer).join('\n'))
+  return answer.verdict === 'ok' ? exitCode.fine : exitCode.failed
+}
 
 function pathText({ from, to, hops, verdict, message, mend }: api.ExplainPathResponse): string[] {
   const steps = hops.flatMap((hop) => hop.steps)

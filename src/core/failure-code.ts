@@ -5,6 +5,7 @@ export type FailureCode =
   | 'address-taken'
   | 'address-unusable'
   | 'already-running'
+  | 'ambiguous-name'
   | 'ambiguous-node'
   | 'bridge-in-use'
   | 'bundle-unwritable'

@@ -34,6 +34,10 @@ export const failures: Readonly<Record<FailureCode, Failure>> = {
     meaning: 'Another agent has the socket or the state directory.',
     fix: 'Stop it, or give this one its own --socket and --state-dir.',
   },
+  'ambiguous-name': {
+    meaning: 'Several containers have that name.',
+    fix: 'Give an address, or a name that only one has: `starling names` lists them.',
+  },
   'ambiguous-node': {
     meaning: 'Several nodes have that name: use the id.',
     fix: nodes,

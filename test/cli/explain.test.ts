@@ -3,8 +3,10 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import {
+  addressOf,
   type FakeAgent,
   healthyView,
+  namesView,
   nodeA,
   nodeB,
   nodeC,
@@ -88,8 +90,8 @@ describe('explain', { concurrency: false }, () => {
     assert.match(nobody.err, /^starling: no node is named z.*: starling peers lists the nodes\n$/)
     for (const [words, says] of [
       [['172.16.0.9/22'], /has host bits set: write 172\.16\.0\.0\/22/],
-      [['172.16.0.999'], /is no address, prefix or name of a node: starling peers/],
-      [['172.16.0.9', 'b'], /"b" is not an IP address: give two addresses/],
+      [['172.16.0.999'], /is no address, prefix or name: starling peers/],
+      [['172.16.0.9', '10.0.0.0/8'], /"10.0.0.0\/8" is no address or name: give two/],
     ] as const) {
       const { code, err } = await explain(...words)
       assert.equal(code, 2)
@@ -108,6 +110,50 @@ describe('explain', { concurrency: false }, () => {
     assert.match(out, /^ {4}unknown +node b.*does not answer: no answer$/m)
     assert.match(out, /^UNKNOWN {2}b: node b/m)
     assert.doesNotMatch(out, /^WRONG/m)
+  })
+
+  const containers = [
+    { names: ['shop-web-1', 'web.shop'], addresses: ['172.16.0.9', 'fd00::9'], node: nodeA },
+    { names: ['shop-db-1', 'db.shop', 'b'], addresses: ['172.16.4.7'], node: nodeB },
+    { names: ['shop-db-2', 'db.shop'], addresses: ['172.16.8.7'], node: nodeC },
+  ].map((each) => ({ ...each, addresses: each.addresses.map(addressOf) }))
+  const withNames = () => ({ ...healthyView(), names: { ...namesView, all: () => containers } })
+
+  test("of a container's name explains its address, unless a node has that name", async () => {
+    agent.view = withNames()
+    for (const [name, text] of [
+      ['web.shop', /^name +web\.shop has 172\.16\.0\.9 and fd00::9\naddress +172\.16\.0\.9 /],
+      ['Shop-DB-1.starling.internal.', /^address +172\.16\.4\.7 /m],
+      ['b', /^node +b /],
+      ['b.starling.internal', /^address +172\.16\.4\.7 /m],
+    ] as const) {
+      const { code, out, err } = await explain(name)
+      assert.equal(code, 0, err)
+      assert.match(out, text)
+    }
+    assert.equal(JSON.parse((await explain('web.shop', '--json')).out).address, '172.16.0.9')
+  })
+
+  test('of two names follows the path in a family that both have', async () => {
+    agent.view = withNames()
+    for (const [ends, path] of [
+      [['web.shop', 'shop-db-1'], '172.16.0.9 -> 172.16.4.7'],
+      [['b', 'web.shop'], '10.0.1.71 -> 172.16.0.9'],
+    ] as const)
+      assert.equal((await explain(...ends)).out.split('\n')[0], `there  ${path}`)
+  })
+
+  test('of a name that several containers have, or none, says what to give', async () => {
+    agent.view = withNames()
+    for (const [words, says] of [
+      [['web.shop', 'db.shop'], /2 containers are named db\.shop.*172\.16\.4\.7 on b.*8\.7 on c/],
+      [['db'], /no node or container is named db: add the project, as in db\.shop$/m],
+      [['z', 'web.shop'], /named z: starling peers and starling names list them/],
+    ] as const) {
+      const { code, err } = await explain(...words)
+      assert.equal(code, 1)
+      assert.match(err, says)
+    }
   })
 
   test('of two addresses outside the cluster says so', async () => {

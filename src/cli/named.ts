@@ -1,0 +1,65 @@
+/** Finds the node or container that a name on the command line stands for. */
+
+import type { ApiClient } from '../adapters/api/client.ts'
+import type {
+  DnsMessage,
+  ExplainNodeResponse,
+  NameMessage,
+} from '../adapters/api/proto/starling.ts'
+import type { FailureCode } from '../core/failure-code.ts'
+import { listed } from '../core/listed.ts'
+import { codeOf } from '../ports/thrown.ts'
+import { actionMs, statusOf } from './session.ts'
+
+export type Named =
+  /** `node` is absent for a container. */
+  | { readonly addresses: readonly string[]; readonly node?: ExplainNodeResponse }
+  | { readonly code: FailureCode; readonly message: string }
+
+/** Nodes come first. The full name reaches a container that has the name of a node. */
+export async function findNamed(agent: ApiClient, written: string): Promise<Named> {
+  const node = await unless('unknown-node', agent.call('ExplainNode', { node: written }, actionMs))
+  if (node) return { node, addresses: node.peer.nextHops }
+  const unknown = (message: string): Named => ({ code: 'unknown-node', message })
+  const { dns } = await statusOf(agent)
+  if (!dns)
+    return unknown(
+      `no node is named ${written}, and containers have names only with --dns: starling peers lists the nodes`,
+    )
+  const { names } = await agent.call('Names', {}, actionMs)
+  const name = relativeName(written, dns)
+  const [first, ...others] = names.filter((each) => each.name === name)
+  if (first && others.length === 0) return { addresses: first.addresses }
+  if (first) {
+    const replicas = [first, ...others].map(replicaText)
+    const message = `${replicas.length} containers are named ${name}, so give the address of one: ${listed(replicas)}`
+    return { code: 'ambiguous-name', message }
+  }
+  // Inside its project, a container is known by the first part of its name.
+  const longer = new Set(
+    names.map((each) => each.name).filter((each) => each.startsWith(`${name}.`)),
+  )
+  const mend =
+    longer.size > 0
+      ? `add the project, as in ${listed([...longer])}`
+      : 'starling peers and starling names list them'
+  return unknown(`no node or container is named ${written}: ${mend}`)
+}
+
+function relativeName(written: string, { domain }: DnsMessage): string {
+  const name = written.toLowerCase().replace(/\.$/, '')
+  return name.endsWith(`.${domain}`) ? name.slice(0, -domain.length - 1) : name
+}
+
+const replicaText = ({ addresses, nodeName }: NameMessage): string =>
+  `${addresses[0]} on ${nodeName}`
+
+/** Returns undefined if the agent refuses with this code. */
+async function unless<T>(code: FailureCode, call: Promise<T>): Promise<T | undefined> {
+  try {
+    return await call
+  } catch (thrown) {
+    if (codeOf(thrown) === code) return undefined
+    throw thrown
+  }
+}
