@@ -36,19 +36,21 @@ export const nothing: Shown = {
     excluded: new Map(),
     routes: new Map(),
     leases: new Map(),
+    names: new Map(),
   },
   former: new Map(),
 }
 
 /** Unchanged lists stay the same objects. */
 export function changed(before: Shown, { head = before.head, lists }: Change): Shown {
-  const { nodes, claims, excluded, routes, leases } = before.lists
+  const { nodes, claims, excluded, routes, leases, names } = before.lists
   const after: BoardLists = {
     nodes: merged(nodes, lists.nodes),
     claims: merged(claims, lists.claims),
     excluded: merged(excluded, lists.excluded),
     routes: merged(routes, lists.routes),
     leases: merged(leases, lists.leases),
+    names: merged(names, lists.names),
   }
   return { head, lists: after, former: formerAfter(before, lists.claims?.gone ?? [], after) }
 }

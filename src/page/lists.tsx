@@ -1,7 +1,7 @@
-/** Lists of nodes, routes, claims and leases. Problems come first. */
+/** Lists of nodes, routes, names, claims and leases. Problems come first. */
 
-import { computed, useSignal } from '@preact/signals'
-import type { PlacedClaim } from '../adapters/api/board.ts'
+import { computed, type Signal, useSignal } from '@preact/signals'
+import type { NamedMessage, PlacedClaim } from '../adapters/api/board.ts'
 import type {
   LeaseMessage,
   PathMessage,
@@ -12,7 +12,7 @@ import { durationText, livenessText } from '../messages/status/facts.ts'
 import { answerText, pathStateText, rttText } from '../messages/status/path.ts'
 import { routeStateText, wantedText } from '../messages/status/route.ts'
 import { explain } from './explained.ts'
-import { agentNow, claims, excluded, head, leases, nodes, routes } from './follow.ts'
+import { agentNow, claims, excluded, head, leases, names, nodes, routes } from './follow.ts'
 import { tintOf } from './paint.ts'
 import { type Column, Table } from './table.tsx'
 import { counted, grouped, holderText, kernelText, peerText, timeText } from './words.ts'
@@ -73,14 +73,7 @@ export function Nodes() {
               .map((words) => counted(words[0], words[1], words[2])),
           ].join(', ')}
         </p>
-        <input
-          type="search"
-          aria-label="Filter nodes"
-          placeholder="Filter"
-          onInput={({ currentTarget }) => {
-            filter.value = currentTarget.value
-          }}
-        />
+        <Filter label="Filter nodes" text={filter} />
       </div>
       <Table
         label="Nodes"
@@ -91,6 +84,19 @@ export function Nodes() {
         none="No node fits."
       />
     </section>
+  )
+}
+
+function Filter({ label, text }: { readonly label: string; readonly text: Signal<string> }) {
+  return (
+    <input
+      type="search"
+      aria-label={label}
+      placeholder="Filter"
+      onInput={({ currentTarget }) => {
+        text.value = currentTarget.value
+      }}
+    />
   )
 }
 
@@ -204,6 +210,52 @@ function Path({ path }: { readonly path: PathMessage }) {
     </span>
   )
 }
+
+const nameRows = computed(() =>
+  [...names.value.values()].sort((a, b) => byText(a.names[0] ?? '', b.names[0] ?? '')),
+)
+
+const nodeNameOf = (node: string): string => nodes.value.get(node)?.name ?? node
+
+export function Names({ domain }: { readonly domain: string }) {
+  const filter = useSignal('')
+  const wanted = filter.value.trim().toLowerCase()
+  const all = nameRows.value
+  const rows = all.filter((row) =>
+    [...row.names, ...row.addresses, nodeNameOf(row.node)].some((text) =>
+      text.toLowerCase().includes(wanted),
+    ),
+  )
+  return (
+    <section aria-labelledby="names">
+      <div class="head">
+        <h2 id="names">Names</h2>
+        <p>
+          {`${counted(all.length, 'container')} in ${domain}`}
+          {head.value?.hasMoreNames && '; the cluster has more, and starling names lists all'}
+        </p>
+        <Filter label="Filter names" text={filter} />
+      </div>
+      <Table
+        label="Names of containers"
+        rows={rows}
+        columns={nameColumns}
+        keyOf={({ addresses }) => addresses.join()}
+        none={all.length === 0 ? 'No container has a name.' : 'No container in this list fits.'}
+      />
+    </section>
+  )
+}
+
+const nameColumns: readonly Column<NamedMessage>[] = [
+  { title: 'Names', cell: (row) => row.names.join(', ') },
+  {
+    title: 'Address',
+    class: 'mono',
+    cell: ({ addresses }) => addresses.map((each) => <Ask key={each} of={each} />),
+  },
+  { title: 'Node', class: 'name', cell: ({ node }) => <Ask of={node}>{nodeNameOf(node)}</Ask> },
+]
 
 export function Leases() {
   const rows = [...leases.value.values()]

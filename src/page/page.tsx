@@ -10,7 +10,7 @@ import { Events } from './events.tsx'
 import { followAddressBar } from './explained.ts'
 import { Explanation, Search } from './explanation.tsx'
 import { agentNow, follow, head, link } from './follow.ts'
-import { Claims, Leases, Nodes, Routes } from './lists.tsx'
+import { Claims, Leases, Names, Nodes, Routes } from './lists.tsx'
 import { PoolMap } from './pool-map.tsx'
 import { counted, grouped, timeText } from './words.ts'
 
@@ -89,6 +89,7 @@ function All({ head: known }: { readonly head: HeadMessage }) {
         </div>
       </div>
       <Routes />
+      {known.dns && <Names domain={known.dns.domain} />}
       <div class="two even">
         <Leases />
         <Events />

@@ -9,6 +9,7 @@ import { before, test } from 'node:test'
 import axe from 'axe-core'
 import type { Page } from 'playwright-core'
 import { buildPage } from '../../packaging/page.ts'
+import { startDnsAgent } from '../../simulations/lab/dns.ts'
 import { Forward } from '../../simulations/lab/forward.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { pointAt } from '../../src/page/hilbert.ts'
@@ -119,15 +120,28 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
       await t.test(
         'the page reports an agent that ends, and finds it again by itself',
         async () => {
+          assert.equal(await page.getByRole('region', { name: 'Names' }).count(), 0)
           await h1.stopAgent()
           await page.getByText('No word from the agent since').waitFor()
-          await h1.startAgent(['--seed', h2.address, '--seed', h3.address, ...options])
+          await startDnsAgent(h1, ['--seed', h2.address, '--seed', h3.address, ...options])
           await page.getByText('No word from the agent since').waitFor({ state: 'hidden' })
           await legend(page, 'this node', 1)
           const down = page.getByRole('listitem').filter({ hasText: 'host h3 does not answer' })
           await down.getByRole('listitem').filter({ hasText: 'seed-unreachable' }).waitFor()
         },
       )
+
+      await t.test('with dns, the names of containers appear and can be filtered', async () => {
+        const names = page.getByRole('region', { name: 'Names' })
+        for (const name of ['db', 'cache']) {
+          const { leases } = await h1.ask('AllocateLease', { id: name, name })
+          await names.getByRole('row', { name: `${name} ${leases[0]?.address} h1` }).waitFor()
+        }
+        await names.getByRole('searchbox').fill('cac')
+        await names.getByRole('cell', { name: 'db', exact: true }).waitFor({ state: 'hidden' })
+        await names.getByRole('cell', { name: 'cache' }).waitFor()
+        assert.deepEqual(await violations(page), [])
+      })
     } finally {
       await browser.close()
       await forward.stop()

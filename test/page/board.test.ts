@@ -14,7 +14,7 @@ import {
 import { verdictOf } from '../../src/messages/status/verdict.ts'
 import { type Change, changed, nothing, type Shown } from '../../src/page/board.ts'
 import { cellPrefix, cellsOf, cellText } from '../../src/page/cells.ts'
-import { prefixOf } from '../cli/fake-agent.ts'
+import { addressOf, namesView, nodeB, prefixOf } from '../cli/fake-agent.ts'
 import { clusterView, defaultPool } from './cluster-view.ts'
 
 type View = ReturnType<typeof clusterView>
@@ -25,6 +25,32 @@ const parsed = (json: string | undefined): Change => JSON.parse(json ?? '{}') as
 const pageOf = (view: View): Shown => changed(nothing, parsed(wholeBoard(textOf(view))))
 /** The cells of the first pool. */
 const cellsIn = (page: Shown) => cellsOf(0, { ...page, pools: page.head?.pools ?? [] })
+
+describe('names', () => {
+  const view = clusterView({ nodes: 3 })
+
+  test('are sent only with dns', () => {
+    assert.equal(pageOf(view).lists.names.size, 0)
+    const { head, lists } = pageOf({ ...view, names: namesView })
+    assert.deepEqual(
+      [...lists.names.values()],
+      [{ names: ['db'], addresses: ['172.16.4.7'], node: nodeB }],
+    )
+    assert.equal(head?.hasMoreNames, false)
+  })
+
+  test('cost no more in a large cluster than the rows that are sent', () => {
+    let read = 0
+    function* all() {
+      for (; read < 100_000; read += 1) {
+        const addresses = [addressOf(`172.${16 + (read >> 16)}.${(read >> 8) & 255}.${read & 255}`)]
+        yield { names: [`web-${read}`], addresses, node: nodeB }
+      }
+    }
+    const { head, lists } = pageOf({ ...view, names: { ...namesView, all } })
+    assert.deepEqual([lists.names.size, head?.hasMoreNames, read], [1_000, true, 1_000])
+  })
+})
 
 describe('changes', () => {
   const before = clusterView({ nodes: 40 })

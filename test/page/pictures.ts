@@ -13,7 +13,7 @@ import { openPage } from '../../src/adapters/web/page.ts'
 import type { Liveness } from '../../src/core/cluster/observations.ts'
 import type { Note } from '../../src/core/note.ts'
 import type { AgentView, RouteView } from '../../src/core/view.ts'
-import { realClock } from '../cli/fake-agent.ts'
+import { addressOf, namesView, realClock } from '../cli/fake-agent.ts'
 import { launchBrowser } from './browser.ts'
 import { clusterView, defaultPool, idOf } from './cluster-view.ts'
 
@@ -27,6 +27,11 @@ const down: ReadonlyMap<number, Liveness> = new Map([
   [41, 'suspect'],
 ])
 const common = { liveness: down, tentative: [63], leaving: [44], excluded: ['172.17.0.0/16'] }
+const containers = ['db', 'web', 'cache'].map((service, at) => ({
+  names: [`shop-${service}-1`, `${service}.shop`],
+  addresses: [addressOf(`172.16.${4 * at}.9`)],
+  node: idOf(at),
+}))
 const small = troubled(clusterView({ nodes: 64, ...common }))
 const busy = { ...common, contested: [77, 300] }
 const thousand = troubled(clusterView({ nodes: 1_024, ...busy, excluded: [] }))
@@ -60,6 +65,7 @@ function troubled(view: AgentView): AgentView {
     convergence: { ...view.convergence, kernelEqual: false, converged: false },
     problems: [downNote(17, 'host-down'), downNote(29, 'agent-down')],
     kept: [],
+    names: { ...namesView, all: () => containers },
   }
 }
 

@@ -3,7 +3,7 @@
 import { exclusionsIn } from '../../core/cluster/subnets.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import type { AgentView, ClaimView, NodeView, RouteView } from '../../core/view.ts'
+import type { AgentView, ClaimView, NamesView, NodeView, RouteView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { Noted } from '../../ports/telemetry.ts'
@@ -26,8 +26,10 @@ export interface HeadMessage extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly bootedAtMs: number
   readonly pools: readonly PoolMessage[]
   /** The full length of each list, which may be longer than what is sent. */
-  readonly totals: Readonly<Record<keyof BoardLists, number>>
+  readonly totals: Readonly<Record<Exclude<keyof BoardLists, 'names'>, number>>
   readonly problemsTotal: number
+  /** More containers have names than are sent. Counting them would mean reading them all. */
+  readonly hasMoreNames: boolean
 }
 
 export type PlacedClaim = api.ClaimMessage & PlaceMessage
@@ -40,12 +42,20 @@ export interface ExcludedMessage extends PlaceMessage {
   readonly nodes: number
 }
 
+/** One container with all of its names. */
+export interface NamedMessage {
+  readonly names: readonly string[]
+  readonly addresses: readonly string[]
+  readonly node: string
+}
+
 export type BoardLists = {
   readonly nodes: ReadonlyMap<string, api.PeerMessage>
   readonly claims: ReadonlyMap<string, PlacedClaim>
   readonly excluded: ReadonlyMap<string, ExcludedMessage>
   readonly routes: ReadonlyMap<string, api.RouteMessage>
   readonly leases: ReadonlyMap<string, api.LeaseMessage>
+  readonly names: ReadonlyMap<string, NamedMessage>
 }
 
 export interface Board {
@@ -108,6 +118,7 @@ function boardMaker(): (live: AgentView, host: HostSide) => Board {
   const nodes = new Rows<NodeView, api.PeerMessage>()
   const claims = new Rows<ClaimView, PlacedClaim>()
   const routes = new Rows<RouteView, api.RouteMessage>()
+  let named = namedIn(undefined)
   return (live, host) => {
     // Copied, because each property is computed when it is read.
     const view: AgentView = { ...live }
@@ -117,8 +128,14 @@ function boardMaker(): (live: AgentView, host: HostSide) => Board {
     const pools = own.pools.map((pool) => poolMessage(pool, taken))
     const leases = [...ipam.leases(), ...kept.map(({ lease }) => lease)]
     const excluded = exclusionsOf(view.nodes, own.pools)
+    if (named.revision !== view.names?.revision) named = namedIn(view.names)
     return {
-      head: headOf(view, host, { pools, excluded: excluded.size, leases: leases.length }),
+      head: headOf(view, host, {
+        pools,
+        excluded: excluded.size,
+        leases: leases.length,
+        hasMoreNames: named.hasMore,
+      }),
       lists: {
         nodes: nodes.of(view.nodes, {}, { key: ({ record }) => record.origin, row: peerMessage }),
         claims: claims.of(
@@ -150,6 +167,7 @@ function boardMaker(): (live: AgentView, host: HostSide) => Board {
         leases: new Map(
           leaseMessages(leases.slice(0, rowsMax), view).map((lease) => [lease.address, lease]),
         ),
+        names: named.rows,
       },
     }
   }
@@ -158,7 +176,7 @@ function boardMaker(): (live: AgentView, host: HostSide) => Board {
 function headOf(
   view: AgentView,
   { links, inabilities }: HostSide,
-  known: { pools: readonly PoolMessage[]; excluded: number; leases: number },
+  known: { pools: readonly PoolMessage[]; excluded: number; leases: number; hasMoreNames: boolean },
 ): HeadMessage {
   const { uptimeMs, problems, ...status } = statusMessage(view, 0, links)
   return {
@@ -166,6 +184,7 @@ function headOf(
     inabilities,
     problems: problems.slice(0, problemsMax),
     problemsTotal: problems.length,
+    hasMoreNames: known.hasMoreNames,
     bootedAtMs: view.own.bootedAtMs,
     pools: known.pools,
     totals: {
@@ -176,6 +195,20 @@ function headOf(
       leases: known.leases,
     },
   }
+}
+
+/** Reads no more containers than it returns, so the cost does not grow with the cluster. */
+function namedIn(view: NamesView | undefined) {
+  const first = Iterator.from(view?.all() ?? [])
+    .take(containersMax + 1)
+    .toArray()
+  const rows = first
+    .slice(0, containersMax)
+    .map(({ names, addresses, node }): [string, NamedMessage] => {
+      const texts = addresses.map(({ text }) => text)
+      return [texts.join(), { names, addresses: texts, node }]
+    })
+  return { revision: view?.revision, rows: new Map(rows), hasMore: first.length > containersMax }
 }
 
 /** If the list is too long, the routes without problems are left out. */
@@ -211,3 +244,4 @@ function exclusionsOf(
 const hostMs = 15_000
 const problemsMax = 100
 const namesMax = 3
+const containersMax = 1_000
