@@ -160,6 +160,7 @@ test('starling is a guest', (t) =>
       // This lookup comes before Docker has told the agent about the container.
       assert.equal(await h1.sh(`${compose} run --rm -T proxy ${whoIs('web')}`), 'blog-web')
       assert.equal(await h1.sh(`${inWeb} ${whoIs('web')}`), await idOf(h1, 'shop-web'))
+      assert.equal(await h1.sh(`${inProxy} ${whoIs('cache')}`), await idOf(h2, '^cache'))
       await h1.sh('iptables -I INPUT -i br-+ -p udp --dport 53 -j DROP')
       await eventually(h1, 'starling status || true', /queries from br-.*\[dns-dropped]/s)
       await h1.sh('iptables -D INPUT 1')

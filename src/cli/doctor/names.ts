@@ -78,5 +78,17 @@ function namesOfEvent({ code, fields }: api.EventMessage): string[] {
   const hosts = seedCodes.test(code) ? textsAt('subject', 'seeds') : []
   const leases = leaseCodes.test(code) ? textsAt('id', 'network') : []
   const places = hosts.map((host) => seedPlace(host)?.host ?? host)
-  return [...names, ...lists, ...places.filter((place) => !parseAddress(place)), ...leases]
+  const ofDocker = [
+    ...(code === 'docker-containers-down'
+      ? textsAt('reason').flatMap((all) => all.split(' '))
+      : []),
+    ...(code === 'docker-network-missing' ? textsAt('subject') : []),
+  ]
+  return [
+    ...names,
+    ...lists,
+    ...places.filter((place) => !parseAddress(place)),
+    ...leases,
+    ...ofDocker,
+  ]
 }

@@ -8,7 +8,7 @@ import { exitCode, fail, printJson } from '../session.ts'
 import { disableService, isServiceOn } from '../up/service.ts'
 import { UpError } from '../up/up-error.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
-import { bridgePorts, removeFromKernel } from './kernel.ts'
+import { bridgePorts, hasOwnBridge, removeFromKernel } from './kernel.ts'
 import { leaveCluster, withAgentRunning } from './membership.ts'
 import { findNetworks, type Networks, removeDockerNetworks, removePlugins } from './runtimes.ts'
 import { Steps } from './steps.ts'
@@ -66,6 +66,8 @@ async function refuseWhileInUse(
     throw inUse(
       `${config.bridge} still has ${listed(ports)}: stop those containers first (starling ip list)`,
     )
+  if (!hasOwnBridge(config) && status?.subnets.some(({ used }) => used > 0))
+    throw inUse('containers have addresses: stop them, or release those (starling ip list)')
   const keys = await globalDns(status?.claims.map(({ gateway }) => gateway) ?? [])
   if (keys !== '')
     throw inUse(

@@ -2,11 +2,11 @@
 
 import type { DnsMessage } from '../../adapters/api/proto/starling.ts'
 
-export async function dockerDnsLines({ nameservers, addresses }: DnsMessage): Promise<string[]> {
+export function dockerDnsLines({ nameservers, addresses }: DnsMessage): string[] {
   // An agent of an earlier version has only its gateways.
   const [address] = [...nameservers, ...addresses]
   return [
     `Docker's containers find each other by name with --dns ${address}.`,
-    'For Compose, see /usr/share/doc/starling/examples/shop and docs/compose.md.',
+    'docs/compose.md has the lines for Compose.',
   ]
 }

@@ -17,7 +17,7 @@ import { type Problem, problemText, type Source } from '../../config/source.ts'
 import { clashesWith, clearPool } from '../../core/ip/clear-pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import { codeOf } from '../../ports/thrown.ts'
-import { variablesFile } from './service.ts'
+import { usualSettings, variablesFile } from './service.ts'
 import { UpError } from './up-error.ts'
 
 export interface Request {
@@ -39,8 +39,6 @@ export interface Plan extends LoadedConfig {
   readonly files: ReadonlyMap<string, string>
 }
 
-const usualPath = '/etc/starling/starling.yaml'
-
 const conveniences: Values = new Map([
   ['masquerade', ['true']],
   ['openForward', ['true']],
@@ -54,7 +52,7 @@ export function planSettings(request: Request): Plan {
   const flags = readFlags(request.args.map(withEncryptValue), request.others)
   const given = valuesIn([readEnvironment(env), flags])
   const served = serviceEnv[fileVariable]
-  const path = resolve(flags.file ?? (env[fileVariable] || served || usualPath))
+  const path = resolve(flags.file ?? (env[fileVariable] || served || usualSettings))
   if (served && resolve(served) !== path)
     throw new UpError(
       'settings-differ',

@@ -183,7 +183,7 @@ async function bringUp(
     // At another site, this host's private address would lead elsewhere.
     invitation: invitationOf(plan, [...(natAddress ? seeds : []), ...nextHops], seeds),
     agentCommand,
-    dockerDns: dns && hasDocker ? await dockerDnsLines(dns) : [],
+    dockerDns: dns && hasDocker ? dockerDnsLines(dns) : [],
     code: await connectRuntimes(runtimes, plan, run),
   }
 }

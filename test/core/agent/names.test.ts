@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { type NodeRecord, recordIn, recordLimits } from '../../../src/core/cluster/record.ts'
+import type { ResourceOutcome } from '../../../src/core/host/resources.ts'
 import { Names } from '../../../src/core/names/names.ts'
 import { namingOf } from '../../../src/core/names/naming.ts'
 import { requestOf, textOf } from '../addresses/desk.ts'
@@ -293,5 +294,28 @@ describe('convergence', () => {
     const probes = host.of('send').filter(({ message }) => message.type === 'probe')
     // Anti-entropy accounts for about twelve, and comparing after each second for sixty.
     assert.ok(probes.length > 20 && probes.length < 60, `${probes.length} probes`)
+  })
+})
+
+describe('the redirect', () => {
+  it("follows the host's resolver", () => {
+    const [table, host] = started()
+    const fallbacks = [addressOf('10.0.1.1')]
+    host.push({ type: 'resolvers-changed', fallbacks })
+    table.pass(1_000)
+    assert.deepEqual(host.desired('dnsRedirect').at(-1)?.fallbacks, fallbacks)
+  })
+
+  it('counts as missing only if it was seen to be', () => {
+    const [table, host] = started()
+    const isMissingAfter = (outcome: ResourceOutcome) => {
+      host.firewallAnswers.dnsRedirect = outcome
+      table.pass(61_000)
+      return host.agent.view().lacksDnsRedirect
+    }
+    assert.equal(isMissingAfter({ error: 'nft did not end' }), false)
+    assert.equal(isMissingAfter({ error: 'nft is not there', isProgramMissing: true }), true)
+    assert.equal(isMissingAfter({ error: 'nft did not end' }), true)
+    assert.equal(isMissingAfter({ error: '' }), false)
   })
 })
