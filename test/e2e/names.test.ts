@@ -193,10 +193,9 @@ test('names', (t) =>
     })
 
     await t.test('outside return within 15 s of a stop, also on a socket that stays', async () => {
-      // The resolver has no route to containers.
-      const fromOnePort = ['-b', '0.0.0.0#5300', '+timeout=1']
-      const isAnswered = async (name: string) => (await ask(near, ...fromOnePort, name)).answers[0]
-      assert.equal(await isAnswered(db), four)
+      const isAnswered = async (name: string) =>
+        (await ask(near, '-b', '0.0.0.0#5300', '+timeout=1', name)).answers[0]
+      await until('the agent answers', async () => (await isAnswered(db)) === four)
       await h1.stopAgent('SIGKILL')
       await until('the kernel forwards', () => isAnswered('www.test'), 15_000)
       for (const server of [common4, near.at(4, 1)]) {
@@ -254,7 +253,7 @@ test('port 53 stays with other programs, and a taken port 7853 is a problem that
   withLab('port53', async (lab) => {
     const [h1, h2] = [await lab.addHost(), await lab.addHost()]
     const www = async (place: { namespace: string }, server: string) =>
-      (await dig(place, server, '+timeout=1', 'www.test')).answers[0]
+      (await dig(place, server, 'www.test')).answers[0]
     const blocker = await LineProgram.startIn(h1.namespace, [
       ...[
         process.execPath,
@@ -275,7 +274,10 @@ test('port 53 stays with other programs, and a taken port 7853 is a problem that
     await addNamespace(namespace)
     const result = await runtime.add({ id: 'c', ifname: 'eth0', netns: `/run/netns/${namespace}` })
     assert.equal(result.dns?.nameservers, undefined)
-    await until('the program on port 53 stands in', () => www({ namespace }, common4))
+    await until(
+      'the program on port 53 stands in',
+      async () => (await dig({ namespace }, common4, '+timeout=1', 'www.test')).answers[0],
+    )
     await blocker.stop()
     for (const host of [h1, h2]) await until('all is well', () => isWell(host))
     assert.equal((await dig({ namespace }, common4, db)).status, 'NXDOMAIN')

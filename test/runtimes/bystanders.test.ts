@@ -48,7 +48,7 @@ async function startBystanders(host: DockerHost): Promise<void> {
     docker run -d --name dns --restart always -p 53:53 -p 53:53/udp nginx ${dnsmasq}`)
 }
 
-/** What the bystanders resolve and reach. */
+/** Returns what the bystanders resolve and reach. */
 async function seenBy(host: DockerHost, lan: LabHost): Promise<string[]> {
   const lookUps = 'for name in nas db.lan example.test; do getent ahostsv4 $name | head -1; done'
   const inApp = `${whoIs('cache')}; ${whoIs('db')}; musl-lookup nas.lan; ${lookUps}`

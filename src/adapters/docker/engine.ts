@@ -54,7 +54,7 @@ export interface Engine {
   nameOf(id: string): Promise<string>
   create(network: Network): Promise<void>
   remove(network: string): Promise<void>
-  /** What has addresses on the network, including containers that are still starting. */
+  /** The network's containers, including those that are still starting. */
   attached(network: string): Promise<readonly { name: string; addresses: readonly string[] }[]>
   /** The running containers. The list lacks their aliases. */
   containers(): Promise<readonly Pick<Container, 'id' | 'endpoints'>[]>

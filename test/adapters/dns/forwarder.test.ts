@@ -13,7 +13,7 @@ import { FakeClock } from '../libp2p/fake-clock.ts'
 
 const query = packet.encode({ id: 7, questions: [{ type: 'A', name: 'example.test' }] })
 
-/** What is wrong with a response. */
+/** Responses that do not belong to the query. */
 const faults: Readonly<Record<string, (id: number) => Packet>> = {
   'wrong id': (id) => ({ id: id ^ 1 }),
   'another name': () => ({ questions: [{ type: 'A', name: 'other.test' }] }),
