@@ -129,15 +129,23 @@ export class TestSchedule {
     return undefined
   }
 
-  /** Every second sample goes to a peer, with which silence can be confirmed without a new connection. */
+  /**
+   * Every second sample goes to a peer, with which silence can be confirmed without a new connection. A path that is
+   * due but cannot start would stay the oldest, and is passed over.
+   */
   #sample(): Path | undefined {
-    const [oldest] = this.#testedAt.keys()
+    const oldest = this.#oldestIdle()
     this.#samples += 1
     if (!oldest || this.#samples % 2 === 0 || this.#peers.has(oldest.node)) return oldest
     const ofPeers = this.#peers.ids().flatMap((peer) => this.#paths.to(peer))
     const at = (path: Path) => this.#testedAt.get(path) ?? 0
-    const known = ofPeers.filter((path) => this.#testedAt.has(path))
+    const known = ofPeers.filter((path) => this.#testedAt.has(path) && !this.#due.has(path))
     return known.sort((a, b) => (at(a) < at(b) ? -1 : 1))[0] ?? oldest
+  }
+
+  #oldestIdle(): Path | undefined {
+    for (const path of this.#testedAt.keys()) if (!this.#due.has(path)) return path
+    return undefined
   }
 }
 

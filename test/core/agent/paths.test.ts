@@ -7,7 +7,7 @@ import type { Conditions } from '../../../simulations/sim/underlay.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import { describe as describeNote } from '../../../src/messages/messages.ts'
-import { addressOf, nodeOf, prefixOf } from '../specimens.ts'
+import { addressOf, defaultPool, nodeOf, prefixOf } from '../specimens.ts'
 import { type Host, type HostOptions, Table } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
@@ -81,6 +81,29 @@ describe('a path that works', () => {
         .filter(isOfPaths)
         .map(({ type }) => type),
       Array(15).fill('send-probes'),
+    )
+  })
+
+  it('gets its share of the routine tests while others cannot start', () => {
+    const table = new Table()
+    const pools = [defaultPool, { prefix: prefixOf('fd00:10::/63'), subnetLength: 64 }]
+    const hosts = [1, 2, 3, 4, 5].map((n) => {
+      const host = table.host(nodeOf(n), { tunnel, pools, seeded: n > 1 })
+      host.kernel.addAddress({ ifindex: 2, address: addressOf(`fd00:a::${n}`), length: 64 })
+      host.start()
+      table.connectAll()
+      table.pass(3_000)
+      return host
+    })
+    const last = hosts[4] as Host
+    assert.equal(last.claims.length, 1)
+    table.pass(30_000)
+    const before = last.effects.length
+    table.pass(160_000)
+    const probes = last.effects.slice(before).filter((effect) => effect.type === 'send-probes')
+    assert.deepEqual(
+      hosts.slice(0, 4).map(({ node }) => probes.filter((one) => one.node === node.id).length),
+      [10, 10, 10, 10],
     )
   })
 
