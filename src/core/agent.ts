@@ -126,7 +126,9 @@ export class Agent {
     const publisher = new Publisher(context, own, published)
     const farewell = new Farewell(context, peers)
     const troubles = new Troubles(context, (trouble) => !this.#joining.isFormerSeed(trouble))
-    const joining = new Joining(context, { records, troubles, inventory }, () => this.#entered())
+    const joining = new Joining(context, { records, peers, troubles, inventory }, () =>
+      this.#entered(),
+    )
     const former = recordIn(restored.own.entry)
     const identity = new Identity(context, { own, publisher, joining, peers }, former)
     const locals = (pool: Prefix) => this.#kernel.router.locals.inside(pool)
@@ -480,7 +482,7 @@ export class Agent {
     this.#liveness.connected(peer, address)
     this.#overlay.connected()
     this.#identity.connected()
-    this.#context.report('alone')
+    this.#joining.connected()
     this.#admission.peerAdmitted(address)
     this.#context.note({ code: 'peer-connected', peer, address })
     // The offer goes first, because a newcomer chooses its subnet as soon as a comparison ends.

@@ -122,7 +122,7 @@ export class Commands {
       case 'install': {
         const result = this.#world.admission.install(command.papers)
         this.#context.wake('claims', 'record')
-        joining.waitAgain()
+        if (result.ok) joining.waitAgain()
         return this.#replyOnceStored(id, result)
       }
       case 'allocate':

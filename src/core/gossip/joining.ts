@@ -1,6 +1,7 @@
 /** Finds the other nodes, and decides when this node knows enough to take part in the cluster. */
 
 import type { Inventory } from '../cluster/inventory.ts'
+import type { Peers } from '../cluster/peers.ts'
 import type { RecordMap } from '../cluster/record-map.ts'
 import type { Context } from '../context.ts'
 import type { ListedHost, Neighbour, Trouble, Uplink } from '../event.ts'
@@ -19,6 +20,7 @@ const lookAgainMs = 500
 
 export interface JoiningWorld {
   readonly records: RecordMap
+  readonly peers: Peers
   readonly troubles: Troubles
   readonly inventory: Inventory
 }
@@ -26,6 +28,7 @@ export interface JoiningWorld {
 export class Joining {
   readonly #context: Context
   readonly #records: RecordMap
+  readonly #peers: Peers
   readonly #troubles: Troubles
   readonly #inventory: Inventory
   readonly #entered: () => void
@@ -38,15 +41,18 @@ export class Joining {
   /** This node has never had a record, and the inventory tells whether a cluster exists. */
   #asksInventory = false
   #areSeedsSelf = false
+  /** The timeout was put off for a connected peer. That happens once, so that a mute one cannot hold this node. */
+  #hasWaitedForPeer = false
 
   /** `entered` is called once enough is known to claim, to publish and to remove routes that nobody announces. */
   constructor(
     context: Context,
-    { records, troubles, inventory }: JoiningWorld,
+    { records, peers, troubles, inventory }: JoiningWorld,
     entered: () => void,
   ) {
     this.#context = context
     this.#records = records
+    this.#peers = peers
     this.#troubles = troubles
     this.#inventory = inventory
     this.#entered = entered
@@ -91,6 +97,10 @@ export class Joining {
     return !addresses.some((address) => isDialledBy(subject, address))
   }
 
+  connected(): void {
+    this.#context.report('alone')
+  }
+
   /** Called when nodes have come, gone or moved. */
   membersChanged(): void {
     this.#troubles.review()
@@ -110,7 +120,7 @@ export class Joining {
     this.#context.markMet('cluster')
     this.#context.dueAt('join', Number.POSITIVE_INFINITY)
     this.#context.report('join-held')
-    if (by === 'timeout' && !this.#isLast) {
+    if (by === 'timeout' && this.#peers.size === 0 && !this.#isLast) {
       this.#context.report('alone', { code: 'joined-alone', waitedMs: joinTimeoutMs })
     }
     this.#context.note({ code: 'in-sync', by })
@@ -124,13 +134,16 @@ export class Joining {
     if (!this.#context.isMet('admission')) return this.#context.dueIn('join', joinTimeoutMs)
     const isBlind = this.#asksInventory && this.#inventory.isAwaited
     if (isBlind || this.#maySomebodyAnswer()) return this.#context.dueIn('join', lookAgainMs)
-    this.#enterAlone()
+    if (this.#peers.size === 0 || this.#hasWaitedForPeer) return this.#enterAlone()
+    this.#hasWaitedForPeer = true
+    this.#context.dueIn('join', joinTimeoutMs)
   }
 
-  /** Called when this node may have become admitted. Its seeds get the full time to answer. */
+  /** Called when this node may have become admitted. The nodes that it dials get the full time to answer. */
   waitAgain(): void {
-    const { seeded, timing } = this.#context.config
-    if (seeded && !this.#context.isInSync) this.#context.dueIn('join', timing.joinTimeoutMs)
+    const { config, now, isInSync } = this.#context
+    if (!isInSync && (config.seeded || this.#sought.length > 0))
+      this.#context.dueAt('join', now + config.timing.joinTimeoutMs)
   }
 
   /** Called whenever the uplink was checked. */

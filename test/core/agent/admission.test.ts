@@ -70,6 +70,21 @@ describe('a cluster of certified nodes', () => {
     }
   })
 
+  it('gives the seeds their full time when a certificate arrives just before the timeout', () => {
+    const { table, hosts } = cluster([a])
+    const late = table.running(b, { seeded: true, ...signedMode(undefined) })
+    table.pass(29_990)
+    late.command({ type: 'install', papers: [certificateFor(b)] })
+    table.pass(10_000)
+    assert.deepEqual(late.claims, [])
+    table.connectAll()
+    table.pass(3_000)
+    assert.deepEqual(
+      [...hosts, late].map(({ claims }) => claims),
+      [['172.16.0.0/22'], ['172.16.4.0/22']],
+    )
+  })
+
   it('accepts no record from a node without a certificate, or with a contradicting one', () => {
     const { table, hosts } = cluster([a])
     const [host] = hosts as [Host]

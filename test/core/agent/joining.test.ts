@@ -82,6 +82,17 @@ describe('an agent that has not joined', () => {
     assert.ok(host.agent.view().problems.every(({ code }) => code !== 'joined-alone'))
   })
 
+  it('lets a peer that connects at the last moment finish, and is not alone with it', () => {
+    const table = new Table()
+    const host = table.running(a, { seeded: true })
+    table.pass(29_990)
+    host.push({ type: 'peer-connected', peer: b.id, address: b.nextHop.text })
+    table.pass(5_000)
+    assert.deepEqual(host.claims, [])
+    table.pass(30_000)
+    assert.deepEqual([host.claims, host.problems('joined-alone')], [['172.16.0.0/22'], []])
+  })
+
   it('does not report the removal of routes that it hears of at that moment', () => {
     const table = new Table()
     const member = table.running(b)
