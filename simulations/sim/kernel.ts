@@ -400,6 +400,7 @@ export class FakeKernel {
     if (isUnroutable(nextHop)) return undefined
     if (this.#addresses.some(({ address }) => address.text === nextHop.text)) return undefined
     const target = this.#match(nextHop, ifindex)?.target
+    if (target?.type === 'encrypted') return target.ifindex
     if (target?.type !== 'other' || target.text !== '' || target.ifindex === undefined)
       return undefined
     return this.isUp(target.ifindex) ? target.ifindex : undefined
@@ -416,9 +417,10 @@ export class FakeKernel {
     if (route.target.type === 'other' && route.target.text === 'blackhole') {
       return { type: 'none', error: 'EINVAL' }
     }
-    const { prefix: to, otherTable } = route
+    const { prefix: to, otherTable, target } = route
+    const ifindex = 'ifindex' in target ? target.ifindex : undefined
     const text = routeText(route, (index) => `if${index}`)
-    return { type: 'other', route: text, prefix: to, otherTable }
+    return { type: 'other', route: text, prefix: to, otherTable, ifindex }
   }
 
   #match(destination: Address, ifindex: number): KernelRoute | undefined {

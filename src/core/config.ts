@@ -39,6 +39,8 @@ export interface CoreConfig {
   readonly mtu?: number | undefined
   /** Makes unclaimed addresses of the pools unreachable. Otherwise the host's other routes apply. */
   readonly refusesUnclaimed?: boolean
+  /** The routing table, unless it is main. */
+  readonly table?: number
   /** Kernel priority of owned routes. */
   readonly metric: { readonly 4: number; readonly 6: number }
   /** TCP port of the peer protocol, and UDP port of probes. */

@@ -6,7 +6,7 @@ import type { Failing, NodeId } from './cluster/record.ts'
 import type { UplinkLack } from './event.ts'
 import type { Blockage } from './host/resources.ts'
 import type { WrapReason } from './host/route.ts'
-import type { EncryptionNote, Nat, OffLink, PathSubject } from './paths/findings.ts'
+import type { EncryptionNote, Nat, OffLink, PathSubject, TunnelLack } from './paths/findings.ts'
 import type { Silence } from './paths/probe.ts'
 
 /** `nobody-heard`: no other node was discovered on the LAN. */
@@ -83,6 +83,10 @@ export type Note =
       readonly by: string
       readonly part: 'all' | 'some'
       readonly isInPool: boolean
+      /** The pool that holds the prefix, if any. */
+      readonly pool?: string
+      /** The table with the right route, unless it is main. */
+      readonly table?: number
     }
   /** `node`: the first node whose prefix exceeded the limit. */
   | {
@@ -103,6 +107,10 @@ export type Note =
       readonly code: 'path-silent'
       readonly silence: Silence
       readonly port: number
+      /** Why no tunnel was tried. */
+      readonly lack?: TunnelLack
+      /** The MTU of the underlay, if that is too small for one. */
+      readonly mtu?: number
     } & PathSubject &
       Partial<Nat>)
   /** The route's `mtu` is too high. It comes from the setting, or is the least that the address family allows. */

@@ -13,6 +13,8 @@ import { type KeyPair, sealer } from '../wire/signature.ts'
 import type { WireguardKey } from '../wire/wireguard-key.ts'
 import { isProven } from '../wire/wireguard-key.ts'
 
+const mainTable = 254
+
 export interface CoreParts {
   readonly config: Config
   readonly keys: KeyPair
@@ -100,6 +102,7 @@ export function coreConfig({
     reserve: config.reserve,
     bridge: config.bridge,
     metric: config.metric,
+    ...(config.table !== mainTable && { table: config.table }),
     port: config.port,
     discovers: config.discovers,
     dns: config.dns,

@@ -38,6 +38,15 @@ export const pathMessages = {
     examples: [
       { code: 'path-silent', ...subject, silence: 'dropped', port: 0 },
       { code: 'path-silent', ...subject, silence: 'dropped', port: 4790 },
+      {
+        code: 'path-silent',
+        ...subject,
+        prefix: 'fd00:10:1::/64',
+        silence: 'dropped',
+        port: 0,
+        lack: 'mtu',
+        mtu: 1280,
+      },
       { code: 'path-silent', ...subject, silence: 'unrouted', port: 4790 },
       { code: 'path-silent', ...subject, silence: 'unreached', port: 4790 },
     ],
@@ -126,20 +135,25 @@ function silenceTexts(note: Extract<Note, { code: 'path-silent' }>): Texts {
   if (silence === 'unreached') return ['its agent cannot be reached from here either', reachAgent]
   const allow =
     "let the network pass the pool's addresses (in a cloud, switch off the source check)"
-  if (port === 0)
-    return [
-      'the network drops them, and there is no tunnel to fall back to',
-      `set --tunnel cross-subnet on both hosts, or ${allow}`,
-    ]
-  return note.nat
+  const [noTunnel, mend] = fallbackTexts(note)
+  return note.nat && port !== 0
     ? natTexts(note)
     : [
-        'the network drops them, and the tunnel does not answer either',
-        `${openPort(port)}, or ${allow}`,
+        `test packets get no answer, and ${noTunnel}`,
+        `a filter on the way may drop them: ${mend}, or ${allow}`,
       ]
 }
 
-function lackTexts(offLink: OffLink & { readonly prefix: string }): Texts {
+/** Says why the tunnel does not help. */
+function fallbackTexts(note: Extract<Note, { code: 'path-silent' }>): Texts {
+  const { lack, port } = note
+  if (port !== 0) return ['those through the tunnel get none either', openPort(port)]
+  return lack === undefined || lack === 'off'
+    ? ['this host has no tunnel to fall back to', 'set --tunnel cross-subnet on both hosts']
+    : lackTexts({ ...note, lack })
+}
+
+function lackTexts(offLink: Omit<OffLink, 'nextHop'> & { readonly prefix: string }): Texts {
   const { lack, port, mtu, prefix } = offLink
   switch (lack) {
     case undefined:
@@ -149,11 +163,11 @@ function lackTexts(offLink: OffLink & { readonly prefix: string }): Texts {
     case 'not-offered':
       return [
         'its node offers no tunnel',
-        'upgrade that node, and set tunnel to cross-subnet there',
+        'set --tunnel cross-subnet on that node; upgrade it first if it has no such setting',
       ]
     case 'other-port':
       return [
-        `its node has another tunnelPort than ${port}`,
+        port ? `its node has another tunnelPort than ${port}` : 'its node has another tunnelPort',
         'set tunnelPort to the same number on both',
       ]
     case 'no-address':
@@ -177,9 +191,10 @@ function lackTexts(offLink: OffLink & { readonly prefix: string }): Texts {
   }
 }
 
-function silentMend({ silence, port }: OffLink): string {
+function silentMend({ silence, port }: Omit<OffLink, 'nextHop'>): string {
   if (silence === 'unrouted') return 'run starling status on that host, which has no route back'
-  return silence === 'unreached' ? `${reachAgent}, and ${openPort(port)}` : openPort(port)
+  const open = silence === 'unreached' ? `${reachAgent}, and ${openPort(port)}` : openPort(port)
+  return `a filter on the way may drop them: ${open}`
 }
 
 const reachAgent = "let the agents' TCP port pass between the two hosts"

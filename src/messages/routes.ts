@@ -85,7 +85,7 @@ export const routeMessages = {
   },
   'route-shadowed': {
     meaning:
-      'Packets to some or all of its addresses take another route: a more specific one, or one in a table that a rule names.',
+      'Packets to some or all of its addresses take another route: a more specific one, or one in a table that a rule names. The agent also checks the routes to its own subnets, and to the LANs that it announces.',
     examples: [
       {
         code: 'route-shadowed',
@@ -101,6 +101,7 @@ export const routeMessages = {
         by: '0.0.0.0/0 dev wg0 table 52',
         part: 'all',
         isInPool: false,
+        pool: '172.16.0.0/12',
       },
     ],
     describe: (note) =>
@@ -169,15 +170,17 @@ function dockerMend(route = ''): string | undefined {
 }
 
 /** Only a route inside a pool may safely be removed. Others may lead to half of the world. */
-function shadowMend({ prefix, by, isInPool }: Extract<Note, { code: 'route-shadowed' }>): string {
-  if (by.startsWith('no route')) {
-    return 'ip rule and ip route show which table is asked: ours needs a rule that leads to it'
-  }
+function shadowMend(note: Extract<Note, { code: 'route-shadowed' }>): string {
+  const { prefix, pool, table = 'main', by, isInPool } = note
+  // Without a priority, the rule comes before all others. It leaves them the addresses that only a default route has.
+  const rule = `ip${prefix.includes(':') ? ' -6' : ''} rule add to ${pool ?? prefix} lookup ${table} suppress_prefixlength 0`
+  if (by.startsWith('no route'))
+    return `a rule or a route may reject these packets (ip rule, ip route show table all); to skip a rule, run: ${rule}`
   if (isInPool) {
     return `remove it (ip route del ${by}), or the rule that leads to its table (ip rule)`
   }
   return by.includes(' table ')
-    ? `let packets to ${prefix} skip the rule that leads there: ip rule add to ${prefix} lookup main priority N, with N below that of the rule (ip rule)`
+    ? `let these packets skip the rule that leads to that table: ${rule}`
     : `if you do not want that, find out what made it: ip route show ${by.split(' ')[0]}`
 }
 

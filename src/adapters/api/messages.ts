@@ -310,8 +310,8 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
 
 function bypassText({ prefix, shadow }: RouteView): Explanation {
   if (shadow?.type !== 'shadowed') return describe({ code: 'route-dead', prefix: prefix.text })
-  const { by, part, isInPool } = shadow
-  return describe({ code: 'route-shadowed', prefix: prefix.text, by, part, isInPool })
+  const { type: _, ...facts } = shadow
+  return describe({ code: 'route-shadowed', prefix: prefix.text, ...facts })
 }
 
 const kernelMessage = (route: KernelRoute, links: LinkNames): api.KernelRouteMessage => ({

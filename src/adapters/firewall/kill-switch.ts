@@ -6,7 +6,7 @@ import type { TableContents } from './table.ts'
 import { families, ip, translationChains, translationSets } from './translation.ts'
 
 export function killSwitchContents(killSwitch: KillSwitch): TableContents {
-  const { covered, spared, pools, aliens, device, bridge, untrackedPort } = killSwitch
+  const { covered, spared, pools, aliens, deliveries, device, bridge, untrackedPort } = killSwitch
   // A packet with one other port may belong to a host behind NAT, which a rule cannot name.
   const untracked = (rule: string) =>
     untrackedPort ? [`udp sport ${untrackedPort} udp dport ${untrackedPort} ${rule}`] : []
@@ -45,6 +45,7 @@ export function killSwitchContents(killSwitch: KillSwitch): TableContents {
           ...untracked('iif 0 return'),
           `oifname { ${safe} } return`,
           ...dropping('daddr'),
+          ...deliveries.map((delivery) => `iifname "${device}" ${strayRule(delivery)}`),
           ...(pools.length > 0 ? unclaimedRules(bridge) : []),
         ],
       },
@@ -52,6 +53,12 @@ export function killSwitchContents(killSwitch: KillSwitch): TableContents {
     ],
     sign: /daddr @covered4 .* drop$/m,
   }
+}
+
+/** Another program's routing rule may take these packets, as that of a VPN's exit node does. */
+function strayRule({ prefix, links }: KillSwitch['deliveries'][number]): string {
+  const others = links.map((link) => `oifname != "${link}" `).join('')
+  return `${ip[prefix.family]} daddr ${prefix.text} ${others}counter drop`
 }
 
 /** The pool may overlap the operator's own network, so the host itself and published ports still answer there. */

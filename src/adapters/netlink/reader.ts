@@ -296,8 +296,9 @@ function useOf(
   const { route, isDown } = entry
   const isOurs = route.owned && keyText(route) === keyText(key)
   if (isOurs) return { type: isDown ? 'dead' : 'ours' }
-  const { prefix, otherTable } = route
-  return { type: 'other', route: routeText(route, nameOf), prefix, otherTable }
+  const { prefix, otherTable, target } = route
+  const ifindex = 'ifindex' in target ? target.ifindex : undefined
+  return { type: 'other', route: routeText(route, nameOf), prefix, otherTable, ifindex }
 }
 
 function scopeOf(scope: number): KernelAddress['scope'] {

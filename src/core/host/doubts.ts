@@ -35,7 +35,7 @@ export type Cause =
   /** This agent's own writes succeeded. */
   | 'written'
   | 'dumped'
-  /** A route from an earlier run is wanted again. It needs no write, but must be checked. */
+  /** A route needs no write, but must be checked: one from an earlier run, or one to this host's own prefix. */
   | 'route-found'
   /** The routes use other interfaces. */
   | 'next-hop-moved'

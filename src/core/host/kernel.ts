@@ -71,7 +71,10 @@ export class HostKernel {
     this.#context = context
     this.#world = world
     this.#doubts = new Doubts(context)
-    this.router = new Router(context, world, this.#doubts)
+    this.router = new Router(context, world, this.#doubts, () => [
+      ...this.#subnets,
+      ...world.own.extras,
+    ])
     this.#bridge = new Bridge(context, world.store, this.router.host)
     this.#bridge.isHeld = context.config.encryption?.offer.isRequired === true
     this.#forwarding = new ForwardingSwitch(context)
@@ -203,6 +206,7 @@ export class HostKernel {
     if (node === this.#context.config.self) {
       const [was = [], is = []] = [before, after].map((entry) => recordIn(entry)?.extras)
       if (is.length > 0 && textOf(is) !== textOf(was)) this.#checkForwarding()
+      if (textOf(is) !== textOf(was)) this.router.ownPrefixesChanged()
       // The firewall admits packets to announced prefixes.
       return this.#context.wake('host')
     }
@@ -220,6 +224,7 @@ export class HostKernel {
     if (textOf(subnets) === textOf(this.#subnets) && isEqual(searched, this.#bridge.searched))
       return
     this.#subnets = subnets
+    this.router.ownPrefixesChanged()
     this.#bridge.searched = searched
     this.#bridge.serve({ subnets, kept: this.#kept })
     this.look()

@@ -27,6 +27,7 @@ export function killSwitchResource(
   const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
   const pools = encryption?.offer.isRequired ? context.config.pools.map(({ prefix }) => prefix) : []
   const follow = follower<KillSwitch>(context, followMs)
+  let deliveries: KillSwitch['deliveries'] = []
   return firewallResource(context, 'kill-switch', () => {
     if (!encryption || !device) return undefined
     // Without starling's routes, only the default route is left for the containers' packets.
@@ -43,6 +44,14 @@ export function killSwitchResource(
         .flatMap((pool) => router.locals.inside(pool))
         .filter((one) => router.locals.isInPools(one)),
     )
+    deliveries = [...sources, ...announced].flatMap((prefix) => {
+      if (bridge !== '' && sources.some((subnet) => contains(subnet, prefix)))
+        return { prefix, links: [] }
+      const links = [...new Set(router.locals.linksOf(prefix).map(({ name }) => name))].sort()
+      // A LAN that has lost its address must not leave the packets to the default route.
+      const before = deliveries.find((one) => one.prefix.text === prefix.text)
+      return links.length > 0 ? { prefix, links } : (before ?? [])
+    })
     const { port } = encryption.offer
     // A hidden host opens no port, so its firewall must recognize replies.
     const untrackedPort = !here?.nat && survey.untracked(port).length === 2 ? port : 0
@@ -62,7 +71,7 @@ export function killSwitchResource(
         .flatMap(endpointsOf)
         .filter((address) => !router.host.has(address))
       return {
-        ...{ covered, pools, aliens, untrackedPort },
+        ...{ covered, pools, aliens, deliveries, untrackedPort },
         ...{ hosts, sources, gateways, device, bridge, probePort },
         spared: outermost([...locals, ...announced].filter(isInside)),
         inside: outermost([...sources, ...announced, ...router.reachable]),
@@ -70,7 +79,10 @@ export function killSwitchResource(
     }
     const revision = router.selections
     return follow(
-      { own: [sources, gateways, announced, locals, aliens, here, untrackedPort], revision },
+      {
+        own: [sources, gateways, announced, locals, aliens, deliveries, here, untrackedPort],
+        revision,
+      },
       compute,
     )
   })

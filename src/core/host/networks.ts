@@ -171,6 +171,13 @@ export class LocalNetworks {
     return false
   }
 
+  /** The interfaces whose networks hold the whole prefix. */
+  linksOf(inner: Prefix): Link[] {
+    return [...this.#host.addresses()].flatMap(({ ifindex, address, length }) =>
+      contains(networkOf(address, length), inner) ? (this.#host.link(ifindex) ?? []) : [],
+    )
+  }
+
   /** The networks of all interfaces. */
   get all(): Prefix[] {
     return [...this.#host.addresses()]

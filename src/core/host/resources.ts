@@ -100,6 +100,8 @@ export interface KillSwitch extends Translation {
   readonly pools: readonly Prefix[]
   /** The parts of the pools to which other programs have routes. */
   readonly aliens: readonly Prefix[]
+  /** This host's own prefixes. Packets that the device decrypts for one leave only by the bridge or its `links`. */
+  readonly deliveries: readonly { readonly prefix: Prefix; readonly links: readonly string[] }[]
   /** Outer packets from and to this port bypass connection tracking. 0 if none do. */
   readonly untrackedPort: number
 }

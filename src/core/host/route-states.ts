@@ -137,8 +137,8 @@ export class RouteStates {
   #shadowNote({ prefix, name }: Selected): Problem | undefined {
     const bypass = this.#bypass(prefix)
     if (bypass?.type !== 'shadowed') return undefined
-    const { by, part, isInPool } = bypass
-    return { code: 'route-shadowed', prefix: prefix.text, name, by, part, isInPool }
+    const { type: _, ...shadow } = bypass
+    return { code: 'route-shadowed', prefix: prefix.text, name, ...shadow }
   }
 
   #bypass(prefix: Prefix): Bypass | undefined {

@@ -186,6 +186,8 @@ export interface UsageAnswer {
         readonly route: string
         readonly prefix: Prefix
         readonly otherTable: number | undefined
+        /** Its interface, if it has exactly one. */
+        readonly ifindex?: number | undefined
       }
     /** No route, or one that rejects packets. `error` is the kernel's name for it. */
     | { readonly type: 'none'; readonly error: string }

@@ -22,6 +22,7 @@ import type { RouteView } from '../view.ts'
 import { type Belief, causesOf, concerns, type Doubts, type Situation } from './doubts.ts'
 import { KernelRoutes, keyText, reconcileKey, sameTarget, withoutGap } from './kernel-routes.ts'
 import { Host, LocalNetworks } from './networks.ts'
+import { OwnRoutes } from './own-routes.ts'
 import { isLetIn, Rib, type RouterMode, WantedFib } from './rib.ts'
 import type {
   KernelChange,
@@ -64,6 +65,7 @@ export class Router {
   readonly #nextHops = new NextHops()
   readonly #wanted: WantedFib
   readonly #usage: Usage
+  readonly #ownRoutes: OwnRoutes
   readonly #states: RouteStates
   readonly #situation: Situation = {
     link: (ifindex) => this.host.link(ifindex),
@@ -80,7 +82,13 @@ export class Router {
   readonly #missed = new Set<string>()
   #isFull = false
 
-  constructor(context: Context, { cluster, liveness, peers }: RouterWorld, doubts: Doubts) {
+  /** `ownPrefixes` returns this host's subnets and announced prefixes. */
+  constructor(
+    context: Context,
+    { cluster, liveness, peers }: RouterWorld,
+    doubts: Doubts,
+    ownPrefixes: () => readonly Prefix[],
+  ) {
     const { config } = context
     this.#context = context
     this.#config = config
@@ -109,13 +117,23 @@ export class Router {
       isGone: (node) => isGone(liveness.of(node)),
     })
     this.#wanted = new WantedFib(config, { rib: this.#rib, host: this.host, paths: this.paths })
+    const isApart = (address: Address) =>
+      this.host.has(address) ||
+      this.#rib.get(hostPrefix(address)) !== undefined ||
+      this.paths.isTestRoute(hostPrefix(address))
+    const poolOf = (prefix: Prefix) =>
+      config.pools.find((pool) => contains(pool.prefix, prefix))?.prefix.text
+    this.#ownRoutes = new OwnRoutes(context, {
+      locals: this.locals,
+      prefixes: ownPrefixes,
+      isApart,
+      poolOf,
+    })
     this.#usage = new Usage({
+      table: config.table,
       aliensWithin: (prefix) => this.#insiders(prefix),
-      isApart: (address) =>
-        this.host.has(address) ||
-        this.#rib.get(hostPrefix(address)) !== undefined ||
-        this.paths.isTestRoute(hostPrefix(address)),
-      isInPools: (prefix) => config.pools.some((pool) => contains(pool.prefix, prefix)),
+      isApart,
+      poolOf,
     })
     this.#states = new RouteStates({
       keyOf: this.#wanted.keyOf,
@@ -217,6 +235,11 @@ export class Router {
     }
   }
 
+  ownPrefixesChanged(): void {
+    this.#ownRoutes.isStale = true
+    this.#doubts.raise('route-found')
+  }
+
   wantDump(): void {
     this.#kernel.forgetTries()
     this.#kernel.needDump()
@@ -231,6 +254,7 @@ export class Router {
       this.#touchAll()
     }
     if (belief !== 'usage') return
+    this.#ownRoutes.isStale = true
     for (const key of this.#kernel.fib.allOwned())
       if (!this.#wanted.isRefusal(key)) this.#usage.doubt(key)
   }
@@ -306,7 +330,11 @@ export class Router {
 
   lookedUp(answers: readonly NextHopAnswer[]): void {
     const links = this.#nextHops.links()
-    const moved = answers.flatMap((answer) => this.#nextHops.answer(answer))
+    // A prefix that is routed into WireGuard looks like a LAN, and may hold the next hop of its own node.
+    const moved = answers.flatMap(({ question, ifindex }) => {
+      const isOwn = ifindex !== undefined && this.#isDevice(this.host.nameOf(ifindex))
+      return this.#nextHops.answer({ question, ifindex: isOwn ? undefined : ifindex })
+    })
     this.#touchUsersOf(moved)
     for (const address of moved) this.reselect(this.#rib.covering(address))
     if (!isEqual(links, this.#nextHops.links())) this.#doubts.raise('next-hop-moved')
@@ -315,6 +343,7 @@ export class Router {
   used(answers: readonly UsageAnswer[]): void {
     const asked = new Set(this.#missed)
     for (const said of answers) {
+      if (this.#ownRoutes.take(said)) continue
       const answer = this.#asWanted(said)
       const key = keyText(answer.question.key)
       // The kernel may have silently removed our route. A dump checks that, and then the question is asked again.
@@ -380,6 +409,7 @@ export class Router {
     const questions = this.#usage.ask(
       (key) => this.#wanted.isSelected(key) && this.#kernel.fib.owned(key) !== undefined,
     )
+    questions.push(...this.#ownRoutes.ask())
     if (questions.length > 0) this.#context.emit({ type: 'look-up-usage', questions })
   }
 

@@ -15,6 +15,10 @@ export type Bypass =
       readonly part: 'all' | 'some'
       /** The other route leads only to addresses of a pool. */
       readonly isInPool: boolean
+      /** The pool that holds the prefix, if any. */
+      readonly pool?: string
+      /** Our routes' table, unless it is main. */
+      readonly table?: number
     }
 
 interface Insider {
@@ -24,11 +28,12 @@ interface Insider {
 }
 
 interface UsageSurroundings {
+  readonly table: number | undefined
   /** Returns the known alien routes inside a prefix. */
   aliensWithin(prefix: Prefix): Iterable<Insider>
   isApart(address: Address): boolean
-  /** True inside the pools, where all alien routes are known. */
-  isInPools(prefix: Prefix): boolean
+  /** Returns the pool that holds the prefix. All alien routes are known there. */
+  poolOf(prefix: Prefix): string | undefined
 }
 
 /** Limit on the routes inside one prefix that are checked individually. */
@@ -93,12 +98,15 @@ export class Usage {
     const [first] = taken
     if (!first) return undefined
     const part = taken.length === answers.length ? 'all' : 'some'
-    return { type: 'shadowed', ...this.#takerOf(key.prefix, first), part }
+    const { poolOf, table } = this.#surroundings
+    const pool = poolOf(key.prefix)
+    const taker = this.#takerOf(key.prefix, first)
+    return { type: 'shadowed', ...taker, part, ...(pool && { pool }), ...(table && { table }) }
   }
 
   /** Chooses test addresses: some that no known route takes, and one inside each alien route. */
   #destinations(prefix: Prefix): Address[] {
-    const { aliensWithin, isApart, isInPools } = this.#surroundings
+    const { aliensWithin, isApart, poolOf } = this.#surroundings
     const insiders: Prefix[] = []
     for (const alien of aliensWithin(prefix)) {
       if (insiders.length >= insidersMax) break
@@ -110,7 +118,7 @@ export class Usage {
       if (prefix.first !== prefix.last && isApart(sample)) continue
       found.push(sample)
       // Outside the pools alien routes are unknown, so several addresses are sampled.
-      if (isInPools(prefix)) break
+      if (poolOf(prefix)) break
     }
     if (found.length === 0) found.push(firstSample(prefix))
     for (const inside of insiders) {
@@ -125,11 +133,11 @@ export class Usage {
     prefix: Prefix,
     [destination, use]: [string, UsageAnswer['use'] | undefined],
   ): { by: string; isInPool: boolean } {
-    const { aliensWithin, isInPools } = this.#surroundings
-    if (use?.type === 'other') return { by: use.route, isInPool: isInPools(use.prefix) }
+    const { aliensWithin, poolOf } = this.#surroundings
+    if (use?.type === 'other') return { by: use.route, isInPool: !!poolOf(use.prefix) }
     for (const alien of aliensWithin(prefix)) {
       if (firstSample(alien.prefix).text !== destination) continue
-      return { by: alien.text, isInPool: isInPools(alien.prefix) }
+      return { by: alien.text, isInPool: !!poolOf(alien.prefix) }
     }
     return { by: `no route (${use?.type === 'none' ? use.error : ''})`, isInPool: false }
   }
@@ -148,7 +156,7 @@ export const isMissing = ({ question, use }: UsageAnswer): boolean => {
 }
 
 /** Yields addresses to test: the first usable one, and others far away from it. */
-function* samplesOf(prefix: Prefix): Generator<Address> {
+export function* samplesOf(prefix: Prefix): Generator<Address> {
   const { family, first, last } = prefix
   yield firstSample(prefix)
   if (last - first < 2n) return

@@ -52,7 +52,11 @@ export function problemOf(
   }
   if (state === 'silent' && isOnLink(path)) {
     const port = lack ? 0 : (record.tunnel?.port ?? 0)
-    return { code: 'path-silent', ...subjectOf(path), silence, port, ...nat }
+    const why = {
+      ...(lack && { lack }),
+      ...(here && lack === 'mtu' && { mtu: uplinkMtu(here, record) }),
+    }
+    return { code: 'path-silent', ...subjectOf(path), silence, port, ...why, ...nat }
   }
   if (measuredMtu === undefined || measuredMtu >= mtu) return undefined
   const isSetting = measuredMtu >= mtuMin[path.family]

@@ -436,11 +436,31 @@ describe('an announced prefix', () => {
     assert.ok(problem?.code === 'route-shadowed')
     assert.equal(
       describeNote(problem).mend,
-      'let packets to 172.16.20.0/22 skip the rule that leads there: ip rule add to 172.16.20.0/22 lookup main priority N, with N below that of the rule (ip rule)',
+      'let these packets skip the rule that leads to that table: ip rule add to 172.16.0.0/12 lookup main suppress_prefixlength 0',
     )
     host.kernel.setRule(52, 'absent')
     table.pass(5_000)
     assert.equal(stateOf(host), 'installed')
+  })
+
+  it("does not keep a rule from being reported that takes this host's own subnet or its announced LAN", () => {
+    const { table, host } = settled()
+    const ifindex = host.kernel.addLink('lan')
+    host.kernel.addAddress({ ifindex, address: addressOf('192.168.7.2'), length: 24 })
+    host.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
+    const shadowed = () => {
+      table.pass(5_000)
+      return host.problems('route-shadowed').map((problem) => 'prefix' in problem && problem.prefix)
+    }
+    assert.deepEqual(shadowed(), [])
+    for (const text of ['172.16.0.0/21', '192.168.0.0/16'])
+      host.kernel.putRoute({ ...alien(text), otherTable: 52 })
+    host.kernel.setRule(52, 'present')
+    assert.deepEqual(shadowed(), [host.claims[0], '192.168.7.0/24'])
+    host.command({ type: 'withdraw', prefix: prefixOf('192.168.7.0/24') })
+    assert.deepEqual(shadowed(), [host.claims[0]])
+    host.kernel.setRule(52, 'absent')
+    assert.deepEqual(shadowed(), [])
   })
 
   it("is refused if one of this host's addresses would disappear with its network, and only then", () => {

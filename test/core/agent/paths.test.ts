@@ -271,6 +271,11 @@ describe('a network that drops pool addresses', () => {
     assertBoth('direct 1500 works')
   })
 
+  it('names the reason for having no tunnel, instead of advising one', () => {
+    const { a } = pair({ checksSources: true }, { tunnel: { ...tunnel, port: 4791 } })
+    assert.match(mendOf(a), /set tunnelPort to the same number/)
+  })
+
   it('keeps the direct route if the tunnel is silent too', () => {
     const { a, assertBoth } = pair({ checksSources: true, blocksIpv4: true })
     assertBoth('direct 1500 silent path-silent')

@@ -1,0 +1,76 @@
+/** Checks that the kernel delivers packets for this host's own prefixes to the interfaces that have them. */
+
+import type { Context } from '../context.ts'
+import type { Address } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { Problem } from '../problem.ts'
+import type { LocalNetworks } from './networks.ts'
+import type { UsageAnswer, UsageQuestion } from './route.ts'
+import { samplesOf } from './usage.ts'
+
+export interface OwnRoutesWorld {
+  readonly locals: LocalNetworks
+  /** Its subnets and announced prefixes. */
+  prefixes(): readonly Prefix[]
+  /** True for an address that has a route of its own. */
+  isApart(address: Address): boolean
+  poolOf(prefix: Prefix): string | undefined
+}
+
+/** No route has this metric, so its answers are told from those about owned routes. */
+const metric = -1
+
+export class OwnRoutes {
+  readonly #context: Context
+  readonly #world: OwnRoutesWorld
+  #asked = new Set<string>()
+  /** Set when the prefixes or the kernel have changed. */
+  isStale = false
+
+  constructor(context: Context, world: OwnRoutesWorld) {
+    this.#context = context
+    this.#world = world
+  }
+
+  /** Leaves out prefixes behind a router, because only the operator knows the way to those. */
+  ask(): UsageQuestion[] {
+    if (!this.isStale) return []
+    this.isStale = false
+    const { locals, prefixes, isApart } = this.#world
+    const questions = prefixes().flatMap((prefix) => {
+      const destination = [...samplesOf(prefix)].find((sample) => !isApart(sample))
+      const isAttached = locals.linksOf(prefix).some(({ up }) => up)
+      return destination && isAttached ? { key: { prefix, metric }, destination } : []
+    })
+    const asked = new Set(questions.map(({ key }) => key.prefix.text))
+    for (const text of this.#asked) if (!asked.has(text)) this.#context.report(`own-route/${text}`)
+    this.#asked = asked
+    return questions
+  }
+
+  /** Returns false if the answer is about an owned route. */
+  take(answer: UsageAnswer): boolean {
+    const { key } = answer.question
+    if (key.metric !== metric) return false
+    if (this.#asked.has(key.prefix.text))
+      this.#context.report(`own-route/${key.prefix.text}`, this.#problemOf(answer))
+    return true
+  }
+
+  /** The kernel may pass over the route of an interface without a carrier, as on a bridge without containers. */
+  #problemOf({ question, use }: UsageAnswer): Problem | undefined {
+    const { prefix } = question.key
+    const { locals, poolOf } = this.#world
+    const pool = poolOf(prefix)
+    const links = locals.linksOf(prefix)
+    const note = (by: string, isInPool: boolean): Problem => ({
+      ...{ code: 'route-shadowed', prefix: prefix.text, by, part: 'all', isInPool },
+      ...(pool && { pool }),
+    })
+    if (use.type === 'none' && links.some(({ carrier }) => carrier))
+      return note(`no route (${use.error})`, false)
+    if (use.type !== 'other' || links.some(({ ifindex }) => ifindex === use.ifindex))
+      return undefined
+    return use.otherTable === undefined ? undefined : note(use.route, !!poolOf(use.prefix))
+  }
+}
