@@ -6,7 +6,7 @@ import type { EncryptionConfig } from '../../src/core/config.ts'
 import type { CommandResult, Effect, Snapshot } from '../../src/core/effect.ts'
 import type { Command, Event } from '../../src/core/event.ts'
 import { invariant } from '../../src/core/invariant.ts'
-import type { Address } from '../../src/core/ip/address.ts'
+import { type Address, isPrivate } from '../../src/core/ip/address.ts'
 import type { Note } from '../../src/core/note.ts'
 import type { Millis } from '../../src/core/rng.ts'
 import type { Answer } from '../../src/ports/answer.ts'
@@ -20,6 +20,7 @@ import type { PortCall, PortName } from './host-ports.ts'
 import { hostPorts } from './host-ports.ts'
 import type { FakeKernel } from './kernel.ts'
 import { Later } from './later.ts'
+import type { Location } from './location.ts'
 import type { Network } from './network.ts'
 import type { Operator } from './operator.ts'
 import { FakeProbes } from './probes.ts'
@@ -106,11 +107,16 @@ export class Host {
   /** Callbacks that wait until the agent runs again. */
   #held: (() => void)[] = []
   #place: readonly Address[]
+  #privateAddress: Address | undefined
   #clockSkewMs: Millis
   #certificate: Uint8Array | undefined
   /** The next start uses a later version of the agent. */
   isUpgraded = false
+  /** An address that its connections come from, although nobody dials it there. */
+  sourceAddress: Address | undefined
   probesSent = 0
+  /** The error of the wall clock when the agent started. */
+  agentSkewMs: Millis = 0
   readonly portFaults = new Map<PortName, PortFault>()
   /** Ends the next process before or after its n-th write. */
   crashAt: { readonly write: number; readonly moment: 'before' | 'after' } | undefined
@@ -144,7 +150,28 @@ export class Host {
 
   /** Multiaddrs for dialling it. */
   get addresses(): readonly string[] {
-    return this.#place.map((address) => dialable(address, this.config.port))
+    const all = [this.location.publicAddress, ...this.#place, this.#privateAddress]
+    return all.flatMap((address) => (address ? dialable(address, this.config.port) : []))
+  }
+
+  /** A running agent notices a change only with `readdress`. */
+  get location(): Location {
+    return this.wireguard.location
+  }
+
+  set location(location: Location) {
+    this.wireguard.location = location
+  }
+
+  /** Its address on a second interface. */
+  get privateAddress(): Address | undefined {
+    return this.#privateAddress
+  }
+
+  set privateAddress(address: Address | undefined) {
+    this.#privateAddress = address
+    this.kernel.setSecondInterface(address)
+    if (this.#process) this.#options.network.extend(this.#process.station, this.addresses)
   }
 
   get keys(): KeyPair {
@@ -176,7 +203,8 @@ export class Host {
     const station = this.#options.network.attach({
       id: this.config.self,
       addresses: this.addresses,
-      site: this.wireguard.outside?.address.text,
+      location: this.location,
+      source: () => this.#source,
       seeds: this.#options.seeds,
       hasMember: (node) => this.#process?.agent.hasMember(node) === true,
       memberAt: (address) => this.#process?.agent.memberAt(address),
@@ -191,6 +219,7 @@ export class Host {
     const agent = this.#agentFrom(snapshot, clock)
     const parts = { agent, station, probes: this.#makeProbes() }
     this.#process = { ...parts, loop: this.#loopOf(parts, clock) }
+    this.agentSkewMs = this.#clockSkewMs
     this.#writes = 0
     this.#exitCode = undefined
     this.#held = []
@@ -233,8 +262,15 @@ export class Host {
   readdress(place: readonly Address[]): void {
     this.#trace(`! addresses ${place.map(({ text }) => text).join(' ')}`)
     this.#place = place
-    if (this.#process) this.#options.network.move(this.#process.station, this.addresses)
+    if (this.#process)
+      this.#options.network.move(this.#process.station, this.addresses, this.location)
     this.kernel.readdress(place.map((address) => ({ address, length: lengthOf(address) })))
+  }
+
+  /** Opens a connection without waiting for its next dial. */
+  connectNow(other: Host): void {
+    const [from, to] = [this.#process?.station, other.#process?.station]
+    if (from?.isOnline && to?.isOnline) from.connect(to, other.addresses[0] ?? '')
   }
 
   /** Installs the certificate now and at each start. */
@@ -253,12 +289,20 @@ export class Host {
     return this.#replies.get(id)
   }
 
+  /** The address that its connections come from. */
+  get #source(): string {
+    const global = this.#place.find((one) => one.family === 6 && !isPrivate(one))
+    const address = this.sourceAddress ?? global ?? this.#privateAddress ?? this.#place[0]
+    return address ? dialable(address, 1) : ''
+  }
+
   #agentFrom(snapshot: Snapshot, clock: HostClock): Agent {
     const { seeds, operator } = this.#options
     const { now } = this.#world
     const config: AgentConfig = {
       ...this.config,
       ...(this.encryption && { encryption: this.encryption }),
+      ...(this.location.publicAddress && { publicAddresses: [this.location.publicAddress] }),
       ...(operator && this.#certificate && { admission: operator.admission(this.#certificate) }),
       ...(this.isUpgraded ? { seal: this.#options.laterSeal, software: 'starling/later' } : {}),
       wallOffsetMs: epochMs + now + this.#clockSkewMs - clock.at(now),

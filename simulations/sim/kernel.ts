@@ -50,6 +50,7 @@ export interface FakeKernelOptions {
 }
 
 export const uplinkIndex = 2
+const secondLink = 'eth1'
 
 export class FakeKernel {
   readonly #scope: KernelScope
@@ -171,7 +172,11 @@ export class FakeKernel {
       const first = held.find(({ address }) => address.family === family)
       return first ? [first.address] : []
     })
-    return { ifindex: uplinkIndex, name: link.name, nextHops, mtu: link.mtu, alternates: [] }
+    const second = this.linkIndex(secondLink)
+    const alternates = this.#addresses.flatMap(({ ifindex, address }) =>
+      ifindex === second ? address : [],
+    )
+    return { ifindex: uplinkIndex, name: link.name, nextHops, mtu: link.mtu, alternates }
   }
 
   configureBridge(bridge: BridgeState): string {
@@ -346,7 +351,17 @@ export class FakeKernel {
   readdress(addresses: readonly Omit<HostAddress, 'ifindex'>[]): void {
     const former = this.#addresses.filter(({ ifindex }) => ifindex === uplinkIndex)
     for (const held of addresses) this.addAddress({ ...held, ifindex: uplinkIndex })
-    for (const held of former) this.removeAddress(held)
+    for (const held of former)
+      if (!addresses.some((one) => sameHolding(one, held))) this.removeAddress(held)
+  }
+
+  /** Without an address, the interface goes. */
+  setSecondInterface(address: Address | undefined): void {
+    this.removeLink(secondLink)
+    if (!address) return
+    const { ifindex } = this.#makeLink(secondLink, 'uplink')
+    this.setCarrier(secondLink, 'on')
+    this.addAddress({ ifindex, address, length: 16 })
   }
 
   has({ text }: Address): boolean {

@@ -99,8 +99,8 @@ export function makeHost(
     ),
     clockSkewMs: random.between(-50, 50),
   })
-  const outside = beside?.wireguard.outside
-  if (outside) host.wireguard.outside = { ...outside, port: 1_024 + random.below(60_000) }
+  if (beside) host.location = beside.location
+  if (beside?.location.outside) host.wireguard.outsidePort = 1_024 + random.below(60_000)
   if (beside?.encryption) encrypt(host, beside.encryption.offer, random.bytes(32))
   return host
 }

@@ -9,6 +9,7 @@ import type { Millis } from '../../src/core/rng.ts'
 import { encodeMessage } from '../../src/wire/codec.ts'
 import type { Connection } from './connection.ts'
 import { Lines } from './lines.ts'
+import type { Location } from './location.ts'
 import type { Random } from './random.ts'
 import { type Attachment, Station } from './station.ts'
 import type { World } from './world.ts'
@@ -60,6 +61,8 @@ export class Network {
   readonly traffic = new Map<NodeId, Traffic>()
   /** The effect of the poor connection. */
   readonly strained = { overdue: 0, silent: 0 }
+  /** Nodes that a dial back does not reach, although other connections do. */
+  readonly losesDialBacks = new Set<NodeId>()
   #strain: Strain | undefined
   readonly #world: World
   readonly #random: Random
@@ -137,24 +140,30 @@ export class Network {
   }
 
   /** Changes the host's addresses. Connections to the old ones fall silent. */
-  move(station: Station, addresses: readonly string[]): void {
+  move(station: Station, addresses: readonly string[], location: Location): void {
+    this.extend(station, addresses, location)
+    for (const connection of station.connections()) {
+      const peer = connection.other(station)
+      // The host's own kernel resets connections of a removed address.
+      connection.close(station)
+      if (peer.isRunning && connection.fallsSilent(peer)) this.#silence(peer, connection)
+    }
+  }
+
+  /** Changes the addresses at which the host can be dialled. */
+  extend(station: Station, addresses: readonly string[], location = station.location): void {
     for (const address of placesOf(station)) {
       if (this.#stations.get(address) !== station) continue
       this.#stations.delete(address)
       this.#vacant.add(address)
     }
     station.addresses = addresses
+    station.location = location
     const [home] = placesOf(station)
     if (home !== undefined) this.#homes.set(station.id, home)
     for (const address of placesOf(station)) {
       this.#stations.set(address, station)
       this.#vacant.delete(address)
-    }
-    for (const connection of station.connections()) {
-      const peer = connection.other(station)
-      // The host's own kernel resets connections of a removed address.
-      connection.close(station)
-      if (peer.isRunning && connection.fallsSilent(peer)) this.#silence(peer, connection)
     }
   }
 
@@ -282,7 +291,8 @@ export class Network {
   }
 
   dialBack(from: Station, peer: NodeId, addresses: readonly string[]): void {
-    const type = this.#at(addresses[0] ?? '', from)?.id === peer ? 'connected' : 'silent'
+    const isThere = this.#at(addresses[0] ?? '', from)?.id === peer
+    const type = isThere && !this.losesDialBacks.has(peer) ? 'connected' : 'silent'
     const tookMs = type === 'silent' ? watchMs * silentShare : this.#latency(from)
     this.#world.after(tookMs, () =>
       from.deliver({ type: 'dialled-back', peer, addresses, answer: { type } }),
@@ -290,7 +300,7 @@ export class Network {
   }
 
   /** A host reaches the addresses of its own site, and those without NAT. */
-  #at(address: string, { site = '' }: Station): Station | undefined {
+  #at(address: string, { location: { site } }: Station): Station | undefined {
     return this.#stations.get(site + address) ?? this.#stations.get(address)
   }
 
@@ -459,8 +469,8 @@ export class Network {
 }
 
 /** Sites may have equal addresses. */
-const placesOf = ({ site = '', addresses }: Station): string[] =>
-  addresses.map((address) => site + address)
+const placesOf = ({ location: { site, outside }, addresses }: Station): string[] =>
+  addresses.map((address) => (outside ? site + address : address))
 
 /** The probability that two consecutive heartbeats each lose their question or their answer. */
 const lostTwice = (lossRate: number): number => (1 - (1 - lossRate) ** 2) ** 2

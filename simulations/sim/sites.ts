@@ -5,6 +5,7 @@ import { addressOf } from '../literal.ts'
 import { type Fault, nothing, start } from './faults.ts'
 import type { Host } from './host.ts'
 import type { FakeKernel } from './kernel.ts'
+import { behindNat } from './location.ts'
 import { encrypt, placeOf } from './make-host.ts'
 import { onlyFirst, type Scenario, wide } from './scenario.ts'
 import type { Swarm } from './swarm.ts'
@@ -14,35 +15,56 @@ import { deviceName } from './wireguard.ts'
 const siteCount = 3
 const keepaliveMs = 25_000
 
-/** All hosts require encryption. The first `open` of them have no NAT. The sites of the others have equal addresses. */
+/**
+ * All hosts require encryption. The first `open` of them have no NAT, and all but the seed a global IPv6 address. The
+ * sites of the others have equal addresses.
+ */
 export function spreadOverSites(swarm: Swarm, open: number): void {
-  const { hosts, world } = swarm
-  for (const host of hosts)
-    encrypt(host, { isRequired: true, isRelay: true }, world.random.bytes(32))
-  for (const [index, host] of hosts.slice(open).entries()) {
+  encryptAll(swarm)
+  for (const [index, host] of swarm.hosts.slice(1, open).entries())
+    swarm.place(host, [...placeOf(index, 5).slice(0, 1), addressOf(`2a00:1:${index}::1`)])
+  for (const [index, host] of swarm.hosts.slice(open).entries()) {
     host.readdress(placeOf(Math.floor(index / siteCount), 9))
-    host.wireguard.outside = {
-      address: addressOf(`203.0.113.${1 + (index % siteCount)}`),
-      port: 1 + index,
-    }
+    host.location = behindNat(addressOf(`203.0.113.${1 + (index % siteCount)}`))
   }
-  const keepAlive = () => {
+}
+
+/** All hosts require encryption, and stand behind one router that forwards ports to the seed. None sees any NAT. */
+export function gatherInOffice(swarm: Swarm): void {
+  const router = addressOf('198.51.100.1')
+  const office = behindNat(router)
+  encryptAll(swarm)
+  for (const host of swarm.hosts) host.location = office
+  swarm.host(0).location = { site: office.site, publicAddress: router }
+}
+
+function encryptAll(swarm: Swarm): void {
+  for (const host of swarm.hosts)
+    encrypt(host, { isRequired: true, isRelay: true }, swarm.world.random.bytes(32))
+  keepAlive(swarm)
+}
+
+/** Lets the devices send their keepalives, and gives each its own port at a NAT. */
+export function keepAlive({ hosts, world }: Swarm): void {
+  for (const [index, { wireguard }] of hosts.entries()) wireguard.outsidePort = 1 + index
+  const send = () => {
     for (const { wireguard } of hosts) wireguard.keepAlive()
-    world.after(keepaliveMs, keepAlive)
+    world.after(keepaliveMs, send)
   }
-  keepAlive()
+  send()
 }
 
 /** From now on no host may leak packets to the present subnets, whatever becomes of their nodes. */
 export function forbidPlaintext(swarm: Swarm): void {
   const claims = swarm.hosts.flatMap((host) => swarm.wordOf(host)?.body.claims ?? [])
-  const known = new Map(
+  const prefixes = claims.map(({ prefix }) => prefix)
+  const seen = new Map(
     swarm.hosts.map((host) => [
       host,
-      claims.map(({ prefix }) => prefix).filter(({ text }) => text !== swarm.subnetOf(host)),
+      Object.groupBy(prefixes, ({ text }) => (text === swarm.subnetOf(host) ? 'own' : 'known')),
     ]),
   )
-  swarm.checkKernel = (host) => noPlaintext(host, known.get(host) ?? [])
+  swarm.checkKernel = (host) => noPlaintext(host, { known: [], own: [], ...seen.get(host) })
 }
 
 export const siteFaults = {
@@ -68,8 +90,7 @@ export const siteFaults = {
     return nothing
   },
   'nat-forgets': ({ world }, hosts) => {
-    for (const { wireguard } of hosts)
-      wireguard.outside &&= { ...wireguard.outside, port: 1_024 + world.random.below(60_000) }
+    for (const { wireguard } of hosts) wireguard.outsidePort = 1_024 + world.random.below(60_000)
     return nothing
   },
 } as const satisfies Record<string, Fault>

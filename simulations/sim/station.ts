@@ -6,13 +6,15 @@ import type { Verdict, WantedPeer } from '../../src/core/effect.ts'
 import type { Millis } from '../../src/core/rng.ts'
 import type { TransportEvent } from '../../src/ports/transport.ts'
 import { Connection } from './connection.ts'
+import { internet, type Location } from './location.ts'
 
 export interface Attachment {
   readonly id: NodeId
   /** Multiaddrs of its host. */
   readonly addresses: readonly string[]
-  /** The outside address of its NAT, if it has one. */
-  readonly site?: string | undefined
+  readonly location?: Location
+  /** The multiaddr that its connections come from. Default: its first. */
+  readonly source?: () => string
   /** Multiaddrs of its seeds. */
   readonly seeds: readonly string[]
   /** True if its agent knows that node as a member. */
@@ -47,12 +49,13 @@ interface Target {
 const seenMs = 120_000
 
 export class Station {
-  readonly site: string | undefined
+  location: Location
   readonly id: NodeId
   /** The present multiaddrs of its host. */
   addresses: readonly string[]
   readonly deliver: (event: TransportEvent) => void
   readonly #dialler: Dialler
+  readonly #source: () => string
   readonly #seeds: readonly string[]
   readonly #members: Pick<Attachment, 'hasMember' | 'memberAt'>
   readonly #certificate: () => Uint8Array
@@ -80,7 +83,8 @@ export class Station {
 
   constructor(attachment: Attachment, dialler: Dialler) {
     this.id = attachment.id
-    this.site = attachment.site
+    this.location = attachment.location ?? internet
+    this.#source = attachment.source ?? (() => this.addresses[0] ?? '')
     this.addresses = attachment.addresses
     this.#seeds = attachment.seeds
     this.#wanted = attachment.seeds
@@ -140,19 +144,21 @@ export class Station {
     // The other side may still have an old connection without knowing that it is dead.
     to.connection(this.id)?.close(to)
     const connection = new Connection<Station>(this, to)
-    const isTranslated = this.site && this.site !== to.site
-    to.opened(connection, isTranslated ? `/ip4/${this.site}/tcp/1` : (this.addresses[0] ?? ''))
+    const { site, outside } = this.location
+    const isTranslated = outside && site !== to.location.site
+    to.opened(connection, isTranslated ? `/ip4/${outside.text}/tcp/1` : this.#source())
     this.opened(connection, address)
   }
 
   opened(connection: Connection<Station>, address: string): void {
     const peer = connection.other(this).id
-    this.#found.set(address, peer)
+    for (const one of [address, ...connection.other(this).addresses.slice(0, 1)])
+      this.#found.set(one, peer)
     this.#connections.set(peer, connection)
     this.deliver({
       type: 'peer-connected',
       peer,
-      address: address.replace(/^.ip4.(.*).tcp./, '$1:'),
+      address: socketOf(address),
     })
   }
 
@@ -168,7 +174,7 @@ export class Station {
   refuses(peer: Station): string {
     const certificate = peer.#certificate()
     const reason = this.#refusal(peer.id, certificate)
-    const address = peer.addresses[0] ?? ''
+    const address = socketOf(peer.addresses[0] ?? '')
     if (reason) this.deliver({ type: 'peer-refused', peer: peer.id, address, certificate })
     return reason
   }
@@ -243,9 +249,13 @@ export class Station {
 
   #dial(address: string): void {
     const target = this.#targets.get(address)
-    if (target?.state !== 'idle' || this.#isConnectedAt(address)) return
+    if (target?.state !== 'idle') return
+    if (this.#isConnectedAt(address)) return this.dialled(address, 'connected')
     // The watchers of a member dial it, so this node only checks again later.
-    if (this.#isLooseSeed(address)) return this.#dialLater(address)
+    if (this.#isLooseSeed(address)) {
+      if (this.#closed.delete(address)) this.#tellClosed(address, '')
+      return this.#dialLater(address)
+    }
     target.state = 'dialling'
     this.#dialler.dial(address)
   }
@@ -275,3 +285,6 @@ export class Station {
     )
   }
 }
+
+const socketOf = (multiaddr: string): string =>
+  multiaddr.replace(/^.ip4.(.*).tcp./, '$1:').replace(/^.ip6.(.*).tcp./, '[$1]:')

@@ -46,6 +46,7 @@ import { isTestRoute, uplinkIndex } from './kernel.ts'
 import { leasesLive, names } from './lease-checkers.ts'
 import type { Ledger } from './ledger.ts'
 import { Ledgers } from './ledgers.ts'
+import type { Location } from './location.ts'
 import { clusterName, type Likeness, makeHost, placeOf } from './make-host.ts'
 import { Network, type NetworkFaults } from './network.ts'
 import type { Island, Observed, Violation } from './observed.ts'
@@ -56,7 +57,7 @@ import { type Mark, type Sample, sampleOf } from './sampling.ts'
 import type { Endpoint } from './traffic.ts'
 import { exchange, traffic } from './traffic.ts'
 import { hostBehind } from './underlay.ts'
-import type { World } from './world.ts'
+import { World } from './world.ts'
 
 export interface SwarmOptions {
   readonly world: World
@@ -125,7 +126,7 @@ export class Swarm implements Watcher {
   readonly #insiders: Insider[] = []
   /** For processes that have not published anything yet. */
   readonly #bootedWith = new Map<Host, Entry>()
-  readonly #pool: Pool
+  readonly #options: SwarmOptions
   /** The hosts whose traffic must not be interrupted. */
   readonly #flowing = new Map<Host, Endpoint>()
   readonly #places = new Map<string, Host>()
@@ -136,7 +137,7 @@ export class Swarm implements Watcher {
 
   constructor(options: SwarmOptions) {
     this.world = options.world
-    this.#pool = options.pool
+    this.#options = options
     this.network = new Network(options.world, options.faults)
     if (options.isSigned) this.#operator = new Operator(clusterName, options.world.random.bytes(32))
     const operator = this.#operator
@@ -155,6 +156,12 @@ export class Swarm implements Watcher {
     this.hosts = Array.from({ length: options.nodes }, (_, index) => this.#make(index))
     this.#phase = this.#newPhase()
     if (options.sampleMs !== undefined) this.#sampleEvery(options.sampleMs)
+  }
+
+  /** Returns a swarm of new hosts with the same settings, in a world of its own. */
+  twin(): Swarm {
+    const { sampleMs: _, ...options } = this.#options
+    return new Swarm({ ...options, world: new World(this.world.random.below(2 ** 31)) })
   }
 
   mark(what: string): void {
@@ -242,6 +249,8 @@ export class Swarm implements Watcher {
     this.#moves += 1
     const index = this.hosts.length + this.#moves
     const twin = this.#make(index, { place: placeOf(index + 4_096), keys: host.keys, beside: host })
+    const { publicAddress: _, ...location } = host.location
+    twin.location = location
     twin.store.copy(host.store.load())
     this.#versions.exempt(host.config.self)
     this.#boot(twin)
@@ -313,10 +322,28 @@ export class Swarm implements Watcher {
     this.mark(`${host.name} has other addresses`)
     this.#moves += 1
     // A host stays behind its NAT, where the other LANs do not extend.
-    host.readdress(
-      placeOf(this.hosts.length + 4_096 + this.#moves, host.wireguard.outside ? 9 + lan : lan),
+    this.place(
+      host,
+      placeOf(this.hosts.length + 4_096 + this.#moves, host.location.outside ? 9 + lan : lan),
     )
+  }
+
+  place(host: Host, place: readonly Address[]): void {
+    host.readdress(place)
     this.#locate(host)
+  }
+
+  /** Takes the host to another site. Without `place` it gets unused addresses there. */
+  relocate(host: Host, location: Location, place?: readonly Address[]): void {
+    host.location = location
+    if (place) this.place(host, place)
+    else this.readdress(host)
+  }
+
+  /** Gives the host a second interface, or takes it away. */
+  connectPrivately(host: Host, address: Address | undefined): void {
+    host.privateAddress = address
+    if (address) this.#places.set(address.text, host)
   }
 
   #locate(host: Host): void {
@@ -472,7 +499,7 @@ export class Swarm implements Watcher {
   /** Adds a member that is not an agent. */
   insider(): Insider {
     const addresses = this.hosts.flatMap((host) => host.addresses.slice(0, 1))
-    const insider = new Insider(this.world, this.network, { pool: this.#pool, addresses })
+    const insider = new Insider(this.world, this.network, { pool: this.#options.pool, addresses })
     this.#insiders.push(insider)
     return insider
   }

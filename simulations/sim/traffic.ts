@@ -8,7 +8,7 @@ import { holds } from '../../src/core/ip/prefix.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { Violation } from './observed.ts'
 import { linkMtu, pathMtu } from './underlay.ts'
-import type { FakeWireguard } from './wireguard.ts'
+import { deviceName, type FakeWireguard } from './wireguard.ts'
 
 /** A container of the host with this name. */
 export interface Endpoint extends Socket {
@@ -32,7 +32,7 @@ export function traffic(host: Endpoint, others: Iterable<Endpoint>): Violation[]
 /** With `required`, a host whose containers can send never lets a packet to a known subnet out in plaintext. */
 export function noPlaintext(
   { name, kernel }: Pick<Endpoint, 'name' | 'kernel'>,
-  known: readonly Prefix[],
+  { known, own }: Record<'known' | 'own', readonly Prefix[]>,
 ): Violation[] {
   if (kernel.linkIndex('starling0') === undefined) return []
   const leaks = (subnet: Prefix) => {
@@ -45,9 +45,17 @@ export function noPlaintext(
     )
     return (type === 'via' || type === 'tunnel') && !isCovered(kernel, to) && (!isInPool || isAlien)
   }
-  return known
-    .filter(leaks)
-    .map(({ text }) => ({ checker: 'no-plaintext', host: name, what: `packets to ${text} leak` }))
+  // What WireGuard has decrypted for the host's own containers must stay on the host.
+  const strays = (subnet: Prefix) =>
+    kernel.has(gatewayOf(subnet)) &&
+    kernel.routeTo(address(subnet.family, subnet.last - 1n))?.type === 'via' &&
+    kernel.linkIndex(deviceName) !== undefined &&
+    !kernel.firewall.killSwitch?.deliveries.some(({ prefix }) => prefix.text === subnet.text)
+  return [...known.filter(leaks), ...own.filter(strays)].map(({ text }) => ({
+    checker: 'no-plaintext',
+    host: name,
+    what: `packets to ${text} leak`,
+  }))
 }
 
 const isCovered = ({ firewall }: FakeKernel, other: Address): boolean =>

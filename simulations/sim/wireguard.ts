@@ -3,13 +3,14 @@
 import { isEqual } from '../../src/core/equal.ts'
 import type { ResourceOutcome, WireguardState } from '../../src/core/host/resources.ts'
 import type { DevicePeer, PeerChange, PeerEndpoint } from '../../src/core/host/wireguard-peers.ts'
-import { PeerChanges } from '../../src/core/host/wireguard-peers.ts'
+import { countersOf, PeerChanges } from '../../src/core/host/wireguard-peers.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import { hostPrefix } from '../../src/core/ip/prefix.ts'
 import { PrefixTrie } from '../../src/core/ip/prefix-trie.ts'
 import type { Millis } from '../../src/core/rng.ts'
 import type { FakeKernel } from './kernel.ts'
+import { internet } from './location.ts'
 
 export const deviceName = 'starling-w'
 
@@ -27,8 +28,9 @@ interface Packet {
 const flowMs = 30_000
 
 export class FakeWireguard {
-  /** The outside of the host's NAT, with the port that this device gets there. */
-  outside: PeerEndpoint | undefined
+  location = internet
+  /** The port that this device gets at the outside of its NAT. */
+  outsidePort = 1
   isBlocked = false
   /** Set by the host. `reached`: the devices of the hosts that hear this one. */
   around = { now: (): Millis => 0, reached: (): readonly FakeWireguard[] => [] }
@@ -51,7 +53,7 @@ export class FakeWireguard {
         this.#peers.clear()
         this.#allowed = new PrefixTrie()
       }
-      this.kernel.configureTunnel(wanted && { ...wanted, trialAddresses: [] }, deviceName)
+      this.kernel.configureTunnel(wanted, deviceName)
       this.#publicKey = publicKey
       this.#port = wanted?.port ?? 0
       const byKey = Map.groupBy(this.#allowed.values(), ({ key }) => key)
@@ -60,7 +62,7 @@ export class FakeWireguard {
         allowed: byKey.get(key)?.map(({ prefix }) => prefix) ?? [],
       }))
       for (const change of changes.take(wanted?.peers ?? [], found)) this.#apply(change)
-      return { error: '' }
+      return { error: '', counters: countersOf(wanted?.peers ?? [], found) }
     }
   }
 
@@ -92,24 +94,30 @@ export class FakeWireguard {
       .locateUplink()
       .nextHops.find(({ family }) => family === endpoint.address.family)
     back.endpoint =
-      this.#isBeside(other) || !this.outside
+      this.#isBeside(other) || !this.#outside
         ? address && { address, port: this.#port }
-        : this.outside
+        : this.#outside
     back.receivedBytes += 1
     return other
   }
 
   #isAt(endpoint: PeerEndpoint, sender: FakeWireguard): boolean {
-    if (!this.outside || this.#isBeside(sender))
-      return endpoint.port === this.#port && this.kernel.has(endpoint.address)
+    const isOwn =
+      this.kernel.has(endpoint.address) || isEqual(endpoint.address, this.location.publicAddress)
+    if (!this.#outside || this.#isBeside(sender)) return endpoint.port === this.#port && isOwn
     return (
-      isEqual(endpoint, this.outside) &&
+      isEqual(endpoint, this.#outside) &&
       this.around.now() < (this.#sentAt.get(sender) ?? -flowMs) + flowMs
     )
   }
 
   #isBeside(other: FakeWireguard): boolean {
-    return this.outside?.address.text === other.outside?.address.text
+    return this.location.site === other.location.site
+  }
+
+  get #outside(): PeerEndpoint | undefined {
+    const { outside: address } = this.location
+    return address && { address, port: this.outsidePort }
   }
 
   get #isUp(): boolean {

@@ -177,7 +177,7 @@ function convergence(
   const claimed = isReady && claimant.complete
   const digestsEqual = isReady && peers.ids().every((peer) => comparison.agrees(peer))
   const kernelEqual = isReady && kernel.isEqual
-  const pathsTested = kernel.prober.isSettled
+  const pathsTested = kernel.arePathsTested
   const converged = claimed && digestsEqual && kernelEqual && pathsTested
   return { claimed, digestsEqual, kernelEqual, pathsTested, converged }
 }

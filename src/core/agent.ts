@@ -101,7 +101,8 @@ export class Agent {
     const trust = new Trust(config, restored.own)
     const own = new OwnRecord(config, trust, restored.own, now)
     const store = new OwnStore(context, restored.own, () => {
-      return { ...own.state, gateways: this.#kernel.gateways }
+      const { gateways, detours } = this.#kernel
+      return { ...own.state, gateways, ...(detours.length > 0 && { detours }) }
     })
     const records = new RecordMap(config.timing.tombstoneMs, limitsOf(config), (change) =>
       this.#changed(change),
@@ -116,6 +117,7 @@ export class Agent {
       ending: () => this.#endings.pending.keys(),
       reselect: (prefixes) => cluster.touch(prefixes),
       refuteAbsence: (by) => this.#publisher.refuteAbsence(by),
+      unreachable: (node) => this.#nat.split(node),
     })
     const inventory = new Inventory(context, records)
     const endings = new Endings(context, { records, peers, trust, liveness, inventory })
@@ -157,11 +159,16 @@ export class Agent {
     this.#inventory = inventory
     this.#joining = joining
     this.#identity = identity
-    this.#nat = new NatDetection(context, {
-      ...{ records, peers, own, liveness },
-      isOnNetwork: (address) => kernel.router.locals.isOnNetwork(address),
-      moved: () => kernel.offerChanged(),
-    })
+    this.#nat = new NatDetection(
+      context,
+      {
+        ...{ records, peers, own, liveness },
+        isOnNetwork: (address) => kernel.router.locals.isOnNetwork(address),
+        isOwnAddress: (address) => kernel.router.host.has(address),
+        moved: () => kernel.offerChanged(),
+      },
+      former,
+    )
     this.#overlay = overlay
     this.#sponsor = sponsor
     this.#hearing = hearing
@@ -277,7 +284,7 @@ export class Agent {
         this.#kernel.prober.dialled(event.peer, event.answer)
         return this.#liveness.probed(event.peer, event.answer)
       case 'dialled-back':
-        return this.#nat.dialledBack(event)
+        return this.#nat.dialBacks.answered(event)
       case 'peer-refused':
         return this.#admission.peerRefused(event)
       case 'neighbours-heard':
@@ -363,7 +370,7 @@ export class Agent {
       case 'copies':
         return this.#identity.forgetCopies()
       case 'dial-back':
-        return this.#nat.dialAgain()
+        return this.#nat.dialBacks.repeat()
       case 'doubted':
         return this.#liveness.judgeDoubted()
       case 'eviction':
@@ -483,13 +490,13 @@ export class Agent {
     this.#overlay.connected()
     this.#identity.connected()
     this.#joining.connected()
-    this.#admission.peerAdmitted(address)
+    this.#admission.peerAdmitted(peer, address)
     this.#context.note({ code: 'peer-connected', peer, address })
     // The offer goes first, because a newcomer chooses its subnet as soon as a comparison ends.
     this.#sponsor.connected(peer)
     this.#comparison.connected(peer)
     this.#nat.met(peer)
-    this.#kernel.prober.connected(peer)
+    this.#kernel.connected(peer)
     if (this.#publisher.own.uplink.nextHops.length === 0) this.#kernel.locateUplink()
   }
 
@@ -505,6 +512,7 @@ export class Agent {
 
   #uplinkLocated(uplink: Uplink): void {
     this.#publisher.relocate(uplink)
+    this.#nat.located()
     this.#kernel.router.relocate(uplink.ifindex, this.#publisher.own.underlay)
     this.#kernel.look()
     this.#identity.located(uplink)

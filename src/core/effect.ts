@@ -16,6 +16,7 @@ import type {
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { Note } from './note.ts'
+import type { Detour } from './paths/path.ts'
 import type { Probes } from './paths/probe.ts'
 
 /**
@@ -33,6 +34,7 @@ export interface OwnState {
   readonly announced: readonly Prefix[]
   /** Addresses that this agent put on the host's links. */
   readonly gateways: readonly LinkAddress[]
+  readonly detours?: readonly Detour[]
   readonly certificate?: Uint8Array
   /** The operator's revocations, and the uses of join tokens. */
   readonly papers?: readonly Uint8Array[]

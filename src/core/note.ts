@@ -101,6 +101,7 @@ export type Note =
       readonly endpoint: string
       readonly mtu: number
       readonly wrapped?: WrapReason
+      readonly relay?: string
     } & PathSubject)
   /** `port`: that of the tunnel that was tried too, or 0. */
   | ({

@@ -12,6 +12,7 @@ const silent = {
   port: 7873,
   ownPort: 7873,
   relay: '',
+  endpoints: ['198.51.100.7'],
 } as const
 
 export const encryptionMessages = {
@@ -76,13 +77,14 @@ export const encryptionMessages = {
     meaning: 'Nothing answers through WireGuard. The path stays encrypted.',
     examples: [
       silent,
-      { ...silent, port: 0 },
-      { ...silent, port: 0, ownPort: 0, relay: 'h1' },
+      { ...silent, port: 0, endpoints: [] },
+      { ...silent, port: 0, endpoints: [], seenAt: '203.0.113.7' },
+      { ...silent, port: 0, ownPort: 0, endpoints: [], relay: 'h1' },
       { ...silent, silence: 'unrouted' },
     ],
     describe: (note) =>
       warn(
-        `no encrypted packets pass to ${note.prefix} of ${note.name}${note.relay && ` through ${note.relay}`}`,
+        `no encrypted packets pass to ${note.prefix} of ${note.name}${note.relay && ` through ${note.relay}`}${note.endpoints.length > 0 ? `: nothing answers at ${note.endpoints.join(' or ')}` : ''}`,
         silenceMend(note),
       ),
     check: '`wg show starling-w` shows the last handshake',
@@ -100,7 +102,8 @@ export const encryptionMessages = {
     check: '`starling status` on both hosts names their relays',
   },
   'relays-changed': {
-    meaning: 'This host is behind NAT, and accepts these hosts as relays to other sites.',
+    meaning:
+      'This host is behind NAT or lacks an address family, and accepts these hosts as relays.',
     examples: [
       { code: 'relays-changed', names: ['h1', 'h2'] },
       { code: 'relays-changed', names: [] },
@@ -142,6 +145,7 @@ function silenceMend({
   relay,
   port,
   ownPort,
+  seenAt,
 }: Extract<Note, { code: 'encrypted-path-silent' }>): string {
   if (silence === 'unrouted') return `run starling status on ${name}, which has no route back`
   if (relay) return `run starling status on ${relay}`
@@ -149,5 +153,8 @@ function silenceMend({
     port && `UDP port ${port} of ${name}`,
     ownPort && `UDP port ${ownPort} of this host`,
   ]
-  return `open ${ports.filter(Boolean).join(' and ')}`
+  const moved = seenAt
+    ? `; or the public address has changed, since ${name} sees this host at ${seenAt}: set --public-address ${seenAt}`
+    : ''
+  return `a firewall may drop them: open ${ports.filter(Boolean).join(' and ')}${moved}`
 }

@@ -173,7 +173,7 @@ function lackTexts(offLink: Omit<OffLink, 'nextHop'> & { readonly prefix: string
     case 'no-address':
       return [
         'the two hosts have no address for a tunnel',
-        'give both hosts addresses of one family that routers know: --next-hop',
+        'give both hosts addresses of one family that routers know (--next-hop); with encryption, a host that has both families can relay',
       ]
     case 'mtu': {
       const family = prefix.includes(':') ? 6 : 4

@@ -16,7 +16,7 @@ type Offers = Pick<NodeRecord, 'tunnel' | 'paths' | 'nat' | 'wireguard'>
 export const packedOffers = ({ tunnel, paths, nat, wireguard }: Offers): object => ({
   ...(tunnel && { tunnel: packedTunnel(tunnel) }),
   ...(paths && { paths: packedPaths(paths) }),
-  ...(nat && { nat: [nat.outside.text, nat.site] }),
+  ...(nat && { nat: [nat.outside.text, nat.site, ...(nat.isSeen ? [true] : [])] }),
   ...(wireguard && { wireguard: packedWireguard(wireguard) }),
 })
 
@@ -71,8 +71,12 @@ function pathsFrom(value: unknown, parsed: Parsed): PathOffer {
 }
 
 function natFrom(value: unknown, parsed: Parsed): NatPlace {
-  const [outside, site] = row(value, 16, 'nat')
-  return { outside: parsed.address(outside, 'an outside address'), site: natural(site, 'a site') }
+  const [outside, site, isSeen] = row(value, 16, 'nat')
+  return {
+    outside: parsed.address(outside, 'an outside address'),
+    site: natural(site, 'a site'),
+    ...(isSeen === true && { isSeen }),
+  }
 }
 
 function wireguardFrom(value: unknown): WireguardOffer {

@@ -203,7 +203,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     scenario: 'nat-sites',
     changes: one(
       'src/core/host/wireguard-device.ts',
-      'carried.flatMap(routedBy)',
+      'carried.get(publicKey)?.flatMap(({ prefixes }) => prefixes) ?? []',
       'own.flatMap(routedBy)',
     ),
   },

@@ -1,61 +1,12 @@
 /** Plays single stories of encryption and NAT with simulated hosts. */
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
-import { addressOf, prefixOf } from '../../simulations/literal.ts'
-import type { Host } from '../../simulations/sim/host.ts'
+import { addressOf } from '../../simulations/literal.ts'
+import { behindNat, internet } from '../../simulations/sim/location.ts'
 import { encrypt } from '../../simulations/sim/make-host.ts'
-import { onlyFirst, wide } from '../../simulations/sim/scenario.ts'
-import { simulate } from '../../simulations/sim/simulate.ts'
-import { siteFaults, spreadOverSites } from '../../simulations/sim/sites.ts'
-import { leasesOf, type Swarm } from '../../simulations/sim/swarm.ts'
-import { exchange } from '../../simulations/sim/traffic.ts'
-import { gatewayOf } from '../../src/core/ip/pool.ts'
-
-/** Hosts from `open` on are spread over three sites in turn. */
-function story(
-  name: string,
-  { nodes, open }: Record<'nodes' | 'open', number>,
-  play: (swarm: Swarm) => void,
-): void {
-  const whole = (swarm: Swarm) => {
-    spreadOverSites(swarm, open)
-    swarm.start(swarm.hosts, 500)
-    swarm.settle('start')
-    swarm.rest(30_000)
-    play(swarm)
-  }
-  const scenario = {
-    name,
-    promise: '',
-    nodesMin: nodes,
-    seeds: onlyFirst,
-    pool: wide,
-    play: whole,
-    timing: { reclaimMs: 60_000 },
-  }
-  const faults = { latencyMs: [5, 30], lossRate: 0, duplicateRate: 0 } as const
-  test(name, () => assert.deepEqual(simulate({ scenario, nodes, seed: 1, faults }).violations, []))
-}
-
-const nodeOf = (viewer: Host, { config }: Host) =>
-  viewer.agent?.view().nodes.find(({ record }) => record.origin === config.self)
-const codesOf = (host: Host) => host.agent?.view().problems.map(({ code }) => code)
-
-function reach(swarm: Swarm, a: Host, b: Host): boolean {
-  const socketOf = (host: Host) => ({
-    kernel: host.kernel,
-    wireguard: host.wireguard,
-    address: gatewayOf(prefixOf(swarm.subnetOf(host) ?? '')),
-  })
-  return exchange(socketOf(a), socketOf(b))
-}
-
-function restart(swarm: Swarm, host: Host, change: () => void): void {
-  swarm.crash(host)
-  change()
-  swarm.start([host], 0)
-}
+import { siteFaults } from '../../simulations/sim/sites.ts'
+import { leasesOf } from '../../simulations/sim/swarm.ts'
+import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
 
 story(
   "a member that copies another's key gets no peer, and the owner loses nothing",
@@ -183,11 +134,11 @@ story(
       swarm.host(2),
     ]
     restart(swarm, leaver, () => {
-      leaver.wireguard.outside = undefined
+      leaver.location = internet
       swarm.readdress(leaver)
     })
     restart(swarm, traveller, () => {
-      traveller.wireguard.outside = { address: addressOf('203.0.113.2'), port: 99 }
+      traveller.location = behindNat(addressOf('203.0.113.2'))
       swarm.readdress(traveller)
     })
     swarm.rest(90_000)

@@ -104,14 +104,24 @@ export async function locateUplink(
   return { ...uplink, lack: found && !('ifindex' in found) ? found : { type: 'none' } }
 }
 
-/** Leaves out container networks, and single addresses, which usually float between hosts or belong to services. */
+/**
+ * Leaves out container networks, and single addresses, which usually float between hosts or belong to services. One that
+ * is the only address of its interface is how some clouds attach a private network.
+ */
 function alternatesOf({ links, addresses }: Surroundings, nextHops: readonly Address[]): Address[] {
   const usable = addresses.filter(({ ifindex, address: own, length, scope, lasting }) => {
     const link = links.find((one) => one.ifindex === ifindex)
     if (!link?.up || scope !== 'global' || !lasting || isLinkLocal(own)) return false
     const isLan = link.kind === 'veth' || isLanLink(link) || isLanBridge(link, links)
+    const isOnly = !addresses.some(
+      (one) =>
+        one.ifindex === ifindex &&
+        one.address.family === own.family &&
+        one.scope === 'global' &&
+        !isSame(own, one.address),
+    )
     return (
-      (isVpn(link.kind) || (isLan && length < bitsOf(own.family))) &&
+      (isVpn(link.kind) || (isLan && (length < bitsOf(own.family) || isOnly))) &&
       !nextHops.some((hop) => isSame(hop, own))
     )
   })

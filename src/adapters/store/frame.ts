@@ -6,6 +6,7 @@ import { type NodeId, recordLimits } from '../../core/cluster/record.ts'
 import type { OwnState } from '../../core/effect.ts'
 import type { Carried } from '../../core/gossip/message.ts'
 import type { LinkAddress } from '../../core/host/route.ts'
+import type { Detour } from '../../core/paths/path.ts'
 import { carriedFrom, decodeEntry, packCarried } from '../../wire/codec.ts'
 import { pack, unpack } from '../../wire/packing.ts'
 import {
@@ -113,6 +114,9 @@ export const packOwn = (own: OwnState): unknown => ({
   gateways: own.gateways.map(({ link, address, length }) => [link, address.text, length]),
   certificate: own.certificate ?? null,
   papers: own.papers ?? [],
+  ...(own.detours && {
+    detours: own.detours.slice(0, knownMax).map(({ node, family, relay }) => [node, family, relay]),
+  }),
 })
 
 export function ownFrom(contents: unknown): OwnState {
@@ -125,6 +129,9 @@ export function ownFrom(contents: unknown): OwnState {
     ),
     gateways: list(fields.gateways ?? [], gatewaysMax, 'gateways', gatewayFrom),
     ...papersFrom(fields),
+    ...(fields.detours !== undefined && {
+      detours: list(fields.detours, knownMax, 'detours', detourFrom),
+    }),
   }
 }
 
@@ -141,6 +148,15 @@ function papersFrom({ certificate = null, papers = [] }: Record<string, unknown>
       ? {}
       : { certificate: bytes(certificate, paperLimits.bytes, 'the certificate') }),
     ...(kept.length > 0 ? { papers: kept } : {}),
+  }
+}
+
+function detourFrom(value: unknown): Detour {
+  const [node, family, relay] = list(value, 3, 'a detour', (part) => part)
+  return {
+    node: text(node, 64, 'a node') as NodeId,
+    family: family === 4 || family === 6 ? family : fail('a family is neither 4 nor 6'),
+    relay: text(relay, 64, 'a relay') as NodeId,
   }
 }
 

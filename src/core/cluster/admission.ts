@@ -37,7 +37,7 @@ export class Admission {
   readonly #context: Context
   readonly #world: AdmissionWorld
   /** By address, when a peer from there was last refused. */
-  readonly #refusedAt = new Map<string, Millis>()
+  readonly #refusedAt = new Map<string, { readonly peer: NodeId; readonly at: Millis }>()
   /** The two nodes that used each of these join tokens. */
   readonly #reusedTokens = new Map<NodeId, readonly NodeId[]>()
 
@@ -56,7 +56,7 @@ export class Admission {
   sweep(): void {
     this.#judgeSelf()
     this.#expelUnfit()
-    for (const [address, at] of this.#refusedAt) {
+    for (const [address, { at }] of this.#refusedAt) {
       if (this.#context.now - at < refusedMs) continue
       this.#refusedAt.delete(address)
       this.#context.report(`refused/${address}`)
@@ -133,7 +133,7 @@ export class Admission {
     const host = hostOf(address)
     const isKnown = this.#refusedAt.has(host)
     if (!isKnown && this.#refusedAt.size >= refusedMax) return
-    this.#refusedAt.set(host, this.#context.now)
+    this.#refusedAt.set(host, { peer, at: this.#context.now })
     // A peer that keeps changing its name is reported once per address.
     if (isKnown) return
     const paper = this.trust.certificateOf(peer, shown)
@@ -142,10 +142,13 @@ export class Admission {
     this.#context.report(`refused/${host}`, problem)
   }
 
-  /** Clears the problem: a peer from this address is admitted. */
-  peerAdmitted(address: string): void {
-    const host = hostOf(address)
-    if (this.#refusedAt.delete(host)) this.#context.report(`refused/${host}`)
+  /** Clears the problems of this address, and those of the peer at its other addresses. */
+  peerAdmitted(peer: NodeId, address: string): void {
+    for (const [host, refused] of this.#refusedAt) {
+      if (refused.peer !== peer && host !== hostOf(address)) continue
+      this.#refusedAt.delete(host)
+      this.#context.report(`refused/${host}`)
+    }
   }
 
   /** Explains why the node with this certificate is refused, or returns an empty text. */

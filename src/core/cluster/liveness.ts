@@ -47,6 +47,8 @@ export interface LivenessWorld {
   reselect(prefixes: readonly Prefix[]): void
   /** Publishes an answer to the nodes with these names, which miss this one. */
   refuteAbsence(by: readonly string[]): void
+  /** Called once for a node that others reach and this one does not. */
+  unreachable(node: NodeId): void
 }
 
 /** A node that is not simply alive, and since when. */
@@ -70,7 +72,7 @@ export class LivenessJudge {
   #answers = 0
 
   constructor(context: Context, world: LivenessWorld) {
-    const { records, peers, own, ending } = world
+    const { records, peers, own, ending, unreachable } = world
     const { self } = context.config
     const incarnationOf = (node: NodeId) => records.record(node)?.version.incarnation
     this.#context = context
@@ -89,6 +91,7 @@ export class LivenessJudge {
         missedBy: (node) =>
           this.#observations.votes(node).filter(({ author }) => author !== self).length,
         ending,
+        unreachable,
         incarnation: () => own.incarnation,
       },
       context.rng,

@@ -1,85 +1,69 @@
-/**
- * Finds out whether this host is hidden, and tells peers whether they are. A translated address alone hides nobody: the
- * peer must also fail to dial back.
- */
+/** Finds out from its peers' verdicts whether this host is hidden, and at which site. */
 
 import type { Context } from '../context.ts'
 import { isEqual } from '../equal.ts'
-import type { Event } from '../event.ts'
 import type { SyncMessage } from '../gossip/message.ts'
 import type { Address } from '../ip/address.ts'
-import { address, isAmong, isPrivate } from '../ip/address.ts'
+import { isAmong } from '../ip/address.ts'
 import { endpointsOf } from '../paths/candidates.ts'
 import type { Millis } from '../rng.ts'
+import type { DialBackWorld } from './dial-backs.ts'
+import { DialBacks } from './dial-backs.ts'
 import type { LivenessJudge } from './liveness.ts'
-import type { OwnRecord } from './own-record.ts'
-import type { Peers } from './peers.ts'
-import type { NodeId, NodeRecord } from './record.ts'
-import { dialAddresses, recordIn } from './record.ts'
-import type { RecordChange, RecordMap } from './record-map.ts'
+import type { NatPlace, NodeId, NodeRecord } from './record.ts'
+import { recordIn } from './record.ts'
+import type { RecordChange } from './record-map.ts'
 import { presumedOutside } from './sites.ts'
 
-export interface NatWorld {
-  readonly records: RecordMap
-  readonly peers: Peers
-  readonly own: OwnRecord
+export interface NatWorld extends DialBackWorld {
   readonly liveness: LivenessJudge
-  isOnNetwork(address: Address): boolean
+  isOwnAddress(address: Address): boolean
   /** Called when `own.nat` has changed. */
   moved(): void
 }
 
+type Outside = Omit<NatPlace, 'site'>
+
 /** After a restart, peers that reach this host may connect before those that do not. */
 const openAfterMs = 60_000
-/** A verdict must take effect before watchers dial the newcomer, which they do after 5 s. */
-const againMs = 1_000
-const triesMax = 4
 /** Time for a newcomer to hear a verdict, before it presumes anything. */
 const verdictMs = 3_000
 /** Records come in bursts, and a presumption reads all of them. */
 const burstMs = 100
+/** A hidden host looks this often whether its reasons still hold. */
+const reviewMs = 20_000
+/** New site numbers leave room on both sides, because a newcomer steps up and a site that splits steps down. */
+const siteNumbers = { min: 2 ** 30, count: 2 ** 31, step: 2 ** 16 }
 
 export class NatDetection {
+  readonly dialBacks: DialBacks
   readonly #context: Context
   readonly #world: NatWorld
-  /** How often each peer was dialled back on its present connection. */
-  readonly #tries = new Map<NodeId, number>()
-  /** Peers whose last dial back did not succeed. */
-  readonly #unreached = new Set<NodeId>()
   /** Where each connected peer sees this host. Undefined if it can dial it. */
   readonly #sightings = new Map<NodeId, Address | undefined>()
   #openSince: Millis | undefined
   #presumesAt = Number.POSITIVE_INFINITY
+  /** This host's next hops, and since when it has had them. */
+  #place: { readonly hops: readonly Address[]; readonly since: Millis }
 
-  constructor(context: Context, world: NatWorld) {
+  /** `former`: this node's record from its last run. */
+  constructor(context: Context, world: NatWorld, former: NodeRecord | undefined) {
+    this.dialBacks = new DialBacks(context, world)
     this.#context = context
     this.#world = world
+    this.#place = { hops: former?.nextHops ?? [], since: Number.NEGATIVE_INFINITY }
   }
 
   /** Called when a node connects, and when its record changes. */
   met(peer: NodeId): void {
     const { records, peers, own, liveness } = this.#world
-    const [record, from] = [records.record(peer), peers.ipOf(peer)]
     const { now } = this.#context
-    if (from) this.#presumesAt = Math.min(this.#presumesAt, now + verdictMs)
-    if (!own.nat && liveness.sites.openCount < records.members.length)
+    if (peers.ipOf(peer)) this.#presumesAt = Math.min(this.#presumesAt, now + verdictMs)
+    if (own.nat) this.#context.dueIn('nat', reviewMs)
+    else if (liveness.sites.openCount < records.members.length)
       this.#context.dueBy('nat', Math.max(now + burstMs, this.#presumesAt))
-    if (!from || !record?.paths || record.paths.publicAddresses.length > 0) return
-    if (own.nat && record.nat) this.review()
-    if (this.#tries.has(peer)) return
-    const isInside = isAmong(endpointsOf(record), from) && !this.#mayCrossFirewall(from)
-    if (isInside && (!record.nat || own.nat)) return
-    this.#dialBack(record)
-  }
-
-  /** Repeats the dials that have not led to a record with NAT. */
-  dialAgain(): void {
-    for (const peer of this.#unreached) {
-      const record = this.#world.records.record(peer)
-      if (record && !record.nat && (this.#tries.get(peer) ?? triesMax) < triesMax)
-        this.#dialBack(record)
-    }
-    this.#unreached.clear()
+    if (own.nat && peers.has(peer) && records.record(peer)?.nat) this.review()
+    this.dialBacks.met(peer)
   }
 
   /** A verdict on an earlier record does not count. A node also raises its incarnation if others cannot dial it. */
@@ -87,19 +71,8 @@ export class NatDetection {
     const [was, is] = [before, after]
       .map(recordIn)
       .map((one) => `${one?.version.incarnation} ${one?.addresses}`)
-    if (was !== is) this.#tries.delete(node)
+    if (was !== is) this.dialBacks.forget(node)
     this.met(node)
-  }
-
-  dialledBack({ peer, addresses, answer }: Extract<Event, { type: 'dialled-back' }>): void {
-    const from = this.#world.peers.ipOf(peer)
-    if (answer.type !== 'connected') {
-      this.#unreached.add(peer)
-      this.#context.dueIn('dial-back', againMs)
-    }
-    if (!from || answer.type === 'unknown' || answer.type === 'hung') return
-    const outside = answer.type === 'connected' ? undefined : outsideOf(from)
-    this.#context.send(peer, { type: 'nat', dialled: addresses[0] ?? '', outside })
   }
 
   heard(peer: NodeId, { dialled, outside }: Extract<SyncMessage, { type: 'nat' }>): void {
@@ -107,77 +80,124 @@ export class NatDetection {
     const at = peers.ipOf(peer)
     // The peer had an outdated record, or is a neighbour, which no NAT can separate from this host.
     if (!at || dialled !== own.addresses[0] || (outside && isOnNetwork(at))) return
-    if (outside && isAmong(endpointsOf(own.underlay), outside)) return
+    if (outside && this.#isOwn(outside)) return
+    const isNews = !this.#sightings.has(peer) || !isEqual(this.#sightings.get(peer), outside)
     this.#sightings.set(peer, outside)
-    this.review()
+    if (isNews) this.review()
   }
 
   disconnected(peer: NodeId): void {
-    this.#tries.delete(peer)
+    this.dialBacks.forget(peer)
     if (this.#sightings.delete(peer)) this.review()
   }
 
+  /** A host with none of its former next hops may be at another site, to which it must not bring its number. */
+  located(): void {
+    const { own } = this.#world
+    const [before, hops] = [this.#place.hops, own.uplink.nextHops]
+    if (hops.length === 0) return
+    const isMoved = before.length > 0 && !before.some((hop) => isAmong(hops, hop))
+    this.#place = { hops, since: isMoved ? this.#context.now : this.#place.since }
+    if (isMoved && own.nat)
+      this.#settle({ ...own.nat, site: this.#siteOf(own.nat.outside, undefined) })
+  }
+
+  /** Called for a node that lives, but that this one cannot reach. The neighbours follow to a lower number. */
+  split(node: NodeId): void {
+    const { own, records } = this.#world
+    if (!own.nat || own.nat.site !== records.record(node)?.nat?.site) return
+    this.#settle({ ...own.nat, site: Math.max(0, own.nat.site - this.#step()) })
+  }
+
   review(): void {
+    const before = this.#world.own.nat
+    const view = this.#takeOutside()
+    const isMoved = view?.outside.text !== before?.outside.text
+    if (isMoved) this.#context.note({ code: 'nat-changed', outside: view?.outside.text ?? '' })
+    if (view) this.#context.dueIn('nat', reviewMs)
+    this.#settle(
+      view && { ...view, site: this.#siteOf(view.outside, isMoved ? undefined : before?.site) },
+    )
+  }
+
+  #settle(nat: NatPlace | undefined): void {
     const { own, moved } = this.#world
-    const before = own.nat
-    const outside = this.#takeOutside()
-    const isMoved = outside?.text !== before?.outside.text
-    const nat = outside && { outside, site: this.#siteOf(isMoved ? undefined : before?.site) }
-    if (isEqual(nat, before)) return
+    if (isEqual(nat, own.nat)) return
     own.nat = nat
-    if (isMoved) this.#context.note({ code: 'nat-changed', outside: outside?.text ?? '' })
     moved()
   }
 
-  #dialBack(record: NodeRecord): void {
-    const peer = record.origin
-    this.#tries.set(peer, 1 + (this.#tries.get(peer) ?? 0))
-    this.#context.emit({ type: 'dial-back', peer, addresses: dialAddresses(record) })
-  }
-
-  #takeOutside(): Address | undefined {
+  #takeOutside(): Outside | undefined {
     const { now, config } = this.#context
     if (config.publicAddresses?.length) return undefined
     const { own, liveness } = this.#world
     const isOpen = (node: NodeId) => !liveness.sites.isHidden(node)
-    const before = own.nat?.outside
-    const seen = [...this.#sightings.values()].filter((one) => one !== undefined)
-    if (!before || seen.length > 0 || ![...this.#sightings.keys()].some(isOpen)) {
+    const before = own.nat && !this.#isOwn(own.nat.outside) ? own.nat : undefined
+    const seen = [...this.#sightings.values()].flatMap((one) =>
+      one && !this.#isOwn(one) ? one : [],
+    )
+    const outside = before && isAmong(seen, before.outside) ? before.outside : seen[0]
+    if (outside || !before || !([...this.#sightings.keys()].some(isOpen) || this.#isOnlySite)) {
       this.#openSince = undefined
-      return before && isAmong(seen, before) ? before : (seen[0] ?? before ?? this.#presumed())
+      return outside ? { outside, isSeen: true } : (before ?? this.#presumed())
     }
     // A missing node may be the one that cannot dial this host.
     if (this.#openSince === undefined || [...liveness.missed.keys()].some(isOpen))
       this.#openSince = now
     if (now >= this.#openSince + openAfterMs) return this.#presumed()
-    this.#context.dueAt('nat', this.#openSince + openAfterMs)
+    this.#context.dueBy('nat', this.#openSince + openAfterMs)
     return before
   }
 
-  #presumed(): Address | undefined {
+  /** True if nobody is left to be hidden from. */
+  get #isOnlySite(): boolean {
+    const { records, own } = this.#world
+    const isHere = (node: NodeId) => records.record(node)?.nat?.site === own.nat?.site
+    return this.#context.isInSync && records.members.every(isHere)
+  }
+
+  #presumed(): Outside | undefined {
     const { own, records } = this.#world
     const others = records.records().filter(({ origin }) => origin !== this.#context.config.self)
-    return this.#context.now < this.#presumesAt ? undefined : presumedOutside(own.underlay, others)
+    const outside = presumedOutside(own.underlay, others)
+    return outside && this.#context.now >= this.#presumesAt ? { outside } : undefined
   }
 
   /** Hidden hosts that are connected without NAT between them take the lowest of their numbers. */
-  #siteOf(own: number | undefined): number {
+  #siteOf(outside: Address, own: number | undefined): number {
     const { peers, records } = this.#world
     const sites = peers.ids().flatMap((peer) => {
       const record = records.record(peer)
-      return record?.nat && peers.isAtNextHop(record) && !this.#sightings.get(peer)
-        ? record.nat.site
-        : []
+      return record?.nat && this.#isNeighbour(record) ? record.nat.site : []
     })
     if (own !== undefined) sites.push(own)
-    return sites.length > 0 ? Math.min(...sites) : Math.floor(this.#context.rng() * 2 ** 32)
+    if (sites.length > 0) return Math.min(...sites)
+    // A newcomer must not renumber its site, because a dead host there could not follow.
+    const taken = records
+      .records()
+      .flatMap(({ nat }) => (nat?.outside.text === outside.text ? nat.site : []))
+    if (taken.length > 0) return Math.max(...taken) + this.#step()
+    return siteNumbers.min + Math.floor(this.#context.rng() * siteNumbers.count)
   }
 
-  /** A home router translates no IPv6 address, but lets no connection in either. */
-  #mayCrossFirewall(from: Address): boolean {
-    return from.family === 6 && !isPrivate(from) && !this.#world.isOnNetwork(from)
+  /** A connection from before a move lingers, and one over IPv6 may come from a temporary address. */
+  #isNeighbour(record: NodeRecord): boolean {
+    const { peers, isOnNetwork } = this.#world
+    const [peer, ip] = [record.origin, peers.ipOf(record.origin)]
+    const isDirect =
+      !!ip &&
+      (isAmong([...record.nextHops, ...endpointsOf(record)], ip) ||
+        (ip.family === 6 && isOnNetwork(ip)))
+    const isFresh = peers.isHeard(peer) && peers.heardAt(peer) > this.#place.since
+    return isDirect && isFresh && !this.#sightings.get(peer)
+  }
+
+  #isOwn(address: Address): boolean {
+    const { own, isOwnAddress } = this.#world
+    return isOwnAddress(address) || isAmong(endpointsOf(own.underlay), address)
+  }
+
+  #step(): number {
+    return 1 + Math.floor(this.#context.rng() * siteNumbers.step)
   }
 }
-
-const outsideOf = (from: Address): Address =>
-  from.family === 4 ? from : address(6, (from.value >> 64n) << 64n)

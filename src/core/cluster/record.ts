@@ -89,6 +89,8 @@ export interface NatPlace {
   readonly outside: Address
   /** A random number. Hosts that reach each other agree on it, even if their outside addresses differ. */
   readonly site: number
+  /** A peer has failed to dial it. Absent if it only presumes that it is hidden, and in records of older agents. */
+  readonly isSeen?: true
 }
 
 /** Both in base64. The proof shows that this very node has the private key. */
@@ -223,7 +225,7 @@ function placeText({ nextHops, tunnel, paths, nat, wireguard }: NodeRecord): str
   const lists = [nextHops, paths?.publicAddresses, paths?.alternates].map((all) =>
     all?.map(({ text }) => text),
   )
-  const offers = [nat?.outside.text, nat?.site, wireguard && Object.values(wireguard)]
+  const offers = [nat?.outside.text, nat?.site, nat?.isSeen, wireguard && Object.values(wireguard)]
   return [...lists, ...offers, tunnel?.port, tunnel?.isAlways, paths?.probePort, paths?.mtu].join(
     ' ',
   )

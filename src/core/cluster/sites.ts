@@ -26,8 +26,9 @@ export function presumedOutside(here: Place, all: readonly Place[]): Address | u
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
   const entrances = all.filter(({ nat }) => !nat).flatMap(publicOf)
+  // A guest network may share the address of the open host beside it.
   const isRemote = ({ nat }: Place) =>
-    nat && !isPrivate(nat.outside) && !isAmong(entrances, nat.outside)
+    nat && !isPrivate(nat.outside) && (nat.isSeen || !isAmong(entrances, nat.outside))
   return all.some(isRemote) ? entrances.sort(compareAddresses)[0] : undefined
 }
 
@@ -76,8 +77,11 @@ export class Sites {
     return this.#rings
   }
 
+  /** True if a failed dial says something about the node. One outside address may hide networks that are not linked. */
   canDial(node: NodeId, from = this.#self): boolean {
-    return !this.isHidden(node) || !this.#areApart(node, from)
+    if (!this.isHidden(node)) return true
+    const [there, here] = [node, from].map((one) => this.#records.record(one)?.nat?.site)
+    return !this.#areApart(node, from) && (here === undefined || here === there)
   }
 
   /** True if this node or the other one can open a connection. */
@@ -85,12 +89,21 @@ export class Sites {
     return this.canDial(node) || this.canDial(this.#self, node)
   }
 
+  /** True if that is worth trying. Neighbours learn only by a connection that they share a site. */
+  mayConnect(node: NodeId): boolean {
+    return this.#mayDial(node) || this.#mayDial(this.#self, node)
+  }
+
   /** Keeps those of the node's multiaddrs at which an answer means something here. */
   dialable(node: NodeId, addresses: readonly string[]): readonly string[] {
-    if (!this.canDial(node)) return []
+    if (!this.#mayDial(node)) return []
     const mapped = this.#records.record(node)?.paths?.publicAddresses ?? []
     if (mapped.length === 0 || !this.#areApart(node, this.#self)) return addresses
     return addresses.filter((one) => mapped.some(({ text }) => one.includes(`/${text}/`)))
+  }
+
+  #mayDial(node: NodeId, from = this.#self): boolean {
+    return !this.isHidden(node) || !this.#areApart(node, from)
   }
 
   #areApart(...nodes: readonly [NodeId, NodeId]): boolean {

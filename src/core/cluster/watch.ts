@@ -38,6 +38,8 @@ export interface WatchWorld {
   /** The number of other nodes that miss its present incarnation. */
   missedBy(node: NodeId): number
   incarnation(): number
+  /** Called once for a node that others reach and this one does not. */
+  unreachable(node: NodeId): void
 }
 
 interface Target {
@@ -387,6 +389,8 @@ export class Watch {
   #detour(node: NodeId, now: Millis): void {
     const count = (this.#detours.get(node)?.count ?? 0) + 1
     this.#detours.set(node, { until: now + backoffMs(detourBackoff, count), count })
+    // A node that has just returned does that once too.
+    if (count === 2) this.#world.unreachable(node)
     const target = this.#targets.get(node)
     if (!target) return
     target.failing = undefined

@@ -126,7 +126,7 @@ export class Overlay {
   #wanted(living: readonly NodeId[]): NodeId[] {
     const { self } = this.#context.config
     const { sites, watched } = this.#liveness
-    const possible = living.filter((node) => sites.canConnect(node))
+    const possible = living.filter((node) => sites.mayConnect(node))
     if (living.length <= fullMeshMax) {
       const grownAt = this.#sponsoredAt + growing.calmMs
       if (living.length <= growing.meshMax || grownAt <= this.#context.now)

@@ -17,11 +17,14 @@ export function isAdmitted(
 ): boolean {
   const covers = (prefix: Prefix) => path.subnet && contains(prefix, path.subnet)
   if (isEncrypted(candidate)) {
-    const key = peerKeyOf(path, paths)
+    const key = peerKeyOf(path, candidate, paths)
+    const carries = (prefix: Prefix) =>
+      path.trial ? prefix.text === path.testRoute?.text : covers(prefix)
     const peers = reconciler.observed('wireguard')?.peers
     // If the peers are unknown, the device of an earlier run may still have the right ones.
     const hasPeer =
-      peers?.some(({ publicKey, allowed }) => publicKey === key && allowed.some(covers)) ?? true
+      peers?.some(({ publicKey, allowed }) => publicKey === key && allowed.some(carries)) ??
+      !path.trial
     return candidate.ifindex !== 0 && hasPeer
   }
   if (reconciler.observed('killSwitch')?.covered.some(covers)) return false

@@ -5,8 +5,7 @@ import { backoffMs } from '../backoff.ts'
 import type { Claimant } from '../cluster/claimant.ts'
 import { isDown } from '../cluster/observations.ts'
 import type { OwnRecord } from '../cluster/own-record.ts'
-import type { OwnStore } from '../cluster/own-state.ts'
-import { recordIn } from '../cluster/record.ts'
+import { hasMoved, type NodeId, recordIn } from '../cluster/record.ts'
 import type { RecordChange } from '../cluster/record-map.ts'
 import type { Context } from '../context.ts'
 import { isEqual } from '../equal.ts'
@@ -15,10 +14,12 @@ import { unreachable } from '../invariant.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Candidate } from '../paths/candidates.ts'
-import type { Path } from '../paths/path.ts'
+import { Handshakes } from '../paths/handshakes.ts'
+import type { Detour, Path } from '../paths/path.ts'
 import type { Readiness } from '../paths/probe.ts'
 import { Prober } from '../paths/prober.ts'
 import { Relays } from '../paths/relays.ts'
+import { dialledAtOf } from '../paths/review.ts'
 import type { Millis } from '../rng.ts'
 import { isAdmitted } from './admitted.ts'
 import { Bridge } from './bridge.ts'
@@ -41,7 +42,6 @@ const lostChanges = 1_000
 
 export interface HostWorld extends RouterWorld {
   readonly own: OwnRecord
-  readonly store: OwnStore
   readonly claimant: Claimant
 }
 
@@ -56,6 +56,7 @@ export class HostKernel {
   readonly #bridge: Bridge
   readonly #forwarding: ForwardingSwitch
   readonly #survey: FirewallSurvey
+  readonly #handshakes: Handshakes
   readonly #reconciler: Reconciler
   /** The revision of `reachable` that the firewall knows. */
   #reachableRevision = 0
@@ -91,6 +92,8 @@ export class HostKernel {
       extras: () => world.own.extras,
     }
     this.dnsRedirect = new DnsRedirect(context, own)
+    const handshakes = new Handshakes(context, router.paths)
+    this.#handshakes = handshakes
     this.#reconciler = new Reconciler(context, {
       bridge: this.#bridge,
       forwarding: this.#forwarding,
@@ -103,7 +106,12 @@ export class HostKernel {
         records,
         mayHaveContainers: () => this.#mayHaveContainers,
       }),
-      wireguard: wireguardResource(context, router, world.own, () => this.offerChanged()),
+      wireguard: wireguardResource(context, {
+        router,
+        handshakes,
+        own: world.own,
+        offerChanged: () => this.offerChanged(),
+      }),
       dnsRedirect: this.dnsRedirect.resource,
       survey,
     })
@@ -120,6 +128,7 @@ export class HostKernel {
       sites: world.liveness.sites,
       readiness: (path, candidate) => this.#readiness(path, candidate),
       hasGateway: (subnet) => router.host.has(gatewayOf(subnet)),
+      isOwnAddress: (address) => router.host.has(address),
     })
   }
 
@@ -147,6 +156,14 @@ export class HostKernel {
 
   get gateways(): readonly LinkAddress[] {
     return this.#bridge.gateways
+  }
+
+  get detours(): readonly Detour[] {
+    return this.router.paths.detours
+  }
+
+  get arePathsTested(): boolean {
+    return this.prober.isSettled && this.#handshakes.isSettled
   }
 
   get #isKnown(): boolean {
@@ -201,6 +218,14 @@ export class HostKernel {
     this.#context.wake('kernel')
   }
 
+  connected(peer: NodeId): void {
+    const { cluster, peers } = this.#world
+    const record = cluster.records.record(peer)
+    if (record?.wireguard && dialledAtOf(record, peers))
+      for (const { prefixes } of this.router.paths.to(peer)) this.reselect([...prefixes.values()])
+    this.prober.connected(peer)
+  }
+
   /** Handles a change of a record, which may have other next hops. */
   changed({ node, before, after }: RecordChange): void {
     if (node === this.#context.config.self) {
@@ -210,6 +235,9 @@ export class HostKernel {
       // The firewall admits packets to announced prefixes.
       return this.#context.wake('host')
     }
+    const isRelay = [before, after].some((entry) => recordIn(entry)?.wireguard?.isRelay)
+    if (isRelay && hasMoved({ before, after }))
+      this.reselect(this.router.paths.prefixesThrough(node))
     const hops = {
       before: recordIn(before)?.nextHops ?? [],
       after: recordIn(after)?.nextHops ?? [],

@@ -164,6 +164,9 @@ export class Reconciler {
     if (error) slot.observed = { state: isAbsent ? 'absent' : 'unknown' }
     else slot.observed = value ? { state: 'present', value } : { state: 'absent' }
     resource.applied?.(value, outcome)
+    // The outcome may have shortened the interval.
+    if (value)
+      slot.dirtyAt = Math.min(slot.dirtyAt, this.#context.now + (resource.recheckMs ?? never))
     this.#context.report(`host/${name}`, wasDesired && error !== '' && resource.problem(outcome))
     if (error && !wasDesired && slot.failures === 0) {
       this.#context.note({ code: 'sweep-failed', resource: name, error })

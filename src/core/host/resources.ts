@@ -38,6 +38,14 @@ export interface ResourceOutcome {
   readonly findings?: SurveyFindings
   /** The WireGuard device belongs to wireguard-go. */
   readonly isUserspace?: boolean
+  /** Those of the WireGuard peers that have a keepalive. */
+  readonly counters?: readonly PeerCounter[]
+}
+
+/** How many bytes have arrived from a WireGuard peer. */
+export interface PeerCounter {
+  readonly publicKey: string
+  readonly bytes: number
 }
 
 /** The bridge has no other addresses with our protocol number. With an empty name only `former` matters. */
@@ -67,7 +75,7 @@ export interface TunnelState {
 }
 
 /** The adapter has the private key. */
-export interface WireguardState extends Omit<TunnelState, 'trialAddresses'> {
+export interface WireguardState extends TunnelState {
   readonly peers: readonly WireguardPeer[]
 }
 

@@ -3,6 +3,7 @@
 import type { Cluster } from '../cluster/cluster.ts'
 import type { LivenessJudge } from '../cluster/liveness.ts'
 import { isGone } from '../cluster/observations.ts'
+import type { OwnStore } from '../cluster/own-state.ts'
 import type { Peers } from '../cluster/peers.ts'
 import type { CoreConfig } from '../config.ts'
 import type { Context } from '../context.ts'
@@ -43,6 +44,7 @@ export interface RouterWorld {
   readonly cluster: Cluster
   readonly liveness: LivenessJudge
   readonly peers: Peers
+  readonly store: OwnStore
 }
 
 /** A change of our routes by another program. */
@@ -85,7 +87,7 @@ export class Router {
   /** `ownPrefixes` returns this host's subnets and announced prefixes. */
   constructor(
     context: Context,
-    { cluster, liveness, peers }: RouterWorld,
+    { cluster, liveness, peers, store }: RouterWorld,
     doubts: Doubts,
     ownPrefixes: () => readonly Prefix[],
   ) {
@@ -94,17 +96,23 @@ export class Router {
     this.#config = config
     this.#doubts = doubts
     this.locals = new LocalNetworks(config, this.host, () => this.#kernel.fib)
-    this.paths = new Paths(context, {
-      host: this.host,
-      nextHops: this.#nextHops,
-      peers,
-      installed: (prefix) => this.#kernel.fib.owned(this.#wanted.keyOf(prefix))?.target,
-      rerouted: (prefix) => {
-        this.#mark(this.#wanted.keyOf(prefix))
-        context.wake('kernel')
+    this.paths = new Paths(
+      context,
+      {
+        host: this.host,
+        nextHops: this.#nextHops,
+        peers,
+        installed: (prefix) => this.#kernel.fib.owned(this.#wanted.keyOf(prefix))?.target,
+        rerouted: (prefix) => {
+          this.#mark(this.#wanted.keyOf(prefix))
+          context.wake('kernel')
+        },
+        endpointChanged: (far) => this.reselect(this.#rib.covering(far)),
+        placeOf: (node) => cluster.records.record(node),
+        detoursChanged: () => store.changed(),
       },
-      endpointChanged: (far) => this.reselect(this.#rib.covering(far)),
-    })
+      store.stored.detours ?? [],
+    )
     this.#rib = new Rib(config, (prefix) => cluster.announced(prefix), {
       guards: (prefix) =>
         this.locals.isCutOffBy(prefix) ||

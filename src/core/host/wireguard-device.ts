@@ -6,9 +6,10 @@ import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { holds } from '../ip/prefix.ts'
-import type { Underlay } from '../paths/candidates.ts'
+import type { Candidate, Underlay } from '../paths/candidates.ts'
 import { isEncrypted, mtuMin, wireguardOverhead } from '../paths/candidates.ts'
-import type { Path } from '../paths/path.ts'
+import type { Handshakes } from '../paths/handshakes.ts'
+import { type Path, trialAddressOf } from '../paths/path.ts'
 import type { Paths } from '../paths/paths.ts'
 import { follower } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
@@ -19,13 +20,19 @@ import type { Router } from './router.ts'
 /** Below the 30 s for which NAT commonly remembers a UDP flow. */
 const keepaliveSeconds = 25
 const followMs = 50
+const recheckMs = 30_000
 
-/** `offerChanged` is called when the device turns out to be of another kind than `own` says. */
+interface WireguardWorld {
+  readonly router: Router
+  readonly handshakes: Handshakes
+  readonly own: OwnRecord
+  /** Called when the device turns out to be of another kind than `own` says. */
+  offerChanged(): void
+}
+
 export function wireguardResource(
   context: Context,
-  router: Router,
-  own: OwnRecord,
-  offerChanged: () => void,
+  { router, handshakes, own, offerChanged }: WireguardWorld,
 ): Resource<Resources['wireguard']> {
   const { encryption, wireguardDevice = '' } = context.config
   const { paths, host } = router
@@ -37,13 +44,15 @@ export function wireguardResource(
     return (
       device.up &&
       device.mtu === desired.mtu &&
-      desired.gateways.every((one) => host.hasOn(device, one))
+      [...desired.gateways, ...desired.trialAddresses].every((one) => host.hasOn(device, one))
     )
   }
   return {
     backoff: { minMs: 250, maxMs: 10_000 },
     // The kernel reports no change of a peer.
-    recheckMs: 30_000,
+    get recheckMs() {
+      return handshakes.readInMs ?? recheckMs
+    },
     desired() {
       if (!encryption || router.mode === 'purged') return undefined
       const { here, subnets, encryptedRevision: revision } = paths
@@ -54,13 +63,15 @@ export function wireguardResource(
         // The kernel switches IPv6 off on a smaller device.
         mtu: Math.max(mtuMin[6], (here.paths?.mtu || 1_500) - wireguardOverhead),
         gateways: subnets.map(gatewayOf),
-        peers: peersOf(router, here),
+        trialAddresses: subnets.map(trialAddressOf),
+        peers: peersOf(router, handshakes, here),
       }))
     },
     isShown,
     isInKernel: (desired, observed) =>
       isShown(desired) && (!desired || isObserved(desired, observed)),
-    applied(desired, { error, isUserspace = false }) {
+    applied(desired, { error, isUserspace = false, counters = [] }) {
+      if (!error) handshakes.counted(counters)
       if (!desired || error) return
       if (isUserspace && !wasUserspace) context.note({ code: 'encryption-in-userspace' })
       wasUserspace = isUserspace
@@ -75,32 +86,52 @@ export function wireguardResource(
   }
 }
 
-/** The public key of the peer that carries the path's packets. */
-export function peerKeyOf({ current, record }: Path, paths: Paths): string | undefined {
-  if (current?.kind !== 'relay') return record.wireguard?.publicKey
-  return paths.to(current.relay).find((leg) => leg.current?.kind === 'wireguard')?.record.wireguard
-    ?.publicKey
+/** The public key of the peer that carries the candidate's packets. */
+export function peerKeyOf(
+  { record }: Path,
+  candidate: Candidate,
+  paths: Paths,
+): string | undefined {
+  if (candidate.kind !== 'relay') return record.wireguard?.publicKey
+  return paths.to(candidate.relay).find((leg) => leg.current?.kind === 'wireguard')?.record
+    .wireguard?.publicKey
 }
 
-function peersOf({ paths, announced }: Router, here: Underlay): WireguardPeer[] {
+/** A host keeps its peer while a relay carries its traffic, so that a trial finds a session. */
+function peersOf(
+  { paths, announced }: Router,
+  handshakes: Handshakes,
+  here: Underlay,
+): WireguardPeer[] {
   // Outer packets must not be routed into the device.
   const isOutside = (address: Address) =>
     !announced.covering(address).some((prefix) => paths.target(prefix))
-  return [...Map.groupBy(paths.encrypted, (path) => peerKeyOf(path, paths)).values()].flatMap(
-    (carried) => {
-      const own = carried.filter(({ current }) => current?.kind === 'wireguard')
-      const { current, record } = own[0] ?? {}
-      if (current?.kind !== 'wireguard' || !record?.wireguard) return []
-      const { publicKey, port } = record.wireguard
-      return {
-        publicKey,
-        allowed: carried.flatMap(routedBy),
-        endpoints: current.endpoints.filter(isOutside).map((address) => ({ address, port })),
-        keepaliveSeconds: here.nat && !record.nat ? keepaliveSeconds : 0,
-        failures: Math.max(...own.map(({ failures }) => failures)),
-      }
-    },
+  const loads = [...paths.encrypted].flatMap((path) => {
+    const { current, trial, testRoute } = path
+    return [
+      ...(current ? [{ key: peerKeyOf(path, current, paths), prefixes: routedBy(path) }] : []),
+      ...(trial && testRoute
+        ? [{ key: peerKeyOf(path, trial, paths), prefixes: [testRoute] }]
+        : []),
+    ]
+  })
+  const carried = Map.groupBy(loads, ({ key }) => key)
+  const direct = [...paths.encrypted].filter(
+    ({ candidates }) => candidates[0]?.kind === 'wireguard',
   )
+  return [...Map.groupBy(direct, ({ node }) => node).values()].flatMap((own) => {
+    const { candidates: [best] = [], record } = own[0] ?? {}
+    if (best?.kind !== 'wireguard' || !record?.wireguard) return []
+    const { publicKey, port } = record.wireguard
+    const isKeptAlive = (here.nat && !record.nat) || own.some((path) => handshakes.isJudged(path))
+    return {
+      publicKey,
+      allowed: carried.get(publicKey)?.flatMap(({ prefixes }) => prefixes) ?? [],
+      endpoints: best.endpoints.filter(isOutside).map((address) => ({ address, port })),
+      keepaliveSeconds: isKeptAlive ? keepaliveSeconds : 0,
+      failures: Math.max(...own.map(({ failures }) => failures)),
+    }
+  })
 }
 
 const routedBy = ({ prefixes, current }: Path): Prefix[] =>

@@ -2,7 +2,7 @@
 
 import { isEqual } from '../equal.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { WireguardPeer } from './resources.ts'
+import type { PeerCounter, WireguardPeer } from './resources.ts'
 
 export type PeerEndpoint = WireguardPeer['endpoints'][number]
 
@@ -64,8 +64,21 @@ export class PeerChanges {
   }
 }
 
+export function countersOf(
+  desired: readonly WireguardPeer[],
+  found: readonly DevicePeer[],
+): PeerCounter[] {
+  const received = new Map(found.map(({ publicKey, receivedBytes }) => [publicKey, receivedBytes]))
+  return desired.flatMap(({ publicKey, keepaliveSeconds }) =>
+    keepaliveSeconds > 0 ? { publicKey, bytes: received.get(publicKey) ?? 0 } : [],
+  )
+}
+
 function updates(actual: DevicePeer, before: WireguardPeer, history: History): PeerChange[] {
   const { publicKey, allowed, endpoints, keepaliveSeconds, failures } = history.desired
+  // The next renewal tries a new endpoint first.
+  const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
+  if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {
     if (actual.receivedBytes === history.receivedBytes) return renewal(actual, history)
     history.receivedBytes = actual.receivedBytes

@@ -79,37 +79,84 @@ export function tunnelCandidates(
   return fitting.length > 0 ? fitting : 'mtu'
 }
 
-/**
- * Two hosts that encrypt have exactly one candidate, so silence never moves their traffic to plaintext or to a relay.
- * `isOnLink`: the other host's next hop is in a network of this one.
- */
-export function encryptedCandidate(
-  family: Family,
-  { here, there }: Record<'here' | 'there', Underlay>,
-  { ifindex, isOnLink }: { readonly ifindex: number; readonly isOnLink: boolean },
-): EncryptedCandidate | 'no-relay' | 'no-address' {
-  // Outer packets may be fragmented, so a narrow uplink still carries the family's minimum.
-  const mtu = Math.max(mtuMin[family], uplinkMtu(here, there) - wireguardOverhead)
-  const direct = { kind: 'wireguard', id: 'wireguard', mtu, ifindex } as const
-  const isApart = areApart(here, there)
-  if (isApart && there.nat) {
-    const far = there.nat.outside
-    if (!here.nat) return { ...direct, far, endpoints: [] }
-    const [relay] = commonRelays(here, there)
-    return relay ? { kind: 'relay', id: `relay ${relay}`, mtu, ifindex, far, relay } : 'no-relay'
-  }
-  const ours = endpointsOf(here)
-  const isNear = (one: Address) => Number(isOnLink && !isApart && isAmong(there.nextHops, one))
-  const endpoints = endpointsOf(there)
-    .filter((one) => !isAmong(ours, one) && ours.some((own) => own.family === one.family))
-    .sort((a, b) => isNear(b) - isNear(a))
-  const [far] = endpoints
-  return far ? { ...direct, far, endpoints } : 'no-address'
+export interface EncryptedFacts {
+  readonly ifindex: number
+  /** The other host's next hop is in a network of this one. */
+  readonly isOnLink: boolean
+  /** The address at which this agent has reached the other one, if that is not where its record says. */
+  readonly dialledAt?: Address | undefined
+  placeOf(node: NodeId): Underlay | undefined
 }
 
-/** The relays that both hosts accept, best first. Nothing else counts, so a host whose agent is stopped still agrees. */
-export function commonRelays(...hosts: readonly [Underlay, Underlay]): NodeId[] {
-  const [a = [], b = []] = hosts.map(({ wireguard }) => wireguard?.relays)
+/**
+ * None of these is plaintext. Two sites have exactly one, which follows from their records. A relay sees the packets,
+ * so two open hosts get none while they share an address family.
+ */
+export function encryptedCandidates(
+  family: Family,
+  { here, there }: Record<'here' | 'there', Underlay>,
+  facts: EncryptedFacts,
+): EncryptedCandidate[] | 'no-relay' | 'no-address' {
+  // Outer packets may be fragmented, so a narrow uplink still carries the family's minimum.
+  const mtu = Math.max(mtuMin[family], uplinkMtu(here, there) - wireguardOverhead)
+  const { ifindex, placeOf } = facts
+  const far = there.nat?.outside ?? endpointsOf(there)[0]
+  const through = (relays: readonly NodeId[]): EncryptedCandidate[] =>
+    relays.flatMap((relay) =>
+      far ? { kind: 'relay', id: `relay ${relay}`, mtu, ifindex, far, relay } : [],
+    )
+  if (here.nat && there.nat && areApart(here, there)) {
+    const best = through(commonRelays(here, there).slice(0, 1))
+    return best.length > 0 ? best : 'no-relay'
+  }
+  const ends = directEnds({ here, there }, facts)
+  const direct = ends && ({ kind: 'wireguard', id: 'wireguard', mtu, ifindex, ...ends } as const)
+  if (!here.nat && !there.nat && shareFamily(here, there)) return direct ? [direct] : 'no-address'
+  const joinsBoth = (node: NodeId) => {
+    const relay = placeOf(node)
+    return relay && [here, there].every((end) => end.origin !== node && shareFamily(end, relay))
+  }
+  const all = [...(direct ? [direct] : []), ...through(commonRelays(here, there).filter(joinsBoth))]
+  return all.length > 0 ? all : 'no-address'
+}
+
+function directEnds(
+  { here, there }: Record<'here' | 'there', Underlay>,
+  { isOnLink, dialledAt }: EncryptedFacts,
+): { readonly far: Address; readonly endpoints: readonly Address[] } | undefined {
+  const isApart = areApart(here, there)
+  if (isApart && there.nat)
+    return shareFamily(here, there) ? { far: there.nat.outside, endpoints: [] } : undefined
+  const ours = endpointsOf(here)
+  const nearness = (one: Address) =>
+    one.text === dialledAt?.text ? 2 : Number(isOnLink && !isApart && isAmong(there.nextHops, one))
+  const listed = endpointsOf(there)
+    .filter((one) => !isAmong(ours, one) && ours.some((own) => own.family === one.family))
+    .sort((a, b) => nearness(b) - nearness(a))
+  // An address that the record lacks goes last, because it may be that of a TCP proxy.
+  const endpoints =
+    dialledAt && !isAmong([...listed, ...ours], dialledAt) ? [...listed, dialledAt] : listed
+  const [far] = endpoints
+  return far && { far, endpoints }
+}
+
+export function familiesOf(host: Underlay): Set<Family> {
+  const outside = host.nat ? [host.nat.outside] : []
+  return new Set([...endpointsOf(host), ...outside].map(({ family }) => family))
+}
+
+export const shareFamily = (a: Underlay, b: Underlay): boolean =>
+  [...familiesOf(a)].some((family) => familiesOf(b).has(family))
+
+/**
+ * The relays that both hosts accept, best first. An open host without a list accepts those of the other. Nothing else
+ * counts, so a host whose agent is stopped still agrees.
+ */
+export function commonRelays(...hosts: readonly [Underlay, Underlay]): readonly NodeId[] {
+  const lists = hosts.flatMap(({ nat, wireguard }) =>
+    nat || wireguard?.relays.length ? [wireguard?.relays ?? []] : [],
+  )
+  const [a = [], b = a] = lists
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
   // Lists start in ascending order. So in a tie, one host has put the lower id last, because it failed or came later.
   return a

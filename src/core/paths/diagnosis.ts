@@ -6,7 +6,7 @@ import type { RecordMap } from '../cluster/record-map.ts'
 import { areApart } from '../cluster/sites.ts'
 import type { CoreConfig } from '../config.ts'
 import type { WrapReason } from '../host/route.ts'
-import type { Address } from '../ip/address.ts'
+import { type Address, isPrivate } from '../ip/address.ts'
 import type { Note } from '../note.ts'
 import type { Problem } from '../problem.ts'
 import type { Underlay } from './candidates.ts'
@@ -37,17 +37,20 @@ export function problemOf(
 ): Problem | undefined {
   const { state, silence, nat, lack, record, measuredMtu, mtu } = path
   if (path.blockedBy) return { code: 'probes-blocked', ...subjectOf(path), error: path.blockedBy }
-  if (state === 'silent' && here && isEncrypted(path.current)) {
+  if ((state === 'silent' || path.lacksHandshake) && here && isEncrypted(path.current)) {
     const [ownPort = 0, port = 0] = [here, record].map(({ nat, wireguard }) =>
       nat && areApart(here, record) ? 0 : wireguard?.port,
     )
     return {
       code: 'encrypted-path-silent',
       ...subjectOf(path),
-      silence,
+      silence: path.lacksHandshake ? 'dropped' : silence,
       port,
       ownPort,
       relay: relayOf(path, records),
+      endpoints:
+        path.current.kind === 'wireguard' ? path.current.endpoints.map(({ text }) => text) : [],
+      ...(nat?.nat === 'here' && here.paths?.publicAddresses.length && { seenAt: nat.seenAt }),
     }
   }
   if (state === 'silent' && isOnLink(path)) {
@@ -72,7 +75,7 @@ export function refusalOf(
   return { code: 'relay-missing', node, name, outside: here?.nat?.outside.text ?? '' }
 }
 
-export function changeNote(path: Path): Note {
+export function changeNote(path: Path, records: RecordMap): Note {
   const { mtu } = path
   const wrapped = wrappedOf(path)
   return {
@@ -81,6 +84,7 @@ export function changeNote(path: Path): Note {
     endpoint: endpointOf(path)?.text ?? '',
     mtu,
     ...(wrapped && { wrapped }),
+    ...(path.current?.kind === 'relay' && { relay: relayOf(path, records) }),
   }
 }
 
@@ -89,7 +93,9 @@ export function natOf(
   hosts: Record<Nat['nat'], Underlay | undefined>,
   seen: Record<Nat['nat'], Address | undefined>,
 ): Nat | undefined {
-  for (const nat of ['here', 'there'] as const) {
+  // A private address may be that of another interface, which only its own host can tell.
+  const isInDoubt = !!seen.there && isPrivate(seen.there) && !hosts.there?.nat
+  for (const nat of isInDoubt ? (['here'] as const) : (['here', 'there'] as const)) {
     const [host, seenAt] = [hosts[nat], seen[nat]?.text]
     if (host && seenAt && !endpointsOf(host).some(({ text }) => text === seenAt))
       return { nat, seenAt }
@@ -106,7 +112,7 @@ export function pathView(
   const { family, current, mtu, rttMs, answeredAt } = path
   const endpoint = endpointOf(path)
   if (!current || !endpoint) return undefined
-  const untested = whyUntested(path, liveness, config)
+  const untested = path.lacksHandshake ? undefined : whyUntested(path, liveness, config)
   return {
     ...{ family, kind: current.kind, endpoint, mtu, rttMs, untested },
     wrapped: wrappedOf(path),

@@ -78,6 +78,10 @@ export type EncryptionNote =
       readonly port: number
       readonly ownPort: number
       readonly relay: string
+      /** The addresses that were tried. */
+      readonly endpoints: readonly string[]
+      /** Where the other agent sees this host, if that is not its `publicAddress`. */
+      readonly seenAt?: string
     } & PathSubject)
 
 export interface PathView {

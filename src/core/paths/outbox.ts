@@ -47,11 +47,17 @@ export class Outbox {
   /** Asks the other agent to join a round, or dials it, unless a routine test is not worth that. */
   ask(test: PathTest, occasion: Occasion | undefined): Asking {
     const { now } = this.#context
-    const { records, sites } = this.#world
-    const { path, purpose } = test.plan
+    const { records, sites, peers } = this.#world
+    const { path, candidate, purpose } = test.plan
     const isRoutine = !test.isJoint && occasion === 'sample'
     if (isRoutine && path.isSilent) return 'declined'
-    if (this.#firstHop(path.node)) {
+    // A dial is tried first, because the other agent need not be connected to the relay.
+    const isRelayed =
+      candidate.kind === 'relay' ||
+      path.current?.kind === 'relay' ||
+      test.dial === 'silent' ||
+      !sites.canDial(path.node)
+    if (peers.has(path.node) || (isRelayed && this.#firstHop(path.node))) {
       this.tell(test, purpose === 'try' ? 'try' : 'check')
       return 'asked'
     }
@@ -97,7 +103,7 @@ export class Outbox {
     const { self } = this.#context.config
     const { peers, records } = this.#world
     if (to === self) return this.#relaysTo(from).includes(peer) ? from : undefined
-    const isAccepted = [from, to].every((node) =>
+    const isAccepted = [from, to].some((node) =>
       records.record(node)?.wireguard?.relays.includes(self),
     )
     if (from === peer && isAccepted && peers.has(to)) this.#context.send(to, message)
@@ -115,9 +121,11 @@ export class Outbox {
     return peers.has(node) ? node : this.#relaysTo(node).find((relay) => peers.isHeard(relay))
   }
 
-  #relaysTo(node: NodeId): NodeId[] {
+  #relaysTo(node: NodeId): readonly NodeId[] {
     const { paths } = this.#world
-    const path = paths.to(node).find(({ current }) => current?.kind === 'relay')
+    const path = paths
+      .to(node)
+      .find(({ candidates }) => candidates.some(({ kind }) => kind === 'relay'))
     return path && paths.here ? commonRelays(paths.here, path.record) : []
   }
 }

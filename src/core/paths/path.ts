@@ -31,6 +31,10 @@ export class Path {
   refusal: EncryptionLack | undefined
   /** Counts the tests that an encrypted path has failed. */
   failures = 0
+  /** True while WireGuard gets no answer from the peer of a path that probes cannot test. */
+  lacksHandshake = false
+  /** The address at which this agent last reached the other one, if that is not where its record says. */
+  dialledAt: Address | undefined
   /** Why a tunnel would carry the traffic. */
   wrapReason: WrapReason = 'direct-silent'
   /** True while the agent looks for the next hop or for its own uplink. */
@@ -66,7 +70,13 @@ export class Path {
   }
 
   get isSilent(): boolean {
-    return this.state === 'searching' || this.state === 'silent'
+    return this.state === 'searching' || this.state === 'silent' || this.lacksHandshake
+  }
+
+  /** The relay that carries the traffic because a trial chose it. The records do not tell that. */
+  get detour(): NodeId | undefined {
+    const { current, candidates } = this
+    return current?.kind === 'relay' && current.id !== candidates[0]?.id ? current.relay : undefined
   }
 
   /** The candidates that rank above the current one. */
@@ -121,6 +131,13 @@ export class Path {
     this.rttMs = rttMs
     this.answeredAt = now
   }
+}
+
+/** What a restarted agent must know to leave a path on its relay. */
+export interface Detour {
+  readonly node: NodeId
+  readonly family: Family
+  readonly relay: NodeId
 }
 
 /** No container has the first address of a subnet, so its route can change without touching any traffic. */

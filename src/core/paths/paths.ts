@@ -14,9 +14,15 @@ import type { Prefix } from '../ip/prefix.ts'
 import { holds, hostPrefix, outermost } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { Underlay } from './candidates.ts'
-import { endpointsOf, holdsEndpoint, isEncrypted, tunnelOverhead } from './candidates.ts'
+import {
+  endpointsOf,
+  holdsEndpoint,
+  isEncrypted,
+  shareFamily,
+  tunnelOverhead,
+} from './candidates.ts'
 import type { Hop, NextHops } from './next-hops.ts'
-import { Path } from './path.ts'
+import { type Detour, Path } from './path.ts'
 import { review } from './review.ts'
 
 export interface PathSurroundings {
@@ -29,6 +35,8 @@ export interface PathSurroundings {
   rerouted(prefix: Prefix): void
   /** Called when wrapped packets start or stop going to this address. */
   endpointChanged(far: Address): void
+  placeOf(node: NodeId): Underlay | undefined
+  detoursChanged(): void
 }
 
 /** A prefix that is routed to a living host. */
@@ -50,6 +58,8 @@ export class Paths {
   /** Increases when the paths in `encrypted` change. */
   encryptedRevision = 0
   readonly encrypted = new Set<Path>()
+  /** Encrypted paths to open hosts that share no address family with this one. */
+  readonly indirect = new Set<Path>()
   readonly #context: Context
   readonly #around: PathSurroundings
   readonly #paths = new Map<string, Path>()
@@ -60,9 +70,26 @@ export class Paths {
   /** Routes to single addresses, which exist only during a test. */
   readonly #testRoutes = new Map<string, Path>()
 
-  constructor(context: Context, surroundings: PathSurroundings) {
+  readonly #detours: Map<string, Detour>
+
+  /** `detours`: those of the last run. */
+  constructor(context: Context, surroundings: PathSurroundings, detours: readonly Detour[]) {
     this.#context = context
     this.#around = surroundings
+    this.#detours = new Map(detours.map((detour) => [detour.node + detour.family, detour]))
+  }
+
+  get detours(): Detour[] {
+    return [...this.#detours.values()].filter(({ node }) => this.#around.placeOf(node))
+  }
+
+  /** The prefixes of the paths for which either end lists this relay. */
+  prefixesThrough(relay: NodeId): Prefix[] {
+    const lists = (host: Underlay | undefined) => host?.wireguard?.relays.includes(relay)
+    const paths = [...this.#paths.values()].filter(
+      ({ record }) => lists(record) || lists(this.here),
+    )
+    return paths.flatMap(({ prefixes }) => [...prefixes.values()])
   }
 
   get(node: NodeId, family: Family): Path | undefined {
@@ -149,11 +176,13 @@ export class Paths {
     if (isAdded && !this.#tunnelled.has(path) && !this.encrypted.has(path))
       return void path.prefixes.set(prefix.text, prefix)
     this.change(path, () => {
+      if (path.dialledAt && !isEqual(path.record.addresses, record.addresses))
+        path.dialledAt = undefined
       path.record = record
       path.prefixes.set(prefix.text, prefix)
       if (isSubnet) path.subnet = prefix
       else if (path.subnet?.text === prefix.text) path.subnet = undefined
-      const { host, peers, nextHops, installed } = this.#around
+      const { host, peers, nextHops, installed, placeOf } = this.#around
       const { config } = this.#context
       review(path, {
         config,
@@ -163,6 +192,8 @@ export class Paths {
         here: this.here,
         reach: nextHops.reach(hop),
         installed: installed(prefix),
+        detour: this.#detours.get(record.origin + prefix.family)?.relay,
+        placeOf,
       })
     })
   }
@@ -189,6 +220,9 @@ export class Paths {
       this.#context.wake('paths')
       for (const prefix of path.prefixes.values()) this.#around.rerouted(prefix)
     }
+    if (isIndirect(path, this.here)) this.indirect.add(path)
+    else this.indirect.delete(path)
+    this.#noteDetour(path)
     if (before.testRoute) this.#testRoutes.delete(before.testRoute.text)
     if (after.testRoute) this.#testRoutes.set(after.testRoute.text, path)
     for (const { testRoute } of [before, after]) if (testRoute) this.#around.rerouted(testRoute)
@@ -242,6 +276,13 @@ export class Paths {
     })
   }
 
+  #noteDetour({ node, family, detour: relay, isUndecided }: Path): void {
+    if (isUndecided || relay === this.#detours.get(node + family)?.relay) return
+    if (relay) this.#detours.set(node + family, { node, family, relay })
+    else this.#detours.delete(node + family)
+    this.#around.detoursChanged()
+  }
+
   #moveFar(path: Path, from: Address | undefined, to: Address | undefined): void {
     const fars = [from, to].filter((far) => far !== undefined)
     for (const far of fars) {
@@ -260,7 +301,7 @@ function consequencesOf(path: Path) {
   const { current, trial, subnet, prefixes, measuredMtu, state, silence, lack, isUndecided } = path
   const admitted = admittedBy(path)
   const far = farOf(path)
-  const isTunnelled = prefixes.size > 0 && (trial !== undefined || admitted.length > 0)
+  const isTunnelled = prefixes.size > 0 && ((trial && !isEncrypted(trial)) || admitted.length > 0)
   return {
     admission: isTunnelled && {
       admitted,
@@ -268,7 +309,16 @@ function consequencesOf(path: Path) {
       prefixes: prefixes.size,
       endpoints: endpointsOf(path.record),
     },
-    peering: isEncrypted(current) && [current, prefixes.size, path.failures, path.record.wireguard],
+    peering: isEncrypted(current) && [
+      current,
+      trial,
+      path.candidates[0],
+      subnet,
+      prefixes.size,
+      path.failures,
+      path.record.wireguard,
+      path.record.paths?.probePort,
+    ],
     routing: [
       path.refusal,
       current,
@@ -279,6 +329,7 @@ function consequencesOf(path: Path) {
       lack,
       isUndecided,
       path.blockedBy,
+      path.lacksHandshake,
       path.better.length,
       path.record.paths,
     ],
@@ -286,6 +337,13 @@ function consequencesOf(path: Path) {
     far,
   }
 }
+
+const isIndirect = ({ record, prefixes }: Path, here: Underlay | undefined): boolean =>
+  prefixes.size > 0 &&
+  !!here?.wireguard &&
+  !!record.wireguard &&
+  !record.nat &&
+  !shareFamily(here, record)
 
 const admittedBy = ({ current, trial, former }: Path): Address[] =>
   [current, trial, former].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))

@@ -5,6 +5,7 @@ import type { ProbeAnswer } from '../cluster/watch.ts'
 import type { Context } from '../context.ts'
 import { isEqual } from '../equal.ts'
 import { fullMeshMax } from '../gossip/overlay.ts'
+import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { Overload } from '../overload.ts'
 import type { Millis } from '../rng.ts'
@@ -26,6 +27,7 @@ export interface ProberWorld extends OutboxWorld {
   readiness(path: Path, candidate: Candidate): Readiness
   /** True once the kernel has this host's gateway in the subnet. */
   hasGateway(subnet: Prefix): boolean
+  isOwnAddress(address: Address): boolean
 }
 
 const testsMax = 32
@@ -148,14 +150,16 @@ export class Prober {
     const peer = this.#outbox.receive(sender, message)
     if (!peer) return
     const { step, family, seenAt } = message
-    const { paths } = this.#world
+    const { paths, isOwnAddress } = this.#world
     const path = paths.get(peer, family)
     this.#context.wake('paths')
-    if (path)
+    if (path) {
+      const here = seenAt && !isOwnAddress(seenAt) ? seenAt : undefined
       path.nat = natOf(
         { here: paths.here, there: path.record },
-        { here: seenAt, there: this.#outbox.seenAt(peer) },
+        { here, there: this.#outbox.seenAt(peer) },
       )
+    }
     if (step === 'check' || step === 'try') {
       const reply = this.#reply(path, message)
       if (reply) this.#outbox.send(peer, { ...message, step: reply })
@@ -198,8 +202,8 @@ export class Prober {
     const candidate = (step === 'try' ? path.candidates : [path.current]).find(
       (one) => one?.id === id,
     )
-    // Only the records decide an encrypted path, and they agree again in a moment.
-    if (isEncrypted(path.current) && (!candidate || step === 'try')) return 'unready'
+    // Only the records decide which encrypted candidates exist, and they agree again in a moment.
+    if (isEncrypted(path.current) && !path.candidates.some((one) => one.id === id)) return 'unready'
     if (!candidate) return 'differs'
     if (step === 'try') {
       if (leads && this.#context.config.self < path.node) return undefined
@@ -280,7 +284,11 @@ export class Prober {
     this.#end(path)
     if (result === 'works') this.#passed(test, occasion)
     else if (purpose === 'check') this.#failed(test, result)
-    else if (purpose === 'try' && result !== 'unknown') this.#improve(path, rest)
+    else if (purpose === 'try' && result !== 'unknown') {
+      if (candidate.kind === 'wireguard' && result === 'dropped')
+        this.#change(path, { failures: path.failures + 1 })
+      this.#improve(path, rest)
+    }
   }
 
   #passed(test: PathTest, occasion: Occasion): void {
@@ -294,7 +302,7 @@ export class Prober {
     if (this.#owed.delete(path) || test.isJoint || wasSilent) this.#outbox.tell(test, 'works')
     if (wasSilent) this.#spread(path, 'news', (other) => other.isSilent)
     if (mtu !== before) {
-      this.#context.note(changeNote(path))
+      this.#context.note(changeNote(path, this.#world.records))
       this.#spread(path, mtu > before ? 'retry' : 'news', (other) => other.mtu === before)
       // The other agent must measure its direction too.
       this.#start({ path, candidate, purpose: 'check', isJoint: true }, 'news')
@@ -316,11 +324,16 @@ export class Prober {
       return this.#schedule.add(path, 'news')
     }
     if (result === 'dropped') this.#outbox.tell(test, result)
+    const wasSilent = path.isSilent
     this.#fellSilent(path, result === 'differs' ? 'unrouted' : result)
-    if (isEncrypted(candidate)) return this.#change(path, { failures: path.failures + 1 })
+    if (candidate.kind === 'wireguard') {
+      this.#change(path, { failures: path.failures + 1 })
+      // A new handshake may be enough, and a relay sees the packets.
+      if (!wasSilent && result !== 'differs') return
+    }
     if (result === 'differs') this.#improve(path, path.candidates)
     if (result === 'unrouted') this.#improve(path, path.better)
-    if (result === 'dropped')
+    if (result === 'dropped' || (result === 'unreached' && isEncrypted(candidate)))
       this.#improve(
         path,
         path.candidates.filter(({ id }) => id !== candidate.id),
@@ -348,7 +361,7 @@ export class Prober {
       { path, candidate, purpose: 'check', isJoint: true },
       path.measuredMtu ? 'retry' : 'news',
     )
-    if (former?.id !== candidate.id) this.#context.note(changeNote(path))
+    if (former?.id !== candidate.id) this.#context.note(changeNote(path, this.#world.records))
     this.#spread(path, 'retry', (other) =>
       wasSilent ? other.state === 'silent' : other.better.length > 0,
     )
@@ -421,7 +434,7 @@ export class Prober {
         if (at > this.#context.now) continue
         times.delete(condition)
         if (condition === 'former') this.#change(path, { former: undefined })
-        if (condition === 'searching' && path.isSilent) this.#change(path, { state: 'silent' })
+        if (condition === 'searching' && path.isSilent) this.#giveUp(path)
         if (condition === 'untested' && path.state === condition) this.#schedule.add(path, 'news')
         if (condition !== 'trial' || !path.trial || this.#tests.has(path)) continue
         // The verdict was lost, so the other host may have switched.
@@ -430,6 +443,12 @@ export class Prober {
       }
       if (times.size === 0) this.#expiries.delete(path)
     }
+  }
+
+  /** A silent detour ends, because the other agent may have lost it, or been replaced by an older one. */
+  #giveUp(path: Path): void {
+    if (path.detour) this.#world.paths.change(path, () => path.choose(path.candidates[0]))
+    else this.#change(path, { state: 'silent' })
   }
 
   #change(path: Path, fields: Partial<Path>): void {

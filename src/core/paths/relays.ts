@@ -1,4 +1,4 @@
-/** Keeps the list of relays that this host accepts while it is hidden. */
+/** Keeps the list of relays that this host accepts while it needs any. */
 
 import type { LivenessJudge } from '../cluster/liveness.ts'
 import { isDown } from '../cluster/observations.ts'
@@ -8,6 +8,8 @@ import { recordLimits } from '../cluster/record.ts'
 import type { RecordMap } from '../cluster/record-map.ts'
 import type { Context } from '../context.ts'
 import { isEqual } from '../equal.ts'
+import { familiesOf } from './candidates.ts'
+import type { Path } from './path.ts'
 import type { Paths } from './paths.ts'
 
 export interface RelayWorld {
@@ -32,14 +34,17 @@ export class Relays {
   }
 
   reviewSoon(): void {
-    if (this.#context.config.encryption && this.#world.own.nat)
+    if (
+      this.#context.config.encryption &&
+      (this.#isNeeded || this.#world.own.wireguard.relays.length > 0)
+    )
       this.#context.dueIn('relays', reviewMs)
   }
 
   review(): void {
     const { own, records, changed } = this.#world
     if (!this.#context.config.encryption || !this.#context.isReady) return
-    const relays = own.nat ? this.#choose(own.wireguard.relays) : []
+    const relays = this.#isNeeded ? this.#choose(own.wireguard.relays) : []
     if (isEqual(relays, own.wireguard.relays)) return
     own.wireguard = { ...own.wireguard, relays }
     this.#context.note({
@@ -49,19 +54,32 @@ export class Relays {
     changed()
   }
 
+  get #isNeeded(): boolean {
+    const { own, paths } = this.#world
+    return !!own.nat || paths.indirect.size > 0
+  }
+
   /** All hosts take the lowest ids, so that their lists overlap. A newcomer goes last, so that no traffic moves. */
   #choose(before: readonly NodeId[]): NodeId[] {
     const { records, paths, liveness } = this.#world
     const offered = records.members.filter((node) => {
       const { wireguard, nat } = records.record(node) ?? {}
-      return wireguard?.isRelay && !nat && paths.to(node).some(({ refusal }) => !refusal)
+      return wireguard?.isRelay && !nat && paths.to(node).some(isLeg)
     })
     const sound = offered.filter((node) => {
       if (paths.to(node).every(({ isSilent }) => isSilent)) return false
       return !isDown(liveness.of(node)) || (before.includes(node) && this.#outlivesAgent(node))
     })
     // A doubtful relay is better than none.
-    const best = (sound.length > 0 ? sound : offered).slice(0, recordLimits.relays)
+    const able = sound.length > 0 ? sound : offered
+    // Only a relay with both families leads to the hosts of the other one.
+    const joining = able.find((node) => {
+      const record = records.record(node)
+      return record && familiesOf(record).size > 1
+    })
+    const others = able.filter((node) => node !== joining)
+    const taken = [...(joining ? [joining] : []), ...others].slice(0, recordLimits.relays)
+    const best = able.filter((node) => taken.includes(node))
     return [...new Set([...before.filter((node) => best.includes(node)), ...best])]
   }
 
@@ -73,3 +91,7 @@ export class Relays {
     return !hasFailed && !records.record(relay)?.wireguard?.isUserspace
   }
 }
+
+/** True if the path leads to its host without a relay, or may. */
+const isLeg = ({ refusal, lack, current }: Path): boolean =>
+  !refusal && !lack && current?.kind !== 'relay'

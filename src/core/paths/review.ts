@@ -1,14 +1,17 @@
 /** Brings the candidates of a path up to date, and chooses one until probes show better. */
 
 import type { Peers } from '../cluster/peers.ts'
+import type { NodeId, NodeRecord } from '../cluster/record.ts'
 import { areApart } from '../cluster/sites.ts'
 import type { CoreConfig } from '../config.ts'
 import type { Host } from '../host/networks.ts'
 import type { RouteTarget, WrapReason } from '../host/route.ts'
+import type { Address } from '../ip/address.ts'
+import { isLinkLocal } from '../ip/address.ts'
 import type { Candidate, Underlay } from './candidates.ts'
 import {
   directCandidate,
-  encryptedCandidate,
+  encryptedCandidates,
   isEncrypted,
   isTargetOf,
   tunnelCandidates,
@@ -27,6 +30,9 @@ export interface PathFacts {
   readonly reach: Reach
   /** The target of the owned route that the kernel has. */
   readonly installed: RouteTarget | undefined
+  /** The relay of the path's detour, in this run or the last. */
+  readonly detour: NodeId | undefined
+  placeOf(node: NodeId): Underlay | undefined
 }
 
 export function review(path: Path, facts: PathFacts): void {
@@ -42,30 +48,51 @@ export function review(path: Path, facts: PathFacts): void {
 }
 
 function reviewEncrypted(path: Path, facts: PathFacts): void {
-  const { here, reach } = facts
+  const { config, peers, here, reach, detour } = facts
   path.isUndecided = !here || reach === 'unknown'
   if (!here || path.isUndecided) return
+  // The address must outlast the connection, because packets pass while an agent is stopped.
+  path.dialledAt = dialledAtOf(path.record, peers) ?? path.dialledAt
   const found = encryptedOf(path, here, facts)
-  path.candidates = typeof found === 'string' ? [] : [found]
+  const candidates = typeof found === 'string' ? [] : found
+  const rank = path.better.length
+  path.candidates = candidates
   path.lack = found === 'no-address' ? found : undefined
   path.refusal = typeof found === 'string' && found !== 'no-address' ? found : undefined
-  path.trial = undefined
-  path.choose(path.candidates[0])
+  path.trial = candidates.find(({ id }) => id === path.trial?.id)
+  // An older agent follows only the records, so nothing but a trial may lead away from the best.
+  const relays =
+    detour && mayStay(path, config) ? candidates.filter((one) => one.kind === 'relay') : []
+  path.choose(relays.find(({ relay }) => relay === detour) ?? relays[0] ?? candidates[0])
+  if (path.better.length > rank) path.hasNewCandidate = true
+}
+
+/** A name may lead to a host whose `publicAddress` is outdated, or to its private network. */
+export function dialledAtOf(record: NodeRecord, peers: Peers): Address | undefined {
+  const { ip, address = '' } = peers.get(record.origin) ?? {}
+  const port = record.addresses[0]?.split('/').at(-1)
+  if (!ip || isLinkLocal(ip) || !address.endsWith(`:${port}`)) return undefined
+  return record.addresses.some((one) => one.includes(`/${ip.text}/`)) ? undefined : ip
 }
 
 function encryptedOf(
-  { family, record: there }: Path,
+  { family, record: there, dialledAt }: Path,
   here: Underlay,
-  { config, host, reach }: PathFacts,
-): Candidate | EncryptionLack | 'no-address' {
+  { config, host, reach, placeOf }: PathFacts,
+): Candidate[] | EncryptionLack | 'no-address' {
   if (!config.encryption) return 'required-there'
   if (!there.wireguard) return 'required-here'
   if (!config.encryption.isProven(there.wireguard, there.origin)) return 'unproven-key'
   const device = host.linkNamed(config.wireguardDevice ?? '')
-  return encryptedCandidate(
+  return encryptedCandidates(
     family,
     { here, there },
-    { ifindex: device?.up ? device.ifindex : 0, isOnLink: reach !== 'off-link' },
+    {
+      ifindex: device?.up ? device.ifindex : 0,
+      isOnLink: reach !== 'off-link',
+      dialledAt,
+      placeOf,
+    },
   )
 }
 
@@ -77,6 +104,7 @@ function reviewPlain(path: Path, facts: PathFacts): void {
   const isCutOff = isAtOtherSite(path, facts)
   const direct = link && !isCutOff ? [directCandidate(hop.address, link, there)] : []
   path.refusal = undefined
+  path.lacksHandshake = false
   path.wrapReason = wrapReasonOf(path, facts)
   const prefersDirect = path.wrapReason === 'direct-silent'
   // Without the uplink, tunnels and link-local next hops only seem to lead nowhere. A plain route need not wait.

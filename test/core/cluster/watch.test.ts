@@ -37,6 +37,7 @@ class Surroundings {
       ending: () => this.ending,
       missedBy: (node) => this.missedBy.get(node) ?? 0,
       incarnationOf: (node) => this.incarnations.get(node),
+      unreachable: () => undefined,
       incarnation: () => this.own,
     },
     () => 0.5,

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import fc from 'fast-check'
 import {
-  encryptedCandidate,
+  encryptedCandidates,
   tunnelCandidates,
   type Underlay,
 } from '../../../src/core/paths/candidates.ts'
@@ -70,8 +70,9 @@ const hidden = (n: number): fc.Arbitrary<Underlay> =>
 
 it('hidden hosts talk directly only within a site, and otherwise choose the same relay', () => {
   const chosen = (here: Underlay, there: Underlay): string => {
-    const found = encryptedCandidate(4, { here, there }, { ifindex: 7, isOnLink: true })
-    return typeof found === 'string' ? found : found.id
+    const facts = { ifindex: 7, isOnLink: true, placeOf: () => undefined }
+    const found = encryptedCandidates(4, { here, there }, facts)
+    return typeof found === 'string' ? found : found.map(({ id }) => id).join()
   }
   fc.assert(
     fc.property(hidden(1), hidden(2), (a, b) => {

@@ -2,7 +2,7 @@
 
 import { wireguardDevice } from '../../../core/device-names.ts'
 import type { ResourceOutcome, WireguardState } from '../../../core/host/resources.ts'
-import { PeerChanges } from '../../../core/host/wireguard-peers.ts'
+import { countersOf, PeerChanges } from '../../../core/host/wireguard-peers.ts'
 import { codeOf } from '../../../ports/thrown.ts'
 import { ensure, kernelSettings } from '../forwarding.ts'
 import type { LinkFacts } from '../link-message.ts'
@@ -57,8 +57,12 @@ export class WireguardDevice {
       Buffer.compare(found.privateKey.subarray(1, 31), privateKey.subarray(1, 31)) === 0
     if (!hasKey || found.port !== port) await control.writeSettings({ privateKey, port })
     await control.writePeers(this.#changes.take(wanted.peers, found.peers))
-    await bringUp(this.#netlink, link, { ...wanted, trialAddresses: [] })
-    return { error: '', isUserspace: link.kind === 'tun' }
+    await bringUp(this.#netlink, link, wanted)
+    return {
+      error: '',
+      isUserspace: link.kind === 'tun',
+      counters: countersOf(wanted.peers, found.peers),
+    }
   }
 
   async close(): Promise<void> {

@@ -1,0 +1,107 @@
+/** Faults that change what agents conclude about the network: moves, routing rules, interfaces and ill-timed dials. */
+
+import { defaultTiming } from '../../src/core/config.ts'
+import { addressOf, prefixOf } from '../literal.ts'
+import { type Fault, nothing, start } from './faults.ts'
+import type { Host } from './host.ts'
+import { uplinkIndex } from './kernel.ts'
+import { behindNat, type Location } from './location.ts'
+import type { Swarm } from './swarm.ts'
+
+const home = behindNat(addressOf('203.0.113.77'))
+/** Longer than a verdict takes. */
+const visitMsMin = 10_000
+
+export const networkFaults = {
+  // As another VPN's exit node does.
+  'policy-rule': (_swarm, hosts) => {
+    const target = { type: 'via', nextHop: addressOf('100.64.0.1'), ifindex: uplinkIndex } as const
+    const route = { prefix: prefixOf('0.0.0.0/0'), metric: 0, otherTable: 52, target, owned: false }
+    for (const { kernel } of hosts) {
+      kernel.putRoute(route)
+      kernel.setRule(52, 'present')
+    }
+    return () => {
+      for (const { kernel } of hosts) {
+        kernel.setRule(52, 'absent')
+        kernel.removeRoute(route)
+      }
+    }
+  },
+  // The hosts connect from that network. Every other one keeps it.
+  'second-interface': (swarm, hosts) => {
+    for (const host of hosts)
+      swarm.connectPrivately(host, addressOf(`10.77.0.${1 + swarm.hosts.indexOf(host)}`))
+    return () => {
+      for (const host of hosts.filter((_, at) => at % 2 === 1))
+        swarm.connectPrivately(host, undefined)
+    }
+  },
+  // The host's first connection comes too late for a comparison before the timeout.
+  'late-seed': (swarm, hosts) => {
+    const { network, world } = swarm
+    const host = hosts.at(-1)
+    if (!host?.isRunning || host === swarm.host(0)) return nothing
+    const { self } = host.config
+    swarm.crash(host)
+    network.mute(
+      [self],
+      swarm.hosts.map(({ config }) => config.self),
+    )
+    start(swarm, [host])
+    world.runFor(defaultTiming.joinTimeoutMs - 200)
+    network.unmute()
+    network.clog(self, 500)
+    host.connectNow(swarm.host(0))
+    world.runFor(1_000)
+    network.clog(self, 0)
+    return nothing
+  },
+} as const satisfies Record<string, Fault>
+
+export const travelFaults = {
+  travel: (swarm, hosts) => visit(swarm, hosts, () => home),
+  'visit-a-site': (swarm, hosts) =>
+    visit(
+      swarm,
+      hosts,
+      ({ site }) =>
+        swarm.hosts.findLast(({ location }) => location.outside && location.site !== site)
+          ?.location,
+    ),
+  'guest-network': (swarm, hosts) => {
+    // A guest that stays goes on trying the direct path.
+    swarm.isRough = true
+    return visit(swarm, hosts, ({ outside }) => outside && behindNat(outside, 'guests'))
+  },
+  // The agents restart, so that peers dial them back meanwhile.
+  'lost-dial-backs': (swarm, hosts) => {
+    const hit = hosts.filter(({ isRunning }) => isRunning)
+    for (const host of hit) {
+      swarm.network.losesDialBacks.add(host.config.self)
+      swarm.crash(host)
+    }
+    start(swarm, hit)
+    return () => {
+      for (const { config } of hit) swarm.network.losesDialBacks.delete(config.self)
+    }
+  },
+} as const satisfies Record<string, Fault>
+
+/** One host behind NAT goes there, and mostly returns. It may keep its address. */
+function visit(
+  swarm: Swarm,
+  hosts: readonly Host[],
+  destination: (from: Location) => Location | undefined,
+): () => void {
+  const { random } = swarm.world
+  const host = hosts.findLast(({ location }) => location.outside)
+  const to = host && destination(host.location)
+  if (!host || !to) return nothing
+  const { location: from, place } = host
+  swarm.relocate(host, to)
+  swarm.world.runFor(visitMsMin)
+  return () => {
+    if (swarm.hosts.includes(host) && random.chance(0.7)) swarm.relocate(host, from, place)
+  }
+}

@@ -1,0 +1,165 @@
+/** Tests how hosts find out whether they are hidden and who shares their site, and that they change their minds. */
+
+import assert from 'node:assert/strict'
+import { addressOf } from '../../simulations/literal.ts'
+import type { Host } from '../../simulations/sim/host.ts'
+import { behindNat } from '../../simulations/sim/location.ts'
+import type { Swarm } from '../../simulations/sim/swarm.ts'
+import { travelFaults } from '../../simulations/sim/travels.ts'
+import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
+
+const home = behindNat(addressOf('203.0.113.77'))
+const natOf = ({ agent }: Host) => agent?.view().own.nat
+const outsides = ({ running }: Swarm) => running.map((host) => natOf(host)?.outside.text)
+
+function assertWell(swarm: Swarm): void {
+  for (const a of swarm.running)
+    for (const b of swarm.running) assert.ok(a === b || reach(swarm, a, b), `${a.name} ${b.name}`)
+  assert.deepEqual(swarm.running.flatMap(codesOf), [])
+}
+
+story(
+  'a host is hidden where it is seen, and shares a number with its site',
+  { nodes: 5, open: 1 },
+  (swarm) => {
+    assert.deepEqual(outsides(swarm), [
+      undefined,
+      ...[1, 2, 3, 1].map((last) => `203.0.113.${last}`),
+    ])
+    const [, first, second, third, neighbour] = swarm.hosts.map((host) => natOf(host)?.site)
+    assert.equal(neighbour, first)
+    assert.equal(new Set([first, second, third]).size, 3)
+  },
+)
+
+story(
+  'a failed dial back hides a host only until the next succeeds',
+  { nodes: 3, open: 2 },
+  (swarm) => {
+    const server = swarm.host(1)
+    const mend = travelFaults['lost-dial-backs'](swarm, [server])
+    swarm.rest(10_000)
+    assert.equal(natOf(server)?.outside.family, 6)
+    mend()
+    swarm.onNote = ({ code }) => swarm.expect(code !== 'peer-disconnected', code)
+    swarm.rest(90_000)
+    assert.equal(natOf(server), undefined)
+    assertWell(swarm)
+  },
+)
+
+story('an address that a host has does not hide it', { nodes: 3, open: 3 }, (swarm) => {
+  const host = swarm.host(0)
+  swarm.crash(host)
+  // Its record does not name this address, and its peers cannot dial the one that it names.
+  host.sourceAddress = addressOf('10.0.0.2')
+  host.kernel.addAddress({
+    ifindex: host.kernel.addLink('private'),
+    address: host.sourceAddress,
+    length: 32,
+  })
+  swarm.network.losesDialBacks.add(host.config.self)
+  swarm.readdress(swarm.host(1), 1)
+  swarm.start([host], 0)
+  swarm.rest(3_000)
+  host.connectNow(swarm.host(1))
+  swarm.rest(20_000)
+  assert.deepEqual(outsides(swarm), [undefined, undefined, undefined])
+})
+
+story('an office is hidden only while its laptop is away', { nodes: 4 }, (swarm) => {
+  const laptop = swarm.host(3)
+  const { location, place } = laptop
+  const [open, away] = [
+    Array(4).fill(undefined),
+    [undefined, '198.51.100.1', '198.51.100.1', '203.0.113.77'],
+  ]
+  assert.deepEqual(outsides(swarm), open)
+  swarm.relocate(laptop, home)
+  swarm.rest(120_000)
+  assert.deepEqual(outsides(swarm), away)
+  assertWell(swarm)
+  swarm.relocate(laptop, location, place)
+  swarm.rest(120_000)
+  assert.deepEqual(outsides(swarm), open)
+  assertWell(swarm)
+
+  swarm.relocate(laptop, home)
+  swarm.rest(120_000)
+  swarm.leave(laptop)
+  swarm.rest(30_000)
+  assert.deepEqual(outsides(swarm), open.slice(1))
+})
+
+story(
+  "a guest network behind the office's own address reaches the office",
+  { nodes: 4 },
+  (swarm) => {
+    swarm.relocate(swarm.host(3), behindNat(addressOf('198.51.100.1'), 'guests'))
+    swarm.rest(60_000)
+    assertWell(swarm)
+  },
+)
+
+for (const keepsAddress of [false, true]) {
+  story(
+    `a laptop that visits another site ${keepsAddress ? 'with its address ' : ''}does not join the two`,
+    { nodes: 8, open: 1 },
+    (swarm) => {
+      const laptop = swarm.host(7)
+      const { location, place } = laptop
+      for (const to of [swarm.host(2).location, location, swarm.host(3).location]) {
+        swarm.relocate(laptop, to, keepsAddress ? place : undefined)
+        // As a seed or discovery would, before any verdict.
+        for (const other of swarm.hosts)
+          if (other !== laptop && other.location.site === to.site) laptop.connectNow(other)
+        swarm.rest(90_000)
+        assertWell(swarm)
+        assert.equal(new Set(swarm.hosts.map((host) => natOf(host)?.site)).size, 4)
+      }
+    },
+  )
+}
+
+story(
+  'the hosts of a site that splits do not go on missing each other',
+  { nodes: 11, open: 1 },
+  (swarm) => {
+    const guests = behindNat(addressOf('203.0.113.1'), 'guests')
+    for (const host of [swarm.host(7), swarm.host(10)]) swarm.relocate(host, guests, host.place)
+    swarm.rest(90_000)
+    swarm.onNote = ({ code }) => swarm.expect(!/node-down|missed-by-others/.test(code), code)
+    swarm.rest(900_000)
+    assertWell(swarm)
+  },
+)
+
+story('a newcomer takes the number of its site', { nodes: 8, open: 1 }, (swarm) => {
+  const { site } = natOf(swarm.host(1)) ?? {}
+  for (let round = 0; round < 4; round += 1) {
+    swarm.setUpAnew(swarm.host(7))
+    swarm.rest(20_000)
+    assert.deepEqual(
+      [1, 4, 7].map((at) => natOf(swarm.host(at))?.site),
+      [site, site, site],
+    )
+  }
+})
+
+story('a site is not hidden once all other hosts have left', { nodes: 5, open: 1 }, (swarm) => {
+  for (const at of [2, 3, 0]) {
+    swarm.leave(swarm.host(at))
+    swarm.rest(5_000)
+  }
+  swarm.rest(180_000)
+  assert.deepEqual(outsides(swarm), [undefined, undefined])
+})
+
+story('a host stays hidden while it cannot ask anybody', { nodes: 5, open: 1 }, (swarm) => {
+  const host = swarm.host(1)
+  swarm.powerOff(swarm.host(0))
+  restart(swarm, host)
+  swarm.rest(300_000)
+  assert.equal(natOf(host)?.outside.text, '203.0.113.1')
+  assert.equal(nodeOf(host, swarm.host(4))?.paths[0]?.kind, 'wireguard')
+})

@@ -1,0 +1,90 @@
+/** Tests that a silent encrypted path falls back to a relay, stays there through restarts, and returns. */
+
+import assert from 'node:assert/strict'
+import { addressOf } from '../../simulations/literal.ts'
+import type { Host } from '../../simulations/sim/host.ts'
+import { behindNat } from '../../simulations/sim/location.ts'
+import { siteFaults } from '../../simulations/sim/sites.ts'
+import type { Swarm } from '../../simulations/sim/swarm.ts'
+import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
+
+const guests = behindNat(addressOf('203.0.113.1'), 'guests')
+const pathOf = (a: Host, b: Host) => nodeOf(a, b)?.paths[0]
+
+function assertPath(swarm: Swarm, [a, b]: readonly [Host, Host], kind: string): void {
+  assert.deepEqual([pathOf(a, b)?.kind, pathOf(b, a)?.kind], [kind, kind])
+  assert.ok(reach(swarm, a, b))
+}
+
+/** Returns two hosts of one outside address, of which the second has moved to another network. */
+function separate(swarm: Swarm, open: number): readonly [Host, Host] {
+  const pair = [swarm.host(open), swarm.host(open + 3)] as const
+  swarm.relocate(pair[1], guests)
+  swarm.rest(30_000)
+  assertPath(swarm, pair, 'relay')
+  return pair
+}
+
+story(
+  'two networks behind one address use a relay until they are joined',
+  { nodes: 5, open: 1 },
+  (swarm) => {
+    const pair = separate(swarm, 1)
+    swarm.onNote = ({ code }) => swarm.expect(!/node-down|missed-by-others|silent/.test(code), code)
+    swarm.rest(600_000)
+    assertPath(swarm, pair, 'relay')
+    swarm.relocate(pair[1], pair[0].location, pair[1].place)
+    swarm.rest(80_000)
+    assertPath(swarm, pair, 'wireguard')
+    assert.deepEqual(swarm.hosts.flatMap(codesOf), [])
+  },
+)
+
+story('a restart on a detour loses no packet', { nodes: 5, open: 1 }, (swarm) => {
+  const pair = separate(swarm, 1)
+  swarm.keepTraffic(() => {
+    for (const hosts of [pair.slice(0, 1), pair.slice(1), pair, swarm.hosts]) {
+      for (const host of hosts) restart(swarm, host)
+      swarm.rest(30_000)
+    }
+  })
+  assertPath(swarm, pair, 'relay')
+})
+
+story('a detour moves to the next relay', { nodes: 6, open: 2 }, (swarm) => {
+  const pair = separate(swarm, 2)
+  const relay = swarm.hosts.find(({ name }) => name === pathOf(...pair)?.relay)
+  assert.ok(relay)
+  swarm.powerOff(relay)
+  swarm.rest(15_000)
+  assertPath(swarm, pair, 'relay')
+})
+
+story(
+  'traffic does not move to a relay that cannot reach the host either',
+  { nodes: 3, open: 2 },
+  (swarm) => {
+    const [server, hidden] = [swarm.host(1), swarm.host(2)]
+    siteFaults['blocked-port'](swarm, [server])
+    swarm.onNote = ({ code }) => swarm.expect(code !== 'path-changed', code)
+    swarm.rest(120_000)
+    assert.deepEqual(
+      [pathOf(hidden, server)?.kind, pathOf(hidden, server)?.state],
+      ['wireguard', 'silent'],
+    )
+  },
+)
+
+story(
+  'a detour that falls silent ends, so that the advice is about the direct path',
+  { nodes: 5, open: 1 },
+  (swarm) => {
+    const [host, guest] = separate(swarm, 1)
+    siteFaults['blocked-port'](swarm, [guest])
+    swarm.rest(90_000)
+    assert.deepEqual(
+      [pathOf(host, guest)?.kind, pathOf(host, guest)?.state],
+      ['wireguard', 'silent'],
+    )
+  },
+)
