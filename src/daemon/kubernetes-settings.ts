@@ -6,13 +6,15 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Secret } from 'kubernetes-types/core/v1.d.ts'
 import { probe } from '../adapters/host/probe.ts'
 import { ApiServer, StatusError } from '../adapters/kubernetes/api-server.ts'
-import { type KubernetesNode, Nodes } from '../adapters/kubernetes/nodes.ts'
+import { type KubernetesNode, nodeKind } from '../adapters/kubernetes/nodes.ts'
 import {
   assumedNetwork,
   declaredNetwork,
   unusedNetwork,
   withRoom,
 } from '../adapters/kubernetes/pools.ts'
+import { listOnce } from '../adapters/kubernetes/reflector.ts'
+import { askedMs } from '../adapters/kubernetes/retries.ts'
 import { DurableFile, pathOf, readPresent } from '../adapters/store/durable-file.ts'
 import { readIdentity } from '../adapters/store/identity.ts'
 import { readStored } from '../adapters/store/store.ts'
@@ -84,10 +86,11 @@ async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Pr
         ? "starting with this node's copy"
         : "a new node needs the API server and this node's kube-proxy, and tries again"
       log.warn(`cannot get key and pool from Kubernetes: ${reasonOf(thrown)}; ${next}`)
-      if (!former)
-        await Promise.allSettled([
-          sleep(backoffMs(dialBackoff, failures, Math.random), 0, { signal: stop }),
-        ])
+      const pauseMs = Math.max(
+        backoffMs(dialBackoff, failures, Math.random),
+        askedMs(thrown, Math.random),
+      )
+      if (!former) await Promise.allSettled([sleep(pauseMs, 0, { signal: stop })])
     }
   }
   if (shared && !shared.clusterKey && !loaded.config.clusterKey)
@@ -99,7 +102,7 @@ async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Pr
 }
 
 const secretPath = async (server: ApiServer): Promise<string> =>
-  `namespaces/${await server.namespace()}/secrets/starling-cluster`
+  `/api/v1/namespaces/${await server.namespace()}/secrets/starling-cluster`
 
 const readSecret = async (server: ApiServer): Promise<Secret> =>
   server.get(await secretPath(server))
@@ -135,7 +138,7 @@ async function propose(
     ({ key, from }) => key === 'pool' && from === 'environment',
   )
   if (former && (isConfigured || hasOwnPool)) return former
-  const nodes = await new Nodes(server).list()
+  const nodes = await listOnce(server, nodeKind)
   if (await isAgentAmong(nodes, port)) {
     // Only the nodes that have run know the installation's pool.
     if (former || isConfigured) return former ?? {}

@@ -3,75 +3,121 @@
 import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
-import { request } from 'node:https'
+import { Agent, request } from 'node:https'
+import { pipeline, type Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
+import { createGunzip } from 'node:zlib'
+import type { ListMeta, Status } from 'kubernetes-types/meta/v1.d.ts'
 import { parseJson } from '../../config/files/json.ts'
+import { readList } from './read-list.ts'
 
-const account = '/var/run/secrets/kubernetes.io/serviceaccount'
-const answerMs = 15_000
-/** The server ends a watch after this time, so a longer silence means a dead connection. */
-const watchSeconds = 120
+export const answerMs = 15_000
+
+export interface Endpoint {
+  /** The address of the Service `kubernetes`. Empty outside a Pod. */
+  readonly host: string
+  readonly port: string | undefined
+  /** The directory with `ca.crt`, `token` and `namespace`. */
+  readonly account: string
+}
+
+const inPod = (): Endpoint => ({
+  host: process.env.KUBERNETES_SERVICE_HOST ?? '',
+  port: process.env.KUBERNETES_SERVICE_PORT,
+  account: '/var/run/secrets/kubernetes.io/serviceaccount',
+})
 
 interface WatchEvent<T> {
   readonly type: 'ADDED' | 'MODIFIED' | 'DELETED' | 'BOOKMARK'
   readonly object: T
 }
 
-/** The server answered with an HTTP error. */
+export interface Watch<T> {
+  /** Throws a StatusError for an ERROR event. */
+  readonly events: AsyncIterable<WatchEvent<T>>
+  /** Closes the connection, and makes `events` throw. */
+  fail(error: Error): void
+}
+
+/** The server answered with an HTTP error, or sent an ERROR event. */
 export class StatusError extends Error {
   readonly status: number
+  /** The pause that the server asks for, or 0. */
+  readonly retryAfterMs: number
+  /** The server has not reached the resource version that was asked for. */
+  readonly isVersionTooLarge: boolean
 
-  constructor(status: number, message: string) {
+  constructor({ code = 0, message = `status ${code}`, details }: Status, retryAfter?: string) {
     super(message)
-    this.status = status
+    this.status = code
+    this.retryAfterMs = 1_000 * (Number(retryAfter) || details?.retryAfterSeconds || 0)
+    this.isVersionTooLarge = (details?.causes ?? []).some(
+      ({ reason }) => reason === 'ResourceVersionTooLarge',
+    )
   }
 }
 
+/** Paths begin with the API group, as in `/api/v1/nodes`. */
 export class ApiServer {
-  /** The address of the Service `kubernetes`. Empty outside a Pod. */
-  readonly host: string = process.env.KUBERNETES_SERVICE_HOST ?? ''
+  readonly #endpoint: Endpoint
   readonly #signal: AbortSignal
+  /** Requests share a connection unless they overlap. An idle one is closed after `timeout`. */
+  readonly #connections = new Agent({ keepAlive: true, timeout: answerMs })
 
-  constructor(signal: AbortSignal) {
+  constructor(signal: AbortSignal, endpoint = inPod()) {
     this.#signal = signal
+    this.#endpoint = endpoint
+  }
+
+  get host(): string {
+    return this.#endpoint.host
   }
 
   namespace(): Promise<string> {
-    return readFile(`${account}/namespace`, 'utf8')
+    return this.#read('namespace')
   }
 
   async get<T>(path: string): Promise<T> {
-    return JSON.parse(await text(await this.#send(path, answerMs))) as T
+    return JSON.parse(await text(bodyOf(await this.#send(path)))) as T
   }
 
   /** With `metadata.resourceVersion`, it rejects with status 409 if the object has changed. */
   async patch(path: string, changes: object): Promise<void> {
-    await text(await this.#send(path, answerMs, changes))
+    await text(bodyOf(await this.#send(path, changes)))
   }
 
-  /** Returns the events after `version`, until the server ends the watch. */
-  async watch<T>(path: string, version: string): Promise<AsyncIterable<WatchEvent<T>>> {
-    const query = `watch=1&allowWatchBookmarks=1&timeoutSeconds=${watchSeconds}&resourceVersion=${version}`
-    return eventsIn(await this.#send(`${path}?${query}`, watchSeconds * 1_000 + answerMs))
+  /** Passes on each item as it arrives. */
+  async list<T>(path: string, take: (item: T) => void): Promise<ListMeta> {
+    return readList(bodyOf(await this.#send(path)), take)
   }
 
-  async #send(path: string, silenceMs: number, changes?: object): Promise<IncomingMessage> {
+  /** A watch may be silent for long, so the caller sets its time limit. */
+  async watch<T>(path: string): Promise<Watch<T>> {
+    const response = await this.#send(path)
+    response.socket?.setTimeout(0)
+    return { events: eventsIn(bodyOf(response)), fail: (error) => response.destroy(error) }
+  }
+
+  #read(name: string): Promise<string> {
+    return readFile(`${this.#endpoint.account}/${name}`, 'utf8')
+  }
+
+  async #send(path: string, changes?: object): Promise<IncomingMessage> {
     // kubelet replaces both files while the Pod runs.
-    const [ca, token] = await Promise.all(
-      ['ca.crt', 'token'].map((name) => readFile(`${account}/${name}`, 'utf8')),
-    )
+    const [ca, token] = await Promise.all([this.#read('ca.crt'), this.#read('token')])
     const sent = request({
       host: this.host,
-      port: process.env.KUBERNETES_SERVICE_PORT,
-      path: `/api/v1/${path}`,
+      port: this.#endpoint.port,
+      path,
       method: changes ? 'PATCH' : 'GET',
       headers: {
         authorization: `Bearer ${token}`,
+        'accept-encoding': 'gzip',
         'content-type': 'application/strategic-merge-patch+json',
         'user-agent': 'starling',
       },
       ca,
-      agent: false,
+      agent: this.#connections,
       timeout: answerMs,
       signal: this.#signal,
     })
@@ -79,23 +125,30 @@ export class ApiServer {
     const [response] = (await once(sent.end(JSON.stringify(changes)), 'response')) as [
       IncomingMessage,
     ]
-    sent.setTimeout(silenceMs).on('error', (error) => response.destroy(error))
-    const { statusCode = 0, statusMessage } = response
-    if (statusCode < 300) return response
-    const parsed = parseJson(await text(response))
-    const told = 'value' in parsed ? (parsed.value as { message?: string } | null) : undefined
-    throw new StatusError(statusCode, told?.message ?? `${statusCode} ${statusMessage}`)
+    sent.on('error', (error) => response.destroy(error))
+    const { statusCode: code = 0, statusMessage, headers } = response
+    if (code < 300) return response
+    const parsed = parseJson(await text(bodyOf(response)))
+    const told = 'value' in parsed ? (parsed.value as Status | null) : undefined
+    const message = told?.message ?? `${code} ${statusMessage}`
+    throw new StatusError({ ...told, code, message }, headers['retry-after'])
   }
 }
 
-async function* eventsIn<T>(response: IncomingMessage): AsyncGenerator<WatchEvent<T>> {
+function bodyOf(response: IncomingMessage): Readable {
+  const isPacked = response.headers['content-encoding'] === 'gzip'
+  // The reader of the last stream gets the errors of both.
+  return (isPacked ? pipeline(response, createGunzip(), () => {}) : response).setEncoding('utf8')
+}
+
+async function* eventsIn<T>(body: AsyncIterable<string>): AsyncGenerator<WatchEvent<T>> {
   let rest = ''
-  for await (const chunk of response.setEncoding('utf8')) {
+  for await (const chunk of body) {
     const lines = `${rest}${chunk}`.split('\n')
     rest = lines.pop() ?? ''
     for (const line of lines) {
       const event = JSON.parse(line)
-      if (event.type === 'ERROR') throw new StatusError(event.object.code, event.object.message)
+      if (event.type === 'ERROR') throw new StatusError(event.object)
       yield event
     }
   }

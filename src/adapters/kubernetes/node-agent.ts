@@ -1,14 +1,14 @@
 /** Does a running agent's work in Kubernetes: passes on the Nodes, marks its own, and checks what Services need. */
 
 import { readFile } from 'node:fs/promises'
-import { type Backoff, backoffMs } from '../../core/backoff.ts'
 import type { ListedHost, Trouble } from '../../core/event.ts'
 import type { Family } from '../../core/ip/address.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { troubleReporter } from '../../ports/trouble-reporter.ts'
 import { ApiServer } from './api-server.ts'
-import { Nodes, networkIsUp } from './nodes.ts'
+import { Nodes } from './nodes.ts'
+import { Retries } from './retries.ts'
 
 export interface NodeAgentOptions {
   readonly name: string
@@ -23,21 +23,23 @@ export interface NodeAgentOptions {
 /** Does one round, and returns the pause before the next, in ms. */
 type Task = () => Promise<number>
 
-/** A thousand agents must not overrun a server that has just returned. */
-const backoff: Backoff = { minMs: 1_000, maxMs: 30_000 }
-/** Fewer failures in a row are no problem, because API servers restart. */
-const failuresMin = 4
 const coalesceMs = 100
 
 export function startNodeAgent(options: NodeAgentOptions): { close(): Promise<void> } {
+  const { clock, listed, tell, families } = options
   const stop = new AbortController()
-  const server = new ApiServer(stop.signal)
-  const nodes = new Nodes(server)
+  const changed = coalesced(clock, () => listed(nodes.hosts))
+  const nodes: Nodes = new Nodes(new ApiServer(stop.signal), {
+    clock,
+    rng: Math.random,
+    tell,
+    changed,
+  })
   const tasks = [
-    followNodes(nodes, options),
-    markNode(server, nodes, options),
-    ...options.families.map((family) => checkBridgeNetfilter(family, options.tell)),
-  ].map((task) => repeat(options.clock, task))
+    () => nodes.follow(),
+    markNode(nodes, options),
+    ...families.map((family) => checkBridgeNetfilter(family, tell)),
+  ].map((task) => repeat(clock, task))
   return {
     async close() {
       stop.abort()
@@ -46,53 +48,22 @@ export function startNodeAgent(options: NodeAgentOptions): { close(): Promise<vo
   }
 }
 
-function followNodes(nodes: Nodes, { clock, listed, tell }: NodeAgentOptions): Task {
+function coalesced(clock: Clock, act: () => void): () => void {
   let isDue = false
-  const changed = (): void => {
+  return () => {
     if (isDue) return
     isDue = true
     clock.schedule(clock.now() + coalesceMs, () => {
       isDue = false
-      listed(nodes.all)
+      act()
     })
   }
-  return retried('read Nodes', tell, (works) => nodes.follow({ changed, works }))
 }
 
 /** Cloud providers set NetworkUnavailable, which keeps Pods away. Other agents read the mark to choose their seeds. */
-function markNode(server: ApiServer, nodes: Nodes, { name, serves, tell }: NodeAgentOptions): Task {
-  return retried('clear NetworkUnavailable', tell, async (works) => {
-    const own = nodes.named(name)
-    if (own && !own.isMarked && serves()) {
-      const now = new Date().toISOString()
-      const message = 'starling gives Pods addresses and routes'
-      const conditions = [
-        { ...networkIsUp, message, lastHeartbeatTime: now, lastTransitionTime: now },
-      ]
-      await server.patch(`nodes/${own.fullName}/status`, { status: { conditions } })
-    }
-    works()
-  })
-}
-
-function retried(
-  subject: string,
-  tell: NodeAgentOptions['tell'],
-  attempt: (works: () => void) => Promise<void>,
-): Task {
-  const report = troubleReporter(tell, { code: 'kubernetes-failed', subject })
-  let failures = 0
-  const works = (): void => {
-    failures = 0
-    report(undefined)
-  }
-  return async () => {
-    await attempt(works).catch((thrown) => {
-      failures += 1
-      if (failures >= failuresMin) report(thrown)
-    })
-    return backoffMs(backoff, failures, Math.random)
-  }
+function markNode(nodes: Nodes, { name, serves, tell }: NodeAgentOptions): Task {
+  const retries = new Retries('clear NetworkUnavailable', tell, Math.random)
+  return () => retries.attempt(() => nodes.mark(name, serves))
 }
 
 function checkBridgeNetfilter(family: Family, tell: NodeAgentOptions['tell']): Task {

@@ -1,12 +1,13 @@
 /** Keeps the list of the cluster's Nodes, with only the facts that the agent needs. */
 
-import type { Node, NodeList } from 'kubernetes-types/core/v1.d.ts'
+import type { Node } from 'kubernetes-types/core/v1.d.ts'
 import { nodeNameOf } from '../../core/cluster/node-name.ts'
 import { isEqual } from '../../core/equal.ts'
 import type { ListedHost } from '../../core/event.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
-import { type ApiServer, StatusError } from './api-server.ts'
+import type { ApiServer } from './api-server.ts'
+import { type Kind, type Reflected, Reflector, type ReflectorOptions } from './reflector.ts'
 
 export interface KubernetesNode extends ListedHost {
   readonly fullName: string
@@ -15,67 +16,76 @@ export interface KubernetesNode extends ListedHost {
   readonly isMarked: boolean
 }
 
-export const networkIsUp = {
+const networkIsUp = {
   type: 'NetworkUnavailable',
   status: 'False',
   reason: 'StarlingIsUp',
 } as const
 
+export const nodeKind: Kind<Node, KubernetesNode> = {
+  plural: 'Nodes',
+  path: '/api/v1/nodes',
+  factsOf,
+}
+
 export class Nodes {
   readonly #server: ApiServer
-  #byName = new Map<string, KubernetesNode>()
-  /** Where a watch continues. Empty if a new list is needed. */
-  #version = ''
+  readonly #reflector: Reflector<Node, KubernetesNode>
+  /** The names of Nodes that a restore of etcd took away, until they register again. */
+  readonly #lost = new Set<string>()
+  /** The version of the Node that was patched last. */
+  #patched: string | undefined
 
-  constructor(server: ApiServer) {
+  constructor(server: ApiServer, options: Omit<ReflectorOptions<KubernetesNode>, 'lost'>) {
     this.#server = server
+    this.#reflector = new Reflector(server, nodeKind, {
+      ...options,
+      lost: (nodes) => {
+        for (const { fullName } of nodes) this.#lost.add(fullName)
+      },
+      changed: () => {
+        for (const name of this.#lost)
+          if (this.#reflector.objects.has(name)) this.#lost.delete(name)
+        options.changed()
+      },
+    })
   }
 
-  get all(): KubernetesNode[] {
-    return [...this.#byName.values()]
+  /** Lost Nodes keep their place, because the agent evicts a host that leaves this list. */
+  get hosts(): ListedHost[] {
+    const lost = [...this.#lost].map(
+      (name): ListedHost => ({
+        name: nodeNameOf(name),
+        addresses: [],
+        subnets: [],
+        state: 'unready',
+      }),
+    )
+    return [...this.#present.map(({ facts }) => facts), ...lost]
   }
 
-  named(name: string): KubernetesNode | undefined {
-    return this.#byName.get(name)
+  /** Returns the pause before the next call, in ms. */
+  follow(): Promise<number> {
+    return this.#reflector.round()
   }
 
-  /** Reads in pages, because a thousand Nodes take many megabytes. A partial list would look like deletions. */
-  async list(): Promise<KubernetesNode[]> {
-    const byName = new Map<string, KubernetesNode>()
-    let page: NodeList | undefined
-    do {
-      const next = encodeURIComponent(page?.metadata?.continue ?? '')
-      page = await this.#server.get<NodeList>(`nodes?limit=100&continue=${next}`)
-      for (const node of page.items.map(factsOf)) byName.set(node.name, node)
-    } while (page.metadata?.continue)
-    this.#byName = byName
-    this.#version = page.metadata?.resourceVersion ?? ''
-    return this.all
+  /** Sets `networkIsUp` if the agent `serves`. Patches each version only once, because the watch may lag. */
+  async mark(name: string, serves: () => boolean): Promise<void> {
+    const own = this.#present.find(({ facts }) => facts.name === name)
+    if (own?.facts.isMarked) this.#patched = undefined
+    if (!own || own.facts.isMarked || own.version === this.#patched || !serves()) return
+    const now = new Date().toISOString()
+    const message = 'starling gives Pods addresses and routes'
+    const conditions = [
+      { ...networkIsUp, message, lastHeartbeatTime: now, lastTransitionTime: now },
+    ]
+    const path = `${nodeKind.path}/${own.facts.fullName}/status`
+    await this.#server.patch(path, { status: { conditions } })
+    this.#patched = own.version
   }
 
-  /** Runs one watch. Calls `works` once it is open, and `changed` after a new list or a change of the facts. */
-  async follow({ changed, works }: Record<'changed' | 'works', () => void>): Promise<void> {
-    if (this.#version === '') {
-      await this.list()
-      changed()
-    }
-    try {
-      const events = await this.#server.watch<Node>('nodes', this.#version)
-      works()
-      for await (const { type, object } of events) {
-        this.#version = object.metadata?.resourceVersion ?? ''
-        const node = factsOf(object)
-        if (type === 'DELETED') this.#byName.delete(node.name)
-        else if (type === 'BOOKMARK' || isEqual(node, this.named(node.name))) continue
-        else this.#byName.set(node.name, node)
-        changed()
-      }
-    } catch (thrown) {
-      // The watch can continue later, unless the server has forgotten the version (410) or never had it (504).
-      const status = thrown instanceof StatusError && thrown.status
-      if (status === 410 || status === 504) this.#version = ''
-      if (status !== 410) throw thrown
-    }
+  get #present(): Reflected<KubernetesNode>[] {
+    return [...this.#reflector.objects.values()]
   }
 }
 

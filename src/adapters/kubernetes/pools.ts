@@ -20,7 +20,9 @@ const declarations = [
 export async function declaredNetwork(server: ApiServer): Promise<Prefix[]> {
   for (const [name, field] of declarations) {
     try {
-      const { data = {} } = await server.get<ConfigMap>(`namespaces/kube-system/configmaps/${name}`)
+      const { data = {} } = await server.get<ConfigMap>(
+        `/api/v1/namespaces/kube-system/configmaps/${name}`,
+      )
       const line = new RegExp(`^ *${field}: *["']?([^"'#\\n]*)`, 'm')
       const texts = line.exec(Object.values(data).join('\n'))?.[1]?.split(',') ?? []
       const prefixes = texts.flatMap((text) => parseInterface(text.trim())?.prefix ?? [])

@@ -1,0 +1,44 @@
+/** Parses a list one item at a time. The server's cache sends no pages, and a whole list can take hundreds of megabytes. */
+
+import type { ListMeta } from 'kubernetes-types/meta/v1.d.ts'
+
+/** An item is inside the list's object, and inside its only array. */
+const itemDepth = 2
+
+/** Rejects if the text ends early. */
+export async function readList<T>(
+  chunks: AsyncIterable<string> | Iterable<string>,
+  take: (item: T) => void,
+): Promise<ListMeta> {
+  const open: string[] = []
+  let isInString = false
+  let isEscaped = false
+  /** The list's text without its items. */
+  let envelope = ''
+  /** The text since the last bracket of an item or of their array. */
+  let pending = ''
+  for await (const chunk of chunks) {
+    let from = 0
+    const cutAt = (to: number): string => {
+      const text = pending + chunk.slice(from, to)
+      pending = ''
+      from = to
+      return text
+    }
+    for (let at = 0; at < chunk.length; at += 1) {
+      const char = chunk[at]
+      if (isEscaped) isEscaped = false
+      else if (char === '"') isInString = !isInString
+      else if (isInString) isEscaped = char === '\\'
+      else if (char === '{' || char === '[') {
+        if (open.length === itemDepth && open[1] === '[') cutAt(at)
+        if (open.push(char) === itemDepth && char === '[') envelope += cutAt(at + 1)
+      } else if (char === '}' || char === ']') {
+        open.pop()
+        if (open.length === itemDepth && open[1] === '[') take(JSON.parse(cutAt(at + 1)))
+      }
+    }
+    pending += chunk.slice(from)
+  }
+  return JSON.parse(envelope + pending).metadata ?? {}
+}
