@@ -185,7 +185,7 @@ export class Agent {
     const names = config.Names && new config.Names(context, { cluster, liveness, ipam })
     this.#names = names
     const commanded = { ...shared, trust, endings, comparison, store, unleased, farewell }
-    this.#commands = new Commands(context, commanded)
+    this.#commands = new Commands(context, { ...commanded, liveness })
     const viewed = {
       ...shared,
       liveness,

@@ -7,10 +7,12 @@ import type { Claimant } from './cluster/claimant.ts'
 import type { Cluster } from './cluster/cluster.ts'
 import type { Endings } from './cluster/endings.ts'
 import { extraFault, isAccepted, ownerText } from './cluster/extras.ts'
+import type { LivenessJudge } from './cluster/liveness.ts'
 import { nodeNameOf } from './cluster/node-name.ts'
+import { isDown } from './cluster/observations.ts'
 import type { OwnStore } from './cluster/own-state.ts'
 import type { Peers } from './cluster/peers.ts'
-import { isRecord, tombstoneOf } from './cluster/record.ts'
+import { isRecord, type NodeRecord, tombstoneOf } from './cluster/record.ts'
 import type { Trust } from './cluster/trust.ts'
 import type { Context } from './context.ts'
 import type { CommandResult } from './effect.ts'
@@ -24,6 +26,7 @@ import type { HostKernel } from './host/kernel.ts'
 import { refusalText } from './host/refusal.ts'
 import { unreachable } from './invariant.ts'
 import type { Prefix } from './ip/prefix.ts'
+import { listed } from './listed.ts'
 
 const leaveMs = 5_000
 
@@ -33,6 +36,7 @@ export interface CommandWorld {
   readonly trust: Trust
   readonly admission: Admission
   readonly endings: Endings
+  readonly liveness: LivenessJudge
   readonly comparison: Comparison
   readonly publisher: Publisher
   readonly farewell: Farewell
@@ -222,26 +226,24 @@ export class Commands {
   }
 
   #evict(node: string): CommandResult {
-    const { cluster, peers, trust, endings } = this.#world
+    const { cluster, peers, trust, endings, liveness } = this.#world
     const { self } = this.#context.config
     const { records } = cluster
-    const matches = records
-      .records()
-      .filter(
-        ({ origin, name, nextHops }) =>
-          origin === node ||
-          name === nodeNameOf(node) ||
-          nextHops.some(({ text }) => text === node),
-      )
+    const matches = recordsNamed(records.records(), node)
     const [victim] = matches
     const ended = victim && records.get(victim.origin)
     if (!ended || !isRecord(ended)) {
       return refuse('unknown-node', `no node ${node}: starling peers lists the nodes`)
     }
     if (matches.length > 1) {
+      // The nodes that are down come first, because the list is cut.
+      const choices = matches
+        .map(({ origin, name }) => ({ origin, name, state: liveness.of(origin) }))
+        .sort((a, b) => Number(isDown(b.state)) - Number(isDown(a.state)))
+        .map(({ origin, name, state }) => `${origin} (${name}, ${state})`)
       return refuse(
         'ambiguous-node',
-        `${matches.length} nodes are named ${node}: name one by its address or id`,
+        `${node} fits ${matches.length} nodes, so give the id of one: ${listed(choices)}`,
       )
     }
     const { origin, name } = ended.body
@@ -299,6 +301,15 @@ export class Commands {
     this.#context.note({ code: 'kernel-resync', reason: 'asked for' })
     kernel.resync()
   }
+}
+
+/** An id outranks names, which nodes choose themselves. */
+function recordsNamed(records: readonly NodeRecord[], text: string): NodeRecord[] {
+  const byId = records.filter(({ origin }) => origin === text)
+  if (byId.length > 0) return byId
+  return records.filter(
+    ({ name, nextHops }) => name === nodeNameOf(text) || nextHops.some((hop) => hop.text === text),
+  )
 }
 
 const hasLeft = {

@@ -187,10 +187,11 @@ export type Note =
       readonly successorName?: string
       readonly at?: string
     }
-  /** `names`: the nodes that are due for eviction. `living` of the `known` nodes answer. */
+  /** `names`, and `nodes` in the same order: those that are due for eviction. `living` of the `known` nodes answer. */
   | {
       readonly code: 'reclaim-held'
       readonly names: readonly string[]
+      readonly nodes: readonly NodeId[]
       readonly living: number
       readonly known: number
     }

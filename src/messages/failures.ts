@@ -39,7 +39,7 @@ export const failures: Readonly<Record<FailureCode, Failure>> = {
     fix: 'Give an address, or a name that only one has: `starling names` lists them.',
   },
   'ambiguous-node': {
-    meaning: 'Several nodes have that name: use the id.',
+    meaning: 'Several nodes have that name or address: use the id.',
     fix: nodes,
   },
   'bridge-in-use': {

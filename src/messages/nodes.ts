@@ -1,6 +1,6 @@
 /** Messages about nodes: joining, connections, failures, and invalid records. */
 
-import type { Failing } from '../core/cluster/record.ts'
+import type { Failing, NodeId } from '../core/cluster/record.ts'
 import { listed } from '../core/listed.ts'
 import type { Note } from '../core/note.ts'
 import {
@@ -184,7 +184,7 @@ export const nodeMessages = {
       note.state === 'displaced'
         ? displaced(note, `found by ${listed(note.by)}`)
         : down[note.isHidden && note.state === 'agent-down' ? 'hidden' : note.state](
-            note.name,
+            note,
             `found by ${listed(note.by)}`,
           ),
     check: '`starling peers` says since when',
@@ -193,11 +193,13 @@ export const nodeMessages = {
   'reclaim-held': {
     meaning:
       'Hosts have been gone long enough to lose their subnets, but this node reaches too few others to evict them: it may be the one that is cut off.',
-    examples: [{ code: 'reclaim-held', names: ['h3', 'h4'], living: 2, known: 4 }],
-    describe: ({ names, living, known }) =>
+    examples: [
+      { code: 'reclaim-held', names: ['h3', 'h4'], nodes: [node, other], living: 2, known: 4 },
+    ],
+    describe: ({ names, nodes, living, known }) =>
       warn(
         `the subnets of ${listed(names)} are not reclaimed: too few nodes answer (${living} of ${known})`,
-        `for each host that is gone for good, run starling evict ${names.length > 1 ? 'NODE' : names[0]}`,
+        `for each host that is gone for good, run its command: ${listed(nodes.map((node, at) => `${evict(node)} for ${names[at]}`))}`,
       ),
     check: '`starling peers` shows which hosts are down, and since when',
   },
@@ -345,30 +347,32 @@ export const nodeMessages = {
   },
 } satisfies Partial<Messages>
 
+type NodeDown = Extract<Note, { code: 'node-down' }>
+
+/** Only an id is safe. Hosts behind NAT share addresses, and a name passes to the next node on that host. */
+const evict = (node: NodeId): string => `starling evict ${node}`
+
 const down: Readonly<
-  Record<Exclude<Failing, 'displaced'> | 'hidden', (name: string, found: string) => Description>
+  Record<Exclude<Failing, 'displaced'> | 'hidden', (note: NodeDown, found: string) => Description>
 > = {
-  'agent-down': (name, found) =>
+  'agent-down': ({ name }, found) =>
     warn(
       `the agent of ${name} does not answer, but its host does: its routes stay (${found})`,
       `on ${name}, look at the agent: systemctl status, docker ps -a, or its log`,
     ),
-  hidden: (name, found) =>
+  hidden: ({ node, name }, found) =>
     warn(
       `the agent of ${name} is away, and NAT may hide whether its host runs: its routes stay (${found})`,
-      `on ${name}, look at the agent; if the host never comes back, starling evict ${name} frees its subnet`,
+      `on ${name}, look at the agent; if the host never comes back, ${evict(node)} frees its subnet`,
     ),
-  'host-down': (name, found) =>
+  'host-down': ({ node, name }, found) =>
     warn(
       `host ${name} does not answer: its routes are unreachable until it does (${found})`,
-      `if it never comes back: starling evict ${name} frees its subnet`,
+      `if it never comes back: ${evict(node)} frees its subnet`,
     ),
 }
 
-function displaced(
-  { name, successorName = '', at = '' }: Extract<Note, { code: 'node-down' }>,
-  found: string,
-): Description {
+function displaced({ name, successorName = '', at = '' }: NodeDown, found: string): Description {
   if (successorName === name) {
     const message = `${name} (${at}) was set up anew, and its former subnet is about to be freed (${found})`
     return { ...info(message), mend: 'wait: this ends within seconds' }

@@ -12,8 +12,9 @@ test('status says that half of a cluster reclaims nothing, and its advice frees 
     await gone.cutOff()
     await host.note('reclaim-held')
     const { stdout } = await host.cli('status')
-    assert.match(stdout.replace(/\s+/g, ' '), /h2 are not reclaimed.*1 of 2.*starling evict h2/)
-    await host.cli('evict', 'h2')
+    const advice = /h2 are not reclaimed.*1 of 2.*starling evict (\S+) for h2/
+    const [, node = ''] = advice.exec(stdout.replace(/\s+/g, ' ')) ?? assert.fail(stdout)
+    await host.cli('evict', node)
     await until('all is well', () => isWell(host))
     assert.deepEqual(await host.routes(), [])
   }))

@@ -49,3 +49,20 @@ test('meanings are sentences, and messages and advice are lines without a full s
     assert.match(fix, sentences, code)
   }
 })
+
+test('advice to evict gives the id, because nodes can share both name and address', () => {
+  const advised = codes.flatMap((code) => {
+    const message = messageOf(code)
+    return (message?.examples ?? []).flatMap((note) => {
+      const { message: text = '', mend = '' } = message?.describe(note) ?? {}
+      const nodes = `${text} ${mend}`.match(/(?<=starling (evict|admin (admit|revoke)) )[^\s,)]+/g)
+      return (nodes ?? []).map((node) => ({ code, node }))
+    })
+  })
+  assert.ok(advised.length > 0)
+  const isIdOrNone = /^(12D3KooW\w+|NODE(-ID)?|for|with)$/
+  assert.deepEqual(
+    advised.filter(({ node }) => !isIdOrNone.test(node)),
+    [],
+  )
+})

@@ -6,6 +6,7 @@ import { behindNat, internet } from '../../simulations/sim/location.ts'
 import { encrypt } from '../../simulations/sim/make-host.ts'
 import { siteFaults } from '../../simulations/sim/sites.ts'
 import { leasesOf } from '../../simulations/sim/swarm.ts'
+import { messageOf } from '../../src/messages/messages.ts'
 import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
 
 story(
@@ -83,6 +84,22 @@ story('only a neighbour tells that a hidden host is down', { nodes: 5, open: 1 }
       ['host-down', 'agent-down'],
     )
 })
+
+story(
+  'the advised eviction ends the former node of a reinstalled hidden host',
+  { nodes: 4, open: 1 },
+  (swarm) => {
+    const [open, former] = [swarm.host(0), swarm.host(1)]
+    const anew = swarm.setUpAnew(former)
+    swarm.rest(30_000)
+    const down = open.agent?.view().problems.find(({ code }) => code === 'node-down')
+    const advice = down && messageOf(down.code)?.describe(down).mend
+    const [node = ''] = advice?.match(/(?<=starling evict )\S+/) ?? []
+    swarm.command(open, { type: 'evict', node })
+    swarm.rest(90_000)
+    assert.deepEqual([nodeOf(open, former), nodeOf(open, anew)?.liveness], [undefined, 'alive'])
+  },
+)
 
 story('sites that have lost the internet evict nobody', { nodes: 7, open: 1 }, (swarm) => {
   swarm.onNote = ({ code }) => swarm.expect(!code.includes('evict'), code)

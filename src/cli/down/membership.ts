@@ -45,7 +45,7 @@ export async function leaveCluster({ config }: Installation, steps: Steps): Prom
   if (status instanceof ApiError) {
     if (!(await isMember(config))) return
     if (steps.isDry) return steps.say('cluster', 'would start the agent, and leave the cluster')
-    return unheard(config.name)
+    return unheard(await idOf(config))
   }
   let isHeard = true
   await steps.take('cluster', ['leave', 'the cluster, which frees the subnet'], async () => {
@@ -62,8 +62,12 @@ export async function leaveCluster({ config }: Installation, steps: Steps): Prom
       throw new UpError(outcome.code, outcome.message)
     await until(async () => !(await isAnswering(config)))
   })
-  if (!isHeard) unheard(status.name)
+  if (!isHeard) unheard(status.node)
 }
+
+/** Other nodes may have the same name, so that serves only if the identity is lost. */
+const idOf = async ({ stateDir, name }: Config): Promise<string> =>
+  (await readIdentity(stateDir).catch(() => undefined))?.id ?? name
 
 /** A damaged state may be that of a member. */
 async function isMember({ stateDir }: Config): Promise<boolean> {

@@ -155,8 +155,11 @@ export class Endings {
     )
     const census = overdue.length > 0 ? this.#census() : undefined
     const isHeld = census && (isBlind || census.living * 2 <= census.known)
-    const names = overdue.map(({ body }) => records.nameOf(body.origin)).sort()
-    this.#context.report('reclaim', isHeld && { code: 'reclaim-held', names, ...census })
+    const named = overdue
+      .map(({ body: { origin: node } }) => ({ node, name: records.nameOf(node) }))
+      .sort((a, b) => (`${a.name} ${a.node}` < `${b.name} ${b.node}` ? -1 : 1))
+    const held = { names: named.map(({ name }) => name), nodes: named.map(({ node }) => node) }
+    this.#context.report('reclaim', isHeld && { code: 'reclaim-held', ...held, ...census })
     const own = overdue.filter(({ body }) => !isHeld && this.#turnAfter(body.origin) === 0)
     for (const ended of [...deleted, ...own]) {
       this.evict(tombstoneOf(ended, { reason: 'evicted', author: config.self, ...trust.shown }))

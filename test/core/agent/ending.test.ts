@@ -536,9 +536,10 @@ it('half of a cluster reclaims nothing and says so, until an eviction makes it t
   table.pass(90_000)
   assert.deepEqual(first.problems('reclaim-held'), [])
   table.pass(200_000)
-  const names = [c.name, d.name].sort()
+  const held = [c, d].sort((one, other) => (one.name < other.name ? -1 : 1))
+  const [names, nodes] = [held.map(({ name }) => name), held.map(({ id }) => id)]
   assert.deepEqual(first.problems('reclaim-held'), [
-    { code: 'reclaim-held', names, living: 2, known: 4 },
+    { code: 'reclaim-held', names, nodes, living: 2, known: 4 },
   ])
   assert.equal(first.agent.view().nodes.length, 4)
   asked(table, first, { type: 'evict', node: c.name })
