@@ -51,7 +51,8 @@ export interface CommandWorld {
 interface Pending {
   readonly id: number
   readonly until: 'published' | 'settled'
-  readonly result: CommandResult
+  /** Called when the wait is over. */
+  readonly result: () => CommandResult
 }
 
 export class Commands {
@@ -72,7 +73,7 @@ export class Commands {
     const ready = this.#pending.filter((pending) => pending.until === until)
     if (ready.length === 0) return
     this.#pending = this.#pending.filter((pending) => pending.until !== until)
-    for (const { id, result } of ready) this.#replyOnceStored(id, instead ?? result)
+    for (const { id, result } of ready) this.#replyOnceStored(id, instead ?? result())
   }
 
   /** Called when nothing of this node is left on the host. The agent ends once its departure is stored. */
@@ -82,7 +83,7 @@ export class Commands {
 
   /** Called when a leaving node has waited long enough for its kernel and disk. */
   stopAnyway(): void {
-    for (const { id, result } of this.#pending) this.#reply(id, result)
+    for (const { id, result } of this.#pending) this.#reply(id, result())
     this.#pending = []
     this.#end()
   }
@@ -110,13 +111,12 @@ export class Commands {
         this.#context.isPurged = true
         this.#context.report('purged', { code: 'purged', routes: kernel.router.ownedCount })
         kernel.removeRoutes()
-        return this.#settle(
-          id,
+        return this.#settle(id, () =>
           agree("removed all of starling's routes; none is written until starling resync"),
         )
       case 'resync':
         this.#resync()
-        return this.#settle(id, agree('the kernel was read again, and routes are repaired'))
+        return this.#settle(id, () => agree('the kernel was read again, and routes are repaired'))
       case 'claim':
         claimant.resume()
         return this.#reply(id, agree('claims a subnet'))
@@ -156,7 +156,7 @@ export class Commands {
     this.#world.store.emitOnceStored({ type: 'reply', id, result })
   }
 
-  #settle(id: number, result: CommandResult): void {
+  #settle(id: number, result: Pending['result']): void {
     this.#pending = [...this.#pending, { id, until: 'settled', result }]
   }
 
@@ -167,7 +167,7 @@ export class Commands {
     // Before the node is ready, the change is only stored. It will be published later.
     if (!this.#context.isReady) return this.#replyOnceStored(id, result)
     this.#context.wake('record')
-    this.#pending = [...this.#pending, { id, until: 'published', result }]
+    this.#pending = [...this.#pending, { id, until: 'published', result: () => result }]
   }
 
   #announce(prefix: Prefix): CommandResult {
@@ -283,11 +283,32 @@ export class Commands {
     // Changes that were waiting will never be published.
     this.answer('published', hasLeft)
     this.#context.dueIn('leave', leaveMs)
-    const rest =
-      held > 0 && this.#context.config.encryption?.offer.isRequired
-        ? '. The kill switch stays for the remaining containers (docs/firewall.md)'
-        : ''
-    this.#settle(id, agree(`left the cluster: subnet freed, routes removed; the agent ends${rest}`))
+    const keepsKillSwitch = held > 0 && this.#context.config.encryption?.offer.isRequired === true
+    this.#settle(id, () => this.#departure({ keepsKillSwitch }))
+  }
+
+  /** Says only what peers and kernel have confirmed. */
+  #departure({ keepsKillSwitch }: { readonly keepsKillSwitch: boolean }): CommandResult {
+    const { cluster, farewell, kernel } = this.#world
+    const { self } = this.#context.config
+    const isUnconfirmed =
+      !farewell.isConfirmed && cluster.records.members.some((node) => node !== self)
+    const routes = kernel.isSettled
+      ? 'routes removed'
+      : 'routes may remain (starling down removes them)'
+    const outcome = farewell.isConfirmed
+      ? `left the cluster: subnet freed, ${routes}`
+      : isUnconfirmed
+        ? `left, but no other node confirmed it: ${routes}`
+        : `left the cluster, in which this node knows no other: ${routes}`
+    const sentences = [`${outcome}; the agent ends`]
+    if (isUnconfirmed)
+      sentences.push(
+        `If another host still lists this node, run starling evict ${self} there to free the subnet`,
+      )
+    if (keepsKillSwitch)
+      sentences.push('The kill switch stays for the remaining containers (docs/firewall.md)')
+    return { ok: true, message: sentences.join('. '), ...(isUnconfirmed && { isUnconfirmed }) }
   }
 
   #resync(): void {

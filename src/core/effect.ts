@@ -53,6 +53,8 @@ export type CommandResult =
       readonly message: string
       /** The leases that were granted or released. */
       readonly leases?: readonly Lease[]
+      /** The node has left, but none of the others confirmed it. */
+      readonly isUnconfirmed?: true
     }
   /** `code` is stable. `message` says what to do. */
   | { readonly ok: false; readonly code: FailureCode; readonly message: string }

@@ -59,9 +59,10 @@ export function operatorHandlers(
     ])
     return { ...statusMessage(view, process.uptime() * 1_000, links), inabilities: lacks }
   }
-  const command = async (wanted: Command): Promise<api.CommandResponse> => ({
-    message: accepted(await operator.command(wanted)).message,
-  })
+  const command = async (wanted: Command): Promise<api.CommandResponse> => {
+    const { message, isUnconfirmed = false } = accepted(await operator.command(wanted))
+    return { message, unconfirmed: isUnconfirmed }
+  }
 
   const watch = (call: ServerWritableStream<api.WatchRequest, api.EventMessage>): void => {
     try {

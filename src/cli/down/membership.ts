@@ -40,29 +40,31 @@ export async function withAgentRunning(
 
 export async function leaveCluster({ config }: Installation, steps: Steps): Promise<void> {
   const unheard = (node: string) =>
-    steps.say('warning', `no other host heard it leave: run starling evict ${node} on one of them`)
+    steps.say('warning', `no other host confirmed it: run starling evict ${node} on one of them`)
   const status = await talkTo(config.socket, statusOf)
   if (status instanceof ApiError) {
     if (!(await isMember(config))) return
     if (steps.isDry) return steps.say('cluster', 'would start the agent, and leave the cluster')
     return unheard(await idOf(config))
   }
-  let isHeard = true
-  await steps.take('cluster', ['leave', 'the cluster, which frees the subnet'], async () => {
+  let isUnconfirmed = false
+  await steps.take('cluster', ['leave', 'the cluster'], async () => {
     const outcome = await talkTo(config.socket, async (agent) => {
       await until(async () => {
         const { nodes, peersConnected, phase } = await statusOf(agent)
-        isHeard = nodes === 1 || (peersConnected > 0 && phase !== 'joining')
-        return isHeard
+        isUnconfirmed = nodes !== 1 && (peersConnected === 0 || phase === 'joining')
+        return !isUnconfirmed
       })
       // An empty bridge proves that no container uses the remaining leases.
-      await agent.call('Leave', { force: hasOwnBridge(config) }, actionMs + answerMs)
+      const left = await agent.call('Leave', { force: hasOwnBridge(config) }, actionMs + answerMs)
+      // An older agent does not tell.
+      isUnconfirmed ||= left.unconfirmed
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')
       throw new UpError(outcome.code, outcome.message)
     await until(async () => !(await isAnswering(config)))
   })
-  if (!isHeard) unheard(status.node)
+  if (isUnconfirmed) unheard(status.node)
 }
 
 /** Other nodes may have the same name, so that serves only if the identity is lost. */

@@ -13,6 +13,8 @@ export class Farewell {
   readonly #peers: Peers
   #tombstone: Entry | undefined
   #times = 0
+  /** True once a peer has sent the tombstone back. */
+  isConfirmed = false
 
   constructor(context: Context, peers: Peers) {
     this.#context = context
@@ -42,7 +44,9 @@ export class Farewell {
 
   /** Called for each entry about this node that a peer sends. */
   heard({ hash }: Entry): void {
-    if (hash === this.#tombstone?.hash) this.#end()
+    if (hash !== this.#tombstone?.hash) return
+    this.isConfirmed = true
+    this.#end()
   }
 
   #end(): void {

@@ -76,3 +76,59 @@ describe('the advice to evict', () => {
     assert.match(message, new RegExp(`${b.id} \\(${b.name}, \\w+-down\\), ${d.id} \\(.*, alive\\)`))
   })
 })
+
+describe('the answer to leave', () => {
+  it('says that the subnet is free if a peer confirmed it', () => {
+    const table = new Table()
+    const [, leaver] = cluster(table, [a, b]) as [Host, Host]
+    assert.deepEqual(asked(table, leaver, { type: 'leave' }), {
+      ok: true,
+      message: 'left the cluster: subnet freed, routes removed; the agent ends',
+    })
+  })
+
+  for (const peer of ['is cut off', 'does not answer']) {
+    it(`says how to free the subnet if the peer ${peer}`, () => {
+      const table = new Table()
+      const [stayer, leaver] = cluster(table, [a, b]) as [Host, Host]
+      table.cut(stayer, leaver)
+      table.pass(20_000)
+      if (peer === 'does not answer')
+        leaver.push({ type: 'peer-connected', peer: c.id, address: c.nextHop.text })
+      const result = asked(table, leaver, { type: 'leave' })
+      assert.ok(result.ok && result.isUnconfirmed)
+      assert.doesNotMatch(result.message, /freed/)
+      assert.equal(leaver.exitCode, 0)
+      const [node = ''] = evictedBy(result.message)
+      assert.ok(asked(table, stayer, { type: 'evict', node }).ok)
+      table.pass(70_000)
+      assert.deepEqual(members(stayer), [a.id])
+    })
+  }
+
+  it('misses no confirmation on the only node', () => {
+    const table = new Table()
+    const [only] = cluster(table, [a]) as [Host]
+    const result = asked(table, only, { type: 'leave' })
+    assert.ok(result.ok && !result.isUnconfirmed)
+    assert.match(result.message, /knows no other/)
+  })
+
+  it('misses the confirmation on a member that has restarted alone', () => {
+    const table = new Table()
+    const [stayer, leaver] = cluster(table, [a, b]) as [Host, Host]
+    table.pass(60_000)
+    table.cut(stayer, leaver)
+    leaver.restart()
+    table.pass(1_000)
+    const result = asked(table, leaver, { type: 'leave' })
+    assert.ok(result.ok && result.isUnconfirmed)
+  })
+
+  it('does not say that routes are removed if the kernel has not answered', () => {
+    const table = new Table()
+    const [, leaver] = cluster(table, [a, b]) as [Host, Host]
+    leaver.kernelIsSlow = true
+    assert.match(asked(table, leaver, { type: 'leave' }).message, /routes may remain/)
+  })
+})

@@ -267,6 +267,7 @@ export type ResyncRequest = Readonly<Record<never, never>>
 
 export interface CommandResponse {
   readonly message: string
+  readonly unconfirmed: boolean
 }
 
 export interface SubnetUseMessage {
