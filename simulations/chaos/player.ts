@@ -7,7 +7,7 @@ import { NotNow } from './faults/fault.ts'
 import { plays } from './faults/faults.ts'
 import { kindOf } from './plan/catalogue.ts'
 import type { Fault, Round, Schedule } from './plan/schedule.ts'
-import type { Site } from './site.ts'
+import type { Settled, Site } from './site.ts'
 
 const quietMs = 5_000
 
@@ -31,7 +31,7 @@ export class Player {
     await Promise.all(faults.map((fault) => this.#fault(fault)))
     const mendedAtMs = now()
     await this.#hangAgain(faults)
-    const { rightAtMs, wrong } = await this.#site.settle()
+    const { rightAtMs, wrong } = await this.#settle(faults, mendedAtMs)
     if (rightAtMs !== undefined) await this.#site.mesh.checkLeases(now())
     tell({ type: 'settled', round: number, mendedAtMs, rightAtMs, wrong })
     if (rightAtMs === undefined) return this.#screen.bad(`not right: ${wrong.join('; ')}`)
@@ -41,6 +41,16 @@ export class Player {
     const before = this.#site.changes
     await sleep(quietMs)
     tell({ type: 'quiet', round: number, changes: this.#site.changes - before })
+  }
+
+  /** Lingering problems do not delay the time at which all was right, but must end within their own limit. */
+  async #settle(faults: readonly Fault[], mendedAtMs: number): Promise<Settled> {
+    const lingering = faults.flatMap(({ name }) => kindOf(name).lingering ?? [])
+    const settled = await this.#site.settle({ except: lingering.flatMap(({ codes }) => codes) })
+    if (lingering.length === 0 || settled.rightAtMs === undefined) return settled
+    const endMs = mendedAtMs + Math.max(...lingering.map(({ forMs }) => forMs))
+    const later = await this.#site.settle({ withinMs: endMs - now() })
+    return later.rightAtMs === undefined ? later : settled
   }
 
   async #fault(fault: Fault): Promise<void> {

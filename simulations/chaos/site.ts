@@ -40,6 +40,17 @@ const stateMb = 32
 export const aliens = ['203.0.113.0/24', '172.31.254.0/24'] as const
 
 const patienceMs = 60_000
+
+interface Patience {
+  /** The codes of problems that do not count. */
+  readonly except?: readonly string[]
+  readonly withinMs?: number
+}
+
+export interface Settled {
+  readonly rightAtMs: number | undefined
+  readonly wrong: readonly string[]
+}
 const ownProtocol = 83
 
 export class Site {
@@ -200,21 +211,23 @@ export class Site {
   }
 
   /** Returns when everything became right or, after the time limit, what is still wrong. */
-  async settle(): Promise<{ rightAtMs: number | undefined; wrong: readonly string[] }> {
+  async settle({ except = [], withinMs = patienceMs }: Patience = {}): Promise<Settled> {
     let last = { wrong: [] as readonly string[], areRoutes: true }
     const rightAtMs = await poll(async () => {
       const askedAtMs = now()
       const wereRoutes = last.areRoutes
-      last = await this.#wrong()
+      last = await this.#wrong(except)
       if (last.wrong.length > 0) return undefined
       // If only routes were wrong, everything is right since the last change of a route.
       return wereRoutes ? Math.min(askedAtMs, this.changedAtMs) : askedAtMs
-    }, patienceMs)
+    }, withinMs)
     return { rightAtMs, wrong: last.wrong }
   }
 
   /** `areRoutes`: the number of routes in a kernel is wrong. */
-  async #wrong(): Promise<{ wrong: readonly string[]; areRoutes: boolean }> {
+  async #wrong(
+    except: readonly string[],
+  ): Promise<{ wrong: readonly string[]; areRoutes: boolean }> {
     // Kernels are checked first, because asking an agent is more expensive.
     for (const host of this.hosts) {
       const count = (await host.routes().catch(() => [])).length
@@ -225,7 +238,9 @@ export class Site {
     }
     const { observed, wrong } = await inspect(this.hosts)
     const problems = observed.flatMap(({ name, status }) =>
-      status.problems.map(({ message }) => `problem: ${name}: ${message}`),
+      status.problems
+        .filter(({ code }) => !except.includes(code))
+        .map(({ message }) => `problem: ${name}: ${message}`),
     )
     return { wrong: [...wrong, ...problems], areRoutes: false }
   }

@@ -1,5 +1,6 @@
 /** The faults that chaos can cause: how long they last, which hosts they affect, and what they may cost. */
 
+import type { ProblemCode } from '../../../src/core/problem.ts'
 import type { Millis } from '../../../src/core/rng.ts'
 
 export interface FaultKind {
@@ -25,6 +26,13 @@ export interface FaultKind {
   readonly rightWithinMs: Millis
   /** Additional time per affected host, because all agents start on one machine. */
   readonly rightPerHostMs: Millis
+  /** Problems that agents report on purpose for this long after the fault. All else keeps its limit. */
+  readonly lingering?: Lingering
+}
+
+export interface Lingering {
+  readonly codes: readonly ProblemCode[]
+  readonly forMs: Millis
 }
 
 /** The part of a host that is affected. */
@@ -381,6 +389,8 @@ export const catalogue = {
     what: 'another agent starts with a copy of what a host has stored',
     lastsMs: [10_000, 20_000],
     rightWithinMs: 20_000,
+    // A copy that has given way shows itself only every 10 s, so it counts as gone after 30 s. Then that news spreads.
+    lingering: { codes: ['duplicate-identity', 'node-twice'], forMs: 35_000 },
   },
   'hostile-member': {
     ...common,
