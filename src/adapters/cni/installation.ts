@@ -7,7 +7,7 @@ import { chmod, mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'no
 import { dirname, extname, join, resolve } from 'node:path'
 import { parseJson } from '../../config/files/json.ts'
 import { writtenText } from '../../config/files/text.ts'
-import { CodedError } from '../../ports/thrown.ts'
+import { CodedError, unlessAbsent } from '../../ports/thrown.ts'
 import {
   commonVersions,
   conflistText,
@@ -106,6 +106,22 @@ export async function removePlugin(directory: string, name: string): Promise<rea
   const paths = [name, socketFileOf(name)].map((file) => join(directory, file)).filter(existsSync)
   for (const path of paths) await writing(() => rm(path))
   return paths
+}
+
+/** Returns the socket that each installed plugin calls. Undefined stands for its default. */
+export function pluginSockets(
+  directory: string | undefined,
+  name: string = ipamPlugin,
+): Promise<(string | undefined)[]> {
+  const plugins = (directory === undefined ? usualDirs : [directory])
+    .map((each) => join(each, name))
+    .filter(existsSync)
+  return Promise.all(
+    plugins.map(async (plugin) => {
+      const text = await readFile(socketFileOf(plugin), 'utf8').catch(unlessAbsent)
+      return text?.split('\n')[0]
+    }),
+  )
 }
 
 /** Returns the removed files. */

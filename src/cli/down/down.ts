@@ -40,7 +40,7 @@ export async function down(args: readonly string[]): Promise<number> {
 }
 
 async function takeDown(installation: Installation, steps: Steps): Promise<void> {
-  const networks = await findNetworks(installation.config)
+  const networks = await findNetworks(installation)
   await refuseWhileInUse(installation, networks)
   await withAgentRunning(installation, steps, async () => {
     // Without its driver, Docker waits 15 s for each address of the network.
@@ -50,7 +50,7 @@ async function takeDown(installation: Installation, steps: Steps): Promise<void>
   if (installation.hasService && (await isServiceOn()))
     await steps.take('service', ['disable', 'starling.service'], disableService)
   // A running agent may write the CNI network again.
-  await removePlugins(networks, installation.config, steps)
+  await removePlugins(networks, installation, steps)
   await removeFromKernel(installation.config, steps)
 }
 

@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { ApiError, talkTo } from '../../adapters/api/client.ts'
 import type { StatusResponse } from '../../adapters/api/proto/starling.ts'
 import { type Config, loadConfig } from '../../config/config.ts'
@@ -23,6 +23,8 @@ export interface Installation {
   readonly env: Environment
   /** The settings file. Undefined if there is none. */
   readonly path: string | undefined
+  /** False for a second agent on this host, which has another socket. */
+  readonly isUsual: boolean
   readonly hasService: boolean
   /** Undefined if no agent runs. */
   readonly status: StatusResponse | undefined
@@ -50,17 +52,20 @@ export async function findInstallation(
   const service = await readService()
   const usual = settingsOf(args, { ...service, ...process.env }, usualSettings)
   // With another socket, the operator means a second agent on this host.
-  const isUsual = usual.config.socket === settingsOf([], service ?? {}, usualSettings).config.socket
+  const first = settingsOf([], service ?? {}, usualSettings)
+  const isUsual = usual.config.socket === first.config.socket
   const written = isUsual
-    ? { ...usual, hasService: service !== undefined }
-    : { ...settingsOf(args, process.env), hasService: false }
+    ? { ...usual, isUsual, hasService: service !== undefined }
+    : { ...settingsOf(args, process.env), isUsual, hasService: false }
   const { socket } = written.config
   const told = await talkTo(socket, (agent) =>
     Promise.all([statusOf(agent), agent.call('Settings', {}, answerMs)]),
   )
   if (told instanceof ApiError) {
-    if (told.isAbsence) return { ...written, status: undefined }
-    throw new UpError(told.code, told.message)
+    if (!told.isAbsence) throw new UpError(told.code, told.message)
+    const hasFirst = first.path !== undefined || existsSync(first.config.socket)
+    if (!isUsual && hasFirst) refuseShared(written.config, first.config)
+    return { ...written, status: undefined }
   }
   const [status, { settings }] = told
   const words = places.flatMap((key) => {
@@ -70,14 +75,29 @@ export async function findInstallation(
   return { ...written, status, config: { ...load(words, {}), socket, cni: written.config.cni } }
 }
 
+/** A stopped agent cannot tell its places, and the defaults are those of the first agent. */
+function refuseShared(second: Config, first: Config): void {
+  const shared = (['stateDir', 'bridge', 'protocol'] as const).filter(
+    (key) => second[key] === first[key] && second[key] !== '',
+  )
+  if (shared.length === 0) return
+  throw new UpError(
+    'usage',
+    `nothing was changed, because no agent answers on ${second.socket}, and its settings would be those of this host's usual agent: give its own ${shared.map(flagOf).join(', ')}, or leave out --socket`,
+  )
+}
+
 /** The directories may be ones that the operator uses for other things, too. */
 const stateFile = /^(identity|wireguard-secret|own|known|leases|lock|reserve|docker-network)\b/
 
 export async function removeSettings(
-  { config: { stateDir }, path, hasService }: Installation,
+  { config: { stateDir }, path, isUsual, hasService }: Installation,
   steps: Steps,
 ): Promise<void> {
-  const written = path ? [path, join(dirname(path), 'cluster.key')].filter(existsSync) : []
+  const key = join(dirname(path ?? ''), 'cluster.key')
+  const isKeyShared =
+    !isUsual && resolve(dirname(key)) === dirname(usualSettings) && existsSync(usualSettings)
+  const written = path ? [path, ...(isKeyShared ? [] : [key])].filter(existsSync) : []
   const names = existsSync(stateDir) ? await readdir(stateDir) : []
   const state = names.filter((name) => stateFile.test(name)).map((name) => join(stateDir, name))
   const variables =

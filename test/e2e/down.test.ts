@@ -1,0 +1,79 @@
+/** Runs `starling down` on a host with two agents. Docker and podman are fakes that list one network each. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { startFakeEngine } from '../cli/fake-engine.ts'
+import { eventually, Machine } from '../runtimes/machine.ts'
+import { withLab } from './lab.ts'
+
+const socket = '--socket /run/second/starling.sock'
+const second = `${socket} --state-dir /var/lib/second --bridge starling1 --protocol 90`
+const podman = `#!/bin/sh
+case "$1 $2" in
+  'network ls') echo '[{"name": "pods", "driver": "starling"}]' ;;
+  'network rm') touch /srv/removed-$3 ;;
+esac
+`
+const files = 'find /etc/cni /usr/lib/cni /usr/local/libexec /srv/removed-* -type f || true'
+const state = `(${files}) | sort; ip -4 -brief address show starling0; ls /var/lib/starling/identity*`
+
+test('down removes only what belongs to its agent', (t) =>
+  withLab('down', async (lab) => {
+    const engine = await startFakeEngine()
+    const machine = await Machine.on(await lab.addHost())
+    const down = (flags: string) =>
+      machine.sh(`DOCKER_HOST=${engine.host} starling down --delete-settings ${flags}`)
+    const startSecond = async () => {
+      await machine.start('second', `starling agent ${second} --port 7881 --pool 10.64.0.0/12`)
+      await eventually(machine, 'ip -4 address show starling1', /inet/)
+    }
+    try {
+      await machine.installStarling()
+      await machine.write('/usr/local/bin/podman', podman, 0o755)
+      await machine.start('first', 'starling agent')
+      await startSecond()
+      await eventually(machine, 'ip -4 address show starling0', /inet/)
+      await machine.sh('starling cni install; starling podman install')
+      engine.networks = [{ Name: 'starling', IPAM: { Driver: 'starling' } }]
+      const before = await machine.sh(state)
+
+      await t.test("the first agent's plugins and networks stay", async () => {
+        const printed = await down(socket)
+        assert.match(printed, /removed starling1/)
+        assert.doesNotMatch(printed, /^(Docker|podman|CNI) +removed/m)
+        assert.equal(await machine.sh(state), before)
+      })
+
+      await t.test("a repeat does not take the first agent's places for its own", async () => {
+        await assert.rejects(
+          down(socket),
+          /nothing was changed.*--state-dir, --bridge, --protocol/s,
+        )
+        await down(second)
+        assert.equal(await machine.sh(state), before)
+      })
+
+      await t.test("the key beside both agents' settings stays", async () => {
+        await machine.sh(`mkdir /etc/starling; cd /etc/starling; touch cluster.key
+          echo 'logLevel: info' | tee starling.yaml second.yaml`)
+        await down(`${second} --config /etc/starling/second.yaml`)
+        assert.equal(await machine.sh('ls /etc/starling'), 'cluster.key\nstarling.yaml')
+      })
+
+      await t.test('plugins that lead to the second agent go with it', async () => {
+        engine.networks = []
+        await startSecond()
+        await machine.sh(`starling cni install ${socket}; starling podman install ${socket}`)
+        const installed = await machine.sh(files)
+        await down('')
+        assert.equal(await machine.sh(files), installed)
+        await down(socket)
+        const left = await machine.sh(files)
+        assert.doesNotMatch(left, /starling/)
+        assert.match(left, /removed-pods/)
+      })
+    } finally {
+      await machine.powerOff()
+      await engine.stop()
+    }
+  }))
