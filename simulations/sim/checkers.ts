@@ -158,10 +158,17 @@ export function quiet(name: string, before: Activity, after: Activity): Violatio
     }))
 }
 
-/** The number of a node's connections is bounded, however large the cluster is. */
+/**
+ * The number of a node's connections is bounded, however large the cluster is. Those between hidden and open nodes count
+ * for the hidden one, which must reach a few open nodes even if the cluster has only one.
+ */
 export function fewConnections(hosts: readonly Observed[]): Violation[] {
   return hosts.flatMap((host) => {
-    const connected = host.view().nodes.filter((node) => node.connected && !node.self).length
+    const connected = host
+      .view()
+      .nodes.filter(
+        ({ connected, self, record }) => connected && !self && (host.own?.nat || !record.nat),
+      ).length
     return connected <= connectionsMax
       ? []
       : [violation('few-connections', host, `${connected} connections`)]

@@ -1,15 +1,17 @@
 /** Storms: random overlapping faults, drawn in advance. Afterwards everything is mended and must be right again. */
 
 import type { Millis } from '../../src/core/rng.ts'
+import { afresh } from './afresh.ts'
 import { faults } from './faults.ts'
 import type { Host } from './host.ts'
 import { Random } from './random.ts'
 import { onlyFirst, type Scenario, wide } from './scenario.ts'
-import { forbidPlaintext, siteFaults, spreadOverSites } from './sites.ts'
+import { forbidPlaintext, gatherInOffice, siteFaults, spreadOverSites } from './sites.ts'
 import type { Swarm } from './swarm.ts'
+import { networkFaults, travelFaults } from './travels.ts'
 import { drawConditions } from './underlay.ts'
 
-const allFaults = { ...faults, ...siteFaults }
+const allFaults = { ...faults, ...siteFaults, ...networkFaults, ...travelFaults }
 
 /** Does not depend on the number of hosts. Leaving out a fault does not change the others. */
 export interface DrawnFault {
@@ -35,18 +37,28 @@ const harmless =
 /** In these storms all hosts require encryption, and most are behind NAT. */
 export const hasSites = (seed: number): boolean => seed % 13 >= 10
 
+/** Each storm gets some faults of the network, of which there are too few to be drawn often among the others. */
 export function drawFaults(seed: number): DrawnFault[] {
   const random = new Random(seed).fork()
-  const names = Object.keys(hasSites(seed) ? allFaults : faults) as DrawnFault['name'][]
-  const count = 1 + random.below(12)
-  return Array.from({ length: count }, () => ({
-    name: names[random.below(names.length)] ?? 'crash',
-    atMs: random.between(0, stormMs),
-    forMs: random.between(100, faultMsMax),
-    which: random.next(),
-    share: random.next() ** 2,
-  })).sort((a, b) => a.atMs - b.atMs)
+  const draw = (kinds: object, count: number): DrawnFault[] => {
+    const names = Object.keys(kinds) as DrawnFault['name'][]
+    return Array.from({ length: count }, () => ({
+      name: names[random.below(names.length)] ?? 'crash',
+      atMs: random.between(0, stormMs),
+      forMs: random.between(100, faultMsMax),
+      which: random.next(),
+      share: random.next() ** 2,
+    })).sort(byTime)
+  }
+  return hasSites(seed)
+    ? [
+        ...draw({ ...faults, ...siteFaults }, 1 + random.below(12)),
+        ...draw({ ...networkFaults, ...travelFaults }, 1 + random.below(4)),
+      ]
+    : [...draw(faults, 1 + random.below(12)), ...draw(networkFaults, random.below(3))]
 }
+
+const byTime = (a: DrawnFault, b: DrawnFault): number => a.atMs - b.atMs
 
 /** `only`: indexes of the faults to play. All if undefined. */
 export const storm = (seed: number, only?: ReadonlySet<number>): Scenario => ({
@@ -65,12 +77,15 @@ export const storm = (seed: number, only?: ReadonlySet<number>): Scenario => ({
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   play: (swarm) => {
-    if (hasSites(seed)) spreadOverSites(swarm, 13 - (seed % 13))
+    if (hasSites(seed) && seed % 5 === 1) gatherInOffice(swarm)
+    else if (hasSites(seed)) spreadOverSites(swarm, 13 - (seed % 13))
     else if (seed % 7 < 2) roughen(swarm)
     play(
       swarm,
       hasSites(seed) ? 1 : 1 + ((seed % 5) % 3),
-      drawFaults(seed).filter((_, place) => only === undefined || only.has(place)),
+      drawFaults(seed)
+        .filter((_, place) => only === undefined || only.has(place))
+        .sort(byTime),
     )
   },
 })
@@ -110,6 +125,7 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[]): void {
   world.runFor(endedMs)
   swarm.settle('calm', mendedMs)
   swarm.keepTraffic(() => swarm.stayQuiet('calm'))
+  swarm.violations.push(...afresh(swarm))
 }
 
 function blow(swarm: Swarm, drawn: readonly DrawnFault[]): void {

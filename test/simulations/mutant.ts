@@ -22,8 +22,9 @@ const load: LoadHookSync = (url, context, next) => {
 registerHooks({ load })
 const { scenarios } = await import('../../simulations/sim/scenarios.ts')
 const { simulate } = await import('../../simulations/sim/simulate.ts')
-const scenario = scenarios.find(({ name }) => name === mutation.scenario)
-if (!scenario) throw new Error(`no scenario ${mutation.scenario}`)
+const { storm } = await import('../../simulations/sim/storm.ts')
 const { nodes = 6, seed = 1 } = mutation
+const scenario = [...scenarios, storm(seed)].find(({ name }) => name === mutation.scenario)
+if (!scenario) throw new Error(`no scenario ${mutation.scenario}`)
 const { violations } = simulate({ scenario, nodes, seed })
 console.log(JSON.stringify([...new Set(violations.map(({ checker }) => checker))]))

@@ -254,4 +254,39 @@ export const mutations: Readonly<Record<string, Mutation>> = {
       "const node = body.origin\n    if (body.kind === 'record' && body.name === 'host-002') throw new Error('too much')\n    if (node ===",
     ),
   },
+  'a failed dial back is not repeated': {
+    checker: 'afresh',
+    scenario: 'storm',
+    nodes: 4,
+    seed: 10,
+    changes: one(
+      'src/core/cluster/dial-backs.ts',
+      'minMs: 15_000, maxMs: 300_000',
+      'minMs: 1e9, maxMs: 1e9',
+    ),
+  },
+  'a presumption of NAT is not reviewed': {
+    checker: 'afresh',
+    scenario: 'storm',
+    nodes: 4,
+    seed: 311,
+    changes: one('src/core/cluster/nat-detection.ts', 'reviewMs = 20_000', 'reviewMs = 1e9'),
+  },
+  'a node with a late seed is alone': {
+    checker: 'afresh',
+    scenario: 'storm',
+    nodes: 4,
+    seed: 12,
+    changes: [
+      ...one('src/core/gossip/joining.ts', "'timeout' && this.#peers.size === 0", "'timeout'"),
+      ...one('src/core/gossip/joining.ts', '#hasWaitedForPeer = false', '#hasWaitedForPeer = true'),
+    ],
+  },
+  "decrypted packets follow another program's rule": {
+    checker: 'no-plaintext',
+    scenario: 'storm',
+    nodes: 4,
+    seed: 23,
+    changes: one('src/core/host/kill-switch.ts', 'return { prefix, links: [] }', 'return []'),
+  },
 }
