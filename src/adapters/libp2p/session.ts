@@ -202,10 +202,13 @@ export async function openSession(
     probe(peer, addresses) {
       const targets = dialable(addresses, networks)
       const hadLink = links.has(peer)
+      const before = links.connection(peer)
       void dialler.probe(peer, targets, setting.watchMs * silentShare).then((answer) => {
         // If the peer is gone, the old connection is useless. The same is true if only a new one gets an answer. An
         // agent that hangs may just be slow, and a new handshake would make it slower.
-        if (['refused', 'silent', 'displaced'].includes(answer.type)) links.disconnect(peer)
+        // A connection that was made meanwhile may lead to an address that the probe did not know.
+        const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
+        if (isGone && links.connection(peer) === before) links.disconnect(peer)
         // If both nodes dialled at once, both connections stay. The peer might drop the link if we closed one.
         else if (answer.type === 'connected' && hadLink) links.refreshed(peer)
         deliver({ type: 'peer-probed', peer, answer })

@@ -15,7 +15,7 @@ import { isDown, isGone, Observations } from './observations.ts'
 import type { OwnRecord } from './own-record.ts'
 import type { Peers } from './peers.ts'
 import type { NodeId, NodeRecord, Observed } from './record.ts'
-import { dialAddresses, hasMoved, recordIn } from './record.ts'
+import { dialAddresses, hasMoved, multiaddrOf, portOf, recordIn } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 import { Sites } from './sites.ts'
 import type { ProbeAnswer } from './watch.ts'
@@ -167,8 +167,8 @@ export class LivenessJudge {
 
   disconnected(peer: NodeId): void {
     const { peers, records } = this.#world
-    peers.disconnected(peer)
     if (records.record(peer)) peers.lost(peer, this.#context.now)
+    peers.disconnected(peer)
     this.#companyChanged()
   }
 
@@ -212,8 +212,7 @@ export class LivenessJudge {
     if (this.#watch.takeSpanChanged()) context.dueIn('overlay', 0)
     for (const peer of this.#watch.take(context.now)) {
       const record = this.#world.records.record(peer)
-      const addresses = record ? this.sites.dialable(peer, dialAddresses(record)) : []
-      context.emit({ type: 'probe-peer', peer, addresses })
+      context.emit({ type: 'probe-peer', peer, addresses: record ? this.#addressesOf(record) : [] })
     }
     const news = this.#watch.takeNews()
     if (news === 'said') {
@@ -233,6 +232,12 @@ export class LivenessJudge {
     const nodes = [...this.#doubted]
     this.#doubted.clear()
     this.#judgeAll(nodes)
+  }
+
+  #addressesOf(record: NodeRecord): readonly string[] {
+    const listed = this.sites.dialable(record.origin, dialAddresses(record))
+    const last = this.#world.peers.dialledAt(record)
+    return last ? [...new Set([...listed, multiaddrOf(last, portOf(record))])] : listed
   }
 
   /**

@@ -1,9 +1,9 @@
 /** The connected nodes, and the latest digest of each. */
 
 import type { Address } from '../ip/address.ts'
-import { isAmong, parseAddress } from '../ip/address.ts'
+import { isAmong, isLinkLocal, isUnroutable, parseAddress } from '../ip/address.ts'
 import type { Millis } from '../rng.ts'
-import type { NodeId, NodeRecord } from './record.ts'
+import { type NodeId, type NodeRecord, portOf } from './record.ts'
 
 interface Peer {
   readonly id: NodeId
@@ -19,12 +19,13 @@ interface Peer {
 
 export class Peers {
   readonly #peers = new Map<NodeId, Peer>()
-  readonly #lostAt = new Map<NodeId, Millis>()
+  /** When the last connection to each member ended, and where it led. */
+  readonly #lost = new Map<NodeId, { readonly at: Millis; readonly address: string }>()
 
   connected(id: NodeId, address: string, now: Millis): void {
-    this.#lostAt.delete(id)
+    this.#lost.delete(id)
     const unheard = { root: undefined, waited: false, overdue: false }
-    const ip = parseAddress(address.replaceAll(/^\[|\]?:\d+$/g, ''))
+    const ip = ipIn(address)
     this.#peers.set(id, { id, address, ip, ...unheard, heardAt: now })
   }
 
@@ -46,18 +47,18 @@ export class Peers {
     this.#peers.delete(id)
   }
 
-  /** Called when a known member disconnects. */
+  /** Called when a known member disconnects, before `disconnected`. */
   lost(id: NodeId, now: Millis): void {
-    this.#lostAt.set(id, now)
+    this.#lost.set(id, { at: now, address: this.addressOf(id) })
   }
 
   /** When the last connection ended. Undefined if the node is connected or never was. */
   lostAt(id: NodeId): Millis | undefined {
-    return this.#lostAt.get(id)
+    return this.#lost.get(id)?.at
   }
 
   forget(id: NodeId): void {
-    this.#lostAt.delete(id)
+    this.#lost.delete(id)
   }
 
   overdue(id: NodeId): void {
@@ -106,6 +107,17 @@ export class Peers {
     return ip !== undefined && isAmong(nextHops, ip)
   }
 
+  /**
+   * The address at which this agent last reached the node, unless its record names it. A seed's name may lead to a host
+   * whose `publicAddress` is outdated, or to its private network.
+   */
+  dialledAt(record: NodeRecord): Address | undefined {
+    const { address = '' } = this.#peers.get(record.origin) ?? this.#lost.get(record.origin) ?? {}
+    const ip = address.endsWith(`:${portOf(record)}`) ? ipIn(address) : undefined
+    const isListed = ip && record.addresses.some((one) => one.includes(`/${ip.text}/`))
+    return ip && !isLinkLocal(ip) && !isUnroutable(ip) && !isListed ? ip : undefined
+  }
+
   get size(): number {
     return this.#peers.size
   }
@@ -123,3 +135,6 @@ export class Peers {
     return this.ids().filter((id) => this.#peers.get(id)?.root !== root)
   }
 }
+
+const ipIn = (socket: string): Address | undefined =>
+  parseAddress(socket.replaceAll(/^\[|\]?:\d+$/g, ''))

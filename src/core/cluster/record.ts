@@ -234,6 +234,10 @@ function placeText({ nextHops, tunnel, paths, nat, wireguard }: NodeRecord): str
 export const multiaddrOf = ({ family, text }: Address, port: number): string =>
   `/ip${family}/${text}/tcp/${port}`
 
+/** The TCP port of the node's agent. 0 if it has no address. */
+export const portOf = ({ addresses }: NodeRecord): number =>
+  Number(addresses[0]?.split('/').at(-1) ?? 0)
+
 /** Every address at which the node's agent may answer. Only the first is known to be its alone. */
 export function dialAddresses({ addresses, paths }: NodeRecord): readonly string[] {
   if (!paths?.probePort) return addresses

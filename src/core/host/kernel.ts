@@ -19,7 +19,6 @@ import type { Detour, Path } from '../paths/path.ts'
 import type { Readiness } from '../paths/probe.ts'
 import { Prober } from '../paths/prober.ts'
 import { Relays } from '../paths/relays.ts'
-import { dialledAtOf } from '../paths/review.ts'
 import type { Millis } from '../rng.ts'
 import { isAdmitted } from './admitted.ts'
 import { Bridge } from './bridge.ts'
@@ -221,7 +220,7 @@ export class HostKernel {
   connected(peer: NodeId): void {
     const { cluster, peers } = this.#world
     const record = cluster.records.record(peer)
-    if (record?.wireguard && dialledAtOf(record, peers))
+    if (record?.wireguard && peers.dialledAt(record))
       for (const { prefixes } of this.router.paths.to(peer)) this.reselect([...prefixes.values()])
     this.prober.connected(peer)
   }

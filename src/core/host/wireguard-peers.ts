@@ -33,6 +33,9 @@ interface History {
 /** Replacing a peer's prefixes loses packets, so single ones are moved to this peer and removed with it. */
 const throwawayKey = 'starling+throwaway+peer+000000000000000000A='
 
+const requestBytes = 148
+const requestsMax = 8
+
 export class PeerChanges {
   #history = new Map<string, History>()
 
@@ -80,7 +83,7 @@ function updates(actual: DevicePeer, before: WireguardPeer, history: History): P
   const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
   if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {
-    if (actual.receivedBytes === history.receivedBytes) return renewal(actual, history)
+    if (!isAnswer(actual.receivedBytes - history.receivedBytes)) return renewal(actual, history)
     history.receivedBytes = actual.receivedBytes
     history.renewals = 0
   }
@@ -92,6 +95,10 @@ function updates(actual: DevicePeer, before: WireguardPeer, history: History): P
   const isSame = added.length === 0 && !endpoint && keepaliveSeconds === actual.keepaliveSeconds
   return isSame ? [] : [{ publicKey, added, endpoint, keepaliveSeconds }]
 }
+
+/** A peer that sends only a few requests for a handshake does not get the answers, as after NAT kept an old address. */
+export const isAnswer = (bytes: number): boolean =>
+  bytes % requestBytes !== 0 || bytes > requestsMax * requestBytes
 
 /**
  * A new peer shakes hands at once, at the next endpoint. The old one would use a dead session for 15 s, and ignore a

@@ -128,14 +128,13 @@ function directEnds(
   if (isApart && there.nat)
     return shareFamily(here, there) ? { far: there.nat.outside, endpoints: [] } : undefined
   const ours = endpointsOf(here)
-  const nearness = (one: Address) =>
-    one.text === dialledAt?.text ? 2 : Number(isOnLink && !isApart && isAmong(there.nextHops, one))
+  const isNear = (one: Address) => Number(isOnLink && !isApart && isAmong(there.nextHops, one))
   const listed = endpointsOf(there)
-    .filter((one) => !isAmong(ours, one) && ours.some((own) => own.family === one.family))
-    .sort((a, b) => nearness(b) - nearness(a))
-  // An address that the record lacks goes last, because it may be that of a TCP proxy.
-  const endpoints =
-    dialledAt && !isAmong([...listed, ...ours], dialledAt) ? [...listed, dialledAt] : listed
+    .filter((one) => ours.some((own) => own.family === one.family) && one.text !== dialledAt?.text)
+    .sort((a, b) => isNear(b) - isNear(a))
+  const endpoints = [...(dialledAt ? [dialledAt] : []), ...listed].filter(
+    (one) => !isAmong(ours, one),
+  )
   const [far] = endpoints
   return far && { far, endpoints }
 }

@@ -2,6 +2,7 @@
 
 import type { Context } from '../context.ts'
 import type { PeerCounter } from '../host/resources.ts'
+import { isAnswer } from '../host/wireguard-peers.ts'
 import type { Millis } from '../rng.ts'
 import type { Path } from './path.ts'
 import type { Paths } from './paths.ts'
@@ -13,9 +14,9 @@ const answerMs = 240_000
 
 interface Seen {
   readonly bytes: number
-  /** When bytes last arrived or the peer last failed. */
+  readonly state: 'new' | 'answers' | 'silent'
+  /** When the peer was first seen, last answered or last failed. */
   readonly at: Millis
-  readonly isSilent: boolean
 }
 
 export class Handshakes {
@@ -30,13 +31,13 @@ export class Handshakes {
 
   /** False while a new peer may still answer its first handshake. */
   get isSettled(): boolean {
-    return [...this.#seen.values()].every(({ bytes, isSilent }) => bytes > 0 || isSilent)
+    return [...this.#seen.values()].every(({ state }) => state !== 'new')
   }
 
   /** When to read the counters again. Undefined if there is no hurry. */
   get readInMs(): Millis | undefined {
     if (!this.isSettled) return 1_000
-    return [...this.#seen.values()].some(({ isSilent }) => isSilent) ? 5_000 : undefined
+    return [...this.#seen.values()].some(({ state }) => state === 'silent') ? 5_000 : undefined
   }
 
   /** A peer that is judged here needs a keepalive, or it would never shake hands. */
@@ -55,19 +56,22 @@ export class Handshakes {
       const was = before.get(key)
       const is = bytes === undefined ? undefined : next(was, bytes, now)
       if (is) this.#seen.set(key, is)
-      const hasFailed = !!is?.isSilent && is.at !== was?.at
-      if (!hasFailed && path.lacksHandshake === !!is?.isSilent) continue
+      const isSilent = is?.state === 'silent'
+      const hasFailed = isSilent && is.at !== was?.at
+      if (!hasFailed && path.lacksHandshake === isSilent) continue
       this.#paths.change(path, () => {
-        path.lacksHandshake = !!is?.isSilent
+        path.lacksHandshake = isSilent
         path.failures += Number(hasFailed)
       })
     }
   }
 }
 
-/** A peer that was made anew counts from 0. */
 function next(was: Seen | undefined, bytes: number, now: Millis): Seen {
-  if (!was || (bytes > 0 && bytes !== was.bytes)) return { bytes, at: now, isSilent: false }
-  const patienceMs = was.bytes > 0 && !was.isSilent ? answerMs : firstAnswerMs
-  return now < was.at + patienceMs ? { ...was, bytes } : { bytes, at: now, isSilent: true }
+  // A peer that was made anew counts from 0.
+  const arrived = was && bytes >= was.bytes ? bytes - was.bytes : bytes
+  if (isAnswer(arrived)) return { bytes, state: 'answers', at: now }
+  if (!was) return { bytes, state: 'new', at: now }
+  const patienceMs = was.state === 'answers' ? answerMs : firstAnswerMs
+  return now < was.at + patienceMs ? { ...was, bytes } : { bytes, state: 'silent', at: now }
 }

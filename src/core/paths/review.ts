@@ -1,13 +1,11 @@
 /** Brings the candidates of a path up to date, and chooses one until probes show better. */
 
 import type { Peers } from '../cluster/peers.ts'
-import type { NodeId, NodeRecord } from '../cluster/record.ts'
+import type { NodeId } from '../cluster/record.ts'
 import { areApart } from '../cluster/sites.ts'
 import type { CoreConfig } from '../config.ts'
 import type { Host } from '../host/networks.ts'
 import type { RouteTarget, WrapReason } from '../host/route.ts'
-import type { Address } from '../ip/address.ts'
-import { isLinkLocal } from '../ip/address.ts'
 import type { Candidate, Underlay } from './candidates.ts'
 import {
   directCandidate,
@@ -52,7 +50,7 @@ function reviewEncrypted(path: Path, facts: PathFacts): void {
   path.isUndecided = !here || reach === 'unknown'
   if (!here || path.isUndecided) return
   // The address must outlast the connection, because packets pass while an agent is stopped.
-  path.dialledAt = dialledAtOf(path.record, peers) ?? path.dialledAt
+  path.dialledAt = peers.dialledAt(path.record) ?? path.dialledAt
   const found = encryptedOf(path, here, facts)
   const candidates = typeof found === 'string' ? [] : found
   const rank = path.better.length
@@ -65,14 +63,6 @@ function reviewEncrypted(path: Path, facts: PathFacts): void {
     detour && mayStay(path, config) ? candidates.filter((one) => one.kind === 'relay') : []
   path.choose(relays.find(({ relay }) => relay === detour) ?? relays[0] ?? candidates[0])
   if (path.better.length > rank) path.hasNewCandidate = true
-}
-
-/** A name may lead to a host whose `publicAddress` is outdated, or to its private network. */
-export function dialledAtOf(record: NodeRecord, peers: Peers): Address | undefined {
-  const { ip, address = '' } = peers.get(record.origin) ?? {}
-  const port = record.addresses[0]?.split('/').at(-1)
-  if (!ip || isLinkLocal(ip) || !address.endsWith(`:${port}`)) return undefined
-  return record.addresses.some((one) => one.includes(`/${ip.text}/`)) ? undefined : ip
 }
 
 function encryptedOf(

@@ -54,6 +54,14 @@ describe("a peer's endpoint", () => {
     )
   })
 
+  it('changes if only requests for a handshake arrive, and takes a new address first', () => {
+    const endpoints = [first, second, at('10.0.0.3')]
+    assert.deepEqual(
+      endpointsWritten([{ failures: 1 }, {}], [{ failures: 2, endpoints }, { receivedBytes: 396 }]),
+      [undefined, endpoints[2]],
+    )
+  })
+
   it('survives the renewal of a hidden peer', () => {
     assert.deepEqual(endpointsWritten([{ failures: 1, endpoints: [] }, { receivedBytes: 0 }]), [
       learned,
