@@ -2,6 +2,7 @@
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { EventEmitter } from 'node:events'
+import { existsSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -48,6 +49,11 @@ export class LabHost extends AgentHost {
     return this.#agent && isRunning(this.#agent) ? this.#agent.pid : undefined
   }
 
+  /** Takes the place of /etc/hosts for its agent, if it exists. */
+  get hostsFile(): string {
+    return join(this.directory, 'hosts')
+  }
+
   /** Starts the agent. `options`: more command-line arguments. `program`: another version of starling. */
   async startAgent(options: readonly string[] = [], program = executable): Promise<void> {
     interrupted.throwIfAborted()
@@ -58,6 +64,8 @@ export class LabHost extends AgentHost {
     ]
     // Each program replaces itself by the next, so the process id is the agent's.
     const wrapper = options.includes('--encrypt') ? withOwnSockets(this) : []
+    if (existsSync(this.hostsFile))
+      wrapper.push('sh', '-c', 'mount --bind "$0" /etc/hosts && exec "$@"', this.hostsFile)
     const words = ['netns', 'exec', this.namespace, ...wrapper, program, 'agent', ...flags]
     const agent = spawn('ip', words, { env, stdio: ['ignore', 'inherit', 'pipe'] })
     this.#agent = agent

@@ -8,9 +8,10 @@ import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
+import { internets } from './internets.ts'
 import { shell, statusOf, until, withLab } from './lab.ts'
 import { capture, converse } from './markers.ts'
-import { allWell, pools, type Side, sideOf, startPair, transfer } from './pair.ts'
+import { allWell, pools, reaches, type Side, sideOf, startPair, transfer } from './pair.ts'
 import {
   closed,
   lossy,
@@ -23,42 +24,42 @@ import {
 } from './underlays.ts'
 
 describe('packets cross', { concurrency: 2 }, () => {
-  for (const [index, underlay] of underlays.entries()) {
+  for (const [index, underlay] of [...internets, ...underlays].entries()) {
     test(underlay.name, () => withLab(`underlay${index}`, (lab) => judge(lab, underlay)))
   }
 })
 
 async function judge(lab: Lab, underlay: Underlay): Promise<void> {
-  const { lan, seed = '10.1.0.71', options = [], advice, mend = {}, route, calls } = underlay
-  for (const each of [1, 2]) await lab.addLan(each)
-  for (const each of [1, lan]) await lab.move(await lab.addHost(), each)
+  const { lan, seed = '10.1.0.71', options = [], firstOptions, event, route, calls } = underlay
+  if (typeof lan === 'function') await lan(lab)
+  else {
+    for (const each of [1, 2]) await lab.addLan(each)
+    for (const each of [1, lan]) await lab.move(await lab.addHost(), each)
+  }
   await run(lab, underlay)
-  const start = (host: LabHost, flags: readonly string[]) =>
-    host.startAgent(['--seed', seed, ...pools, ...flags])
+  const start = (host: LabHost, flags = options) =>
+    host.startAgent([
+      ...((host === lab.hosts[0] && firstOptions) || ['--seed', seed]),
+      ...pools,
+      ...flags,
+    ])
   for (const host of lab.hosts) {
-    await start(host, options)
+    await start(host)
     // Host N gets the Nth subnet.
-    if (lan === 1) await host.note('claim-confirmed')
+    if (lan !== 2) await host.note('claim-confirmed')
   }
-  if (advice) {
-    const advised = await Promise.all(lab.hosts.map((host) => adviceOf(host, advice)))
-    if (advice.source.includes('path-silent')) {
-      const gateways = await Promise.all(
-        lab.hosts.map(async (host) => (await host.ask('Status')).claims[0]?.gateway ?? ''),
-      )
-      assert.match((await lab.hosts[0]?.cli('explain', ...gateways))?.stdout ?? '', /get no answer/)
-    }
-    await run(lab, mend)
-    for (const [at, host] of lab.hosts.entries()) {
-      const [, flags] = advised[at] ?? []
-      if (!flags) continue
-      await host.stopAgent()
-      await start(host, flags.split(' '))
-    }
-  }
+  if (!event) await followAdvice(lab, underlay, start)
   await allWell(lab)
-  const [near, far] = (await Promise.all(lab.hosts.map(sideOf))) as [Side, Side]
+  let [near, far] = (await Promise.all(lab.hosts.slice(-2).map(sideOf))) as [Side, Side]
+  if (event) {
+    far = (await event({ lab, near, far, start })) ?? far
+    await followAdvice(lab, underlay, start)
+    await until('packets pass again', () => reaches(near, far), 60_000)
+    await allWell(lab)
+  }
   assert.match(await routesOf(near), route)
+  const seen = (await near.host.ask('Peers')).peers.find(({ name }) => name === far.host.name)
+  assert.equal(seen?.paths[0]?.relay, underlay.relay ?? '')
   if (options.includes('--encrypt')) await assertSecret(lab, near, far)
   for (const family of [4, 6] as const) {
     await transfer(near.container, far.container, far.at(family, 9))
@@ -73,6 +74,40 @@ async function judge(lab: Lab, underlay: Underlay): Promise<void> {
   if (calls !== 'host') return
   for (const own of [`10.${lan}.0.72`, `fd00:${lan}::72`])
     await transfer(near.container, far.host, own)
+}
+
+/** Flags and commands are taken as printed, and must be accepted. */
+async function followAdvice(
+  lab: Lab,
+  { advice, advisers, mend = {}, options = [] }: Underlay,
+  start: (host: LabHost, flags: readonly string[]) => Promise<void>,
+): Promise<void> {
+  if (!advice) return
+  const hosts = lab.hosts.filter((_, at) => advisers?.includes(at) ?? true)
+  const advised = await Promise.all(hosts.map((host) => adviceOf(host, advice)))
+  if (
+    advice.source.includes('path-silent') &&
+    !/MTU/.test(advice.source) &&
+    !options.includes('none')
+  ) {
+    const gateways = await Promise.all(
+      lab.hosts.map(async (host) => (await host.ask('Status')).claims[0]?.gateway ?? ''),
+    )
+    assert.match((await lab.hosts[0]?.cli('explain', ...gateways))?.stdout ?? '', /get no answer/)
+  }
+  await run(lab, mend)
+  for (const [at, host] of hosts.entries()) {
+    for (const printed of advised[at] ?? []) {
+      const [first, ...words] = printed.split(' ')
+      if (first === 'starling') {
+        const { exitCode, stderr } = await host.cliInside(...words)
+        assert.equal(exitCode, 0, stderr)
+      } else if (printed.startsWith('--')) {
+        await host.stopAgent()
+        await start(host, printed.split(' '))
+      } else await shell(host, printed)
+    }
+  }
 }
 
 test('traffic falls back to the tunnel, stays there through restarts, and returns without a loss', (t) =>
@@ -168,15 +203,17 @@ async function run({ hosts }: Lab, scripts: Scripts): Promise<void> {
     await shell(host, `set -e; N=${1 + at} O=${2 - at}; ${scripts.hosts ?? ''}`)
 }
 
-const adviceOf = (host: LabHost, advice: RegExp) =>
+/** Resolves with the flags and commands in all problems that match. */
+const adviceOf = (host: LabHost, advice: RegExp): Promise<string[]> =>
   until(`${host.name} advises ${advice}`, async () => {
     const { problems = [] } = (await statusOf(host)) ?? {}
-    return (
-      advice.exec(
-        problems.map(({ code, message, mend }) => `[${code}] ${message} ${mend}`).join('\n'),
-      ) ?? undefined
-    )
+    const found = problems
+      .map(({ code, message, mend }) => advice.exec(`[${code}] ${message} ${mend}`))
+      .filter((match) => match !== null)
+    return found.length > 0
+      ? [...new Set(found.flatMap(([, printed]) => printed ?? []))]
+      : undefined
   })
 
 const routesOf = ({ host }: Side): Promise<string> =>
-  shell(host, 'ip route show proto 83 | grep /22')
+  shell(host, 'ip route show proto 83 | grep /2')

@@ -1,5 +1,9 @@
 /** The networks that users have, as shell commands for two hosts and the switch or router between them. */
 
+import type { LabHost } from '../../simulations/lab/host.ts'
+import type { Lab } from '../../simulations/lab/topology.ts'
+import type { Side } from './pair.ts'
+
 export interface Scripts {
   /** Runs on the switch, which is also the router: ports p-h1 and p-h2, LANs br1 and br2. */
   readonly network?: string
@@ -9,18 +13,34 @@ export interface Scripts {
 
 export interface Underlay extends Scripts {
   readonly name: string
-  /** The LAN of the second host. The first is on LAN 1. */
-  readonly lan: 1 | 2
+  /** The LAN of the second host; the first is on LAN 1. Or a function that adds the hosts, of which the last two are judged. */
+  readonly lan: 1 | 2 | ((lab: Lab) => Promise<unknown>)
   readonly seed?: string
   readonly options?: readonly string[]
-  /** Must match `status` on both hosts. Its first group holds flags to restart with. Absent if it must be OK. */
+  /** Replaces the seed of the first host, and adds to its options. */
+  readonly firstOptions?: readonly string[]
+  /** Happens once packets pass. Resolves with the far side, if that is a new one. */
+  readonly event?: (scene: Scene) => Promise<Side> | Promise<void>
+  /** Must match `status`. Its first group holds flags to restart with, or a command. Absent if it must be OK. */
   readonly advice?: RegExp
+  /** The indexes of the hosts that give it. Default: all. */
+  readonly advisers?: readonly number[]
   /** Follows advice about the network. */
   readonly mend?: Scripts
-  /** The first host's IPv4 route in the end. */
+  /** The first judged host's IPv4 routes in the end. */
   readonly route: RegExp
+  /** The relay between the judged hosts in the end. */
+  readonly relay?: string
   /** Calls the far host's own address, or a service address that leads to the far container, too. */
   readonly calls?: 'host' | 'service'
+}
+
+export interface Scene {
+  readonly lab: Lab
+  readonly near: Side
+  readonly far: Side
+  /** Starts the host's agent as before. */
+  start(host: LabHost): Promise<void>
 }
 
 const filter = (table: string, hook: string, ...rules: string[]): string =>
@@ -69,8 +89,8 @@ export const oneToOneNat = `
 export const withoutIpv6 = 'ip -6 addr flush dev eth0 scope global'
 const direct = /via 10\.1\.0\.72 dev eth0 $/m
 const wrapped = (far: string, mtu = 1450) => new RegExp(`dst ${far} .* mtu lock ${mtu}`)
-const required = ['--encrypt', 'required']
-const encrypted = (mtu = 1420) => new RegExp(`dev starling-w .* mtu lock ${mtu}`)
+export const required = ['--encrypt', 'required']
+export const encrypted = (mtu = 1420) => new RegExp(`dev starling-w .* mtu lock ${mtu}`)
 
 export const underlays: readonly Underlay[] = [
   { name: 'one LAN', lan: 1, route: direct },
@@ -206,6 +226,16 @@ export const underlays: readonly Underlay[] = [
     route: wrapped('10.2.0.72', 1300),
   },
   {
+    name: 'an IPv6 pool over a VPN with MTU 1280, and tunnel: always',
+    lan: 2,
+    hosts: `${vpn}; ip link set starling-wg$N mtu 1280; ip addr add fd00:8::$N/64 dev starling-wg$N nodad`,
+    seed: '10.8.0.1',
+    options: ['--tunnel', 'always'],
+    advice: /\[path-silent\].* MTU 1280 is too small.* to 1350/,
+    mend: { hosts: 'ip link set starling-wg$N mtu 1350' },
+    route: wrapped('10.8.0.2', 1300),
+  },
+  {
     name: '1:1 NAT on both sides',
     lan: 2,
     network: oneToOneNat,
@@ -257,6 +287,19 @@ export const underlays: readonly Underlay[] = [
     options: ['--encrypt', 'on'],
     advice: /\[encrypted-path-silent\].* open UDP port 7873/,
     mend: { hosts: 'nft insert rule inet own input-hook udp dport 7873 accept' },
+    route: encrypted(),
+  },
+  {
+    name: "encryption without its port, for the operator's own bridge",
+    lan: 1,
+    network: drop('udp dport 7873'),
+    options: [...required, '--bridge', 'none'],
+    advice: /\[encrypted-path-silent\].* open UDP port 7873/,
+    mend: {
+      network: 'nft delete table bridge block',
+      hosts: `ip link add starling0 up type bridge; ip addr add 172.16.$((4 * N - 4)).1/22 dev starling0
+        ip addr add fd00:10:0:$((40 * N - 40))::1/58 dev starling0 nodad`,
+    },
     route: encrypted(),
   },
   {

@@ -1,0 +1,240 @@
+/** The underlays in which servers and sites behind NAT meet across the internet. */
+
+import assert from 'node:assert/strict'
+import { mkdir, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { LabHost } from '../../simulations/lab/host.ts'
+import { ip } from '../../simulations/lab/iproute.ts'
+import type { Lab } from '../../simulations/lab/topology.ts'
+import { addServer, addSite } from './internet.ts'
+import { shell, until } from './lab.ts'
+import { capture, converse } from './markers.ts'
+import { allWell, reaches, sideOf, transfer } from './pair.ts'
+import { encrypted, required, type Scene, type Underlay } from './underlays.ts'
+
+const seed = '198.18.1.2'
+const keyed = ['--cluster-key', '5a'.repeat(32)]
+const options = [...keyed, ...required]
+const routerOf = ({ name }: Lab, number: number) => ({ namespace: `${name}-router${number}` })
+
+async function serverAndHome(lab: Lab): Promise<void> {
+  await addServer(lab, 1)
+  await addSite(lab, 2, 1)
+}
+
+/** The last host of the site is in a second network, which the router keeps apart. */
+async function guestNetwork(lab: Lab): Promise<void> {
+  await addServer(lab, 1)
+  const [, guest] = (await addSite(lab, 2, 2)) as [LabHost, LabHost]
+  await shell(
+    routerOf(lab, 2),
+    `set -e; ip link set ${guest.port} nomaster; ip addr add 192.168.2.1/24 dev ${guest.port}
+    iptables -A FORWARD -s 192.168.0.0/16 -d 192.168.0.0/16 -j DROP`,
+  )
+  await shell(
+    guest,
+    'set -e; ip -4 addr flush eth0; ip addr add 192.168.2.11/24 dev eth0; ip route add default via 192.168.2.1',
+  )
+}
+
+/** The second server has only IPv6, and the home only IPv4. */
+async function twoFamilies(lab: Lab): Promise<void> {
+  for (const number of [1, 2]) {
+    const server = await addServer(lab, number)
+    await shell(
+      { namespace: server.switch },
+      `set -e; ip addr add 2001:2:${number}::1/64 dev ${server.port} nodad; sysctl -qw net.ipv6.conf.all.forwarding=1`,
+    )
+    await shell(
+      server,
+      `set -e; ip addr add 2001:2:${number}::2/64 dev eth0 nodad; ip -6 route add default via 2001:2:${number}::1
+      [ ${number} = 1 ] || ip -4 addr flush eth0`,
+    )
+  }
+  await addSite(lab, 3, 1)
+  await nameSeed(lab, seed, '2001:2:1::2')
+}
+
+/** As rented servers have it: single addresses behind a gateway. The second has no public one. */
+async function privateNetwork(lab: Lab): Promise<void> {
+  const [server, other] = [await addServer(lab, 1), await lab.addHost()]
+  await ip(
+    `-n ${server.switch} link add p-private type veth peer name eth1 netns ${server.namespace}`,
+  )
+  for (const [host, link, port, last] of [
+    [server, 'eth1', 'p-private', 2],
+    [other, 'eth0', other.port, 3],
+  ] as const) {
+    await shell(
+      { namespace: host.switch },
+      `set -e; ip link set ${port} nomaster up; ip addr add 10.0.0.1/32 dev ${port}; ip route add 10.0.0.${last} dev ${port}`,
+    )
+    await shell(
+      host,
+      `set -e; ip -4 addr flush ${link}; ip link set ${link} up; ip addr add 10.0.0.${last}/32 dev ${link}
+      ip route add 10.0.0.0/16 via 10.0.0.1 dev ${link} onlink`,
+    )
+  }
+  await shell(
+    { namespace: server.switch },
+    'iptables -A FORWARD ! -s 10.0.0.0/16 -d 10.0.0.0/16 -j DROP',
+  )
+}
+
+/** A router forwards the ports to the server. */
+async function serverAtHome(lab: Lab): Promise<void> {
+  await addSite(lab, 1, 1, '192.168.7')
+  for (const port of ['tcp --dport 7871', 'udp --dport 7873'])
+    await shell(
+      routerOf(lab, 1),
+      `iptables -t nat -A PREROUTING -i eth0 -p ${port} -j DNAT --to 192.168.7.10`,
+    )
+  await addSite(lab, 2, 1)
+  await nameSeed(lab, seed)
+}
+
+async function nameSeed({ hosts }: Lab, ...addresses: readonly string[]): Promise<void> {
+  for (const { directory, hostsFile } of hosts) {
+    await mkdir(directory, { recursive: true })
+    await writeFile(hostsFile, addresses.map((address) => `${address} seed.test\n`).join(''))
+  }
+}
+
+/** The router is where the packets would leave in plaintext. */
+async function startExitNode({ lab, near, far }: Scene): Promise<void> {
+  await using captured = await capture(lab)
+  await using talk = await converse(near, far)
+  await talk.goesOn()
+  await shell(
+    far.host,
+    `set -e; ip route add default via 192.168.1.1 table 52; ip -6 route add default dev eth0 table 52
+    ip rule add priority 5270 lookup 52; ip -6 rule add priority 5270 lookup 52`,
+  )
+  await until('the kill switch drops packets in both families', async () => {
+    const rules = await shell(far.host, 'nft list chain inet starling-encrypt leaving')
+    return (
+      captured.sightings > 0 ||
+      rules.match(/"starling-w" ip6? daddr \S+ counter packets \d\d/g)?.length === 2
+    )
+  })
+  assert.equal(captured.sightings, 0)
+  await until('the routes to its own subnets are problems', async () => {
+    const { problems } = await far.host.ask('Status')
+    return problems.filter(({ code }) => code === 'route-shadowed').length === 4
+  })
+}
+
+export const internets: readonly Underlay[] = [
+  {
+    name: 'a host behind NAT that is set up anew',
+    lan: serverAndHome,
+    seed,
+    options: [...options, '--tenure-ms', '5000'],
+    event: async ({ far: { host }, start }) => {
+      await host.stopAgent('SIGKILL')
+      await rm(join(host.directory, 'state'), { recursive: true })
+      await shell(host, 'ip link del starling0; ip link del starling-w; nft flush ruleset')
+      const after = host.lines.length
+      await start(host)
+      await host.seen('both gateways', ({ msg }) => /starling0 has .*,/.test(msg), { after })
+      return sideOf(host)
+    },
+    advice: /\[node-down\].* (starling evict \w+)/,
+    advisers: [0],
+    route: encrypted(),
+  },
+  {
+    name: "another VPN's exit node",
+    lan: serverAndHome,
+    seed,
+    options,
+    event: startExitNode,
+    advice: /\[route-shadowed\].*: (ip (?:-6 )?rule add .*)/,
+    advisers: [1],
+    route: encrypted(),
+  },
+  {
+    name: 'an announced home LAN, and a server that gets new networks',
+    lan: serverAndHome,
+    seed,
+    options,
+    event: async ({ lab, near, far }) => {
+      assert.equal((await far.host.cli('announce', '192.168.1.0/24')).exitCode, 0)
+      await until('the LAN is routed', async () => (await near.host.routes()).length === 2)
+      for (const number of [1, 2]) {
+        await shell(
+          near.host,
+          `ip link add new${number} up type bridge; ip addr add 10.9.${number}.1/24 dev new${number}`,
+        )
+        await transfer(near.container, far.host, '192.168.1.10')
+      }
+      assert.deepEqual(
+        near.host.lines.filter(({ code }) => code === 'route-refused'),
+        [],
+      )
+      assert.match(await near.host.ip('route'), /192\.168\.1\.0\/24 dev starling-w/)
+      await far.host.cli('withdraw', '192.168.1.0/24')
+      await allWell(lab)
+    },
+    route: encrypted(),
+  },
+  {
+    name: "a public address that changes, and a seed's name that follows",
+    lan: serverAtHome,
+    seed: 'seed.test',
+    options,
+    firstOptions: ['--public-address', seed],
+    event: async ({ lab, near, far }) => {
+      await shell(
+        routerOf(lab, 1),
+        'set -e; ip -4 addr flush eth0; ip addr add 198.18.1.3/24 dev eth0; ip route add default via 198.18.1.1',
+      )
+      await ip(`-n ${near.host.switch} neigh flush all`)
+      await nameSeed(lab, '198.18.1.3')
+      assert.ok(!(await reaches(far, near)))
+    },
+    route: encrypted(),
+  },
+  {
+    name: 'two networks behind one outside address, until they are linked',
+    lan: guestNetwork,
+    seed,
+    options,
+    event: async ({ lab, near, far }) => {
+      assert.match((await near.host.cli('peers')).stdout, /h3 +IPv4 +encrypted, relayed by h1/)
+      await transfer(near.container, far.container, far.at(4, 9))
+      await shell(routerOf(lab, 2), 'iptables -F FORWARD')
+      await until(
+        'the direct path is back',
+        async () => !/relayed/.test((await near.host.cli('peers')).stdout),
+        70_000,
+      )
+    },
+    route: encrypted(),
+  },
+  {
+    name: 'an IPv6-only server and an IPv4-only home',
+    lan: twoFamilies,
+    seed: 'seed.test',
+    options,
+    firstOptions: [],
+    route: encrypted(),
+    relay: 'h1',
+  },
+  {
+    name: 'a private network beside the public one',
+    lan: privateNetwork,
+    seed: '10.0.0.2',
+    options: keyed,
+    firstOptions: [],
+    route: /src 10\.0\.0\.2 dst 10\.0\.0\.3 /,
+  },
+  {
+    name: 'encryption in a private network beside the public one',
+    lan: privateNetwork,
+    seed: '10.0.0.2',
+    options,
+    firstOptions: [],
+    route: encrypted(),
+  },
+]
