@@ -159,16 +159,12 @@ export class Agent {
     this.#inventory = inventory
     this.#joining = joining
     this.#identity = identity
-    this.#nat = new NatDetection(
-      context,
-      {
-        ...{ records, peers, own, liveness },
-        isOnNetwork: (address) => kernel.router.locals.isOnNetwork(address),
-        isOwnAddress: (address) => kernel.router.host.has(address),
-        moved: () => kernel.offerChanged(),
-      },
-      former,
-    )
+    this.#nat = new NatDetection(context, {
+      ...{ records, peers, own, liveness },
+      isOnNetwork: (address) => kernel.router.locals.isOnNetwork(address),
+      isOwnAddress: (address) => kernel.router.host.has(address),
+      moved: () => kernel.offerChanged(),
+    })
     this.#overlay = overlay
     this.#sponsor = sponsor
     this.#hearing = hearing
@@ -512,7 +508,6 @@ export class Agent {
 
   #uplinkLocated(uplink: Uplink): void {
     this.#publisher.relocate(uplink)
-    this.#nat.located()
     this.#kernel.router.relocate(uplink.ifindex, this.#publisher.own.underlay)
     this.#kernel.look()
     this.#identity.located(uplink)

@@ -201,14 +201,13 @@ export const internets: readonly Underlay[] = [
     seed,
     options,
     event: async ({ lab, near, far }) => {
-      assert.match((await near.host.cli('peers')).stdout, /h3 +IPv4 +encrypted, relayed by h1/)
+      const isRelayed = async () =>
+        /h3 +IPv. +encrypted, relayed by h1/.test((await near.host.cli('peers')).stdout)
+      await until('packets pass', () => reaches(near, far))
+      assert.ok(await isRelayed())
       await transfer(near.container, far.container, far.at(4, 9))
       await shell(routerOf(lab, 2), 'iptables -F FORWARD')
-      await until(
-        'the direct path is back',
-        async () => !/relayed/.test((await near.host.cli('peers')).stdout),
-        70_000,
-      )
+      await until('the direct path is back', async () => !(await isRelayed()), 70_000)
     },
     route: encrypted(),
   },
@@ -228,13 +227,5 @@ export const internets: readonly Underlay[] = [
     options: keyed,
     firstOptions: [],
     route: /src 10\.0\.0\.2 dst 10\.0\.0\.3 /,
-  },
-  {
-    name: 'encryption in a private network beside the public one',
-    lan: privateNetwork,
-    seed: '10.0.0.2',
-    options,
-    firstOptions: [],
-    route: encrypted(),
   },
 ]

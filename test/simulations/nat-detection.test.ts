@@ -134,15 +134,13 @@ story(
   },
 )
 
-story('a newcomer takes the number of its site', { nodes: 8, open: 1 }, (swarm) => {
-  const { site } = natOf(swarm.host(1)) ?? {}
+story('a newcomer takes the number of its site', { nodes: 7, open: 1 }, (swarm) => {
+  const numbers = () => swarm.hosts.map((host) => natOf(host)?.site)
+  const before = numbers()
   for (let round = 0; round < 4; round += 1) {
-    swarm.setUpAnew(swarm.host(7))
-    swarm.rest(20_000)
-    assert.deepEqual(
-      [1, 4, 7].map((at) => natOf(swarm.host(at))?.site),
-      [site, site, site],
-    )
+    for (const host of swarm.hosts.slice(4)) swarm.setUpAnew(host)
+    swarm.rest(10_000)
+    assert.deepEqual(numbers(), before)
   }
 })
 

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { addressOf } from '../../simulations/literal.ts'
 import type { Host } from '../../simulations/sim/host.ts'
 import { behindNat } from '../../simulations/sim/location.ts'
+import { encrypt } from '../../simulations/sim/make-host.ts'
 import { siteFaults } from '../../simulations/sim/sites.ts'
 import type { Swarm } from '../../simulations/sim/swarm.ts'
 import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
@@ -86,5 +87,19 @@ story(
       [pathOf(host, guest)?.kind, pathOf(host, guest)?.state],
       ['wireguard', 'silent'],
     )
+  },
+)
+
+story(
+  'two networks behind one address report their silence if no host relays',
+  { nodes: 5, open: 1 },
+  (swarm) => {
+    const [server, host, guest] = [swarm.host(0), swarm.host(1), swarm.host(4)]
+    restart(swarm, server, () =>
+      encrypt(server, { isRequired: true, isRelay: false }, new Uint8Array(32)),
+    )
+    swarm.relocate(guest, guests)
+    swarm.rest(60_000)
+    for (const one of [host, guest]) assert.ok(codesOf(one)?.includes('encrypted-path-silent'))
   },
 )

@@ -184,6 +184,14 @@ story(
     swarm.rest(20_000)
     for (const viewer of swarm.running)
       assert.equal(nodeOf(viewer, swarm.host(20))?.liveness, 'host-down')
+    // A guest and the hosts beside it have no open neighbour in common.
+    const guest = swarm.host(8)
+    const beside = swarm.running.filter(
+      (host) => host !== guest && host.location.site === guest.location.site,
+    )
+    swarm.relocate(guest, behindNat(addressOf('203.0.113.1'), 'guests'))
+    const isRelayed = () => beside.every((host) => reach(swarm, guest, host))
+    assert.ok(swarm.world.runUntil(isRelayed, { withinMs: 300_000, everyMs: 5_000 }))
   },
 )
 

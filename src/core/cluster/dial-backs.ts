@@ -33,12 +33,10 @@ const spacingMs = 2_000
 /** The dials on a peer's present connection. */
 interface Dials {
   /** Infinite while one is under way. */
-  dueAt: Millis
+  answeredAt: Millis
   /** How many in a row have not succeeded. */
   misses: number
   hasPassed: boolean
-  /** The next one must not wait for its turn. */
-  isHasty: boolean
 }
 
 export class DialBacks {
@@ -56,7 +54,7 @@ export class DialBacks {
   met(peer: NodeId): void {
     const record = this.#world.records.record(peer)
     if (!record || this.#dials.has(peer) || !this.#isInDoubt(record)) return
-    const dials = { dueAt: 0, misses: 0, hasPassed: false, isHasty: false }
+    const dials = { answeredAt: 0, misses: 0, hasPassed: false }
     this.#dials.set(peer, dials)
     this.#dial(record, dials)
   }
@@ -66,20 +64,13 @@ export class DialBacks {
   }
 
   answered({ peer, addresses, answer }: Extract<Event, { type: 'dialled-back' }>): void {
-    const { peers, records } = this.#world
-    const [dials, from] = [this.#dials.get(peer), peers.ipOf(peer)]
+    const [dials, from] = [this.#dials.get(peer), this.#world.peers.ipOf(peer)]
     if (!dials || !from) return
     const isReached = answer.type === 'connected'
     dials.misses = isReached ? 0 : dials.misses + 1
     dials.hasPassed ||= isReached
-    dials.isHasty = !isReached && dials.misses < hastyMax
-    const slowMs = isReached
-      ? passedMs
-      : backoffMs(failedBackoff, Math.max(1, dials.misses - hastyMax + 1))
-    // A peer that says it is hidden has heard the verdict.
-    if (records.record(peer)?.nat) dials.isHasty = false
-    dials.dueAt = this.#context.now + (dials.isHasty ? againMs : slowMs)
-    this.#context.dueBy('dial-back', dials.dueAt)
+    dials.answeredAt = this.#context.now
+    this.#context.dueBy('dial-back', this.#next(peer, dials).at)
     if (answer.type === 'unknown' || answer.type === 'hung') return
     // One lost dial must not hide a peer that was reached before.
     if (dials.hasPassed && dials.misses === 1) return
@@ -90,26 +81,34 @@ export class DialBacks {
   /** Repeats the dials that are due, the longest waiting first. */
   repeat(): void {
     const { now } = this.#context
-    for (const [peer, dials] of [...this.#dials].sort(([, a], [, b]) =>
-      compare(a.dueAt, b.dueAt),
-    )) {
+    const queue = [...this.#dials].map(([peer, dials]) => ({
+      peer,
+      dials,
+      ...this.#next(peer, dials),
+    }))
+    for (const { peer, dials, at, isHasty } of queue.sort((a, b) => (a.at < b.at ? -1 : 1))) {
       const record = this.#world.records.record(peer)
-      if (record?.nat && dials.isHasty) {
-        dials.isHasty = false
-        dials.dueAt += failedBackoff.minMs
-      }
-      const at = dials.isHasty ? dials.dueAt : Math.max(dials.dueAt, this.#mayRepeatAt)
-      if (at > now) this.#context.dueBy('dial-back', at)
+      const dueAt = isHasty ? at : Math.max(at, this.#mayRepeatAt)
+      if (dueAt > now) this.#context.dueBy('dial-back', dueAt)
       else if (!record || (dials.misses === 0 && !this.#isInDoubt(record))) this.#dials.delete(peer)
       else {
-        if (!dials.isHasty) this.#mayRepeatAt = now + spacingMs
+        if (!isHasty) this.#mayRepeatAt = now + spacingMs
         this.#dial(record, dials)
       }
     }
   }
 
+  /** The first misses are repeated out of turn, until the peer's record shows that it has heard the verdict. */
+  #next(peer: NodeId, { answeredAt, misses }: Dials): { at: Millis; isHasty: boolean } {
+    const isHasty = misses > 0 && misses < hastyMax && !this.#world.records.record(peer)?.nat
+    const failedMs = isHasty
+      ? againMs
+      : backoffMs(failedBackoff, Math.max(1, misses - hastyMax + 1))
+    return { at: answeredAt + (misses === 0 ? passedMs : failedMs), isHasty }
+  }
+
   #dial(record: NodeRecord, dials: Dials): void {
-    dials.dueAt = Number.POSITIVE_INFINITY
+    dials.answeredAt = Number.POSITIVE_INFINITY
     this.#context.emit({ type: 'dial-back', peer: record.origin, addresses: dialAddresses(record) })
   }
 
@@ -122,8 +121,6 @@ export class DialBacks {
     return mayCrossFirewall || !isAmong(endpointsOf(record), from) || (!!record.nat && !own.nat)
   }
 }
-
-const compare = (a: Millis, b: Millis): number => Number(a > b) - Number(a < b)
 
 const outsideOf = (from: Address): Address =>
   from.family === 4 ? from : address(6, (from.value >> 64n) << 64n)

@@ -43,15 +43,11 @@ export class NatDetection {
   readonly #sightings = new Map<NodeId, Address | undefined>()
   #openSince: Millis | undefined
   #presumesAt = Number.POSITIVE_INFINITY
-  /** This host's next hops, and since when it has had them. */
-  #place: { readonly hops: readonly Address[]; readonly since: Millis }
 
-  /** `former`: this node's record from its last run. */
-  constructor(context: Context, world: NatWorld, former: NodeRecord | undefined) {
+  constructor(context: Context, world: NatWorld) {
     this.dialBacks = new DialBacks(context, world)
     this.#context = context
     this.#world = world
-    this.#place = { hops: former?.nextHops ?? [], since: Number.NEGATIVE_INFINITY }
   }
 
   /** Called when a node connects, and when its record changes. */
@@ -89,17 +85,6 @@ export class NatDetection {
   disconnected(peer: NodeId): void {
     this.dialBacks.forget(peer)
     if (this.#sightings.delete(peer)) this.review()
-  }
-
-  /** A host with none of its former next hops may be at another site, to which it must not bring its number. */
-  located(): void {
-    const { own } = this.#world
-    const [before, hops] = [this.#place.hops, own.uplink.nextHops]
-    if (hops.length === 0) return
-    const isMoved = before.length > 0 && !before.some((hop) => isAmong(hops, hop))
-    this.#place = { hops, since: isMoved ? this.#context.now : this.#place.since }
-    if (isMoved && own.nat)
-      this.#settle({ ...own.nat, site: this.#siteOf(own.nat.outside, undefined) })
   }
 
   /** Called for a node that lives, but that this one cannot reach. The neighbours follow to a lower number. */
@@ -180,7 +165,7 @@ export class NatDetection {
     return siteNumbers.min + Math.floor(this.#context.rng() * siteNumbers.count)
   }
 
-  /** A connection from before a move lingers, and one over IPv6 may come from a temporary address. */
+  /** A connection from before a move lingers for a while. One over IPv6 may come from a temporary address. */
   #isNeighbour(record: NodeRecord): boolean {
     const { peers, isOnNetwork } = this.#world
     const [peer, ip] = [record.origin, peers.ipOf(record.origin)]
@@ -188,8 +173,7 @@ export class NatDetection {
       !!ip &&
       (isAmong([...record.nextHops, ...endpointsOf(record)], ip) ||
         (ip.family === 6 && isOnNetwork(ip)))
-    const isFresh = peers.isHeard(peer) && peers.heardAt(peer) > this.#place.since
-    return isDirect && isFresh && !this.#sightings.get(peer)
+    return isDirect && peers.isHeard(peer) && !this.#sightings.get(peer)
   }
 
   #isOwn(address: Address): boolean {

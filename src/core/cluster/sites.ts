@@ -89,21 +89,21 @@ export class Sites {
     return this.canDial(node) || this.canDial(this.#self, node)
   }
 
-  /** True if that is worth trying. Neighbours learn only by a connection that they share a site. */
+  /** True if a dial is worth trying. Neighbours learn only by a connection that they share a site. */
+  mayDial(node: NodeId, from = this.#self): boolean {
+    return !this.isHidden(node) || !this.#areApart(node, from)
+  }
+
   mayConnect(node: NodeId): boolean {
-    return this.#mayDial(node) || this.#mayDial(this.#self, node)
+    return this.mayDial(node) || this.mayDial(this.#self, node)
   }
 
   /** Keeps those of the node's multiaddrs at which an answer means something here. */
   dialable(node: NodeId, addresses: readonly string[]): readonly string[] {
-    if (!this.#mayDial(node)) return []
+    if (!this.mayDial(node)) return []
     const mapped = this.#records.record(node)?.paths?.publicAddresses ?? []
     if (mapped.length === 0 || !this.#areApart(node, this.#self)) return addresses
     return addresses.filter((one) => mapped.some(({ text }) => one.includes(`/${text}/`)))
-  }
-
-  #mayDial(node: NodeId, from = this.#self): boolean {
-    return !this.isHidden(node) || !this.#areApart(node, from)
   }
 
   #areApart(...nodes: readonly [NodeId, NodeId]): boolean {

@@ -140,7 +140,11 @@ export class Overlay {
     const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
       sites.isHidden(node) === sites.isHidden(self) ? 'alike' : 'others',
     )
-    return [...neighbours(self, alike), ...others.filter((node) => watched.span.has(node))]
+    // Two networks behind one outside address need a common relay to test their paths together.
+    const isSplit = alike.some((node) => sites.isHidden(node) && !sites.canConnect(node))
+    const relays = (isSplit && this.#records.record(self)?.wireguard?.relays) || []
+    const isWanted = (node: NodeId) => watched.span.has(node) || relays.includes(node)
+    return [...neighbours(self, alike), ...others.filter(isWanted)]
   }
 
   /** A node that joined through a hidden neighbour learns about itself only by dialling out. */

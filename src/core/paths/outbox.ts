@@ -26,8 +26,8 @@ export interface OutboxWorld {
 
 /** Limits how often a routine test opens a connection, because a handshake costs as much as a hundred probes. */
 const dialMs = 120_000
-/** In a full mesh, the overlay is already dialling. */
-const meshDialMs = 3_000
+/** In a full mesh, the overlay is already dialling. A relay may bring an answer first too. */
+const waitMs = 3_000
 
 export class Outbox {
   readonly #context: Context
@@ -51,28 +51,22 @@ export class Outbox {
     const { path, candidate, purpose } = test.plan
     const isRoutine = !test.isJoint && occasion === 'sample'
     if (isRoutine && path.isSilent) return 'declined'
-    // A dial is tried first, because the other agent need not be connected to the relay.
-    const isRelayed =
-      candidate.kind === 'relay' ||
-      path.current?.kind === 'relay' ||
-      test.dial === 'silent' ||
-      !sites.canDial(path.node)
-    if (peers.has(path.node) || (isRelayed && this.#firstHop(path.node))) {
-      this.tell(test, purpose === 'try' ? 'try' : 'check')
-      return 'asked'
-    }
-    if (!sites.canDial(path.node)) return 'declined'
-    if (isRoutine && now < this.#mayDialAt) return 'declined'
+    const isOfRelay = candidate.kind === 'relay' || path.current?.kind === 'relay'
+    // Otherwise a dial comes first, because the other agent need not be connected to the relay.
+    const mayRelay = isOfRelay || test.dial === 'silent' || !sites.canDial(path.node)
+    const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
+    if (isAsked) this.tell(test, purpose === 'try' ? 'try' : 'check')
+    if (peers.has(path.node)) return 'asked'
+    const mayDial = !isOfRelay && sites.mayDial(path.node) && (!isRoutine || now >= this.#mayDialAt)
+    if (!mayDial) return isAsked ? 'asked' : 'declined'
     if (isRoutine) this.#mayDialAt = now + dialMs
-    if (test.dial || (records.size <= fullMeshMax && now < test.startedAt + meshDialMs))
-      return 'unconnected'
-    test.dial = 'pending'
-    this.#context.emit({
-      type: 'probe-peer',
-      peer: path.node,
-      addresses: sites.dialable(path.node, dialAddresses(path.record)),
-    })
-    return 'unconnected'
+    const isEarly = (isAsked || records.size <= fullMeshMax) && now < test.startedAt + waitMs
+    if (!test.dial && !isEarly) {
+      test.dial = 'pending'
+      const addresses = sites.dialable(path.node, dialAddresses(path.record))
+      this.#context.emit({ type: 'probe-peer', peer: path.node, addresses })
+    }
+    return isAsked ? 'asked' : 'unconnected'
   }
 
   probe(path: Path, test: number, sizes: readonly number[]): void {

@@ -331,6 +331,7 @@ function consequencesOf(path: Path) {
       path.blockedBy,
       path.lacksHandshake,
       path.better.length,
+      path.candidates.length,
       path.record.paths,
     ],
     testRoute: path.testRoute,
