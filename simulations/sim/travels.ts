@@ -2,7 +2,7 @@
 
 import { defaultTiming } from '../../src/core/config.ts'
 import { addressOf, prefixOf } from '../literal.ts'
-import { type Fault, nothing, start } from './faults.ts'
+import { type Fault, faults, nothing, start } from './faults.ts'
 import type { Host } from './host.ts'
 import { uplinkIndex } from './kernel.ts'
 import { behindNat, type Location } from './location.ts'
@@ -61,6 +61,16 @@ export const networkFaults = {
 
 export const travelFaults = {
   travel: (swarm, hosts) => visit(swarm, hosts, () => home),
+  // The record of the old node stays at home until the operator evicts it.
+  'return-set-up-anew': (swarm, hosts) => {
+    const host = hosts.findLast(({ location }) => location.outside)
+    if (!host) return nothing
+    const { location, place } = host
+    swarm.relocate(host, home)
+    swarm.world.runFor(visitMsMin)
+    swarm.relocate(host, location, place)
+    return faults['set-up-anew'](swarm, [host])
+  },
   'visit-a-site': (swarm, hosts) =>
     visit(
       swarm,

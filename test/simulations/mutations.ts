@@ -269,14 +269,14 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     checker: 'afresh',
     scenario: 'storm',
     nodes: 4,
-    seed: 311,
+    seed: 36,
     changes: one('src/core/cluster/nat-detection.ts', 'reviewMs = 20_000', 'reviewMs = 1e9'),
   },
   'a node with a late seed is alone': {
     checker: 'afresh',
     scenario: 'storm',
     nodes: 4,
-    seed: 12,
+    seed: 142,
     changes: [
       ...one('src/core/gossip/joining.ts', "'timeout' && this.#peers.size === 0", "'timeout'"),
       ...one('src/core/gossip/joining.ts', '#hasWaitedForPeer = false', '#hasWaitedForPeer = true'),

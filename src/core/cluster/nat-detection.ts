@@ -32,7 +32,7 @@ const verdictMs = 3_000
 const burstMs = 100
 /** A hidden host looks this often whether its reasons still hold. */
 const reviewMs = 20_000
-/** New site numbers leave room on both sides, because a newcomer steps up and a site that splits steps down. */
+/** New site numbers leave room below, because a site that splits steps down. */
 const siteNumbers = { min: 2 ** 30, count: 2 ** 31, step: 2 ** 16 }
 
 export class NatDetection {
@@ -91,7 +91,7 @@ export class NatDetection {
   split(node: NodeId): void {
     const { own, records } = this.#world
     if (!own.nat || own.nat.site !== records.record(node)?.nat?.site) return
-    this.#settle({ ...own.nat, site: Math.max(0, own.nat.site - this.#step()) })
+    this.#settle({ ...own.nat, site: Math.max(0, own.nat.site - this.#draw(1, siteNumbers.step)) })
   }
 
   review(): void {
@@ -100,9 +100,7 @@ export class NatDetection {
     const isMoved = view?.outside.text !== before?.outside.text
     if (isMoved) this.#context.note({ code: 'nat-changed', outside: view?.outside.text ?? '' })
     if (view) this.#context.dueIn('nat', reviewMs)
-    this.#settle(
-      view && { ...view, site: this.#siteOf(view.outside, isMoved ? undefined : before?.site) },
-    )
+    this.#settle(view && { ...view, site: this.#siteOf(isMoved ? undefined : before?.site) })
   }
 
   #settle(nat: NatPlace | undefined): void {
@@ -149,20 +147,14 @@ export class NatDetection {
   }
 
   /** Hidden hosts that are connected without NAT between them take the lowest of their numbers. */
-  #siteOf(outside: Address, own: number | undefined): number {
+  #siteOf(own: number | undefined): number {
     const { peers, records } = this.#world
     const sites = peers.ids().flatMap((peer) => {
       const record = records.record(peer)
       return record?.nat && this.#isNeighbour(record) ? record.nat.site : []
     })
     if (own !== undefined) sites.push(own)
-    if (sites.length > 0) return Math.min(...sites)
-    // A newcomer must not renumber its site, because a dead host there could not follow.
-    const taken = records
-      .records()
-      .flatMap(({ nat }) => (nat?.outside.text === outside.text ? nat.site : []))
-    if (taken.length > 0) return Math.max(...taken) + this.#step()
-    return siteNumbers.min + Math.floor(this.#context.rng() * siteNumbers.count)
+    return sites.length > 0 ? Math.min(...sites) : this.#draw(siteNumbers.min, siteNumbers.count)
   }
 
   /** A connection from before a move lingers for a while. One over IPv6 may come from a temporary address. */
@@ -181,7 +173,7 @@ export class NatDetection {
     return isOwnAddress(address) || isAmong(endpointsOf(own.underlay), address)
   }
 
-  #step(): number {
-    return 1 + Math.floor(this.#context.rng() * siteNumbers.step)
+  #draw(min: number, count: number): number {
+    return min + Math.floor(this.#context.rng() * count)
   }
 }
