@@ -7,13 +7,12 @@ import type { Agent } from '../core/agent.ts'
 import type { AdmissionConfig, CoreConfig } from '../core/config.ts'
 import { wireguardDevice } from '../core/device-names.ts'
 import type { Snapshot } from '../core/effect.ts'
+import { mainTable } from '../core/host/route.ts'
 import type { Traffic } from '../ports/traffic.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { type KeyPair, sealer } from '../wire/signature.ts'
 import type { WireguardKey } from '../wire/wireguard-key.ts'
 import { isProven } from '../wire/wireguard-key.ts'
-
-const mainTable = 254
 
 export interface CoreParts {
   readonly config: Config

@@ -287,6 +287,6 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     scenario: 'storm',
     nodes: 4,
     seed: 23,
-    changes: one('src/core/host/kill-switch.ts', 'return { prefix, links: [] }', 'return []'),
+    changes: one('src/core/host/kill-switch.ts', 'deliveries = [...sources, ', 'deliveries = ['),
   },
 }

@@ -1,7 +1,7 @@
 /** Plays single stories of encryption and NAT with simulated hosts. */
 
 import assert from 'node:assert/strict'
-import { addressOf } from '../../simulations/literal.ts'
+import { addressOf, prefixOf } from '../../simulations/literal.ts'
 import { behindNat, internet } from '../../simulations/sim/location.ts'
 import { encrypt } from '../../simulations/sim/make-host.ts'
 import { siteFaults } from '../../simulations/sim/sites.ts'
@@ -211,5 +211,34 @@ story(
     swarm.powerOn(host)
     swarm.rest(15_000)
     assert.ok(reach(swarm, swarm.host(0), host))
+  },
+)
+
+story(
+  "decrypted packets may leave only by the interfaces that have the host's prefixes",
+  { nodes: 3, open: 3 },
+  (swarm) => {
+    const host = swarm.host(0)
+    const { kernel } = host
+    const subnet = swarm.subnetOf(host) ?? ''
+    const allowed = () => {
+      swarm.rest(2_000)
+      return kernel.firewall.killSwitch?.deliveries.map(
+        ({ prefix, links }) => `${prefix.text} ${links}`,
+      )
+    }
+    const lan = { ifindex: kernel.addLink('lan'), address: addressOf('10.50.0.2'), length: 24 }
+    kernel.addAddress(lan)
+    for (const text of ['10.50.0.0/24', '10.60.0.0/24'])
+      swarm.command(host, { type: 'announce', prefix: prefixOf(text) })
+    assert.deepEqual(allowed(), [`${subnet} `, '10.50.0.0/24 lan'])
+    const part = { prefix: prefixOf(subnet.replace('/22', '/24')), metric: 0 }
+    const over = (name: string) =>
+      ({ type: 'other', ifindex: kernel.addLink(name), text: '' }) as const
+    swarm.plant(host, { ...part, target: over('virbr0') })
+    kernel.putRoute({ ...part, metric: 1, target: over('vpn0'), otherTable: 52, owned: false })
+    kernel.setRule(52, 'present')
+    kernel.removeAddress(lan)
+    assert.deepEqual(allowed(), [`${subnet} virbr0`, '10.50.0.0/24 lan'])
   },
 )

@@ -45,12 +45,16 @@ export function killSwitchResource(
         .filter((one) => router.locals.isInPools(one)),
     )
     deliveries = [...sources, ...announced].flatMap((prefix) => {
-      if (bridge !== '' && sources.some((subnet) => contains(subnet, prefix)))
-        return { prefix, links: [] }
-      const links = [...new Set(router.locals.linksOf(prefix).map(({ name }) => name))].sort()
+      const isOnBridge = bridge !== '' && sources.some((one) => contains(one, prefix))
+      const holders = router.locals.linksOf(prefix)
       // A LAN that has lost its address must not leave the packets to the default route.
-      const before = deliveries.find((one) => one.prefix.text === prefix.text)
-      return links.length > 0 ? { prefix, links } : (before ?? [])
+      if (!isOnBridge && holders.length === 0)
+        return deliveries.filter((one) => one.prefix.text === prefix.text)
+      if (isOnBridge && !sources.includes(prefix)) return []
+      const names = [...(isOnBridge ? [] : holders), ...router.locals.linksWithin(prefix)].map(
+        ({ name }) => name,
+      )
+      return { prefix, links: [...new Set(names)].sort() }
     })
     const { port } = encryption.offer
     // A hidden host opens no port, so its firewall must recognize replies.

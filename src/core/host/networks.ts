@@ -7,7 +7,7 @@ import { gatewayOf } from '../ip/pool.ts'
 import { contains, holds, hostPrefix, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { FibView } from './kernel-routes.ts'
-import type { HostAddress, Link, RouteTarget } from './route.ts'
+import { type HostAddress, type Link, mainTable, type RouteTarget } from './route.ts'
 import { routeText } from './route-text.ts'
 
 export class Host {
@@ -173,9 +173,20 @@ export class LocalNetworks {
 
   /** The interfaces whose networks hold the whole prefix. */
   linksOf(inner: Prefix): Link[] {
-    return [...this.#host.addresses()].flatMap(({ ifindex, address, length }) =>
-      contains(networkOf(address, length), inner) ? (this.#host.link(ifindex) ?? []) : [],
-    )
+    return [...this.#host.addresses()].flatMap(({ ifindex, address, length }) => {
+      const mayHold = address.family === inner.family && length <= inner.length
+      return (
+        (mayHold && contains(networkOf(address, length), inner) && this.#host.link(ifindex)) || []
+      )
+    })
+  }
+
+  /** The interfaces to which the operator routes parts of the prefix without a rule. Known only inside the pools. */
+  linksWithin(outer: Prefix): Link[] {
+    return [...this.#fib().aliensOverlapping(outer)].flatMap(({ prefix, target, otherTable }) => {
+      const isPart = prefix.length > outer.length && (otherTable ?? mainTable) === mainTable
+      return (isPart && 'ifindex' in target && this.#host.link(target.ifindex ?? 0)) || []
+    })
   }
 
   /** The networks of all interfaces. */

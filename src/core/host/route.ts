@@ -170,6 +170,8 @@ export interface NextHopAnswer {
 }
 
 /** Asks which route a packet to `destination`, an address in `key.prefix`, would take. */
+export const mainTable = 254
+
 export interface UsageQuestion {
   readonly key: RouteKey
   readonly destination: Address
