@@ -156,5 +156,5 @@ function silenceMend({
   const moved = seenAt
     ? `; or the public address has changed, since ${name} sees this host at ${seenAt}: set --public-address ${seenAt}`
     : ''
-  return `a firewall may drop them: open ${ports.filter(Boolean).join(' and ')}${moved}`
+  return `a firewall may drop the packets: open ${ports.filter(Boolean).join(' and ')}${moved}`
 }

@@ -139,15 +139,15 @@ function silenceTexts(note: Extract<Note, { code: 'path-silent' }>): Texts {
   return note.nat && port !== 0
     ? natTexts(note)
     : [
-        `test packets get no answer, and ${noTunnel}`,
-        `a filter on the way may drop them: ${mend}, or ${allow}`,
+        `test packets get no answer, perhaps because a filter drops them, and ${noTunnel}`,
+        `${mend}, or ${allow}`,
       ]
 }
 
 /** Says why the tunnel does not help. */
 function fallbackTexts(note: Extract<Note, { code: 'path-silent' }>): Texts {
   const { lack, port } = note
-  if (port !== 0) return ['those through the tunnel get none either', openPort(port)]
+  if (port !== 0) return ['the tunnel does not answer either', openPort(port)]
   return lack === undefined || lack === 'off'
     ? ['this host has no tunnel to fall back to', 'set --tunnel cross-subnet on both hosts']
     : lackTexts({ ...note, lack })
@@ -194,7 +194,7 @@ function lackTexts(offLink: Omit<OffLink, 'nextHop'> & { readonly prefix: string
 function silentMend({ silence, port }: Omit<OffLink, 'nextHop'>): string {
   if (silence === 'unrouted') return 'run starling status on that host, which has no route back'
   const open = silence === 'unreached' ? `${reachAgent}, and ${openPort(port)}` : openPort(port)
-  return `a filter on the way may drop them: ${open}`
+  return `a firewall may drop the packets: ${open}`
 }
 
 const reachAgent = "let the agents' TCP port pass between the two hosts"
