@@ -111,7 +111,12 @@ function State({ head: known }: { readonly head: HeadMessage }) {
         </b>{' '}
         {text}.
       </p>
-      <div class="problems">
+      <div
+        class="problems"
+        role="group"
+        tabIndex={problems.length > 0 ? 0 : -1}
+        aria-label="List of problems"
+      >
         <Problems problems={problems} />
       </div>
       {more > 0 && (
