@@ -3,10 +3,10 @@
 import { now } from '../simulations/lab/observer.ts'
 import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { Agent } from '../src/core/agent.ts'
-import type { NodeId } from '../src/core/cluster/record.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/config.ts'
 import type { Effect, Snapshot } from '../src/core/effect.ts'
 import type { Event } from '../src/core/event.ts'
+import type { NodeId } from '../src/core/records/record.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { cluster, pools, recordOf, unsigned } from './records.ts'
 

@@ -1,8 +1,8 @@
 /** Invents the nodes of a large cluster. Every process that asks gets the same ones, byte for byte. */
 
 import { addressOf, prefixOf } from '../simulations/literal.ts'
-import type { Entry, NodeRecord } from '../src/core/cluster/record.ts'
 import { type Pool, subnetAt } from '../src/core/ip/pool.ts'
+import type { Entry, NodeRecord } from '../src/core/records/record.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../src/wire/signature.ts'
 import { recordOf, seedOf } from './records.ts'
 

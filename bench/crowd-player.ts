@@ -11,16 +11,16 @@ import { createInterface } from 'node:readline'
 import { setTimeout as pause } from 'node:timers/promises'
 import { now } from '../simulations/lab/observer.ts'
 import { libp2pTransport } from '../src/adapters/libp2p/transport.ts'
-import type { Entry, NodeId } from '../src/core/cluster/record.ts'
-import { RecordMap } from '../src/core/cluster/record-map.ts'
 import {
   answerBuckets,
   answerProbe,
   answerSummary,
   answerWant,
 } from '../src/core/gossip/anti-entropy.ts'
-import type { SyncMessage } from '../src/core/gossip/message.ts'
 import { neighbours } from '../src/core/gossip/overlay.ts'
+import type { Entry, NodeId } from '../src/core/records/record.ts'
+import { RecordMap } from '../src/core/records/record-map.ts'
+import type { SyncMessage } from '../src/core/sync-message.ts'
 import { noTraffic } from '../src/ports/traffic.ts'
 import type { Transport } from '../src/ports/transport.ts'
 import { systemClock } from '../src/runtime/system-clock.ts'

@@ -1,8 +1,8 @@
 /** Creates records of invented nodes. */
 
 import { addressOf, prefixOf } from '../simulations/literal.ts'
-import type { Entry, NodeId, NodeRecord } from '../src/core/cluster/record.ts'
 import type { Pool } from '../src/core/ip/pool.ts'
+import type { Entry, NodeId, NodeRecord } from '../src/core/records/record.ts'
 
 export const cluster = 'starling'
 export const pools: readonly Pool[] = [{ prefix: prefixOf('172.16.0.0/12'), subnetLength: 24 }]

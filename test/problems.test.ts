@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import type { ProblemCode } from '../src/core/problem.ts'
+import type { ProblemCode } from '../src/core/note.ts'
 
 const causes = 'e2e/problems.test.ts'
 const misconfigured = 'e2e/misconfigured.test.ts'

@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
-import type { Entry } from '../../src/core/cluster/record.ts'
+import type { Entry } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { Forge, farSubnet } from '../insider/forge.ts'
 import { type Words, words } from '../insider/words.ts'

@@ -1,9 +1,9 @@
 /** Creates records and tombstones with valid signatures and any content. */
 
 import { base58btc } from 'multiformats/bases/base58'
-import type { Claim, Entry, NodeId, NodeRecord, Tombstone } from '../../src/core/cluster/record.ts'
-import { tombstoneOf } from '../../src/core/cluster/record.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
+import type { Claim, Entry, NodeId, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
+import { tombstoneOf } from '../../src/core/records/record.ts'
 import { encodeBody, encodeEnvelope } from '../../src/wire/body.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
 import { addressOf, prefixOf } from '../literal.ts'

@@ -1,6 +1,9 @@
 /** Valid messages with which a compromised member could attack, for real agents and for the simulator. */
 
-import { clockSetMs } from '../../src/core/cluster/ownership.ts'
+import { clockSetMs } from '../../src/core/claims/ownership.ts'
+import { address, bitsOf } from '../../src/core/ip/address.ts'
+import { type AddressList, packAddresses } from '../../src/core/ip/address-list.ts'
+import type { Prefix } from '../../src/core/ip/prefix.ts'
 import {
   type Body,
   type Claim,
@@ -10,10 +13,7 @@ import {
   type NodeRecord,
   recordLimits,
   versionLimits,
-} from '../../src/core/cluster/record.ts'
-import { address, bitsOf } from '../../src/core/ip/address.ts'
-import { type AddressList, packAddresses } from '../../src/core/ip/address-list.ts'
-import type { Prefix } from '../../src/core/ip/prefix.ts'
+} from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { addressOf, prefixOf } from '../literal.ts'
 import { type Forge, farSubnet } from './forge.ts'

@@ -1,6 +1,6 @@
 /** The queue of planned events, ordered by time and then by the order of planning. */
 
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 
 export interface Planned {
   readonly at: Millis

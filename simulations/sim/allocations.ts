@@ -1,9 +1,9 @@
 /** Simulated containers that request addresses. The answers are remembered and checked. */
 
+import { namingOf } from '../../src/core/addresses/naming.ts'
 import type { CommandResult } from '../../src/core/effect.ts'
 import type { Command } from '../../src/core/event.ts'
 import type { Address } from '../../src/core/ip/address.ts'
-import { namingOf } from '../../src/core/names/naming.ts'
 import type { Host } from './host.ts'
 import { Grants } from './lease-checkers.ts'
 import type { Violation } from './observed.ts'

@@ -5,13 +5,13 @@ import {
   precedence,
   type Rules,
   type Standing,
-} from '../../src/core/cluster/ownership.ts'
-import type { Claim, Entry, NodeId, NodeRecord } from '../../src/core/cluster/record.ts'
-import type { KernelRoute, RouteChange, RouteTarget } from '../../src/core/host/route.ts'
+} from '../../src/core/claims/ownership.ts'
 import { address } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { type Pool, subnetAt, subnetCount } from '../../src/core/ip/pool.ts'
 import { contains, hostPrefix, overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
+import type { KernelRoute, RouteChange, RouteTarget } from '../../src/core/kernel/route.ts'
+import type { Claim, Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { encodeBody } from '../../src/wire/body.ts'
 import { keptRoutes } from './lease-checkers.ts'

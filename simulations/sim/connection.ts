@@ -1,6 +1,6 @@
 /** One connection between two processes. Each end notices its loss separately. */
 
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 
 /** Called when this end of a connection is closed. */
 interface End<Self extends End<Self>> {

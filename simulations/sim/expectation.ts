@@ -1,9 +1,9 @@
 /** Checks quickly whether kernels are right, by computing the common routes of an island only once. */
 
-import type { NodeId } from '../../src/core/cluster/record.ts'
-import type { KernelRoute } from '../../src/core/host/route.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import { overlaps } from '../../src/core/ip/prefix.ts'
+import type { KernelRoute } from '../../src/core/kernel/route.ts'
+import type { NodeId } from '../../src/core/records/record.ts'
 import type { Island, Observed } from './observed.ts'
 
 interface Expected {

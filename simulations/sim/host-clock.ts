@@ -1,6 +1,6 @@
 /** A monotonic clock that runs faster or slower than the simulated world. */
 
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 
 export class HostClock {
   readonly #since: Millis

@@ -1,14 +1,14 @@
 /** One simulated host: its kernel, its disk, and its agent in virtual time. */
 
 import { Agent, type AgentConfig } from '../../src/core/agent.ts'
-import type { Entry, Seal } from '../../src/core/cluster/record.ts'
 import type { EncryptionConfig } from '../../src/core/config.ts'
 import type { CommandResult, Effect, Snapshot } from '../../src/core/effect.ts'
 import type { Command, Event } from '../../src/core/event.ts'
-import { invariant } from '../../src/core/invariant.ts'
 import { type Address, isPrivate } from '../../src/core/ip/address.ts'
 import type { Note } from '../../src/core/note.ts'
-import type { Millis } from '../../src/core/rng.ts'
+import type { Entry, Seal } from '../../src/core/records/record.ts'
+import { invariant } from '../../src/core/step/invariant.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import type { Answer } from '../../src/ports/answer.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { RunnerOptions } from '../../src/runtime/effect-runner.ts'

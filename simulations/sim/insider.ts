@@ -1,8 +1,8 @@
 /** A member of a simulated cluster that is not an agent: it receives everything and can send anything. */
 
-import type { Entry, NodeId, NodeRecord } from '../../src/core/cluster/record.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
+import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import { decodeEntry } from '../../src/wire/codec.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { Forge } from '../insider/forge.ts'

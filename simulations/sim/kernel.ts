@@ -1,7 +1,7 @@
 /** A simulated network stack that behaves like Linux: what it removes silently, rejects and reports. */
 
-import { tunnelDevice } from '../../src/core/device-names.ts'
-import type { Uplink } from '../../src/core/event.ts'
+import { type Address, bitsOf, isUnroutable } from '../../src/core/ip/address.ts'
+import { contains, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type {
   BridgeState,
   FirewallResource,
@@ -9,7 +9,7 @@ import type {
   ResourceRequest,
   Resources,
   TunnelState,
-} from '../../src/core/host/resources.ts'
+} from '../../src/core/kernel/resources.ts'
 import type {
   BridgeScan,
   ForwardingAnswer,
@@ -27,11 +27,11 @@ import type {
   RouteTarget,
   UsageAnswer,
   UsageQuestion,
-} from '../../src/core/host/route.ts'
-import { type BridgeAnswers, noAnswers } from '../../src/core/host/route.ts'
-import { routeText } from '../../src/core/host/route-text.ts'
-import { type Address, bitsOf, isUnroutable } from '../../src/core/ip/address.ts'
-import { contains, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
+} from '../../src/core/kernel/route.ts'
+import { type BridgeAnswers, noAnswers } from '../../src/core/kernel/route.ts'
+import { routeText } from '../../src/core/kernel/route-text.ts'
+import type { Uplink } from '../../src/core/kernel/uplink.ts'
+import { tunnelDevice } from '../../src/core/text/device-names.ts'
 import type { KernelEvent, KernelScope } from '../../src/ports/kernel.ts'
 import { keyText, placeText, RouteTable } from './route-table.ts'
 import type { Conditions } from './underlay.ts'

@@ -4,8 +4,8 @@
  */
 
 import { sign } from 'node:crypto'
-import type { Body, Entry, Seal } from '../../src/core/cluster/record.ts'
-import { invariant } from '../../src/core/invariant.ts'
+import type { Body, Entry, Seal } from '../../src/core/records/record.ts'
+import { invariant } from '../../src/core/step/invariant.ts'
 import { encodeBody, encodeEnvelope } from '../../src/wire/body.ts'
 import { decodeEntry } from '../../src/wire/codec.ts'
 import { pack, unpack } from '../../src/wire/packing.ts'

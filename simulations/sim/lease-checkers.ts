@@ -1,11 +1,11 @@
 /** Checks of containers' addresses, whatever happens to their subnets. */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
-import type { NodeId, NodeRecord } from '../../src/core/cluster/record.ts'
-import type { KernelRoute, RouteTarget } from '../../src/core/host/route.ts'
 import { type Address, bitsOf, isAmong } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
 import { holds, hostPrefix, type Prefix } from '../../src/core/ip/prefix.ts'
+import type { KernelRoute, RouteTarget } from '../../src/core/kernel/route.ts'
+import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { Island, Observed, Violation } from './observed.ts'
 import { bestTarget, leadsTo } from './underlay.ts'
 

@@ -6,7 +6,7 @@ import type {
   RestingAddress,
   StoredLeases,
 } from '../../src/core/addresses/lease.ts'
-import { unreachable } from '../../src/core/invariant.ts'
+import { unreachable } from '../../src/core/step/invariant.ts'
 
 export class LeaseTable {
   readonly #leases = new Map<string, Lease>()

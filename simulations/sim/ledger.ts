@@ -1,10 +1,10 @@
 /** Everything that nodes have published. The checkers derive their expectations from it. */
 
-import { type OwnedClaim, resolve, type Standing } from '../../src/core/cluster/ownership.ts'
-import type { Entry, NodeId, NodeRecord } from '../../src/core/cluster/record.ts'
-import { supersedes } from '../../src/core/cluster/record-map.ts'
-import { Witnesses } from '../../src/core/cluster/tenure.ts'
+import { type OwnedClaim, resolve, type Standing } from '../../src/core/claims/ownership.ts'
+import { Witnesses } from '../../src/core/claims/tenure.ts'
 import { overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
+import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
+import { supersedes } from '../../src/core/records/record-map.ts'
 
 export class Ledger {
   readonly #entries = new Map<NodeId, Entry>()

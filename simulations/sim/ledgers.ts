@@ -1,6 +1,6 @@
 /** The ledgers of a split network, one for each part. */
 
-import type { Entry } from '../../src/core/cluster/record.ts'
+import type { Entry } from '../../src/core/records/record.ts'
 import { Ledger } from './ledger.ts'
 
 export class Ledgers {

@@ -1,7 +1,7 @@
 /** Decides which hosts reach each other: partitions, power failures, one-way connections and slow hosts. */
 
-import type { NodeId } from '../../src/core/cluster/record.ts'
-import type { Millis } from '../../src/core/rng.ts'
+import type { NodeId } from '../../src/core/records/record.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 
 export class Lines {
   readonly #groups = new Map<NodeId, number>()

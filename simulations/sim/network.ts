@@ -1,11 +1,11 @@
 /** The simulated network: who can talk to whom, and what gets lost. */
 
-import type { Entry, NodeId } from '../../src/core/cluster/record.ts'
-import type { ProbeAnswer } from '../../src/core/cluster/watch.ts'
 import { defaultTiming } from '../../src/core/config.ts'
-import type { SyncMessage } from '../../src/core/gossip/message.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
-import type { Millis } from '../../src/core/rng.ts'
+import type { ProbeAnswer } from '../../src/core/liveness/watch.ts'
+import type { Entry, NodeId } from '../../src/core/records/record.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
+import type { SyncMessage } from '../../src/core/sync-message.ts'
 import { encodeMessage } from '../../src/wire/codec.ts'
 import type { Connection } from './connection.ts'
 import { Lines } from './lines.ts'

@@ -1,12 +1,12 @@
 /** Types for the observed state of a simulated cluster and for violations. */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
-import type { Standing } from '../../src/core/cluster/ownership.ts'
-import type { NodeId, NodeRecord } from '../../src/core/cluster/record.ts'
+import type { Standing } from '../../src/core/claims/ownership.ts'
 import type { CoreConfig } from '../../src/core/config.ts'
-import type { KernelRoute } from '../../src/core/host/route.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
+import type { KernelRoute } from '../../src/core/kernel/route.ts'
+import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import type { Conditions } from './underlay.ts'
 

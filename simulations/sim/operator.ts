@@ -1,9 +1,9 @@
 /** Signs certificates and revocations for simulated hosts. */
 
-import type { NodeId } from '../../src/core/cluster/record.ts'
 import type { AdmissionConfig } from '../../src/core/config.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
-import { paperReader, signCertificate, signRevocation } from '../../src/wire/paper.ts'
+import type { NodeId } from '../../src/core/records/record.ts'
+import { paperReader, signCertificate, signRevocation } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 
 export class Operator {

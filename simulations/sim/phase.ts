@@ -1,7 +1,7 @@
 /** Measures a phase of a scenario: milestones in virtual time, and costs. */
 
 import type { Note } from '../../src/core/note.ts'
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 
 /** The measurements of a phase. Times are virtual and start with the phase. */
 export interface Phase {

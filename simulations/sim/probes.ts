@@ -2,7 +2,7 @@
 
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Probes } from '../../src/core/paths/probe.ts'
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import type { ProbeEvent, ProbePort } from '../../src/ports/probes.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { Random } from './random.ts'

@@ -1,6 +1,6 @@
 /** Formats the results of a simulation for a terminal. */
 
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import type { Phase } from './phase.ts'
 import type { Outcome } from './simulate.ts'
 

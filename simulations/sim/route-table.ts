@@ -1,9 +1,9 @@
 /** The routes of a simulated host in the order of their insertion, and the choice among them. */
 
-import type { KernelRoute, RouteKey } from '../../src/core/host/route.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import { hostPrefix } from '../../src/core/ip/prefix.ts'
 import { PrefixTrie } from '../../src/core/ip/prefix-trie.ts'
+import type { KernelRoute, RouteKey } from '../../src/core/kernel/route.ts'
 
 type Place = RouteKey & Pick<KernelRoute, 'otherTable'>
 

@@ -1,6 +1,6 @@
 /** Samples the state of a simulated cluster over time, for reports. */
 
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import { convergence } from './checkers.ts'
 import type { Host } from './host.ts'
 import type { Island, Observed } from './observed.ts'

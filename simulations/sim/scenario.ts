@@ -1,8 +1,8 @@
 /** The type of a scenario. */
 
 import type { CoreTiming } from '../../src/core/config.ts'
-import type { KernelRoute } from '../../src/core/host/route.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
+import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import { prefixOf } from '../literal.ts'
 import type { Host } from './host.ts'
 import type { Swarm } from './swarm.ts'

@@ -1,7 +1,7 @@
 /** All scenarios. Each has its own expectations in addition to the permanent checks. */
 
-import type { KernelRoute } from '../../src/core/host/route.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
+import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import { words } from '../insider/words.ts'
 import { addressOf, prefixOf } from '../literal.ts'
 import { changes } from './changes.ts'

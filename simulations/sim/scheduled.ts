@@ -1,6 +1,6 @@
 /** Plays a chaos schedule in the simulator, with the same faults of the same hosts. The result is always the same. */
 
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import { type FaultName, kindOf } from '../chaos/plan/catalogue.ts'
 import { isApart } from '../chaos/plan/ring.ts'
 import type { Fault, Round, Schedule } from '../chaos/plan/schedule.ts'

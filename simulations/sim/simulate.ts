@@ -1,6 +1,6 @@
 /** Plays one scenario. Everything depends only on its seed. */
 
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import type { NetworkFaults } from './network.ts'
 import type { Violation } from './observed.ts'
 import type { Phase } from './phase.ts'

@@ -1,9 +1,9 @@
 /** A process's side of the simulated network: whom it dials, its connections, and the gossip that it has seen. */
 
-import { backoffMs, dialBackoff } from '../../src/core/backoff.ts'
-import type { Entry, NodeId } from '../../src/core/cluster/record.ts'
 import type { Verdict, WantedPeer } from '../../src/core/effect.ts'
-import type { Millis } from '../../src/core/rng.ts'
+import type { Entry, NodeId } from '../../src/core/records/record.ts'
+import { backoffMs, dialBackoff } from '../../src/core/step/backoff.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import type { TransportEvent } from '../../src/ports/transport.ts'
 import { Connection } from './connection.ts'
 import { internet, type Location } from './location.ts'

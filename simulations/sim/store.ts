@@ -2,8 +2,8 @@
 
 import type { LeaseChange } from '../../src/core/addresses/lease.ts'
 import type { OwnState, Snapshot } from '../../src/core/effect.ts'
-import type { Carried } from '../../src/core/gossip/message.ts'
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
+import type { Carried } from '../../src/core/sync-message.ts'
 import type { Answer } from '../../src/ports/answer.ts'
 import { Later } from './later.ts'
 import { LeaseTable } from './lease-table.ts'

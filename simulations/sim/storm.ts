@@ -1,6 +1,6 @@
 /** Storms: random overlapping faults, drawn in advance. Afterwards everything is mended and must be right again. */
 
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import { afresh } from './afresh.ts'
 import { faults } from './faults.ts'
 import type { Host } from './host.ts'

@@ -1,10 +1,10 @@
 /** Summarizes an event or effect for the trace, so that two different runs have different lines. */
 
-import type { Entry } from '../../src/core/cluster/record.ts'
 import type { Effect } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'
-import type { SyncMessage } from '../../src/core/gossip/message.ts'
-import type { KernelChange, RouteChange } from '../../src/core/host/route.ts'
+import type { KernelChange, RouteChange } from '../../src/core/kernel/route.ts'
+import type { Entry } from '../../src/core/records/record.ts'
+import type { SyncMessage } from '../../src/core/sync-message.ts'
 
 export function summary(item: Event | Effect): string {
   switch (item.type) {

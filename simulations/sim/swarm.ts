@@ -1,26 +1,26 @@
 /** All hosts on one simulated network, with all checkers. Scenarios act on it. */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
+import type { CoreTiming } from '../../src/core/config.ts'
+import type { CommandResult, Effect, Snapshot } from '../../src/core/effect.ts'
+import type { Command } from '../../src/core/event.ts'
+import { fullMeshMax } from '../../src/core/gossip/overlay.ts'
+import type { Address } from '../../src/core/ip/address.ts'
+import { address } from '../../src/core/ip/address.ts'
+import type { Pool } from '../../src/core/ip/pool.ts'
+import { gatewayOf } from '../../src/core/ip/pool.ts'
+import type { Prefix } from '../../src/core/ip/prefix.ts'
+import type { KernelRoute } from '../../src/core/kernel/route.ts'
+import type { Note } from '../../src/core/note.ts'
 import {
   type Entry,
   isRecord,
   type NodeId,
   type NodeRecord,
   recordIn,
-} from '../../src/core/cluster/record.ts'
-import type { CoreTiming } from '../../src/core/config.ts'
-import type { CommandResult, Effect, Snapshot } from '../../src/core/effect.ts'
-import type { Command } from '../../src/core/event.ts'
-import { fullMeshMax } from '../../src/core/gossip/overlay.ts'
-import type { KernelRoute } from '../../src/core/host/route.ts'
-import { invariant } from '../../src/core/invariant.ts'
-import type { Address } from '../../src/core/ip/address.ts'
-import { address } from '../../src/core/ip/address.ts'
-import type { Pool } from '../../src/core/ip/pool.ts'
-import { gatewayOf } from '../../src/core/ip/pool.ts'
-import type { Prefix } from '../../src/core/ip/prefix.ts'
-import type { Note } from '../../src/core/note.ts'
-import type { Millis } from '../../src/core/rng.ts'
+} from '../../src/core/records/record.ts'
+import { invariant } from '../../src/core/step/invariant.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import { Allocations } from './allocations.ts'
 import {
   type Activity,

@@ -1,8 +1,8 @@
 /** Models the network around a simulated host, and finds the best path through it. */
 
-import type { NodeRecord } from '../../src/core/cluster/record.ts'
-import type { RouteTarget } from '../../src/core/host/route.ts'
 import type { Address, Family } from '../../src/core/ip/address.ts'
+import type { RouteTarget } from '../../src/core/kernel/route.ts'
+import type { NodeRecord } from '../../src/core/records/record.ts'
 import type { Random } from './random.ts'
 
 export interface Conditions {

@@ -1,14 +1,18 @@
 /** A simulated WireGuard device: cryptokey routing, learned endpoints, and the NAT in front of its host. */
 
-import { isEqual } from '../../src/core/equal.ts'
-import type { ResourceOutcome, WireguardState } from '../../src/core/host/resources.ts'
-import type { DevicePeer, PeerChange, PeerEndpoint } from '../../src/core/host/wireguard-peers.ts'
-import { countersOf, PeerChanges } from '../../src/core/host/wireguard-peers.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import { hostPrefix } from '../../src/core/ip/prefix.ts'
 import { PrefixTrie } from '../../src/core/ip/prefix-trie.ts'
-import type { Millis } from '../../src/core/rng.ts'
+import type { ResourceOutcome, WireguardState } from '../../src/core/kernel/resources.ts'
+import type {
+  DevicePeer,
+  PeerChange,
+  PeerEndpoint,
+} from '../../src/core/paths/encryption/wireguard-peers.ts'
+import { countersOf, PeerChanges } from '../../src/core/paths/encryption/wireguard-peers.ts'
+import { isEqual } from '../../src/core/step/equal.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import type { FakeKernel } from './kernel.ts'
 import { internet } from './location.ts'
 

@@ -1,7 +1,7 @@
 /** Virtual time. All events of a simulation are planned here and run one after the other. */
 
-import { invariant } from '../../src/core/invariant.ts'
-import type { Millis } from '../../src/core/rng.ts'
+import { invariant } from '../../src/core/step/invariant.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import { Agenda } from './agenda.ts'
 import { Random } from './random.ts'
 import { Trace } from './trace.ts'

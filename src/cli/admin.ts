@@ -5,9 +5,9 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { paperLines } from '../config/files/credentials.ts'
-import { type Certificate, paperLimits, type Revocation } from '../core/cluster/paper.ts'
+import { type Certificate, paperLimits, type Revocation } from '../core/admission/credential.ts'
 import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
-import { printable } from '../core/printable.ts'
+import { printable } from '../core/text/printable.ts'
 import {
   makeToken,
   operatorText,
@@ -19,7 +19,7 @@ import {
   signRevocation,
   type Token,
   tokenText,
-} from '../wire/paper.ts'
+} from '../wire/credential.ts'
 import { isNodeId, keyPairFromSeed, nodeIdOf } from '../wire/signature.ts'
 import { type Operator, openOperator, parseTime } from './operator-key.ts'
 import { ask, exitCode, fail, printJson, type Shared, sentence } from './session.ts'

@@ -10,7 +10,7 @@ import {
   uninstall as removeAll,
 } from '../adapters/cni/installation.ts'
 import { unusualCniSocket } from '../config/socket-path.ts'
-import { printable } from '../core/printable.ts'
+import { printable } from '../core/text/printable.ts'
 import { isName, nameRule } from '../wire/cni/netconf.ts'
 import { exitCode, fail, printJson, type Shared, statusOf, withAgent } from './session.ts'
 

@@ -1,7 +1,7 @@
 /** Implements `starling docker network NAME`, which creates the network for Docker's containers. */
 
 import { type Engine, EngineError, engineAt, type Network } from '../adapters/docker/engine.ts'
-import { printable } from '../core/printable.ts'
+import { printable } from '../core/text/printable.ts'
 import {
   canLackIPv4,
   createCommand,

@@ -4,7 +4,7 @@ import type { ApiClient } from '../adapters/api/client.ts'
 import type * as api from '../adapters/api/proto/starling.ts'
 import { parseAddress } from '../core/ip/address.ts'
 import { parseInterface, parsePrefix } from '../core/ip/prefix.ts'
-import { printable } from '../core/printable.ts'
+import { printable } from '../core/text/printable.ts'
 import {
   dialText,
   fenceText,

@@ -3,7 +3,7 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { usualSocket } from '../config/socket-path.ts'
-import { printable } from '../core/printable.ts'
+import { printable } from '../core/text/printable.ts'
 import { exitCode } from './session.ts'
 
 export async function firstSteps(): Promise<number> {

@@ -2,16 +2,15 @@
 
 import type { Command } from 'commander'
 import { nearest } from '../config/names.ts'
-import { printable } from '../core/printable.ts'
-import { failureNamed, failures } from '../messages/failures.ts'
-import type { Level, Message } from '../messages/message.ts'
-import { codes, factsOf, isProblem, levelsOf, messageOf } from '../messages/messages.ts'
+import type { Level, Message } from '../core/codes/code.ts'
+import { printable } from '../core/text/printable.ts'
+import { factsOf, failures, isProblem, levelsOf, messages } from '../messages/catalogue.ts'
 import { isShown } from './completion/grammar.ts'
 import { paint, wrap } from './layout.ts'
 import { exitCode } from './session.ts'
 
 export const codeNames: readonly string[] = [
-  ...new Set([...codes, ...Object.keys(failures)]),
+  ...new Set([...messages.keys(), ...failures.keys()]),
 ].sort()
 
 export function help(program: Command, topic: readonly string[]): number {
@@ -21,8 +20,8 @@ export function help(program: Command, topic: readonly string[]): number {
     return exitCode.fine
   }
   const [name = ''] = topic
-  const message = messageOf(name)
-  const failure = failureNamed(name)
+  const message = messages.get(name)
+  const failure = failures.get(name)
   if (topic.length !== 1 || !(message || failure)) return unknown(program, topic)
   const parts = [
     ...(message ? [eventText(name, message)] : []),

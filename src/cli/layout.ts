@@ -1,7 +1,7 @@
 /** Formats text for a terminal: aligned columns and wrapped sentences that fit the screen. */
 
 import { styleText } from 'node:util'
-import { printable } from '../core/printable.ts'
+import { printable } from '../core/text/printable.ts'
 
 type Format = Parameters<typeof styleText>[0]
 

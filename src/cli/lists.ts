@@ -7,8 +7,9 @@ import type {
   PeerMessage,
   RouteMessage,
 } from '../adapters/api/proto/starling.ts'
+import { pathText } from '../core/text/path.ts'
 import { dialText, durationText, livenessText, secondText } from '../messages/status/facts.ts'
-import { answerText, pathStateText, pathText, rttText } from '../messages/status/path.ts'
+import { answerText, pathStateText, rttText } from '../messages/status/path.ts'
 import { kernelRouteText, routeStateText, wantedText } from '../messages/status/route.ts'
 import { type Column, table, wrap } from './layout.ts'
 import { ask, type Shared } from './session.ts'

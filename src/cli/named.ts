@@ -6,8 +6,8 @@ import type {
   ExplainNodeResponse,
   NameMessage,
 } from '../adapters/api/proto/starling.ts'
-import type { FailureCode } from '../core/failure-code.ts'
-import { listed } from '../core/listed.ts'
+import type { FailureCode } from '../core/note.ts'
+import { listed } from '../core/text/listed.ts'
 import { codeOf } from '../ports/thrown.ts'
 import { actionMs, statusOf } from './session.ts'
 

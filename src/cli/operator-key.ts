@@ -3,7 +3,7 @@
 import { readFile, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { writtenLines } from '../config/files/text.ts'
-import { operatorText } from '../wire/paper.ts'
+import { operatorText } from '../wire/credential.ts'
 import { type KeyPair, keyPairFromSeed } from '../wire/signature.ts'
 
 export interface Operator {

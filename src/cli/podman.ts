@@ -18,7 +18,7 @@ import {
   PodmanError,
 } from '../adapters/podman/networks.ts'
 import { unusualCniSocket } from '../config/socket-path.ts'
-import { printable } from '../core/printable.ts'
+import { printable } from '../core/text/printable.ts'
 import { type Place, withPlace } from './network-place.ts'
 import { exitCode, fail, printJson, type Shared } from './session.ts'
 

@@ -3,8 +3,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../adapters/api/client.ts'
 import type { Calls } from '../adapters/api/proto/starling.ts'
-import type { FailureCode } from '../core/failure-code.ts'
-import { printable } from '../core/printable.ts'
+import type { FailureCode } from '../core/note.ts'
+import { printable } from '../core/text/printable.ts'
 
 /** The exit codes of all commands, as documented in docs/cli.md. */
 export const exitCode = {

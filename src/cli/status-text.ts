@@ -1,7 +1,7 @@
 /** Implements `starling status`: one screen with the verdict, what to do, and the facts. */
 
 import type { ProblemMessage, StatusResponse } from '../adapters/api/proto/starling.ts'
-import { printable } from '../core/printable.ts'
+import { printable } from '../core/text/printable.ts'
 import { encryptionFacts } from '../messages/status/encryption.ts'
 import { durationText } from '../messages/status/facts.ts'
 import { type NestedProblem, nestedProblems } from '../messages/status/problems.ts'

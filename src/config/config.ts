@@ -6,7 +6,6 @@ import { join } from 'node:path'
 import type { TcpEndpoint } from '../adapters/api/tcp.ts'
 import type { WebEndpoint } from '../adapters/web/listener.ts'
 import type { Reserve } from '../core/addresses/reserve.ts'
-import type { WireguardOffer } from '../core/cluster/record.ts'
 import {
   type CoreLimits,
   type CoreTiming,
@@ -14,10 +13,11 @@ import {
   type FirewallConfig,
   type TunnelConfig,
 } from '../core/config.ts'
-import { tunnelDevice } from '../core/device-names.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
+import type { WireguardOffer } from '../core/records/record.ts'
+import { tunnelDevice } from '../core/text/device-names.ts'
 import { type EffectiveSetting, effectiveSettings, writtenSetting } from './effective.ts'
 import { type Environment, readEnvironment } from './environment.ts'
 import { type FieldKey, fieldKeys, fields, type HostFacts, type Settings } from './fields.ts'

@@ -1,9 +1,9 @@
 /** Defines all settings. Flags, variables, file keys, help and documentation are derived from this table. */
 
 import * as z from 'zod'
-import { nodeNameOf } from '../core/cluster/node-name.ts'
-import { recordLimits } from '../core/cluster/record.ts'
 import { defaultLimits, defaultTiming } from '../core/config.ts'
+import { nodeNameOf } from '../core/records/node-name.ts'
+import { recordLimits } from '../core/records/record.ts'
 import { defaultSocket } from './socket-path.ts'
 import {
   absolutePath,

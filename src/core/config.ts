@@ -1,11 +1,11 @@
 /** The core's configuration, including facts that identify this agent and host. */
 
 import type { Reserve } from './addresses/reserve.ts'
-import type { AdmissionMode, ReadPaper } from './cluster/paper.ts'
-import type { NodeId, ProvenKey, Seal, WireguardOffer } from './cluster/record.ts'
+import type { AdmissionMode, ReadPaper } from './admission/credential.ts'
 import type { Address } from './ip/address.ts'
 import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
+import type { NodeId, ProvenKey, Seal, WireguardOffer } from './records/record.ts'
 
 export interface CoreConfig {
   readonly self: NodeId

@@ -1,23 +1,22 @@
 /** Everything that the agent can request. Effects are performed in order, except that people are told last. */
 
 import type { ContainerQuestion, Lease, LeaseChange, StoredLeases } from './addresses/lease.ts'
-import type { Entry, NodeId } from './cluster/record.ts'
 import type { Neighbour } from './event.ts'
-import type { FailureCode } from './failure-code.ts'
-import type { Carried, SyncMessage } from './gossip/message.ts'
-import type { ResourceRequest } from './host/resources.ts'
+import type { Address } from './ip/address.ts'
+import type { Prefix } from './ip/prefix.ts'
+import type { ResourceRequest } from './kernel/resources.ts'
 import type {
   LinkAddress,
   NeighbourQuestion,
   NextHopQuestion,
   RouteChange,
   UsageQuestion,
-} from './host/route.ts'
-import type { Address } from './ip/address.ts'
-import type { Prefix } from './ip/prefix.ts'
-import type { Note } from './note.ts'
+} from './kernel/route.ts'
+import type { FailureCode, Note } from './note.ts'
 import type { Detour } from './paths/path.ts'
 import type { Probes } from './paths/probe.ts'
+import type { Entry, NodeId } from './records/record.ts'
+import type { Carried, SyncMessage } from './sync-message.ts'
 
 /**
  * The result of gossipsub's validation. Only accepted messages are forwarded, and rejected ones lower the sender's

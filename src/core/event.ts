@@ -1,10 +1,11 @@
 /** Everything that can happen to an agent. */
 
 import type { Attachment, ContainerAnswer, HeldAddress, LeaseRequest } from './addresses/lease.ts'
-import type { Entry, NodeId } from './cluster/record.ts'
-import type { ProbeAnswer } from './cluster/watch.ts'
-import type { SyncMessage } from './gossip/message.ts'
-import type { DnsClients, ResourceName, ResourceOutcome } from './host/resources.ts'
+import type { Naming } from './addresses/naming.ts'
+import type { Reported } from './codes/code.ts'
+import type { Address } from './ip/address.ts'
+import type { Prefix } from './ip/prefix.ts'
+import type { DnsClients, ResourceName, ResourceOutcome } from './kernel/resources.ts'
 import type {
   BridgeScan,
   KernelChange,
@@ -12,11 +13,13 @@ import type {
   NextHopAnswer,
   RouteResult,
   UsageAnswer,
-} from './host/route.ts'
-import type { Address } from './ip/address.ts'
-import type { Prefix } from './ip/prefix.ts'
-import type { Naming } from './names/naming.ts'
+} from './kernel/route.ts'
+import type { Uplink } from './kernel/uplink.ts'
+import type { ProbeAnswer } from './liveness/watch.ts'
+import type { Problem } from './note.ts'
 import type { ProbeEcho, Probes } from './paths/probe.ts'
+import type { Entry, NodeId } from './records/record.ts'
+import type { SyncMessage } from './sync-message.ts'
 
 /** An operator's command. The answer is one `reply` effect with the same id. */
 export type Command =
@@ -157,51 +160,9 @@ export interface Neighbour {
   readonly isListed?: true
 }
 
-/** The interface and addresses that this host uses to reach peers. Without next hops if none was found. */
-export interface Uplink {
-  readonly ifindex: number
-  readonly name: string
-  /** At most one per family. */
-  readonly nextHops: readonly Address[]
-  /** Other addresses at which a tunnel may reach this host. */
-  readonly alternates?: readonly Address[]
-  readonly mtu?: number
-  readonly lack?: UplinkLack
-}
-
-export type UplinkLack =
-  /** No route leads to peers, and no interface has a usable address. */
-  | { readonly type: 'none' }
-  /** Several interfaces are possible, and the settings do not choose one. */
-  | { readonly type: 'several'; readonly names: readonly string[] }
-  /** The configured interface does not exist. `names` lists those that do. */
-  | { readonly type: 'absent'; readonly wanted: string; readonly names: readonly string[] }
-
-/** A condition found by an adapter. `active: false` ends the one with the same code and subject. */
-export interface Trouble {
-  readonly code:
-    | 'seed-unresolvable'
-    | 'seed-unreachable'
-    | 'handshake-failed'
-    | 'dial-forbidden'
-    | 'discovery-failed'
-    | 'peer-flooding'
-    | 'not-admitted'
-    | 'monitor-died'
-    | 'store-unwritable'
-    | 'door-shut'
-    | 'network-unwritten'
-    | 'network-preceded'
-    | 'kubernetes-failed'
-    | 'bridge-netfilter-off'
-    | 'dns-failed'
-    | 'dns-no-resolver'
-    | 'docker-dns-global'
-    | 'docker-names-missing'
-    | 'docker-network-missing'
-    | 'docker-containers-down'
-  readonly subject: string
-  readonly reason: string
+/** A problem that an adapter found. `active: false` ends the one with the same code and subject. */
+export interface Trouble extends Reported {
+  readonly code: Extract<Problem, Reported>['code']
   readonly active: boolean
   /** The subject was discovered on the LAN, not configured. */
   readonly heard?: true

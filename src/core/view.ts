@@ -1,17 +1,17 @@
 /** The state that an agent shows to the API and to the simulator's checkers. */
 
 import type { Attachment, Lease, RestingAddress } from './addresses/lease.ts'
-import type { Liveness } from './cluster/observations.ts'
-import type { Step } from './cluster/ownership.ts'
-import type { AdmissionMode } from './cluster/paper.ts'
-import type { Claim, NodeId, NodeRecord } from './cluster/record.ts'
-import type { KernelRoute, RouteTarget, WrapReason } from './host/route.ts'
+import type { AdmissionMode } from './admission/credential.ts'
+import type { Step } from './claims/ownership.ts'
+import type { Refusal } from './codes/refusal.ts'
 import type { Bypass } from './host/usage.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { Refusal } from './note.ts'
+import type { KernelRoute, RouteTarget, WrapReason } from './kernel/route.ts'
+import type { Liveness } from './liveness/observations.ts'
+import type { Problem } from './note.ts'
 import type { OffLink, PathView } from './paths/findings.ts'
-import type { Problem } from './problem.ts'
+import type { Claim, NodeId, NodeRecord } from './records/record.ts'
 
 /** Each property is computed when it is read. */
 export interface AgentView {

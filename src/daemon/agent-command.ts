@@ -21,6 +21,6 @@ export async function agentCommand(args: readonly string[], stop: AbortSignal): 
     return 2
   }
   if (!isDry) return runAgent(result, stop)
-  const { dryRun } = await import('./dry-run.ts')
+  const { dryRun } = await import('./dry-run/dry-run.ts')
   return dryRun(result.config, { ...options, stop })
 }

@@ -1,6 +1,6 @@
 /** A clock that can be replaced, so that the simulator controls time. */
 
-import type { Millis } from '../core/rng.ts'
+import type { Millis } from '../core/step/rng.ts'
 
 export interface Clock {
   /** Monotonic: never goes back and ignores changes of the wall clock. */

@@ -2,7 +2,7 @@
 
 import type { Lease } from '../core/addresses/lease.ts'
 import type { Address } from '../core/ip/address.ts'
-import type { Door } from './door.ts'
+import type { Door } from './listener.ts'
 
 export interface DnsServer extends Door {
   /** Returns the resolver settings for the container that has these leases, or undefined if no query would arrive. */

@@ -1,6 +1,6 @@
 /** A histogram of how long some kind of work takes. */
 
-import type { Millis } from '../core/rng.ts'
+import type { Millis } from '../core/step/rng.ts'
 
 export interface Durations {
   /** Ascending. */

@@ -5,7 +5,7 @@ import type {
   OwnTables,
   ResourceOutcome,
   ResourceRequest,
-} from '../core/host/resources.ts'
+} from '../core/kernel/resources.ts'
 import type { Answer } from './answer.ts'
 
 export interface Firewall {

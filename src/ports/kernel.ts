@@ -1,12 +1,14 @@
 /** The host's network stack. Adapters read, write and watch it, but make no decisions. */
 
-import type { Event, Uplink } from '../core/event.ts'
+import type { Event } from '../core/event.ts'
+import type { Address } from '../core/ip/address.ts'
+import type { Prefix } from '../core/ip/prefix.ts'
 import type {
   BridgeState,
   ResourceOutcome,
   TunnelState,
   WireguardState,
-} from '../core/host/resources.ts'
+} from '../core/kernel/resources.ts'
 import type {
   BridgeScan,
   ForwardingAnswer,
@@ -19,9 +21,8 @@ import type {
   RouteResult,
   UsageAnswer,
   UsageQuestion,
-} from '../core/host/route.ts'
-import type { Address } from '../core/ip/address.ts'
-import type { Prefix } from '../core/ip/prefix.ts'
+} from '../core/kernel/route.ts'
+import type { Uplink } from '../core/kernel/uplink.ts'
 import type { Answer } from './answer.ts'
 
 export type KernelEvent = Extract<

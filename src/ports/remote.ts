@@ -1,6 +1,6 @@
 /** The way for an agent to ask another one for something that only that one knows. */
 
-import type { NodeId } from '../core/cluster/record.ts'
+import type { NodeId } from '../core/records/record.ts'
 
 export interface Remote {
   /**

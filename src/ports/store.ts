@@ -2,7 +2,7 @@
 
 import type { LeaseChange } from '../core/addresses/lease.ts'
 import type { OwnState, Snapshot } from '../core/effect.ts'
-import type { Carried } from '../core/gossip/message.ts'
+import type { Carried } from '../core/sync-message.ts'
 import type { Answer } from './answer.ts'
 
 export interface Store {

@@ -1,7 +1,7 @@
 /** Counters for the messages sent and received. */
 
 import type { Verdict } from '../core/effect.ts'
-import type { SyncMessage } from '../core/gossip/message.ts'
+import type { SyncMessage } from '../core/sync-message.ts'
 
 /** The kinds of sync messages. `beat`: a heartbeat with a digest. `broken`: it could not be read. */
 export type SyncKind = SyncMessage['type'] | 'beat' | 'broken'

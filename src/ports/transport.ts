@@ -1,9 +1,9 @@
 /** Connections between agents. Adapters dial and decode, but know nothing about claims. */
 
-import type { Entry, NodeId } from '../core/cluster/record.ts'
 import type { Verdict, WantedPeer } from '../core/effect.ts'
 import type { Event, Neighbour } from '../core/event.ts'
-import type { SyncMessage } from '../core/gossip/message.ts'
+import type { Entry, NodeId } from '../core/records/record.ts'
+import type { SyncMessage } from '../core/sync-message.ts'
 
 export type TransportEvent = Extract<
   Event,

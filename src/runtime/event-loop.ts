@@ -2,8 +2,8 @@
 
 import type { Effect } from '../core/effect.ts'
 import type { Event } from '../core/event.ts'
-import { invariant } from '../core/invariant.ts'
-import type { Millis } from '../core/rng.ts'
+import { invariant } from '../core/step/invariant.ts'
+import type { Millis } from '../core/step/rng.ts'
 import type { Clock } from '../ports/clock.ts'
 
 /** The agent, or a stand-in with the same contract in tests. */

@@ -3,7 +3,10 @@
  * on.
  */
 
-import { paperLimits } from '../core/cluster/paper.ts'
+import { paperLimits } from '../core/admission/credential.ts'
+import { bitsOf } from '../core/ip/address.ts'
+import { type AddressList, isWellFormed } from '../core/ip/address-list.ts'
+import type { Pool } from '../core/ip/pool.ts'
 import {
   type Award,
   type Body,
@@ -19,10 +22,7 @@ import {
   type Version,
   versionLimits,
   type Witnessed,
-} from '../core/cluster/record.ts'
-import { bitsOf } from '../core/ip/address.ts'
-import { type AddressList, isWellFormed } from '../core/ip/address-list.ts'
-import type { Pool } from '../core/ip/pool.ts'
+} from '../core/records/record.ts'
 import { offersFrom, packedOffers } from './offers.ts'
 import { pack, unpack } from './packing.ts'
 import {

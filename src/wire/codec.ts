@@ -1,13 +1,13 @@
 /** Converts between bytes and typed values. Decoding never throws and keeps no reference to its input. */
 
-import { paperLimits } from '../core/cluster/paper.ts'
-import type { NodeId } from '../core/cluster/record.ts'
-import { type Entry, isRecord, recordLimits } from '../core/cluster/record.ts'
-import { type Carried, type Stamp, type SyncMessage, syncLimits } from '../core/gossip/message.ts'
-import { unreachable } from '../core/invariant.ts'
+import { paperLimits } from '../core/admission/credential.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { PathMessage } from '../core/paths/probe.ts'
 import { pathSteps } from '../core/paths/probe.ts'
+import type { NodeId } from '../core/records/record.ts'
+import { type Entry, isRecord, recordLimits } from '../core/records/record.ts'
+import { unreachable } from '../core/step/invariant.ts'
+import { type Carried, type Stamp, type SyncMessage, syncLimits } from '../core/sync-message.ts'
 import { decodeBody, decodeEnvelope, encodeEnvelope } from './body.ts'
 import { pack, unpack } from './packing.ts'
 import {

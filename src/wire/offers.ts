@@ -7,8 +7,8 @@ import type {
   PathOffer,
   TunnelOffer,
   WireguardOffer,
-} from '../core/cluster/record.ts'
-import { recordLimits } from '../core/cluster/record.ts'
+} from '../core/records/record.ts'
+import { recordLimits } from '../core/records/record.ts'
 import { bounded, bytes, fail, flag, list, natural, type Parsed, row, text } from './shape.ts'
 
 type Offers = Pick<NodeRecord, 'tunnel' | 'paths' | 'nat' | 'wireguard'>

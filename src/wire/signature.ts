@@ -2,7 +2,7 @@
 
 import { createPrivateKey, createPublicKey, hash, type KeyObject, sign, verify } from 'node:crypto'
 import { base58btc } from 'multiformats/bases/base58'
-import type { Body, Entry, NodeId, Seal } from '../core/cluster/record.ts'
+import type { Body, Entry, NodeId, Seal } from '../core/records/record.ts'
 import { encodeBody, encodeEnvelope } from './body.ts'
 
 export interface KeyPair {

@@ -1,7 +1,7 @@
 /** Caches recently verified entries and authors. In a burst, many peers send the same entry. */
 
 import QuickLRU from 'quick-lru'
-import type { Body, Entry } from '../core/cluster/record.ts'
+import type { Body, Entry } from '../core/records/record.ts'
 import { Parsed } from './shape.ts'
 import { Author } from './signature.ts'
 

@@ -4,7 +4,7 @@
  */
 
 import { createPrivateKey, createPublicKey, hash, hkdfSync, sign } from 'node:crypto'
-import type { NodeId, ProvenKey } from '../core/cluster/record.ts'
+import type { NodeId, ProvenKey } from '../core/records/record.ts'
 import { Author, isSigned, keyPairFromSeed } from './signature.ts'
 
 export interface WireguardKey {

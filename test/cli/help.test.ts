@@ -6,9 +6,7 @@ import { after, before, describe, mock, test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
 import { examples } from '../../src/cli/examples.ts'
 import { codeNames, help } from '../../src/cli/help.ts'
-import { problemCodes } from '../../src/core/problem.ts'
-import { failureNamed } from '../../src/messages/failures.ts'
-import { messageOf } from '../../src/messages/messages.ts'
+import { failures, isProblem, messages } from '../../src/messages/catalogue.ts'
 import { anchorsIn } from '../docs/markdown.ts'
 import { leaves, takerOf } from './command-line.ts'
 import { type FakeAgent, startFakeAgent } from './fake-agent.ts'
@@ -47,7 +45,7 @@ describe('starling help CODE', () => {
   test('says what every code means and what to do', () => {
     for (const name of codeNames) {
       const text = helpOf(name)
-      for (const { meaning } of [messageOf(name), failureNamed(name)].filter(
+      for (const { meaning } of [messages.get(name), failures.get(name)].filter(
         (each) => each !== undefined,
       ))
         assert.ok(text.replace(/\s+/g, ' ').includes(meaning.replace(/\]\([^)]+\)|\[/g, '')), name)
@@ -55,7 +53,8 @@ describe('starling help CODE', () => {
   })
 
   test('says for every problem what to do, and how to find its cause', () => {
-    for (const name of problemCodes) {
+    for (const [name, message] of messages) {
+      if (!isProblem(message)) continue
       assert.match(helpOf(name), /^ +-> \S.*\n(.*\n)*Check: \S/m, name)
     }
   })

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { statusMessage } from '../../src/adapters/api/messages.ts'
+import { statusMessage } from '../../src/adapters/api/views.ts'
 import { statusText } from '../../src/cli/status-text.ts'
-import type { Problem } from '../../src/core/problem.ts'
+import type { Problem } from '../../src/core/note.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { healthyView, nodeC, noInabilities, troubledView } from './fake-agent.ts'
 

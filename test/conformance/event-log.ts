@@ -1,6 +1,6 @@
 /** Records the kernel's events, and waits for one without sleeping. */
 
-import type { KernelChange } from '../../src/core/host/route.ts'
+import type { KernelChange } from '../../src/core/kernel/route.ts'
 import type { KernelEvent } from '../../src/ports/kernel.ts'
 
 const deadlineMs = 60_000

@@ -2,6 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, describe, test } from 'node:test'
+import { type Address, parseAddress } from '../../src/core/ip/address.ts'
+import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type {
   KernelChange,
   KernelRoute,
@@ -9,10 +11,8 @@ import type {
   RouteChange,
   RouteKey,
   RouteTarget,
-} from '../../src/core/host/route.ts'
-import { noAnswers } from '../../src/core/host/route.ts'
-import { type Address, parseAddress } from '../../src/core/ip/address.ts'
-import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
+} from '../../src/core/kernel/route.ts'
+import { noAnswers } from '../../src/core/kernel/route.ts'
 import type { Kernel } from '../../src/ports/kernel.ts'
 import { EventLog } from './event-log.ts'
 

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Entry, NodeRecord, Tombstone } from '../../src/core/cluster/record.ts'
-import { tombstoneOf } from '../../src/core/cluster/record.ts'
 import type { OwnState } from '../../src/core/effect.ts'
-import type { Carried } from '../../src/core/gossip/message.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
+import type { Entry, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
+import { tombstoneOf } from '../../src/core/records/record.ts'
+import type { Carried } from '../../src/core/sync-message.ts'
 import type { Store } from '../../src/ports/store.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
 

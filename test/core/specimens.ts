@@ -1,6 +1,10 @@
 /** Creates nodes, claims, records and entries for tests, with plain defaults. */
 
 import assert from 'node:assert/strict'
+import { type CoreConfig, defaultLimits, defaultTiming } from '../../src/core/config.ts'
+import { type Address, parseAddress } from '../../src/core/ip/address.ts'
+import type { Pool } from '../../src/core/ip/pool.ts'
+import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type {
   Body,
   Claim,
@@ -8,12 +12,8 @@ import type {
   NodeId,
   NodeRecord,
   Tombstone,
-} from '../../src/core/cluster/record.ts'
-import { tombstoneOf as endOf } from '../../src/core/cluster/record.ts'
-import { type CoreConfig, defaultLimits, defaultTiming } from '../../src/core/config.ts'
-import { type Address, parseAddress } from '../../src/core/ip/address.ts'
-import type { Pool } from '../../src/core/ip/pool.ts'
-import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
+} from '../../src/core/records/record.ts'
+import { tombstoneOf as endOf } from '../../src/core/records/record.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
 
 export const cluster = 'specimens'

@@ -11,7 +11,7 @@ const leases = messageShape('LeaseResponse')
 export const answers = {
   up: printedShape('src/cli/up/up.ts', 'up'),
   down: printedShape('src/cli/down/down.ts', 'down'),
-  'agent --dry-run': printedShape('src/daemon/dry-run.ts', 'dryRun'),
+  'agent --dry-run': printedShape('src/daemon/dry-run/dry-run.ts', 'dryRun'),
   config: printedShape('src/cli/config.ts', 'config'),
   status: messageShape('StatusResponse'),
   claims: messageShape('ClaimsResponse'),

@@ -1,10 +1,9 @@
-/** Checks that docs/codes.md lists every code as `src/messages` explains it. */
+/** Checks that docs/codes.md lists every code as its declaration explains it. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { failures } from '../../src/messages/failures.ts'
-import type { Message, ProblemMessage } from '../../src/messages/message.ts'
-import { factsOf, isProblem, levelsOf, topics } from '../../src/messages/messages.ts'
+import type { Message, ProblemMessage } from '../../src/core/codes/code.ts'
+import { factsOf, failures, isProblem, levelsOf, topics } from '../../src/messages/catalogue.ts'
 import { assertGenerated } from './generated.ts'
 
 test('docs/codes.md equals what the messages generate', () => {
@@ -63,7 +62,7 @@ const factsIn = (message: Message): string =>
 
 /** Failures with the same fix share a row. */
 function failureTable(): string {
-  const byFix = Map.groupBy(Object.entries(failures), ([, { fix }]) => fix)
+  const byFix = Map.groupBy(failures, ([, { fix }]) => fix)
   return [
     '## Failures',
     'A command that fails says why in one line, and with `--json` adds the code (`error.code`). API calls have it in the trailer `starling-code`, and an agent that cannot start logs it.',

@@ -7,7 +7,7 @@ const directory = new URL('../../', import.meta.url).pathname
 const files = [
   'src/cli/up/up.ts',
   'src/cli/down/down.ts',
-  'src/daemon/dry-run.ts',
+  'src/daemon/dry-run/dry-run.ts',
   'src/cli/admin.ts',
   'src/cli/cni.ts',
   'src/cli/config.ts',

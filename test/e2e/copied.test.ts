@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { readIdentity } from '../../src/adapters/store/identity.ts'
 import { readStored } from '../../src/adapters/store/store.ts'
-import { recordIn } from '../../src/core/cluster/record.ts'
+import { recordIn } from '../../src/core/records/record.ts'
 import {
   converged,
   isWell,

@@ -1,6 +1,6 @@
 /** A clock that moves only when told to. */
 
-import type { Millis } from '../../src/core/rng.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 
 export class ManualClock implements Clock {

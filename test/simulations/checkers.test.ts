@@ -16,9 +16,9 @@ import {
 import type { Island, Observed } from '../../simulations/sim/observed.ts'
 import type { Scenario } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { type OwnedClaim, resolve } from '../../src/core/cluster/ownership.ts'
-import type { Claim, Entry, NodeId, NodeRecord } from '../../src/core/cluster/record.ts'
-import type { KernelRoute } from '../../src/core/host/route.ts'
+import { type OwnedClaim, resolve } from '../../src/core/claims/ownership.ts'
+import type { KernelRoute } from '../../src/core/kernel/route.ts'
+import type { Claim, Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 
 const pool = { prefix: prefixOf('172.16.0.0/21'), subnetLength: 22 }

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { FakeKernel, uplinkIndex } from '../../simulations/sim/kernel.ts'
-import type { HostAddress, KernelRoute } from '../../src/core/host/route.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
 import { parseInterface, parsePrefix } from '../../src/core/ip/prefix.ts'
+import type { HostAddress, KernelRoute } from '../../src/core/kernel/route.ts'
 import type { Kernel, KernelEvent } from '../../src/ports/kernel.ts'
 import { type Hand, type HandRoute, kernelConformance } from '../conformance/kernel.ts'
 

@@ -20,7 +20,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     checker: 'agreement',
     scenario: 'leave-and-rejoin',
     changes: one(
-      'src/core/gossip/hearing.ts',
+      'src/core/gossip/receiver.ts',
       'this.#context.isSigned && admission.refuses(body, remainMs)',
       "this.#context.config.name.endsWith('1') && body.kind === 'tombstone' && 'revoked'",
     ),
@@ -29,7 +29,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     checker: 'uniqueness',
     scenario: 'join-two-halves',
     changes: one(
-      'src/core/cluster/claimant.ts',
+      'src/core/claims/claimant.ts',
       "if (isLost && claim.state === 'confirmed') {",
       "if (isLost && claim.state === 'tentative') {",
     ),
@@ -38,7 +38,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     checker: 'claiming',
     scenario: 'cold-start',
     changes: one(
-      'src/core/cluster/claimant.ts',
+      'src/core/claims/claimant.ts',
       '? false : this.#confirm(own)',
       '? false : this.#confirm(own) && false',
     ),
@@ -47,7 +47,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     checker: 'convergence',
     scenario: 'hosts-die',
     changes: one(
-      'src/core/cluster/observations.ts',
+      'src/core/liveness/observations.ts',
       "liveness === 'host-down' ||",
       "liveness === 'suspect' ||",
     ),
@@ -63,7 +63,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     scenario: 'aliens',
     changes: [
       {
-        file: 'src/core/host/kernel-routes.ts',
+        file: 'src/core/kernel/kernel-routes.ts',
         from: 'if (wanted && !fib.alien(key)) {',
         to: "if (wanted && fib.alien(key)) changes.push({ type: 'remove', key })\n  if (wanted) {",
       },
@@ -80,7 +80,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     // These nodes never settle, and each additional one makes all of them publish more.
     nodes: 3,
     changes: one(
-      'src/core/cluster/claimant.ts',
+      'src/core/claims/claimant.ts',
       'const isLost = winner !== undefined && winner !== this.#context.config.self',
       'const isLost = winner !== undefined && this.#context.now - this.#context.startedAt > 1_000',
     ),
@@ -90,12 +90,12 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     scenario: 'forgotten',
     changes: [
       {
-        file: 'src/core/cluster/ownership.ts',
+        file: 'src/core/claims/ownership.ts',
         from: 'isFenced: fence < rules.fenceOf(prefix),',
         to: 'isFenced: false,',
       },
       {
-        file: 'src/core/cluster/tenure.ts',
+        file: 'src/core/claims/tenure.ts',
         from: 'return isOpen && !this.#isOverruled(prefix, origin, now)',
         to: 'return false',
       },
@@ -105,7 +105,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     checker: 'scenario',
     scenario: 'come-and-go',
     changes: one(
-      'src/core/cluster/record-map.ts',
+      'src/core/records/record-map.ts',
       'now + Math.min(remainMs, this.#tombstoneMs)',
       'now + 1e12',
     ),
@@ -146,7 +146,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     scenario: 'insider',
     nodes: 4,
     changes: one(
-      'src/core/cluster/record-map.ts',
+      'src/core/records/record-map.ts',
       'this.#entries.set(node, after)',
       "this.#entries.set(node, { ...after, body: { ...after.body, ...(after.body.kind === 'record' ? { name: 'x' } : {}) } } as Entry)",
     ),
@@ -156,7 +156,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     scenario: 'insider',
     nodes: 4,
     changes: one(
-      'src/core/cluster/tenure.ts',
+      'src/core/claims/tenure.ts',
       'if (seat?.holder !== origin || now - seat.since < this.#tenureMs) return false',
       'if (seat?.holder !== origin || now - seat.since < 1e12) return false',
     ),
@@ -165,7 +165,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     checker: 'versions',
     scenario: 'crash-restart',
     changes: one(
-      'src/core/cluster/own-record.ts',
+      'src/core/records/own-record.ts',
       'Math.max(incarnation, entry?.body.version.incarnation ?? 0) + 1',
       'entry?.body.version.incarnation ?? 1',
     ),
@@ -249,7 +249,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     checker: 'total',
     scenario: 'cold-start',
     changes: one(
-      'src/core/gossip/hearing.ts',
+      'src/core/gossip/receiver.ts',
       'const node = body.origin\n    if (node ===',
       "const node = body.origin\n    if (body.kind === 'record' && body.name === 'host-002') throw new Error('too much')\n    if (node ===",
     ),
@@ -260,7 +260,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     nodes: 4,
     seed: 10,
     changes: one(
-      'src/core/cluster/dial-backs.ts',
+      'src/core/paths/nat/dial-backs.ts',
       'minMs: 15_000, maxMs: 300_000',
       'minMs: 1e9, maxMs: 1e9',
     ),
@@ -270,7 +270,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     scenario: 'storm',
     nodes: 4,
     seed: 36,
-    changes: one('src/core/cluster/nat-detection.ts', 'reviewMs = 20_000', 'reviewMs = 1e9'),
+    changes: one('src/core/paths/nat/nat-detection.ts', 'reviewMs = 20_000', 'reviewMs = 1e9'),
   },
   'a node with a late seed is alone': {
     checker: 'afresh',

@@ -6,7 +6,7 @@ import { behindNat, internet } from '../../simulations/sim/location.ts'
 import { encrypt } from '../../simulations/sim/make-host.ts'
 import { siteFaults } from '../../simulations/sim/sites.ts'
 import { leasesOf } from '../../simulations/sim/swarm.ts'
-import { messageOf } from '../../src/messages/messages.ts'
+import { messages } from '../../src/messages/catalogue.ts'
 import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
 
 story(
@@ -93,7 +93,7 @@ story(
     const anew = swarm.setUpAnew(former)
     swarm.rest(30_000)
     const down = open.agent?.view().problems.find(({ code }) => code === 'node-down')
-    const advice = down && messageOf(down.code)?.describe(down).mend
+    const advice = down && messages.get(down.code)?.describe(down).mend
     const [node = ''] = advice?.match(/(?<=starling evict )\S+/) ?? []
     swarm.command(open, { type: 'evict', node })
     swarm.rest(90_000)

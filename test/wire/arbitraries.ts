@@ -1,7 +1,11 @@
 /** Generates whole records and messages within the limits of the wire format. */
 
 import fc from 'fast-check'
-import { paperLimits } from '../../src/core/cluster/paper.ts'
+import { paperLimits } from '../../src/core/admission/credential.ts'
+import { type Address, address, bitsOf, type Family } from '../../src/core/ip/address.ts'
+import { type AddressList, packAddresses } from '../../src/core/ip/address-list.ts'
+import type { Pool } from '../../src/core/ip/pool.ts'
+import { pathSteps } from '../../src/core/paths/probe.ts'
 import {
   type Body,
   type Claim,
@@ -11,12 +15,8 @@ import {
   type Tombstone,
   tombstoneOf,
   versionLimits,
-} from '../../src/core/cluster/record.ts'
-import { type Stamp, type SyncMessage, syncLimits } from '../../src/core/gossip/message.ts'
-import { type Address, address, bitsOf, type Family } from '../../src/core/ip/address.ts'
-import { type AddressList, packAddresses } from '../../src/core/ip/address-list.ts'
-import type { Pool } from '../../src/core/ip/pool.ts'
-import { pathSteps } from '../../src/core/paths/probe.ts'
+} from '../../src/core/records/record.ts'
+import { type Stamp, type SyncMessage, syncLimits } from '../../src/core/sync-message.ts'
 import { isPrintable } from '../../src/wire/shape.ts'
 import { addressIn, anyAddress, anyEntry, anyPrefix, plainRecord } from '../core/arbitraries.ts'
 import { nodeOf, nodeWith } from '../core/specimens.ts'

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import fc from 'fast-check'
 import { Packr } from 'msgpackr'
-import { paperLimits } from '../../src/core/cluster/paper.ts'
-import { type Body, recordLimits, versionLimits } from '../../src/core/cluster/record.ts'
-import { syncLimits } from '../../src/core/gossip/message.ts'
+import { paperLimits } from '../../src/core/admission/credential.ts'
+import { type Body, recordLimits, versionLimits } from '../../src/core/records/record.ts'
+import { syncLimits } from '../../src/core/sync-message.ts'
 import { decodeEnvelope, encodeBody, encodeEnvelope } from '../../src/wire/body.ts'
 import {
   carriedFrom,

@@ -1,6 +1,6 @@
 /** Determines which lost echoes a fault excuses, from the plan and the actual times, never from agents' reports. */
 
-import type { Millis } from '../../../src/core/rng.ts'
+import type { Millis } from '../../../src/core/step/rng.ts'
 import { type FaultName, kindOf } from '../plan/catalogue.ts'
 import { isApart } from '../plan/ring.ts'
 import type { Fault } from '../plan/schedule.ts'

@@ -1,7 +1,7 @@
 /** Judges a chaos run. Depends only on its recorded lines. */
 
-import type { Millis } from '../../../src/core/rng.ts'
-import { codes } from '../../../src/messages/messages.ts'
+import type { Millis } from '../../../src/core/step/rng.ts'
+import { messages } from '../../../src/messages/catalogue.ts'
 import { type FaultName, kindOf, rightMs } from '../plan/catalogue.ts'
 import type { Fault, Schedule } from '../plan/schedule.ts'
 import { allowance, type Played } from './excuse.ts'
@@ -63,7 +63,7 @@ export function judge(lines: readonly Line[]): Verdict {
     played: counted(played.map(({ fault }) => fault.name)),
     skipped: counted(lines.flatMap((line) => (line.type === 'skipped' ? [line.why] : []))),
     moved: lines.reduce((sum, line) => sum + (line.type === 'moved' ? line.count : 0), 0),
-    unseen: codes.filter((code) => !seen.has(code)).sort(),
+    unseen: [...messages.keys()].filter((code) => !seen.has(code)).sort(),
   }
 }
 

@@ -3,7 +3,7 @@
  * gateway.
  */
 
-import type { Millis } from '../../../src/core/rng.ts'
+import type { Millis } from '../../../src/core/step/rng.ts'
 import { kindOf } from '../plan/catalogue.ts'
 import { excuses, type Played, uncovered } from './excuse.ts'
 import { type Line, nobody } from './record.ts'

@@ -1,6 +1,6 @@
 /** Records a chaos run as lines of JSON with a common clock, so that it can be judged again later. */
 
-import type { Millis } from '../../../src/core/rng.ts'
+import type { Millis } from '../../../src/core/step/rng.ts'
 import type { Schedule } from '../plan/schedule.ts'
 
 /** Used instead of a host's number for an unclaimed subnet. The echo program supports 64 peers. */

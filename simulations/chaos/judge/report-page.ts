@@ -1,6 +1,6 @@
 /** Presents a chaos run on the report's page. */
 
-import type { Millis } from '../../../src/core/rng.ts'
+import type { Millis } from '../../../src/core/step/rng.ts'
 import {
   type Chart,
   chartSvg,

@@ -1,7 +1,7 @@
 /** Checks what must hold at every moment, from notifications of kernels and reports of agents. */
 
 import { overlaps, parsePrefix } from '../../../src/core/ip/prefix.ts'
-import type { Millis } from '../../../src/core/rng.ts'
+import type { Millis } from '../../../src/core/step/rng.ts'
 import { kindOf } from '../plan/catalogue.ts'
 import type { Played } from './excuse.ts'
 import type { Line } from './record.ts'

@@ -1,6 +1,6 @@
 /** A violation found by a checker. */
 
-import type { Millis } from '../../../src/core/rng.ts'
+import type { Millis } from '../../../src/core/step/rng.ts'
 
 export type Checker =
   | 'echo'

@@ -1,7 +1,7 @@
 /** The faults that chaos can cause: how long they last, which hosts they affect, and what they may cost. */
 
-import type { ProblemCode } from '../../../src/core/problem.ts'
-import type { Millis } from '../../../src/core/rng.ts'
+import type { ProblemCode } from '../../../src/core/note.ts'
+import type { Millis } from '../../../src/core/step/rng.ts'
 
 export interface FaultKind {
   readonly realm: Realm

@@ -1,6 +1,6 @@
 /** Draws the whole schedule in advance. Depends only on seed, size, duration and scenario. */
 
-import type { Millis } from '../../../src/core/rng.ts'
+import type { Millis } from '../../../src/core/step/rng.ts'
 import type { Reduction } from '../../shrink.ts'
 import { Random } from '../../sim/random.ts'
 import { type FaultName, type Hits, kindOf } from './catalogue.ts'

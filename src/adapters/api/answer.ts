@@ -6,7 +6,7 @@ import grpc, {
   type UntypedServiceImplementation,
 } from '@grpc/grpc-js'
 import type { CommandResult } from '../../core/effect.ts'
-import type { FailureCode } from '../../core/failure-code.ts'
+import type { FailureCode } from '../../core/note.ts'
 import type { Calls } from './proto/starling.ts'
 import { codeKey } from './service.ts'
 

@@ -1,6 +1,6 @@
 /** Builds the web page's view of the agent: bounded lists of API messages with keys. */
 
-import { exclusionsIn } from '../../core/cluster/subnets.ts'
+import { exclusionsIn } from '../../core/claims/subnets.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { AgentView, ClaimView, NamesView, NodeView, RouteView } from '../../core/view.ts'
@@ -8,8 +8,11 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { Noted } from '../../ports/telemetry.ts'
 import { explainPrefix } from './explain-node.ts'
-import { leaseMessages } from './lease-messages.ts'
+import { leaseMessages } from './lease-views.ts'
 import { readLinkNames } from './link-names.ts'
+import { type PlaceMessage, type PoolMessage, placeIn, poolMessage } from './pool-map.ts'
+import type * as api from './proto/starling.ts'
+import { Rows, rowsMax } from './rows.ts'
 import {
   claimMessage,
   eventMessage,
@@ -17,10 +20,7 @@ import {
   peerMessage,
   routeMessage,
   statusMessage,
-} from './messages.ts'
-import { type PlaceMessage, type PoolMessage, placeIn, poolMessage } from './pool-map.ts'
-import type * as api from './proto/starling.ts'
-import { Rows, rowsMax } from './rows.ts'
+} from './views.ts'
 
 export interface HeadMessage extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly bootedAtMs: number

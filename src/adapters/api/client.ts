@@ -3,7 +3,7 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import grpc, { type ClientReadableStream, type ServiceError } from '@grpc/grpc-js'
-import type { FailureCode } from '../../core/failure-code.ts'
+import type { FailureCode } from '../../core/note.ts'
 import { CodedError } from '../../ports/thrown.ts'
 import type { Calls, EventMessage, WatchRequest } from './proto/starling.ts'
 import { codeKey, operatorService } from './service.ts'

@@ -1,15 +1,15 @@
 /** Explains one node, and everything that overlaps a prefix. */
 
-import { nodeNameOf } from '../../core/cluster/node-name.ts'
-import type { NodeRecord } from '../../core/cluster/record.ts'
-import { exclusionsIn } from '../../core/cluster/subnets.ts'
+import { exclusionsIn } from '../../core/claims/subnets.ts'
 import { overlaps, type Prefix } from '../../core/ip/prefix.ts'
 import { recordsIn } from '../../core/paths/explain/owner.ts'
+import { nodeNameOf } from '../../core/records/node-name.ts'
+import type { NodeRecord } from '../../core/records/record.ts'
 import type { AgentView, ClaimView, NodeView } from '../../core/view.ts'
 import { Refused } from './answer.ts'
-import { timeText } from './lease-messages.ts'
-import { claimMessage, type LinkNames, peerMessage, routeMessage } from './messages.ts'
+import { timeText } from './lease-views.ts'
 import type * as api from './proto/starling.ts'
+import { claimMessage, type LinkNames, peerMessage, routeMessage } from './views.ts'
 
 /** Limits per list, since a broad prefix overlaps everything. */
 const listedMax = 64

@@ -1,10 +1,10 @@
 /** Follows a packet from one address to another and back, with the help of the agents on its path. */
 
 import grpc from '@grpc/grpc-js'
-import type { NodeRecord } from '../../core/cluster/record.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { ownerOf } from '../../core/paths/explain/owner.ts'
 import { conclude } from '../../core/paths/explain/step.ts'
+import type { NodeRecord } from '../../core/records/record.ts'
 import type { AgentView } from '../../core/view.ts'
 import { asRefused, Refused } from './answer.ts'
 import type { Ends } from './inspect.ts'

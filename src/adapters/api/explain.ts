@@ -1,21 +1,21 @@
 /** Explains one address: who claims it, who uses it, and the route to it. */
 
 import type { Lease } from '../../core/addresses/lease.ts'
-import type { NodeId, NodeRecord } from '../../core/cluster/record.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { holds, type Prefix } from '../../core/ip/prefix.ts'
 import { ownerOf, recordsIn, routeTo } from '../../core/paths/explain/owner.ts'
+import type { NodeId, NodeRecord } from '../../core/records/record.ts'
 import type { AgentView, ClaimView } from '../../core/view.ts'
 import type { Inspection } from '../../ports/inspection.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { winnerFirst } from './explain-node.ts'
 import { lookUpMessage } from './inspect.ts'
-import { leaseMessages, timeText } from './lease-messages.ts'
+import { leaseMessages, timeText } from './lease-views.ts'
 import { readLinkNames } from './link-names.ts'
-import { claimMessage, peerMessage, routeMessage } from './messages.ts'
 import type { ExplainResponse, LeaseMessage } from './proto/starling.ts'
+import { claimMessage, peerMessage, routeMessage } from './views.ts'
 
 /** Asks the node that holds the subnet about an address. Rejects with a readable text. */
 export type AskLease = (node: NodeRecord, address: Address) => Promise<ExplainResponse>

@@ -1,8 +1,8 @@
 /** Forwards calls of Stellar's API from one agent to another, with the same messages over libp2p. */
 
 import grpc from '@grpc/grpc-js'
-import type { NodeRecord } from '../../core/cluster/record.ts'
-import type { FailureCode } from '../../core/failure-code.ts'
+import type { FailureCode } from '../../core/note.ts'
+import type { NodeRecord } from '../../core/records/record.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Inspection } from '../../ports/inspection.ts'
 import type { Operator } from '../../ports/operator.ts'

@@ -17,6 +17,8 @@ import { inspectHost } from './inspect.ts'
 import { type LastingCalls, rateLimit } from './lasting.ts'
 import { addressOf, leaseHandlers } from './leases.ts'
 import { readLinkNames } from './link-names.ts'
+import { nameMessages } from './names.ts'
+import type * as api from './proto/starling.ts'
 import {
   claimMessage,
   eventMessage,
@@ -24,9 +26,7 @@ import {
   peerMessage,
   routeMessage,
   statusMessage,
-} from './messages.ts'
-import { nameMessages } from './names.ts'
-import type * as api from './proto/starling.ts'
+} from './views.ts'
 import { convergenceWaits } from './wait.ts'
 import { streamNotes } from './watchers.ts'
 

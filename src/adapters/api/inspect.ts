@@ -1,23 +1,23 @@
 /** Determines what this host would do with a packet between two addresses, from its agent and its kernel. */
 
 import { attachmentText } from '../../core/addresses/lease.ts'
-import { isGone } from '../../core/cluster/observations.ts'
-import type { NodeId } from '../../core/cluster/record.ts'
-import { isWrapping } from '../../core/host/route.ts'
 import { type Address, isLinkLocal } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { holds, hostPrefix } from '../../core/ip/prefix.ts'
+import { isWrapping } from '../../core/kernel/route.ts'
+import { isGone } from '../../core/liveness/observations.ts'
+import type { Problem } from '../../core/note.ts'
 import { type HostFacts, judgeHost, type Reply } from '../../core/paths/explain/judge.ts'
 import { type FirewallVerdict, isUsable, type Neighbour } from '../../core/paths/explain/lookup.ts'
 import { ownerOf, routeTo } from '../../core/paths/explain/owner.ts'
 import type { Step } from '../../core/paths/explain/step.ts'
-import type { Problem } from '../../core/problem.ts'
+import type { NodeId } from '../../core/records/record.ts'
 import type { AgentView } from '../../core/view.ts'
-import { describe } from '../../messages/messages.ts'
+import { describe } from '../../messages/catalogue.ts'
 import type { Inspection } from '../../ports/inspection.ts'
 import { Refused } from './answer.ts'
 import { readLinkNames } from './link-names.ts'
-import { routeMessage } from './messages.ts'
+import { routeMessage } from './views.ts'
 
 export interface Ends {
   readonly from: Address

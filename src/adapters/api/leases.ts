@@ -1,12 +1,12 @@
 /** Handles calls about containers' addresses: listing, granting and releasing them. */
 
 import type { Attachment, Door, HeldAddress } from '../../core/addresses/lease.ts'
+import { namingOf } from '../../core/addresses/naming.ts'
 import type { CommandResult } from '../../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
-import { namingOf } from '../../core/names/naming.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { accepted, type Handlers, Refused } from './answer.ts'
-import { leaseMessages, subnetUseMessage } from './lease-messages.ts'
+import { leaseMessages, subnetUseMessage } from './lease-views.ts'
 import type { LeaseMessage, LeaseResponse, ReleaseLeaseRequest } from './proto/starling.ts'
 
 const idBytesMax = 1_024

@@ -1,7 +1,7 @@
 /** Reads the names of this namespace's interfaces by index from /proc. */
 
 import { readFile } from 'node:fs/promises'
-import type { LinkNames } from './messages.ts'
+import type { LinkNames } from './views.ts'
 
 /**
  * The first file lists interfaces with IPv4, the second those with IPv6. Interfaces in neither have no routes of ours.

@@ -1,6 +1,6 @@
 /** Keeps rows of a list as the same objects until their content changes. */
 
-import { isEqual } from '../../core/equal.ts'
+import { isEqual } from '../../core/step/equal.ts'
 
 interface Made<T, R> {
   readonly of: T

@@ -5,7 +5,7 @@
 
 import type { ServiceDefinition } from '@grpc/grpc-js'
 import protobuf from 'protobufjs/light.js'
-import { invariant } from '../../core/invariant.ts'
+import { invariant } from '../../core/step/invariant.ts'
 import descriptor from './proto/starling.json' with { type: 'json' }
 
 export interface Service {

@@ -2,12 +2,12 @@
 
 import grpc from '@grpc/grpc-js'
 import type { Attachment, Lease } from '../../core/addresses/lease.ts'
-import { nodeNameOf } from '../../core/cluster/node-name.ts'
-import type { Claim, NodeRecord } from '../../core/cluster/record.ts'
 import type { Command } from '../../core/event.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { gatewayOf, type Pool, subnetAt, subnetCount } from '../../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
+import { nodeNameOf } from '../../core/records/node-name.ts'
+import type { Claim, NodeRecord } from '../../core/records/record.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { accepted, Refused } from './answer.ts'
 

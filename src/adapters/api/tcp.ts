@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import type { Server } from 'node:net'
 import grpc from '@grpc/grpc-js'
 import { writtenText } from '../../config/files/text.ts'
-import { unusable } from '../../ports/door.ts'
+import { unusable } from '../../ports/listener.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { SocketError } from './socket.ts'
 

@@ -3,8 +3,8 @@
 import type { EventEmitter } from 'node:events'
 import type { Operator } from '../../ports/operator.ts'
 import type { Noted } from '../../ports/telemetry.ts'
-import { eventMessage } from './messages.ts'
 import type { EventMessage } from './proto/starling.ts'
+import { eventMessage } from './views.ts'
 
 export interface EventStream extends EventEmitter {
   write(message: EventMessage): boolean

@@ -4,8 +4,8 @@
  */
 
 import { type Attachment, attachmentKey, isFound, type Lease } from '../../core/addresses/lease.ts'
-import { unreachable } from '../../core/invariant.ts'
-import type { Millis } from '../../core/rng.ts'
+import { unreachable } from '../../core/step/invariant.ts'
+import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
 import type { DnsServer } from '../../ports/dns.ts'

@@ -1,7 +1,7 @@
 /** Passes queries to the first of the host's resolvers that answers. */
 
 import packet from 'dns-packet'
-import type { Millis } from '../../core/rng.ts'
+import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { type Exchange, exchange } from './exchange.ts'
 import { rcode, rcodeOf, type Transport } from './message.ts'

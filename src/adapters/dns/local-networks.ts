@@ -1,10 +1,10 @@
 /** Knows the host's own addresses, and the networks of its runtimes' other bridges. */
 
 import { networkInterfaces } from 'node:os'
-import type { DnsClients } from '../../core/host/resources.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { holds, hostPrefix, type Prefix, parseInterface } from '../../core/ip/prefix.ts'
-import type { Millis } from '../../core/rng.ts'
+import type { DnsClients } from '../../core/kernel/resources.ts'
+import type { Millis } from '../../core/step/rng.ts'
 
 /** A container's query takes its default route, which may be on any of its networks. */
 const runtimeBridge = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdctl0|nomad)$/

@@ -6,7 +6,7 @@ import { parseResolvConf, type ResolvConf, resolvConfPath } from '../../config/f
 import { writtenText } from '../../config/files/text.ts'
 import type { Event } from '../../core/event.ts'
 import { type Address, isLoopback, parseAddress } from '../../core/ip/address.ts'
-import { troubleReporter } from '../../ports/trouble-reporter.ts'
+import { troubleReporter } from '../../ports/problem-reporter.ts'
 import type { Forwarder } from './forwarder.ts'
 
 /** As in the C library. */

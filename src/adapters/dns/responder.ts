@@ -2,7 +2,7 @@
 
 import type { Lease } from '../../core/addresses/lease.ts'
 import { parseAddress } from '../../core/ip/address.ts'
-import type { Millis } from '../../core/rng.ts'
+import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView, NamesView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { DockerContainer, DockerContainers } from '../../ports/dns.ts'

@@ -1,15 +1,15 @@
 /** Runs the DNS server at this host's gateways, and follows them. */
 
+import { domain } from '../../core/addresses/naming.ts'
 import type { Event } from '../../core/event.ts'
 import { dnsListenPort, nameserver } from '../../core/host/dns-redirect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
-import { domain } from '../../core/names/naming.ts'
 import { repeat } from '../../ports/clock.ts'
 import type { DnsServer } from '../../ports/dns.ts'
 import type { Operator } from '../../ports/operator.ts'
+import { troubleReporter } from '../../ports/problem-reporter.ts'
 import { codeOf } from '../../ports/thrown.ts'
-import { troubleReporter } from '../../ports/trouble-reporter.ts'
 import { Forwarder } from './forwarder.ts'
 import { type Listener, listen } from './listener.ts'
 import { networksOf } from './local-networks.ts'

@@ -1,8 +1,8 @@
 /** Answers questions about the cluster's names and addresses. */
 
 import type { Answer, Question } from 'dns-packet'
+import { domain, isName } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
-import { domain, isName } from '../../core/names/naming.ts'
 import type { NamesView } from '../../core/view.ts'
 
 /** An answer's owner is always the name in the question. */

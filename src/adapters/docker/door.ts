@@ -3,7 +3,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { Trouble } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
-import type { Door } from '../../ports/door.ts'
+import type { Door } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { type Call, createCalls, type FindSilent, parseBody, Refused } from './driver.ts'

@@ -1,11 +1,11 @@
 /** Implements Docker's remote IPAM protocol. Requests from Docker are checked like any other input. */
 
 import type { Attachment, Lease, LeaseRequest } from '../../core/addresses/lease.ts'
+import { namingOf } from '../../core/addresses/naming.ts'
 import type { CommandResult } from '../../core/effect.ts'
-import type { NeighbourQuestion } from '../../core/host/route.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { holds, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
-import { namingOf } from '../../core/names/naming.ts'
+import type { NeighbourQuestion } from '../../core/kernel/route.ts'
 import type { SubnetView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'

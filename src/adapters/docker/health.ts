@@ -3,7 +3,7 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import type { Trouble } from '../../core/event.ts'
 import type { Operator } from '../../ports/operator.ts'
-import { troubleReporter } from '../../ports/trouble-reporter.ts'
+import { troubleReporter } from '../../ports/problem-reporter.ts'
 import { daemonJson, globalDns, networkMemo } from './daemon.ts'
 import { type Engine, type Network, unlessGone } from './engine.ts'
 

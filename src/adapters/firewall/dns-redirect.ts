@@ -1,8 +1,8 @@
 /** The table that leads DNS queries to the agent, and to the host's resolver once the agent has fallen silent. */
 
 import { dnsListenPort, nameserver } from '../../core/host/dns-redirect.ts'
-import type { DnsRedirect } from '../../core/host/resources.ts'
 import type { Address } from '../../core/ip/address.ts'
+import type { DnsRedirect } from '../../core/kernel/resources.ts'
 import type { TableChain, TableContents } from './table.ts'
 import { families, ip } from './translation.ts'
 

@@ -3,7 +3,7 @@
  * pass.
  */
 
-import type { Opening } from '../../core/host/resources.ts'
+import type { Opening } from '../../core/kernel/resources.ts'
 import type { SavedTable as Filter } from './flavours.ts'
 
 export interface OwnRules {

@@ -9,7 +9,7 @@ import type {
   ResourceRequest,
   Survey,
   TunnelGuard,
-} from '../../core/host/resources.ts'
+} from '../../core/kernel/resources.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Firewall } from '../../ports/firewall.ts'
 import { reasonOf } from '../../ports/thrown.ts'

@@ -1,8 +1,8 @@
 /** The tunnel's table. It drops packets from strangers, and those in which a member uses another one's addresses. */
 
-import type { TunnelGuard } from '../../core/host/resources.ts'
 import { type Address, bitsOf } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
+import type { TunnelGuard } from '../../core/kernel/resources.ts'
 import type { TableChain, TableContents } from './table.ts'
 import { families, ip, translationChains, translationSets } from './translation.ts'
 

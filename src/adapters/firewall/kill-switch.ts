@@ -1,6 +1,6 @@
 /** The table that drops the cluster's packets if they would leave or arrive in plaintext. */
 
-import type { KillSwitch } from '../../core/host/resources.ts'
+import type { KillSwitch } from '../../core/kernel/resources.ts'
 import { prefixSets } from './masquerade.ts'
 import type { TableContents } from './table.ts'
 import { families, ip, translationChains, translationSets } from './translation.ts'

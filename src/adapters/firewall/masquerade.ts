@@ -1,7 +1,7 @@
 /** The table that gives containers' packets the host's address when they leave the cluster. */
 
-import type { Masquerade } from '../../core/host/resources.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
+import type { Masquerade } from '../../core/kernel/resources.ts'
 import type { TableContents } from './table.ts'
 
 export const masqueradeContents = (masquerade: Masquerade): TableContents => ({

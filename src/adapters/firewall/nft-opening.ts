@@ -3,8 +3,8 @@
  * them.
  */
 
-import type { Opening } from '../../core/host/resources.ts'
 import { type Family, parseAddress } from '../../core/ip/address.ts'
+import type { Opening } from '../../core/kernel/resources.ts'
 import type { Packet } from '../../core/paths/explain/lookup.ts'
 import { ownRulesOf } from './filter.ts'
 import {

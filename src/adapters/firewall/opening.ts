@@ -1,6 +1,6 @@
 /** Keeps rules of ours in other programs' chains, through all variants of iptables in use or through nft. */
 
-import type { Opening } from '../../core/host/resources.ts'
+import type { Opening } from '../../core/kernel/resources.ts'
 import {
   closingLines,
   isOpened,

@@ -1,6 +1,6 @@
 /** Finds out whether rules of an earlier run may still exist. */
 
-import type { FirewallResource } from '../../core/host/resources.ts'
+import type { FirewallResource } from '../../core/kernel/resources.ts'
 import { ownRulesOf } from './filter.ts'
 import { legacyTables } from './flavours.ts'
 import { openingChain } from './nft-opening.ts'

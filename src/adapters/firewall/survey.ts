@@ -1,14 +1,14 @@
 /** Determines what other programs' rules mean for the cluster's traffic as a whole. */
 
+import type { Family } from '../../core/ip/address.ts'
+import { type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type {
   Blockage,
   DnsQueries,
   OuterPackets,
   Survey,
   SurveyFindings,
-} from '../../core/host/resources.ts'
-import type { Family } from '../../core/ip/address.ts'
-import { type Prefix, prefix } from '../../core/ip/prefix.ts'
+} from '../../core/kernel/resources.ts'
 import type { HostRules } from './host-rules.ts'
 import { type BaseChain, type Chain, type Flow, isForwarding, judge } from './verdict.ts'
 

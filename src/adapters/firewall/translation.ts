@@ -1,6 +1,6 @@
 /** The sets and chains that replace sources for which the other end of a tunnel would drop a packet or its reply. */
 
-import type { Translation } from '../../core/host/resources.ts'
+import type { Translation } from '../../core/kernel/resources.ts'
 import { prefixSets } from './masquerade.ts'
 import type { TableChain, TableContents } from './table.ts'
 

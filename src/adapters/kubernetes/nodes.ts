@@ -1,11 +1,11 @@
 /** Keeps the list of the cluster's Nodes, with only the facts that the agent needs. */
 
 import type { Node } from 'kubernetes-types/core/v1.d.ts'
-import { nodeNameOf } from '../../core/cluster/node-name.ts'
-import { isEqual } from '../../core/equal.ts'
 import type { ListedHost } from '../../core/event.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
+import { nodeNameOf } from '../../core/records/node-name.ts'
+import { isEqual } from '../../core/step/equal.ts'
 import type { ApiServer } from './api-server.ts'
 import { type Kind, type Reflected, Reflector, type ReflectorOptions } from './reflector.ts'
 

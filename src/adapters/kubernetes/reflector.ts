@@ -1,9 +1,9 @@
 /** Keeps a copy of all objects of one kind, by list and watch, as client-go's reflector does. */
 
 import type { ObjectMeta } from 'kubernetes-types/meta/v1.d.ts'
-import { isEqual } from '../../core/equal.ts'
 import type { Trouble } from '../../core/event.ts'
-import type { Millis, Rng } from '../../core/rng.ts'
+import { isEqual } from '../../core/step/equal.ts'
+import type { Millis, Rng } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { type ApiServer, answerMs, StatusError } from './api-server.ts'
 import { Retries } from './retries.ts'

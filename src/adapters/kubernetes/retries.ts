@@ -1,9 +1,9 @@
 /** Spaces the attempts of one task at the API server, and reports when they keep failing. */
 
-import { type Backoff, backoffMs } from '../../core/backoff.ts'
 import type { Trouble } from '../../core/event.ts'
-import type { Rng } from '../../core/rng.ts'
-import { troubleReporter } from '../../ports/trouble-reporter.ts'
+import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
+import type { Rng } from '../../core/step/rng.ts'
+import { troubleReporter } from '../../ports/problem-reporter.ts'
 import { StatusError } from './api-server.ts'
 
 /** A thousand agents must not overrun a server that has just returned. */

@@ -1,9 +1,9 @@
 /** Limits what each peer may cost. Known nodes have an account each. Unknown ones share one per address. */
 
 import QuickLRU from 'quick-lru'
-import type { Body, NodeId } from '../../core/cluster/record.ts'
 import type { Trouble } from '../../core/event.ts'
-import type { Millis } from '../../core/rng.ts'
+import type { Body, NodeId } from '../../core/records/record.ts'
+import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { SignatureLimit } from '../../wire/verified.ts'
 import { Bucket, type Rate } from './bucket.ts'

@@ -1,6 +1,6 @@
 /** A token bucket that may go into debt. */
 
-import type { Millis } from '../../core/rng.ts'
+import type { Millis } from '../../core/step/rng.ts'
 
 export interface Rate {
   readonly burst: number

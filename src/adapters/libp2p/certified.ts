@@ -2,8 +2,8 @@
 
 import type { MultiaddrConnection, SecuredConnection } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
-import { paperLimits } from '../../core/cluster/paper.ts'
-import type { NodeId } from '../../core/cluster/record.ts'
+import { paperLimits } from '../../core/admission/credential.ts'
+import type { NodeId } from '../../core/records/record.ts'
 import type { Encrypter } from './own-identity.ts'
 import { remoteAddress } from './remote-address.ts'
 

@@ -2,8 +2,8 @@
 
 import type { Connection, PeerId } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import type { NodeId } from '../../core/cluster/record.ts'
-import type { ProbeAnswer } from '../../core/cluster/watch.ts'
+import type { ProbeAnswer } from '../../core/liveness/watch.ts'
+import type { NodeId } from '../../core/records/record.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { codeOf, reasonOf } from '../../ports/thrown.ts'
 import { notAdmittedBy } from './certified.ts'

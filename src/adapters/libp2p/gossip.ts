@@ -11,9 +11,9 @@ import {
   TopicValidatorResult,
 } from '@chainsafe/libp2p-gossipsub'
 import type { Connection, PeerId } from '@libp2p/interface'
-import { type Entry, type NodeId, recordLimits } from '../../core/cluster/record.ts'
 import type { Verdict } from '../../core/effect.ts'
-import type { Millis } from '../../core/rng.ts'
+import { type Entry, type NodeId, recordLimits } from '../../core/records/record.ts'
+import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { count, type Traffic } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'

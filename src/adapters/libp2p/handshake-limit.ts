@@ -3,7 +3,7 @@
  * that succeeds, and is repeated, so with a fixed limit overloaded hosts would never connect.
  */
 
-import type { Millis } from '../../core/rng.ts'
+import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 /** A handshake normally takes tens of ms, but seconds if a whole cluster starts on two cores. */

@@ -4,9 +4,9 @@
  */
 
 import type { Connection, Stream } from '@libp2p/interface'
-import type { NodeId } from '../../core/cluster/record.ts'
 import type { WantedPeer } from '../../core/effect.ts'
-import type { Millis } from '../../core/rng.ts'
+import type { NodeId } from '../../core/records/record.ts'
+import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { count, type SyncKind, type Traffic } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'

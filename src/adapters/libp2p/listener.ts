@@ -3,8 +3,8 @@
  * presence.
  */
 
-import type { Entry, NodeId } from '../../core/cluster/record.ts'
-import type { SyncMessage } from '../../core/gossip/message.ts'
+import type { Entry, NodeId } from '../../core/records/record.ts'
+import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
 
 /** `self`: the node id of the core. The transport stops at the core's first own record, which no other node may see. */

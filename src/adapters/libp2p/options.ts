@@ -1,8 +1,8 @@
 /** Options of the libp2p transport. */
 
-import type { NodeId } from '../../core/cluster/record.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import type { Rng } from '../../core/rng.ts'
+import type { NodeId } from '../../core/records/record.ts'
+import type { Rng } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Traffic } from '../../ports/traffic.ts'
 import type { NodeSetting } from './node.ts'

@@ -1,7 +1,7 @@
 /** Repeats dialling tasks: at once, then less and less often, down to every 10 s. */
 
-import { backoffMs, dialBackoff } from '../../core/backoff.ts'
-import type { Millis, Rng } from '../../core/rng.ts'
+import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
+import type { Millis, Rng } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 export interface RedialTask {

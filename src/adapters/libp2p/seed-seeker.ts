@@ -1,9 +1,9 @@
 /** Dials all addresses of one seed until each is connected, and reports problems once. */
 
 import { networkInterfaces } from 'node:os'
-import type { NodeId } from '../../core/cluster/record.ts'
 import type { Trouble } from '../../core/event.ts'
-import type { Millis } from '../../core/rng.ts'
+import type { NodeId } from '../../core/records/record.ts'
+import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { DialFailure, Dialler, DialOutcome } from './dial.ts'
 import type { RedialTask } from './redial.ts'

@@ -3,8 +3,8 @@
 import { lookup } from 'node:dns/promises'
 import { isIP, isIPv4, isIPv6 } from 'node:net'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import type { NodeId } from '../../core/cluster/record.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
+import type { NodeId } from '../../core/records/record.ts'
 import { codeOf } from '../../ports/thrown.ts'
 
 export interface Seed {

@@ -5,8 +5,8 @@
 
 import { connect, type Socket } from 'node:net'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import { dialBackoff } from '../../core/backoff.ts'
-import type { Millis } from '../../core/rng.ts'
+import { dialBackoff } from '../../core/step/backoff.ts'
+import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 /** Node then asks the other kernel every second, and gives up after ten misses. */

@@ -1,10 +1,10 @@
 /** Connects the parts of a running transport: lost peers are dialled again, and successful dials become links. */
 
 import type { Connection, ConnectionGater } from '@libp2p/interface'
-import type { NodeId } from '../../core/cluster/record.ts'
 import type { WantedPeer } from '../../core/effect.ts'
 import type { Neighbour } from '../../core/event.ts'
 import type { Address } from '../../core/ip/address.ts'
+import type { NodeId } from '../../core/records/record.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { Verified } from '../../wire/verified.ts'
 import { Accounts } from './accounts.ts'

@@ -2,7 +2,7 @@
 
 import type { Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
-import { syncLimits } from '../../core/gossip/message.ts'
+import { syncLimits } from '../../core/sync-message.ts'
 
 /** Enough for a thousand records without names. Frames beyond it are dropped, and anti-entropy asks again. */
 const queueBytesMax = 2 ** 20

@@ -1,8 +1,8 @@
 /** Dials the peers that the core wants, at those addresses of their records that this node may dial. */
 
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import type { NodeId } from '../../core/cluster/record.ts'
 import type { WantedPeer } from '../../core/effect.ts'
+import type { NodeId } from '../../core/records/record.ts'
 import type { DialNetworks } from './dial-networks.ts'
 import type { Redial } from './redial.ts'
 import { addressOf } from './seeds.ts'

@@ -1,8 +1,8 @@
 /** Implements `Discovery` by multicast DNS. Asks less and less often and remembers who answered. */
 
-import type { Backoff } from '../../core/backoff.ts'
-import { backoffMs } from '../../core/backoff.ts'
-import type { Millis, Rng } from '../../core/rng.ts'
+import type { Backoff } from '../../core/step/backoff.ts'
+import { backoffMs } from '../../core/step/backoff.ts'
+import type { Millis, Rng } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Discovery, DiscoveryEvent } from '../../ports/discovery.ts'
 import { isLinkLocalText, type MulticastLink, multicastLinkOn } from './link.ts'

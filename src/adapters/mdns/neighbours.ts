@@ -1,7 +1,7 @@
 /** Remembers recently heard neighbours. When the list is full, new ones are ignored. */
 
 import type { Neighbour } from '../../core/event.ts'
-import type { Millis } from '../../core/rng.ts'
+import type { Millis } from '../../core/step/rng.ts'
 
 /** Any one node is enough to join a cluster. */
 const neighboursMax = 64

@@ -4,11 +4,11 @@
  */
 
 import { createHash } from 'node:crypto'
-import type { BridgeState } from '../../core/host/resources.ts'
-import type { BridgeAnswers, HostAddress } from '../../core/host/route.ts'
 import { type Address, address as addressWith } from '../../core/ip/address.ts'
 import { overlaps, type Prefix, prefix } from '../../core/ip/prefix.ts'
-import { sysctlName } from '../../core/sysctl.ts'
+import type { BridgeState } from '../../core/kernel/resources.ts'
+import type { BridgeAnswers, HostAddress } from '../../core/kernel/route.ts'
+import { sysctlName } from '../../core/text/sysctl.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { writeAddress } from './address-message.ts'
 import type { BridgePorts } from './bridge-ports.ts'

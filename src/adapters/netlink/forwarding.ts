@@ -1,8 +1,8 @@
 /** Switches on forwarding, and makes sure that the host accepts router advertisements only where it should. */
 
 import { readFile, writeFile } from 'node:fs/promises'
-import type { ForwardingAnswer } from '../../core/host/route.ts'
-import { sysctlName } from '../../core/sysctl.ts'
+import type { ForwardingAnswer } from '../../core/kernel/route.ts'
+import { sysctlName } from '../../core/text/sysctl.ts'
 import { codeOf, unlessAbsent } from '../../ports/thrown.ts'
 
 const families = { 4: 'ipv4', 6: 'ipv6' } as const

@@ -3,9 +3,9 @@
  * cheaper.
  */
 
-import type { HostAddress, KernelRoute, Link, RouteTarget } from '../../core/host/route.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
+import type { HostAddress, KernelRoute, Link, RouteTarget } from '../../core/kernel/route.ts'
 import type { AddressFacts } from './address-message.ts'
 import type { LinkFacts } from './link-message.ts'
 import { walkAttributes } from './message.ts'

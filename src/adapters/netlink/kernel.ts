@@ -1,15 +1,15 @@
 /** Implements the Kernel port with rtnetlink. */
 
-import { keyText } from '../../core/host/kernel-routes.ts'
+import type { Address } from '../../core/ip/address.ts'
+import { contains } from '../../core/ip/prefix.ts'
+import { keyText } from '../../core/kernel/kernel-routes.ts'
 import type {
   HostAddress,
   KernelChange,
   NeighbourAnswers,
   NeighbourQuestion,
   RouteKey,
-} from '../../core/host/route.ts'
-import type { Address } from '../../core/ip/address.ts'
-import { contains } from '../../core/ip/prefix.ts'
+} from '../../core/kernel/route.ts'
 import type { Kernel, KernelEvent, KernelScope } from '../../ports/kernel.ts'
 import { BridgeKeeper } from './bridge.ts'
 import { BridgePorts } from './bridge-ports.ts'

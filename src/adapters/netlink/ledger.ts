@@ -1,7 +1,7 @@
 /** Remembers our own writes until the monitor has seen them, to recognize notifications that are older than a write. */
 
-import { keyText } from '../../core/host/kernel-routes.ts'
-import type { KernelRoute } from '../../core/host/route.ts'
+import { keyText } from '../../core/kernel/kernel-routes.ts'
+import type { KernelRoute } from '../../core/kernel/route.ts'
 import type { WriteOutcome } from './route-writer.ts'
 
 /** Reached only while the monitor is paused. The oldest writes are then forgotten, which `knowsSince` reports. */

@@ -1,6 +1,6 @@
 /** Reads and writes link messages. */
 
-import type { Link } from '../../core/host/route.ts'
+import type { Link } from '../../core/kernel/route.ts'
 import { type Message, type MessageWriter, walkAttributes } from './message.ts'
 import * as rt from './rtnetlink.ts'
 

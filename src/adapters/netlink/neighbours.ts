@@ -2,8 +2,8 @@
 
 import { createSocket, type Socket } from 'node:dgram'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { BridgeScan, NeighbourAnswers, NeighbourQuestion } from '../../core/host/route.ts'
 import type { Address } from '../../core/ip/address.ts'
+import type { BridgeScan, NeighbourAnswers, NeighbourQuestion } from '../../core/kernel/route.ts'
 import type { Reader } from './reader.ts'
 import { neighbourState } from './rtnetlink.ts'
 

@@ -1,6 +1,6 @@
 /** Converts the monitor's notifications into changes for the core. */
 
-import type { KernelChange } from '../../core/host/route.ts'
+import type { KernelChange } from '../../core/kernel/route.ts'
 import { readAddress } from './address-message.ts'
 import type { BridgePorts } from './bridge-ports.ts'
 import { type Interner, linkOf } from './interner.ts'

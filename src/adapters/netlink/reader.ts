@@ -1,6 +1,7 @@
 /** Reads links, addresses and routes from the kernel, and looks up routes. */
 
-import { keyText } from '../../core/host/kernel-routes.ts'
+import { type Address, isLinkLocal } from '../../core/ip/address.ts'
+import { keyText } from '../../core/kernel/kernel-routes.ts'
 import type {
   HostAddress,
   KernelRoute,
@@ -8,9 +9,8 @@ import type {
   NextHopQuestion,
   UsageAnswer,
   UsageQuestion,
-} from '../../core/host/route.ts'
-import { routeText } from '../../core/host/route-text.ts'
-import { type Address, isLinkLocal } from '../../core/ip/address.ts'
+} from '../../core/kernel/route.ts'
+import { routeText } from '../../core/kernel/route-text.ts'
 import { readAddress } from './address-message.ts'
 import type { Interner } from './interner.ts'
 import { type LinkFacts, readLink, writeLinkQuestion } from './link-message.ts'

@@ -1,7 +1,7 @@
 /** Encodes route requests, and decodes routes and policy rules. */
 
-import { type RouteChange, type RouteTarget, tunnelTtl } from '../../core/host/route.ts'
 import type { Address } from '../../core/ip/address.ts'
+import { type RouteChange, type RouteTarget, tunnelTtl } from '../../core/kernel/route.ts'
 import { type Message, type MessageWriter, walkAttributes } from './message.ts'
 import * as rt from './rtnetlink.ts'
 

@@ -1,6 +1,6 @@
 /** Writes many route changes in a few exchanges, and returns a result for each. */
 
-import type { RouteChange, RouteResult } from '../../core/host/route.ts'
+import type { RouteChange, RouteResult } from '../../core/kernel/route.ts'
 import { MessageWriter } from './message.ts'
 import { isWritable, writeChange } from './route-message.ts'
 import { failureOf, NetlinkError, type RequestSocket } from './socket.ts'

@@ -2,11 +2,11 @@
  * Manages the VXLAN interface that wraps packets for hosts behind routers. The routes contain the tunnel's addresses.
  */
 
-import { tunnelDevice } from '../../core/device-names.ts'
-import type { TunnelState } from '../../core/host/resources.ts'
-import type { Link } from '../../core/host/route.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { bitsOf } from '../../core/ip/address.ts'
+import type { TunnelState } from '../../core/kernel/resources.ts'
+import type { Link } from '../../core/kernel/route.ts'
+import { tunnelDevice } from '../../core/text/device-names.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { writeAddress } from './address-message.ts'
 import { writeLinkChange, writeLinkRemoval, writeTunnelDevice } from './link-message.ts'

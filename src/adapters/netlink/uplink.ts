@@ -1,7 +1,5 @@
 /** Finds the interface and addresses at which peers reach this host, from the configuration and the kernel's routes. */
 
-import { recordLimits } from '../../core/cluster/record.ts'
-import type { Uplink, UplinkLack } from '../../core/event.ts'
 import {
   type Address,
   address,
@@ -11,6 +9,8 @@ import {
   isUnroutable,
 } from '../../core/ip/address.ts'
 import { holds, type Prefix, prefix } from '../../core/ip/prefix.ts'
+import type { Uplink, UplinkLack } from '../../core/kernel/uplink.ts'
+import { recordLimits } from '../../core/records/record.ts'
 import type { LinkFacts } from './link-message.ts'
 import type { KernelAddress, Reader } from './reader.ts'
 import { loopback } from './rtnetlink.ts'

@@ -13,7 +13,7 @@ import {
   papersIn,
   parseOperator,
   parseToken,
-} from '../../wire/paper.ts'
+} from '../../wire/credential.ts'
 import type { KeyPair } from '../../wire/signature.ts'
 
 interface Settings {

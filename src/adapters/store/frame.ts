@@ -1,12 +1,12 @@
 /** Reads and writes state files: a frame with owner, format version and checksum around the contents. */
 
 import { crc32 } from 'node:zlib'
-import { paperLimits } from '../../core/cluster/paper.ts'
-import { type NodeId, recordLimits } from '../../core/cluster/record.ts'
+import { paperLimits } from '../../core/admission/credential.ts'
 import type { OwnState } from '../../core/effect.ts'
-import type { Carried } from '../../core/gossip/message.ts'
-import type { LinkAddress } from '../../core/host/route.ts'
+import type { LinkAddress } from '../../core/kernel/route.ts'
 import type { Detour } from '../../core/paths/path.ts'
+import { type NodeId, recordLimits } from '../../core/records/record.ts'
+import type { Carried } from '../../core/sync-message.ts'
 import { carriedFrom, decodeEntry, packCarried } from '../../wire/codec.ts'
 import { pack, unpack } from '../../wire/packing.ts'
 import {

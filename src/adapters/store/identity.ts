@@ -2,7 +2,7 @@
 
 import { mkdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { invariant } from '../../core/invariant.ts'
+import { invariant } from '../../core/step/invariant.ts'
 import { type KeyPair, keyPairFromSeed } from '../../wire/signature.ts'
 import {
   createFile,

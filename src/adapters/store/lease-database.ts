@@ -10,10 +10,10 @@ import type {
   RestingAddress,
   StoredLeases,
 } from '../../core/addresses/lease.ts'
-import { unreachable } from '../../core/invariant.ts'
+import { namingOf } from '../../core/addresses/naming.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
-import { namingOf } from '../../core/names/naming.ts'
+import { unreachable } from '../../core/step/invariant.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { temporaryOf } from './durable-file.ts'
 import { errorName, LeaseFileError, leaseFileError } from './store-error.ts'

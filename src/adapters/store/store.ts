@@ -3,9 +3,9 @@
  * version.
  */
 
-import type { NodeId } from '../../core/cluster/record.ts'
 import type { OwnState, Snapshot } from '../../core/effect.ts'
-import type { Carried } from '../../core/gossip/message.ts'
+import type { NodeId } from '../../core/records/record.ts'
+import type { Carried } from '../../core/sync-message.ts'
 import type { Store } from '../../ports/store.ts'
 import {
   DurableFile,

@@ -1,7 +1,7 @@
 /** Logs the first notes of a burst and counts the rest, so that logs never flood. */
 
+import type { Level } from '../../core/codes/code.ts'
 import type { Note } from '../../core/note.ts'
-import type { Level } from '../../messages/message.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 export interface Summary {

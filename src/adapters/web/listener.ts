@@ -9,7 +9,7 @@ import { createServer, type IncomingMessage, type RequestListener, type Server }
 import { createServer as createTlsServer } from 'node:https'
 import { isIP, type Socket } from 'node:net'
 import { writtenText } from '../../config/files/text.ts'
-import { type Door, unusable } from '../../ports/door.ts'
+import { type Door, unusable } from '../../ports/listener.ts'
 import { CodedError, reasonOf } from '../../ports/thrown.ts'
 
 export interface WebEndpoint {

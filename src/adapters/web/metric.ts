@@ -1,7 +1,7 @@
 /** The definition of a metric: a stable name, and how its values are read. */
 
-import type { Failing } from '../../core/cluster/record.ts'
 import type { Note } from '../../core/note.ts'
+import type { Failing } from '../../core/records/record.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { Durations } from '../../ports/durations.ts'
 import type { Traffic } from '../../ports/traffic.ts'

@@ -1,9 +1,9 @@
 /** Metrics about the cluster: convergence, problems, nodes, claims and the pool. */
 
-import { poolUsage } from '../../core/cluster/subnets.ts'
+import { poolUsage } from '../../core/claims/subnets.ts'
 import { subnetCount } from '../../core/ip/pool.ts'
 import type { ClaimView, NodeView } from '../../core/view.ts'
-import { describe } from '../../messages/messages.ts'
+import { describe } from '../../messages/catalogue.ts'
 import { all, counter, gauge, type Metric, type Sample, type Scrape, tally } from './metric.ts'
 
 export const families = ['ipv4', 'ipv6'] as const

@@ -1,7 +1,7 @@
 /** Metrics about this host: routes, addresses and leases. */
 
 import type { Door } from '../../core/addresses/lease.ts'
-import type { WrapReason } from '../../core/host/route.ts'
+import type { WrapReason } from '../../core/kernel/route.ts'
 import type { RouteState, RouteView, SubnetView } from '../../core/view.ts'
 import {
   all,

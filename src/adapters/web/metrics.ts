@@ -1,11 +1,11 @@
 /** Serves /metrics, /healthz and /readyz. */
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import type { Millis } from '../../core/rng.ts'
+import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Door } from '../../ports/door.ts'
 import type { Durations } from '../../ports/durations.ts'
+import type { Door } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { Traffic } from '../../ports/traffic.ts'
 import { exposer } from './exposition.ts'

@@ -1,6 +1,6 @@
 /** Finds the differences between two states of the board, so that viewers get only changes. */
 
-import { printable } from '../../core/printable.ts'
+import { printable } from '../../core/text/printable.ts'
 
 /** A head, and lists of rows with keys. */
 export interface Board {

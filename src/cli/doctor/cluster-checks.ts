@@ -1,6 +1,6 @@
 /** Checks the agent's state and whether other hosts are reachable. */
 
-import { counted, listed } from '../../core/listed.ts'
+import { counted, listed } from '../../core/text/listed.ts'
 import { nestedProblems } from '../../messages/status/problems.ts'
 import {
   type AgentFacts,

@@ -1,6 +1,6 @@
 /** Checks that container runtimes find what they need. */
 
-import { listed } from '../../core/listed.ts'
+import { listed } from '../../core/text/listed.ts'
 import { type Check, type Facts, type Finding, fail, judged, ok, warn } from './check.ts'
 
 export const containerChecks: readonly Check[] = [

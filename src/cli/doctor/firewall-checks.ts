@@ -3,7 +3,7 @@
 import type { ForwardingChain } from '../../adapters/doctor/forwarding.ts'
 import { type Flavour, savedTable } from '../../adapters/firewall/flavours.ts'
 import { contains, overlaps, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
-import { counted, listed } from '../../core/listed.ts'
+import { counted, listed } from '../../core/text/listed.ts'
 import {
   type Check,
   type Facts,

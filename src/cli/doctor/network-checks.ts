@@ -3,8 +3,8 @@
 import type { HostRoute } from '../../adapters/doctor/routes.ts'
 import { isLinkLocal, isLoopback, parseAddress } from '../../core/ip/address.ts'
 import { holds, overlaps } from '../../core/ip/prefix.ts'
-import { counted, listed } from '../../core/listed.ts'
-import { sysctlName } from '../../core/sysctl.ts'
+import { counted, listed } from '../../core/text/listed.ts'
+import { sysctlName } from '../../core/text/sysctl.ts'
 import {
   type AgentFacts,
   type Check,

@@ -1,9 +1,9 @@
 /** Checks that the pool does not conflict with this host's networks, now or later. */
 
 import type { HostRoute } from '../../adapters/doctor/routes.ts'
-import { tunnelDevice, wireguardDevice } from '../../core/device-names.ts'
 import { contains, overlaps, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
-import { listed } from '../../core/listed.ts'
+import { tunnelDevice, wireguardDevice } from '../../core/text/device-names.ts'
+import { listed } from '../../core/text/listed.ts'
 import { type Check, type Facts, type Findings, fail, judged, ok, unknown, warn } from './check.ts'
 
 export const poolChecks: readonly Check[] = [

@@ -1,8 +1,8 @@
 /** Implements `starling down`, which undoes `starling up`. Each step looks first, so the command can be repeated. */
 
 import { daemonJson, globalDns } from '../../adapters/docker/daemon.ts'
-import type { FailureCode } from '../../core/failure-code.ts'
-import { listed } from '../../core/listed.ts'
+import type { FailureCode } from '../../core/note.ts'
+import { listed } from '../../core/text/listed.ts'
 import { CodedError } from '../../ports/thrown.ts'
 import { exitCode, fail, printJson } from '../session.ts'
 import { disableService, isServiceOn } from '../up/service.ts'

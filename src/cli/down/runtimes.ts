@@ -15,7 +15,7 @@ import { type Engine, EngineError, engineAt } from '../../adapters/docker/engine
 import * as podman from '../../adapters/podman/networks.ts'
 import type { Config } from '../../config/config.ts'
 import { unusualCniSocket } from '../../config/socket-path.ts'
-import { listed } from '../../core/listed.ts'
+import { listed } from '../../core/text/listed.ts'
 import { podmanPluginDir } from '../container-commands.ts'
 import type { Installation } from './installation.ts'
 import type { Steps } from './steps.ts'

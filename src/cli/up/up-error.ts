@@ -1,6 +1,6 @@
 /** Ends `starling up` or `down` with one line. */
 
-import type { FailureCode } from '../../core/failure-code.ts'
+import type { FailureCode } from '../../core/note.ts'
 import { CodedError } from '../../ports/thrown.ts'
 
 export class UpError extends CodedError<FailureCode> {}

@@ -5,7 +5,7 @@
 import { type Address, address } from '../ip/address.ts'
 import { gatewayOf, usableAddresses } from '../ip/pool.ts'
 import { holds, type Prefix } from '../ip/prefix.ts'
-import type { Rng } from '../rng.ts'
+import type { Rng } from '../step/rng.ts'
 import type { SubnetView } from '../view.ts'
 import type { RestingAddress } from './lease.ts'
 import { type Reserve, reservedUntil } from './reserve.ts'

@@ -1,13 +1,12 @@
 /** Grants the addresses of this node's subnets. Each is reserved in memory and stored before the caller gets it. */
 
-import type { Context } from '../context.ts'
 import type { Refused } from '../effect.ts'
 import { refuse } from '../effect.ts'
-import { isEqual } from '../equal.ts'
 import type { Address, Family } from '../ip/address.ts'
 import { type AddressList, packAddresses } from '../ip/address-list.ts'
 import { holds, type Prefix } from '../ip/prefix.ts'
-import type { Naming } from '../names/naming.ts'
+import type { Context } from '../step/context.ts'
+import { isEqual } from '../step/equal.ts'
 import type { IpamView } from '../view.ts'
 import { FreeAddresses, type TakenAddress } from './free-addresses.ts'
 import {
@@ -31,6 +30,7 @@ import {
   released,
   slow,
 } from './lease-writes.ts'
+import type { Naming } from './naming.ts'
 
 /**
  * Other hosts may still send packets to the previous container, so a released address is not granted again for this

@@ -2,11 +2,11 @@
  * Finds leases whose containers ended without releasing them. Never frees an address that a container may still use.
  */
 
-import type { Context } from '../context.ts'
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
-import type { Problem } from '../problem.ts'
-import type { Millis } from '../rng.ts'
+import type { Problem } from '../note.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
 import type { Ipam } from './ipam.ts'
 import type { ContainerAnswer, Lease } from './lease.ts'
 import { isFound } from './lease.ts'

@@ -3,10 +3,10 @@
  * before it.
  */
 
-import type { Context } from '../context.ts'
 import type { CommandResult } from '../effect.ts'
 import { refuse } from '../effect.ts'
-import type { Millis } from '../rng.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
 import type { Lease, LeaseChange } from './lease.ts'
 
 /** How long a caller waits for the disk. */

@@ -2,7 +2,7 @@
 
 import type { Address, Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { Naming } from '../names/naming.ts'
+import type { Naming } from './naming.ts'
 
 export type Door = 'cni' | 'docker' | 'grpc' | 'manual'
 

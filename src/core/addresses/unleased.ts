@@ -3,17 +3,17 @@
  * lease without a name, which protects its address until it ends.
  */
 
-import type { Backoff } from '../backoff.ts'
-import { backoffMs } from '../backoff.ts'
-import type { Context } from '../context.ts'
 import type { Refused } from '../effect.ts'
 import { refuse } from '../effect.ts'
-import type { BridgeScan, NeighbourQuestion } from '../host/route.ts'
 import type { Address } from '../ip/address.ts'
 import { address } from '../ip/address.ts'
 import { gatewayOf, usableAddresses } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { Millis } from '../rng.ts'
+import type { BridgeScan, NeighbourQuestion } from '../kernel/route.ts'
+import type { Backoff } from '../step/backoff.ts'
+import { backoffMs } from '../step/backoff.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
 import type { Ipam } from './ipam.ts'
 
 /** The kernel's neighbour table holds 1,024 entries and is shared with other links. */

@@ -1,9 +1,15 @@
 /** Works out what to send a neighbour so that both end up with the same records, without sending what both have. */
 
-import type { RecordMap } from '../cluster/record-map.ts'
-import type { Context } from '../context.ts'
-import type { Millis } from '../rng.ts'
-import { type Carried, type Delta, type Stamp, type SyncMessage, syncLimits } from './message.ts'
+import type { RecordMap } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import {
+  type Carried,
+  type Delta,
+  type Stamp,
+  type SyncMessage,
+  syncLimits,
+} from '../sync-message.ts'
 
 const spreadMs = 200
 

@@ -3,7 +3,7 @@
  * this host's own.
  */
 
-import type { NodeId } from '../cluster/record.ts'
+import type { NodeId } from '../records/record.ts'
 
 /** Larger differences within a cluster are reported. */
 const skewMsMax = 5_000

@@ -1,14 +1,15 @@
 /** Anti-entropy: compares records with neighbours and exchanges those that differ. Also compares clocks. */
 
-import type { Admission } from '../cluster/admission.ts'
-import type { Claimant } from '../cluster/claimant.ts'
-import type { Peers } from '../cluster/peers.ts'
-import type { NodeId } from '../cluster/record.ts'
-import type { RecordMap } from '../cluster/record-map.ts'
-import type { Context } from '../context.ts'
-import { unreachable } from '../invariant.ts'
-import { Overload } from '../overload.ts'
-import type { Millis } from '../rng.ts'
+import type { Admission } from '../admission/admission.ts'
+import type { Claimant } from '../claims/claimant.ts'
+import type { Peers } from '../records/peers.ts'
+import type { NodeId } from '../records/record.ts'
+import type { RecordMap } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import { unreachable } from '../step/invariant.ts'
+import { Overload } from '../step/overload.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Delta, SyncMessage } from '../sync-message.ts'
 import {
   answerBuckets,
   answerProbe,
@@ -18,10 +19,9 @@ import {
   spreadSoon,
 } from './anti-entropy.ts'
 import { Clocks } from './clocks.ts'
-import type { Hearing } from './hearing.ts'
 import type { Joining } from './joining.ts'
-import type { Delta, SyncMessage } from './message.ts'
 import type { Overlay } from './overlay.ts'
+import type { Hearing } from './receiver.ts'
 import type { Sponsor } from './sponsor.ts'
 
 /** Digests often differ briefly while messages are in flight. Peers are asked only about lasting differences. */

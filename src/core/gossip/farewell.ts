@@ -1,8 +1,8 @@
 /** Repeats a leaving node's tombstone until a peer has it. The node will not be there to repair what gossip loses. */
 
-import type { Peers } from '../cluster/peers.ts'
-import type { Entry } from '../cluster/record.ts'
-import type { Context } from '../context.ts'
+import type { Peers } from '../records/peers.ts'
+import type { Entry } from '../records/record.ts'
+import type { Context } from '../step/context.ts'
 
 const toldMax = 8
 /** Together they stay well within the time that a leave may take. */

@@ -1,14 +1,15 @@
 /** Finds the other nodes, and decides when this node knows enough to take part in the cluster. */
 
-import type { Inventory } from '../cluster/inventory.ts'
-import type { Peers } from '../cluster/peers.ts'
-import type { RecordMap } from '../cluster/record-map.ts'
-import type { Context } from '../context.ts'
-import type { ListedHost, Neighbour, Trouble, Uplink } from '../event.ts'
-import type { InSyncBy } from '../note.ts'
-import { isDialledBy } from '../problem-causes.ts'
-import type { Millis } from '../rng.ts'
-import type { Troubles } from '../troubles.ts'
+import { isDialledBy } from '../codes/causes.ts'
+import type { InSyncBy } from '../codes/nodes.ts'
+import type { ListedHost, Neighbour, Trouble } from '../event.ts'
+import type { Uplink } from '../kernel/uplink.ts'
+import type { Inventory } from '../liveness/inventory.ts'
+import type { Peers } from '../records/peers.ts'
+import type { RecordMap } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import type { Troubles } from '../step/reported-problems.ts'
+import type { Millis } from '../step/rng.ts'
 
 /**
  * Gives newcomers time to join and to become known through others. Without this delay a whole cluster would dial them

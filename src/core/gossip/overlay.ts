@@ -1,15 +1,15 @@
 /** Chooses the nodes to stay connected to. Depends only on the list of members. */
 
-import { fnv1a } from '../cluster/digest.ts'
-import type { LivenessJudge } from '../cluster/liveness.ts'
-import { isDown } from '../cluster/observations.ts'
-import type { Peers } from '../cluster/peers.ts'
-import type { NodeId } from '../cluster/record.ts'
-import type { RecordMap } from '../cluster/record-map.ts'
-import { spanOf } from '../cluster/ring.ts'
-import type { Context } from '../context.ts'
 import type { WantedPeer } from '../effect.ts'
-import type { Millis } from '../rng.ts'
+import type { LivenessJudge } from '../liveness/liveness.ts'
+import { isDown } from '../liveness/observations.ts'
+import { fnv1a } from '../records/digest.ts'
+import type { Peers } from '../records/peers.ts'
+import type { NodeId } from '../records/record.ts'
+import type { RecordMap } from '../records/record-map.ts'
+import { spanOf } from '../records/ring.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
 
 /** Up to this many nodes, every node connects to every other. */
 export const fullMeshMax = 32

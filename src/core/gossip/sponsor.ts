@@ -3,15 +3,15 @@
  * entries on in both directions, and tells them when all living nodes have their claims.
  */
 
-import type { Claimant } from '../cluster/claimant.ts'
-import type { LivenessJudge } from '../cluster/liveness.ts'
-import { isDown } from '../cluster/observations.ts'
-import type { Peers } from '../cluster/peers.ts'
-import { type NodeId, recordIn } from '../cluster/record.ts'
-import type { RecordChange, RecordMap } from '../cluster/record-map.ts'
-import type { Context } from '../context.ts'
+import type { Claimant } from '../claims/claimant.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { Millis } from '../rng.ts'
+import type { LivenessJudge } from '../liveness/liveness.ts'
+import { isDown } from '../liveness/observations.ts'
+import type { Peers } from '../records/peers.ts'
+import { type NodeId, recordIn } from '../records/record.ts'
+import type { RecordChange, RecordMap } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
 import { deltas, probe } from './anti-entropy.ts'
 import { fullMeshMax } from './overlay.ts'
 

@@ -1,19 +1,19 @@
 /** The resource for the container bridge, with the gateway addresses of this node's confirmed subnets. */
 
-import type { OwnStore } from '../cluster/own-state.ts'
-import { recordIn } from '../cluster/record.ts'
-import type { Context } from '../context.ts'
-import { isEqual } from '../equal.ts'
 import { bitsOf } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { Problem } from '../problem.ts'
-import type { Millis } from '../rng.ts'
-import type { Host } from './networks.ts'
+import type { Host } from '../kernel/networks.ts'
+import type { BridgeState, ResourceOutcome } from '../kernel/resources.ts'
+import type { BridgeAnswers, KernelChange, LinkAddress } from '../kernel/route.ts'
+import { noAnswers } from '../kernel/route.ts'
+import type { Problem } from '../note.ts'
+import type { OwnStore } from '../records/own-state.ts'
+import { recordIn } from '../records/record.ts'
+import type { Context } from '../step/context.ts'
+import { isEqual } from '../step/equal.ts'
+import type { Millis } from '../step/rng.ts'
 import type { Resource } from './reconciler.ts'
-import type { BridgeState, ResourceOutcome } from './resources.ts'
-import type { BridgeAnswers, KernelChange, LinkAddress } from './route.ts'
-import { noAnswers } from './route.ts'
 
 /** Time for another program that removed a port to attach it to another bridge. */
 const strayMs = 1_000

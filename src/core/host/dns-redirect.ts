@@ -1,11 +1,11 @@
 /** The resource for the rules that lead containers' DNS queries to the agent, or past it while it is down. */
 
-import type { Context } from '../context.ts'
 import { type Address, address, type Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
+import type { Resources } from '../kernel/resources.ts'
+import type { Context } from '../step/context.ts'
 import { type FirewallWorld, firewallResource } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
-import type { Resources } from './resources.ts'
 
 /** The same on every host, so that one Compose file serves all: 169.254.83.53 and fd53:83::53. */
 export const nameserver: Readonly<Record<Family, Address>> = {

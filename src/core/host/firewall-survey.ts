@@ -1,14 +1,20 @@
 /** The resource that reads other programs' firewall rules while there are other hosts or DNS is on. It writes nothing. */
 
-import type { Context } from '../context.ts'
 import type { Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { Problem } from '../problem.ts'
-import type { Millis } from '../rng.ts'
+import type {
+  DnsClients,
+  DnsQueries,
+  OuterPackets,
+  ResourceOutcome,
+  Survey,
+} from '../kernel/resources.ts'
+import type { Problem } from '../note.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
 import { follower } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
-import type { DnsClients, DnsQueries, OuterPackets, ResourceOutcome, Survey } from './resources.ts'
 import type { Router } from './router.ts'
 
 /** The time that `--open-forward` gets to undo a drop before it is reported. */

@@ -1,15 +1,15 @@
 /** The resources for starling's parts of the host's firewall. */
 
-import type { Context } from '../context.ts'
-import { isEqual } from '../equal.ts'
+import type { FirewallPart } from '../codes/host.ts'
 import type { Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { outermost } from '../ip/prefix.ts'
-import type { FirewallPart } from '../note.ts'
-import type { Millis } from '../rng.ts'
+import type { Masquerade, Resources, TunnelGuard } from '../kernel/resources.ts'
+import type { Context } from '../step/context.ts'
+import { isEqual } from '../step/equal.ts'
+import type { Millis } from '../step/rng.ts'
 import type { Resource } from './reconciler.ts'
-import type { Masquerade, Resources, TunnelGuard } from './resources.ts'
 import type { Router } from './router.ts'
 
 /** Minimum time between two updates that only follow other nodes, since a thousand may join at once. */

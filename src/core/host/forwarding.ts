@@ -1,9 +1,9 @@
 /** The resource that switches on IP forwarding. The host's settings stay as they are until it forwards for others. */
 
-import type { Context } from '../context.ts'
-import type { Problem } from '../problem.ts'
+import type { Forwarding, ResourceOutcome } from '../kernel/resources.ts'
+import type { Problem } from '../note.ts'
+import type { Context } from '../step/context.ts'
 import type { Resource } from './reconciler.ts'
-import type { Forwarding, ResourceOutcome } from './resources.ts'
 
 export class ForwardingSwitch implements Resource<Forwarding> {
   readonly backoff = { minMs: 1_000, maxMs: 8_000 }

@@ -1,15 +1,15 @@
 /** The resource for the rules that drop plaintext. Routes vanish with the WireGuard device, but these rules stay. */
 
-import type { RecordMap } from '../cluster/record-map.ts'
-import { areApart } from '../cluster/sites.ts'
-import type { Context } from '../context.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { contains, outermost } from '../ip/prefix.ts'
+import type { KillSwitch, Resources } from '../kernel/resources.ts'
 import { endpointsOf, holdsEndpoint } from '../paths/candidates.ts'
+import type { RecordMap } from '../records/record-map.ts'
+import { areApart } from '../records/sites.ts'
+import type { Context } from '../step/context.ts'
 import { type FirewallWorld, firewallResource, follower } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
-import type { KillSwitch, Resources } from './resources.ts'
 import { isLetIn } from './rib.ts'
 
 interface KillSwitchWorld extends FirewallWorld {

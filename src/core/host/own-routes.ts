@@ -1,11 +1,11 @@
 /** Checks that the kernel delivers packets for this host's own prefixes to the interfaces that have them. */
 
-import type { Context } from '../context.ts'
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { Problem } from '../problem.ts'
-import type { LocalNetworks } from './networks.ts'
-import type { UsageAnswer, UsageQuestion } from './route.ts'
+import type { LocalNetworks } from '../kernel/networks.ts'
+import type { UsageAnswer, UsageQuestion } from '../kernel/route.ts'
+import type { Problem } from '../note.ts'
+import type { Context } from '../step/context.ts'
 import { samplesOf } from './usage.ts'
 
 export interface OwnRoutesWorld {

@@ -3,14 +3,19 @@
  * resource unknown, and nothing is removed because something is unknown.
  */
 
-import type { Backoff } from '../backoff.ts'
-import { backoffMs } from '../backoff.ts'
-import type { Context } from '../context.ts'
-import { isEqual } from '../equal.ts'
-import { invariant } from '../invariant.ts'
-import type { Problem } from '../problem.ts'
-import type { Millis } from '../rng.ts'
-import type { ResourceName, ResourceOutcome, ResourceRequest, Resources } from './resources.ts'
+import type {
+  ResourceName,
+  ResourceOutcome,
+  ResourceRequest,
+  Resources,
+} from '../kernel/resources.ts'
+import type { Problem } from '../note.ts'
+import type { Backoff } from '../step/backoff.ts'
+import { backoffMs } from '../step/backoff.ts'
+import type { Context } from '../step/context.ts'
+import { isEqual } from '../step/equal.ts'
+import { invariant } from '../step/invariant.ts'
+import type { Millis } from '../step/rng.ts'
 
 export type Observed<T> =
   | { readonly state: 'present'; readonly value: T }

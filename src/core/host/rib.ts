@@ -8,23 +8,24 @@ import {
   extraFault,
   isAccepted,
   ownerText,
-} from '../cluster/extras.ts'
-import type { Standing } from '../cluster/ownership.ts'
-import type { NodeId, NodeRecord } from '../cluster/record.ts'
+} from '../claims/extras.ts'
+import type { Standing } from '../claims/ownership.ts'
+import type { Refusal } from '../codes/refusal.ts'
 import type { CoreConfig } from '../config.ts'
-import { unreachable } from '../invariant.ts'
 import { type Address, address, isLinkLocal } from '../ip/address.ts'
 import { isSubnet, type Pool } from '../ip/pool.ts'
 import { contains, holds, hostPrefix, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
-import type { Note, Refusal } from '../note.ts'
+import type { Wanted } from '../kernel/kernel-routes.ts'
+import type { Host } from '../kernel/networks.ts'
+import type { RouteKey } from '../kernel/route.ts'
+import type { Note } from '../note.ts'
 import { offLinkOf } from '../paths/diagnosis.ts'
 import type { OffLink } from '../paths/findings.ts'
 import { type Hop, hopsOf } from '../paths/next-hops.ts'
 import type { Paths } from '../paths/paths.ts'
-import type { Wanted } from './kernel-routes.ts'
-import type { Host } from './networks.ts'
-import type { RouteKey } from './route.ts'
+import type { NodeId, NodeRecord } from '../records/record.ts'
+import { unreachable } from '../step/invariant.ts'
 
 /** The parts of the route policy that depend on this host. */
 export type RibSurroundings = Pick<

@@ -1,14 +1,14 @@
 /** Determines the state of each wanted route, for the operator. */
 
-import type { NodeId } from '../cluster/record.ts'
 import type { Prefix } from '../ip/prefix.ts'
+import type { Failure } from '../kernel/kernel-routes.ts'
+import { sameTarget, type Wanted } from '../kernel/kernel-routes.ts'
+import type { KernelRoute, RouteKey } from '../kernel/route.ts'
+import type { Problem } from '../note.ts'
 import type { OffLink, PathView } from '../paths/findings.ts'
-import type { Problem } from '../problem.ts'
+import type { NodeId } from '../records/record.ts'
 import type { RouteState, RouteView } from '../view.ts'
-import type { Failure } from './kernel-routes.ts'
-import { sameTarget, type Wanted } from './kernel-routes.ts'
 import { isLeftOut, type Selected } from './rib.ts'
-import type { KernelRoute, RouteKey } from './route.ts'
 import type { Bypass } from './usage.ts'
 
 export interface RouteFacts {

@@ -1,30 +1,19 @@
 /** Keeps the kernel's owned routes equal to what the cluster announces, and checks that the kernel uses them. */
 
-import type { Cluster } from '../cluster/cluster.ts'
-import type { LivenessJudge } from '../cluster/liveness.ts'
-import { isGone } from '../cluster/observations.ts'
-import type { OwnStore } from '../cluster/own-state.ts'
-import type { Peers } from '../cluster/peers.ts'
+import type { Cluster } from '../claims/cluster.ts'
 import type { CoreConfig } from '../config.ts'
-import type { Context } from '../context.ts'
-import { isEqual } from '../equal.ts'
 import type { Address } from '../ip/address.ts'
 import { address } from '../ip/address.ts'
 import { gatewayOf, isSubnet } from '../ip/pool.ts'
 import { contains, hostPrefix, type Prefix } from '../ip/prefix.ts'
-import type { Candidate, Underlay } from '../paths/candidates.ts'
-import { pathView } from '../paths/diagnosis.ts'
-import { hopsOf, NextHops } from '../paths/next-hops.ts'
-import { type Path, trialAddressOf } from '../paths/path.ts'
-import { Paths } from '../paths/paths.ts'
-import type { Readiness } from '../paths/probe.ts'
-import type { Problem } from '../problem.ts'
-import type { RouteView } from '../view.ts'
-import { type Belief, causesOf, concerns, type Doubts, type Situation } from './doubts.ts'
-import { KernelRoutes, keyText, reconcileKey, sameTarget, withoutGap } from './kernel-routes.ts'
-import { Host, LocalNetworks } from './networks.ts'
-import { OwnRoutes } from './own-routes.ts'
-import { isLetIn, Rib, type RouterMode, WantedFib } from './rib.ts'
+import {
+  KernelRoutes,
+  keyText,
+  reconcileKey,
+  sameTarget,
+  withoutGap,
+} from '../kernel/kernel-routes.ts'
+import { Host, LocalNetworks } from '../kernel/networks.ts'
 import type {
   KernelChange,
   KernelDump,
@@ -35,9 +24,26 @@ import type {
   RouteKey,
   RouteResult,
   UsageAnswer,
-} from './route.ts'
+} from '../kernel/route.ts'
+import { routeText } from '../kernel/route-text.ts'
+import type { LivenessJudge } from '../liveness/liveness.ts'
+import { isGone } from '../liveness/observations.ts'
+import type { Problem } from '../note.ts'
+import type { Candidate, Underlay } from '../paths/candidates.ts'
+import { pathView } from '../paths/diagnosis.ts'
+import { hopsOf, NextHops } from '../paths/next-hops.ts'
+import { type Path, trialAddressOf } from '../paths/path.ts'
+import { Paths } from '../paths/paths.ts'
+import type { Readiness } from '../paths/probe.ts'
+import type { OwnStore } from '../records/own-state.ts'
+import type { Peers } from '../records/peers.ts'
+import type { Context } from '../step/context.ts'
+import { isEqual } from '../step/equal.ts'
+import type { RouteView } from '../view.ts'
+import { OwnRoutes } from './own-routes.ts'
+import { isLetIn, Rib, type RouterMode, WantedFib } from './rib.ts'
 import { leftoverView, RouteStates } from './route-states.ts'
-import { routeText } from './route-text.ts'
+import { type Belief, causesOf, concerns, type Doubts, type Situation } from './staleness.ts'
 import { isMissing, Usage } from './usage.ts'
 
 export interface RouterWorld {

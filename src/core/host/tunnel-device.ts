@@ -1,13 +1,13 @@
 /** The resource for the one interface that wraps packets for hosts behind routers. */
 
-import type { Context } from '../context.ts'
 import { gatewayOf } from '../ip/pool.ts'
+import type { Resources, TunnelState } from '../kernel/resources.ts'
 import { mtuMin } from '../paths/candidates.ts'
 import { trialAddressOf } from '../paths/path.ts'
-import type { Millis } from '../rng.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
 import type { Resource } from './reconciler.ts'
 import { isObserved } from './reconciler.ts'
-import type { Resources, TunnelState } from './resources.ts'
 import type { Router } from './router.ts'
 
 /** How long the device stays unused, so that a flapping host does not make it come and go. */

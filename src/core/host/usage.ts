@@ -2,8 +2,8 @@
 
 import { type Address, address } from '../ip/address.ts'
 import { contains, holds, type Prefix } from '../ip/prefix.ts'
-import { keyText } from './kernel-routes.ts'
-import type { RouteKey, UsageAnswer, UsageQuestion } from './route.ts'
+import { keyText } from '../kernel/kernel-routes.ts'
+import type { RouteKey, UsageAnswer, UsageQuestion } from '../kernel/route.ts'
 
 /** Why some packets to a prefix do not take our route. */
 export type Bypass =

@@ -1,20 +1,20 @@
 /** The resource for the WireGuard device and its peers. */
 
-import type { OwnRecord } from '../cluster/own-record.ts'
-import type { Context } from '../context.ts'
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { holds } from '../ip/prefix.ts'
+import type { Resources, WireguardPeer, WireguardState } from '../kernel/resources.ts'
 import type { Candidate, Underlay } from '../paths/candidates.ts'
 import { isEncrypted, mtuMin, wireguardOverhead } from '../paths/candidates.ts'
-import type { Handshakes } from '../paths/handshakes.ts'
+import type { Handshakes } from '../paths/encryption/handshakes.ts'
 import { type Path, trialAddressOf } from '../paths/path.ts'
 import type { Paths } from '../paths/paths.ts'
+import type { OwnRecord } from '../records/own-record.ts'
+import type { Context } from '../step/context.ts'
 import { follower } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
 import { isObserved } from './reconciler.ts'
-import type { Resources, WireguardPeer, WireguardState } from './resources.ts'
 import type { Router } from './router.ts'
 
 /** Below the 30 s for which NAT commonly remembers a UDP flow. */

@@ -4,8 +4,8 @@
  */
 
 import { attachmentKey, type Lease } from '../addresses/lease.ts'
+import { isName, nameLengthMax } from '../addresses/naming.ts'
 import { type Address, parseAddress } from '../ip/address.ts'
-import { isName, nameLengthMax } from './naming.ts'
 
 export interface NamedContainer {
   readonly addresses: readonly Address[]

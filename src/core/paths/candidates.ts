@@ -1,12 +1,12 @@
 /** Lists the possible paths between two hosts, best first. Both hosts come to the same order and the same ids. */
 
-import type { NodeId, NodeRecord } from '../cluster/record.ts'
-import { areApart } from '../cluster/sites.ts'
-import type { Link, RouteTarget } from '../host/route.ts'
 import type { Address, Family } from '../ip/address.ts'
 import { compareAddresses, isAmong, isLinkLocal } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { holds } from '../ip/prefix.ts'
+import type { Link, RouteTarget } from '../kernel/route.ts'
+import type { NodeId, NodeRecord } from '../records/record.ts'
+import { areApart } from '../records/sites.ts'
 import type { TunnelLack } from './findings.ts'
 
 /** `mtu`: the largest packet that the interfaces at both ends take. */

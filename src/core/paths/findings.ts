@@ -1,8 +1,8 @@
 /** The facts about paths that notes and views carry. */
 
-import type { NodeId } from '../cluster/record.ts'
-import type { WrapReason } from '../host/route.ts'
 import type { Address, Family } from '../ip/address.ts'
+import type { WrapReason } from '../kernel/route.ts'
+import type { NodeId } from '../records/record.ts'
 import type { Silence } from './probe.ts'
 
 export interface PathSubject {
@@ -53,36 +53,6 @@ export type EncryptionLack =
   | 'unproven-key'
   /** Both are hidden, and accept no relay in common. */
   | 'no-relay'
-
-export type EncryptionNote =
-  | { readonly code: 'encryption-failed'; readonly error: string; readonly isProgramMissing?: true }
-  | { readonly code: 'encryption-in-userspace' }
-  | {
-      readonly code: 'encryption-refused'
-      readonly node: NodeId
-      readonly name: string
-      readonly why: Exclude<EncryptionLack, 'no-relay'>
-    }
-  /** `outside`: the address at which other sites see this host. */
-  | {
-      readonly code: 'relay-missing'
-      readonly node: NodeId
-      readonly name: string
-      readonly outside: string
-    }
-  | { readonly code: 'relays-changed'; readonly names: readonly string[] }
-  /** The ports that must let packets in, or 0 for a host that only sends first. `relay`: a name, or empty. */
-  | ({
-      readonly code: 'encrypted-path-silent'
-      readonly silence: Silence
-      readonly port: number
-      readonly ownPort: number
-      readonly relay: string
-      /** The addresses that were tried. */
-      readonly endpoints: readonly string[]
-      /** Where the other agent sees this host, if that is not its `publicAddress`. */
-      readonly seenAt?: string
-    } & PathSubject)
 
 export interface PathView {
   /** The family of the containers' packets. */

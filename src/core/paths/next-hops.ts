@@ -1,9 +1,9 @@
 /** Knows which interface leads to each next hop, as far as the kernel was asked. */
 
-import type { NextHopAnswer, NextHopQuestion } from '../host/route.ts'
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
+import type { NextHopAnswer, NextHopQuestion } from '../kernel/route.ts'
 
 /** `unknown`: the kernel has not answered yet. */
 export type Reach = { readonly ifindex: number } | 'off-link' | 'unknown'

@@ -3,7 +3,7 @@
  * their connection, so an agent that is starved or stopped never makes a path look broken.
  */
 
-import type { Millis } from '../rng.ts'
+import type { Millis } from '../step/rng.ts'
 import type { Candidate } from './candidates.ts'
 import { MtuSearch, probeBytesMin } from './mtu-search.ts'
 import type { Path } from './path.ts'

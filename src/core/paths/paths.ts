@@ -1,18 +1,18 @@
 /** Owns the path to each remote host, and derives from it the targets of routes and the senders for the guard. */
 
-import type { Peers } from '../cluster/peers.ts'
-import type { NodeId, NodeRecord } from '../cluster/record.ts'
-import { isSamePlace } from '../cluster/record.ts'
-import type { Context } from '../context.ts'
-import { isEqual } from '../equal.ts'
-import type { Host } from '../host/networks.ts'
-import type { TunnelGuard } from '../host/resources.ts'
-import type { Link, RouteTarget } from '../host/route.ts'
 import type { Address, Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { holds, hostPrefix, outermost } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
+import type { Host } from '../kernel/networks.ts'
+import type { TunnelGuard } from '../kernel/resources.ts'
+import type { Link, RouteTarget } from '../kernel/route.ts'
+import type { Peers } from '../records/peers.ts'
+import type { NodeId, NodeRecord } from '../records/record.ts'
+import { isSamePlace } from '../records/record.ts'
+import type { Context } from '../step/context.ts'
+import { isEqual } from '../step/equal.ts'
 import type { Underlay } from './candidates.ts'
 import {
   endpointsOf,

@@ -1,8 +1,8 @@
 /** Probes, and the messages by which two agents test a path together. */
 
-import type { NodeId } from '../cluster/record.ts'
 import type { Address, Family } from '../ip/address.ts'
-import type { Millis } from '../rng.ts'
+import type { NodeId } from '../records/record.ts'
+import type { Millis } from '../step/rng.ts'
 
 /** UDP datagrams from this node's own port number. `sizes` count whole IP packets. */
 export interface Probes {

@@ -1,11 +1,11 @@
 /** Brings the candidates of a path up to date, and chooses one until probes show better. */
 
-import type { Peers } from '../cluster/peers.ts'
-import type { NodeId } from '../cluster/record.ts'
-import { areApart } from '../cluster/sites.ts'
 import type { CoreConfig } from '../config.ts'
-import type { Host } from '../host/networks.ts'
-import type { RouteTarget, WrapReason } from '../host/route.ts'
+import type { Host } from '../kernel/networks.ts'
+import type { RouteTarget, WrapReason } from '../kernel/route.ts'
+import type { Peers } from '../records/peers.ts'
+import type { NodeId } from '../records/record.ts'
+import { areApart } from '../records/sites.ts'
 import type { Candidate, Underlay } from './candidates.ts'
 import {
   directCandidate,

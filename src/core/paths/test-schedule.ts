@@ -1,10 +1,10 @@
 /** Decides which path to test next. While nothing changes, the rate is the same in a cluster of any size. */
 
-import type { Backoff } from '../backoff.ts'
-import { backoffMs } from '../backoff.ts'
-import type { Peers } from '../cluster/peers.ts'
-import type { Context } from '../context.ts'
-import type { Millis } from '../rng.ts'
+import type { Peers } from '../records/peers.ts'
+import type { Backoff } from '../step/backoff.ts'
+import { backoffMs } from '../step/backoff.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
 import type { Path } from './path.ts'
 import type { Paths } from './paths.ts'
 

@@ -1,6 +1,6 @@
 /** Finds a container's names in the calls of different runtimes. */
 
-import { containerNaming, type Naming, namingOf } from '../../core/names/naming.ts'
+import { containerNaming, type Naming, namingOf } from '../../core/addresses/naming.ts'
 import type { Arguments } from './asked.ts'
 import { asObject, asTexts, type JsonObject } from './json.ts'
 

@@ -1,8 +1,8 @@
 /** Checks a CNI call as far as that is possible without the agent. */
 
 import type { Attachment, Witness } from '../../core/addresses/lease.ts'
+import type { Naming } from '../../core/addresses/naming.ts'
 import type { Address } from '../../core/ip/address.ts'
-import type { Naming } from '../../core/names/naming.ts'
 import {
   type PreviousAddresses,
   previousAddresses,

@@ -13,7 +13,7 @@ import { openDockerDoor } from '../../../src/adapters/docker/door.ts'
 import type { Trouble } from '../../../src/core/event.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
-import type { Door } from '../../../src/ports/door.ts'
+import type { Door } from '../../../src/ports/listener.ts'
 import { prefixOf, realClock } from '../../cli/fake-agent.ts'
 import { FakeOperator } from './fake-operator.ts'
 

@@ -16,7 +16,7 @@ import { masqueradeContents } from '../../../src/adapters/firewall/masquerade.ts
 import { attempt, ProgramError, run } from '../../../src/adapters/firewall/program.ts'
 import { remainsOf } from '../../../src/adapters/firewall/remains.ts'
 import { KeptTable } from '../../../src/adapters/firewall/table.ts'
-import type { FirewallResource, Masquerade, Resources } from '../../../src/core/host/resources.ts'
+import type { FirewallResource, Masquerade, Resources } from '../../../src/core/kernel/resources.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
 import { addressOf, prefixOf, realClock } from '../../cli/fake-agent.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'

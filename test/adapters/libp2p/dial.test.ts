@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { Connection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { type DialHost, Dialler } from '../../../src/adapters/libp2p/dial.ts'
-import type { NodeId } from '../../../src/core/cluster/record.ts'
+import type { NodeId } from '../../../src/core/records/record.ts'
 import { FakeClock } from './fake-clock.ts'
 
 const peer = 'peer' as NodeId

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { listeningTransport } from '../../../src/adapters/libp2p/listener.ts'
-import type { SyncMessage } from '../../../src/core/gossip/message.ts'
+import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
 import { nodeOf, recordOf } from '../../core/specimens.ts'
 

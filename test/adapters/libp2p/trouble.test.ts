@@ -3,7 +3,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { suite, test } from 'node:test'
 import { ListenError } from '../../../src/adapters/libp2p/node.ts'
 import type { Trouble } from '../../../src/core/event.ts'
-import { describe } from '../../../src/messages/messages.ts'
+import { describe } from '../../../src/messages/catalogue.ts'
 import { freePort } from '../free-port.ts'
 import { ascendingKeys, keysOf, node, TestNode } from './cluster.ts'
 

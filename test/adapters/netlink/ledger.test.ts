@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Ledger } from '../../../src/adapters/netlink/ledger.ts'
-import type { KernelRoute, RouteResult } from '../../../src/core/host/route.ts'
+import type { KernelRoute, RouteResult } from '../../../src/core/kernel/route.ts'
 import { hostKeys, prefixOf } from './host.ts'
 
 const key = { prefix: prefixOf('172.16.4.0/22'), metric: 0 }

@@ -1,7 +1,7 @@
 /** Tracks what a listener believes about the kernel's routes, from answers and events alone. */
 
 import assert from 'node:assert/strict'
-import type { KernelRoute, RouteResult } from '../../../src/core/host/route.ts'
+import type { KernelRoute, RouteResult } from '../../../src/core/kernel/route.ts'
 import type { Kernel, KernelEvent } from '../../../src/ports/kernel.ts'
 import { EventLog } from '../../conformance/event-log.ts'
 

@@ -16,7 +16,7 @@ import type { Order } from '../../../src/adapters/netlink/monitor-order.ts'
 import { MonitorProcess } from '../../../src/adapters/netlink/monitor-process.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
 import { byteScope, watchKey } from '../../../src/adapters/netlink/scope.ts'
-import type { KernelChange, RouteChange, RouteKey } from '../../../src/core/host/route.ts'
+import type { KernelChange, RouteChange, RouteKey } from '../../../src/core/kernel/route.ts'
 import type { Host } from '../../conformance/kernel.ts'
 import {
   addressOf,

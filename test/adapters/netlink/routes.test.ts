@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, describe, test } from 'node:test'
-import { FibView, reconcileKey } from '../../../src/core/host/kernel-routes.ts'
+import { FibView, reconcileKey } from '../../../src/core/kernel/kernel-routes.ts'
 import type {
   KernelChange,
   RouteChange,
   RouteKey,
   RouteTarget,
-} from '../../../src/core/host/route.ts'
+} from '../../../src/core/kernel/route.ts'
 import type { Host } from '../../conformance/kernel.ts'
 import {
   addressOf,

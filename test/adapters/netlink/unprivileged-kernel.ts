@@ -1,6 +1,6 @@
 /** Prints as JSON what the kernel adapter can do without CAP_NET_ADMIN. */
 
-import { noAnswers } from '../../../src/core/host/route.ts'
+import { noAnswers } from '../../../src/core/kernel/route.ts'
 import { addressOf, link, makeKernel, prefixOf } from './host.ts'
 
 const kernel = makeKernel()

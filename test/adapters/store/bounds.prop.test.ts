@@ -12,13 +12,13 @@ import {
   packOwn,
   unframe,
 } from '../../../src/adapters/store/frame.ts'
-import { paperLimits } from '../../../src/core/cluster/paper.ts'
-import { recordLimits } from '../../../src/core/cluster/record.ts'
-import { RecordMap } from '../../../src/core/cluster/record-map.ts'
+import { paperLimits } from '../../../src/core/admission/credential.ts'
 import { answerBuckets, answerSummary } from '../../../src/core/gossip/anti-entropy.ts'
-import { syncLimits } from '../../../src/core/gossip/message.ts'
 import { bitsOf } from '../../../src/core/ip/address.ts'
 import { prefix } from '../../../src/core/ip/prefix.ts'
+import { recordLimits } from '../../../src/core/records/record.ts'
+import { RecordMap } from '../../../src/core/records/record-map.ts'
+import { syncLimits } from '../../../src/core/sync-message.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { anyEntry, anyPrefix } from '../../core/arbitraries.ts'
 import { addressOf, claimOf, nodeOf, recordOf } from '../../core/specimens.ts'

@@ -5,7 +5,7 @@ import { request } from 'node:http'
 import { connect } from 'node:net'
 import { after, before, describe, test } from 'node:test'
 import { listenOnWeb, WebError } from '../../../src/adapters/web/listener.ts'
-import type { Door } from '../../../src/ports/door.ts'
+import type { Door } from '../../../src/ports/listener.ts'
 import { freePort } from '../free-port.ts'
 
 let port = 0

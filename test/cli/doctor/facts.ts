@@ -1,6 +1,6 @@
 /** Describes a healthy host, for tests that make one thing wrong. */
 
-import { claimMessage, peerMessage, statusMessage } from '../../../src/adapters/api/messages.ts'
+import { claimMessage, peerMessage, statusMessage } from '../../../src/adapters/api/views.ts'
 import { known } from '../../../src/adapters/doctor/fact.ts'
 import type { HostRoute } from '../../../src/adapters/doctor/routes.ts'
 import type { AgentFacts, Facts, Setup } from '../../../src/cli/doctor/check.ts'

@@ -10,9 +10,9 @@ import type {
   StoredLeases,
 } from '../../../src/core/addresses/lease.ts'
 import type { Reserve } from '../../../src/core/addresses/reserve.ts'
-import { Context } from '../../../src/core/context.ts'
 import type { CommandResult, Effect } from '../../../src/core/effect.ts'
 import type { Address, Family } from '../../../src/core/ip/address.ts'
+import { Context } from '../../../src/core/step/context.ts'
 import { addressOf, configOf, nodeOf, prefixOf } from '../specimens.ts'
 
 export interface Asked {

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { tombstoneOf as endOf, isRecord } from '../../../src/core/cluster/record.ts'
 import type { Command } from '../../../src/core/event.ts'
+import { tombstoneOf as endOf, isRecord } from '../../../src/core/records/record.ts'
 import {
   byToken,
   certificateFor,
@@ -12,7 +12,7 @@ import {
   signedMode,
   stranger,
   tokenOf,
-} from '../cluster/operator.ts'
+} from '../admission/operator.ts'
 import {
   addressOf,
   claimOf,

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
-import { messageOf } from '../../../src/messages/messages.ts'
+import { messages } from '../../../src/messages/catalogue.ts'
 import { nodesInOrder, type Specimen } from '../specimens.ts'
 import { type Host, type HostOptions, Table } from './harness.ts'
 
@@ -30,7 +30,7 @@ function asked(table: Table, host: Host, command: Command): CommandResult {
 const evictedBy = (text: string): string[] => text.match(/(?<=starling evict )[^\s,]+/g) ?? []
 const members = (host: Host) => host.agent.view().nodes.map(({ record }) => record.origin)
 const adviceOf = (host: Host, code: 'node-down' | 'reclaim-held'): string[] =>
-  host.problems(code).flatMap((note) => evictedBy(messageOf(code)?.describe(note).mend ?? ''))
+  host.problems(code).flatMap((note) => evictedBy(messages.get(code)?.describe(note).mend ?? ''))
 
 describe('the advice to evict', () => {
   it('hits the lost node, although its name has gone to another one since', () => {

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import fc from 'fast-check'
-import type { Entry } from '../../../src/core/cluster/record.ts'
-import { routeText } from '../../../src/core/host/route-text.ts'
+import { routeText } from '../../../src/core/kernel/route-text.ts'
+import type { Entry } from '../../../src/core/records/record.ts'
 import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
 import { type Host, Table } from './harness.ts'
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Entry } from '../../../src/core/cluster/record.ts'
+import type { Entry } from '../../../src/core/records/record.ts'
 import {
   claimOf,
   nodeOf,

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { clockSetMs } from '../../../src/core/cluster/ownership.ts'
-import type { NodeId } from '../../../src/core/cluster/record.ts'
-import { recordLimits } from '../../../src/core/cluster/record.ts'
+import { clockSetMs } from '../../../src/core/claims/ownership.ts'
+import type { NodeId } from '../../../src/core/records/record.ts'
+import { recordLimits } from '../../../src/core/records/record.ts'
 import { claimOf, nodeOf, nodesInOrder, prefixOf, recordOf, type Specimen } from '../specimens.ts'
 import { type Host, Table } from './harness.ts'
 

@@ -1,11 +1,11 @@
 /** Checks after each step what every agent must guarantee, whatever happens to it. */
 
 import assert from 'node:assert/strict'
-import type { NodeId } from '../../../src/core/cluster/record.ts'
 import type { Effect, OwnState } from '../../../src/core/effect.ts'
 import type { Event } from '../../../src/core/event.ts'
 import { type Address, bitsOf } from '../../../src/core/ip/address.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
+import type { NodeId } from '../../../src/core/records/record.ts'
 
 export class Contract {
   readonly #self: NodeId

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, it, mock } from 'node:test'
-import { tombstoneOf as endOf, isRecord, versionLimits } from '../../../src/core/cluster/record.ts'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
+import { tombstoneOf as endOf, isRecord, versionLimits } from '../../../src/core/records/record.ts'
 import { decodeEntry } from '../../../src/wire/codec.ts'
 import {
   claimOf,

@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { bucketOf } from '../../../src/core/cluster/digest.ts'
-import type { Entry } from '../../../src/core/cluster/record.ts'
-import { RecordMap } from '../../../src/core/cluster/record-map.ts'
 import type { Snapshot } from '../../../src/core/effect.ts'
 import { answerWant } from '../../../src/core/gossip/anti-entropy.ts'
-import { type Stamp, syncLimits } from '../../../src/core/gossip/message.ts'
-import type { KernelRoute } from '../../../src/core/host/route.ts'
+import type { KernelRoute } from '../../../src/core/kernel/route.ts'
+import { bucketOf } from '../../../src/core/records/digest.ts'
+import type { Entry } from '../../../src/core/records/record.ts'
+import { RecordMap } from '../../../src/core/records/record-map.ts'
+import { type Stamp, syncLimits } from '../../../src/core/sync-message.ts'
 import {
   addressOf,
   claimOf,

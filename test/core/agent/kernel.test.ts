@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Entry } from '../../../src/core/cluster/record.ts'
-import type { KernelRoute, RouteTarget } from '../../../src/core/host/route.ts'
-import { describe as describeNote } from '../../../src/messages/messages.ts'
+import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
+import type { Entry } from '../../../src/core/records/record.ts'
+import { describe as describeNote } from '../../../src/messages/catalogue.ts'
 import {
   addressOf,
   claimOf,

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { type NodeRecord, recordIn, recordLimits } from '../../../src/core/cluster/record.ts'
-import type { ResourceOutcome } from '../../../src/core/host/resources.ts'
+import { namingOf } from '../../../src/core/addresses/naming.ts'
+import type { ResourceOutcome } from '../../../src/core/kernel/resources.ts'
 import { Names } from '../../../src/core/names/names.ts'
-import { namingOf } from '../../../src/core/names/naming.ts'
+import { type NodeRecord, recordIn, recordLimits } from '../../../src/core/records/record.ts'
 import { requestOf, textOf } from '../addresses/desk.ts'
 import {
   addressOf,

@@ -6,7 +6,7 @@ import { exchange } from '../../../simulations/sim/traffic.ts'
 import type { Conditions } from '../../../simulations/sim/underlay.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import { address } from '../../../src/core/ip/address.ts'
-import { describe as describeNote } from '../../../src/messages/messages.ts'
+import { describe as describeNote } from '../../../src/messages/catalogue.ts'
 import { addressOf, defaultPool, nodeOf, prefixOf } from '../specimens.ts'
 import { type Host, type HostOptions, Table } from './harness.ts'
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Entry, NodeId, NodeRecord } from '../../../src/core/cluster/record.ts'
+import type { Entry, NodeId, NodeRecord } from '../../../src/core/records/record.ts'
 import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../specimens.ts'
 import { type Host, Table } from './harness.ts'
 

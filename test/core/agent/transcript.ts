@@ -1,10 +1,10 @@
 /** Prints an agent's steps as text: one line per event, one indented line per effect. */
 
-import type { Body, NodeId } from '../../../src/core/cluster/record.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import type { Event } from '../../../src/core/event.ts'
-import type { SyncMessage } from '../../../src/core/gossip/message.ts'
-import type { RouteChange, RouteTarget } from '../../../src/core/host/route.ts'
+import type { RouteChange, RouteTarget } from '../../../src/core/kernel/route.ts'
+import type { Body, NodeId } from '../../../src/core/records/record.ts'
+import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import type { Step } from './harness.ts'
 
 /** Replaces ids by names, so that people can read the text. */

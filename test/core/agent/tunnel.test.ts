@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { portNames } from '../../../simulations/sim/host-ports.ts'
-import type { Entry, NodeRecord } from '../../../src/core/cluster/record.ts'
-import { routeText } from '../../../src/core/host/route-text.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { outermost } from '../../../src/core/ip/prefix.ts'
+import { routeText } from '../../../src/core/kernel/route-text.ts'
+import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
 import {
   addressOf,
   claimOf,

@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
+import { admit } from '../../../src/core/gossip/receiver.ts'
 import {
   type Body,
   type Entry,
   type NodeRecord,
   versionLimits,
-} from '../../../src/core/cluster/record.ts'
-import { admit } from '../../../src/core/gossip/hearing.ts'
+} from '../../../src/core/records/record.ts'
 import { claimOf, cluster, nodeOf, poolOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
 
 const node = nodeOf(1)

@@ -3,8 +3,6 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import fc from 'fast-check'
-import type { Entry } from '../../../src/core/cluster/record.ts'
-import { RecordMap } from '../../../src/core/cluster/record-map.ts'
 import {
   answerBuckets,
   answerProbe,
@@ -12,7 +10,9 @@ import {
   answerWant,
   probe,
 } from '../../../src/core/gossip/anti-entropy.ts'
-import { type Carried, type SyncMessage, syncLimits } from '../../../src/core/gossip/message.ts'
+import type { Entry } from '../../../src/core/records/record.ts'
+import { RecordMap } from '../../../src/core/records/record-map.ts'
+import { type Carried, type SyncMessage, syncLimits } from '../../../src/core/sync-message.ts'
 import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { anyEntry } from '../arbitraries.ts'
 import { claimOf, nodeOf, recordOf, tombstoneOf } from '../specimens.ts'

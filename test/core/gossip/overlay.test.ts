@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { NodeId } from '../../../src/core/cluster/record.ts'
 import { fullMeshMax, neighbours } from '../../../src/core/gossip/overlay.ts'
+import type { NodeId } from '../../../src/core/records/record.ts'
 import { nodesInOrder } from '../specimens.ts'
 
 const idsOf = (count: number): NodeId[] => nodesInOrder(count).map(({ id }) => id)

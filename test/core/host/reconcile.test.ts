@@ -3,20 +3,20 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import fc from 'fast-check'
+import { prefix } from '../../../src/core/ip/prefix.ts'
 import {
   FibView,
   keyText,
   reconcile,
   sameTarget,
   type Wanted,
-} from '../../../src/core/host/kernel-routes.ts'
+} from '../../../src/core/kernel/kernel-routes.ts'
 import type {
   KernelRoute,
   RouteChange,
   RouteKey,
   RouteTarget,
-} from '../../../src/core/host/route.ts'
-import { prefix } from '../../../src/core/ip/prefix.ts'
+} from '../../../src/core/kernel/route.ts'
 import { addressOf, prefixOf } from '../specimens.ts'
 
 /** Few keys and few targets, so that wanted and existing routes often collide. */

@@ -62,7 +62,7 @@ const breaks: Readonly<Record<string, Break>> = {
     fault: 'stop-agent',
     changes: [
       {
-        file: 'src/core/cluster/observations.ts',
+        file: 'src/core/liveness/observations.ts',
         from: "liveness === 'host-down' || liveness === 'displaced'",
         to: "liveness === 'host-down' || liveness === 'displaced' || liveness === 'agent-down'",
       },
@@ -73,7 +73,7 @@ const breaks: Readonly<Record<string, Break>> = {
     fault: 'power-off',
     changes: [
       {
-        file: 'src/core/cluster/observations.ts',
+        file: 'src/core/liveness/observations.ts',
         from: "liveness === 'host-down' || liveness === 'displaced'",
         to: "liveness === 'displaced'",
       },

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { LeaseRefusal } from '../../../src/core/addresses/lease.ts'
-import type { Problem } from '../../../src/core/problem.ts'
+import type { Problem } from '../../../src/core/note.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import {
   difference,

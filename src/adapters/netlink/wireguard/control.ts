@@ -1,6 +1,10 @@
 /** The operations that the kernel's WireGuard and wireguard-go have in common. */
 
-import type { DevicePeer, PeerChange, PeerEndpoint } from '../../../core/host/wireguard-peers.ts'
+import type {
+  DevicePeer,
+  PeerChange,
+  PeerEndpoint,
+} from '../../../core/paths/encryption/wireguard-peers.ts'
 
 export interface DeviceSettings {
   readonly privateKey: Uint8Array

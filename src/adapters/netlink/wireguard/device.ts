@@ -1,8 +1,8 @@
 /** Keeps the WireGuard device in its wanted state: the kernel's if it has one, otherwise that of wireguard-go. */
 
-import { wireguardDevice } from '../../../core/device-names.ts'
-import type { ResourceOutcome, WireguardState } from '../../../core/host/resources.ts'
-import { countersOf, PeerChanges } from '../../../core/host/wireguard-peers.ts'
+import type { ResourceOutcome, WireguardState } from '../../../core/kernel/resources.ts'
+import { countersOf, PeerChanges } from '../../../core/paths/encryption/wireguard-peers.ts'
+import { wireguardDevice } from '../../../core/text/device-names.ts'
 import { codeOf } from '../../../ports/thrown.ts'
 import { ensure, kernelSettings } from '../forwarding.ts'
 import type { LinkFacts } from '../link-message.ts'

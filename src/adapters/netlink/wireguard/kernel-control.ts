@@ -1,8 +1,12 @@
 /** Configures the kernel's WireGuard device by generic netlink (linux/wireguard.h). */
 
-import type { DevicePeer, PeerChange, PeerEndpoint } from '../../../core/host/wireguard-peers.ts'
 import { address } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
+import type {
+  DevicePeer,
+  PeerChange,
+  PeerEndpoint,
+} from '../../../core/paths/encryption/wireguard-peers.ts'
 import { valueAt } from '../interner.ts'
 import { errnoOf, type Message, type MessageWriter, walkAttributes } from '../message.ts'
 import { familyNumber, familyOf, headerBytes, messageFlag, messageType } from '../rtnetlink.ts'

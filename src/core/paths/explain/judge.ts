@@ -2,7 +2,7 @@
 
 import type { Address } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
-import { sysctlName } from '../../sysctl.ts'
+import { sysctlName } from '../../text/sysctl.ts'
 import { type FirewallVerdict, isUsable, type Neighbour, type RouteLookup } from './lookup.ts'
 import { type Step, step } from './step.ts'
 import { guardSteps, natSteps, type TableFacts } from './tables.ts'

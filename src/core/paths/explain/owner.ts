@@ -1,8 +1,8 @@
 /** Finds the node that an address belongs to, from one node's point of view. */
 
-import type { NodeId, NodeRecord } from '../../cluster/record.ts'
 import type { Address } from '../../ip/address.ts'
 import { holds } from '../../ip/prefix.ts'
+import type { NodeId, NodeRecord } from '../../records/record.ts'
 import type { AgentView, RouteView } from '../../view.ts'
 
 export function ownerOf(view: AgentView, address: Address): NodeRecord | undefined {

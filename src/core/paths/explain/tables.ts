@@ -1,9 +1,9 @@
 /** Predicts what the agent's own firewall tables do with a packet. */
 
-import type { KillSwitch, OwnTables } from '../../host/resources.ts'
 import type { Address } from '../../ip/address.ts'
 import { isAmong } from '../../ip/address.ts'
 import { holds, type Prefix } from '../../ip/prefix.ts'
+import type { KillSwitch, OwnTables } from '../../kernel/resources.ts'
 import type { RouteLookup } from './lookup.ts'
 import { type Step, step } from './step.ts'
 

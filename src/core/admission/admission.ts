@@ -1,0 +1,313 @@
+/** Applies the operator's papers: installs them, passes them on, and enforces them on all known nodes. */
+
+import type { Cluster } from '../claims/cluster.ts'
+import type { CommandResult } from '../effect.ts'
+import { agree, refuse } from '../effect.ts'
+import type { Event } from '../event.ts'
+import type { Family } from '../ip/address.ts'
+import { isPrivate } from '../ip/address.ts'
+import type { Problem } from '../note.ts'
+import type { OwnRecord } from '../records/own-record.ts'
+import type { OwnStore } from '../records/own-state.ts'
+import type { Peers } from '../records/peers.ts'
+import type { Body, NodeId, NodeRecord } from '../records/record.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import type { SyncMessage } from '../sync-message.ts'
+import { syncLimits } from '../sync-message.ts'
+import type { Certificate, Paper, Revocation, TrustFault } from './credential.ts'
+import { faultText, paperLimits } from './credential.ts'
+import type { Trust } from './trust.ts'
+
+const sweepMs = 60_000
+/** Limit on remembered addresses of refused peers, since strangers may use any number of them. */
+const refusedMax = 16
+const refusedMs = 600_000
+const expiresSoonMs = 7 * 24 * 3_600_000
+
+export interface AdmissionWorld {
+  readonly cluster: Cluster
+  readonly peers: Peers
+  readonly own: OwnRecord
+  readonly store: OwnStore
+}
+
+export class Admission {
+  readonly trust: Trust
+  readonly #context: Context
+  readonly #world: AdmissionWorld
+  /** By address, when a peer from there was last refused. */
+  readonly #refusedAt = new Map<string, { readonly peer: NodeId; readonly at: Millis }>()
+  /** The two nodes that used each of these join tokens. */
+  readonly #reusedTokens = new Map<NodeId, readonly NodeId[]>()
+
+  constructor(context: Context, trust: Trust, world: AdmissionWorld) {
+    this.#context = context
+    this.trust = trust
+    this.#world = world
+  }
+
+  start(): void {
+    this.#judgeSelf()
+    this.judgeOpenness()
+    if (this.#context.config.admission) this.#context.dueIn('trust', sweepMs)
+  }
+
+  sweep(): void {
+    this.#judgeSelf()
+    this.#expelUnfit()
+    for (const [address, { at }] of this.#refusedAt) {
+      if (this.#context.now - at < refusedMs) continue
+      this.#refusedAt.delete(address)
+      this.#context.report(`refused/${address}`)
+    }
+    this.#context.dueIn('trust', sweepMs)
+  }
+
+  /** Returns why an entry of another node is not admitted. `remainMs` is 0 if only the fences of a tombstone count. */
+  refuses(body: Body, remainMs: Millis): TrustFault | undefined {
+    return this.trust.refuses(body, remainMs, this.#context.wallMs)
+  }
+
+  /** Installs papers from the operator. They are on the disk before the command is answered. */
+  install(papers: readonly Uint8Array[]): CommandResult {
+    const results = papers.map((bytes) => this.#installOne(bytes))
+    if (results.some(({ ok }) => ok)) {
+      this.#world.store.changed()
+      this.#judgeSelf()
+      this.#expelUnfit()
+    }
+    const failed = results.find(({ ok }) => !ok)
+    if (failed) return failed
+    return results.length > 0
+      ? agree(results.map(({ message }) => message).join('; '))
+      : refuse('no-paper', 'it holds neither a certificate nor a revocation')
+  }
+
+  /** Called when a record is admitted. If a join token admitted its node, other nodes are told. */
+  tokenUsed({ origin, certificate }: NodeRecord): void {
+    const paper = this.trust.certificateOf(origin, certificate)
+    if (typeof paper === 'object' && paper.token) this.learn([paper.bytes], undefined)
+  }
+
+  /** Called when a certificate is refused because its token already admits another node. */
+  tellTokenUsed(node: NodeId, certificate: Uint8Array | undefined): void {
+    const paper = this.trust.certificateOf(node, certificate)
+    if (typeof paper === 'object') this.#tellTokenTwice(paper)
+  }
+
+  /** Compares papers with a peer. This belongs to every comparison of records. */
+  compare(peer: NodeId): void {
+    if (this.trust.mode !== 'signed') return
+    this.#context.send(peer, { type: 'trust', digest: this.trust.digest, asks: true })
+  }
+
+  digestHeard(peer: NodeId, { digest, asks }: Extract<SyncMessage, { type: 'trust' }>): void {
+    const { trust } = this
+    if (trust.mode !== 'signed' || digest === trust.digest) return
+    this.#sendPapers(peer, trust.papers)
+    // Lets the peer see whether this node lacks papers too.
+    if (asks) this.#context.send(peer, { type: 'trust', digest: trust.digest, asks: false })
+  }
+
+  /** Takes papers from a peer or from a record, and passes on new ones. */
+  learn(papers: readonly Uint8Array[], from: NodeId | undefined): void {
+    if (this.trust.mode !== 'signed') return
+    const news = papers.filter((bytes) => {
+      const learned = this.trust.learn(bytes)
+      if (learned.rival) this.#tellTokenTwice(learned.rival)
+      if (learned.revoked) this.#revoked(learned.revoked)
+      return learned.news
+    })
+    if (news.length === 0) return
+    this.#world.store.changed()
+    this.#tell(news, from)
+    this.#judgeSelf()
+    this.#expelUnfit()
+  }
+
+  peerRefused({ peer, address, certificate }: Extract<Event, { type: 'peer-refused' }>): void {
+    const shown = certificate.length === 0 ? undefined : certificate
+    const why = this.trust.standing(peer, shown, this.#context.wallMs) ?? 'no-certificate'
+    if (why === 'token-used') this.tellTokenUsed(peer, shown)
+    const host = hostOf(address)
+    const isKnown = this.#refusedAt.has(host)
+    if (!isKnown && this.#refusedAt.size >= refusedMax) return
+    this.#refusedAt.set(host, { peer, at: this.#context.now })
+    // A peer that keeps changing its name is reported once per address.
+    if (isKnown) return
+    const paper = this.trust.certificateOf(peer, shown)
+    const name = typeof paper === 'object' ? paper.name : ''
+    const problem = { code: 'peer-refused', node: peer, name, address, why } as const
+    this.#context.report(`refused/${host}`, problem)
+  }
+
+  /** Clears the problems of this address, and those of the peer at its other addresses. */
+  peerAdmitted(peer: NodeId, address: string): void {
+    for (const [host, refused] of this.#refusedAt) {
+      if (refused.peer !== peer && host !== hostOf(address)) continue
+      this.#refusedAt.delete(host)
+      this.#context.report(`refused/${host}`)
+    }
+  }
+
+  /** Explains why the node with this certificate is refused, or returns an empty text. */
+  refusalOf(peer: NodeId, certificate: Uint8Array): string {
+    if (this.trust.mode !== 'signed') return ''
+    const shown = certificate.length === 0 ? undefined : certificate
+    const fault = this.trust.standing(peer, shown, this.#context.wallMs)
+    return fault ? faultText(fault) : ''
+  }
+
+  problems(): Problem[] {
+    const { trust } = this
+    const { config, wallMs } = this.#context
+    const { self: node, name } = config
+    const problems: Problem[] = []
+    const isCertified = trust.mode === 'signed' && this.#context.isMet('admission')
+    const endsMs = isCertified ? trust.own?.notAfterMs : undefined
+    if (endsMs !== undefined && endsMs - wallMs < expiresSoonMs) {
+      problems.push({ code: 'certificate-expires', node, name, inMs: endsMs - wallMs })
+    }
+    const prefixes = this.#world.own.forbidden.map(({ text }) => text)
+    if (prefixes.length > 0) problems.push({ code: 'announce-not-allowed', prefixes })
+    return problems
+  }
+
+  /** An open agent admits anybody who can reach it. That is fine in a lab, but not on the internet. */
+  judgeOpenness(): void {
+    const { admission } = this.#context.config
+    const listen = admission?.listen ?? []
+    // An agent that listens on :: does not accept IPv4 there.
+    const isEverywhere = (family: Family) =>
+      listen.some((at) => at.family === family && at.value === 0n)
+    const reachable = [
+      ...this.#world.own.uplink.nextHops.filter((hop) => isEverywhere(hop.family)),
+      ...listen.filter(({ value }) => value !== 0n),
+    ]
+    const open = reachable.filter((address) => !isPrivate(address)).map(({ text }) => text)
+    if (this.trust.mode === 'open' && admission && open.length > 0) {
+      this.#context.report('open', { code: 'open-admission', addresses: [...new Set(open)] })
+    } else this.#context.report('open')
+  }
+
+  #installOne(bytes: Uint8Array): CommandResult {
+    const { trust } = this
+    const { config, wallMs } = this.#context
+    const paper = config.admission?.read(bytes) ?? 'foreign-operator'
+    if (typeof paper === 'string') return refuse(paper, `it is refused: ${faultText(paper)}`)
+    if (paper.kind === 'revocation') return this.#installRevocation(paper)
+    const fault = trust.standing(config.self, bytes, wallMs)
+    if (fault) return refuse(fault, `it is refused: ${faultText(fault)}`)
+    if (paper.name !== config.name) {
+      return refuse(
+        'wrong-name',
+        `it is for the name ${paper.name}, and this node is ${config.name}: start the agent with --name ${paper.name}, or sign another certificate`,
+      )
+    }
+    const isCertified = trust.mode === 'signed' && this.#context.isMet('admission')
+    if (isCertified && (trust.own?.serial ?? -1) > paper.serial) {
+      return refuse('older-certificate', 'this node has a certificate that was signed later')
+    }
+    trust.carry(bytes)
+    return agree(`installed the certificate of ${paper.name}`)
+  }
+
+  #installRevocation({ bytes, cluster, subject }: Paper<Revocation>): CommandResult {
+    const { trust } = this
+    if (trust.mode !== 'signed') {
+      return refuse('not-signed', 'this agent has no operatorKey, and ignores revocations')
+    }
+    if (cluster !== this.#context.config.cluster) {
+      return refuse('foreign-cluster', `it is refused: ${faultText('foreign-cluster')}`)
+    }
+    if (trust.revocations >= paperLimits.kept) {
+      return refuse(
+        'too-many-revocations',
+        `${paperLimits.kept} revocations are kept: make a new operator key and certify the nodes anew`,
+      )
+    }
+    if (!trust.learn(bytes).news) return agree(`${subject} was revoked before`)
+    this.#revoked(subject)
+    this.#tell([bytes], undefined)
+    return agree(`revoked ${subject}; the cluster is told`)
+  }
+
+  #tell(papers: readonly Uint8Array[], except: NodeId | undefined): void {
+    for (const peer of this.#world.peers.ids()) {
+      if (peer !== except) this.#sendPapers(peer, papers)
+    }
+  }
+
+  #sendPapers(peer: NodeId, papers: readonly Uint8Array[]): void {
+    let part: Uint8Array[] = []
+    let weight = 0
+    const flush = (): void => {
+      if (part.length > 0) this.#context.send(peer, { type: 'papers', papers: part })
+      part = []
+      weight = 0
+    }
+    for (const bytes of papers) {
+      if (weight + bytes.length > syncLimits.targetBytes || part.length >= paperLimits.sent) flush()
+      part.push(bytes)
+      weight += bytes.length + 8
+    }
+    flush()
+  }
+
+  #tellTokenTwice(loser: Pick<Certificate, 'token' | 'node' | 'name'>): void {
+    const { token, node, name } = loser
+    const holder = this.trust.holderOf(loser)
+    if (!token || !holder || this.trust.isRevoked(holder)) return
+    this.#reusedTokens.set(token, [holder.node, node])
+    this.#context.report(`token/${token}`, {
+      code: 'token-used-twice',
+      token,
+      admitted: holder.node,
+      admittedName: holder.name,
+      refused: node,
+      refusedName: name,
+    })
+  }
+
+  /** Called when the operator revokes a node or a token. What it held becomes free. */
+  #revoked(subject: NodeId): void {
+    for (const [token, users] of this.#reusedTokens) {
+      if (token !== subject && !users.includes(subject)) continue
+      this.#reusedTokens.delete(token)
+      this.#context.report(`token/${token}`)
+    }
+    this.#world.cluster.judge(this.trust.pins)
+  }
+
+  /** Forgets all nodes that are no longer admitted, which removes their routes and frees their subnets. */
+  #expelUnfit(): void {
+    if (this.trust.mode !== 'signed') return
+    const { records } = this.#world.cluster
+    const { config, now } = this.#context
+    for (const { entry, remainMs } of records.allCarried(now)) {
+      const { body } = entry
+      const why = remainMs > 0 && body.origin !== config.self && this.refuses(body, remainMs)
+      if (!why || !records.forget(body.origin)) continue
+      this.#context.emit({ type: 'disconnect', peer: body.origin })
+      this.#context.dueIn('remember', 0)
+      this.#context.dueIn('overlay', 0)
+      if (body.kind !== 'record') continue
+      this.#context.note({ code: 'node-expelled', node: body.origin, name: body.name, why })
+    }
+  }
+
+  #judgeSelf(): void {
+    const { self: node, name } = this.#context.config
+    const why = this.trust.ownFault(this.#context.wallMs)
+    if (!why) {
+      this.#context.markMet('admission')
+      return this.#context.report('admission')
+    }
+    this.#context.markUnmet('admission')
+    const certified = this.trust.own?.name ?? ''
+    this.#context.report('admission', { code: 'not-admitted-self', node, name, why, certified })
+  }
+}
+
+const hostOf = (address: string): string => address.replace(/:[0-9]+$/, '')

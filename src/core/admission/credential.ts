@@ -1,0 +1,97 @@
+/** Certificates of nodes and their revocations, which the cluster's operator signs. */
+
+import type { Prefix } from '../ip/prefix.ts'
+import type { NodeId } from '../records/record.ts'
+import { unreachable } from '../step/invariant.ts'
+
+/** Admits one node to the cluster, and limits what it may claim and announce. */
+export interface Certificate {
+  readonly kind: 'certificate'
+  readonly cluster: string
+  /** Increases with every paper that the operator signs. */
+  readonly serial: number
+  readonly node: NodeId
+  readonly name: string
+  /** In their families the node may claim only these subnets. At most one per family. */
+  readonly pinned: readonly Prefix[]
+  /** The node may announce extra prefixes inside these and inside its pinned subnets. */
+  readonly announce: readonly Prefix[]
+  /** Wall clock in ms since 1970. Undefined if it never expires. */
+  readonly notAfterMs: number | undefined
+  /** The id of the join token with which the node certified itself, if any. */
+  readonly token: NodeId | undefined
+}
+
+/** Revokes all certificates of a node or a token up to its serial. */
+export interface Revocation {
+  readonly kind: 'revocation'
+  readonly cluster: string
+  readonly serial: number
+  readonly subject: NodeId
+}
+
+/** A paper in transit. `bytes` contains the signed bytes and the signature. */
+export type Paper<P extends Certificate | Revocation = Certificate | Revocation> = P & {
+  readonly bytes: Uint8Array
+  readonly hash: string
+}
+
+export type PaperFault = 'malformed' | 'forged' | 'foreign-operator'
+
+/** Decodes and verifies a paper. Pure, and never throws. */
+export type ReadPaper = (bytes: Uint8Array) => Paper | PaperFault
+
+export type AdmissionMode = 'open' | 'key' | 'signed'
+
+export const paperLimits = {
+  bytes: 3_072,
+  pinned: 2,
+  announce: 32,
+  /** Limit on stored revocations, and on stored token uses. */
+  kept: 4_096,
+  /** Limit per message. */
+  sent: 64,
+} as const
+
+export type TrustFault =
+  | 'no-certificate'
+  | PaperFault
+  | 'foreign-cluster'
+  | 'other-node'
+  | 'revoked'
+  | 'expired'
+  | 'token-used'
+  | 'wrong-name'
+  | 'wrong-prefix'
+  | 'wrong-announce'
+
+export function faultText(fault: TrustFault): string {
+  switch (fault) {
+    case 'no-certificate':
+      return 'it has no certificate of the operator'
+    case 'malformed':
+      return 'its certificate is malformed'
+    case 'forged':
+      return 'the signature of its certificate is wrong'
+    case 'foreign-operator':
+      return 'its certificate was signed by another operator'
+    case 'foreign-cluster':
+      return 'its certificate is for another cluster'
+    case 'other-node':
+      return 'its certificate is for another node'
+    case 'revoked':
+      return 'the operator revoked it'
+    case 'expired':
+      return 'its certificate has expired'
+    case 'token-used':
+      return 'its join token admits another node'
+    case 'wrong-name':
+      return 'it has another name than its certificate'
+    case 'wrong-prefix':
+      return 'it claims another subnet than its certificate pins'
+    case 'wrong-announce':
+      return 'it announces a prefix that its certificate does not allow'
+    default:
+      return unreachable(fault)
+  }
+}

@@ -1,0 +1,260 @@
+/** Decides which nodes belong to the cluster: checks certificates, and keeps revocations and uses of join tokens. */
+
+import type { CoreConfig } from '../config.ts'
+import type { OwnState } from '../effect.ts'
+import type { Family } from '../ip/address.ts'
+import { contains, type Prefix } from '../ip/prefix.ts'
+import { Digest, textHash } from '../records/digest.ts'
+import type { Body, NodeId, NodeRecord } from '../records/record.ts'
+import type { Millis } from '../step/rng.ts'
+import type { AdmissionMode, TrustFault } from './credential.ts'
+import {
+  type Certificate,
+  type Paper,
+  type PaperFault,
+  paperLimits,
+  type Revocation,
+} from './credential.ts'
+
+export interface Learned {
+  readonly news: boolean
+  /** The node that had used the token before and is no longer admitted. */
+  readonly rival?: Paper<Certificate> | undefined
+  readonly revoked?: NodeId
+}
+
+/** Tolerance for wrong clocks before a certificate counts as expired. */
+const graceMs = 24 * 3_600_000
+/** Start of 2020. An earlier clock was never set and cannot tell what has expired. */
+const setSinceMs = 1_577_836_800_000
+
+export class Trust {
+  readonly #config: CoreConfig
+  readonly #revocations = new Map<NodeId, Paper<Revocation>>()
+  /** By token, the certificate of the node that it admits. */
+  readonly #uses = new Map<NodeId, Paper<Certificate>>()
+  readonly #digest = new Digest()
+  /** The certificates of nodes with a pinned subnet. */
+  readonly #pinning = new Map<NodeId, Paper<Certificate>>()
+  /** The same certificates by subnet. */
+  readonly #pins = new Map<string, Map<NodeId, Paper<Certificate>>>()
+  #certificate: Uint8Array | undefined
+
+  constructor(config: CoreConfig, { certificate, papers = [] }: OwnState) {
+    this.#config = config
+    this.#certificate = this.#newer(certificate, config.admission?.certificate)
+    for (const bytes of papers) this.learn(bytes)
+  }
+
+  get mode(): AdmissionMode {
+    return this.#config.admission?.mode ?? 'open'
+  }
+
+  get certificate(): Uint8Array | undefined {
+    return this.#certificate
+  }
+
+  /** The certificate as an optional field of this node's records. */
+  get shown(): { certificate?: Uint8Array } {
+    return this.#certificate ? { certificate: this.#certificate } : {}
+  }
+
+  get digest(): string {
+    return this.#digest.root
+  }
+
+  get revocations(): number {
+    return this.#revocations.size
+  }
+
+  /** All kept papers, in the same order on every node. */
+  get papers(): Uint8Array[] {
+    return [...this.#revocations.values(), ...this.#uses.values()]
+      .sort((a, b) => (a.hash < b.hash ? -1 : 1))
+      .map(({ bytes }) => bytes)
+  }
+
+  pinned(family: Family): Prefix | undefined {
+    return this.own?.pinned.find((prefix) => prefix.family === family)
+  }
+
+  /** Handles the certificate in a node's record. Returns the subnets that may have changed hands. */
+  shows(node: NodeId, bytes: Uint8Array | undefined): readonly Prefix[] {
+    if (this.mode !== 'signed') return []
+    const before = this.#pinning.get(node)
+    const paper = this.certificateOf(node, bytes)
+    const after = typeof paper === 'object' && paper.pinned.length > 0 ? paper : undefined
+    if (before?.hash === after?.hash) return []
+    for (const { text } of before?.pinned ?? []) {
+      const papers = this.#pins.get(text)
+      papers?.delete(node)
+      if (papers?.size === 0) this.#pins.delete(text)
+    }
+    for (const { text } of after?.pinned ?? []) {
+      const papers = this.#pins.get(text) ?? new Map<NodeId, Paper<Certificate>>()
+      if (after) this.#pins.set(text, papers.set(node, after))
+    }
+    if (after) this.#pinning.set(node, after)
+    else this.#pinning.delete(node)
+    return [...(before?.pinned ?? []), ...(after?.pinned ?? [])]
+  }
+
+  /** Returns the node that the operator assigned the subnet to, by the newest certificate in any record. */
+  pinnedTo({ text }: Prefix): NodeId | undefined {
+    let newest: Paper<Certificate> | undefined
+    for (const paper of this.#pins.get(text)?.values() ?? []) {
+      if (!this.isRevoked(paper) && (!newest || isNewer(paper, newest))) newest = paper
+    }
+    return newest?.node
+  }
+
+  get pins(): Prefix[] {
+    return [...this.#pinning.values()].flatMap(({ pinned }) => pinned)
+  }
+
+  get own(): Certificate | undefined {
+    const paper = this.#certificate && this.#read(this.#certificate)
+    return typeof paper === 'object' && paper.kind === 'certificate' ? paper : undefined
+  }
+
+  ownFault(wallMs: Millis): TrustFault | undefined {
+    if (this.mode !== 'signed') return undefined
+    const { self, name } = this.#config
+    const fault = this.standing(self, this.#certificate, wallMs)
+    return fault ?? (this.own?.name === name ? undefined : 'wrong-name')
+  }
+
+  mayAnnounce(prefix: Prefix): boolean {
+    return this.mode !== 'signed' || (this.own !== undefined && isAllowed(prefix, this.own))
+  }
+
+  carry(certificate: Uint8Array): void {
+    this.#certificate = certificate
+  }
+
+  /** Returns the certificate in `bytes` if this cluster's operator issued it for `node`, otherwise the fault. */
+  certificateOf(node: NodeId, bytes: Uint8Array | undefined): Paper<Certificate> | TrustFault {
+    if (!bytes) return 'no-certificate'
+    const paper = this.#read(bytes)
+    if (typeof paper === 'string') return paper
+    if (paper.kind !== 'certificate') return 'malformed'
+    if (paper.cluster !== this.#config.cluster) return 'foreign-cluster'
+    return paper.node === node ? paper : 'other-node'
+  }
+
+  standing(node: NodeId, bytes: Uint8Array | undefined, wallMs: Millis): TrustFault | undefined {
+    const certificate = this.certificateOf(node, bytes)
+    if (typeof certificate === 'string') return certificate
+    if (this.isRevoked(certificate)) return 'revoked'
+    const { notAfterMs = Number.POSITIVE_INFINITY } = certificate
+    if (wallMs > setSinceMs && wallMs > notAfterMs + graceMs) return 'expired'
+    const holder = this.holderOf(certificate)
+    return holder && precedes(holder, certificate) ? 'token-used' : undefined
+  }
+
+  /** Returns the certificate of another node that already used the same token. */
+  holderOf({ token, node }: Pick<Certificate, 'token' | 'node'>): Paper<Certificate> | undefined {
+    const use = token && this.#uses.get(token)
+    return use && use.node !== node ? use : undefined
+  }
+
+  /** Returns why an entry is not admitted. `remainMs` is 0 if only the fences of a tombstone count. */
+  refuses(body: Body, remainMs: Millis, wallMs: Millis): TrustFault | undefined {
+    if (this.mode !== 'signed') return undefined
+    if (body.kind === 'record') return this.#refusesRecord(body, wallMs)
+    const wasMember = this.#refusesRecord(body.ended.body, wallMs)
+    if (wasMember && !wasIn(wasMember)) return wasMember
+    const fault = this.standing(body.author, body.certificate, wallMs)
+    // An expelled node may still publish its own tombstone. Fences stay valid, otherwise the nodes' records would
+    // differ forever.
+    return fault && wasIn(fault) && (body.reason === 'left' || remainMs <= 0) ? undefined : fault
+  }
+
+  /** Takes a revocation, or a certificate that proves the use of a token. */
+  learn(bytes: Uint8Array): Learned {
+    const paper = this.#read(bytes)
+    if (typeof paper === 'string' || paper.cluster !== this.#config.cluster) return nothing
+    if (paper.kind === 'revocation') {
+      const news = this.#keep(this.#revocations, paper.subject, paper, isNewer)
+      return news ? { news, revoked: paper.subject } : nothing
+    }
+    const { token } = paper
+    if (!token) return nothing
+    const before = this.#uses.get(token)
+    const news = this.#keep(this.#uses, token, paper, precedes)
+    return { news, rival: news && before?.node !== paper.node ? before : undefined }
+  }
+
+  #refusesRecord(record: NodeRecord, wallMs: Millis): TrustFault | undefined {
+    const certificate = this.certificateOf(record.origin, record.certificate)
+    if (typeof certificate === 'string') return certificate
+    const fault = this.standing(record.origin, record.certificate, wallMs)
+    if (fault) return fault
+    if (record.name !== certificate.name) return 'wrong-name'
+    const isPinnedElsewhere = record.claims.some(({ prefix }) =>
+      certificate.pinned.some((pin) => pin.family === prefix.family && pin.text !== prefix.text),
+    )
+    if (isPinnedElsewhere) return 'wrong-prefix'
+    return record.extras.every((extra) => isAllowed(extra, certificate))
+      ? undefined
+      : 'wrong-announce'
+  }
+
+  isRevoked({ node, token, serial }: Certificate): boolean {
+    const covers = (subject: NodeId): boolean =>
+      (this.#revocations.get(subject)?.serial ?? -1) >= serial
+    return covers(node) || (token !== undefined && covers(token))
+  }
+
+  /** Keeps the paper with precedence for a key. The result does not depend on the order of arrival. */
+  #keep<P extends Paper>(
+    kept: Map<NodeId, P>,
+    key: NodeId,
+    paper: P,
+    goesBefore: (a: P, b: P) => boolean,
+  ): boolean {
+    const before = kept.get(key)
+    if (before ? before.hash === paper.hash || !goesBefore(paper, before) : false) return false
+    if (!before && kept.size >= paperLimits.kept) return false
+    if (before) this.#digest.toggle(before.hash, before.hash)
+    this.#digest.toggle(paper.hash, paper.hash)
+    kept.set(key, paper)
+    return true
+  }
+
+  /** Returns the certificate that was signed later, of the installed and the configured one. */
+  #newer(a: Uint8Array | undefined, b: Uint8Array | undefined): Uint8Array | undefined {
+    if (!a || !b) return a ?? b
+    const [first, second] = [this.#read(a), this.#read(b)]
+    if (typeof first === 'string') return b
+    return typeof second === 'string' || first.serial >= second.serial ? a : b
+  }
+
+  #read(bytes: Uint8Array): Paper | PaperFault {
+    return this.#config.admission?.read(bytes) ?? 'foreign-operator'
+  }
+}
+
+/** True if the node was a member before. */
+const wasIn = (fault: TrustFault): boolean =>
+  fault === 'revoked' || fault === 'expired' || fault === 'token-used'
+
+const nothing: Learned = { news: false }
+
+const isAllowed = (prefix: Prefix, { announce, pinned }: Certificate): boolean =>
+  [...announce, ...pinned].some((allowed) => contains(allowed, prefix))
+
+/** A total order, so that all nodes agree. */
+const isNewer = (a: Paper, b: Paper): boolean =>
+  a.serial !== b.serial ? a.serial > b.serial : a.hash < b.hash
+
+/**
+ * Decides which of two nodes a token admits. Nobody can know which one came first, since each may have been met first
+ * somewhere. The order only has to be the same everywhere.
+ */
+function precedes(a: Paper<Certificate>, b: Paper<Certificate>): boolean {
+  const [first, second] = [rank(a), rank(b)]
+  return first !== second ? first < second : a.hash < b.hash
+}
+
+const rank = ({ token, node }: Certificate): string => textHash(`${token}/${node}`)

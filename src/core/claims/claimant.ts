@@ -1,0 +1,353 @@
+/** Manages this node's own claims: makes them, confirms them after the settling time, and replaces lost ones. */
+
+import type { Family } from '../ip/address.ts'
+import { isSubnet, type Pool, poolText } from '../ip/pool.ts'
+import { overlaps, type Prefix } from '../ip/prefix.ts'
+import type { OwnStore } from '../records/own-state.ts'
+import { type Claim, recordLimits } from '../records/record.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import { type ChoiceWorld, SubnetChoice } from './subnet-choice.ts'
+import { excludedShare, exclusionsOf, rankAmong } from './subnets.ts'
+
+interface OwnClaim {
+  readonly claim: Claim
+  /** When a tentative claim is confirmed, unless another node objects. */
+  readonly settlesAt: Millis
+  /** The latest time to which that may be postponed. */
+  readonly settlesAtMost: Millis
+  /** Every living node has had the claim without a rival. */
+  readonly isAgreed?: true
+}
+
+export interface ClaimantWorld extends ChoiceWorld {
+  readonly store: OwnStore
+}
+
+/**
+ * Delay before a node that lost a race chooses again. The news of a race comes in a burst, and choosing after each
+ * message would publish just as often.
+ */
+const rechooseMs = 25
+/** A later deadline means that this host is starved and has not read recent messages. */
+const latenessMsMax = 50
+/** Limit, in settle times, on postponing a claim while others race or this host is starved. */
+const settleTimesMax = 5
+/** Time for all nodes to report what they saw of a contested subnet. The first reports may be from a minority. */
+const heardMs = 1_000
+
+export class Claimant {
+  readonly #context: Context
+  readonly #world: ClaimantWorld
+  readonly #choice: SubnetChoice
+  readonly #claims = new Map<Family, OwnClaim>()
+  /** Since when this node has been leaving free subnets to nodes that rank before it. */
+  readonly #waitingFrom = new Map<Family, Millis>()
+  /** Since when more nodes have reported another holder of this node's subnet. */
+  readonly #outvotedAt = new Map<Family, Millis>()
+  /** Families in which the operator told this node to claim nothing. */
+  readonly #resigned = new Set<Family>()
+  /** Families in which the last search found no subnet. */
+  readonly #full = new Set<Family>()
+  /** How far this host's clock is ahead of most others. Claims are stamped with the time that most clocks show. */
+  clockAheadMs = 0
+  #exclusions: readonly Prefix[] = []
+  #rechooseAt: Millis = Number.POSITIVE_INFINITY
+
+  constructor(context: Context, world: ClaimantWorld, restored: readonly Claim[]) {
+    this.#context = context
+    this.#world = world
+    this.#choice = new SubnetChoice(context, world)
+    for (const claim of restored) {
+      const isOurs = context.config.pools.some((pool) => isSubnet(pool, claim.prefix))
+      if (isOurs) this.#set(claim)
+    }
+  }
+
+  get claims(): Claim[] {
+    return [...this.#claims.values()]
+      .map(({ claim }) => claim)
+      .sort((a, b) => a.prefix.family - b.prefix.family)
+  }
+
+  get confirmed(): Claim[] {
+    return this.claims.filter(({ state }) => state === 'confirmed')
+  }
+
+  get exclusions(): readonly Prefix[] {
+    return this.#exclusions
+  }
+
+  get complete(): boolean {
+    return this.confirmed.length === this.#context.config.pools.length
+  }
+
+  /** True if a change of these prefixes may affect this node's claims. */
+  isConcernedBy(prefixes: readonly Prefix[]): boolean {
+    if (!this.complete) return true
+    return this.claims.some((claim) => prefixes.some((each) => overlaps(claim.prefix, each)))
+  }
+
+  get #dueAt(): Millis {
+    // A claim that is about to be replaced is not confirmed, even if its time has come.
+    if (Number.isFinite(this.#rechooseAt)) return this.#rechooseAt
+    let next = Number.POSITIVE_INFINITY
+    if (!this.#world.store.isStored) return next
+    for (const { claim, settlesAt } of this.#claims.values()) {
+      if (claim.state === 'tentative') next = Math.min(next, settlesAt)
+    }
+    return next
+  }
+
+  exclude(): void {
+    const context = this.#context
+    const exclusions: Prefix[] = []
+    for (const pool of context.config.pools) {
+      const held = this.confirmed.map(({ prefix }) => prefix)
+      const found = exclusionsOf(pool, this.#world.locals(pool.prefix), held)
+      exclusions.push(...found)
+    }
+    context.wake('claims')
+    // Exclusions beyond the limit still apply here, but are not published.
+    const announced = exclusions.slice(0, recordLimits.exclusions)
+    const prefixes = announced.map(({ text }) => text)
+    if (prefixes.join() === this.#exclusions.map(({ text }) => text).join()) return
+    this.#exclusions = announced
+    context.note({ code: 'excluded', prefixes })
+    context.wake('record')
+  }
+
+  /** Raises claims to the fences of their prefixes where no other node holds them. */
+  refence(): void {
+    for (const own of this.#claims.values()) {
+      if (this.#isFencedAlone(own.claim)) this.#raiseFence(own)
+    }
+  }
+
+  /**
+   * Marks a claim as used when its first address is granted. A used claim wins against an unused one, so others must
+   * know.
+   */
+  use({ family, text }: Prefix): void {
+    const own = this.#claims.get(family)
+    if (!own || own.claim.used || own.claim.prefix.text !== text) return
+    this.#claims.set(family, { ...own, claim: { ...own.claim, used: true } })
+    this.#context.wake('record')
+  }
+
+  /** Returns a subnet of each pool for a newcomer, other than those `offered` to earlier ones. */
+  vacant(offered: readonly Prefix[]): Prefix[] {
+    return this.#choice.vacant([...offered, ...this.claims.map(({ prefix }) => prefix)])
+  }
+
+  offered(subnets: readonly Prefix[]): void {
+    this.#choice.offered(subnets)
+  }
+
+  /** Called when every living node has had the same records as this one. Claims without a rival need not wait. */
+  agreed(): void {
+    const { now, config } = this.#context
+    const { records, ownership } = this.#world.cluster
+    for (const { prefix } of records.record(config.self)?.claims ?? []) {
+      const own = this.#claims.get(prefix.family)
+      if (own?.claim.prefix.text !== prefix.text || ownership.standings(prefix).length > 1) continue
+      this.#claims.set(prefix.family, { ...own, settlesAt: now, isAgreed: true })
+      this.#context.wake('claims')
+    }
+  }
+
+  /** Ends a claim. The node claims nothing in its place until `resume`. */
+  giveUp({ family, text }: Prefix): void {
+    this.#claims.delete(family)
+    this.#resigned.add(family)
+    this.#context.note({ code: 'claim-given-up', prefix: text })
+  }
+
+  resume(): void {
+    this.#resigned.clear()
+    this.#context.wake('claims')
+  }
+
+  end(): void {
+    this.#claims.clear()
+    this.#rechooseAt = Number.POSITIVE_INFINITY
+  }
+
+  /**
+   * Checks every pool: claims a subnet if there is none, gives up a lost claim, confirms a settled one. This node's
+   * published claims must already be in the cluster's ownership.
+   */
+  review(): void {
+    const context = this.#context
+    const isDue = this.#rechooseAt <= context.now
+    if (isDue) this.#rechooseAt = Number.POSITIVE_INFINITY
+    for (const pool of context.config.pools) {
+      if (this.#reviewPool(pool, isDue)) context.wake('record', 'subnets')
+      this.#report(pool)
+    }
+    context.dueAt('claim', this.#dueAt)
+  }
+
+  #reviewPool(pool: Pool, isDue: boolean): boolean {
+    const { family } = pool.prefix
+    const own = this.#claims.get(family)
+    if (!own && (this.#resigned.has(family) || this.#world.inventory.isAwaited)) return false
+    if (!own) {
+      // Searching a full pool takes long, so a burst of news leads to one search.
+      if (this.#full.has(family) && !isDue) return this.#rechooseSoon()
+      return this.#choose(pool)
+    }
+    const { claim } = own
+    const { cluster, trust, store } = this.#world
+    const pinned = trust.pinned(family)
+    // Other nodes accept only the pinned subnet from this node.
+    if (pinned && pinned.text !== claim.prefix.text) {
+      this.#choose(pool)
+      return true
+    }
+    if (this.#isFencedAlone(claim)) return this.#raiseFence(own)
+    const winner = cluster.holder(claim.prefix)?.origin
+    const isLost = winner !== undefined && winner !== this.#context.config.self
+    if (isLost && claim.state === 'confirmed') {
+      if (this.#mayTurn(claim.prefix)) return false
+      const name = cluster.records.nameOf(winner)
+      this.#context.note({ code: 'claim-lost', prefix: claim.prefix.text, winner, name })
+      this.#choose(pool)
+      return true
+    }
+    this.#outvotedAt.delete(family)
+    if (claim.state === 'confirmed') return false
+    if (isLost || this.#choice.isExcluded(pool, claim.prefix)) {
+      if (isDue) return this.#choose(pool)
+      // If the claim wins after all, its settling time starts here.
+      this.#set(claim)
+      return this.#rechooseSoon()
+    }
+    if (this.#context.now < own.settlesAt || !store.isStored) return false
+    return !own.isAgreed && this.#putOff(pool, own) ? false : this.#confirm(own)
+  }
+
+  /** True if the claim loses only by the reports of other nodes, which may still change. */
+  #mayTurn(prefix: Prefix): boolean {
+    const { now, config } = this.#context
+    const standings = this.#world.cluster.ownership.standings(prefix)
+    const own = standings.find(({ origin }) => origin === config.self)
+    if (own?.lostBy !== 'witnesses') return false
+    const untilMs = (this.#outvotedAt.get(prefix.family) ?? now) + heardMs
+    this.#outvotedAt.set(prefix.family, untilMs - heardMs)
+    if (untilMs > now) this.#rechooseAt = Math.min(this.#rechooseAt, untilMs)
+    return untilMs > now
+  }
+
+  #rechooseSoon(): false {
+    this.#rechooseAt = Math.min(this.#rechooseAt, this.#context.now + rechooseMs)
+    return false
+  }
+
+  #choose(pool: Pool): boolean {
+    const { family } = pool.prefix
+    const had = this.#claims.delete(family)
+    const rank = this.#rank(pool)
+    const prefix = this.#choice.choose(pool, rank)
+    if (!prefix) {
+      this.#wait(pool, rank)
+      return had
+    }
+    this.#full.delete(family)
+    this.#waitingFrom.delete(family)
+    const fence = this.#world.cluster.records.fenceOf(prefix)
+    this.#set({ prefix, fence, state: 'tentative', used: false, confirmedAtMs: 0 })
+    this.#context.note({ code: 'claim-tentative', prefix: prefix.text, fence })
+    return true
+  }
+
+  /** A loser that has claimed nothing during a full settling time is assumed gone. */
+  #rank(pool: Pool): number {
+    const { now, config } = this.#context
+    const waitedMs = now - (this.#waitingFrom.get(pool.prefix.family) ?? now)
+    if (waitedMs >= config.timing.settleMs) return 0
+    return rankAmong(this.#world.cluster.ownership.losers(pool.prefix), config.self)
+  }
+
+  /** Called if no subnet is free, or only as many as higher-ranking nodes will take. */
+  #wait(pool: Pool, rank: number): void {
+    const { family } = pool.prefix
+    if (rank > 0 && this.#choice.free(pool, 0)) {
+      this.#rechooseSoon()
+      if (!this.#waitingFrom.has(family)) this.#waitingFrom.set(family, this.#context.now)
+      return
+    }
+    this.#waitingFrom.delete(family)
+    this.#full.add(family)
+  }
+
+  /** The settling time of a tentative claim starts here. */
+  #set(claim: Claim): void {
+    const { now, config } = this.#context
+    const { settleMs } = config.timing
+    const settlesAtMost = now + settleMs * settleTimesMax
+    this.#claims.set(claim.prefix.family, { claim, settlesAt: now + settleMs, settlesAtMost })
+  }
+
+  /**
+   * True if it is too early to confirm. A node that confirms before it has heard of a rival may have to give the subnet
+   * back.
+   */
+  #putOff(pool: Pool, own: OwnClaim): boolean {
+    const { now, config } = this.#context
+    const isStarved = now - own.settlesAt > latenessMsMax
+    const isRacing = this.#world.cluster.ownership.losers(pool.prefix).length > 0
+    if (!(isStarved || isRacing) || now >= own.settlesAtMost) return false
+    const settlesAt = Math.min(now + config.timing.settleMs / 2, own.settlesAtMost)
+    this.#claims.set(pool.prefix.family, { ...own, settlesAt })
+    return true
+  }
+
+  #confirm({ claim }: OwnClaim): true {
+    const { now, startedAt } = this.#context
+    this.#set({ ...claim, state: 'confirmed', confirmedAtMs: this.#wallMs })
+    const { text: prefix } = claim.prefix
+    this.#context.note({ code: 'claim-confirmed', prefix, afterMs: now - startedAt })
+    return true
+  }
+
+  get #wallMs(): number {
+    return Math.max(0, Math.round(this.#context.wallMs - this.clockAheadMs))
+  }
+
+  /**
+   * True if the fence was raised but no other node claims the prefix. That happens when an eviction is refuted before
+   * anybody took the prefix.
+   */
+  #isFencedAlone({ fence, prefix }: Claim): boolean {
+    const { records, ownership } = this.#world.cluster
+    if (fence >= records.fenceOf(prefix)) return false
+    const { self } = this.#context.config
+    const holder = ownership.holder(prefix)?.origin ?? self
+    return holder === self && ownership.claimants(prefix.text).every((origin) => origin === self)
+  }
+
+  /** This counts as a new claim: a node that confirmed the prefix in the meantime wins. */
+  #raiseFence(own: OwnClaim): true {
+    const fence = this.#world.cluster.records.fenceOf(own.claim.prefix)
+    const confirmedAtMs = own.claim.state === 'confirmed' ? this.#wallMs : 0
+    const claim = { ...own.claim, fence, confirmedAtMs }
+    this.#claims.set(claim.prefix.family, { ...own, claim })
+    return true
+  }
+
+  #report(pool: Pool): void {
+    const { family } = pool.prefix
+    const chosen = this.#claims.get(family)?.claim.prefix
+    const names = chosen ? this.#choice.excluders(pool, chosen) : []
+    const shown = names.slice(0, 3).join(', ') + (names.length > 3 ? ' …' : '')
+    const isCovered = excludedShare(this.#exclusions, pool) >= 1
+    this.#context.report(
+      `claim/${family}`,
+      isCovered && { code: 'exclusions-too-broad', pool: poolText(pool) },
+      !isCovered && this.#full.has(family) && { code: 'pool-full', pool: poolText(pool) },
+      chosen &&
+        names.length > 0 && { code: 'exclusions-overridden', prefix: chosen.text, names: shown },
+    )
+  }
+}

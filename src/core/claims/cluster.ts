@@ -1,0 +1,230 @@
+/** Derives from all records who holds, announces and keeps each prefix. */
+
+import type { Trust } from '../admission/trust.ts'
+import type { Announcements } from '../host/rib.ts'
+import { addressesIn } from '../ip/address-list.ts'
+import { isSubnet } from '../ip/pool.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import { hostPrefix } from '../ip/prefix.ts'
+import type { Peers } from '../records/peers.ts'
+import type { Claim, Entry, NodeId, NodeRecord } from '../records/record.ts'
+import { isSamePlace, recordIn } from '../records/record.ts'
+import type { RecordChange, RecordMap } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import type { Announced, ExtraWorld } from './extras.ts'
+import { Announcers } from './extras.ts'
+import { Keepers } from './keepers.ts'
+import type { OwnedClaim, Standing } from './ownership.ts'
+import { Ownership } from './ownership.ts'
+import type { Contest } from './tenure.ts'
+import { Tenure, Witnesses } from './tenure.ts'
+
+/** Minimum time between two checks of contested prefixes when only time has passed. */
+const lookMs = 1_000
+
+export class Cluster implements ExtraWorld {
+  readonly records: RecordMap
+  readonly ownership: Ownership
+  readonly tenure: Tenure
+  readonly keepers: Keepers
+  readonly #announcers = new Announcers()
+  readonly #witnesses = new Witnesses()
+  readonly #context: Context
+  readonly #trust: Trust
+  readonly #peers: Peers
+  /** Prefixes whose holder may have changed since `flush`. */
+  readonly #judged = new Map<string, Prefix>()
+  /** Prefixes whose announcer or keeper may have changed since `flush`. */
+  readonly #touched = new Map<string, Prefix>()
+  /** When contested prefixes were last checked because of time alone. */
+  #lookedAt = Number.NEGATIVE_INFINITY
+
+  constructor(
+    context: Context,
+    records: RecordMap,
+    trust: Trust,
+    peers: Peers,
+    isEnding: (node: NodeId) => boolean,
+  ) {
+    const { config } = context
+    this.#context = context
+    this.#trust = trust
+    this.#peers = peers
+    this.records = records
+    const rules = {
+      isOurs: (prefix: Prefix) => config.pools.some((pool) => isSubnet(pool, prefix)),
+      fenceOf: (prefix: Prefix) => records.fenceOf(prefix),
+      isPinned: ({ origin, claim }: OwnedClaim) =>
+        context.isSigned && trust.pinnedTo(claim.prefix) === origin,
+    }
+    this.keepers = new Keepers(rules.isOurs)
+    this.ownership = new Ownership({
+      ...rules,
+      isHeld: (owned) => this.tenure.isHeld(owned, context.now),
+      support: ({ origin, claim }) => this.#witnesses.count(claim.prefix, origin),
+    })
+    this.tenure = new Tenure(config.self, config.timing.tenureMs, {
+      ownership: this.ownership,
+      witnesses: this.#witnesses,
+      rules,
+      isEnded: ({ origin, claim }) => records.isEnded(origin, claim),
+      isEnding,
+    })
+  }
+
+  /** Must be called for every change of the records, and for nothing else. */
+  changed({ node, before, after, fences }: RecordChange): void {
+    this.judge(fences)
+    if (before === after) return
+    const [was, is] = [recordIn(before), recordIn(after)]
+    const { config, now } = this.#context
+    if (this.#context.isSigned) this.judge(this.#trust.shows(node, certificateIn(after)))
+    if (!is) this.tenure.forget(node)
+    else if (!was && node !== config.self) this.tenure.met(node, now)
+    const said = { before: was?.witnessed ?? [], after: is?.witnessed ?? [] }
+    if (said.before.length + said.after.length > 0) {
+      const witnessed = this.#witnesses.update(node, said)
+      this.judge(witnessed.filter((each) => this.ownership.isClaimed(each)))
+    }
+    // An extra prefix that is announced again needs no check, unless its route changes.
+    const isMoved = !was || !is || was.name !== is.name || !isSamePlace(was, is)
+    if (isMoved || !areSameClaims(was.claims, is.claims)) {
+      const claims = { before: was?.claims ?? [], after: is?.claims ?? [] }
+      this.#judgeLater(this.ownership.update(node, claims))
+    }
+    if (isMoved || !areSame(was.extras, is.extras)) {
+      const extras = { before: was?.extras ?? [], after: is?.extras ?? [] }
+      this.touch(this.#announcers.update(node, extras))
+    }
+    if (saysWhoKeeps(before) || saysWhoKeeps(after)) {
+      this.touch(this.keepers.update(node, after?.body).map(hostPrefix))
+    }
+    if (isMoved) this.touch(keptBy(is))
+  }
+
+  /** Checks prefixes whose holder may change without a change of records: by time or by an operator's paper. */
+  judge(prefixes: Iterable<Prefix>): void {
+    this.#judgeLater(this.ownership.judge(prefixes))
+  }
+
+  /**
+   * Checks contested prefixes again, because reports count differently after some time. The rate is limited, since
+   * there may be many such prefixes with deadlines close together.
+   */
+  timePassed(): void {
+    const { now } = this.#context
+    const { contested } = this.tenure
+    if (contested.length === 0 || now < this.#lookedAt + lookMs) return
+    this.#lookedAt = now
+    this.judge(contested)
+  }
+
+  holder(prefix: Prefix): Standing | undefined {
+    return this.ownership.holder(prefix)
+  }
+
+  /** Returns announced prefixes that contain this one, without itself, and who announces them. */
+  broader(prefix: Prefix): Announced[] {
+    return this.#announcers.broader(prefix)
+  }
+
+  /** Checks the routes to these prefixes again, and to those inside them. */
+  touch(prefixes: Iterable<Prefix>): void {
+    for (const prefix of prefixes) this.#touched.set(prefix.text, prefix)
+    if (this.#touched.size > 0) this.#context.wake('cluster')
+  }
+
+  announced(prefix: Prefix): Announcements {
+    return {
+      world: this,
+      prefix,
+      winner: this.ownership.winner(prefix),
+      announcers: this.#announcers.of(prefix),
+      keeper: ({ self, isGone }) => {
+        const holder = this.holder(prefix)?.origin
+        const isHolderGone = holder !== undefined && isGone(holder)
+        return this.keepers.keeper(prefix, holder, self, isHolderGone)
+      },
+      record: (node) => this.records.record(node),
+    }
+  }
+
+  /**
+   * Checks everything touched since the last call. Returns the prefixes whose routes may change. `isContested`: this
+   * node has a new report about contested prefixes.
+   */
+  flush(): { readonly prefixes: readonly Prefix[]; readonly isContested: boolean } {
+    const { now } = this.#context
+    const judged = [...this.#judged.values()]
+    const touched = [...judged, ...this.#touched.values()]
+    this.#judged.clear()
+    this.#touched.clear()
+    if (judged.length === 0) return { prefixes: this.#withInner(touched), isContested: false }
+    const { changed, begun, over } = this.tenure.review(judged, now)
+    for (const contest of begun) this.#tellContested(contest)
+    for (const { text } of over) this.#context.report(`contested/${text}`)
+    this.#context.dueAt('contest', this.tenure.nextDeadline(now))
+    return { prefixes: this.#withInner(touched), isContested: changed }
+  }
+
+  #judgeLater(prefixes: ReadonlyMap<string, Prefix>): void {
+    for (const [text, prefix] of prefixes) this.#judged.set(text, prefix)
+    if (this.#judged.size > 0) this.#context.wake('cluster')
+  }
+
+  /**
+   * Adds the announced and kept prefixes inside `touched`, whose validity depends on who holds the subnet around them.
+   */
+  #withInner(touched: readonly Prefix[]): Prefix[] {
+    const all = new Map(touched.map((prefix) => [prefix.text, prefix]))
+    for (const prefix of touched) {
+      for (const inner of this.#announcers.overlapping(prefix)) all.set(inner.text, inner)
+      for (const { address } of this.keepers.keptIn(prefix)) {
+        const inner = hostPrefix(address)
+        all.set(inner.text, inner)
+      }
+    }
+    return [...all.values()]
+  }
+
+  #tellContested({ prefix, holder, rival }: Contest): void {
+    const { from } = this.#context
+    this.#context.report(`contested/${prefix.text}`, {
+      code: 'claim-contested',
+      prefix: prefix.text,
+      holder,
+      name: this.records.nameOf(holder),
+      rival,
+      rivalName: this.records.nameOf(rival),
+      via: this.#peers.addressOf(rival) || (from ? this.#peers.addressOf(from) : ''),
+    })
+  }
+}
+
+const certificateIn = (entry: Entry | undefined): Uint8Array | undefined =>
+  entry?.body.kind === 'tombstone' ? entry.body.ended.body.certificate : entry?.body.certificate
+
+const saysWhoKeeps = (entry: Entry | undefined): boolean => {
+  if (entry?.body.kind === 'tombstone') return entry.body.ended.body.awarded.length > 0
+  return entry !== undefined && entry.body.kept.length + entry.body.awarded.length > 0
+}
+
+const areSame = (a: readonly { text: string }[], b: readonly { text: string }[]): boolean =>
+  a.length === b.length && a.every(({ text }, at) => text === b[at]?.text)
+
+const areSameClaims = (a: readonly Claim[], b: readonly Claim[]): boolean =>
+  a.length === b.length &&
+  a.every((claim, at) => {
+    const other = b[at]
+    return (
+      claim.prefix.text === other?.prefix.text &&
+      claim.fence === other.fence &&
+      claim.state === other.state &&
+      claim.used === other.used &&
+      claim.confirmedAtMs === other.confirmedAtMs
+    )
+  })
+
+/** The single addresses that the node keeps from subnets that it lost. */
+const keptBy = (record: NodeRecord | undefined): Prefix[] =>
+  (record?.kept ?? []).flatMap((list) => [...addressesIn(list)]).map(hostPrefix)

@@ -1,0 +1,102 @@
+/** Decides which announcements of extra prefixes count, so that nobody can take over addresses with a longer prefix. */
+
+import type { Pool } from '../ip/pool.ts'
+import { contains, overlaps, type Prefix } from '../ip/prefix.ts'
+import { PrefixTrie } from '../ip/prefix-trie.ts'
+import type { NodeId } from '../records/record.ts'
+import type { Standing } from './ownership.ts'
+
+/** The facts behind the decision. They depend only on the records. */
+export interface ExtraWorld {
+  holder(prefix: Prefix): Standing | undefined
+  /** Announced prefixes that contain this one, without itself, and who announces them. */
+  broader(prefix: Prefix): Iterable<{ readonly prefix: Prefix; readonly nodes: Iterable<NodeId> }>
+}
+
+export type ExtraFault =
+  /** It takes part of another node's subnet. */
+  | { readonly why: 'inside-subnet'; readonly of: Prefix; readonly node: NodeId }
+  /** It is inside a pool, but not in the announcer's own subnet. */
+  | { readonly why: 'inside-pool'; readonly of: Prefix; readonly node: undefined }
+  /** It takes part of a prefix whose announcer has precedence. */
+  | { readonly why: 'inside-extra'; readonly of: Prefix; readonly node: NodeId }
+
+/** Returns undefined if the announcement counts. If nodes announce prefixes inside each other's, the lower id wins. */
+export function extraFault(
+  extra: Prefix,
+  announcer: NodeId,
+  { pools, accept }: { readonly pools: readonly Pool[]; readonly accept: readonly Prefix[] },
+  world: ExtraWorld,
+): ExtraFault | undefined {
+  const holder = world.holder(extra)
+  const claim = holder?.claim
+  if (holder && claim && contains(claim.prefix, extra)) {
+    if (holder.origin === announcer && claim.state === 'confirmed') return undefined
+    return { why: 'inside-subnet', of: claim.prefix, node: holder.origin }
+  }
+  const pool = pools.find(({ prefix }) => overlaps(prefix, extra) && contains(prefix, extra))
+  if (pool) return { why: 'inside-pool', of: pool.prefix, node: undefined }
+  for (const { prefix, nodes } of world.broader(extra)) {
+    // An announcement that this node does not accept blocks no other one.
+    if (!isAccepted(prefix, accept)) continue
+    const [first] = [...nodes].sort()
+    if (first !== undefined && first < announcer) {
+      return { why: 'inside-extra', of: prefix, node: first }
+    }
+  }
+  return undefined
+}
+
+export interface Announced {
+  readonly prefix: Prefix
+  readonly nodes: Set<NodeId>
+}
+
+export class Announcers {
+  readonly #announced = new PrefixTrie<Announced>()
+
+  of(prefix: Prefix): ReadonlySet<NodeId> {
+    return this.#announced.get(prefix)?.nodes ?? nobody
+  }
+
+  broader(prefix: Prefix): Announced[] {
+    return [...this.#announced.covering(prefix)].filter((each) => each.prefix.text !== prefix.text)
+  }
+
+  overlapping(prefix: Prefix): Prefix[] {
+    return [...this.#announced.overlapping(prefix)].map((each) => each.prefix)
+  }
+
+  update(
+    origin: NodeId,
+    change: { before: readonly Prefix[]; after: readonly Prefix[] },
+  ): readonly Prefix[] {
+    for (const prefix of change.before) {
+      const nodes = this.#announced.get(prefix)?.nodes
+      nodes?.delete(origin)
+      if (nodes?.size === 0) this.#announced.delete(prefix)
+    }
+    for (const prefix of change.after) {
+      const announced = this.#announced.get(prefix) ?? { prefix, nodes: new Set() }
+      announced.nodes.add(origin)
+      this.#announced.set(prefix, announced)
+    }
+    return [...change.before, ...change.after]
+  }
+}
+
+const nobody: ReadonlySet<NodeId> = new Set()
+
+/** True if the prefix is inside the accept list and not broader than /8 (IPv6: /16). */
+export function isAccepted(prefix: Prefix, accept: readonly Prefix[]): boolean {
+  if (prefix.length < (prefix.family === 4 ? 8 : 16)) return false
+  return accept.some((allowed) => contains(allowed, prefix))
+}
+
+/** `172.16.8.0/22 of h3` */
+export function ownerText(
+  { of, node }: ExtraFault,
+  nameOf: (node: NodeId) => string | undefined,
+): string {
+  return node === undefined ? of.text : `${of.text} of ${nameOf(node) ?? node}`
+}

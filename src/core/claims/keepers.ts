@@ -1,0 +1,194 @@
+/**
+ * Decides who has single addresses of a subnet that changed its holder. The former holder keeps the addresses that its
+ * containers still use, and the new holder publishes who has each of them.
+ */
+
+import { type Address, address } from '../ip/address.ts'
+import { type AddressList, addressesIn, sameLists } from '../ip/address-list.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { Award, Body, NodeId } from '../records/record.ts'
+
+/** The valid parts of one node's record: kept addresses in our pools, and awards in subnets that the node claims. */
+interface Assignments {
+  readonly kept: readonly AddressList[]
+  readonly awarded: readonly Award[]
+}
+
+/**
+ * Only this many nodes can keep addresses, those with the lowest ids. A host thus gains nothing by creating many
+ * identities.
+ */
+const keepersMax = 256
+
+const nothing: Assignments = { kept: [], awarded: [] }
+
+export class Keepers {
+  readonly #isOurs: (prefix: Prefix) => boolean
+  /** By node. Contains only nodes that keep or award addresses. */
+  readonly #said = new Map<NodeId, Assignments>()
+  /** The nodes in `#kept`. */
+  #counted: ReadonlySet<NodeId> = new Set()
+  /** By address. */
+  readonly #kept = new Map<string, Set<NodeId>>()
+  /** By address and author. */
+  readonly #awarded = new Map<string, Map<NodeId, NodeId>>()
+  /** Ended authors. Their last awards count until another node holds the subnet. */
+  readonly #ended = new Set<NodeId>()
+
+  /** `isOurs`: true for a subnet of this node's pools. */
+  constructor(isOurs: (prefix: Prefix) => boolean) {
+    this.#isOurs = isOurs
+  }
+
+  get isEmpty(): boolean {
+    return this.#said.size === 0
+  }
+
+  /**
+   * Replaces what `origin` keeps and awards. An undefined `body` removes it. Returns the addresses that may have
+   * changed hands.
+   */
+  update(origin: NodeId, body: Body | undefined): Address[] {
+    const before = this.#said.get(origin) ?? nothing
+    const said = body ? this.#heededOf(body) : nothing
+    const wasEnded = this.#ended.has(origin)
+    const isEnded = body?.kind === 'tombstone' && said.awarded.length > 0
+    if (isEnded) this.#ended.add(origin)
+    else this.#ended.delete(origin)
+    if (sameSaid(before, said)) {
+      return wasEnded === isEnded ? [] : said.awarded.flatMap((award) => [...addressesIn(award)])
+    }
+    const touched = new Map<string, Address>()
+    if (said.kept.length + said.awarded.length === 0) this.#said.delete(origin)
+    else this.#said.set(origin, said)
+    this.#award(origin, before.awarded, said.awarded, touched)
+    this.#heed(origin, before, touched)
+    return [...touched.values()]
+  }
+
+  *keptIn(subnet: Prefix): Generator<{ readonly address: Address; readonly node: NodeId }> {
+    for (const node of this.#counted) {
+      for (const list of this.#said.get(node)?.kept ?? []) {
+        if (list.prefix.text !== subnet.text) continue
+        for (const each of addressesIn(list)) yield { address: each, node }
+      }
+    }
+  }
+
+  *awardedIn(
+    subnet: Prefix,
+    author: NodeId,
+  ): Generator<{ readonly address: Address; readonly node: NodeId }> {
+    for (const award of this.#said.get(author)?.awarded ?? []) {
+      if (award.prefix.text !== subnet.text) continue
+      for (const each of addressesIn(award)) yield { address: each, node: award.node }
+    }
+  }
+
+  /** Returns the node to which the subnet's holder has awarded the address, or undefined. */
+  awardee({ text }: Pick<Address, 'text'>, holder: NodeId): NodeId | undefined {
+    return this.#awarded.get(text)?.get(holder)
+  }
+
+  /** Returns the node to which a former holder awarded the address before it was ended. */
+  formerAwardee({ text }: Pick<Address, 'text'>): NodeId | undefined {
+    const authors = [...(this.#awarded.get(text)?.keys() ?? [])]
+    const last = authors.filter((author) => this.#ended.has(author)).sort()[0]
+    return last && this.#awarded.get(text)?.get(last)
+  }
+
+  /**
+   * Returns the node that may keep the single address `prefix`: the one that the subnet's holder, or the last holder,
+   * has awarded it to. If nobody can award it because there is no holder or its host is gone, the lowest id among its
+   * keepers. Until the holder has published an award, `self` goes on using what it keeps, but no other node routes to
+   * it.
+   */
+  keeper(
+    prefix: Prefix,
+    holder: NodeId | undefined,
+    self: NodeId,
+    isHolderGone = false,
+  ): NodeId | undefined {
+    if (this.isEmpty || prefix.first !== prefix.last) return undefined
+    const kept = address(prefix.family, prefix.first)
+    const nodes = this.#kept.get(kept.text)
+    if (!nodes) return undefined
+    const awardee = holder === undefined ? this.formerAwardee(kept) : this.awardee(kept, holder)
+    if (awardee !== undefined && nodes.has(awardee)) return awardee
+    if (holder === undefined || isHolderGone) return [...nodes].sort()[0]
+    return awardee === undefined && nodes.has(self) ? self : undefined
+  }
+
+  /** Nobody routes to kept addresses outside our subnets, and a node can award only addresses that it claims. */
+  #heededOf(body: Body): Assignments {
+    const record = body.kind === 'record' ? body : body.ended.body
+    const claimed = new Set(record.claims.map(({ prefix }) => prefix.text))
+    return {
+      kept: body.kind === 'record' ? record.kept.filter(({ prefix }) => this.#isOurs(prefix)) : [],
+      awarded: record.awarded.filter(({ prefix }) => claimed.has(prefix.text)),
+    }
+  }
+
+  #award(
+    origin: NodeId,
+    before: readonly Award[],
+    after: readonly Award[],
+    touched: Map<string, Address>,
+  ): void {
+    if (sameAwards(before, after)) return
+    for (const each of before.flatMap((award) => [...addressesIn(award)])) {
+      touched.set(each.text, each)
+      const authors = this.#awarded.get(each.text)
+      authors?.delete(origin)
+      if (authors?.size === 0) this.#awarded.delete(each.text)
+    }
+    for (const award of after) {
+      for (const each of addressesIn(award)) {
+        touched.set(each.text, each)
+        const authors = this.#awarded.get(each.text) ?? new Map<NodeId, NodeId>()
+        this.#awarded.set(each.text, authors.set(origin, award.node))
+      }
+    }
+  }
+
+  /** The chosen nodes must depend only on who keeps addresses, not on the order in which that became known. */
+  #heed(origin: NodeId, before: Assignments, touched: Map<string, Address>): void {
+    const keeping = [...this.#said].filter(([, { kept }]) => kept.length > 0)
+    const nodes = keeping.map(([node]) => node).sort()
+    const counted = new Set(nodes.slice(0, keepersMax))
+    for (const node of this.#counted) {
+      if (counted.has(node) && node !== origin) continue
+      this.#keep(
+        'drop',
+        node,
+        node === origin ? before.kept : (this.#said.get(node)?.kept ?? []),
+        touched,
+      )
+    }
+    for (const node of counted) {
+      if (this.#counted.has(node) && node !== origin) continue
+      this.#keep('put', node, this.#said.get(node)?.kept ?? [], touched)
+    }
+    this.#counted = counted
+  }
+
+  #keep(
+    what: 'put' | 'drop',
+    node: NodeId,
+    lists: readonly AddressList[],
+    touched: Map<string, Address>,
+  ): void {
+    for (const each of lists.flatMap((list) => [...addressesIn(list)])) {
+      touched.set(each.text, each)
+      const nodes = this.#kept.get(each.text) ?? new Set()
+      if (what === 'put') this.#kept.set(each.text, nodes.add(node))
+      else if (nodes.delete(node) && nodes.size === 0) this.#kept.delete(each.text)
+    }
+  }
+}
+
+const sameSaid = (a: Assignments, b: Assignments): boolean =>
+  sameLists(a.kept, b.kept) && sameAwards(a.awarded, b.awarded)
+
+export const sameAwards = (a: readonly Award[], b: readonly Award[]): boolean =>
+  sameLists(a, b) && a.every(({ node }, at) => node === b[at]?.node)

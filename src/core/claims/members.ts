@@ -1,0 +1,91 @@
+/** Reports events of other nodes to the operator: joins, claims, departures and oddities. */
+
+import type { Address } from '../ip/address.ts'
+import type { Pool } from '../ip/pool.ts'
+import { poolText } from '../ip/pool.ts'
+import type { Peers } from '../records/peers.ts'
+import type { NodeId, NodeRecord, Tombstone } from '../records/record.ts'
+import { recordIn } from '../records/record.ts'
+import type { RecordChange, RecordMap } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import { clockSetMs } from './ownership.ts'
+import { excludedShare } from './subnets.ts'
+
+/** Two agents with one identity answer each other, and the younger one stops within seconds. */
+const twiceMs = 60_000
+
+export class MemberReport {
+  readonly #context: Context
+  readonly #records: RecordMap
+  readonly #peers: Peers
+  /** Nodes for which two agents wrote the same version: their addresses, and when that was last seen. */
+  readonly #twins = new Map<NodeId, { readonly hops: readonly Address[]; readonly at: Millis }>()
+
+  constructor(context: Context, records: RecordMap, peers: Peers) {
+    this.#context = context
+    this.#records = records
+    this.#peers = peers
+  }
+
+  changed({ node, before, after }: RecordChange): void {
+    const [was, is] = [recordIn(before), recordIn(after)]
+    if (is) this.#heard(is, was)
+    else if (was && after?.body.kind === 'tombstone') this.#gone(was, after.body)
+    this.#report(node)
+  }
+
+  /** Handles two different records of one node with the same version. */
+  twinHeard({ origin, nextHops }: NodeRecord, other: NodeRecord): void {
+    this.#twins.set(origin, { hops: [...nextHops, ...other.nextHops], at: this.#context.now })
+    this.#context.dueIn('twice', twiceMs)
+    this.#report(origin)
+  }
+
+  /** Clears nodes that have had only one agent for a while. */
+  forgetTwins(): void {
+    for (const [node, { at }] of this.#twins) {
+      if (this.#context.now < at + twiceMs) this.#context.dueBy('twice', at + twiceMs)
+      else this.#twins.delete(node)
+      this.#report(node)
+    }
+  }
+
+  #heard({ origin: node, name, claims }: NodeRecord, before: NodeRecord | undefined): void {
+    if (!before) this.#context.note({ code: 'node-joined', node, name })
+    for (const { prefix, state } of claims) {
+      if (state !== 'confirmed' || hadConfirmed(before, prefix.text)) continue
+      this.#context.note({ code: 'node-claimed', node, name, prefix: prefix.text })
+    }
+  }
+
+  #gone({ origin: node, name }: NodeRecord, { reason, author }: Tombstone): void {
+    if (reason === 'left') this.#context.note({ code: 'node-left', node, name })
+    else this.#context.note({ code: 'node-evicted', node, name, author })
+  }
+
+  #report(node: NodeId): void {
+    const record = this.#records.record(node)
+    if (!record) return this.#context.report(`node/${node}`)
+    const { name, nextHops, exclusions, copies = [] } = record
+    const { pools } = this.#context.config
+    const [theirs, ours] = [poolsText(record.pools), poolsText(pools)]
+    const denied =
+      exclusions.length > 0 && pools.find((pool) => excludedShare(exclusions, pool) >= 1)
+    const via = this.#peers.addressOf(node)
+    const hops = copies.length > 0 ? [...nextHops, ...copies] : this.#twins.get(node)?.hops
+    this.#context.report(
+      `node/${node}`,
+      hops && { code: 'node-twice', node, name, at: listText(hops.map(({ text }) => text)) },
+      theirs !== ours && { code: 'pool-mismatch', node, name, theirs, ours },
+      denied && { code: 'exclusions-ignored', node, name, pool: poolText(denied), via },
+      record.bootedAtMs < clockSetMs && { code: 'clock-unset', node, name },
+    )
+  }
+}
+
+const listText = (texts: readonly string[]): string => [...new Set(texts)].sort().join(' and ')
+const poolsText = (pools: readonly Pool[]): string => listText(pools.map(poolText))
+
+const hadConfirmed = (record: NodeRecord | undefined, text: string): boolean =>
+  record?.claims.some(({ prefix, state }) => state === 'confirmed' && prefix.text === text) ?? false

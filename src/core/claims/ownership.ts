@@ -1,0 +1,288 @@
+/** Finds the holder of each prefix: the winner among overlapping claims. Only changed claims are judged again. */
+
+import { comparePrefixes, contains, type Prefix } from '../ip/prefix.ts'
+import { PrefixTrie } from '../ip/prefix-trie.ts'
+import type { Claim, NodeId } from '../records/record.ts'
+
+interface Slot {
+  readonly prefix: Prefix
+  readonly claims: Map<NodeId, Claim>
+}
+
+export class Ownership {
+  /** Subnets of our pools. Two of them are either equal or disjoint. */
+  readonly #ours = new PrefixTrie<Slot>()
+  readonly #others = new PrefixTrie<Slot>()
+  readonly #standings = new Map<string, readonly Standing[]>()
+  readonly #yielding = new Map<NodeId, Map<string, Claim>>()
+  readonly #rules: Rules
+
+  constructor(rules: Rules) {
+    this.#rules = rules
+  }
+
+  /** Replaces the claims of `origin`. Returns all prefixes whose standings may have changed. */
+  update(
+    origin: NodeId,
+    change: { before: readonly Claim[]; after: readonly Claim[] },
+  ): Map<string, Prefix> {
+    for (const { prefix } of change.before) this.#drop(origin, prefix)
+    for (const claim of change.after) this.#put(origin, claim)
+    return this.judge([...change.before, ...change.after].map(({ prefix }) => prefix))
+  }
+
+  isClaimed(prefix: Prefix): boolean {
+    return this.#slotsOf(prefix).get(prefix) !== undefined
+  }
+
+  /** Judges all claims that overlap `prefixes`. Returns all prefixes whose standings may have changed. */
+  judge(prefixes: Iterable<Prefix>): Map<string, Prefix> {
+    const judged = new Map<string, Prefix>()
+    for (const prefix of prefixes) {
+      if (judged.has(prefix.text)) continue
+      judged.set(prefix.text, prefix)
+      this.#judgeComponent(prefix, judged)
+      if (!this.isClaimed(prefix)) this.#setStandings(prefix, [])
+    }
+    return judged
+  }
+
+  winner(prefix: Prefix): Standing | undefined {
+    return this.standings(prefix).find(({ standing }) => standing === 'winner')
+  }
+
+  standings(prefix: Prefix): readonly Standing[] {
+    return this.#standings.get(prefix.text) ?? []
+  }
+
+  claimants(text: string): NodeId[] {
+    return (this.#standings.get(text) ?? []).map(({ origin }) => origin)
+  }
+
+  holder(prefix: Prefix): Standing | undefined {
+    for (const slots of [this.#ours, this.#others]) {
+      for (const slot of slots.overlapping(prefix)) {
+        const winner = this.winner(slot.prefix)
+        if (winner) return winner
+      }
+    }
+    return undefined
+  }
+
+  /** Returns the nodes whose tentative claim inside `pool` lost, in ascending order. They are about to choose again. */
+  losers(pool: Prefix): NodeId[] {
+    const losers: NodeId[] = []
+    for (const [origin, claims] of this.#yielding) {
+      for (const { state, prefix } of claims.values()) {
+        if (state !== 'tentative' || !contains(pool, prefix)) continue
+        losers.push(origin)
+        break
+      }
+    }
+    return losers.sort()
+  }
+
+  *all(): Generator<Standing> {
+    for (const slots of [this.#ours, this.#others]) {
+      for (const slot of slots.values()) yield* this.standings(slot.prefix)
+    }
+  }
+
+  #slotsOf(prefix: Prefix): PrefixTrie<Slot> {
+    return this.#rules.isOurs(prefix) ? this.#ours : this.#others
+  }
+
+  #put(origin: NodeId, claim: Claim): void {
+    const slots = this.#slotsOf(claim.prefix)
+    const slot = slots.get(claim.prefix) ?? { prefix: claim.prefix, claims: new Map() }
+    slot.claims.set(origin, claim)
+    slots.set(claim.prefix, slot)
+  }
+
+  #drop(origin: NodeId, prefix: Prefix): void {
+    this.#yielding.get(origin)?.delete(prefix.text)
+    if (this.#yielding.get(origin)?.size === 0) this.#yielding.delete(origin)
+    const slots = this.#slotsOf(prefix)
+    const slot = slots.get(prefix)
+    if (!slot) return
+    slot.claims.delete(origin)
+    if (slot.claims.size === 0) slots.delete(prefix)
+  }
+
+  #judgeComponent(prefix: Prefix, judged: Map<string, Prefix>): void {
+    if (!this.#rules.isOurs(prefix)) return this.#judgeOthers(prefix, judged)
+    const was = this.#standings.has(prefix.text)
+    const slot = this.#ours.get(prefix)
+    this.#judgeSlots(slot ? [slot] : [], judged)
+    // Claims outside our pools are affected only if a subnet of ours was added or removed.
+    if (was === (slot !== undefined)) return
+    for (const other of [...this.#others.overlapping(prefix)]) {
+      if (!judged.has(other.prefix.text)) this.#judgeOthers(other.prefix, judged)
+    }
+  }
+
+  /**
+   * Prefixes are nested or disjoint, so all claims that can affect each other are inside the broadest one around
+   * `prefix`.
+   */
+  #judgeOthers(prefix: Prefix, judged: Map<string, Prefix>): void {
+    const [broadest] = this.#others.covering(prefix)
+    this.#judgeSlots([...this.#others.covered(broadest?.prefix ?? prefix)], judged)
+  }
+
+  #judgeSlots(slots: readonly Slot[], judged: Map<string, Prefix>): void {
+    const standings = new Map<string, Standing[]>(slots.map((slot) => [slot.prefix.text, []]))
+    const claims = slots.flatMap((slot) =>
+      [...slot.claims].map(([origin, claim]) => ({ origin, claim })),
+    )
+    const isTaken = (claimed: Prefix): boolean =>
+      !this.#rules.isOurs(claimed) && !this.#ours.overlapping(claimed).next().done
+    for (const standing of resolve(claims, this.#rules, isTaken)) {
+      standings.get(standing.claim.prefix.text)?.push(standing)
+    }
+    for (const slot of slots) {
+      judged.set(slot.prefix.text, slot.prefix)
+      this.#setStandings(slot.prefix, standings.get(slot.prefix.text) ?? [])
+    }
+  }
+
+  #setStandings(prefix: Prefix, standings: readonly Standing[]): void {
+    if (standings.length === 0) this.#standings.delete(prefix.text)
+    else this.#standings.set(prefix.text, standings)
+    for (const { origin, claim, standing } of standings) {
+      const yielding = this.#yielding.get(origin) ?? new Map<string, Claim>()
+      if (standing === 'winner') yielding.delete(prefix.text)
+      else yielding.set(prefix.text, claim)
+      if (yielding.size === 0) this.#yielding.delete(origin)
+      else this.#yielding.set(origin, yielding)
+    }
+  }
+}
+
+export interface OwnedClaim {
+  readonly origin: NodeId
+  readonly claim: Claim
+}
+
+export interface Standing extends OwnedClaim {
+  /** `fenced`: the claim's fence is below that of the prefix, so it ranks last and another claim wins. */
+  readonly standing: 'winner' | 'yielding' | 'fenced'
+  /** The rule by which it lost. Undefined for a winner. */
+  readonly lostBy?: Step
+}
+
+/** The rules of precedence, in the order in which they are applied. */
+export type Step =
+  | 'pool'
+  | 'pinned'
+  | 'held'
+  | 'witnesses'
+  | 'fence'
+  | 'confirmed'
+  | 'used'
+  | 'earlier'
+  | 'node-id'
+  | 'prefix'
+
+export interface Rules {
+  fenceOf(prefix: Prefix): number
+  /**
+   * True for a subnet of this node's pools. Other claims rank after those, so that no node can take subnets by
+   * publishing a different pool.
+   */
+  isOurs(prefix: Prefix): boolean
+  /** The operator assigned the prefix to this node. */
+  isPinned(owned: OwnedClaim): boolean
+  /** This node has long seen the claim's node as the holder, and others have not had time to object. */
+  isHeld(owned: OwnedClaim): boolean
+  /** The number of nodes that saw the claim's node hold the prefix before a rival claimed it. */
+  support(owned: OwnedClaim): number
+}
+
+/**
+ * Ranks overlapping claims. What many nodes have seen counts more than what a claim says about itself. A claim below
+ * the fence of its prefix ranks last, but still wins if it is the only one: a fence protects a later claim and takes
+ * nothing from a node without rivals. A fence above the prefix's has no advantage, otherwise the highest number would
+ * win every prefix. `isTaken`: true for prefixes that are lost to claims outside this list.
+ */
+export function resolve(
+  claims: Iterable<OwnedClaim>,
+  rules: Rules,
+  isTaken: (prefix: Prefix) => boolean = () => false,
+): Standing[] {
+  const winners = new PrefixTrie<Ranked>()
+  const ranked = [...claims].map((owned) => rank(owned, rules))
+  ranked.sort((a, b) => firstDifference(a, b)?.order ?? 0)
+  return ranked.map((each): Standing => {
+    const { owned, isFenced } = each
+    const { prefix } = owned.claim
+    const [before] = winners.overlapping(prefix)
+    const isOut = isTaken(prefix)
+    if (!before && !isOut) {
+      winners.set(prefix, each)
+      return { ...owned, standing: 'winner' }
+    }
+    // Only a subnet of this node's pools can win from outside the list.
+    const lostBy = isOut || !before ? 'pool' : (firstDifference(before, each)?.step ?? 'prefix')
+    return { ...owned, standing: isFenced ? 'fenced' : 'yielding', lostBy }
+  })
+}
+
+interface Ranked {
+  readonly owned: OwnedClaim
+  readonly isOurs: boolean
+  readonly isPinned: boolean
+  readonly isHeld: boolean
+  readonly support: number
+  readonly isFenced: boolean
+}
+
+function rank(owned: OwnedClaim, rules: Rules): Ranked {
+  const { prefix, fence } = owned.claim
+  return {
+    owned,
+    isOurs: rules.isOurs(prefix),
+    isPinned: rules.isPinned(owned),
+    isHeld: rules.isHeld(owned),
+    support: rules.support(owned),
+    isFenced: fence < rules.fenceOf(prefix),
+  }
+}
+
+interface Difference {
+  readonly step: Step
+  /** Negative if the first claim wins. */
+  readonly order: number
+}
+
+/** Returns the first rule that distinguishes two claims, or undefined if they are the same. */
+function firstDifference(a: Ranked, b: Ranked): Difference | undefined {
+  if (a.isOurs !== b.isOurs) return { step: 'pool', order: a.isOurs ? -1 : 1 }
+  if (a.isPinned !== b.isPinned) return { step: 'pinned', order: a.isPinned ? -1 : 1 }
+  if (a.isHeld !== b.isHeld) return { step: 'held', order: a.isHeld ? -1 : 1 }
+  if (a.support !== b.support) return { step: 'witnesses', order: b.support - a.support }
+  if (a.isFenced !== b.isFenced) return { step: 'fence', order: a.isFenced ? 1 : -1 }
+  return byClaim(a.owned, b.owned)
+}
+
+/** Start of 2020. An earlier time comes from a clock that was never set. */
+export const clockSetMs = 1_577_836_800_000
+
+/** A total order: confirmed, used, earlier confirmation, lower node id, prefix. */
+export const precedence = (a: OwnedClaim, b: OwnedClaim): number => byClaim(a, b)?.order ?? 0
+
+/** Compares only what the claims say about themselves. */
+function byClaim(a: OwnedClaim, b: OwnedClaim): Difference | undefined {
+  if (a.claim.state !== b.claim.state)
+    return { step: 'confirmed', order: a.claim.state === 'confirmed' ? -1 : 1 }
+  if (a.claim.used !== b.claim.used) return { step: 'used', order: a.claim.used ? -1 : 1 }
+  const [aSince, bSince] = [sinceOf(a.claim), sinceOf(b.claim)]
+  if (aSince !== bSince) return { step: 'earlier', order: aSince - bSince }
+  if (a.origin !== b.origin) return { step: 'node-id', order: a.origin < b.origin ? -1 : 1 }
+  const order = comparePrefixes(a.claim.prefix, b.claim.prefix)
+  return order === 0 ? undefined : { step: 'prefix', order }
+}
+
+/** An unset clock must not make a claim look old, so such a claim ranks after all others with a valid time. */
+const sinceOf = ({ state, confirmedAtMs }: Claim): number =>
+  state === 'confirmed' && confirmedAtMs < clockSetMs ? Number.MAX_SAFE_INTEGER : confirmedAtMs

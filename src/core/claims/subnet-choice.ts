@@ -1,0 +1,132 @@
+/** Chooses a free subnet of a pool, for this node or for a newcomer. */
+
+import type { Trust } from '../admission/trust.ts'
+import { isSubnet, type Pool } from '../ip/pool.ts'
+import { overlaps, type Prefix } from '../ip/prefix.ts'
+import type { PrefixTrie } from '../ip/prefix-trie.ts'
+import type { Inventory } from '../liveness/inventory.ts'
+import type { NodeRecord } from '../records/record.ts'
+import type { Context } from '../step/context.ts'
+import type { Cluster } from './cluster.ts'
+import { exclusionsOf, exclusionTrie, freeSubnet, respectedExclusions } from './subnets.ts'
+
+export interface ChoiceWorld {
+  readonly cluster: Cluster
+  readonly trust: Trust
+  readonly inventory: Inventory
+  locals(pool: Prefix): readonly Prefix[]
+}
+
+/**
+ * A node avoids the exclusions of all others while that leaves room. Then it avoids only those of nodes that exclude at
+ * most the next of these shares of the pool, so a greedy node neither starves the cluster nor exposes modest ones.
+ */
+const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
+
+export class SubnetChoice {
+  readonly #context: Context
+  readonly #world: ChoiceWorld
+  /** The subnets that the first sponsor offered. */
+  #offered: readonly Prefix[] = []
+
+  constructor(context: Context, world: ChoiceWorld) {
+    this.#context = context
+    this.#world = world
+  }
+
+  /** Newcomers that take what their sponsor offers do not race each other. */
+  offered(subnets: readonly Prefix[]): void {
+    if (this.#offered.length === 0) this.#offered = subnets
+  }
+
+  /** Like `free`, but an offer serves only once. */
+  choose(pool: Pool, rank: number): Prefix | undefined {
+    const chosen = this.free(pool, rank)
+    this.#offered = this.#offered.filter(({ family }) => family !== pool.prefix.family)
+    return chosen
+  }
+
+  /** Subnets that other nodes exclude, are assigned, or cut from another pool are chosen last. */
+  free(pool: Pool, rank: number): Prefix | undefined {
+    for (const shareMax of respectedShares) {
+      const free = this.#freeAmong(pool, rank, shareMax)
+      if (free) return free
+    }
+    return undefined
+  }
+
+  /** Returns the lowest free subnet of each pool that is not `taken`, for a newcomer. */
+  vacant(taken: readonly Prefix[]): Prefix[] {
+    return this.#context.config.pools.flatMap((pool) => {
+      const avoided = this.#avoided(pool, 1, taken)
+      const holder = (subnet: Prefix) =>
+        avoided.overlapping(subnet).next().value ?? this.#world.cluster.holder(subnet)?.claim.prefix
+      return freeSubnet(pool, 0, { holder }) ?? []
+    })
+  }
+
+  /** True if an unconfirmed claim should move to another subnet. */
+  isExcluded(pool: Pool, prefix: Prefix): boolean {
+    const isHere = (exclusion: Prefix) => overlaps(exclusion, prefix)
+    if (this.#ownExclusions(pool).some(isHere)) return true
+    return respectedShares.some(
+      (shareMax) =>
+        this.#exclusionsOfOthers(pool, shareMax).some(isHere) && this.#freeAmong(pool, 0, shareMax),
+    )
+  }
+
+  /** Returns the names of the other nodes that exclude the subnet. */
+  excluders(pool: Pool, subnet: Prefix): string[] {
+    return this.#excludingOthers
+      .filter(({ exclusions }) =>
+        respectedExclusions(exclusions, pool).some((each) => overlaps(each, subnet)),
+      )
+      .map(({ name }) => name)
+  }
+
+  #freeAmong(pool: Pool, rank: number, shareMax: number): Prefix | undefined {
+    const avoided = this.#avoided(pool, shareMax, [])
+    const { cluster, trust, inventory } = this.#world
+    const { self } = this.#context.config
+    const assigned = inventory.assigned(pool)
+    const holder = (subnet: Prefix): Prefix | undefined => {
+      const [exclusion] = avoided.overlapping(subnet)
+      if (exclusion) return exclusion
+      if ((trust.pinnedTo(subnet) ?? self) !== self) return subnet
+      if (shareMax > 0 && subnet !== assigned && inventory.isAssigned(subnet)) return subnet
+      const winner = cluster.holder(subnet)
+      if (!winner || winner.origin === self) return undefined
+      const { prefix } = winner.claim
+      return shareMax > 0 || isSubnet(pool, prefix) ? prefix : undefined
+    }
+    const pinned = trust.pinned(pool.prefix.family)
+    const preferred = [assigned ?? [], this.#offered.filter((each) => isSubnet(pool, each))].flat()
+    if (!pinned)
+      return preferred.find((each) => !holder(each)) ?? freeSubnet(pool, rank, { holder })
+    if (avoided.overlaps(pinned)) return undefined
+    // A pinned subnet is claimed even if another node holds it.
+    return trust.pinnedTo(pinned) === self || !holder(pinned) ? pinned : undefined
+  }
+
+  #avoided(pool: Pool, shareMax: number, taken: readonly Prefix[]): PrefixTrie<Prefix> {
+    const ofOthers = this.#exclusionsOfOthers(pool, shareMax)
+    return exclusionTrie([...taken, ...this.#ownExclusions(pool), ...ofOthers])
+  }
+
+  #ownExclusions(pool: Pool): Prefix[] {
+    return exclusionsOf(pool, this.#world.locals(pool.prefix), [])
+  }
+
+  #exclusionsOfOthers(pool: Pool, shareMax: number): Prefix[] {
+    return this.#excludingOthers.flatMap(({ exclusions, kept }) => {
+      // These nodes' containers still have addresses there.
+      const inUse = kept.map(({ prefix }) => prefix)
+      return [exclusions, inUse].flatMap((each) => respectedExclusions(each, pool, shareMax))
+    })
+  }
+
+  get #excludingOthers(): NodeRecord[] {
+    const { self } = this.#context.config
+    return this.#world.cluster.records.excluding().filter(({ origin }) => origin !== self)
+  }
+}

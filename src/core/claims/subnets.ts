@@ -1,0 +1,143 @@
+/** Finds subnets of a pool that are free, taken, or excluded by some host. */
+
+import { bitsOf } from '../ip/address.ts'
+import { isSubnet, type Pool, subnetAt, subnetCount, subnetIndex } from '../ip/pool.ts'
+import { contains, outermost, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
+import { PrefixTrie } from '../ip/prefix-trie.ts'
+import type { NodeId } from '../records/record.ts'
+
+export interface Occupancy {
+  holder(subnet: Prefix): Prefix | undefined
+}
+
+/** Returns the `rank`-th free subnet of the pool, counting from 0, or undefined if there are fewer. */
+export function freeSubnet(pool: Pool, rank: number, occupancy: Occupancy): Prefix | undefined {
+  const count = subnetCount(pool)
+  let skip = rank
+  let index = 0n
+  while (index < count) {
+    const subnet = subnetAt(pool, index)
+    const holder = occupancy.holder(subnet)
+    if (!holder) {
+      if (skip === 0) return subnet
+      skip -= 1
+      index += 1n
+    } else {
+      // A broad holder occupies many subnets. The search continues after the last of them.
+      index = subnetIndex(pool, holder.last) + 1n
+    }
+  }
+  return undefined
+}
+
+/**
+ * Returns how many free subnets to leave to others. All losers of a race see the same list, and each takes the free
+ * subnet at its own position, so they do not collide again. A node that has not claimed anything yet comes after all of
+ * them.
+ */
+export function rankAmong(losers: readonly NodeId[], self: NodeId): number {
+  const place = losers.indexOf(self)
+  return place < 0 ? losers.length : place
+}
+
+/** Indexes the exclusions of one pool without duplicates. */
+export function exclusionTrie(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> {
+  const trie = new PrefixTrie<Prefix>()
+  for (const exclusion of exclusions) trie.set(exclusion, exclusion)
+  return trie
+}
+
+/** Returns a node's exclusions in the pool, or none if they cover all of it or more than `shareMax`. */
+export function respectedExclusions(
+  exclusions: readonly Prefix[],
+  pool: Pool,
+  shareMax = 1,
+): readonly Prefix[] {
+  const share = excludedShare(exclusions, pool)
+  return share >= 1 || share > shareMax
+    ? []
+    : exclusions.filter((exclusion) => overlaps(exclusion, pool.prefix))
+}
+
+/** The same for several pools. */
+export const exclusionsIn = (
+  pools: readonly Pool[],
+  exclusions: readonly Prefix[],
+): readonly Prefix[] => [...new Set(pools.flatMap((pool) => respectedExclusions(exclusions, pool)))]
+
+/** Returns the share of the pool's subnets that the prefixes touch: 1 or more for all of them. */
+export function excludedShare(prefixes: readonly Prefix[], pool: Pool): number {
+  const shares = prefixes
+    .filter((each) => overlaps(each, pool.prefix))
+    .map(({ length }) => 2 ** (pool.prefix.length - Math.min(length, pool.subnetLength)))
+  return shares.reduce((sum, share) => sum + share, 0)
+}
+
+/**
+ * Returns disjoint prefixes, each made of whole subnets, that cover all `locals` (host addresses and destinations of
+ * alien routes) inside the pool, in ascending order. A local prefix at least as broad as the pool excludes nothing,
+ * because our routes are more specific. Neither do `held`, this node's own confirmed subnets.
+ */
+export function exclusionsOf(
+  pool: Pool,
+  locals: Iterable<Prefix>,
+  held: readonly Prefix[],
+): Prefix[] {
+  const subnets: Prefix[] = []
+  for (const local of locals) {
+    if (!overlaps(local, pool.prefix) || contains(local, pool.prefix)) continue
+    const widened = prefix(local.family, local.first, Math.min(local.length, pool.subnetLength))
+    if (held.some((own) => contains(own, widened))) continue
+    subnets.push(widened)
+  }
+  return joinSiblings(outermost(subnets))
+}
+
+function joinSiblings(sorted: readonly Prefix[]): Prefix[] {
+  const joined: Prefix[] = []
+  for (const next of sorted) {
+    joined.push(next)
+    while (joinLastTwo(joined)) {
+      // Each merge may create a new sibling of the previous prefix.
+    }
+  }
+  return joined
+}
+
+function joinLastTwo(joined: Prefix[]): boolean {
+  const left = joined.at(-2)
+  const right = joined.at(-1)
+  if (!left || !right || left.length !== right.length || left.length === 0) return false
+  const size = 1n << BigInt(bitsOf(left.family) - left.length)
+  if (left.first + size !== right.first || (left.first & size) !== 0n) return false
+  joined.splice(-2, 2, prefix(left.family, left.first, left.length - 1))
+  return true
+}
+
+/** Counted in subnets. The three add up to the whole pool. */
+export interface PoolUsage {
+  readonly claimed: bigint
+  /** Not claimed, but unusable for some host. */
+  readonly excluded: bigint
+  readonly free: bigint
+}
+
+export function poolUsage(
+  pool: Pool,
+  claims: Iterable<Prefix>,
+  exclusions: readonly (readonly Prefix[])[],
+): PoolUsage {
+  const all = exclusions.flatMap((each) => respectedExclusions(each, pool))
+  const disjoint = exclusionsOf(pool, all, [])
+  const trie = exclusionTrie(disjoint)
+  let excluded = 0n
+  for (const { length } of disjoint) excluded += 1n << BigInt(pool.subnetLength - length)
+  const claimed = new Set<string>()
+  for (const prefix of claims) {
+    if (!isSubnet(pool, prefix) || claimed.has(prefix.text)) continue
+    claimed.add(prefix.text)
+    if (trie.overlaps(prefix)) excluded -= 1n
+  }
+  const taken = BigInt(claimed.size)
+  return { claimed: taken, excluded, free: subnetCount(pool) - taken - excluded }
+}

@@ -1,0 +1,251 @@
+/**
+ * Records which node this one has seen holding each prefix, and for how long. A claim's own timestamp proves nothing,
+ * since its author can write any time. If this node has long routed a prefix to its holder, the holder stays until all
+ * nodes have had time to report what they saw. Then the majority decides.
+ */
+
+import type { Prefix } from '../ip/prefix.ts'
+import { type NodeId, recordLimits, type Witnessed } from '../records/record.ts'
+import type { Millis } from '../step/rng.ts'
+import { type OwnedClaim, type Ownership, type Rules, resolve } from './ownership.ts'
+
+/** The holder of a prefix, as this node sees it. */
+interface Seat {
+  readonly holder: NodeId
+  readonly since: Millis
+  /** It held the prefix before this process started, and may have been ended meanwhile. */
+  readonly isRestored: boolean
+}
+
+interface Testimony extends Witnessed {
+  /** When the report was published, or undefined if it is still pending. */
+  readonly saidAt: Millis | undefined
+}
+
+/** A holder that would lose its prefix to a rival because of the rival's timestamp alone. */
+export interface Contest extends Witnessed {
+  readonly rival: NodeId
+}
+
+export interface Reviewed {
+  /** This node's reports differ from the published ones. */
+  readonly changed: boolean
+  readonly begun: readonly Contest[]
+  /** Prefixes that are no longer contested. */
+  readonly over: readonly Prefix[]
+}
+
+export interface TenureWorld {
+  readonly ownership: Ownership
+  readonly witnesses: Witnesses
+  readonly rules: Pick<Rules, 'fenceOf' | 'isOurs' | 'isPinned'>
+  /** True if the claim's node has been ended since. */
+  isEnded(owned: OwnedClaim): boolean
+  /** True if the node will be ended unless it answers. */
+  isEnding(node: NodeId): boolean
+}
+
+export class Tenure {
+  readonly #self: NodeId
+  readonly #tenureMs: Millis
+  readonly #world: TenureWorld
+  readonly #seats = new Map<string, Seat>()
+  readonly #testimonies = new Map<string, Testimony>()
+  readonly #metAt = new Map<NodeId, Millis>()
+
+  constructor(self: NodeId, tenureMs: Millis, world: TenureWorld) {
+    this.#self = self
+    this.#tenureMs = tenureMs
+    this.#world = world
+  }
+
+  get witnessed(): Witnessed[] {
+    return [...this.#testimonies.values()]
+      .map(({ prefix, holder }) => ({ prefix, holder }))
+      .sort((a, b) => (a.prefix.text < b.prefix.text ? -1 : 1))
+  }
+
+  met(node: NodeId, now: Millis): void {
+    if (!this.#metAt.has(node)) this.#metAt.set(node, now)
+  }
+
+  forget(node: NodeId): void {
+    this.#metAt.delete(node)
+  }
+
+  /** Restores the reports of the last run, in which everything known so far was stored. */
+  restored(said: readonly Witnessed[], now: Millis): void {
+    const since = Number.NEGATIVE_INFINITY
+    for (const node of this.#metAt.keys()) this.#metAt.set(node, since)
+    for (const each of said) {
+      this.#testimonies.set(each.prefix.text, { ...each, saidAt: now })
+      this.#seats.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
+    }
+    for (const [text, { holder }] of this.#seats) {
+      // If others claim the prefix too, the holder is known only from a report.
+      if (this.#testimonies.has(text) || !this.#isAlone(text, holder)) continue
+      this.#seats.set(text, { holder, since, isRestored: true })
+    }
+  }
+
+  /** True if a claim stays because its node has long held the prefix, whatever a rival publishes. */
+  isHeld(owned: OwnedClaim, now: Millis): boolean {
+    const { origin, claim } = owned
+    const { prefix } = claim
+    const seat = this.#seats.get(prefix.text)
+    if (seat?.holder !== origin || now - seat.since < this.#tenureMs) return false
+    if (seat.isRestored && this.#world.isEnded(owned)) return false
+    const { saidAt = now } = this.#testimonies.get(prefix.text) ?? {}
+    const isOpen = now - saidAt < this.#tenureMs || this.#areEnding(prefix, origin)
+    return isOpen && !this.#isOverruled(prefix, origin, now)
+  }
+
+  /** Must be called with every prefix that was judged. */
+  review(prefixes: Iterable<Prefix>, now: Millis): Reviewed {
+    const begun: Contest[] = []
+    const over: Prefix[] = []
+    for (const prefix of prefixes) {
+      this.#seat(prefix, now)
+      const testimony = this.#testimonies.get(prefix.text)
+      if (testimony && !this.#isContested(testimony)) {
+        this.#testimonies.delete(prefix.text)
+        over.push(prefix)
+      } else if (!testimony) {
+        const contest = this.#contest(prefix, now)
+        if (!contest) continue
+        this.#testimonies.set(prefix.text, { prefix, holder: contest.holder, saidAt: undefined })
+        begun.push(contest)
+      }
+    }
+    return { changed: begun.length + over.length > 0, begun, over }
+  }
+
+  said(now: Millis): void {
+    for (const [text, testimony] of this.#testimonies) {
+      this.#testimonies.set(text, { ...testimony, saidAt: testimony.saidAt ?? now })
+    }
+  }
+
+  /** When all nodes have had time to report, so that contested prefixes must be judged again. */
+  nextDeadline(now: Millis): Millis {
+    let next = Number.POSITIVE_INFINITY
+    for (const { saidAt = Number.POSITIVE_INFINITY } of this.#testimonies.values()) {
+      const at = saidAt + this.#tenureMs
+      if (at > now) next = Math.min(next, at)
+    }
+    return next
+  }
+
+  get contested(): Prefix[] {
+    return [...this.#testimonies.values()].map(({ prefix }) => prefix)
+  }
+
+  #seat(prefix: Prefix, now: Millis): void {
+    const winner = this.#world.ownership.winner(prefix)
+    if (winner?.claim.state !== 'confirmed') this.#seats.delete(prefix.text)
+    else if (this.#seats.get(prefix.text)?.holder !== winner.origin) {
+      this.#seats.set(prefix.text, { holder: winner.origin, since: now, isRestored: false })
+    }
+  }
+
+  /** Returns the contest in which a long-standing holder would lose its prefix without this node's report. */
+  #contest(prefix: Prefix, now: Millis): Contest | undefined {
+    const standings = this.#world.ownership.standings(prefix)
+    if (standings.length < 2) return undefined
+    const seat = this.#seats.get(prefix.text)
+    const held =
+      standings.find((owned) => this.isHeld(owned, now)) ??
+      (standings.some((owned) => this.#world.isEnded(owned))
+        ? standings.find(({ origin }) => origin === seat?.holder)
+        : undefined)
+    if (!held || this.#testimonies.size >= recordLimits.witnessed) return undefined
+    const [first] = resolve(standings, {
+      ...this.#world.rules,
+      isHeld: () => false,
+      support: ({ origin }) => {
+        const said = this.#world.witnesses.count(prefix, origin)
+        return said - Number(this.#world.witnesses.says(this.#self, prefix, origin))
+      },
+    })
+    const { origin: holder } = held
+    return !first || first.origin === holder ? undefined : { prefix, holder, rival: first.origin }
+  }
+
+  /** The rivals are already being ended. Nodes that have ended them no longer report what they saw. */
+  #areEnding({ text }: Prefix, holder: NodeId): boolean {
+    const rivals = this.#world.ownership.claimants(text).filter((origin) => origin !== holder)
+    return rivals.length > 0 && rivals.every((origin) => this.#world.isEnding(origin))
+  }
+
+  #isAlone(text: string, holder: NodeId): boolean {
+    return this.#world.ownership.claimants(text).every((origin) => origin === holder)
+  }
+
+  #isContested({ prefix, holder }: Witnessed): boolean {
+    const claimants = this.#world.ownership.standings(prefix)
+    return claimants.length > 1 && claimants.some(({ origin }) => origin === holder)
+  }
+
+  /** True if most nodes that this one has long known saw another holder. There is nothing left to wait for then. */
+  #isOverruled(prefix: Prefix, holder: NodeId, now: Millis): boolean {
+    for (const [other, said] of this.#world.witnesses.holders(prefix)) {
+      if (other === holder) continue
+      const others = [...said].filter((node) => node !== other)
+      const known = others.filter((node) => this.#isLongKnown(node, now)).length
+      if (known > 0 && known * 2 > this.#longKnown(now)) return true
+    }
+    return false
+  }
+
+  #isLongKnown(node: NodeId, now: Millis): boolean {
+    if (node === this.#self) return true
+    return now - (this.#metAt.get(node) ?? now) >= this.#tenureMs
+  }
+
+  #longKnown(now: Millis): number {
+    let count = 1
+    for (const at of this.#metAt.values()) if (now - at >= this.#tenureMs) count += 1
+    return count
+  }
+}
+
+export class Witnesses {
+  /** By prefix and reported holder. */
+  readonly #said = new Map<string, Map<NodeId, Set<NodeId>>>()
+
+  /** Replaces the reports of `witness`. Returns the prefixes that must be judged again. */
+  update(
+    witness: NodeId,
+    change: { before: readonly Witnessed[]; after: readonly Witnessed[] },
+  ): Prefix[] {
+    for (const { prefix, holder } of change.before) {
+      const holders = this.#said.get(prefix.text)
+      const said = holders?.get(holder)
+      said?.delete(witness)
+      if (said?.size === 0) holders?.delete(holder)
+      if (holders?.size === 0) this.#said.delete(prefix.text)
+    }
+    for (const { prefix, holder } of change.after) {
+      const holders = this.#said.get(prefix.text) ?? new Map<NodeId, Set<NodeId>>()
+      holders.set(holder, (holders.get(holder) ?? new Set()).add(witness))
+      this.#said.set(prefix.text, holders)
+    }
+    return [...change.before, ...change.after].map(({ prefix }) => prefix)
+  }
+
+  /** A node's report about itself does not count. */
+  count(prefix: Prefix, holder: NodeId): number {
+    const said = this.#said.get(prefix.text)?.get(holder)
+    return said ? said.size - Number(said.has(holder)) : 0
+  }
+
+  /** True if the witness supports the holder and is not the holder itself. */
+  says(witness: NodeId, prefix: Prefix, holder: NodeId): boolean {
+    return witness !== holder && this.#said.get(prefix.text)?.get(holder)?.has(witness) === true
+  }
+
+  /** Yields each reported holder of the prefix with the nodes that reported it. */
+  holders(prefix: Prefix): Iterable<readonly [NodeId, ReadonlySet<NodeId>]> {
+    return this.#said.get(prefix.text) ?? []
+  }
+}

@@ -1,0 +1,236 @@
+/** Codes about addresses of containers, and about the sockets at which runtimes ask for them. */
+
+import { type Attachment, attachmentText } from '../addresses/lease.ts'
+import type { NodeId } from '../records/record.ts'
+import { counted } from '../text/listed.ts'
+import {
+  debug,
+  error,
+  event,
+  info,
+  node,
+  otherName,
+  prefix,
+  problem,
+  type Reported,
+  warn,
+} from './code.ts'
+
+const address = '172.16.8.7'
+const attachment: Attachment = { door: 'cni', network: 'pods', id: '4f2a9c', ifname: 'eth0' }
+
+export const addressCodes = {
+  'lease-granted': event<{ address: string } & Attachment>({
+    meaning: 'A container got an address.',
+    examples: [{ address, ...attachment }],
+    describe: (note) => debug(`granted ${note.address} to ${attachmentText(note)}`),
+  }),
+  'lease-released': event<{ address: string } & Attachment>({
+    meaning: 'The runtime, Docker or a person gave an address back.',
+    examples: [{ address, ...attachment }],
+    describe: (note) => debug(`released ${note.address} of ${attachmentText(note)}`),
+  }),
+  /** The container ended without releasing its address. */
+  'lease-leaked': event<{ address: string } & Attachment>({
+    meaning: 'The agent freed the address of a container that is gone.',
+    examples: [{ address, ...attachment }],
+    describe: (note) =>
+      info(`freed ${note.address}: ${attachmentText(note)} is gone and had not released it`),
+  }),
+  /** Leases of containers that ended when the host rebooted. */
+  'leases-void': event<{ leases: number }>({
+    meaning: 'The host has booted, so no container from before still runs.',
+    examples: [{ leases: 12 }],
+    describe: ({ leases }) => info(`freed ${leases} addresses of containers that the reboot ended`),
+  }),
+  /** The search for containers without a lease covers these subnets. */
+  'leases-sought': problem<{ prefixes: readonly string[] }>({
+    meaning:
+      "A port of the bridge answers for no leased address, as when this host's state was lost or restored from a copy. The agent searches the subnet before it grants anything: about 2 seconds for a /22.",
+    examples: [{ prefixes: [prefix] }],
+    describe: ({ prefixes }) =>
+      warn(
+        `looking for containers without a lease in ${prefixes.join(' and ')}: requests for addresses wait meanwhile`,
+        'wait some seconds',
+      ),
+    check: '`starling ip list`',
+  }),
+  'leases-found': event<{ addresses: number }>({
+    meaning:
+      'Containers run whose leases were lost. They keep their addresses, and `starling ip list` shows them as `found-ADDRESS`. Such a lease ends when nobody answers for the address any more.',
+    examples: [{ addresses: 3 }],
+    describe: ({ addresses }) =>
+      info(`${counted(addresses, 'container')} without a lease found: their addresses are theirs`),
+  }),
+  'leaks-held-back': problem<{ leases: number }>({
+    meaning:
+      'More than eight containers, and over a quarter of all, disappeared at once. A missing mount is more likely, so the agent frees no address.',
+    examples: [{ leases: 12 }],
+    describe: ({ leases }) =>
+      warn(
+        `${leases} containers have disappeared at once: the agent does not free their addresses by itself`,
+        'if they are really gone, release their addresses (starling ip list, starling ip release ADDRESS); otherwise check that the agent still sees /run/netns',
+      ),
+    check: "`ls /run/netns`, in the agent's container too",
+    fix: '[Mount `/run/netns`](containers.md#start-the-agent) again. Run `starling ip release ADDRESS` for containers that are really gone.',
+  }),
+  'subnet-exhausted': problem<{ prefix: string }>({
+    meaning: 'Every address is taken, so new containers get none.',
+    examples: [{ prefix }],
+    describe: ({ prefix }) =>
+      warn(
+        `every address of ${prefix} is taken: new containers get none`,
+        'starling ip list shows who has them; release those of containers that are gone, or make subnets larger with a lower prefixLength',
+      ),
+    check: '`starling ip list`',
+    fix: 'Run `starling ip release ADDRESS` for containers that are gone; for those of CNI the agent does it within two minutes. If all are running, [lower `prefixLength`](operations.md#change-the-pool).',
+  }),
+  'leases-unreadable': problem<{ reason: string }>({
+    meaning:
+      "The file `leases` is damaged, missing, from a newer version or another node's. The agent grants and releases nothing, since with an empty file it would grant addresses twice.",
+    examples: [
+      {
+        reason:
+          '/var/lib/starling/leases is gone, though addresses were granted: restore it from a backup, or rebuild it from what runs: starling ip adopt',
+      },
+    ],
+    describe: ({ reason }) =>
+      error(
+        `the agent grants and releases no address, because it cannot read the stored leases: ${reason}`,
+        'repair that and start the agent again; routes stay meanwhile',
+      ),
+    check: '`ls -l /var/lib/starling`',
+    fix: 'With the agent running, [`starling ip adopt`](operations.md#addresses) rebuilds the file. Or stop the agent, restore the whole directory from one backup, and start it.',
+  }),
+  'leases-unwritable': problem<{ reason: string }>({
+    meaning: 'The disk of the state directory is full or read-only. New containers get no address.',
+    examples: [{ reason: 'ENOSPC' }],
+    describe: ({ reason }) =>
+      warn(
+        `the agent grants and releases no address, because it cannot write the leases: ${reason}`,
+        'make the state directory writable, and free space on its filesystem',
+      ),
+    check: '`df /var/lib/starling`',
+  }),
+  'leases-slow': problem({
+    meaning:
+      'The disk of the state directory does not answer. New containers wait, or fail to start.',
+    examples: [{}],
+    describe: () =>
+      warn(
+        'the disk of the state directory has not answered for 2 s: no address is granted or released',
+        'look at the disk (dmesg); waiting requests finish once it answers',
+      ),
+    check: '`dmesg | tail`',
+  }),
+  /** A container of this node and one of `node` have the address. The other one keeps it. */
+  'address-lost': event<{ address: string; node: NodeId; name: string } & Attachment>({
+    meaning:
+      'After a partition two containers have one address, and the one on this host is cut off.',
+    examples: [{ address, node, name: otherName, ...attachment }],
+    describe: (note) =>
+      error(
+        `${attachmentText(note)} has lost ${note.address}: a container of ${note.name} has the same address`,
+        'restart the container: it gets another address',
+      ),
+  }),
+  'addresses-lost': problem<{ addresses: number }>({
+    meaning:
+      'During a partition two hosts used one subnet. Containers of the other keep the addresses, and those here are cut off until you restart them.',
+    examples: [{ addresses: 2 }],
+    describe: ({ addresses }) =>
+      error(
+        `${counted(addresses, 'container')} of this host lost ${addresses === 1 ? 'its address' : 'their addresses'} to containers of other hosts`,
+        'restart them: starling ip list shows which',
+      ),
+    check: 'The column STANDING of `starling ip list`',
+  }),
+  /** The subnet now belongs to `name`. Empty if it belongs to nobody. There may be more such subnets. */
+  'addresses-kept': event<{ addresses: number; prefix: string; name: string }>({
+    meaning:
+      'This node lost its subnet. Its containers keep their addresses, and others route to them one by one.',
+    examples: [{ addresses: 2, prefix, name: otherName }],
+    describe: ({ addresses, prefix, name }) =>
+      info(
+        `${counted(addresses, 'container')} still ${addresses === 1 ? 'has an address' : 'have addresses'} of ${prefix}, this node's previous subnet${name === '' ? '' : `, which ${name} has now`}: they work until their containers end`,
+      ),
+  }),
+  /** In this node's subnet. `node`: the first node whose containers have them. */
+  'addresses-left': event<{ addresses: number; node: NodeId; name: string }>({
+    meaning: 'The other side of `addresses-kept`: this node grants those addresses to nobody else.',
+    examples: [{ addresses: 2, node, name: otherName }],
+    describe: ({ addresses, name, node }) =>
+      info(
+        `${counted(addresses, 'address', 'addresses')} of this node's subnet ${addresses === 1 ? 'stays' : 'stay'} with containers on ${name} (${node}), which had ${addresses === 1 ? 'it' : 'them'} when the partition healed`,
+      ),
+  }),
+  /** `subject`: the runtime whose containers get no addresses. */
+  'door-shut': problem<Reported>({
+    meaning:
+      'The agent cannot create the socket where Docker or CNI asks for addresses: its directory is missing or read-only, or another agent has it.',
+    examples: [
+      { subject: 'Docker', reason: 'cannot listen on /run/docker/plugins/starling.sock (EROFS)' },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `${subject} gets no addresses from this agent: ${reason}`,
+        'make its directory writable; the agent tries again every 30 s',
+      ),
+    check: '`ls -ld /run/starling /run/docker/plugins`',
+    fix: 'Create the directory, or mount it writable. With systemd, [allow it](systemd.md#what-the-service-may-do).',
+  }),
+  /** `subject`: the directory in which CNI runtimes look for networks. */
+  'network-unwritten': problem<Reported>({
+    meaning:
+      "The agent cannot write its CNI plugin or network: a directory is read-only or not mounted, the plugin `bridge` is missing, or somebody else's file has that name. A Kubernetes node stays `NotReady`.",
+    examples: [
+      {
+        subject: '/etc/cni/net.d',
+        reason: "EROFS: read-only file system, mkdir '/etc/cni/net.d': let starling write there",
+      },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `CNI runtimes get no network from this agent in ${subject}: ${reason}`,
+        'fix that; the agent tries again every 30 s',
+      ),
+    check: '`ls -l /etc/cni/net.d /opt/cni/bin`',
+    fix: 'Mount the directories writable; with systemd, [allow them](systemd.md#what-the-service-may-do). Install `containernetworking-plugins`, or set `cniBinDir`.',
+  }),
+  /** `reason`: the files that runtimes prefer. */
+  'kubernetes-failed': problem<Reported>({
+    meaning:
+      'Requests to the API server fail. Routing goes on, but deleted Nodes keep their subnets, and a new node waits.',
+    examples: [{ subject: 'read Nodes', reason: 'connect ECONNREFUSED 10.96.0.1:443' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `cannot ${subject} in Kubernetes: ${reason}; routes are not affected`,
+        "check the API server and this node's kube-proxy; if the request is forbidden, apply the manifest again",
+      ),
+    check: '`kubectl auth can-i watch nodes --as system:serviceaccount:starling:starling`',
+  }),
+  'bridge-netfilter-off': problem<Reported>({
+    meaning:
+      "Replies between Pods of one node bypass kube-proxy's rules, so a Service fails whenever it picks a Pod on the caller's node.",
+    examples: [
+      { subject: 'net.bridge.bridge-nf-call-iptables', reason: 'br_netfilter is not loaded' },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `Pods cannot reach Services on their own node: ${reason}`,
+        `on the node, now and at each boot: modprobe br_netfilter && sysctl -w ${subject}=1`,
+      ),
+    check: '`sysctl net.bridge`',
+  }),
+  'network-preceded': problem<Reported>({
+    meaning:
+      "Another file in `cniConfDir` comes before the agent's by name, so most runtimes use that. No route leads to their containers.",
+    examples: [{ subject: '/etc/cni/net.d', reason: '/etc/cni/net.d/05-other.conflist' }],
+    describe: ({ reason }) =>
+      warn(
+        `CNI runtimes use another network than this agent's: ${reason} comes first, and most use only the first file`,
+        'rename or remove that file, unless it is meant to come first',
+      ),
+    check: '`ls /etc/cni/net.d`; `crictl info` shows the network in use',
+  }),
+}

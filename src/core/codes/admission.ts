@@ -1,0 +1,197 @@
+/** Codes about admission to the cluster. */
+
+import { faultText, type TrustFault } from '../admission/credential.ts'
+import type { NodeId } from '../records/record.ts'
+import { unreachable } from '../step/invariant.ts'
+import {
+  type Description,
+  error,
+  event,
+  name,
+  node,
+  other,
+  otherName,
+  problem,
+  type Reported,
+  subject,
+  via,
+  warn,
+} from './code.ts'
+
+/** This node is not admitted. `certified`: the name in its certificate. */
+type NotAdmitted = Readonly<{
+  node: NodeId
+  name: string
+  why: TrustFault
+  certified: string
+}>
+
+export const admissionCodes = {
+  'open-admission': problem<{ addresses: readonly string[] }>({
+    meaning:
+      'This agent listens on an internet address without a key: anyone who reaches it may join.',
+    examples: [{ addresses: ['203.0.113.9'] }],
+    describe: ({ addresses }) =>
+      warn(
+        `anyone who reaches ${addresses.join(', ')} may join this cluster`,
+        "set clusterKeyFile or operatorKey on every node (docs/security.md), or let --listen name only the LAN's address",
+      ),
+    check: '`starling config`',
+  }),
+  /** `subject`: the interface used for discovery. */
+  'discovery-failed': problem<Reported>({
+    meaning:
+      'Multicast DNS fails: another program holds UDP port 5353, a firewall refuses the packets, or somebody floods the port. Seeds and connections still work.',
+    examples: [{ subject: 'eth0', reason: 'EADDRINUSE' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `the agent finds no others by multicast DNS on ${subject}: ${reason}`,
+        'allow UDP port 5353 there, and let no program hold it for itself (ss -ulpn sport = 5353); or use --seed and --discover off',
+      ),
+    check: '`nft list ruleset`',
+  }),
+  'not-admitted-self': problem<NotAdmitted>({
+    meaning:
+      "This node's certificate is missing, expired, revoked, or for another name. It has no subnet and no routes.",
+    examples: [
+      { node, name, why: 'no-certificate', certified: '' },
+      { node, name, why: 'wrong-name', certified: otherName },
+    ],
+    describe: (note) => notAdmitted(note),
+    check:
+      '`starling status` shows id and name; `starling admin show FILE`, those of a certificate',
+    fix: "On the operator's machine, run `starling admin admit NODE-ID --name NAME > FILE`; then here `starling admin install FILE`.",
+  }),
+  'not-admitted': problem<Reported & { heard?: true }>({
+    meaning:
+      "An agent refuses this node's certificate. If others accept it, nothing else is wrong.",
+    examples: [{ subject, reason: 'it has no certificate of the operator' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `${subject} does not admit this node: ${reason}`,
+        'another problem here says what this node lacks; if none does, compare operatorKey on both',
+      ),
+    check: '`starling status`',
+  }),
+  'certificate-expires': problem<{ node: NodeId; name: string; inMs: number }>({
+    meaning: 'One day after the end of its certificate (`--until`), other nodes expel this one.',
+    examples: [{ node, name, inMs: 100 * 3_600_000 }],
+    describe: ({ node, name, inMs }) =>
+      warn(
+        inMs > 0
+          ? `this node's certificate expires in ${Math.ceil(inMs / 3_600_000)} h`
+          : "this node's certificate has expired; other nodes accept it for one more day",
+        `on the operator's machine: ${admit(node, name)}; then here: starling admin install FILE`,
+      ),
+    check: '`starling admin show FILE`; `date`',
+  }),
+  'announce-not-allowed': problem<{ prefixes: readonly string[] }>({
+    meaning:
+      'This node was told to announce a prefix that its certificate does not allow. Its subnet is not affected.',
+    examples: [{ prefixes: ['192.168.7.0/24'] }],
+    describe: ({ prefixes }) =>
+      warn(
+        `this node does not announce what its certificate does not allow: ${prefixes.join(', ')}`,
+        "on the operator's machine: starling admin admit with --announce; or remove it from the configuration",
+      ),
+    check: '`starling admin show FILE`',
+  }),
+  /** A connection was refused. `name`: the name in the peer's certificate, if any. */
+  'peer-refused': problem<{ node: NodeId; name: string; address: string; why: TrustFault }>({
+    meaning:
+      'A host without a valid certificate tries to join. If it is not yours, keep it away from port 7871.',
+    examples: [{ node, name, address: '10.0.1.73:42232', why: 'expired' }],
+    describe: ({ node, name, address, why }) =>
+      warn(
+        `refused ${called(name, node)} at ${address}: ${faultText(why)}`,
+        mendOf(why, node, name),
+      ),
+    check: '`starling status` there shows its id',
+  }),
+  /** A record or tombstone was refused. `via`: the address of the connection that brought it. */
+  'record-refused': problem<{
+    node: NodeId
+    name: string
+    why: TrustFault
+    from: NodeId
+    via: string
+  }>({
+    meaning:
+      'A node has a name, subnet or further prefix that its certificate does not allow. No route leads to it.',
+    examples: [{ node, name, why: 'wrong-name', from: other, via }],
+    describe: ({ node, name, why, from, via }) =>
+      warn(
+        `refused the record of ${called(name, node)}, heard from ${from}${via === '' ? '' : ` at ${via}`}: ${faultText(why)}`,
+        mendOf(why, node, name),
+      ),
+    check: '`starling config` and `starling admin show FILE` there',
+  }),
+  'node-expelled': event<{ node: NodeId; name: string; why: TrustFault }>({
+    meaning: 'A node is no longer admitted. Its routes and connections are gone.',
+    examples: [{ node, name, why: 'revoked' }],
+    describe: ({ node, name, why }) =>
+      warn(`expelled ${called(name, node)}: ${faultText(why)}`, mendOf(why, node, name)),
+  }),
+  'token-used-twice': problem<{
+    token: NodeId
+    admitted: NodeId
+    admittedName: string
+    refused: NodeId
+    refusedName: string
+  }>({
+    meaning:
+      'Two nodes used one join token: it was handed out twice, or stolen. All nodes admit the same one of them.',
+    examples: [
+      { token: other, admitted: node, admittedName: name, refused: node, refusedName: otherName },
+    ],
+    describe: ({ token, admitted, admittedName, refused, refusedName }) =>
+      error(
+        `join token ${token} was used twice: it admits ${called(admittedName, admitted)}, and not ${called(refusedName, refused)}`,
+        `find out which is yours. On the operator's machine: starling admin revoke for the other one, and ${admit('NODE-ID', 'NAME')} for yours`,
+      ),
+    check: '`starling peers` shows the one that is admitted',
+  }),
+}
+
+function notAdmitted({ node, name, why, certified }: NotAdmitted): Description {
+  if (why === 'wrong-name') {
+    return error(
+      `this node is ${name}, and its certificate is for ${certified}: no node admits it`,
+      `start the agent with --name ${certified}, or on the operator's machine: ${admit(node, name)}`,
+    )
+  }
+  return error(
+    why === 'no-certificate'
+      ? 'this node has no certificate: no node admits it'
+      : `no node admits this one: ${faultText(why)}`,
+    `on the operator's machine: ${admit(node, name)} > ${name}.paper; then here: starling admin install ${name}.paper`,
+  )
+}
+
+function mendOf(why: TrustFault, node: string, name: string): string {
+  switch (why) {
+    case 'no-certificate':
+    case 'malformed':
+    case 'forged':
+    case 'foreign-operator':
+    case 'foreign-cluster':
+    case 'other-node':
+    case 'expired':
+    case 'revoked':
+      return `if it is yours, on the operator's machine: ${admit(node, name === '' ? 'NAME' : name)}; then on it: starling admin install FILE`
+    case 'token-used':
+      return `if it is yours, give it a certificate of its own: ${admit(node, name)}`
+    case 'wrong-name':
+      return 'start its agent with the name in its certificate, or sign another one'
+    case 'wrong-prefix':
+      return 'restart its agent, or sign another certificate without --prefix'
+    case 'wrong-announce':
+      return `run starling withdraw on it, or sign another certificate: ${admit(node, name)} --announce PREFIX`
+    default:
+      return unreachable(why)
+  }
+}
+
+const admit = (node: string, name: string): string => `starling admin admit ${node} --name ${name}`
+
+const called = (name: string, node: string): string => (name === '' ? node : `${name} (${node})`)

@@ -1,0 +1,71 @@
+/** Declares a code: its facts, and the text that a person reads about it. */
+
+import type { NodeId } from '../records/record.ts'
+
+export type Level = 'debug' | 'info' | 'warn' | 'error'
+
+/** Describes one event. `mend` is empty if nothing is wrong. */
+export interface Description {
+  readonly level: Level
+  readonly message: string
+  readonly mend: string
+}
+
+export interface Message<Facts = object> {
+  /** What happened, why, and what it affects. */
+  readonly meaning: string
+  /** Together these samples contain every fact and every wording. */
+  readonly examples: readonly Facts[]
+  describe(facts: Facts): Description
+}
+
+/** A message about a problem, which stays in `starling status` until it ends. */
+export interface ProblemMessage<Facts = object> extends Message<Facts> {
+  /** How to find the cause. */
+  readonly check: string
+  /** What to do in addition to the message's own advice. */
+  readonly fix?: string
+}
+
+/** A message about a failed command, API call or start. */
+export interface Failure {
+  readonly meaning: string
+  readonly fix: string
+}
+
+/** The facts of a problem that an adapter reports. */
+export interface Reported {
+  readonly subject: string
+  readonly reason: string
+}
+
+export const event = <Facts = object>(
+  message: Message<Readonly<NoInfer<Facts>>>,
+): Message<Readonly<Facts>> => message
+
+export const problem = <Facts = object>(
+  message: ProblemMessage<Readonly<NoInfer<Facts>>>,
+): ProblemMessage<Readonly<Facts>> => message
+
+export const debug = (message: string): Description => ({ level: 'debug', message, mend: '' })
+export const info = (message: string): Description => ({ level: 'info', message, mend: '' })
+export const warn = (message: string, mend: string): Description => ({
+  level: 'warn',
+  message,
+  mend,
+})
+export const error = (message: string, mend: string): Description => ({
+  level: 'error',
+  message,
+  mend,
+})
+
+/** Values shared by the examples. */
+export const node = '12D3KooWLhh2RuxogPeWuRhmnAoUxM6LFyVSyD6RN8t4JquV1FJa' as NodeId
+export const other = '12D3KooWH9UZkpCx1e8cDP4xTxEKsSXZAANfZsxEdPVrU4swVbKf' as NodeId
+export const [name, otherName] = ['h3', 'h9'] as const
+export const prefix = '172.16.8.0/22'
+export const pool = '172.16.0.0/12 divided into /22'
+/** Addresses of a host and of a connection. */
+export const subject = '10.0.1.73'
+export const via = '10.0.1.71:42232'

@@ -1,0 +1,168 @@
+/** Codes about encryption, NAT and relays. */
+
+import type { EncryptionLack, PathSubject } from '../paths/findings.ts'
+import type { Silence } from '../paths/probe.ts'
+import type { NodeId } from '../records/record.ts'
+import { event, info, name, node, prefix, problem, warn } from './code.ts'
+
+const silent = {
+  node,
+  name,
+  prefix,
+  silence: 'dropped',
+  port: 7873,
+  ownPort: 7873,
+  relay: '',
+  endpoints: ['198.51.100.7'],
+} as const
+
+type DeviceFailure = Readonly<{
+  error: string
+  isProgramMissing?: true
+}>
+
+/** The ports that must let packets in, or 0 for a host that only sends first. `relay`: a name, or empty. */
+type EncryptedSilence = Readonly<
+  {
+    silence: Silence
+    port: number
+    ownPort: number
+    relay: string
+    /** The addresses that were tried. */
+    endpoints: readonly string[]
+    /** Where the other agent sees this host, if that is not its `publicAddress`. */
+    seenAt?: string
+  } & PathSubject
+>
+
+export const encryptionCodes = {
+  'encryption-failed': problem<DeviceFailure>({
+    meaning:
+      'The agent cannot set up the WireGuard device. Packets to hosts that encrypt are dropped, never sent in plaintext.',
+    examples: [
+      {
+        error: 'the kernel has no WireGuard, and wireguard-go is not on the PATH',
+        isProgramMissing: true,
+      },
+      { error: 'cannot give starling-w UDP port 7873: EADDRINUSE' },
+    ],
+    describe: (note) =>
+      warn(`cannot encrypt: ${note.error}`, `${deviceMend(note)}; the agent tries again`),
+    check: '`modprobe wireguard`; `ss -ulpn`',
+    fix: 'Install WireGuard, or free the port. The agent tries again by itself.',
+  }),
+  'encryption-in-userspace': event({
+    meaning:
+      'The kernel has no WireGuard, so the agent started [wireguard-go](encryption.md#without-the-kernel-module).',
+    examples: [{}],
+    describe: () =>
+      warn(
+        "encrypting with wireguard-go: it is slower, and traffic stops when the agent's service or container stops",
+        'use a kernel with WireGuard: Linux 5.6 or later',
+      ),
+  }),
+  'encryption-refused': problem<{
+    node: NodeId
+    name: string
+    why: Exclude<EncryptionLack, 'no-relay'>
+  }>({
+    meaning:
+      'Two hosts exchange no packets: one requires encryption and the other has none, or a key is not proven.',
+    examples: (['required-here', 'required-there', 'unproven-key'] as const).map((why) => ({
+      node,
+      name,
+      why,
+    })),
+    describe: ({ name, why }) => {
+      const [cause, mend] = (
+        {
+          'required-here': [
+            'this host requires encryption, and that one offers none',
+            `set --encrypt on or required on ${name}; upgrade it first if it has no such setting`,
+          ],
+          'required-there': [
+            'it requires encryption',
+            "set encrypt to on or required in this host's settings, and restart its agent",
+          ],
+          'unproven-key': [
+            'its WireGuard key is not its own',
+            `no genuine agent does that: remove ${name} from the cluster (docs/security.md)`,
+          ],
+        } as const
+      )[why]
+      return warn(`no packets pass to ${name}: ${cause}`, mend)
+    },
+    check: '`starling status` lists the hosts that do not encrypt',
+    fix: 'Set `encrypt: on` on all hosts before `required` on any.',
+  }),
+  'encrypted-path-silent': problem<EncryptedSilence>({
+    meaning: 'Nothing answers through WireGuard. The path stays encrypted.',
+    examples: [
+      silent,
+      { ...silent, port: 0, endpoints: [] },
+      { ...silent, port: 0, endpoints: [], seenAt: '203.0.113.7' },
+      { ...silent, port: 0, ownPort: 0, endpoints: [], relay: 'h1' },
+      { ...silent, silence: 'unrouted' },
+    ],
+    describe: (note) =>
+      warn(
+        `no encrypted packets pass to ${note.prefix} of ${note.name}${note.relay && ` through ${note.relay}`}${note.endpoints.length > 0 ? `: nothing answers at ${note.endpoints.join(' or ')}` : ''}`,
+        silenceMend(note),
+      ),
+    check: '`wg show starling-w` shows the last handshake',
+    fix: 'Open UDP port 7873 of each host that is not behind NAT.',
+  }),
+  /** `outside`: the address at which other sites see this host. */
+  'relay-missing': problem<{ node: NodeId; name: string; outside: string }>({
+    meaning:
+      'Two hosts are behind NAT at different sites, and have no [relay](encryption.md#hosts-behind-nat) in common.',
+    examples: [{ node, name, outside: '203.0.113.7' }],
+    describe: ({ name, outside }) =>
+      warn(
+        `no packets pass to ${name}: both hosts are behind NAT, and no host relays between them`,
+        `run a host that both can reach, with --encrypt and without --refuse-relay; if ${outside} leads to this one, set --public-address ${outside} here`,
+      ),
+    check: '`starling status` on both hosts names their relays',
+  }),
+  'relays-changed': event<{ names: readonly string[] }>({
+    meaning:
+      'This host is behind NAT or lacks an address family, and accepts these hosts as relays.',
+    examples: [{ names: ['h1', 'h2'] }, { names: [] }],
+    describe: ({ names }) =>
+      info(
+        names.length > 0
+          ? `relays, which see packets to other sites in plaintext: ${names.join(', ')}`
+          : 'this host has no relay',
+      ),
+  }),
+  /** `outside` is empty if other sites can dial this host. */
+  'nat-changed': event<{ outside: string }>({
+    meaning: 'A peer sees this host at another address and cannot dial it, or that has ended.',
+    examples: [{ outside: '203.0.113.7' }, { outside: '' }],
+    describe: ({ outside }) =>
+      info(
+        outside ? `this host is behind NAT, at ${outside}` : 'this host is no longer behind NAT',
+      ),
+  }),
+}
+
+function deviceMend({ error, isProgramMissing }: DeviceFailure): string {
+  if (isProgramMissing) return 'use Linux 5.6 or later, or apt-get install wireguard-go'
+  if (error.includes('EADDRINUSE')) return 'free the port, or set another wireguardPort'
+  return error.includes('wireguard-go')
+    ? 'wireguard-go needs /dev/net/tun and a /run/wireguard of its own'
+    : 'dmesg may say more'
+}
+
+function silenceMend({ silence, name, relay, port, ownPort, seenAt }: EncryptedSilence): string {
+  if (silence === 'unrouted') return `run starling status on ${name}, which has no route back`
+  if (relay) return `run starling status on ${relay}`
+  const ports = [
+    port && `UDP port ${port} of ${name}`,
+    ownPort && `UDP port ${ownPort} of this host`,
+  ]
+  const moved = seenAt
+    ? `; or the public address has changed, since ${name} sees this host at ${seenAt}: set --public-address ${seenAt}`
+    : ''
+  return `a firewall may drop the packets: open ${ports.filter(Boolean).join(' and ')}${moved}`
+}

@@ -1,0 +1,262 @@
+/** Codes about the host: its uplink, kernel, bridge, forwarding, firewall and disk. */
+
+import type { Blockage } from '../kernel/resources.ts'
+import type { UplinkLack } from '../kernel/uplink.ts'
+import { unreachable } from '../step/invariant.ts'
+import { listed } from '../text/listed.ts'
+import { type Description, error, event, info, problem, type Reported, warn } from './code.ts'
+
+/** `tunnel`: the guard of the tunnel. */
+export type FirewallPart = 'masquerade' | 'opening' | 'tunnel' | 'kill-switch' | 'dns'
+
+export const hostCodes = {
+  'uplink-located': event<{ name: string; nextHops: readonly string[] }>({
+    meaning: 'The agent found, or changed, the interface that leads to other hosts.',
+    examples: [{ name: 'eth0', nextHops: ['10.0.1.73'] }],
+    describe: ({ name, nextHops }) => info(`next hop ${nextHops.join(', ')} on ${name}`),
+  }),
+  'uplink-missing': problem<{ lack: UplinkLack }>({
+    meaning:
+      'No interface leads to the other hosts, several might, or `--interface` names none that exists. Others cannot route to this host.',
+    examples: [
+      { lack: { type: 'none' } },
+      { lack: { type: 'several', names: ['eth0', 'eth1'] } },
+      { lack: { type: 'absent', wanted: 'eth9', names: ['eth0'] } },
+    ],
+    describe: ({ lack }) => uplinkMissing(lack),
+    check: '`ip -br address`',
+    fix: 'Give an interface an address, or name the right one: `--interface` or `--next-hop`.',
+  }),
+  'kernel-resync': event<{ reason: string }>({
+    meaning:
+      "The agent reads the kernel's routes again: somebody asked, or notifications were lost.",
+    examples: [{ reason: 'asked for' }],
+    describe: ({ reason }) => info(`reading the kernel's routes again: ${reason}`),
+  }),
+  'kernel-unreadable': problem<{ reason: string }>({
+    meaning: 'The kernel did not answer. Routes stay, but the agent does not notice changes.',
+    examples: [{ reason: 'ENOBUFS' }],
+    describe: ({ reason }) =>
+      warn(
+        `cannot read the kernel's routes: ${reason}`,
+        'the agent tries again; if this stays, restart it',
+      ),
+    check: '`dmesg | tail`',
+  }),
+  'kernel-forbidden': event({
+    meaning: 'The agent cannot write routes. Those in the kernel stay.',
+    examples: [{}],
+    describe: () =>
+      error(
+        'the kernel refuses route changes: no CAP_NET_ADMIN',
+        'run as root or add the capability NET_ADMIN',
+      ),
+  }),
+  'monitor-died': problem<Reported>({
+    meaning:
+      'The process that reads kernel notifications ended several times, usually for lack of memory. Until it is back, the agent reads routes at intervals.',
+    examples: [{ subject: 'kernel monitor', reason: 'SIGKILL' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `the ${subject} ended: ${reason}`,
+        'the agent starts it again; dmesg may say what killed it',
+      ),
+    check: '`dmesg | tail`',
+    fix: 'Give the agent [more memory](operations.md#sizing) (`MemoryMax=`, `docker update --memory`).',
+  }),
+  'bridge-configured': event<{ name: string; addresses: readonly string[] }>({
+    meaning: 'The bridge is up, with the gateway addresses.',
+    examples: [{ name: 'starling0', addresses: ['172.16.8.1/22'] }],
+    describe: ({ name, addresses }) =>
+      info(`bridge ${name} has ${addresses.join(', ') || 'no address'}`),
+  }),
+  /** Ports of the bridge `name`. */
+  'ports-restored': event<{ name: string; ports: readonly string[] }>({
+    meaning:
+      'Another program took containers off the bridge. The agent put them back within a second.',
+    examples: [{ name: 'starling0', ports: ['veth7f3a'] }],
+    describe: ({ name, ports }) =>
+      warn(
+        `another program took ${listed(ports)} off ${name}: put back`,
+        'tell it to leave the bridge and its ports alone: starling doctor names NetworkManager and systemd-networkd',
+      ),
+  }),
+  'bridge-failed': problem<{ name: string; error: string }>({
+    meaning:
+      'There is no bridge: something else has its name, or the kernel has no bridges. New containers have no gateway.',
+    examples: [{ name: 'starling0', error: 'EEXIST' }],
+    describe: ({ name, error }) =>
+      warn(
+        `cannot set up bridge ${name}: ${error}`,
+        'fix the cause, or start with --bridge none; the agent tries again',
+      ),
+    check: '`ip -d link show starling0`',
+    fix: 'Remove what has the name (`ip link delete starling0`), or set another `--bridge`.',
+  }),
+  'tunnel-failed': problem<{ error: string }>({
+    meaning:
+      'The agent cannot set up the interface for tunnels. Without it, this host reaches no hosts behind routers.',
+    examples: [{ error: 'cannot create starling-x: EEXIST' }],
+    describe: ({ error }) =>
+      warn(
+        `cannot set up the tunnel to hosts behind routers: ${error}`,
+        /EEXIST|EADDRINUSE/.test(error)
+          ? 'free its UDP port, or set another tunnelPort on all hosts; the agent tries again'
+          : 'the agent tries again; dmesg may say more',
+      ),
+    check: '`ip -d link show type vxlan`; `modprobe vxlan`',
+    fix: 'Another VXLAN interface may have the port. Give all hosts another `tunnelPort`.',
+  }),
+  'forwarding-off': problem<{ error: string }>({
+    meaning:
+      'IP forwarding is off, and the agent cannot switch it on, as in a container. Containers reach nothing outside their host.',
+    examples: [{ error: 'net.ipv4.ip_forward cannot be set to 1 (EROFS)' }],
+    describe: ({ error }) =>
+      warn(
+        `IP forwarding is off and cannot be set: ${error}`,
+        'set net.ipv4.ip_forward=1 (and net.ipv6.conf.all.forwarding=1) on the host',
+      ),
+    check: '`sysctl net.ipv4.ip_forward`',
+    fix: '[Set it on the host](containers.md#prepare-the-host). The agent notices by itself.',
+  }),
+  /** `again`: another program had switched it off. */
+  'forwarding-restored': event<{ settings: readonly string[]; how: 'first' | 'again' }>({
+    meaning:
+      'Normal at the first start on a host. Later: another process had switched forwarding off.',
+    examples: (['first', 'again'] as const).map((how) => ({
+      settings: ['net.ipv4.ip_forward'],
+      how,
+    })),
+    describe: ({ settings, how }) =>
+      how === 'first'
+        ? info(`switched IP forwarding on: ${settings.join(', ')}`)
+        : warn(
+            `another process switched IP forwarding off; it is on again: ${settings.join(', ')}`,
+            'find what sets it: grep -r forward /etc/sysctl.conf /etc/sysctl.d /etc/ufw',
+          ),
+  }),
+  'firewall-failed': problem<{ part: FirewallPart; error: string; isProgramMissing?: true }>({
+    meaning:
+      '`nft` or `iptables` is missing or fails, or [firewalld](firewall.md#firewalld) keeps its table to itself. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
+    examples: [
+      { part: 'masquerade', error: 'nft is not there', isProgramMissing: true },
+      { part: 'opening', error: 'iptables is not there', isProgramMissing: true },
+      { part: 'tunnel', error: 'nft did not end within 10 s' },
+    ],
+    describe: ({ part, error, isProgramMissing }) =>
+      warn(
+        `cannot update ${rules[part]}: ${error}`,
+        isProgramMissing
+          ? firewallMends[part]
+          : 'the agent tries again; nft list ruleset shows which rules are in force',
+      ),
+    check: '`nft list table inet starling`; `iptables -S FORWARD`',
+    fix: 'If the message says that a program is not there, install it or start without the setting. The agent tries again by itself.',
+  }),
+  'forward-dropped': problem<{ bridge: string } & Blockage>({
+    meaning:
+      "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [not reported](firewall.md#dropped-forwarding).",
+    examples: [
+      {
+        family: 4,
+        bridge: 'starling0',
+        link: 'eth0',
+        rule: 'policy drop of FORWARD (iptables, table filter)',
+        isOpenable: true,
+      },
+      {
+        family: 6,
+        bridge: 'starling0',
+        link: 'starling-x',
+        rule: 'policy drop of FORWARD (iptables, table mangle)',
+        isOpenable: false,
+      },
+    ],
+    describe: ({ family, bridge, link, rule, isOpenable }) =>
+      warn(
+        `the firewall drops IPv${family} packets between ${bridge} and ${link}: ${rule}`,
+        isOpenable
+          ? `start the agent with --open-forward, or accept packets from and to ${bridge} in that chain`
+          : 'remove that rule, or accept packets from and to the pool before it; for firewalld, starling doctor prints the commands',
+      ),
+    check: '`starling doctor`; `starling explain FROM TO`',
+    fix: 'Start the agent with `--open-forward` if the message suggests it. Otherwise change the rule that it names.',
+  }),
+  'sweep-failed': event<{ resource: string; error: string }>({
+    meaning:
+      'A feature is not in use, and the agent could not make sure that no earlier run left its rules or device.',
+    examples: [{ resource: 'guard', error: 'nft did not end within 10 s' }],
+    describe: ({ resource, error }) =>
+      warn(
+        `cannot remove what an earlier run may have left (${resource}): ${error}`,
+        'the agent tries again',
+      ),
+  }),
+  'firewall-restored': event<{ part: FirewallPart }>({
+    meaning: 'Another process changed our part of the firewall. The agent put it back at once.',
+    examples: [{ part: 'masquerade' }, { part: 'opening' }, { part: 'tunnel' }],
+    describe: ({ part }) =>
+      warn(
+        `another process ${part === 'opening' ? 'removed' : 'changed'} ${rules[part]}: put back`,
+        'find what writes to the firewall: nft monitor',
+      ),
+  }),
+  'store-unwritable': problem<Reported>({
+    meaning:
+      'The state directory is full, read-only or hangs. Routes stay up to date; new claims wait, and a restart may forget the latest changes.',
+    examples: [
+      { subject: 'known nodes', reason: 'ENOSPC' },
+      { subject: "node's own state", reason: 'ENOSPC' },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `cannot store the ${subject}: ${reason}`,
+        /ENOSPC|EDQUOT|space|full/.test(reason)
+          ? 'free space on the filesystem of the state directory'
+          : 'make the state directory writable; dmesg shows errors of its disk',
+      ),
+    check: '`df /var/lib/starling`',
+  }),
+}
+
+const rules: Readonly<Record<FirewallPart, string>> = {
+  masquerade: 'the rules that masquerade',
+  opening: 'the rule that opens the firewall',
+  tunnel: 'the rules that keep strangers out of the tunnel',
+  'kill-switch': 'the rules that drop plaintext',
+  dns: 'the rules that lead DNS queries to the agent',
+}
+
+const firewallMends: Readonly<Record<FirewallPart, string>> = {
+  masquerade:
+    'apt-get install nftables brings nft, and the agent tries again; or start without --masquerade',
+  opening:
+    'apt-get install iptables brings iptables, and the agent tries again; or start without --open-forward',
+  tunnel:
+    'apt-get install nftables brings nft, and the agent tries again; or start with --tunnel never',
+  'kill-switch':
+    'apt-get install nftables brings nft, and the agent tries again; with encrypt: required, containers get no address until then',
+  dns: 'apt-get install nftables brings nft, and the agent tries again; or set dns to false',
+}
+
+function uplinkMissing(lack: UplinkLack): Description {
+  switch (lack.type) {
+    case 'none':
+      return warn(
+        'no interface of this host leads to other hosts: they cannot route to this node',
+        'give an interface an address, or set --interface or --next-hop',
+      )
+    case 'several':
+      return warn(
+        `several interfaces may lead to other hosts (${lack.names.join(', ')}), and no setting says which to use`,
+        `name it: --interface ${lack.names[0]}, or --next-hop with its address`,
+      )
+    case 'absent':
+      return warn(
+        `there is no interface ${lack.wanted}`,
+        `set --interface to one that exists: ${lack.names.join(', ')}`,
+      )
+    default:
+      return unreachable(lack)
+  }
+}

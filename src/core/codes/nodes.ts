@@ -1,0 +1,404 @@
+/** Codes about nodes: joining, connections, failures, and invalid records. */
+
+import type { Failing, NodeId } from '../records/record.ts'
+import { listed } from '../text/listed.ts'
+import {
+  type Description,
+  error,
+  event,
+  info,
+  name,
+  node,
+  other,
+  otherName,
+  pool,
+  problem,
+  type Reported,
+  subject,
+  via,
+  warn,
+} from './code.ts'
+
+/** `nobody-heard`: no other node was discovered on the LAN. */
+export type InSyncBy = 'peer' | 'no-seeds' | 'seeds-are-self' | 'nobody-heard' | 'timeout'
+
+const copyMend = (where: string): string =>
+  `on ${where}, stop the agent, remove its whole state directory and start it again`
+
+/** `by`: names of the nodes that reported it. `successor`: the node that now answers at its address `at`, if known. */
+type NodeDown = Readonly<{
+  node: NodeId
+  name: string
+  state: Failing
+  by: readonly string[]
+  isHidden?: true
+  successor?: NodeId
+  successorName?: string
+  at?: string
+}>
+
+export const nodeCodes = {
+  'in-sync': event<{ by: InSyncBy }>({
+    meaning: 'Once after each start: the agent knows the cluster, and removes stale routes.',
+    examples: [{ by: 'peer' }],
+    describe: ({ by }) =>
+      info(`in sync (${by}): from now on, starling removes its routes that nobody announces`),
+  }),
+  'joined-alone': problem<{ waitedMs: number }>({
+    meaning:
+      'No seed answered in time, so this node claimed a subnet alone, and may lose it when clusters merge. On the first host this ends when a second joins.',
+    examples: [{ waitedMs: 30_000 }],
+    describe: ({ waitedMs }) =>
+      warn(
+        `no seed answered within ${waitedMs / 1000} s: claiming alone`,
+        'start an agent on each seed, and open TCP port 7871 between the hosts; the clusters merge once a seed answers',
+      ),
+    check: '`starling status` on a seed',
+  }),
+  /** A seed answers, but not as an agent of this cluster. Its nodes may hold the subnets that this one would claim. */
+  'join-held': problem<{ seeds: readonly string[] }>({
+    meaning:
+      'A seed accepts TCP, or Kubernetes lists it as a Ready node with starling, but no handshake has succeeded. A new node claims no subnet meanwhile; one with a subnet keeps it.',
+    examples: [{ seeds: ['10.0.1.71', '10.0.1.72'] }],
+    describe: ({ seeds }) =>
+      warn(
+        `no handshake succeeds with ${seeds.join(', ')}: no new subnet is claimed until one does, because the cluster may be there`,
+        'starling status says how each handshake failed; if no agent runs there, remove the seed',
+      ),
+    check: '`starling status` on a seed',
+  }),
+  'seed-unreachable': problem<Reported>({
+    meaning:
+      'The seed is down, runs no agent, or is behind a firewall. Once this node has found its cluster, only a seed with the address of a node is reported.',
+    examples: [{ subject: '10.0.1.72', reason: 'connection refused: no agent listens there' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `seed ${subject} does not answer: ${reason}`,
+        'start the agent there, open TCP port 7871, or correct --seed',
+      ),
+    check: '`ip route get 10.0.1.72`',
+  }),
+  'seed-unresolvable': problem<Reported>({
+    meaning:
+      'The seed has no address in DNS or /etc/hosts. Reported until this node has found its cluster.',
+    examples: [{ subject: 'nobody.invalid', reason: 'no name server answers for nobody.invalid' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `seed ${subject} does not resolve: ${reason}`,
+        'correct the name or the DNS, or name seeds by address',
+      ),
+    check: '`getent hosts NAME`',
+  }),
+  /** `heard`: the peer was discovered on the LAN, not configured. */
+  'handshake-failed': problem<Reported & { heard?: true; keysDiffer?: true }>({
+    meaning:
+      'Something accepts TCP at that address, but the handshake is slow or fails. The message says what the agent saw. Timeouts are common while many agents start on busy hosts.',
+    examples: [
+      { subject, reason: 'the host answers, but the handshake timed out' },
+      { subject, reason: 'it asks for a cluster key, and this node has none', keysDiffer: true },
+    ],
+    describe: ({ subject, reason, keysDiffer }) =>
+      warn(
+        `no handshake with ${subject}: ${reason}`,
+        keysDiffer
+          ? 'give both hosts the same cluster key, and restart the agent that had the wrong one; if no agent belongs there, remove the seed'
+          : 'the agent tries again; if this stays, run starling status there, or remove the seed',
+      ),
+    check: '`starling status` and `sha256sum /etc/starling/cluster.key` on both hosts',
+    fix: 'If the message names the cluster key, give both hosts the same one. If no agent belongs there, remove the seed.',
+  }),
+  'dial-forbidden': problem<Reported>({
+    meaning:
+      "A node's record names an address outside `dialNetworks`. That node can still connect to this one.",
+    examples: [{ subject: '203.0.113.9', reason: 'it lies on no network that records may name' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `this node does not dial the node at ${subject}: ${reason}`,
+        'if that network belongs to the cluster, add it to dialNetworks',
+      ),
+    check: '`starling peers`',
+    fix: 'If the network is yours, add it on all hosts. If not, find the node that names it.',
+  }),
+  'peer-connected': event<{ peer: NodeId; address: string }>({
+    meaning: 'This node is connected to another.',
+    examples: [{ peer: node, address: '/ip4/10.0.1.73/tcp/7871' }],
+    describe: ({ peer, address }) => info(`connected to ${peer} at ${address}`),
+  }),
+  'peer-disconnected': event<{ peer: NodeId }>({
+    meaning: 'A connection ended. Routes stay; `node-down` follows if the node is gone.',
+    examples: [{ peer: node }],
+    describe: ({ peer }) => info(`connection to ${peer} closed`),
+  }),
+  /** `reason`: what the peer sent too much of. */
+  'peer-flooding': problem<Reported>({
+    meaning: 'A host sends more than a healthy agent does. This node ignores the excess.',
+    examples: [{ subject, reason: 'forged signatures' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `${subject} sends more ${reason} than it may: the excess is ignored`,
+        'a host that joins thousands of others may do so for minutes; otherwise find out what runs there, revoke it or change the cluster key',
+      ),
+    check: '`starling peers`',
+  }),
+  'node-joined': event<{ node: NodeId; name: string }>({
+    meaning: 'A new node is part of the cluster.',
+    examples: [{ node, name }],
+    describe: ({ name }) => info(`node ${name} joined`),
+  }),
+  'node-claimed': event<{ node: NodeId; name: string; prefix: string }>({
+    meaning: 'Another node has a subnet; a route to it follows.',
+    examples: [{ node, name, prefix: '172.16.8.0/22' }],
+    describe: ({ name, prefix }) => info(`node ${name} has subnet ${prefix}`),
+  }),
+  'node-left': event<{ node: NodeId; name: string }>({
+    meaning: 'A node left by `starling leave`. Its subnet is free.',
+    examples: [{ node, name }],
+    describe: ({ name }) => info(`node ${name} left`),
+  }),
+  'node-evicted': event<{ node: NodeId; name: string; author: NodeId }>({
+    meaning: 'A node was evicted. Its subnet is free.',
+    examples: [{ node, name, author: other }],
+    describe: ({ name, author }) => warn(`node ${name} was evicted by ${author}`, ''),
+  }),
+  'node-down': problem<NodeDown>({
+    meaning: 'The agent of a node is down, its host is silent, or another node has its address.',
+    examples: [
+      ...(['agent-down', 'host-down', 'displaced'] as const).map((state) => ({
+        ...{ node, name, state, by: ['h1', 'h2'] },
+      })),
+      { node, name, state: 'agent-down', by: ['h1'], isHidden: true },
+      ...[name, 'h4'].map((successorName) => ({
+        ...{ node, name, state: 'displaced' as const, by: ['h1'] },
+        ...{ successor: node, successorName, at: '10.0.1.73' },
+      })),
+    ],
+    describe: (note) =>
+      note.state === 'displaced'
+        ? displaced(note, `found by ${listed(note.by)}`)
+        : down[note.isHidden && note.state === 'agent-down' ? 'hidden' : note.state](
+            note,
+            `found by ${listed(note.by)}`,
+          ),
+    check: '`starling peers` says since when',
+    fix: 'Start the agent, or bring the host back. If it is [gone for good](operations.md#a-node-that-does-not-answer), run `starling evict NODE`.',
+  }),
+  /** `names`, and `nodes` in the same order: those that are due for eviction. `living` of the `known` nodes answer. */
+  'reclaim-held': problem<{
+    names: readonly string[]
+    nodes: readonly NodeId[]
+    living: number
+    known: number
+  }>({
+    meaning:
+      'Hosts have been gone long enough to lose their subnets, but this node reaches too few others to evict them: it may be the one that is cut off.',
+    examples: [{ names: ['h3', 'h4'], nodes: [node, other], living: 2, known: 4 }],
+    describe: ({ names, nodes, living, known }) =>
+      warn(
+        `the subnets of ${listed(names)} are not reclaimed: too few nodes answer (${living} of ${known})`,
+        `for each host that is gone for good, run its command: ${listed(nodes.map((node, at) => `${evict(node)} for ${names[at]}`))}`,
+      ),
+    check: '`starling peers` shows which hosts are down, and since when',
+  }),
+  'node-back': event<{ node: NodeId; name: string }>({
+    meaning: 'A node that was down answers again.',
+    examples: [{ node, name }],
+    describe: ({ name }) => info(`node ${name} is back`),
+  }),
+  /** `by`: names of the nodes that missed this one. */
+  'missed-by-others': event<{ incarnation: number; by: readonly string[] }>({
+    meaning:
+      'For a moment other nodes did not reach this one, and its routes may have been unreachable.',
+    examples: [
+      { incarnation: 5, by: ['h1', 'h2'] },
+      { incarnation: 5, by: [] },
+    ],
+    describe: ({ incarnation, by }) =>
+      warn(
+        by.length === 0
+          ? `this node reached nobody for a while: back with incarnation ${incarnation}`
+          : `${listed(by)} did not reach this node: answered with incarnation ${incarnation}`,
+        'unless this host was suspended or cut off a moment ago, look at its network',
+      ),
+  }),
+  refuted: event<{ incarnation: number; what: 'eviction' | 'older-self' | 'twin' }>({
+    meaning: 'Others had an eviction or an old record of this node, which has contradicted them.',
+    examples: [{ incarnation: 5, what: 'eviction' }],
+    describe: ({ incarnation, what }) =>
+      warn(
+        `the cluster had news of this node that it did not send (${what}): answered with incarnation ${incarnation}`,
+        '',
+      ),
+  }),
+  'duplicate-identity': problem<{
+    name: string
+    /** The addresses of the other host and of this one. */
+    at: string
+    here: string
+    yielding: boolean
+  }>({
+    meaning:
+      'Two hosts have one identity, because a state directory was copied, as with a cloned disk. One of them goes on, and the other takes no part in the cluster until it is mended. The host that the cluster [has long known](design.md#copied-identities) as the node goes on.',
+    examples: [
+      { name, at: '10.0.1.79', here: '10.0.1.73', yielding: false },
+      { name, at: '10.0.1.73', here: '10.0.1.79', yielding: true },
+    ],
+    describe: ({ at, here, yielding }) =>
+      yielding
+        ? error(
+            `${at} runs with the identity of this host (${here}), which takes no part in the cluster`,
+            copyMend('this host'),
+          )
+        : warn(`${at} has a copy of the identity of this host (${here})`, copyMend(at)),
+    check: '`starling status` on both hosts',
+    fix: 'On the host that takes no part, stop the agent, remove its whole state directory and start it again.',
+  }),
+  /** `at`: the known addresses of both hosts. */
+  'node-twice': problem<{ node: NodeId; name: string; at: string }>({
+    meaning:
+      'Two hosts have one identity, because a state directory was copied, as with a cloned disk. Routes lead to one of the two. Without its state the copy becomes a new node.',
+    examples: [{ node, name, at: '10.0.1.73 and 10.0.1.79' }],
+    describe: ({ name, at }) =>
+      warn(
+        `node ${name} runs twice with one identity, at ${at}: a copied state directory`,
+        copyMend('the host whose status says that it takes no part'),
+      ),
+    check: '`starling status` on both hosts',
+  }),
+  /** `node`: the first node beyond the limit. */
+  'nodes-full': problem<{ most: number; node: NodeId; from: NodeId; via: string }>({
+    meaning:
+      'There are more nodes than `nodesMax`, or somebody invents some. This node has no routes to the excess.',
+    examples: [{ most: 4096, node, from: other, via }],
+    describe: ({ most, node, from, via }) =>
+      warn(
+        `${most} nodes are known, as many as nodesMax allows: further ones are ignored, the first of them ${node} (told by ${from}${via === '' ? '' : ` at ${via}`})`,
+        'evict those that are not yours (starling peers) and change the cluster key, or raise nodesMax',
+      ),
+    check: '`starling peers | wc -l`',
+  }),
+  'eviction-pending': problem<{
+    node: NodeId
+    name: string
+    author: NodeId
+    inMs: number
+    /** The connection that brought the eviction. Empty if an operator of this node requested it. */
+    via: string
+  }>({
+    meaning: 'An eviction frees the subnet of a node soon, unless the node answers first.',
+    examples: [{ node, name, author: other, inMs: 59_000, via: '' }],
+    describe: ({ name, author, inMs, via }) =>
+      warn(
+        `${author}${via === '' ? '' : ` (told at ${via})`} evicted node ${name}, which is down: this takes effect ${Math.ceil(inMs / 1000)} s after the first report, unless the node answers`,
+        `if its host is up, start its agent; if you did not evict it, find out who ${author} is (starling peers)`,
+      ),
+    check: '`starling peers`',
+  }),
+  'eviction-refused': problem<{ node: NodeId; author: NodeId; via: string }>({
+    meaning: 'Another host evicted a node that is connected to this one, which ignores that.',
+    examples: [{ node, author: other, via }],
+    describe: ({ node, author, via }) =>
+      warn(
+        `eviction of ${node} by ${author}${via === '' ? '' : ` (told at ${via})`} is refused: it is alive`,
+        `to end it, run starling leave on that node; if you did not evict it, find out who ${author} is (starling peers)`,
+      ),
+    check: '`starling peers`',
+  }),
+  'entry-rejected': problem<{ from: NodeId; why: string }>({
+    meaning:
+      "A record has another cluster's name, a subnet outside its own pool, or two subnets of one pool. It may be [forged](security.md). This node ignores it.",
+    examples: [{ from: node, why: 'foreign-cluster' }],
+    describe: ({ from, why }) =>
+      warn(
+        `rejected a record that ${from} sent: ${why}`,
+        'check that all nodes have the same cluster name and version',
+      ),
+    check: '`starling peers --json` shows versions',
+  }),
+  'pool-mismatch': problem<{ node: NodeId; name: string; theirs: string; ours: string }>({
+    meaning: 'Two hosts differ in pool or prefix length. Each may refuse routes to the other.',
+    examples: [{ node, name, theirs: '10.64.0.0/12 divided into /22', ours: pool }],
+    describe: ({ name, theirs, ours }) =>
+      warn(
+        `node ${name} uses pool ${theirs}, this node ${ours}`,
+        'configure the same pool and prefix length everywhere',
+      ),
+    check: '`starling config` on both hosts',
+    fix: 'Restart the wrong one with the right pool. During a [change of the pool](operations.md#change-the-pool) this ends with the last host.',
+  }),
+  'clock-skew': problem<{
+    /** Undefined for this node's own clock, compared with those of most peers. */
+    node: NodeId | undefined
+    name: string
+    /** Negative if the clock is behind. */
+    aheadMs: number
+  }>({
+    meaning:
+      "A host's clock is 5 s or more off. Routes do not depend on it; certificates and the times in logs do.",
+    examples: [
+      { node, name, aheadMs: -90_000 },
+      { node: undefined, name: otherName, aheadMs: 90_000 },
+    ],
+    describe: ({ node, name, aheadMs }) =>
+      warn(
+        `the clock of ${node === undefined ? 'this host' : name} is ${Math.abs(Math.round(aheadMs / 1000))} s ${aheadMs > 0 ? 'ahead' : 'behind'}`,
+        'synchronise the clocks (NTP), then restart the agent of the one that was wrong',
+      ),
+    check: '`date` on both hosts',
+  }),
+  /** `node` is undefined for this node's own clock. */
+  'clock-unset': problem<{ node: NodeId | undefined; name: string }>({
+    meaning:
+      "A host's clock showed a date before 2020 when its agent started. If another node claims the same subnet, this host loses it.",
+    examples: [{ node, name }],
+    describe: ({ node, name }) =>
+      warn(
+        `the clock of ${node === undefined ? 'this host' : name} was never set: its subnet goes to any other node that claims it`,
+        'set the clock (NTP) there and restart its agent',
+      ),
+    check: '`date` on that host',
+  }),
+  'trouble-over': event<{ was: string; subject: string }>({
+    meaning: 'The problem `was` has ended.',
+    examples: [{ was: 'seed-unreachable', subject: '10.0.1.72' }],
+    describe: ({ was, subject }) => info(`${was} is over for ${subject}`),
+  }),
+}
+
+/** Only an id is safe. Hosts behind NAT share addresses, and a name passes to the next node on that host. */
+const evict = (node: NodeId): string => `starling evict ${node}`
+
+const down: Readonly<
+  Record<Exclude<Failing, 'displaced'> | 'hidden', (note: NodeDown, found: string) => Description>
+> = {
+  'agent-down': ({ name }, found) =>
+    warn(
+      `the agent of ${name} does not answer, but its host does: its routes stay (${found})`,
+      `on ${name}, look at the agent: systemctl status, docker ps -a, or its log`,
+    ),
+  hidden: ({ node, name }, found) =>
+    warn(
+      `the agent of ${name} is away, and NAT may hide whether its host runs: its routes stay (${found})`,
+      `on ${name}, look at the agent; if the host never comes back, ${evict(node)} frees its subnet`,
+    ),
+  'host-down': ({ node, name }, found) =>
+    warn(
+      `host ${name} does not answer: its routes are unreachable until it does (${found})`,
+      `if it never comes back: ${evict(node)} frees its subnet`,
+    ),
+}
+
+function displaced({ name, successorName = '', at = '' }: NodeDown, found: string): Description {
+  if (successorName === name) {
+    const message = `${name} (${at}) was set up anew, and its former subnet is about to be freed (${found})`
+    return { ...info(message), mend: 'wait: this ends within seconds' }
+  }
+  return successorName === ''
+    ? warn(
+        `another node answers where ${name} was: its routes are unreachable (${found})`,
+        'if you reinstalled its host, do nothing: the former node is evicted soon',
+      )
+    : warn(
+        `${successorName} answers at ${at}, where ${name} was: the routes of ${name} are unreachable (${found})`,
+        `if ${name} still exists, give it an address of its own; otherwise do nothing: it is evicted soon`,
+      )
+}

@@ -1,0 +1,202 @@
+/** Codes about the paths to other hosts. */
+
+import type { WrapReason } from '../kernel/route.ts'
+import { mtuMin, tunnelOverhead } from '../paths/candidates.ts'
+import type { Nat, OffLink, PathSubject, TunnelLack } from '../paths/findings.ts'
+import type { Silence } from '../paths/probe.ts'
+import type { NodeId } from '../records/record.ts'
+import { unreachable } from '../step/invariant.ts'
+import { pathText } from '../text/path.ts'
+import { event, info, name, node, prefix, problem, warn } from './code.ts'
+
+const subject = { node, name, prefix }
+const offLink = { prefix, nextHop: '192.0.2.9', origin: node, port: 4790 } as const
+
+/** `port`: that of the tunnel that was tried too, or 0. */
+type PathSilence = Readonly<
+  {
+    silence: Silence
+    port: number
+    /** Why no tunnel was tried. */
+    lack?: TunnelLack
+    /** The MTU of the underlay, if that is too small for one. */
+    mtu?: number
+  } & PathSubject &
+    Partial<Nat>
+>
+
+export const pathCodes = {
+  'path-changed': event<
+    { endpoint: string; mtu: number; wrapped?: WrapReason; relay?: string } & PathSubject
+  >({
+    meaning: 'Probes made the agent move the traffic to a host to another path, or change its MTU.',
+    examples: [
+      { ...subject, endpoint: '10.0.1.73', mtu: 1450, wrapped: 'direct-silent' },
+      { ...subject, endpoint: '10.0.1.73', mtu: 1500 },
+    ],
+    describe: ({ name, prefix, mtu, ...path }) =>
+      info(`the path to ${prefix} of ${name} is now ${pathText(path)}, with MTU ${mtu}`),
+  }),
+  'path-silent': problem<PathSilence>({
+    meaning:
+      'The other host is on this LAN and its agent runs, but no packets pass between the two subnets. The route stays.',
+    examples: [
+      { ...subject, silence: 'dropped', port: 0 },
+      { ...subject, silence: 'dropped', port: 4790 },
+      { ...subject, prefix: 'fd00:10:1::/64', silence: 'dropped', port: 0, lack: 'mtu', mtu: 1280 },
+      { ...subject, silence: 'unrouted', port: 4790 },
+      { ...subject, silence: 'unreached', port: 4790 },
+    ],
+    describe: (note) => {
+      const [cause, mend] = silenceTexts(note)
+      return warn(`no packets pass to ${note.prefix} of ${note.name}: ${cause}`, mend)
+    },
+    check: '`starling peers` on both hosts',
+    fix: 'Let the pool or the tunnel pass: see [networks.md](networks.md).',
+  }),
+  /** The route's `mtu` is too high. It comes from the setting, or is the least that the address family allows. */
+  'path-mtu': problem<{ measured: number; mtu: number; isSetting: boolean } & PathSubject>({
+    meaning:
+      'The route allows larger packets than the path carries, so connections open and then stall.',
+    examples: [
+      { ...subject, measured: 1364, mtu: 1450, isSetting: true },
+      { ...subject, prefix: 'fd00:10:1::/64', measured: 1244, mtu: 1280, isSetting: false },
+    ],
+    describe: ({ name, prefix, measured, mtu, isSetting }) =>
+      warn(
+        `the path to ${prefix} of ${name} has MTU ${measured}, but ${isSetting ? 'the setting mtu allows' : 'its address family needs'} ${mtu}`,
+        isSetting
+          ? `remove the setting, or set --mtu ${measured}`
+          : `raise the MTU of the network between the two hosts by ${mtu - measured}`,
+      ),
+    check: '`tracepath` to the other host',
+    fix: 'Remove the setting `mtu`, or raise the MTU of the network.',
+  }),
+  'probes-blocked': problem<{ error: string } & PathSubject>({
+    meaning:
+      "This host's output rules drop the agent's probes, or another program has their UDP port. Nobody knows whether packets pass.",
+    examples: [{ ...subject, error: 'send EPERM 172.16.8.1:7871' }],
+    describe: ({ name, prefix, error }) =>
+      warn(
+        `cannot test the path to ${prefix} of ${name}: ${error}`,
+        "allow UDP to that port of the pool in this host's output rules, or end the program that has the port",
+      ),
+    check: '`nft list ruleset` and `ss -ulpn`',
+  }),
+  'probes-overrun': problem<{ port: number }>({
+    meaning:
+      'For 10 s or more the agent has lacked CPU time, or its probe port has been flooded, so a lost probe proves nothing. Paths stay as they are, and nobody knows whether packets pass. The problem ends 10 s after the agent has caught up.',
+    examples: [{ port: 7871 }],
+    describe: ({ port }) =>
+      warn(
+        `cannot test paths: the agent does not read UDP port ${port} in time`,
+        'give the agent more CPU, or stop the program that floods this port of the gateway',
+      ),
+    check: '`top` and `tcpdump -ni any udp port 7871`',
+  }),
+  'route-off-link': problem<{ prefix: string; origin: NodeId } & OffLink>({
+    meaning:
+      'The next hop of the route is behind a router, and no tunnel leads there, or nothing answers through it. The route through a silent tunnel stays.',
+    examples: [
+      { ...offLink, lack: 'not-offered' },
+      { ...offLink, lack: 'silent' },
+      { ...offLink, lack: 'behind-nat', nat: 'here', seenAt: '203.0.113.7' },
+      { ...offLink, prefix: 'fd00:10:1::/64', lack: 'mtu', mtu: 1280 },
+    ],
+    describe: (note) => {
+      const { prefix, nextHop, lack } = note
+      const [cause, mend] = lackTexts(note)
+      const what = lack === 'silent' || lack === 'behind-nat' ? 'does not work' : 'is not installed'
+      return warn(
+        `route ${prefix} ${what}: next hop ${nextHop} is not on-link${cause && `, and ${cause}`}`,
+        mend,
+      )
+    },
+    check: '`ip route get 192.0.2.9` names a gateway',
+    fix: 'Open UDP port 4790 between the hosts, in both directions. [networks.md](networks.md) covers NAT and the MTU.',
+  }),
+}
+
+type Texts = readonly [cause: string, mend: string]
+
+function silenceTexts(note: PathSilence): Texts {
+  const { silence, port, name } = note
+  if (silence === 'unrouted')
+    return ['that host has no route back', `run starling status on ${name}`]
+  if (silence === 'unreached') return ['its agent cannot be reached from here either', reachAgent]
+  const allow =
+    "let the network pass the pool's addresses (in a cloud, switch off the source check)"
+  const [noTunnel, mend] = fallbackTexts(note)
+  return note.nat && port !== 0
+    ? natTexts(note)
+    : [
+        `test packets get no answer, perhaps because a filter drops them, and ${noTunnel}`,
+        `${mend}, or ${allow}`,
+      ]
+}
+
+/** Says why the tunnel does not help. */
+function fallbackTexts(note: PathSilence): Texts {
+  const { lack, port } = note
+  if (port !== 0) return ['the tunnel does not answer either', openPort(port)]
+  return lack === undefined || lack === 'off'
+    ? ['this host has no tunnel to fall back to', 'set --tunnel cross-subnet on both hosts']
+    : lackTexts({ ...note, lack })
+}
+
+function lackTexts(offLink: Omit<OffLink, 'nextHop'> & { readonly prefix: string }): Texts {
+  const { lack, port, mtu, prefix } = offLink
+  switch (lack) {
+    case undefined:
+      return ['', 'set --next-hop or --interface on that node']
+    case 'off':
+      return ['', 'set tunnel to cross-subnet, or set --next-hop or --interface on that node']
+    case 'not-offered':
+      return [
+        'its node offers no tunnel',
+        'set --tunnel cross-subnet on that node; upgrade it first if it has no such setting',
+      ]
+    case 'other-port':
+      return [
+        port ? `its node has another tunnelPort than ${port}` : 'its node has another tunnelPort',
+        'set tunnelPort to the same number on both',
+      ]
+    case 'no-address':
+      return [
+        'the two hosts have no address for a tunnel',
+        'give both hosts addresses of one family that routers know (--next-hop); with encryption, a host that has both families can relay',
+      ]
+    case 'mtu': {
+      const family = prefix.includes(':') ? 6 : 4
+      return [
+        `MTU ${mtu} is too small for IPv${family} inside a tunnel`,
+        `raise the MTU of both hosts' network to ${mtuMin[family] + tunnelOverhead[6]} or more`,
+      ]
+    }
+    case 'silent':
+      return [`nothing that is sent to its UDP port ${port} is answered`, silentMend(offLink)]
+    case 'behind-nat':
+      return natTexts(offLink)
+    default:
+      return unreachable(lack)
+  }
+}
+
+function silentMend({ silence, port }: Omit<OffLink, 'nextHop'>): string {
+  if (silence === 'unrouted') return 'run starling status on that host, which has no route back'
+  const open = silence === 'unreached' ? `${reachAgent}, and ${openPort(port)}` : openPort(port)
+  return `a firewall may drop the packets: ${open}`
+}
+
+const reachAgent = "let the agents' TCP port pass between the two hosts"
+
+function natTexts({ nat, seenAt }: Partial<Nat>): Texts {
+  const host = nat === 'here' ? 'this host' : 'that host'
+  return [
+    `${host} is behind NAT, at ${seenAt}`,
+    `if that is 1:1 NAT, set --public-address ${seenAt} on ${host}; otherwise set --encrypt on, on all hosts`,
+  ]
+}
+
+const openPort = (port?: number): string =>
+  `let UDP port ${port} pass between the two hosts, in both directions`

@@ -1,0 +1,54 @@
+/** Explains why this host installs no route to a prefix. */
+
+import { unreachable } from '../step/invariant.ts'
+
+/** Why this host does not install a route that another node announces. */
+export type Refusal =
+  /** It is outside the accept list, or too broad. */
+  | 'accept-list'
+  /** The claim is outside this node's pools, or has another prefix length. */
+  | 'other-pool'
+  /** It would take over this host's own addresses or next hops. */
+  | 'own-address'
+  /** It overlaps a local network inside the pool. */
+  | 'local-network'
+  /** Its node has no next hop of this family. */
+  | 'no-next-hop'
+  /** It would take over part of another node's subnet. */
+  | 'inside-subnet'
+  /** It is inside a pool, but not in its announcer's own subnet. */
+  | 'inside-pool'
+  | 'inside-extra'
+  /** It would take over part of a network of this host's interfaces. */
+  | 'inside-network'
+  /** The limit on routes to announced prefixes is reached. */
+  | 'no-room'
+
+export function refusalText(why: Refusal, by = ''): string {
+  switch (why) {
+    case 'accept-list':
+      return 'it is not on the accept list'
+    case 'other-pool':
+      return "it is not a subnet of this node's pool"
+    case 'own-address':
+      return by
+        ? `it overlaps a network of this host: ${by}`
+        : "it would take this host's own addresses or next hops"
+    case 'local-network':
+      return `it lies in a network of this host${by && `: ${by}`}`
+    case 'no-next-hop':
+      return 'its node announces no next hop of this family'
+    case 'inside-subnet':
+      return `it would take a part of subnet ${by}`
+    case 'inside-pool':
+      return `it lies in pool ${by}, and not in the subnet of its node`
+    case 'inside-extra':
+      return `it would take a part of ${by}, which goes before`
+    case 'inside-network':
+      return "it would take a part of a network of this host's interfaces"
+    case 'no-room':
+      return 'routes lead to as many announced prefixes as routesMax allows'
+    default:
+      return unreachable(why)
+  }
+}

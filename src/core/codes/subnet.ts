@@ -1,0 +1,123 @@
+/** Codes about this node's subnet, and about networks that no node can claim. */
+
+import type { NodeId } from '../records/record.ts'
+import {
+  error,
+  event,
+  info,
+  name,
+  node,
+  other,
+  otherName,
+  pool,
+  prefix,
+  problem,
+  warn,
+} from './code.ts'
+
+export const subnetCodes = {
+  'claim-tentative': event<{ prefix: string; fence: number }>({
+    meaning: 'This node waits for objections to its claim.',
+    examples: [{ prefix, fence: 0 }],
+    describe: ({ prefix, fence }) =>
+      info(`claiming ${prefix}${fence > 0 ? ` at fence ${fence}` : ''}`),
+  }),
+  'claim-confirmed': event<{ prefix: string; afterMs: number }>({
+    meaning: 'Nobody objected. Containers get addresses, and others route the subnet here.',
+    examples: [{ prefix, afterMs: 612 }],
+    describe: ({ prefix, afterMs }) =>
+      info(`subnet ${prefix} is ours, ${Math.round(afterMs)} ms after start`),
+  }),
+  'claim-lost': event<{ prefix: string; winner: NodeId; name: string }>({
+    meaning: 'Two nodes had one subnet, as after a partition, and the other keeps it.',
+    examples: [{ prefix, winner: other, name: otherName }],
+    describe: ({ prefix, name, winner }) =>
+      warn(
+        `lost subnet ${prefix} to ${name} (${winner})`,
+        'this node claims another subnet, and containers keep their addresses: starling ip list',
+      ),
+  }),
+  /** `via`: the connection that brought the rival's record. Empty if this node had none. */
+  'claim-contested': problem<{
+    prefix: string
+    holder: NodeId
+    name: string
+    rival: NodeId
+    rivalName: string
+    via: string
+  }>({
+    meaning:
+      'Two nodes each say that they had the subnet first: two clusters were joined, or somebody forges records. Routes stay until one gives way, within about a minute.',
+    examples: [
+      { prefix, holder: node, name, rival: other, rivalName: otherName, via: '10.0.1.79:42232' },
+    ],
+    describe: ({ prefix, name, rival, rivalName, via }) =>
+      warn(
+        `${rivalName} (${rival}${via === '' ? '' : `, by way of ${via}`}) says that it had ${prefix} before ${name}, to which this node has long routed it`,
+        `the one that most nodes saw hold it keeps it. If ${rivalName} is not your host: starling evict ${rival}, and change the cluster key or use operatorKey`,
+      ),
+    check: '`starling claims`',
+  }),
+  'claim-given-up': event<{ prefix: string }>({
+    meaning: 'A client of the Stellar API deleted the subnet of this node.',
+    examples: [{ prefix }],
+    describe: ({ prefix }) =>
+      warn(
+        `gave up subnet ${prefix} as asked, and claims no other`,
+        'to claim one again, call AllocateSubnet for this node or restart the agent',
+      ),
+  }),
+  'pool-full': problem<{ pool: string }>({
+    meaning: 'Every subnet of the pool is claimed, so this host gets none.',
+    examples: [{ pool }],
+    describe: ({ pool }) =>
+      warn(
+        // Clients of Stellar look for the first half of this text.
+        `no available subnets in network configuration: pool ${pool} is fully claimed`,
+        'evict nodes that are gone for good (starling evict NODE) or configure a larger pool; this node takes the first subnet that becomes free',
+      ),
+    check: '`starling peers` shows hosts that are down',
+    fix: 'Run `starling evict NODE` for hosts that are gone for good, or [change the pool](operations.md#change-the-pool).',
+  }),
+  excluded: event<{ prefixes: readonly string[] }>({
+    meaning: 'No node claims subnets that overlap networks of this host.',
+    examples: [{ prefixes: ['172.17.0.0/16'] }],
+    describe: ({ prefixes }) =>
+      info(`no node claims the local networks inside the pool: ${prefixes.join(', ') || 'none'}`),
+  }),
+  'exclusions-too-broad': problem<{ pool: string }>({
+    meaning:
+      "This host's addresses or routes overlap every subnet of the pool, so it claims none. A single route to the whole pool does not count.",
+    examples: [{ pool }],
+    describe: ({ pool }) =>
+      error(
+        `local networks cover all of pool ${pool}: this node gets no subnet`,
+        'remove the routes inside the pool or configure another pool',
+      ),
+    check: '`ip route show root 172.16.0.0/12`',
+  }),
+  /** Another node's exclusions. */
+  'exclusions-ignored': problem<{ node: NodeId; name: string; pool: string; via: string }>({
+    meaning: 'The networks of another host cover the whole pool. Only that host gets no subnet.',
+    examples: [{ node, name, pool, via: '10.0.1.73:42232' }],
+    describe: ({ node, name, pool, via }) =>
+      warn(
+        `node ${name} (${node}${via === '' ? '' : ` at ${via}`}) excludes all of pool ${pool}: all nodes ignore that`,
+        'remove the routes inside the pool there; if it is not your host, evict it and change the cluster key',
+      ),
+    check: '`ip route` and `ip -br address` there',
+  }),
+  /** These nodes exclude this node's subnet. */
+  'exclusions-overridden': problem<{ prefix: string; names: string }>({
+    meaning:
+      "This node's subnet overlaps a network of another host: the network was made later, or no other subnet was free. That host may not reach this one's containers.",
+    examples: [{ prefix, names: 'h1, h2' }],
+    describe: ({ prefix, names }) =>
+      warn(
+        `subnet ${prefix} of this node overlaps a network of ${names}`,
+        `${names} may not reach this node: starling status there names the network to remove`,
+      ),
+    check: '`ip route show root 172.16.0.0/12` there',
+    fix: 'Remove those routes, or use a larger pool. Then run `starling leave` here, and start the agent.',
+  }),
+}

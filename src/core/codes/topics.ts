@@ -1,0 +1,25 @@
+/** The base's codes by topic, in reading order. */
+
+import { addressCodes } from './addresses.ts'
+import { admissionCodes } from './admission.ts'
+import { dockerCodes } from './docker.ts'
+import { encryptionCodes } from './encryption.ts'
+import { hostCodes } from './host.ts'
+import { nameCodes } from './names.ts'
+import { nodeCodes } from './nodes.ts'
+import { pathCodes } from './paths.ts'
+import { routeCodes } from './routes.ts'
+import { subnetCodes } from './subnet.ts'
+
+export const baseTopics = {
+  'Nodes and connections': nodeCodes,
+  'The subnet of this node': subnetCodes,
+  Routes: routeCodes,
+  'Paths to other hosts': pathCodes,
+  'Encryption and NAT': encryptionCodes,
+  'Addresses of containers': addressCodes,
+  'Names of containers': nameCodes,
+  Docker: dockerCodes,
+  'The host': hostCodes,
+  Admission: admissionCodes,
+}

@@ -1,0 +1,279 @@
+/**
+ * Decides what happens to entries from other nodes: admits or refuses them, merges them, and passes them on if others
+ * need them.
+ */
+
+import type { Admission } from '../admission/admission.ts'
+import type { TrustFault } from '../admission/credential.ts'
+import type { MemberReport } from '../claims/members.ts'
+import type { Verdict } from '../effect.ts'
+import type { Event } from '../event.ts'
+import { isSubnet } from '../ip/pool.ts'
+import type { Endings } from '../liveness/endings.ts'
+import type { LivenessJudge } from '../liveness/liveness.ts'
+import { isDown } from '../liveness/observations.ts'
+import type { Peers } from '../records/peers.ts'
+import type { Entry, NodeId, NodeRecord } from '../records/record.ts'
+import { compareVersions, isRenamed, recordIn } from '../records/record.ts'
+import type { RecordChange } from '../records/record-map.ts'
+import { type RecordMap, supersedes } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import type { Carried } from '../sync-message.ts'
+import { spreadSoon } from './anti-entropy.ts'
+import type { Farewell } from './farewell.ts'
+import type { Identity } from './identity.ts'
+import { fullMeshMax } from './overlay.ts'
+import type { Sponsor } from './sponsor.ts'
+
+/** Limit on news passed on individually per second. */
+const newsMax = 16
+/** The part of it that changed names cannot use up. */
+const newsForRoutes = 8
+/** Limit on remembered untrusted nodes, so that strangers cannot fill the list. */
+const distrustedMax = 64
+
+export interface HearingWorld {
+  readonly records: RecordMap
+  readonly peers: Peers
+  readonly admission: Admission
+  readonly endings: Endings
+  readonly liveness: LivenessJudge
+  readonly members: MemberReport
+  readonly identity: Identity
+  readonly sponsor: Sponsor
+  readonly farewell: Farewell
+}
+
+/** `isNews`: the entry changed something here. */
+interface Heard {
+  readonly verdict: Verdict
+  readonly isNews: boolean
+  /** Other nodes need the entry at once, whether it came by gossip or by comparison. */
+  readonly isUrgent?: boolean
+}
+
+export class Hearing {
+  readonly #context: Context
+  readonly #world: HearingWorld
+  /** How many more entries may be passed on, and when that was calculated. */
+  #credit = { news: 0, at: 0 }
+  /** The last eviction that each connected node was told about. */
+  readonly #evictionsTold = new Map<NodeId, string>()
+  readonly #distrusted = new Set<NodeId>()
+  /** An entry was ignored for lack of room, and there is still none. */
+  #isFull = false
+
+  constructor(context: Context, world: HearingWorld) {
+    this.#context = context
+    this.#world = world
+  }
+
+  /** Handles an entry that came by gossip. Gossipsub forwards it only if the verdict is `accept`. */
+  gossip({ id, entry, from }: Extract<Event, { type: 'gossip-received' }>): void {
+    const isForwarded = this.#needsForwarding(entry, from)
+    const isOfNames = isRenamed({
+      before: this.#world.records.get(entry.body.origin),
+      after: entry,
+    })
+    const { tombstoneMs } = this.#context.config.timing
+    const { verdict } = this.hear({ entry, remainMs: tombstoneMs }, from)
+    const isPassedOn =
+      verdict === 'accept' && isForwarded && !this.isBurst(isOfNames ? newsForRoutes : 0)
+    const judged = verdict === 'accept' && !isPassedOn ? 'ignore' : verdict
+    this.#context.emitLast({ type: 'verdict', id, verdict: judged })
+  }
+
+  /** Handles an entry that `from` passed on. Its author may be another node. */
+  hear({ entry, remainMs }: Carried, from: NodeId): Heard {
+    const { records, peers, admission, endings, liveness, members } = this.#world
+    const { body } = entry
+    const node = body.origin
+    if (node === this.#context.config.self) return this.#hearOfSelf(entry)
+    const admitted = admit(entry, {
+      cluster: this.#context.config.cluster,
+      known: records.get(node),
+      hasRoom: (kind) => records.hasRoom(kind),
+      isAlive: (each) => peers.isHeard(each),
+    })
+    if (!admitted.admitted) {
+      this.#tellRefused(entry, admitted.why, from)
+      return { verdict: admitted.verdict, isNews: false }
+    }
+    const distrust = this.#context.isSigned && admission.refuses(body, remainMs)
+    if (distrust) {
+      if (distrust === 'token-used') admission.tellTokenUsed(node, body.certificate)
+      this.#tellDistrusted(entry, distrust, from)
+      // Other nodes may not know yet what this node knows, so the sender is not to blame.
+      return { verdict: 'ignore', isNews: false }
+    }
+    const isRecord = body.kind === 'record'
+    if (!isRecord && endings.mustWait(entry)) {
+      const isUrgent = endings.wait({ entry, remainMs }, from)
+      return { verdict: isUrgent ? 'accept' : 'ignore', isNews: false, isUrgent }
+    }
+    const wasMissed = isDown(liveness.of(node))
+    const known = records.record(node)
+    const merged = records.merge(
+      { entry, remainMs: isRecord ? Number.POSITIVE_INFINITY : remainMs },
+      this.#context.now,
+    )
+    if (isRecord && merged.isTwin && known) members.twinHeard(body, known)
+    if (isRecord && merged.isNews && this.#context.isSigned) admission.tokenUsed(body)
+    const isNews = merged.isNews || merged.isFencing
+    // Gossip may not reach the returned node yet, because it has few connections.
+    const isUrgent = merged.isNews && wasMissed && !isDown(liveness.of(node))
+    return { verdict: isNews ? 'accept' : 'ignore', isNews, isUrgent }
+  }
+
+  /**
+   * True if comparing is the cheaper way to spread this much news. In a cluster that is not fully meshed, gossip
+   * delivers each entry several times, a comparison only once. `reserve`: the credit that must be left.
+   */
+  isBurst(reserve = 0): boolean {
+    if (this.#world.records.size <= fullMeshMax) return false
+    const { now } = this.#context
+    const { news, at } = this.#credit
+    const credit = Math.min(newsMax, news + ((now - at) / 1_000) * newsMax)
+    const isSpent = credit < 1 + reserve
+    this.#credit = { news: isSpent ? credit : credit - 1, at: now }
+    if (isSpent) spreadSoon(this.#context)
+    return isSpent
+  }
+
+  changed({ node, after }: RecordChange): void {
+    const { records } = this.#world
+    this.#isFull &&= !(records.hasRoom('record') && records.hasRoom('tombstone'))
+    if (!this.#isFull) this.#context.report('full')
+    if (recordIn(after) && this.#distrusted.delete(node)) this.#context.report(`distrusted/${node}`)
+    this.#context.report(`evicted/${node}`)
+  }
+
+  disconnected(peer: NodeId): void {
+    this.#evictionsTold.delete(peer)
+    this.#context.report(`rejected/${peer}`)
+    this.#context.report(`evicted/${peer}`)
+  }
+
+  /**
+   * Decides whether to forward an entry. In a full mesh its author reaches everybody, and forwarding would only
+   * multiply the traffic. If one connection is broken, a comparison brings the entry. An author that has just started
+   * and has no sponsor here, or an incomplete mesh, does need forwarding.
+   */
+  #needsForwarding({ body }: Entry, from: NodeId): boolean {
+    const { records, peers, sponsor } = this.#world
+    const isFullMesh = records.size <= fullMeshMax && peers.size >= records.size - 1
+    if (from !== body.origin || !isFullMesh) return true
+    const isNewRun = records.record(body.origin)?.version.incarnation !== body.version.incarnation
+    return isNewRun && !sponsor.sponsors(from)
+  }
+
+  /**
+   * Handles an entry about this node: an eviction, its own farewell, or a record of an earlier run or of a second host
+   * with the same identity.
+   */
+  #hearOfSelf(entry: Entry): Heard {
+    const { records, admission, identity, farewell } = this.#world
+    const { config, now, phase } = this.#context
+    const { body } = entry
+    if (body.cluster !== config.cluster) return { verdict: 'reject', isNews: false }
+    farewell.heard(entry)
+    // An eviction that no other node accepts must not take effect here alone.
+    if (body.kind === 'tombstone' && admission.refuses(body, 0)) {
+      return { verdict: 'ignore', isNews: false }
+    }
+    const known = records.get(config.self)
+    // The fences of an eviction hold for everybody, even if the eviction comes late or is refuted.
+    const { isFencing } = records.merge({ entry, remainMs: 0 }, now)
+    const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
+    if (!isOld && phase !== 'left') identity.heard(body)
+    return { verdict: 'ignore', isNews: isFencing }
+  }
+
+  #tellRefused(entry: Entry, why: AdmissionFault, from: NodeId): void {
+    const { body, hash } = entry
+    const via = this.#world.peers.addressOf(from)
+    if (why === 'no-room') {
+      if (this.#isFull) return
+      this.#isFull = true
+      const { nodes: most } = this.#context.config.limits
+      const problem = { code: 'nodes-full', most, node: body.origin, from, via } as const
+      return this.#context.report('full', problem)
+    }
+    if (why !== 'evicts-the-living' || body.kind !== 'tombstone') {
+      return this.#context.report(`rejected/${from}`, { code: 'entry-rejected', from, why })
+    }
+    const { origin: node, author } = body
+    this.#context.report(`evicted/${node}`, { code: 'eviction-refused', node, author, via })
+    if (this.#evictionsTold.get(node) === hash) return
+    // The evicted node must hear of this, so that it can answer nodes that it is not connected to.
+    this.#evictionsTold.set(node, hash)
+    const carried = [{ entry, remainMs: 0 }]
+    this.#context.send(node, { type: 'delta', carried, want: [], last: false })
+  }
+
+  #tellDistrusted({ body }: Entry, why: TrustFault, from: NodeId): void {
+    const node = body.kind === 'record' ? body.origin : body.author
+    if (this.#distrusted.size >= distrustedMax && !this.#distrusted.has(node)) return
+    this.#distrusted.add(node)
+    const key = `distrusted/${node}`
+    const name = body.kind === 'record' ? body.name : ''
+    const via = this.#world.peers.addressOf(from)
+    this.#context.report(key, { code: 'record-refused', node, name, why, from, via })
+  }
+}
+
+export interface AdmissionContext {
+  readonly cluster: string
+  readonly known: Entry | undefined
+  /** Checks whether an entry of an unknown node still fits. */
+  hasRoom(kind: Entry['body']['kind']): boolean
+  /** True if this node is itself connected to the origin of a tombstone. */
+  readonly isAlive: (node: NodeId) => boolean
+}
+
+export type Judgement =
+  | { readonly admitted: true }
+  | { readonly admitted: false; readonly verdict: Verdict; readonly why: AdmissionFault }
+
+export type AdmissionFault =
+  | 'foreign-cluster'
+  | 'claim-outside-pool'
+  | 'two-claims-of-a-pool'
+  | 'evicts-the-living'
+  /** The limit on known nodes is reached. */
+  | 'no-room'
+
+export function admit(entry: Entry, context: AdmissionContext): Judgement {
+  const { body } = entry
+  if (body.cluster !== context.cluster) return refuse('reject', 'foreign-cluster')
+  const { known } = context
+  const isKnown = known?.body.kind === 'record' || known?.body.kind === body.kind
+  if (!isKnown && !context.hasRoom(body.kind)) return refuse('ignore', 'no-room')
+  if (body.kind === 'record') return admitRecord(body)
+  const ended = admitRecord(body.ended.body)
+  if (!ended.admitted) return ended
+  if (body.reason === 'left') return admitted
+  // A refuted eviction no longer ends a node. Only its fences are merged.
+  if (known && compareVersions(body.version, known.body.version) < 0) return admitted
+  // Other nodes may not see that the node is alive, so the sender is not to blame.
+  return context.isAlive(body.origin) ? refuse('ignore', 'evicts-the-living') : admitted
+}
+
+function admitRecord(record: NodeRecord): Judgement {
+  for (const { prefix } of record.claims) {
+    if (!record.pools.some((pool) => isSubnet(pool, prefix))) {
+      return refuse('reject', 'claim-outside-pool')
+    }
+  }
+  const families = new Set(record.claims.map(({ prefix }) => prefix.family))
+  return families.size === record.claims.length
+    ? admitted
+    : refuse('reject', 'two-claims-of-a-pool')
+}
+
+const admitted: Judgement = { admitted: true }
+const refuse = (verdict: Verdict, why: AdmissionFault): Judgement => ({
+  admitted: false,
+  verdict,
+  why,
+})

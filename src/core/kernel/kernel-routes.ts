@@ -1,0 +1,333 @@
+/** Tracks the kernel's routes, and finds the fewest changes that make them right. Never touches an alien route. */
+
+import type { Prefix } from '../ip/prefix.ts'
+import { PrefixTrie } from '../ip/prefix-trie.ts'
+import { isEqual } from '../step/equal.ts'
+import { unreachable } from '../step/invariant.ts'
+import type { KernelRoute, RouteChange, RouteKey, RouteResult, RouteTarget } from './route.ts'
+
+/** Why a write failed. `alien`: the key is taken, and only a dump shows by what. */
+export interface Failure {
+  readonly outcome: 'alien' | 'not-on-link' | 'failed'
+  readonly error: string
+  /** The target that could not be written. Undefined for a removal. */
+  readonly target: RouteTarget | undefined
+}
+
+/**
+ * How often a write is repeated if the key is taken but no dump shows a route. After that it waits for the next change.
+ */
+const blockedTriesMax = 3
+
+export class KernelRoutes {
+  #fib = new FibView()
+  readonly #inFlight = new Set<string>()
+  readonly #failures = new Map<string, Failure>()
+  readonly #blockedTries = new Map<string, number>()
+  /** `outdated`: a dump is in progress, but something has happened since that requires another one. */
+  #dump: 'idle' | 'wanted' | 'under-way' | 'outdated' = 'idle'
+
+  get fib(): FibView {
+    return this.#fib
+  }
+
+  get still(): boolean {
+    return this.#inFlight.size === 0 && this.#dump === 'idle'
+  }
+
+  isInFlight(key: RouteKey): boolean {
+    return this.#inFlight.has(keyText(key))
+  }
+
+  failure(key: RouteKey): Failure | undefined {
+    return this.#failures.get(keyText(key))
+  }
+
+  /** A route was refused or is blocked. The cause may disappear without a notification. */
+  get anyObstacle(): boolean {
+    return this.#failures.size > 0 || !this.#fib.allAliens().next().done
+  }
+
+  sent(key: RouteKey): void {
+    this.#inFlight.add(keyText(key))
+  }
+
+  /** Only one dump runs at a time. */
+  needDump(): void {
+    if (this.#dump === 'idle') this.#dump = 'wanted'
+    else if (this.#dump === 'under-way') this.#dump = 'outdated'
+  }
+
+  /** Returns true if a dump must be requested now, and marks it as requested. */
+  askDump(): boolean {
+    if (this.#dump !== 'wanted') return false
+    this.#dump = 'under-way'
+    return true
+  }
+
+  dumped(routes: readonly KernelRoute[]): void {
+    this.dumpEnded()
+    this.#fib = FibView.of(routes)
+    this.#failures.clear()
+  }
+
+  dumpEnded(): void {
+    this.#dump = this.#dump === 'outdated' ? 'wanted' : 'idle'
+  }
+
+  /** A check that the operator requests retries everything. */
+  forgetTries(): void {
+    this.#blockedTries.clear()
+  }
+
+  /** True if writing `wanted` is known to fail. An earlier failure with another target does not count. */
+  isHopeless(key: RouteKey, wanted: RouteTarget | undefined): boolean {
+    const failure = this.failure(key)
+    if (!failure) return false
+    return !(wanted && failure.target) || sameTarget(failure.target, wanted)
+  }
+
+  retry(key: RouteKey): void {
+    this.#failures.delete(keyText(key))
+  }
+
+  retryAll(which: (failure: Failure) => boolean): void {
+    for (const [text, failure] of this.#failures) if (which(failure)) this.#failures.delete(text)
+  }
+
+  changed(route: KernelRoute, type: 'route-added' | 'route-removed'): void {
+    const text = keyText(route)
+    const before = this.#fib.owned(route)
+    if (type === 'route-removed') this.#fib.drop(route)
+    else {
+      // The alien route replaced ours or was added behind it. The notification looks the same, so only a dump can tell.
+      if (before && !route.owned && route.otherTable === undefined) {
+        this.#fib.drop(before)
+        this.needDump()
+      }
+      this.#fib.put(route)
+    }
+    if (this.#inFlight.has(text) && route.owned) this.needDump()
+    if (this.#failures.get(text)?.outcome === 'alien' || this.#blockedTries.delete(text)) {
+      this.#failures.delete(text)
+    }
+  }
+
+  applied({ change, outcome, error }: RouteResult): void {
+    const key = keyText(change.key)
+    const target = change.type === 'add' ? change.target : undefined
+    this.#inFlight.delete(key)
+    switch (outcome) {
+      case 'done':
+        this.#blockedTries.delete(key)
+        if (change.type === 'add') this.#fib.putOwned(change.key, change.target)
+        else this.#fib.dropOwned(change.key)
+        return
+      case 'absent':
+        this.#fib.dropOwned(change.key)
+        return
+      case 'exists':
+        // Only a dump shows whether an alien route exists or a late notification was misleading.
+        this.#failures.set(key, { outcome: 'alien', error, target })
+        this.#blockedTries.set(key, (this.#blockedTries.get(key) ?? 0) + 1)
+        this.needDump()
+        return
+      default:
+        this.#failures.set(key, {
+          outcome: outcome === 'not-on-link' ? 'not-on-link' : 'failed',
+          error,
+          target,
+        })
+    }
+  }
+
+  /** A key that the kernel reports as taken, although no route is visible, is not retried forever. */
+  giveUpBlocked(isWanted: (key: string) => RouteKey | undefined): void {
+    for (const [text, tries] of this.#blockedTries) {
+      const key = isWanted(text)
+      if (!key || this.#fib.alien(key) || this.#fib.owned(key)) this.#blockedTries.delete(text)
+      else if (tries >= blockedTriesMax)
+        this.#failures.set(text, { outcome: 'failed', error: 'EEXIST', target: undefined })
+    }
+  }
+
+  /** Yields more specific alien routes inside `prefix`. The kernel prefers them. */
+  *aliensWithin(prefix: Prefix): Generator<KernelRoute> {
+    for (const alien of this.#fib.aliensOverlapping(prefix)) {
+      if (alien.prefix.length > prefix.length) yield alien
+    }
+  }
+}
+
+export class FibView {
+  readonly #owned = new Map<string, KernelRoute>()
+  /** By prefix. Several may differ only in table or metric. */
+  readonly #aliens = new PrefixTrie<Map<string, KernelRoute>>()
+
+  static of(routes: Iterable<KernelRoute>): FibView {
+    const view = new FibView()
+    for (const route of routes) view.put(route)
+    return view
+  }
+
+  put(route: KernelRoute): void {
+    if (route.owned) {
+      this.#owned.set(keyText(route), route)
+      return
+    }
+    const aliens = this.#aliens.get(route.prefix) ?? new Map<string, KernelRoute>()
+    aliens.set(alienText(route), route)
+    this.#aliens.set(route.prefix, aliens)
+  }
+
+  putOwned({ prefix, metric }: RouteKey, target: RouteTarget): void {
+    this.put({ prefix, metric, target, owned: true })
+  }
+
+  drop(route: RouteKey & Pick<KernelRoute, 'owned' | 'otherTable'>): void {
+    if (route.owned) return this.dropOwned(route)
+    const aliens = this.#aliens.get(route.prefix)
+    aliens?.delete(alienText(route))
+    if (aliens?.size === 0) this.#aliens.delete(route.prefix)
+  }
+
+  dropOwned(key: RouteKey): void {
+    this.#owned.delete(keyText(key))
+  }
+
+  owned(key: RouteKey): KernelRoute | undefined {
+    return this.#owned.get(keyText(key))
+  }
+
+  allOwned(): Iterable<KernelRoute> {
+    return this.#owned.values()
+  }
+
+  /** Returns the alien route with exactly this key in the agent's own table. */
+  alien({ prefix, metric }: RouteKey): KernelRoute | undefined {
+    return this.#aliens.get(prefix)?.get(alienText({ metric }))
+  }
+
+  *allAliens(): Generator<KernelRoute> {
+    for (const aliens of this.#aliens.values()) yield* aliens.values()
+  }
+
+  *aliensOverlapping(prefix: Prefix): Generator<KernelRoute> {
+    for (const aliens of this.#aliens.overlapping(prefix)) yield* aliens.values()
+  }
+}
+
+export const keyText = (key: RouteKey): string => `${key.prefix.text}#${key.metric}`
+
+const alienText = ({ otherTable, metric }: Pick<KernelRoute, 'otherTable' | 'metric'>): string =>
+  `${otherTable ?? ''}#${metric}`
+
+export interface Wanted extends RouteKey {
+  readonly target: RouteTarget
+}
+
+export interface ReconcileOptions {
+  /** Whether outdated owned routes may be removed. They are kept until in-sync. */
+  readonly removals: 'allowed' | 'held'
+}
+
+/** Returns all changes that make the kernel's routes match the wanted ones. */
+export function reconcile(
+  rib: Iterable<Wanted>,
+  fib: FibView,
+  options: ReconcileOptions,
+): RouteChange[] {
+  const changes: RouteChange[] = []
+  const wantedKeys = new Set<string>()
+  for (const wanted of rib) {
+    wantedKeys.add(keyText(wanted))
+    changes.push(...reconcileKey(wanted, wanted, fib, options))
+  }
+  for (const owned of fib.allOwned()) {
+    if (wantedKeys.has(keyText(owned))) continue
+    changes.push(...reconcileKey(owned, undefined, fib, options))
+  }
+  return changes
+}
+
+/** The same for one key. An undefined `wanted` means that we should have no route there. */
+export function reconcileKey(
+  key: RouteKey,
+  wanted: Wanted | undefined,
+  fib: FibView,
+  options: ReconcileOptions,
+): RouteChange[] {
+  const owned = fib.owned(key)
+  const changes: RouteChange[] = []
+  if (owned && !(wanted && sameTarget(owned.target, wanted.target))) {
+    if (options.removals === 'held') return []
+    // Removals first: the kernel refuses a second route with the same key.
+    changes.push(...removals(owned))
+  } else if (owned) {
+    return []
+  }
+  if (wanted && !fib.alien(key)) {
+    changes.push({
+      type: 'add',
+      key: { prefix: key.prefix, metric: key.metric },
+      target: wanted.target,
+    })
+  }
+  return changes
+}
+
+/** Covers the moment between a removal and its add with a route of the next metric, so that no packet is lost. */
+export function withoutGap(changes: RouteChange[], before: RouteTarget | undefined): RouteChange[] {
+  const add = changes.at(-1)
+  if (add?.type !== 'add' || !before) return changes
+  const targets = [before, add.target]
+  // Between two plain routes the next hop has moved, and the old one carries nothing.
+  const isLive =
+    targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
+    targets.some((target) => target.type === 'tunnel' || 'mtu' in target)
+  // In the gap, packets would take the default route in plaintext.
+  const isSecret = targets.some(({ type }) => type === 'encrypted')
+  if (!(isLive || isSecret) || add.key.metric === 0xffff_ffff) return changes
+  const key = { ...add.key, metric: add.key.metric + 1 }
+  return [{ ...add, key }, ...changes, { type: 'remove', key }]
+}
+
+/** IPv6 may have merged our route with another program's. Naming the next hop removes only ours. */
+function removals({ prefix, metric, target }: KernelRoute): RouteChange[] {
+  const key = { prefix, metric }
+  const hops =
+    target.type === 'via' ? [target.nextHop] : target.type === 'other' ? target.nextHops : []
+  if (prefix.family === 4 || !hops || hops.length === 0) return [{ type: 'remove', key }]
+  return hops.map((nextHop) => ({ type: 'remove', key, nextHop }))
+}
+
+export function sameTarget(a: RouteTarget, b: RouteTarget): boolean {
+  switch (a.type) {
+    case 'via':
+      return (
+        b.type === 'via' &&
+        a.nextHop.text === b.nextHop.text &&
+        a.ifindex === b.ifindex &&
+        a.mtu === b.mtu
+      )
+    case 'unreachable':
+      return b.type === 'unreachable'
+    case 'on-link':
+      return b.type === 'on-link' && a.ifindex === b.ifindex
+    case 'tunnel':
+      return (
+        b.type === 'tunnel' &&
+        a.ifindex === b.ifindex &&
+        a.mtu === b.mtu &&
+        [a.near, a.far, a.source].every(
+          (address, place) => address?.text === [b.near, b.far, b.source][place]?.text,
+        )
+      )
+    case 'encrypted':
+      return isEqual(a, b)
+    case 'other':
+      return false
+    default:
+      return unreachable(a)
+  }
+}

@@ -1,0 +1,23 @@
+/** The interface and addresses that this host uses to reach peers. */
+
+import type { Address } from '../ip/address.ts'
+
+/** Without next hops if none was found. */
+export interface Uplink {
+  readonly ifindex: number
+  readonly name: string
+  /** At most one per family. */
+  readonly nextHops: readonly Address[]
+  /** Other addresses at which a tunnel may reach this host. */
+  readonly alternates?: readonly Address[]
+  readonly mtu?: number
+  readonly lack?: UplinkLack
+}
+
+export type UplinkLack =
+  /** No route leads to peers, and no interface has a usable address. */
+  | { readonly type: 'none' }
+  /** Several interfaces are possible, and the settings do not choose one. */
+  | { readonly type: 'several'; readonly names: readonly string[] }
+  /** The configured interface does not exist. `names` lists those that do. */
+  | { readonly type: 'absent'; readonly wanted: string; readonly names: readonly string[] }

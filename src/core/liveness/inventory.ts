@@ -1,0 +1,90 @@
+/** The hosts that an orchestrator lists. They are hints: only records make members and routes. */
+
+import type { ListedHost, Neighbour } from '../event.ts'
+import { isSubnet, type Pool } from '../ip/pool.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { NodeId } from '../records/record.ts'
+import type { RecordMap } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+
+const seedsMax = 5
+
+export class Inventory {
+  readonly #context: Context
+  readonly #records: RecordMap
+  /** By name, ascending. Undefined until the first list. */
+  #hosts: ReadonlyMap<string, ListedHost> | undefined
+  #addresses: ReadonlySet<string> = new Set()
+  #subnets: ReadonlySet<string> = new Set()
+  /** Members that were listed and no longer are. One that never was may be a host outside the orchestrator. */
+  #deletedAt: ReadonlyMap<NodeId, Millis> = new Map()
+
+  constructor(context: Context, records: RecordMap) {
+    this.#context = context
+    this.#records = records
+  }
+
+  listed(hosts: readonly ListedHost[]): void {
+    const sorted = hosts.toSorted((a, b) => (a.name < b.name ? -1 : 1))
+    const byName = new Map(sorted.map((host) => [host.name, host]))
+    const deletedAt = new Map<NodeId, Millis>()
+    for (const { origin, name } of this.#records.records()) {
+      const at = this.#hosts?.has(name) ? this.#context.now : this.#deletedAt.get(origin)
+      if (at !== undefined && !byName.has(name)) deletedAt.set(origin, at)
+    }
+    this.#hosts = byName
+    this.#addresses = new Set(hosts.flatMap(({ addresses }) => addresses))
+    this.#subnets = new Set(hosts.flatMap(({ subnets }) => subnets.map(({ text }) => text)))
+    this.#deletedAt = deletedAt
+    this.#context.wake('claims')
+    if (deletedAt.size > 0) this.#context.dueIn('reclaim', 0)
+  }
+
+  /** True while the first list is missing. */
+  get isAwaited(): boolean {
+    return this.#context.config.hasInventory === true && this.#hosts === undefined
+  }
+
+  hasAddress(text: string): boolean {
+    return this.#addresses.has(text)
+  }
+
+  isAssigned({ text }: Prefix): boolean {
+    return this.#subnets.has(text)
+  }
+
+  deletedAt(node: NodeId): Millis | undefined {
+    return this.#deletedAt.get(node)
+  }
+
+  /** Returns the subnet of the pool that the orchestrator assigned to this host. */
+  assigned(pool: Pool): Prefix | undefined {
+    return this.#hosts?.get(this.#context.config.name)?.subnets.find((each) => isSubnet(pool, each))
+  }
+
+  /** Returns the hosts to join through. In a new cluster all nodes choose the same, so that they meet. */
+  seeds(): Neighbour[] {
+    const serving = this.serving()
+    if (serving.length > 0) return serving
+    return this.#first([...this.#others('ready'), ...this.#others('unready')])
+  }
+
+  /** Returns a few hosts that serve. Each node starts after its own name, which spreads the load. */
+  serving(except: ReadonlySet<string> = new Set()): Neighbour[] {
+    const hosts = this.#others('serving').filter(({ name }) => !except.has(name))
+    const before = hosts.filter(({ name }) => name < this.#context.config.name)
+    return this.#first([...hosts.slice(before.length), ...before])
+  }
+
+  #others(wanted: ListedHost['state']): ListedHost[] {
+    const hosts = [...(this.#hosts?.values() ?? [])]
+    return hosts.filter(({ name, state }) => state === wanted && name !== this.#context.config.name)
+  }
+
+  #first(hosts: readonly ListedHost[]): Neighbour[] {
+    const { port } = this.#context.config
+    const addresses = hosts.flatMap((host) => host.addresses.slice(0, 1))
+    return addresses.slice(0, seedsMax).map((address) => ({ address, port, isListed: true }))
+  }
+}

@@ -1,0 +1,349 @@
+/**
+ * Combines this node's findings with other nodes' reports to judge which nodes are alive, and updates routes and
+ * connections.
+ */
+
+import { addressesIn } from '../ip/address-list.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import { hostPrefix } from '../ip/prefix.ts'
+import type { OwnRecord } from '../records/own-record.ts'
+import type { Peers } from '../records/peers.ts'
+import type { NodeId, NodeRecord, Observed } from '../records/record.ts'
+import { dialAddresses, hasMoved, multiaddrOf, portOf, recordIn } from '../records/record.ts'
+import type { RecordChange, RecordMap } from '../records/record-map.ts'
+import { Sites } from '../records/sites.ts'
+import type { Backoff } from '../step/backoff.ts'
+import { backoffMs } from '../step/backoff.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Liveness } from './observations.ts'
+import { isDown, isGone, Observations } from './observations.ts'
+import type { ProbeAnswer } from './watch.ts'
+import { Watch } from './watch.ts'
+
+/** A deadline this late means that the process was not running. */
+const pauseMs = 1_000
+/** Time, in multiples of `watchMs`, before the watchers of a silent node miss it. */
+const freshShare = 2
+/**
+ * After routes were turned, the state is stored within this time, so that agents that are killed together still know
+ * of it when they restart.
+ */
+const rememberMs = 100
+/** Withdrawing a report is not urgent, because no route depends on it. */
+const unsayMs = 4_000
+/** The hosts of a site change their records together. */
+const redrawMs = 100
+/** Minimum time between two answers to nodes that miss this one: initially, and after repeated reports. */
+const refuteBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
+
+export interface LivenessWorld {
+  readonly records: RecordMap
+  readonly peers: Peers
+  readonly own: OwnRecord
+  /** More nodes to dial, because others report them gone for good. */
+  ending(): Iterable<NodeId>
+  /** Called with prefixes whose routes may have to change. */
+  reselect(prefixes: readonly Prefix[]): void
+  /** Publishes an answer to the nodes with these names, which miss this one. */
+  refuteAbsence(by: readonly string[]): void
+  /** Called once for a node that others reach and this one does not. */
+  unreachable(node: NodeId): void
+}
+
+/** A node that is not simply alive, and since when. */
+export interface Missed {
+  readonly state: Liveness
+  readonly since: Millis
+}
+
+export class LivenessJudge {
+  readonly sites: Sites
+  readonly #context: Context
+  readonly #world: LivenessWorld
+  readonly #observations: Observations
+  readonly #watch: Watch
+  readonly #missed = new Map<NodeId, Missed>()
+  /** Nodes that others miss although this one has heard them recently. */
+  readonly #doubted = new Set<NodeId>()
+  /** When this node last answered reports about itself. */
+  #answeredAt: Millis = Number.NEGATIVE_INFINITY
+  /** Answers since the last calm minute. */
+  #answers = 0
+
+  constructor(context: Context, world: LivenessWorld) {
+    const { records, peers, own, ending, unreachable } = world
+    const { self } = context.config
+    const incarnationOf = (node: NodeId) => records.record(node)?.version.incarnation
+    this.#context = context
+    this.#world = world
+    this.sites = new Sites(self, records)
+    this.#observations = new Observations(incarnationOf, this.sites)
+    this.#watch = new Watch(
+      {
+        self,
+        sites: this.sites,
+        isHeard: (node) => peers.isHeard(node),
+        isLost: (node) => peers.isOverdue(node) || peers.lostAt(node) !== undefined,
+        isDialable: (node) => (records.record(node)?.addresses.length ?? 0) > 0,
+        isOverdue: (node) => peers.isOverdue(node),
+        incarnationOf,
+        missedBy: (node) =>
+          this.#observations.votes(node).filter(({ author }) => author !== self).length,
+        ending,
+        unreachable,
+        incarnation: () => own.incarnation,
+      },
+      context.rng,
+    )
+  }
+
+  of(node: NodeId): Liveness {
+    return this.#missed.get(node)?.state ?? 'alive'
+  }
+
+  /** All nodes that are not simply alive. */
+  get missed(): ReadonlyMap<NodeId, Missed> {
+    return this.#missed
+  }
+
+  get observed(): Observed[] {
+    return this.#watch.observed
+  }
+
+  get watched(): Pick<Watch, 'span' | 'nearest'> {
+    return this.#watch
+  }
+
+  misses(node: NodeId): boolean {
+    return this.#watch.misses(node)
+  }
+
+  /** Names of the nodes that miss this one, in ascending order. */
+  missersOf(node: NodeId): string[] {
+    return this.#observations
+      .about(node)
+      .map(({ author }) => this.#world.records.nameOf(author))
+      .sort()
+  }
+
+  restored(said: readonly Observed[]): void {
+    this.#watch.restored(said)
+  }
+
+  /** Stored reports may be long outdated, so the time that a node has been missing starts here. */
+  enteredSync(): void {
+    const since = this.#context.now
+    for (const [node, { state }] of this.#missed) this.#missed.set(node, { state, since })
+    this.#context.wake('liveness')
+  }
+
+  /** Handles a change of an entry, and thereby of its author's reports. */
+  changed(change: RecordChange): void {
+    const { node, before, after } = change
+    const isMoved = hasMoved(change) && this.sites.moved(node)
+    const { observed: said = [] } = recordIn(after) ?? {}
+    const { observed: saidBefore = [] } = recordIn(before) ?? {}
+    const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
+    const isSilent = said.length + saidBefore.length === 0
+    if (isSilent && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return
+    if (isRestarted && this.#missed.has(node)) this.#watch.refuted(this.#context.now)
+    this.#judgeAll(this.#observations.update(node, said))
+    if (isMoved) {
+      this.#judgeAll(this.#observations.subjects)
+      this.#context.dueIn('overlay', redrawMs)
+    }
+    this.#context.wake('liveness')
+  }
+
+  connected(peer: NodeId, address: string): void {
+    this.#world.peers.connected(peer, address, this.#context.now)
+    this.#watch.heard()
+    // A node that had lost all connections and missed the others was itself missed. It answers without waiting for the
+    // reports.
+    if (this.#world.peers.size === 1 && this.#watch.observed.length > 0) this.#answer()
+    this.#companyChanged()
+  }
+
+  disconnected(peer: NodeId): void {
+    const { peers, records } = this.#world
+    if (records.record(peer)) peers.lost(peer, this.#context.now)
+    peers.disconnected(peer)
+    this.#companyChanged()
+  }
+
+  /** Handles any message from a peer. */
+  heard(peer: NodeId): void {
+    const { peers } = this.#world
+    this.#watch.heard()
+    if (peers.heard(peer, this.#context.now)) this.#context.wake('liveness')
+  }
+
+  overdue(peer: NodeId): void {
+    this.#world.peers.overdue(peer)
+    this.#context.wake('liveness')
+  }
+
+  probed(peer: NodeId, answer: ProbeAnswer): void {
+    this.#watch.answered(
+      peer,
+      this.#isStranger(peer, answer) ? { type: 'silent' } : answer,
+      this.#context.now,
+    )
+    if (answer.type === 'connected') this.heard(peer)
+    this.#context.wake('liveness')
+  }
+
+  /** Called at a deadline that was due at `dueAt`. If it is late, the process was suspended. */
+  noticePause(dueAt: Millis): void {
+    if (this.#context.now - dueAt >= pauseMs) this.#watch.paused(this.#context.now)
+  }
+
+  /** A handshake that timed out may have waited for this process. */
+  starved(): void {
+    this.#watch.starved(this.#context.now)
+  }
+
+  /** Watches the neighbours on the ring, dials silent ones, and publishes what it finds. */
+  flush(): void {
+    const context = this.#context
+    if (!this.#context.isReady) return
+    this.#watch.review(context.now)
+    if (this.#watch.takeSpanChanged()) context.dueIn('overlay', 0)
+    for (const peer of this.#watch.take(context.now)) {
+      const record = this.#world.records.record(peer)
+      context.emit({ type: 'probe-peer', peer, addresses: record ? this.#addressesOf(record) : [] })
+    }
+    const news = this.#watch.takeNews()
+    if (news === 'said') {
+      context.wake('record')
+      context.dueIn('overlay', 0)
+    } else if (news === 'unsaid') context.dueIn('unsay', unsayMs * (1 + context.rng()))
+    context.dueAt('watch', this.#watch.nextDeadline())
+  }
+
+  /** Answers nodes that miss this one. Their reports apply only to its present incarnation. */
+  refute(): void {
+    if (this.#observations.about(this.#context.config.self).length > 0) this.#answer()
+  }
+
+  /** Judges again the nodes that were kept alive only because this node had just heard them. */
+  judgeDoubted(): void {
+    const nodes = [...this.#doubted]
+    this.#doubted.clear()
+    this.#judgeAll(nodes)
+  }
+
+  #addressesOf(record: NodeRecord): readonly string[] {
+    const listed = this.sites.dialable(record.origin, dialAddresses(record))
+    const last = this.#world.peers.dialledAt(record)
+    return last ? [...new Set([...listed, multiaddrOf(last, portOf(record))])] : listed
+  }
+
+  /**
+   * Called when this node gets its first connection or loses its last. Without any, it trusts only its own findings.
+   */
+  #companyChanged(): void {
+    this.#judgeAll(this.#watch.observed.map(({ node }) => node))
+    this.#context.wake('liveness')
+  }
+
+  /** One outside address may hide equal networks, so only a node of the same name displaces a hidden one. */
+  #isStranger(node: NodeId, { type }: ProbeAnswer): boolean {
+    const { records } = this.#world
+    const record = records.record(node)
+    return (
+      type === 'displaced' &&
+      !!record?.nat &&
+      records.successorOf(record)?.record.name !== record.name
+    )
+  }
+
+  #answer(): void {
+    const { now, config } = this.#context
+    if (!this.#context.isReady) return
+    const isCalm = now - this.#answeredAt > refuteBackoff.maxMs
+    this.#answers = isCalm ? 1 : this.#answers + 1
+    this.#answeredAt = now
+    this.#watch.lookAgain(now)
+    this.#context.wake('liveness')
+    this.#world.refuteAbsence(this.missersOf(config.self))
+  }
+
+  #judgeAll(nodes: Iterable<NodeId>): void {
+    for (const node of nodes) this.#judge(node)
+  }
+
+  #judge(node: NodeId): void {
+    const context = this.#context
+    const { records, peers } = this.#world
+    const { self } = context.config
+    if (node === self) return this.#judgeSelf()
+    const record = records.record(node)
+    const loner = peers.size === 0 ? self : undefined
+    const found = record ? this.#observations.state(node, loner) : 'alive'
+    const was = this.of(node)
+    const is = isGone(found) && !isGone(was) && this.#isFresh(node) ? 'suspect' : found
+    if (is === was) return
+    if (is === 'alive') this.#missed.delete(node)
+    else this.#missed.set(node, { state: is, since: context.now })
+    if (isDown(is) || isDown(was)) context.dueIn('reclaim', 0)
+    if (record) this.#tell(record, is, was)
+    else context.report(`missed/${node}`)
+    if (isDown(is) !== isDown(was)) context.dueIn('overlay', 0)
+    if (record && isGone(is) !== isGone(was)) {
+      context.dueIn('remember', rememberMs)
+      const kept = record.kept.flatMap((list) => [...addressesIn(list)]).map(hostPrefix)
+      const claimed = record.claims.map(({ prefix }) => prefix)
+      this.#world.reselect([...claimed, ...record.extras, ...kept])
+    }
+    context.wake('liveness')
+  }
+
+  /**
+   * True if this node heard the other one more recently than those who miss it can have. When a split network is whole
+   * again, each half receives the other half's reports about nodes that it never lost. Those reports are ignored until
+   * they are refuted.
+   */
+  #isFresh(node: NodeId): boolean {
+    const { peers } = this.#world
+    const { config, now } = this.#context
+    const untilMs = peers.heardAt(node) + freshShare * config.timing.watchMs
+    if (!peers.isHeard(node) || untilMs <= now) return false
+    this.#doubted.add(node)
+    this.#context.dueIn('doubted', untilMs - now)
+    return true
+  }
+
+  /** Answers a majority at once, and repeated single reports less and less often. */
+  #judgeSelf(): void {
+    const { config, now } = this.#context
+    const words = this.#observations.about(config.self).length
+    if (words === 0) return
+    // Two reports turn routes away. A single one costs only a message per answer.
+    const spacingMs = backoffMs(refuteBackoff, words > 1 ? 1 : this.#answers)
+    this.#context.dueIn('refute', Math.max(0, this.#answeredAt + spacingMs - now))
+  }
+
+  #tell(record: NodeRecord, is: Liveness, was: Liveness): void {
+    const { origin: node } = record
+    const { records } = this.#world
+    const key = `missed/${node}`
+    if (is !== 'alive' && is !== 'suspect') {
+      const by = this.missersOf(node)
+      const successor = is === 'displaced' ? records.successorOf(record) : undefined
+      const name = successor ? record.name : records.nameOf(node)
+      return this.#context.report(key, {
+        ...{ code: 'node-down', node, name, state: is, by },
+        ...(record.nat && { isHidden: true }),
+        ...(successor && {
+          successor: successor.record.origin,
+          successorName: successor.record.name,
+          at: successor.at.text,
+        }),
+      })
+    }
+    this.#context.report(key)
+    if (isDown(was)) this.#context.note({ code: 'node-back', node, name: records.nameOf(node) })
+  }
+}

@@ -1,0 +1,77 @@
+/** Judges the encrypted paths that probes cannot test, by the bytes that WireGuard has received from their peers. */
+
+import type { PeerCounter } from '../../kernel/resources.ts'
+import type { Context } from '../../step/context.ts'
+import type { Millis } from '../../step/rng.ts'
+import type { Path } from '../path.ts'
+import type { Paths } from '../paths.ts'
+import { isAnswer } from './wireguard-peers.ts'
+
+/** WireGuard repeats a handshake every 5 s. */
+const firstAnswerMs = 12_000
+/** An idle peer may send nothing but its part of a new handshake, which is due 25 s after a session's 180 s. */
+const answerMs = 240_000
+
+interface Seen {
+  readonly bytes: number
+  readonly state: 'new' | 'answers' | 'silent'
+  /** When the peer was first seen, last answered or last failed. */
+  readonly at: Millis
+}
+
+export class Handshakes {
+  readonly #context: Context
+  readonly #paths: Paths
+  #seen = new Map<string, Seen>()
+
+  constructor(context: Context, paths: Paths) {
+    this.#context = context
+    this.#paths = paths
+  }
+
+  /** False while a new peer may still answer its first handshake. */
+  get isSettled(): boolean {
+    return [...this.#seen.values()].every(({ state }) => state !== 'new')
+  }
+
+  /** When to read the counters again. Undefined if there is no hurry. */
+  get readInMs(): Millis | undefined {
+    if (!this.isSettled) return 1_000
+    return [...this.#seen.values()].some(({ state }) => state === 'silent') ? 5_000 : undefined
+  }
+
+  /** A peer that is judged here needs a keepalive, or it would never shake hands. */
+  isJudged(path: Path): boolean {
+    return path.current?.kind === 'wireguard' && !this.#paths.isTestable(path)
+  }
+
+  counted(counters: readonly PeerCounter[]): void {
+    const { now } = this.#context
+    const received = new Map(counters.map(({ publicKey, bytes }) => [publicKey, bytes]))
+    const before = this.#seen
+    this.#seen = new Map()
+    for (const path of [...this.#paths.encrypted]) {
+      const key = path.record.wireguard?.publicKey ?? ''
+      const bytes = this.isJudged(path) ? received.get(key) : undefined
+      const was = before.get(key)
+      const is = bytes === undefined ? undefined : next(was, bytes, now)
+      if (is) this.#seen.set(key, is)
+      const isSilent = is?.state === 'silent'
+      const hasFailed = isSilent && is.at !== was?.at
+      if (!hasFailed && path.lacksHandshake === isSilent) continue
+      this.#paths.change(path, () => {
+        path.lacksHandshake = isSilent
+        path.failures += Number(hasFailed)
+      })
+    }
+  }
+}
+
+function next(was: Seen | undefined, bytes: number, now: Millis): Seen {
+  // A peer that was made anew counts from 0.
+  const arrived = was && bytes >= was.bytes ? bytes - was.bytes : bytes
+  if (isAnswer(arrived)) return { bytes, state: 'answers', at: now }
+  if (!was) return { bytes, state: 'new', at: now }
+  const patienceMs = was.state === 'answers' ? answerMs : firstAnswerMs
+  return now < was.at + patienceMs ? { ...was, bytes } : { bytes, state: 'silent', at: now }
+}

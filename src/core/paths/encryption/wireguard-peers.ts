@@ -1,0 +1,120 @@
+/** Finds the fewest changes that give a WireGuard device its peers. An endpoint from which packets arrive stays. */
+
+import type { Prefix } from '../../ip/prefix.ts'
+import type { PeerCounter, WireguardPeer } from '../../kernel/resources.ts'
+import { isEqual } from '../../step/equal.ts'
+
+export type PeerEndpoint = WireguardPeer['endpoints'][number]
+
+/** A peer as the device has it. */
+export interface DevicePeer
+  extends Pick<WireguardPeer, 'publicKey' | 'allowed' | 'keepaliveSeconds'> {
+  readonly endpoint: PeerEndpoint | undefined
+  readonly receivedBytes: number
+}
+
+/** Creates the peer if it is new. It takes each prefix in `added` from the peer that had it. */
+export interface PeerChange {
+  readonly publicKey: string
+  readonly isRemoved?: true
+  readonly added?: readonly Prefix[]
+  readonly endpoint?: PeerEndpoint | undefined
+  readonly keepaliveSeconds?: number
+}
+
+interface History {
+  readonly desired: WireguardPeer
+  /** The peer's counter at its last failure. */
+  receivedBytes: number
+  /** How often the peer was made anew since packets last arrived. */
+  renewals: number
+}
+
+/** Replacing a peer's prefixes loses packets, so single ones are moved to this peer and removed with it. */
+const throwawayKey = 'starling+throwaway+peer+000000000000000000A='
+
+const requestBytes = 148
+const requestsMax = 8
+
+export class PeerChanges {
+  #history = new Map<string, History>()
+
+  /** The changes must be applied in order. */
+  take(desired: readonly WireguardPeer[], found: readonly DevicePeer[]): PeerChange[] {
+    const strangers = new Map(found.map((peer) => [peer.publicKey, peer]))
+    const wanted = new Set(desired.flatMap(({ allowed }) => allowed.map(({ text }) => text)))
+    const before = this.#history
+    this.#history = new Map()
+    const changes: PeerChange[] = []
+    const surplus: Prefix[] = []
+    for (const peer of desired) {
+      const actual = strangers.get(peer.publicKey)
+      const past = actual && before.get(peer.publicKey)
+      const history = { receivedBytes: 0, renewals: 0, ...past, desired: peer }
+      strangers.delete(peer.publicKey)
+      this.#history.set(peer.publicKey, history)
+      surplus.push(...(actual?.allowed.filter(({ text }) => !wanted.has(text)) ?? []))
+      changes.push(
+        ...(actual
+          ? updates(actual, past?.desired ?? peer, history)
+          : [creation(peer, peer.endpoints[0])]),
+      )
+    }
+    // Removals last: a prefix that moves to another peer is never without one.
+    if (surplus.length > 0)
+      changes.push({ publicKey: throwawayKey, added: surplus }, removal(throwawayKey))
+    return [...changes, ...[...strangers.keys()].map(removal)]
+  }
+}
+
+export function countersOf(
+  desired: readonly WireguardPeer[],
+  found: readonly DevicePeer[],
+): PeerCounter[] {
+  const received = new Map(found.map(({ publicKey, receivedBytes }) => [publicKey, receivedBytes]))
+  return desired.flatMap(({ publicKey, keepaliveSeconds }) =>
+    keepaliveSeconds > 0 ? { publicKey, bytes: received.get(publicKey) ?? 0 } : [],
+  )
+}
+
+function updates(actual: DevicePeer, before: WireguardPeer, history: History): PeerChange[] {
+  const { publicKey, allowed, endpoints, keepaliveSeconds, failures } = history.desired
+  // The next renewal tries a new endpoint first.
+  const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
+  if (fresh >= 0) history.renewals = fresh
+  if (failures > before.failures) {
+    if (!isAnswer(actual.receivedBytes - history.receivedBytes)) return renewal(actual, history)
+    history.receivedBytes = actual.receivedBytes
+    history.renewals = 0
+  }
+  const held = new Set(actual.allowed.map(({ text }) => text))
+  const added = allowed.filter(({ text }) => !held.has(text))
+  const isActual = (endpoint: PeerEndpoint) => isEqual(endpoint, actual.endpoint)
+  const isWithdrawn = before.endpoints.some(isActual) && !endpoints.some(isActual)
+  const endpoint = !actual.endpoint || isWithdrawn ? endpoints[0] : undefined
+  const isSame = added.length === 0 && !endpoint && keepaliveSeconds === actual.keepaliveSeconds
+  return isSame ? [] : [{ publicKey, added, endpoint, keepaliveSeconds }]
+}
+
+/** A peer that sends only a few requests for a handshake does not get the answers, as after NAT kept an old address. */
+export const isAnswer = (bytes: number): boolean =>
+  bytes % requestBytes !== 0 || bytes > requestsMax * requestBytes
+
+/**
+ * A new peer shakes hands at once, at the next endpoint. The old one would use a dead session for 15 s, and ignore a
+ * host whose clock was set back.
+ */
+function renewal(actual: DevicePeer, history: History): PeerChange[] {
+  const { desired, renewals } = history
+  history.receivedBytes = 0
+  history.renewals += 1
+  const endpoint = desired.endpoints[renewals % desired.endpoints.length] ?? actual.endpoint
+  return [removal(desired.publicKey), creation(desired, endpoint)]
+}
+
+const creation = (
+  { publicKey, allowed, keepaliveSeconds }: WireguardPeer,
+  endpoint: PeerEndpoint | undefined,
+): PeerChange => ({ publicKey, added: allowed, endpoint, keepaliveSeconds })
+
+const removal = (publicKey: string): PeerChange => ({ publicKey, isRemoved: true })

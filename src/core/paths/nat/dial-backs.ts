@@ -1,0 +1,126 @@
+/** Dials peers back, and tells them whether that succeeds. A translated address alone hides nobody. */
+
+import type { Event } from '../../event.ts'
+import type { Address } from '../../ip/address.ts'
+import { address, isAmong, isPrivate } from '../../ip/address.ts'
+import type { OwnRecord } from '../../records/own-record.ts'
+import type { Peers } from '../../records/peers.ts'
+import type { NodeId, NodeRecord } from '../../records/record.ts'
+import { dialAddresses } from '../../records/record.ts'
+import type { RecordMap } from '../../records/record-map.ts'
+import type { Backoff } from '../../step/backoff.ts'
+import { backoffMs } from '../../step/backoff.ts'
+import type { Context } from '../../step/context.ts'
+import type { Millis } from '../../step/rng.ts'
+import { endpointsOf } from '../candidates.ts'
+
+export interface DialBackWorld {
+  readonly records: RecordMap
+  readonly peers: Peers
+  readonly own: OwnRecord
+  isOnNetwork(address: Address): boolean
+}
+
+/** A verdict must take effect before watchers dial the newcomer, which they do after 5 s. */
+const againMs = 1_000
+const hastyMax = 4
+/** A verdict holds until the next dial. One that succeeds costs a handshake, and is seldom wrong. */
+const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
+const passedMs = 1_800_000
+/** Keeps the cost of those dials the same for any number of peers. */
+const spacingMs = 2_000
+
+/** The dials on a peer's present connection. */
+interface Dials {
+  /** Infinite while one is under way. */
+  answeredAt: Millis
+  /** How many in a row have not succeeded. */
+  misses: number
+  hasPassed: boolean
+}
+
+export class DialBacks {
+  readonly #context: Context
+  readonly #world: DialBackWorld
+  readonly #dials = new Map<NodeId, Dials>()
+  #mayRepeatAt: Millis = 0
+
+  constructor(context: Context, world: DialBackWorld) {
+    this.#context = context
+    this.#world = world
+  }
+
+  /** Called when a node connects, and when its record changes. */
+  met(peer: NodeId): void {
+    const record = this.#world.records.record(peer)
+    if (!record || this.#dials.has(peer) || !this.#isInDoubt(record)) return
+    const dials = { answeredAt: 0, misses: 0, hasPassed: false }
+    this.#dials.set(peer, dials)
+    this.#dial(record, dials)
+  }
+
+  forget(peer: NodeId): void {
+    this.#dials.delete(peer)
+  }
+
+  answered({ peer, addresses, answer }: Extract<Event, { type: 'dialled-back' }>): void {
+    const [dials, from] = [this.#dials.get(peer), this.#world.peers.ipOf(peer)]
+    if (!dials || !from) return
+    const isReached = answer.type === 'connected'
+    dials.misses = isReached ? 0 : dials.misses + 1
+    dials.hasPassed ||= isReached
+    dials.answeredAt = this.#context.now
+    this.#context.dueBy('dial-back', this.#next(peer, dials).at)
+    if (answer.type === 'unknown' || answer.type === 'hung') return
+    // One lost dial must not hide a peer that was reached before.
+    if (dials.hasPassed && dials.misses === 1) return
+    const outside = isReached ? undefined : outsideOf(from)
+    this.#context.send(peer, { type: 'nat', dialled: addresses[0] ?? '', outside })
+  }
+
+  /** Repeats the dials that are due, the longest waiting first. */
+  repeat(): void {
+    const { now } = this.#context
+    const queue = [...this.#dials].map(([peer, dials]) => ({
+      peer,
+      dials,
+      ...this.#next(peer, dials),
+    }))
+    for (const { peer, dials, at, isHasty } of queue.sort((a, b) => (a.at < b.at ? -1 : 1))) {
+      const record = this.#world.records.record(peer)
+      const dueAt = isHasty ? at : Math.max(at, this.#mayRepeatAt)
+      if (dueAt > now) this.#context.dueBy('dial-back', dueAt)
+      else if (!record || (dials.misses === 0 && !this.#isInDoubt(record))) this.#dials.delete(peer)
+      else {
+        if (!isHasty) this.#mayRepeatAt = now + spacingMs
+        this.#dial(record, dials)
+      }
+    }
+  }
+
+  /** The first misses are repeated out of turn, until the peer's record shows that it has heard the verdict. */
+  #next(peer: NodeId, { answeredAt, misses }: Dials): { at: Millis; isHasty: boolean } {
+    const isHasty = misses > 0 && misses < hastyMax && !this.#world.records.record(peer)?.nat
+    const failedMs = isHasty
+      ? againMs
+      : backoffMs(failedBackoff, Math.max(1, misses - hastyMax + 1))
+    return { at: answeredAt + (misses === 0 ? passedMs : failedMs), isHasty }
+  }
+
+  #dial(record: NodeRecord, dials: Dials): void {
+    dials.answeredAt = Number.POSITIVE_INFINITY
+    this.#context.emit({ type: 'dial-back', peer: record.origin, addresses: dialAddresses(record) })
+  }
+
+  #isInDoubt(record: NodeRecord): boolean {
+    const { peers, own, isOnNetwork } = this.#world
+    const from = peers.ipOf(record.origin)
+    if (!from || !record.paths || record.paths.publicAddresses.length > 0) return false
+    // A home router translates no IPv6 address, but lets no connection in either.
+    const mayCrossFirewall = from.family === 6 && !isPrivate(from) && !isOnNetwork(from)
+    return mayCrossFirewall || !isAmong(endpointsOf(record), from) || (!!record.nat && !own.nat)
+  }
+}
+
+const outsideOf = (from: Address): Address =>
+  from.family === 4 ? from : address(6, (from.value >> 64n) << 64n)

@@ -1,0 +1,97 @@
+/** Keeps the list of relays that this host accepts while it needs any. */
+
+import type { LivenessJudge } from '../../liveness/liveness.ts'
+import { isDown } from '../../liveness/observations.ts'
+import type { OwnRecord } from '../../records/own-record.ts'
+import type { NodeId } from '../../records/record.ts'
+import { recordLimits } from '../../records/record.ts'
+import type { RecordMap } from '../../records/record-map.ts'
+import type { Context } from '../../step/context.ts'
+import { isEqual } from '../../step/equal.ts'
+import { familiesOf } from '../candidates.ts'
+import type { Path } from '../path.ts'
+import type { Paths } from '../paths.ts'
+
+export interface RelayWorld {
+  readonly own: OwnRecord
+  readonly paths: Paths
+  readonly records: RecordMap
+  readonly liveness: LivenessJudge
+  /** Called when the list has changed. */
+  changed(): void
+}
+
+/** A review reads all records. */
+const reviewMs = 100
+
+export class Relays {
+  readonly #context: Context
+  readonly #world: RelayWorld
+
+  constructor(context: Context, world: RelayWorld) {
+    this.#context = context
+    this.#world = world
+  }
+
+  reviewSoon(): void {
+    if (
+      this.#context.config.encryption &&
+      (this.#isNeeded || this.#world.own.wireguard.relays.length > 0)
+    )
+      this.#context.dueIn('relays', reviewMs)
+  }
+
+  review(): void {
+    const { own, records, changed } = this.#world
+    if (!this.#context.config.encryption || !this.#context.isReady) return
+    const relays = this.#isNeeded ? this.#choose(own.wireguard.relays) : []
+    if (isEqual(relays, own.wireguard.relays)) return
+    own.wireguard = { ...own.wireguard, relays }
+    this.#context.note({
+      code: 'relays-changed',
+      names: relays.map((node) => records.nameOf(node)),
+    })
+    changed()
+  }
+
+  get #isNeeded(): boolean {
+    const { own, paths } = this.#world
+    return !!own.nat || paths.indirect.size > 0
+  }
+
+  /** All hosts take the lowest ids, so that their lists overlap. A newcomer goes last, so that no traffic moves. */
+  #choose(before: readonly NodeId[]): NodeId[] {
+    const { records, paths, liveness } = this.#world
+    const offered = records.members.filter((node) => {
+      const { wireguard, nat } = records.record(node) ?? {}
+      return wireguard?.isRelay && !nat && paths.to(node).some(isLeg)
+    })
+    const sound = offered.filter((node) => {
+      if (paths.to(node).every(({ isSilent }) => isSilent)) return false
+      return !isDown(liveness.of(node)) || (before.includes(node) && this.#outlivesAgent(node))
+    })
+    // A doubtful relay is better than none.
+    const able = sound.length > 0 ? sound : offered
+    // Only a relay with both families leads to the hosts of the other one.
+    const joining = able.find((node) => {
+      const record = records.record(node)
+      return record && familiesOf(record).size > 1
+    })
+    const others = able.filter((node) => node !== joining)
+    const taken = [...(joining ? [joining] : []), ...others].slice(0, recordLimits.relays)
+    const best = able.filter((node) => taken.includes(node))
+    return [...new Set([...before.filter((node) => best.includes(node)), ...best])]
+  }
+
+  #outlivesAgent(relay: NodeId): boolean {
+    const { records, paths } = this.#world
+    const hasFailed = [...paths.encrypted].some(
+      ({ current, isSilent }) => isSilent && current?.kind === 'relay' && current.relay === relay,
+    )
+    return !hasFailed && !records.record(relay)?.wireguard?.isUserspace
+  }
+}
+
+/** True if the path leads to its host without a relay, or may. */
+const isLeg = ({ refusal, lack, current }: Path): boolean =>
+  !refusal && !lack && current?.kind !== 'relay'

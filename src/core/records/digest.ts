@@ -1,0 +1,64 @@
+/** A digest of a set that is updated in O(1) when an item comes or goes: the XOR of the items' hashes, per bucket. */
+
+import { syncLimits } from '../sync-message.ts'
+
+interface Sum {
+  high: number
+  low: number
+}
+
+export class Digest {
+  readonly #buckets: Sum[] = Array.from({ length: syncLimits.buckets }, () => ({ high: 0, low: 0 }))
+  readonly #root: Sum = { high: 0, low: 0 }
+  readonly #ids: readonly Set<string>[] = this.#buckets.map(() => new Set())
+  /** Cached, because it is needed after every step. Undefined after a change. */
+  #rootText: string | undefined
+
+  toggle(id: string, hash: string): void {
+    const high = Number.parseInt(hash.slice(0, 8), 16)
+    const low = Number.parseInt(hash.slice(8, 16), 16)
+    this.#rootText = undefined
+    const bucket = bucketOf(id)
+    const ids = this.#ids[bucket]
+    if (!ids?.delete(id)) ids?.add(id)
+    for (const sum of [this.#root, this.#buckets[bucket]]) {
+      if (!sum) continue
+      sum.high = (sum.high ^ high) >>> 0
+      sum.low = (sum.low ^ low) >>> 0
+    }
+  }
+
+  get root(): string {
+    this.#rootText ??= printed(this.#root)
+    return this.#rootText
+  }
+
+  ids(bucket: number): Iterable<string> {
+    return this.#ids[bucket] ?? []
+  }
+
+  get buckets(): readonly string[] {
+    return this.#buckets.map(printed)
+  }
+}
+
+/** Returns the bucket of an item. It must be the same on every node. */
+export const bucketOf = (id: string): number => fnv1a(id, 0x811c9dc5) % syncLimits.buckets
+
+/** Hashes a text to 16 hex digits, for items without a hash of their own. Not cryptographic. */
+export const textHash = (text: string): string =>
+  hex(fnv1a(text, 0x811c9dc5)) + hex(fnv1a(text, 0x9747b28c))
+
+/** 32-bit FNV-1a over UTF-16 code units. Different values of `basis` give independent hashes. */
+export function fnv1a(text: string, basis: number): number {
+  let hash = basis
+  for (let index = 0; index < text.length; index += 1) {
+    hash = Math.imul(hash ^ text.charCodeAt(index), 0x01000193)
+  }
+  // The low bits of FNV mix poorly for short texts. This step spreads them.
+  hash = Math.imul(hash ^ (hash >>> 15), 0x2c1b3c6d)
+  return (hash ^ (hash >>> 13)) >>> 0
+}
+
+const printed = (sum: Sum): string => hex(sum.high) + hex(sum.low)
+const hex = (word: number): string => word.toString(16).padStart(8, '0')

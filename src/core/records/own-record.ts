@@ -1,0 +1,234 @@
+/** Builds this node's own record: its version, extra prefixes, and answers to entries that it did not write. */
+
+import type { Trust } from '../admission/trust.ts'
+import type { CoreConfig, TunnelConfig } from '../config.ts'
+import type { OwnState } from '../effect.ts'
+import { type Address, isLinkLocal } from '../ip/address.ts'
+import { comparePrefixes, type Prefix } from '../ip/prefix.ts'
+import type { Uplink } from '../kernel/uplink.ts'
+import type { Underlay } from '../paths/candidates.ts'
+import { isEqual } from '../step/equal.ts'
+import type { Millis } from '../step/rng.ts'
+import type { NatPlace, WireguardOffer } from './record.ts'
+import {
+  type Body,
+  type Entry,
+  multiaddrOf,
+  type NodeRecord,
+  recordIn,
+  recordLimits,
+  type TunnelOffer,
+} from './record.ts'
+
+/** How many incarnations are reserved on the disk, so that this node can refute reports while the disk hangs. */
+const incarnationsAhead = 16
+
+/**
+ * Minimum time between refutations of a twin. Otherwise two agents with one identity would outbid each other forever.
+ */
+const refuteMs = 10_000
+
+/** The fields that other parts of the agent provide. */
+export type RecordContents = Pick<
+  NodeRecord,
+  'claims' | 'exclusions' | 'witnessed' | 'observed' | 'kept' | 'awarded'
+>
+
+export class OwnRecord {
+  readonly #config: CoreConfig
+  readonly #trust: Trust
+  readonly #bootedAtMs: number
+  readonly #announced = new Map<string, Prefix>()
+  #incarnation = 0
+  /** The reserved incarnations end here. None below it will be used again after a restart. */
+  #incarnationsUntil = 0
+  #seqno = 0
+  #entry: Entry | undefined
+  /** Addresses that this host had before its present ones. */
+  formerly: readonly Address[]
+  moves: number
+  /** Addresses of other hosts that use this node's identity. */
+  copies: readonly Address[] = []
+  nat: NatPlace | undefined
+  /** The parts of the offer that change while the agent runs. */
+  wireguard: Pick<WireguardOffer, 'relays' | 'isUserspace'>
+  #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
+  /** The incarnation of the last refutation. A record with a higher one must come from a running twin. */
+  #refutedWith = Number.POSITIVE_INFINITY
+  #refuteAgainAt: Millis = 0
+
+  constructor(config: CoreConfig, trust: Trust, restored: OwnState, now: Millis) {
+    this.#config = config
+    this.#trust = trust
+    this.#bootedAtMs = Math.round(now + config.wallOffsetMs)
+    this.#entry = restored.entry
+    const { entry, incarnation } = restored
+    this.formerly = recordIn(entry)?.formerly ?? []
+    this.moves = recordIn(entry)?.moves ?? 0
+    this.nat = config.publicAddresses?.length ? undefined : recordIn(entry)?.nat
+    const { relays = [], isUserspace = false } = recordIn(entry)?.wireguard ?? {}
+    this.wireguard = { relays, isUserspace }
+    this.#raise(Math.max(incarnation, entry?.body.version.incarnation ?? 0) + 1)
+    for (const prefix of restored.announced) this.#announced.set(prefix.text, prefix)
+  }
+
+  get incarnation(): number {
+    return this.#incarnation
+  }
+
+  get uplink(): Uplink {
+    return this.#uplink
+  }
+
+  get underlay(): Underlay {
+    const { self, tunnel, encryption, bridge, port, publicAddresses = [] } = this.#config
+    const { nextHops, alternates = [], mtu = 0 } = this.#uplink
+    return {
+      origin: self,
+      nextHops,
+      ...(tunnel && !encryption?.offer.isRequired && { tunnel: offerOf(this.#config, tunnel) }),
+      ...(encryption && { wireguard: { ...encryption.offer, ...this.wireguard } }),
+      ...(this.nat && { nat: this.nat }),
+      paths: {
+        probePort: bridge ? port : 0,
+        mtu,
+        publicAddresses,
+        alternates: tunnel || encryption ? alternates : [],
+      },
+    }
+  }
+
+  /** Returns true if the record changes. */
+  relocate(uplink: Uplink): boolean {
+    const before = this.underlay
+    this.#uplink = uplink
+    return !isEqual(before, this.underlay)
+  }
+
+  /** The part that must survive a restart. */
+  get state(): Omit<OwnState, 'gateways'> {
+    const { papers } = this.#trust
+    return {
+      entry: this.#entry,
+      incarnation: this.#incarnationsUntil,
+      announced: [...this.#announced.values()],
+      ...this.#trust.shown,
+      ...(papers.length > 0 ? { papers } : {}),
+    }
+  }
+
+  /** The prefixes to announce: those configured or requested, if the certificate allows them. Ascending. */
+  get extras(): Prefix[] {
+    return this.#wished.filter((prefix) => this.#trust.mayAnnounce(prefix))
+  }
+
+  get forbidden(): Prefix[] {
+    return this.#wished.filter((prefix) => !this.#trust.mayAnnounce(prefix))
+  }
+
+  get #wished(): Prefix[] {
+    const all = new Map(this.#config.announce.map((prefix) => [prefix.text, prefix]))
+    for (const [text, prefix] of this.#announced) all.set(text, prefix)
+    return [...all.values()].sort(comparePrefixes)
+  }
+
+  /** Returns false if the limit is reached. */
+  announce(prefix: Prefix): boolean {
+    if (this.#wished.length >= recordLimits.extras && !this.#announced.has(prefix.text))
+      return false
+    this.#announced.set(prefix.text, prefix)
+    return true
+  }
+
+  withdraw(prefix: Prefix): boolean {
+    return this.#announced.delete(prefix.text)
+  }
+
+  /** Returns the record with its next version. */
+  record(said: RecordContents): NodeRecord {
+    this.#seqno += 1
+    return { ...this.preview(said) }
+  }
+
+  /** Returns the record with its present version. */
+  preview({ claims, exclusions, witnessed, observed, kept, awarded }: RecordContents): NodeRecord {
+    return {
+      kind: 'record',
+      ...this.underlay,
+      cluster: this.#config.cluster,
+      version: { incarnation: this.#incarnation, seqno: this.#seqno },
+      name: this.#config.name,
+      bootedAtMs: this.#bootedAtMs,
+      addresses: this.addresses,
+      pools: this.#config.pools,
+      claims,
+      extras: this.extras,
+      exclusions,
+      witnessed,
+      observed,
+      kept,
+      awarded,
+      draining: false,
+      software: this.#config.software,
+      moves: this.moves,
+      ...(this.formerly.length > 0 && { formerly: this.formerly }),
+      ...(this.copies.length > 0 && { copies: this.copies }),
+      ...this.#trust.shown,
+    }
+  }
+
+  refuteAbsence(): void {
+    this.#raise(this.#incarnation + 1)
+  }
+
+  written(entry: Entry): void {
+    this.#entry = entry
+  }
+
+  /**
+   * Raises the incarnation above that of an entry that this node did not write: an eviction, a record from before its
+   * store was restored, or a twin's record. Returns false if the last refutation was too recent.
+   */
+  refute({ version }: Body, isTwin: boolean, now: Millis): boolean {
+    if (now < this.#refuteAgainAt) return false
+    this.#raise(Math.max(this.#incarnation, version.incarnation) + 1)
+    this.#refutedWith = this.#incarnation
+    if (isTwin) this.#refuteAgainAt = now + refuteMs
+    return true
+  }
+
+  /** True if a running agent wrote the record in answer to a refutation. */
+  isOutbidBy({ version }: NodeRecord): boolean {
+    return version.incarnation > this.#refutedWith
+  }
+
+  /** True if the agent that wrote the record started before this one. */
+  isYoungerThan(twin: NodeRecord): boolean {
+    if (twin.bootedAtMs !== this.#bootedAtMs) return twin.bootedAtMs < this.#bootedAtMs
+    // Copies of a machine may start in the same millisecond. Any order works if both sides see the same one.
+    return hopsText(twin.nextHops) < hopsText(this.#uplink.nextHops)
+  }
+
+  #raise(incarnation: number): void {
+    this.#incarnation = incarnation
+    this.#seqno = 0
+    if (incarnation + incarnationsAhead / 2 > this.#incarnationsUntil) {
+      this.#incarnationsUntil = incarnation + incarnationsAhead
+    }
+  }
+
+  get addresses(): string[] {
+    const { publicAddresses = [], port } = this.#config
+    const all = [...publicAddresses, ...this.#uplink.nextHops].filter((one) => !isLinkLocal(one))
+    return [...new Set(all.map((one) => multiaddrOf(one, port)))]
+  }
+}
+
+const offerOf = ({ bridge }: CoreConfig, { port, isAlways }: TunnelConfig): TunnelOffer => ({
+  port,
+  isAlways,
+  hasGateway: bridge !== '',
+})
+
+export const hopsText = (hops: readonly Address[]): string =>
+  hops.map(({ text }) => text).join(', ')

@@ -1,0 +1,106 @@
+/** Stores what must survive a restart, and delays replies until that is on the disk. */
+
+import type { Effect, OwnState } from '../effect.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+
+const patienceMs = 2_000
+/** Delay between attempts, because nothing signals that the disk is writable again. */
+const againMs = 5_000
+
+interface Held {
+  readonly revision: number
+  readonly since: Millis
+  readonly reply: Reply
+}
+
+type Reply = Extract<Effect, { type: 'reply' }>
+
+export class OwnStore {
+  readonly #context: Context
+  readonly #read: () => OwnState
+  /** The state on the disk. */
+  #stored: OwnState
+  #storedRevision = 0
+  #revision = 0
+  /** Only one write runs at a time. It covers all changes made before it started. */
+  #writing: { readonly revision: number; readonly own: OwnState } | undefined
+  #held: Held[] = []
+
+  constructor(context: Context, stored: OwnState, read: () => OwnState) {
+    this.#context = context
+    this.#stored = stored
+    this.#read = read
+  }
+
+  get isStored(): boolean {
+    return this.#storedRevision === this.#revision
+  }
+
+  get stored(): OwnState {
+    return this.#stored
+  }
+
+  changed(): void {
+    this.#revision += 1
+    this.#context.wake('own-state')
+  }
+
+  /** Emits the reply once all changes made so far are on the disk. */
+  emitOnceStored(reply: Reply): void {
+    if (this.isStored) return this.#context.emit(reply)
+    this.#held.push({ revision: this.#revision, since: this.#context.now, reply })
+    this.#context.dueIn('own-state', patienceMs)
+  }
+
+  flush(): void {
+    if (this.#writing || this.isStored) return
+    this.#writing = { revision: this.#revision, own: this.#read() }
+    this.#context.emit({ type: 'persist-own', own: this.#writing.own })
+  }
+
+  /** Handles the result of a write. An empty error means success. */
+  persisted(error: string): void {
+    const written = this.#writing
+    if (!written) return
+    this.#writing = undefined
+    if (error !== '') {
+      this.#tell(error)
+      this.#failReplies(error, this.#context.now)
+      return this.#context.dueIn('own-state', againMs)
+    }
+    this.#context.report('own-state')
+    this.#stored = written.own
+    this.#storedRevision = written.revision
+    const ready = this.#held.filter(({ revision }) => revision <= written.revision)
+    this.#held = this.#held.filter(({ revision }) => revision > written.revision)
+    for (const { reply } of ready) this.#context.emit(reply)
+    this.#context.wake('own-state')
+  }
+
+  /** Called when a write takes too long, or is to be repeated. */
+  expire(): void {
+    if (!this.#writing) return this.#context.wake('own-state')
+    const error = 'the disk does not answer'
+    this.#tell(error)
+    this.#failReplies(error, this.#context.now - patienceMs)
+    if (this.#held.length > 0) this.#context.dueIn('own-state', patienceMs)
+  }
+
+  #tell(reason: string): void {
+    const subject = "node's own state"
+    this.#context.report('own-state', { code: 'store-unwritable', subject, reason })
+  }
+
+  /**
+   * Answers callers that have waited too long with an error. Their changes have been made and will still be written.
+   */
+  #failReplies(error: string, since: Millis): void {
+    const isLate = (held: Held) => held.since <= since
+    for (const { reply } of this.#held.filter(isLate)) {
+      const message = `it is done, but may be forgotten at a restart, because the state directory cannot be written: ${error}`
+      this.#context.emit({ ...reply, result: { ok: false, code: 'unwritable', message } })
+    }
+    this.#held = this.#held.filter((held) => !isLate(held))
+  }
+}

@@ -1,0 +1,140 @@
+/** The connected nodes, and the latest digest of each. */
+
+import type { Address } from '../ip/address.ts'
+import { isAmong, isLinkLocal, isUnroutable, parseAddress } from '../ip/address.ts'
+import type { Millis } from '../step/rng.ts'
+import { type NodeId, type NodeRecord, portOf } from './record.ts'
+
+interface Peer {
+  readonly id: NodeId
+  readonly address: string
+  readonly ip: Address | undefined
+  root: string | undefined
+  /** This node waited for the peer to ask first. */
+  waited: boolean
+  /** The peer missed a heartbeat. */
+  overdue: boolean
+  heardAt: Millis
+}
+
+export class Peers {
+  readonly #peers = new Map<NodeId, Peer>()
+  /** When the last connection to each member ended, and where it led. */
+  readonly #lost = new Map<NodeId, { readonly at: Millis; readonly address: string }>()
+
+  connected(id: NodeId, address: string, now: Millis): void {
+    this.#lost.delete(id)
+    const unheard = { root: undefined, waited: false, overdue: false }
+    const ip = ipIn(address)
+    this.#peers.set(id, { id, address, ip, ...unheard, heardAt: now })
+  }
+
+  heard(id: NodeId, now: Millis): boolean {
+    const peer = this.#peers.get(id)
+    if (!peer) return false
+    peer.heardAt = now
+    const wasOverdue = peer.overdue
+    peer.overdue = false
+    return wasOverdue
+  }
+
+  /** When the peer was last heard on its present connection. */
+  heardAt(id: NodeId): Millis {
+    return this.#peers.get(id)?.heardAt ?? Number.NEGATIVE_INFINITY
+  }
+
+  disconnected(id: NodeId): void {
+    this.#peers.delete(id)
+  }
+
+  /** Called when a known member disconnects, before `disconnected`. */
+  lost(id: NodeId, now: Millis): void {
+    this.#lost.set(id, { at: now, address: this.addressOf(id) })
+  }
+
+  /** When the last connection ended. Undefined if the node is connected or never was. */
+  lostAt(id: NodeId): Millis | undefined {
+    return this.#lost.get(id)?.at
+  }
+
+  forget(id: NodeId): void {
+    this.#lost.delete(id)
+  }
+
+  overdue(id: NodeId): void {
+    const peer = this.#peers.get(id)
+    if (peer) peer.overdue = true
+  }
+
+  isOverdue(id: NodeId): boolean {
+    return this.#peers.get(id)?.overdue === true
+  }
+
+  isHeard(id: NodeId): boolean {
+    return this.#peers.get(id)?.overdue === false
+  }
+
+  said(id: NodeId, root: string): void {
+    const peer = this.#peers.get(id)
+    if (!peer) return
+    peer.root = root
+    peer.waited = false
+  }
+
+  /** True if the peer already had its chance to ask first. */
+  waited(id: NodeId): boolean {
+    const peer = this.#peers.get(id)
+    if (!peer || peer.waited) return true
+    peer.waited = true
+    return false
+  }
+
+  get(id: NodeId): Peer | undefined {
+    return this.#peers.get(id)
+  }
+
+  addressOf(id: NodeId): string {
+    return this.#peers.get(id)?.address ?? ''
+  }
+
+  ipOf(id: NodeId): Address | undefined {
+    return this.#peers.get(id)?.ip
+  }
+
+  /** True if the node is connected, and nothing translates its address on the way. */
+  isAtNextHop({ origin, nextHops }: NodeRecord): boolean {
+    const ip = this.ipOf(origin)
+    return ip !== undefined && isAmong(nextHops, ip)
+  }
+
+  /**
+   * The address at which this agent last reached the node, unless its record names it. A seed's name may lead to a host
+   * whose `publicAddress` is outdated, or to its private network.
+   */
+  dialledAt(record: NodeRecord): Address | undefined {
+    const { address = '' } = this.#peers.get(record.origin) ?? this.#lost.get(record.origin) ?? {}
+    const ip = address.endsWith(`:${portOf(record)}`) ? ipIn(address) : undefined
+    const isListed = ip && record.addresses.some((one) => one.includes(`/${ip.text}/`))
+    return ip && !isLinkLocal(ip) && !isUnroutable(ip) && !isListed ? ip : undefined
+  }
+
+  get size(): number {
+    return this.#peers.size
+  }
+
+  has(id: NodeId): boolean {
+    return this.#peers.has(id)
+  }
+
+  /** Sorted, because peers connect in a different order on each host. */
+  ids(): NodeId[] {
+    return [...this.#peers.keys()].sort()
+  }
+
+  differing(root: string): NodeId[] {
+    return this.ids().filter((id) => this.#peers.get(id)?.root !== root)
+  }
+}
+
+const ipIn = (socket: string): Address | undefined =>
+  parseAddress(socket.replaceAll(/^\[|\]?:\d+$/g, ''))

@@ -1,0 +1,387 @@
+/** The replicated state: a join-semilattice of entries by origin, with the fences from their tombstones. */
+
+import type { Address } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Carried, Stamp } from '../sync-message.ts'
+import { Digest, textHash } from './digest.ts'
+import {
+  type Body,
+  type Claim,
+  compareVersions,
+  type Entry,
+  type Fence,
+  isSameSite,
+  type NodeId,
+  type NodeRecord,
+  type Tombstone,
+} from './record.ts'
+
+/** A fence with the tombstone that raised it, which proves the fence to other nodes after the tombstone has expired. */
+interface FenceProof extends Fence {
+  readonly proof: Entry
+}
+
+/**
+ * One change of a node's entry. Entries are added, replaced and removed only through this, so everything derived from
+ * them can follow.
+ */
+export interface RecordChange {
+  readonly node: NodeId
+  readonly before: Entry | undefined
+  /** Undefined if the entry was forgotten. Equal to `before` if only fences changed. */
+  readonly after: Entry | undefined
+  readonly fences: readonly Prefix[]
+}
+
+export interface Merged {
+  /** The entry is new or replaced an older one. */
+  readonly isNews: boolean
+  readonly isFencing: boolean
+  /** A different entry with the same version exists, so two agents use one identity. */
+  readonly isTwin: boolean
+}
+
+export interface RecordMapLimits {
+  /** Live records, without this node's own. */
+  readonly nodes: number
+  /** Tombstones, and also fences. */
+  readonly remembered: number
+  isOurs(prefix: Prefix): boolean
+}
+
+/** The node that now answers at another one's address. */
+export interface Successor {
+  readonly record: NodeRecord
+  readonly at: Address
+}
+
+const unlimited: RecordMapLimits = {
+  nodes: Number.POSITIVE_INFINITY,
+  remembered: Number.POSITIVE_INFINITY,
+  isOurs: () => true,
+}
+
+export class RecordMap {
+  readonly #entries = new Map<NodeId, Entry>()
+  readonly #members = new Members()
+  readonly #expiries = new Map<NodeId, Millis>()
+  readonly #fences = new Map<string, FenceProof>()
+  /** Kept separately because few nodes exclude anything, and every search for a subnet needs them. */
+  readonly #excluding = new Map<NodeId, NodeRecord>()
+  readonly #digest = new Digest()
+  /** The number of live records with each name. */
+  readonly #names = new Map<string, number>()
+  readonly #tombstoneMs: number
+  readonly #changed: (change: RecordChange) => void
+  readonly #limits: RecordMapLimits
+
+  constructor(
+    tombstoneMs: number,
+    limits: RecordMapLimits = unlimited,
+    changed: (change: RecordChange) => void = () => undefined,
+  ) {
+    this.#tombstoneMs = tombstoneMs
+    this.#changed = changed
+    this.#limits = limits
+  }
+
+  hasRoom(kind: Body['kind']): boolean {
+    const { nodes, remembered } = this.#limits
+    return kind === 'record' ? this.size < nodes : this.tombstones < remembered
+  }
+
+  /** True if an item that a neighbour offers should be requested. */
+  takes(id: string): boolean {
+    const isFence = id.includes('/')
+    return isFence || this.#entries.has(id as NodeId) || this.hasRoom('record')
+  }
+
+  get root(): string {
+    return this.#digest.root
+  }
+
+  get buckets(): readonly string[] {
+    return this.#digest.buckets
+  }
+
+  get size(): number {
+    return this.#members.all.length
+  }
+
+  /** Nodes with a live record, ascending. */
+  get members(): readonly NodeId[] {
+    return this.#members.all
+  }
+
+  get tombstones(): number {
+    return this.#expiries.size
+  }
+
+  get fences(): number {
+    return this.#fences.size
+  }
+
+  get(origin: NodeId): Entry | undefined {
+    return this.#entries.get(origin)
+  }
+
+  record(origin: NodeId): NodeRecord | undefined {
+    const body = this.#entries.get(origin)?.body
+    return body?.kind === 'record' ? body : undefined
+  }
+
+  records(): NodeRecord[] {
+    return this.#members.all.flatMap((origin) => this.record(origin) ?? [])
+  }
+
+  /** Returns the node's name or, if other nodes have the same name, its address. */
+  nameOf(node: NodeId): string {
+    const { name = node, nextHops = [] } = this.record(node) ?? {}
+    return (this.#names.get(name) ?? 0) < 2 ? name : (nextHops[0]?.text ?? node)
+  }
+
+  /** Returns the first other node that has an address of this one. */
+  successorOf(former: NodeRecord): Successor | undefined {
+    const { origin, nextHops } = former
+    for (const record of this.records()) {
+      if (record.origin === origin || !isSameSite(former, record)) continue
+      const at = record.nextHops.find(({ text }) => nextHops.some((hop) => hop.text === text))
+      if (at) return { record, at }
+    }
+    return undefined
+  }
+
+  /** Live records with exclusions or kept addresses, sorted by origin. */
+  excluding(): NodeRecord[] {
+    return [...this.#excluding.values()].sort((a, b) => (a.origin < b.origin ? -1 : 1))
+  }
+
+  /** A claim of this prefix below its fence ranks after others. A fence never affects other prefixes. */
+  fenceOf(prefix: Prefix): number {
+    return this.#fences.get(prefix.text)?.fence ?? 0
+  }
+
+  /** True if this very node was ended after it made the claim. */
+  isEnded(origin: NodeId, { prefix, fence }: Claim): boolean {
+    const raised = this.#fences.get(prefix.text)
+    return raised !== undefined && fence < raised.fence && raised.proof.body.origin === origin
+  }
+
+  /** True if another node is or was in the cluster. Fences still show that when its tombstone has expired. */
+  knowsOtherThan(self: NodeId): boolean {
+    for (const node of this.#entries.keys()) if (node !== self) return true
+    for (const { proof } of this.#fences.values()) if (proof.body.origin !== self) return true
+    return false
+  }
+
+  /** All entries, for deriving everything again. */
+  entries(): Iterable<Entry> {
+    return this.#entries.values()
+  }
+
+  merge({ entry, remainMs }: Carried, now: Millis): Merged {
+    const node = entry.body.origin
+    const before = this.#entries.get(node)
+    const fences = entry.body.kind === 'tombstone' ? this.#raise(entry, entry.body) : []
+    const isFencing = fences.length > 0
+    // With 0 left, only the fences count: the tombstone has expired elsewhere.
+    if (remainMs <= 0 || (before && !supersedes(entry, before))) {
+      if (isFencing) this.#changed({ node, before, after: before, fences })
+      return { isNews: false, isFencing, isTwin: areTwins(before, entry) }
+    }
+    const isTwin = areTwins(before, entry)
+    this.#replace(node, before, entry)
+    if (entry.body.kind === 'tombstone') {
+      this.#expiries.set(node, now + Math.min(remainMs, this.#tombstoneMs))
+    }
+    this.#changed({ node, before, after: entry, fences })
+    if (this.tombstones > this.#limits.remembered) this.#forgetOldest()
+    return { isNews: true, isFencing, isTwin }
+  }
+
+  /** Forgets a node's entry, but not its fences. Returns the entry. */
+  forget(node: NodeId): Entry | undefined {
+    const before = this.#entries.get(node)
+    if (!before) return undefined
+    this.#replace(node, before, undefined)
+    this.#changed({ node, before, after: undefined, fences: [] })
+    return before
+  }
+
+  /** Forgets expired tombstones. Their fences stay. */
+  collect(now: Millis): void {
+    for (const [node, at] of this.#expiries) if (at <= now) this.forget(node)
+  }
+
+  nextExpiry(): Millis {
+    let next = Number.POSITIVE_INFINITY
+    for (const at of this.#expiries.values()) next = Math.min(next, at)
+    return next
+  }
+
+  stamps(bucket: number): Stamp[] {
+    return [...this.#digest.ids(bucket)].flatMap((id) => this.stamp(id) ?? [])
+  }
+
+  stamp(id: string): Stamp | undefined {
+    const fence = this.#fences.get(id)
+    if (fence) return { id, version: [fence.fence, 0], hash: '' }
+    const entry = this.#entries.get(id as NodeId)
+    return entry && stampOf(entry)
+  }
+
+  /** Returns the entry or fence proof with this id, ready to send. */
+  carried(id: string, now: Millis): Carried | undefined {
+    const fence = this.#fences.get(id)
+    if (fence) return { entry: fence.proof, remainMs: this.#remainOf(fence.proof, now) }
+    const entry = this.#entries.get(id as NodeId)
+    return entry && { entry, remainMs: this.#remainOf(entry, now) }
+  }
+
+  allCarried(now: Millis): Carried[] {
+    const carried = [...this.#entries.values()].map((entry) => ({
+      entry,
+      remainMs: this.#remainOf(entry, now),
+    }))
+    const held = new Set(carried.map(({ entry }) => entry.hash))
+    for (const { proof } of this.#fences.values()) {
+      if (held.has(proof.hash)) continue
+      held.add(proof.hash)
+      carried.push({ entry: proof, remainMs: 0 })
+    }
+    return carried
+  }
+
+  /** Removes the tombstone that expires first. */
+  #forgetOldest(): void {
+    let oldest: NodeId | undefined
+    let endsAt = Number.POSITIVE_INFINITY
+    for (const [origin, at] of this.#expiries) {
+      if (at >= endsAt) continue
+      oldest = origin
+      endsAt = at
+    }
+    if (oldest) this.forget(oldest)
+  }
+
+  #replace(node: NodeId, before: Entry | undefined, after: Entry | undefined): void {
+    if (before) this.#digest.toggle(node, before.hash)
+    this.#countName(before, -1)
+    this.#countName(after, 1)
+    this.#expiries.delete(node)
+    this.#excluding.delete(node)
+    if (!after) this.#entries.delete(node)
+    else {
+      this.#digest.toggle(node, after.hash)
+      this.#entries.set(node, after)
+    }
+    const record = after?.body.kind === 'record' ? after.body : undefined
+    if (record) this.#members.add(node)
+    else this.#members.delete(node)
+    if (record && isExcluding(record)) this.#excluding.set(node, record)
+  }
+
+  #countName(entry: Entry | undefined, by: 1 | -1): void {
+    if (entry?.body.kind !== 'record') return
+    const count = (this.#names.get(entry.body.name) ?? 0) + by
+    if (count === 0) this.#names.delete(entry.body.name)
+    else this.#names.set(entry.body.name, count)
+  }
+
+  /**
+   * Makes room for a new fence by removing one that no claim in our pools can need. Returns the affected prefixes, or
+   * undefined if there is no room.
+   */
+  #makeRoom(prefix: Prefix): readonly Prefix[] | undefined {
+    const { remembered, isOurs } = this.#limits
+    if (this.#fences.size < remembered) return []
+    if (!isOurs(prefix)) return undefined
+    for (const [text, fence] of this.#fences) {
+      if (isOurs(fence.prefix)) continue
+      this.#digest.toggle(text, fenceHash(fence))
+      this.#fences.delete(text)
+      return [fence.prefix]
+    }
+    return undefined
+  }
+
+  #remainOf(entry: Entry, now: Millis): number {
+    if (entry.body.kind === 'record') return Number.POSITIVE_INFINITY
+    const { origin } = entry.body
+    if (this.#entries.get(origin)?.hash !== entry.hash) return 0
+    return Math.max(0, (this.#expiries.get(origin) ?? 0) - now)
+  }
+
+  #raise(proof: Entry, tombstone: Tombstone): Prefix[] {
+    const changed: Prefix[] = []
+    for (const { prefix, fence } of tombstone.fences) {
+      const known = this.#fences.get(prefix.text)
+      if (known && known.fence >= fence) continue
+      const forgotten = known ? [] : this.#makeRoom(prefix)
+      if (!forgotten) continue
+      changed.push(...forgotten)
+      const item: FenceProof = { prefix, fence, proof }
+      if (known) this.#digest.toggle(prefix.text, fenceHash(known))
+      this.#digest.toggle(prefix.text, fenceHash(item))
+      this.#fences.set(prefix.text, item)
+      changed.push(prefix)
+    }
+    return changed
+  }
+}
+
+const areTwins = (before: Entry | undefined, entry: Entry): boolean =>
+  before?.body.kind === 'record' &&
+  entry.body.kind === 'record' &&
+  before.hash !== entry.hash &&
+  compareVersions(before.body.version, entry.body.version) === 0
+
+/** True if `a` replaces `b`, an entry of the same origin. This is a total order, which makes merging a join. */
+export function supersedes(a: Entry, b: Entry): boolean {
+  const order = compareVersions(a.body.version, b.body.version)
+  if (order !== 0) return order > 0
+  if (a.body.kind !== b.body.kind) return a.body.kind === 'tombstone'
+  return a.hash < b.hash
+}
+
+const isExcluding = ({ exclusions, kept }: NodeRecord): boolean =>
+  exclusions.length > 0 || kept.length > 0
+
+const fenceHash = ({ prefix, fence }: Fence): string => textHash(`${prefix.text}#${fence}`)
+
+const stampOf = ({ body, hash }: Entry): Stamp => ({
+  id: body.origin,
+  version: [body.version.incarnation, body.version.seqno],
+  hash: hash.slice(0, 16),
+})
+
+export class Members {
+  readonly #ids: NodeId[] = []
+
+  get all(): readonly NodeId[] {
+    return this.#ids
+  }
+
+  add(id: NodeId): void {
+    const place = placeOf(id, this.#ids)
+    if (this.#ids[place] !== id) this.#ids.splice(place, 0, id)
+  }
+
+  delete(id: NodeId): void {
+    const place = placeOf(id, this.#ids)
+    if (this.#ids[place] === id) this.#ids.splice(place, 1)
+  }
+}
+
+/** Returns the position of `id` in the sorted list, or where it would be inserted. */
+export function placeOf(id: NodeId, ids: readonly NodeId[]): number {
+  let [low, high] = [0, ids.length]
+  while (low < high) {
+    const middle = (low + high) >> 1
+    const other = ids[middle]
+    if (other !== undefined && other < id) low = middle + 1
+    else high = middle
+  }
+  return low
+}

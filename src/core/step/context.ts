@@ -1,0 +1,241 @@
+/** Shared by all parts of the agent: the time of the step, requested effects, deadlines, and lasting problems. */
+
+import type { CoreConfig } from '../config.ts'
+import type { Effect } from '../effect.ts'
+import type { Note, Problem } from '../note.ts'
+import type { NodeId } from '../records/record.ts'
+import type { SyncMessage } from '../sync-message.ts'
+import type { AgentView } from '../view.ts'
+import { isEqual } from './equal.ts'
+import type { Millis, Rng } from './rng.ts'
+
+export type Deadline =
+  | 'agreement'
+  | 'anti-entropy'
+  | 'claim'
+  | 'contest'
+  | 'copies'
+  | 'dial-back'
+  | 'doubted'
+  | 'doubts'
+  | 'eviction'
+  | 'exclusions'
+  | 'farewell'
+  | 'identity'
+  | 'join'
+  | 'kernel'
+  | 'leaks'
+  | 'leases'
+  | 'leave'
+  | 'move'
+  | 'names'
+  | 'nat'
+  | 'overlay'
+  | 'own-state'
+  | 'paths'
+  | 'publish'
+  | 'reclaim'
+  | 'refute'
+  | 'relays'
+  | 'remember'
+  | 'resources'
+  | 'search'
+  | 'seek'
+  | 'sponsor'
+  | 'tombstone'
+  | 'trust'
+  | 'twice'
+  | 'unsay'
+  | 'watch'
+  | 'witness'
+
+/** The parts that run at the end of a step if they were woken, in this order. */
+export const parts = [
+  'record',
+  'cluster',
+  'claims',
+  'liveness',
+  'keeping',
+  'digest',
+  'subnets',
+  'leases',
+  'kernel',
+  'host',
+  'paths',
+  'own-state',
+] as const
+
+export type Part = (typeof parts)[number]
+
+export type Need =
+  /** The other nodes' records, or certainty that there are none. */
+  | 'cluster'
+  /** The state of the kernel. */
+  | 'kernel'
+  /** The addresses at which peers reach this host. */
+  | 'uplink'
+  | 'admission'
+  /** No other host is known to use this node's identity. */
+  | 'identity'
+  /** The node has not left. */
+  | 'membership'
+
+export class Context {
+  readonly config: CoreConfig
+  readonly rng: Rng
+  readonly startedAt: Millis
+  now: Millis
+  /** The peer whose message caused this step. */
+  from: NodeId | undefined
+  /** True from `starling purge` until the next resync. */
+  isPurged = false
+  readonly #deadlines = new Map<Deadline, Millis>()
+  readonly #problems = new Map<string, readonly Problem[]>()
+  readonly #woken = new Set<Part>()
+  readonly #lacking = new Set<Need>(['cluster', 'kernel', 'uplink'])
+  #effects: Effect[] = []
+  #afterwards: Effect[] = []
+
+  constructor(config: CoreConfig, rng: Rng, now: Millis) {
+    this.config = config
+    this.rng = rng
+    this.startedAt = now
+    this.now = now
+  }
+
+  /** Milliseconds since 1970, unaffected by later changes of the wall clock. */
+  get wallMs(): Millis {
+    return this.now + this.config.wallOffsetMs
+  }
+
+  get isSigned(): boolean {
+    return this.config.admission?.mode === 'signed'
+  }
+
+  // Effects
+
+  emit(effect: Effect): void {
+    this.#effects.push(effect)
+  }
+
+  /** Emits the effect after all others of this step. Used for work that may wait for the kernel's routes. */
+  emitLast(effect: Effect): void {
+    this.#afterwards.push(effect)
+  }
+
+  send(peer: NodeId, message: SyncMessage): void {
+    this.emit({ type: 'send', peer, message })
+  }
+
+  note(...notes: readonly Note[]): void {
+    for (const note of notes) this.emit({ type: 'note', note })
+  }
+
+  takeEffects(): Effect[] {
+    const effects = [...this.#effects, ...this.#afterwards]
+    this.#effects = []
+    this.#afterwards = []
+    return effects
+  }
+
+  // Parts
+
+  wake(...woken: readonly Part[]): void {
+    for (const part of woken) this.#woken.add(part)
+  }
+
+  /** Returns the first woken part, which then no longer counts as woken. */
+  takeWoken(): Part | undefined {
+    if (this.#woken.size === 0) return undefined
+    const next = parts.find((part) => this.#woken.has(part))
+    if (next) this.#woken.delete(next)
+    return next
+  }
+
+  /** True if nothing is missing for claims and publications. */
+  get isReady(): boolean {
+    return this.#lacking.size === 0
+  }
+
+  /** True once the records were compared with another node's, or no other node exists. */
+  get isInSync(): boolean {
+    return this.isMet('cluster')
+  }
+
+  get phase(): AgentView['phase'] {
+    if (!this.isMet('membership')) return 'left'
+    if (this.isPurged) return 'purged'
+    return this.isInSync ? 'in-sync' : 'joining'
+  }
+
+  isMet(need: Need): boolean {
+    return !this.#lacking.has(need)
+  }
+
+  markMet(need: Need): void {
+    if (this.#lacking.delete(need)) this.#readinessChanged()
+  }
+
+  markUnmet(need: Need): void {
+    if (this.#lacking.has(need)) return
+    this.#lacking.add(need)
+    this.#readinessChanged()
+  }
+
+  #readinessChanged(): void {
+    this.wake('record', 'claims', 'liveness')
+  }
+
+  // Deadlines
+
+  /** Sets the deadline, unless it is already due earlier. */
+  dueIn(deadline: Deadline, delayMs: Millis): void {
+    this.dueBy(deadline, this.now + delayMs)
+  }
+
+  dueBy(deadline: Deadline, at: Millis): void {
+    if ((this.#deadlines.get(deadline) ?? Number.POSITIVE_INFINITY) > at) this.dueAt(deadline, at)
+  }
+
+  /** Sets the deadline, whatever it was before. Infinity removes it. */
+  dueAt(deadline: Deadline, at: Millis): void {
+    if (at === Number.POSITIVE_INFINITY) this.#deadlines.delete(deadline)
+    else this.#deadlines.set(deadline, at)
+  }
+
+  isDue(deadline: Deadline): boolean {
+    return this.#deadlines.has(deadline)
+  }
+
+  takeDue(): Deadline[] {
+    const due = [...this.#deadlines].filter(([, at]) => at <= this.now).map(([name]) => name)
+    for (const deadline of due) this.#deadlines.delete(deadline)
+    return due
+  }
+
+  nothingDue(): void {
+    this.#deadlines.clear()
+  }
+
+  nextDeadline(): { readonly at: Millis; readonly reason: string } {
+    let next = { at: Number.POSITIVE_INFINITY, reason: 'nothing' }
+    for (const [reason, at] of this.#deadlines) if (at < next.at) next = { at, reason }
+    return next
+  }
+
+  // Problems are output. A part derives them from its own state, and no decision depends on them.
+
+  /** Replaces the problems of a topic, and logs those that are new. Without any, the topic ends. */
+  report(topic: string, ...found: readonly (Problem | false | undefined)[]): void {
+    const before = this.#problems.get(topic) ?? []
+    const problems = found.filter((problem) => typeof problem === 'object')
+    if (problems.length > 0) this.#problems.set(topic, problems)
+    else this.#problems.delete(topic)
+    this.note(...problems.filter((problem) => !before.some((old) => isEqual(old, problem))))
+  }
+
+  /** Only for the view. */
+  problems(): Problem[] {
+    return [...this.#problems].sort(([a], [b]) => (a < b ? -1 : 1)).flatMap(([, all]) => all)
+  }
+}

@@ -1,0 +1,25 @@
+/** Describes the path to another host. */
+
+/** `wrapped to 10.2.0.72 (behind a router)` */
+export function pathText({
+  endpoint,
+  wrapped,
+  relay,
+}: {
+  readonly endpoint: string
+  readonly wrapped?: string
+  readonly relay?: string
+}): string {
+  if (!wrapped) return `direct to ${endpoint}`
+  if (wrapped === 'encrypted')
+    return relay ? `encrypted, relayed by ${relay}` : `encrypted to ${endpoint}`
+  return `wrapped to ${endpoint} (${wrapReasons.get(wrapped) ?? wrapped})`
+}
+
+const wrapReasons: ReadonlyMap<string, string> = new Map([
+  ['behind-router', 'behind a router'],
+  ['other-family', 'no next hop of this family'],
+  ['always', 'tunnel: always'],
+  ['always-there', 'tunnel: always there'],
+  ['direct-silent', 'direct is blocked'],
+])

@@ -1,0 +1,167 @@
+/** `starling agent --dry-run`: prints what a start would change on this host, and changes nothing. */
+
+import { randomBytes } from 'node:crypto'
+import { isAnswered } from '../../adapters/api/socket.ts'
+import { hasNetAdmin } from '../../adapters/host/abilities.ts'
+import { readBootId } from '../../adapters/host/boot.ts'
+import { isPortTaken } from '../../adapters/host/listening.ts'
+import { openAdmission } from '../../adapters/store/admission.ts'
+import { readIdentity } from '../../adapters/store/identity.ts'
+import { readStored } from '../../adapters/store/store.ts'
+import { StoreError } from '../../adapters/store/store-error.ts'
+import { readWireguardSecret } from '../../adapters/store/wireguard-secret.ts'
+import { fail } from '../../cli/session.ts'
+import type { Config } from '../../config/config.ts'
+import { version } from '../../config/version.ts'
+import { gatewayOf } from '../../core/ip/pool.ts'
+import { printable } from '../../core/text/printable.ts'
+import { describe } from '../../messages/catalogue.ts'
+import type { Store } from '../../ports/store.ts'
+import { reasonOf } from '../../ports/thrown.ts'
+import { keyPairFromSeed } from '../../wire/signature.ts'
+import { wireguardKeyOf } from '../../wire/wireguard-key.ts'
+import type { CoreParts } from '../wiring.ts'
+import { type Rehearsed, rehearse } from './trial.ts'
+
+/** Resolves with the exit code: 1 if the agent would refuse to start, 2 if a configured file is invalid. */
+export async function dryRun(
+  config: Config,
+  options: { readonly json?: true; readonly stop: AbortSignal },
+): Promise<number> {
+  try {
+    const stored = await readIdentity(config.stateDir)
+    const keys = stored ?? keyPairFromSeed(randomBytes(32))
+    const snapshot = {
+      ...(stored ? await readStored(config.stateDir, keys.id) : nothing),
+      // The individual leases do not matter here.
+      leases: { leases: [], resting: [] },
+    }
+    const admission = await openAdmission({ config, keys, stored: snapshot.own })
+    if (typeof admission === 'string') {
+      return fail(options, 'usage', admission)
+    }
+    const isRunning = await isAnswered(config.socket)
+    const refusals = await refusalsOf(config, isRunning)
+    const secret =
+      config.encryption && ((await readWireguardSecret(config.stateDir)) ?? randomBytes(32))
+    const wireguardKey = secret && wireguardKeyOf(secret, keys.id)
+    const parts = { config, keys, wireguardKey, snapshot, admission, bootId: await readBootId() }
+    if (admission.mode !== 'signed' && (config.seeds.length > 0 || config.discovers)) {
+      const seconds = config.timing.joinTimeoutMs / 1_000
+      console.error(`starling: asking the cluster, for ${seconds} s at most`)
+    }
+    const plan = planOf(parts, await rehearse({ ...parts, isRunning }, options.stop))
+    const result = {
+      ...plan,
+      /** An agent is running on this host's socket. */
+      agentRuns: isRunning,
+      /** Why the agent would refuse to start. */
+      refusals,
+    }
+    console.log(options.json ? JSON.stringify(result, null, 2) : text(result).join('\n'))
+    for (const refusal of refusals) console.error(`starling: ${refusal}`)
+    return refusals.length === 0 ? 0 : 1
+  } catch (error) {
+    return fail(options, error instanceof StoreError ? error.code : 'internal', reasonOf(error))
+  }
+}
+
+const nothing: Awaited<ReturnType<Store['load']>> = {
+  own: { entry: undefined, incarnation: 0, announced: [], gateways: [] },
+  known: [],
+}
+
+/**
+ * Returns the reasons for which the agent would end at once. A running agent is not one, because it would be stopped
+ * first.
+ */
+async function refusalsOf({ port, listen }: Config, isRunning: boolean): Promise<string[]> {
+  const refusals: string[] = []
+  if (!hasNetAdmin()) {
+    refusals.push('the agent would not start without CAP_NET_ADMIN: run it as root, or add it')
+  }
+  if (!isRunning && (await isPortTaken(port, listen))) {
+    const message = `the agent would not start, because port ${port} is taken: stop what listens there, or choose another port`
+    refusals.push(message)
+  }
+  return refusals
+}
+
+interface Plan {
+  /** Name of the node. */
+  readonly name: string
+  /** Who described the cluster: `peers`, `nobody`, or `not-asked` (without a certificate nobody answers). */
+  readonly heard: Rehearsed['heard']
+  /** Other nodes that it knows. */
+  readonly nodes: number
+  /** Subnets that this node would have. */
+  readonly subnets: readonly {
+    /** The subnet. */
+    readonly prefix: string
+    /** Its gateway. */
+    readonly gateway: string
+    /** This node already has it. If not, the subnet is an example. */
+    readonly held: boolean
+  }[]
+  /** Commands for the same changes, in order. */
+  readonly commands: readonly string[]
+  /** Problems that `starling status` would show. */
+  readonly problems: readonly {
+    /** Stable name of the problem. */
+    readonly code: string
+    /** What is wrong. */
+    readonly message: string
+    /** How to fix it. May be empty. */
+    readonly mend: string
+  }[]
+}
+
+function planOf({ config, snapshot }: CoreParts, { view, heard, commands }: Rehearsed): Plan {
+  const body = snapshot.own.entry?.body
+  const held = body?.kind === 'record' ? body.claims.map(({ prefix }) => prefix.text) : []
+  return {
+    name: config.name,
+    heard,
+    nodes: view.nodes.filter(({ self }) => !self).length,
+    subnets: view.own.claims.map(({ prefix }) => ({
+      prefix: prefix.text,
+      gateway: gatewayOf(prefix).text,
+      held: held.includes(prefix.text),
+    })),
+    commands,
+    problems: view.problems.map((problem) => {
+      const { message, mend } = describe(problem)
+      return { code: problem.code, message, mend }
+    }),
+  }
+}
+
+/** Formats the plan as shell commands and comments. */
+function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
+  const { name, nodes, subnets, commands, problems, agentRuns } = plan
+  const others = `${nodes} other ${nodes === 1 ? 'node' : 'nodes'}`
+  const subnetLines = subnets.map(({ prefix, gateway, held }) =>
+    held
+      ? `# It keeps ${prefix}, gateway ${gateway}.`
+      : `# It would claim a subnet such as ${prefix}, gateway ${gateway}; which one depends on the nodes that are there then.`,
+  )
+  return [
+    `# Dry run of starling ${version} on ${name}. It changes nothing, and tells no other node.`,
+    ...(agentRuns
+      ? ['# An agent runs here. A restart with this configuration would change this:']
+      : []),
+    `# ${heardText[plan.heard]}; ${others} known.`,
+    ...(subnetLines.length > 0 ? subnetLines : ['# It would claim nothing.']),
+    ...problems.map(({ code, message, mend }) =>
+      printable(`# Problem: ${message} [${code}]${mend === '' ? '' : ` -> ${mend}`}`),
+    ),
+    ...(commands.length > 0 ? commands : ['# Nothing would change.']),
+  ]
+}
+
+const heardText: Readonly<Record<Rehearsed['heard'], string>> = {
+  peers: 'The cluster answered',
+  nobody: 'Nobody answered',
+  'not-asked':
+    'The cluster answers only nodes with a certificate, which a dry run lacks, so it goes by what this node stored last',
+}

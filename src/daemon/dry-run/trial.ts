@@ -1,0 +1,163 @@
+/** Runs the agent's core with the host's real state, and with ports that only record what they would do. */
+
+import { randomBytes } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { programFirewall } from '../../adapters/firewall/firewall.ts'
+import { listeningTransport } from '../../adapters/libp2p/listener.ts'
+import { libp2pTransport } from '../../adapters/libp2p/transport.ts'
+import { RehearsedKernel } from '../../adapters/netlink/dry-run-kernel.ts'
+import { Agent } from '../../core/agent.ts'
+import type { Snapshot } from '../../core/effect.ts'
+import type { Event, Neighbour } from '../../core/event.ts'
+import { firewallName } from '../../core/text/device-names.ts'
+import type { AgentView } from '../../core/view.ts'
+import type { Kernel } from '../../ports/kernel.ts'
+import { noTraffic } from '../../ports/traffic.ts'
+import { EffectRunner } from '../../runtime/effect-runner.ts'
+import { EventLoop } from '../../runtime/event-loop.ts'
+import { systemClock } from '../../runtime/system-clock.ts'
+import { keyPairFromSeed } from '../../wire/signature.ts'
+import { type CoreParts, coreConfig, netlinkOptions, transportOptions } from '../wiring.ts'
+
+export interface Rehearsed {
+  readonly view: AgentView
+  readonly heard: 'peers' | 'nobody' | 'not-asked'
+  readonly commands: readonly string[]
+}
+
+/** How often to check whether the core has finished, and how long it must have been quiet. */
+const lookMs = 50
+const calmMs = 700
+/** A node that has no subnet this long after joining will not get one. */
+const patienceMs = 6_000
+
+/** `isRunning`: an agent on this host can be asked too. */
+export async function rehearse(
+  parts: CoreParts & { readonly isRunning: boolean },
+  stop: AbortSignal,
+): Promise<Rehearsed> {
+  const { config, keys, snapshot, admission, isRunning } = parts
+  const asks = admission.mode !== 'signed'
+  const commands = new Map<string, string>()
+  let changedAt = systemClock.now()
+  let inSyncAt: number | undefined
+  let metPeer = false
+  let failure: unknown
+  let ended = false
+  const record = (key: string, command: string): void => {
+    if (commands.get(key) === command) return
+    commands.set(key, command)
+    changedAt = systemClock.now()
+  }
+
+  const core = { ...coreConfig(parts), hasInventory: false }
+  const agent = new Agent(
+    asks ? core : { ...core, seeded: false, discovers: false },
+    snapshot,
+    Math.random,
+    systemClock.now(),
+  )
+  const kernel: Kernel = new RehearsedKernel(netlinkOptions(config, keys.id), (line, isUndone) =>
+    isUndone ? void commands.delete(line) : record(line, line),
+  )
+  const firewall = programFirewall({
+    name: firewallName(config.protocol),
+    clock: systemClock,
+    // The first line names the table or chain, whose latest change replaces earlier ones.
+    write: async (words, input = '') =>
+      record([...words, input.split('\n')[0]].join(' '), commandText(words, input)),
+  })
+  const options = transportOptions(parts, agent, noTraffic())
+  const transport = listeningTransport(
+    libp2pTransport({
+      ...options,
+      // A temporary identity, which no other node knows.
+      keys: keyPairFromSeed(randomBytes(32)),
+      credentials: { required: false, own: () => undefined, refusal: () => '' },
+      dialsOnly: true,
+      listen: isRunning ? [] : options.listen,
+      seeds: asks ? options.seeds : [],
+    }),
+    keys.id,
+  )
+  const discovery =
+    asks && config.discovers
+      ? new (await import('../../adapters/mdns/discovery.ts')).MdnsDiscovery({
+          ...options,
+          port: undefined,
+        })
+      : undefined
+  const deliver = (event: Event): void => loop.push(event)
+  const runner = new EffectRunner({
+    clock: systemClock,
+    kernel,
+    firewall,
+    transport,
+    ...(discovery && { discovery }),
+    store: { persistOwn: async () => {}, persistKnown: async () => {} },
+    leases: { commit: async () => {}, replace: async () => {} },
+    containers: { look: async () => [] },
+    probes: { send: (probes) => deliver({ type: 'probes-blocked', probes, error: '' }) },
+    telemetry: {
+      note: (note) => {
+        if (note.code !== 'in-sync') return
+        inSyncAt = systemClock.now()
+        metPeer = note.by === 'peer'
+      },
+    },
+    deliver,
+    reply: () => undefined,
+    stop: () => {
+      ended = true
+    },
+  })
+  const loop = new EventLoop({
+    machine: agent,
+    clock: systemClock,
+    perform: runner.perform,
+    failed: (error) => {
+      failure = error
+    },
+  })
+
+  const isOver = (): boolean => {
+    const now = systemClock.now()
+    const { convergence, problems } = agent.view()
+    if (ended || failure !== undefined || stop.aborted) return true
+    // The agent would wait for as long as this problem lasts.
+    if (inSyncAt === undefined) return problems.some(({ code }) => code === 'join-held')
+    if (now - inSyncAt >= patienceMs) return true
+    return convergence.claimed && convergence.kernelEqual && now - changedAt >= calmMs
+  }
+  try {
+    await kernel.start(deliver)
+    await transport.start(deliver)
+    if (asks && config.seeds.length === 0) transport.seek(remembered(snapshot))
+    discovery?.start(deliver)
+    deliver({ type: 'started' })
+    while (!isOver()) await sleep(lookMs)
+  } finally {
+    loop.close()
+    await Promise.allSettled([discovery?.stop(), transport.stop(), kernel.stop()])
+  }
+  if (failure !== undefined) throw failure
+  const heard = !asks ? 'not-asked' : metPeer ? 'peers' : 'nobody'
+  return { view: agent.view(), heard, commands: [...commands.values()] }
+}
+
+const commandText = (words: readonly string[], input: string): string =>
+  input === '' ? words.join(' ') : `${words.join(' ')} <<'EOF'\n${input.trimEnd()}\nEOF`
+
+/** Enough to find a living one. */
+const rememberedMax = 16
+
+/** An agent without seeds dials the nodes that it knew before, limited to `dialNetworks`. */
+function remembered({ known }: Snapshot): Neighbour[] {
+  const addresses = known.flatMap(({ entry: { body } }) =>
+    body.kind === 'record' ? body.addresses : [],
+  )
+  return addresses.slice(0, rememberedMax).flatMap((text) => {
+    const [, address, port] = /^\/ip[46]\/([^/]+)\/tcp\/([0-9]{1,5})$/.exec(text) ?? []
+    return address === undefined ? [] : { address, port: Number(port) }
+  })
+}

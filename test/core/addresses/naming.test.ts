@@ -1,0 +1,49 @@
+/** Tests the rule that turns what runtimes call their containers into DNS names. */
+
+import assert from 'node:assert/strict'
+import { it } from 'node:test'
+import fc from 'fast-check'
+import { containerNaming, domain, namingOf } from '../../../src/core/addresses/naming.ts'
+
+for (const [text, name] of [
+  ['Web', 'web'],
+  ['shop_db_1', 'shop_db_1'],
+  ['api.v2', 'api.v2'],
+  ['batch/dispatch-17', 'batch-dispatch-17'],
+  [' Köln  2! ', 'k-ln-2'],
+  ['-a--b-..c.', 'a--b.c'],
+  ['x'.repeat(70), 'x'.repeat(63)],
+  [`${'x'.repeat(62)}-y`, 'x'.repeat(62)],
+  ['東京', undefined],
+  ['a.'.repeat(101), undefined],
+] as const) {
+  it(`${JSON.stringify(text.slice(0, 20))} becomes ${name?.slice(0, 20) ?? 'no name'}`, () => {
+    assert.equal(namingOf([text])?.names[0], name)
+  })
+}
+
+it('any text gives a name that fits into DNS and into a list, and stays as it is', () => {
+  fc.assert(
+    fc.property(fc.array(fc.string({ unit: 'binary-ascii', size: 'large' })), (texts) => {
+      const naming = namingOf(texts, texts[0])
+      for (const name of naming?.names ?? []) {
+        assert.match(name, /^[\w-]{1,63}(\.[\w-]{1,63})*$/)
+        assert.ok(`${name}.${domain}`.length <= 253)
+      }
+      if (naming) assert.deepEqual(namingOf(naming.names, naming.project), naming)
+    }),
+  )
+})
+
+it('aliases belong to the project, and the short id is no name', () => {
+  const container = { id: '4f2a9c0011223344', name: 'shop-db-1' }
+  const aliases = ['shop-db-1', 'db', 'SQL', '4f2a9c001122', '???']
+  assert.deepEqual(containerNaming({ ...container, aliases, project: 'shop' }), {
+    names: ['shop-db-1', 'db.shop', 'sql.shop'],
+    project: 'shop',
+  })
+  const fixed = containerNaming({ ...container, name: 'db', aliases: ['db'], project: 'shop' })
+  assert.deepEqual(fixed?.names, ['db', 'db.shop'])
+  const plain = containerNaming({ ...container, aliases, project: '' })
+  assert.deepEqual(plain?.names, ['shop-db-1', 'db', 'sql'])
+})

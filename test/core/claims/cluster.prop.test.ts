@@ -1,0 +1,177 @@
+/** Whatever happened to the records: the derived state is the same as if all records were new. */
+
+import assert from 'node:assert/strict'
+import { it } from 'node:test'
+import fc from 'fast-check'
+import { Trust } from '../../../src/core/admission/trust.ts'
+import { Cluster } from '../../../src/core/claims/cluster.ts'
+import type { CoreConfig } from '../../../src/core/config.ts'
+import { packAddresses } from '../../../src/core/ip/address-list.ts'
+import { hostPrefix, type Prefix } from '../../../src/core/ip/prefix.ts'
+import { Peers } from '../../../src/core/records/peers.ts'
+import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
+import { RecordMap } from '../../../src/core/records/record-map.ts'
+import { Context } from '../../../src/core/step/context.ts'
+import { certificateFor, revocationOf, signedMode } from '../admission/operator.ts'
+import { plainRecord } from '../arbitraries.ts'
+import {
+  addressOf,
+  claimOf,
+  configOf,
+  nodeOf,
+  prefixOf,
+  recordOf,
+  type Specimen,
+  tombstoneOf,
+} from '../specimens.ts'
+
+const subnets = ['172.16.0.0/22', '172.16.4.0/22', '172.16.0.0/21'].map(prefixOf)
+const extras = ['10.1.0.0/16', '10.1.2.0/24', '10.0.0.0/8', '172.16.4.0/24'].map(prefixOf)
+const addresses = ['172.16.0.9', '172.16.4.9'].map(addressOf)
+const nodes = [1, 2, 3, 4, 5, 6].map(nodeOf)
+const tombstoneMs = 100
+
+const config: CoreConfig = {
+  ...configOf(nodeOf(9)),
+  ...signedMode(certificateFor(nodeOf(9))),
+  // This excludes what the node has observed itself, which depends on time and not on the records.
+  timing: { ...configOf(nodeOf(9)).timing, tenureMs: Number.POSITIVE_INFINITY },
+}
+
+/** The state that an agent derives from records. Its limits are low, so that some records give way to others. */
+class Derived {
+  readonly context = new Context(config, () => 0, 0)
+  readonly trust: Trust
+  readonly records: RecordMap
+  readonly cluster: Cluster
+
+  constructor(papers: readonly Uint8Array[] = [], records?: RecordMap) {
+    const own = { entry: undefined, incarnation: 0, announced: [], gateways: [], papers }
+    const limits = { nodes: 4, remembered: 2, isOurs: (prefix: Prefix) => prefix.length === 22 }
+    this.trust = new Trust(config, own)
+    this.records =
+      records ?? new RecordMap(tombstoneMs, limits, (change) => this.cluster.changed(change))
+    this.cluster = new Cluster(this.context, this.records, this.trust, new Peers(), () => false)
+  }
+
+  hear(entry: Entry): void {
+    const { origin, kind } = entry.body
+    const isRefused = this.trust.refuses(entry.body, tombstoneMs, this.context.wallMs)
+    const hasRoom = this.records.get(origin) || this.records.hasRoom(kind)
+    if (isRefused || !hasRoom) return
+    this.records.merge({ entry, remainMs: tombstoneMs }, this.context.now)
+  }
+
+  pass(ms: number): void {
+    this.context.now += ms
+    this.records.collect(this.context.now)
+  }
+
+  revoke(node: Specimen, serial: number): void {
+    this.trust.learn(revocationOf(node, serial))
+    this.cluster.judge(this.trust.pins)
+    const { body } = this.records.get(node.id) ?? {}
+    if (body && this.trust.refuses(body, 1, this.context.wallMs)) this.records.forget(node.id)
+  }
+
+  get facts(): unknown {
+    const { cluster, trust, records } = this
+    const all = [...subnets, ...extras, ...addresses.map(hostPrefix)]
+    return {
+      excluding: records.excluding().map(({ origin }) => origin),
+      members: records.members,
+      prefixes: all.map((prefix) => {
+        const { winner, announcers, keeper } = cluster.announced(prefix)
+        const broader = cluster.broader(prefix)
+        return {
+          prefix: prefix.text,
+          standings: cluster.ownership.standings(prefix),
+          winner,
+          announcers: [...announcers].sort(),
+          keepers: [true, false].map((isGone) =>
+            keeper({ self: config.self, isGone: () => isGone }),
+          ),
+          holder: cluster.holder(prefix)?.origin,
+          broader: broader.map((each) => [each.prefix.text, [...each.nodes].sort()]),
+          pinnedTo: trust.pinnedTo(prefix),
+        }
+      }),
+      formerAwardees: addresses.map((address) => cluster.keepers.formerAwardee(address)),
+    }
+  }
+}
+
+const node = fc.constantFrom(...nodes)
+const serial = fc.integer({ min: 1, max: 3 })
+
+const record: fc.Arbitrary<Entry<NodeRecord>> = plainRecord({
+  node,
+  seqno: fc.integer({ min: 1, max: 9 }),
+  claimed: fc.constantFrom(...subnets),
+  fence: fc.integer({ min: 0, max: 1 }),
+  extras: fc.uniqueArray(fc.constantFrom(...extras), { maxLength: 2 }),
+  kept: fc.uniqueArray(fc.constantFrom(...addresses), { maxLength: 1 }),
+  awardee: fc.option(node),
+  witnessed: fc.option(node),
+  isPinned: fc.boolean(),
+  serial,
+}).map((said) => {
+  const { claimed, awardee, witnessed } = said
+  const inside = addresses.slice(claimed.text === '172.16.4.0/22' ? 1 : 0).slice(0, 1)
+  return said.node.seal(
+    recordOf(said.node, {
+      version: { incarnation: 1, seqno: said.seqno },
+      claims: [claimOf(claimed.text, { fence: said.fence })],
+      extras: said.extras,
+      kept: said.kept.map((address) => packAddresses(subnetOf(address.text), [address])),
+      awarded: awardee ? [{ ...packAddresses(claimed, inside), node: awardee.id }] : [],
+      witnessed: witnessed ? [{ prefix: claimed, holder: witnessed.id }] : [],
+      certificate: certificateFor(said.node, {
+        serial: said.serial,
+        announce: [prefixOf('0.0.0.0/0')],
+        pinned: said.isPinned ? [claimed] : [],
+      }),
+    }),
+  )
+})
+
+const subnetOf = (address: string): Prefix =>
+  prefixOf(address.startsWith('172.16.0') ? '172.16.0.0/22' : '172.16.4.0/22')
+
+const change = fc.oneof(
+  { weight: 6, arbitrary: record.map((entry) => (to: Derived) => to.hear(entry)) },
+  {
+    weight: 2,
+    arbitrary: record.map(({ body }) => (to: Derived) => {
+      const known = to.records.record(body.origin) ?? body
+      const { certificate = new Uint8Array() } = known
+      const ender = nodes.find(({ id }) => id === body.origin)
+      to.hear((ender ?? nodeOf(1)).seal({ ...tombstoneOf(known), certificate }))
+    }),
+  },
+  { weight: 1, arbitrary: fc.constant((to: Derived) => to.pass(tombstoneMs)) },
+  {
+    weight: 1,
+    arbitrary: fc.tuple(node, serial).map((out) => (to: Derived) => to.revoke(...out)),
+  },
+)
+
+it('the derived state depends only on the records, and not on their history', () => {
+  fc.assert(
+    fc.property(fc.array(change, { maxLength: 40 }), (changes) => {
+      const grown = new Derived()
+      for (const apply of changes) {
+        apply(grown)
+        grown.cluster.flush()
+      }
+      const afresh = new Derived(grown.trust.papers, grown.records)
+      for (const after of grown.records.entries()) {
+        const node = after.body.origin
+        afresh.cluster.changed({ node, before: undefined, after, fences: [] })
+      }
+      afresh.cluster.flush()
+      assert.deepEqual(grown.facts, afresh.facts)
+    }),
+    { numRuns: 1_000 },
+  )
+})
