@@ -1,11 +1,12 @@
 /** One simulated host: its kernel, its disk, and its agent in virtual time. */
 
-import { Agent, type AgentConfig } from '../../src/core/agent.ts'
+import { Agent } from '../../src/core/agent.ts'
 import type { EncryptionConfig } from '../../src/core/config.ts'
 import type { CommandResult, Effect, Snapshot } from '../../src/core/effect.ts'
 import type { Command, Event } from '../../src/core/event.ts'
 import { type Address, isPrivate } from '../../src/core/ip/address.ts'
 import type { Note } from '../../src/core/note.ts'
+import { type AgentConfig } from '../../src/core/parts.ts'
 import type { Entry, Seal } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
@@ -206,10 +207,11 @@ export class Host {
       location: this.location,
       source: () => this.#source,
       seeds: this.#options.seeds,
-      hasMember: (node) => this.#process?.agent.hasMember(node) === true,
-      memberAt: (address) => this.#process?.agent.memberAt(address),
-      certificate: () => this.#process?.agent.certificate ?? new Uint8Array(),
-      refusal: (peer, certificate) => this.#process?.agent.refusal(peer, certificate) ?? '',
+      hasMember: (node) => this.#process?.agent.forTransport.hasMember(node) === true,
+      memberAt: (address) => this.#process?.agent.forTransport.memberAt(address),
+      certificate: () => this.#process?.agent.forTransport.certificate() ?? new Uint8Array(),
+      refusal: (peer, certificate) =>
+        this.#process?.agent.forTransport.refusal(peer, certificate) ?? '',
       deliver: (event) => this.#deliver(event),
     })
     const clock = new HostClock(this.#world.now, {

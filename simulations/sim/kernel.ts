@@ -4,9 +4,8 @@ import { type Address, bitsOf, isUnroutable } from '../../src/core/ip/address.ts
 import { contains, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type {
   BridgeState,
-  FirewallResource,
+  FirewallRequest,
   ResourceOutcome,
-  ResourceRequest,
   Resources,
   TunnelState,
 } from '../../src/core/kernel/resources.ts'
@@ -30,6 +29,7 @@ import type {
 } from '../../src/core/kernel/route.ts'
 import { type BridgeAnswers, noAnswers } from '../../src/core/kernel/route.ts'
 import { routeText } from '../../src/core/kernel/route-text.ts'
+import type { OwnTables } from '../../src/core/kernel/tables/tables.ts'
 import type { Uplink } from '../../src/core/kernel/uplink.ts'
 import { tunnelDevice } from '../../src/core/text/device-names.ts'
 import type { KernelEvent, KernelScope } from '../../src/ports/kernel.ts'
@@ -62,7 +62,7 @@ export class FakeKernel {
   /** Why forwarding cannot be switched on. Empty if it can. */
   forwardingError = ''
   conditions: Conditions = {}
-  firewall: Partial<Pick<Resources, FirewallResource>> = {}
+  firewall: OwnTables & Partial<Pick<Resources, 'opening'>> = {}
   /** The addresses of running containers, each behind its own port of the bridge. */
   #containers: readonly Address[] = []
   #forwards = false
@@ -198,10 +198,7 @@ export class FakeKernel {
     return ''
   }
 
-  configureFirewall({
-    resource,
-    desired,
-  }: ResourceRequest<FirewallResource | 'survey'>): ResourceOutcome {
+  configureFirewall({ resource, desired }: FirewallRequest): ResourceOutcome {
     if (resource === 'survey') return { error: '' }
     this.firewall = { ...this.firewall, [resource]: desired }
     return { error: '' }

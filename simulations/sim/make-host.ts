@@ -3,7 +3,7 @@
 import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/config.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
-import { Names } from '../../src/core/names/names.ts'
+import { Names } from '../../src/features/names/core/names.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
 import { isProven, wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
 import { addressOf, prefixOf } from '../literal.ts'

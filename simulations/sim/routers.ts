@@ -1,6 +1,6 @@
 /** Scenarios with hosts on several LANs around a router, or on a network that drops packets. */
 
-import { fullMeshMax } from '../../src/core/gossip/overlay.ts'
+import { fullMeshMax } from '../../src/core/records/peers.ts'
 import type { Host } from './host.ts'
 import { onlyFirst, type Scenario, wide } from './scenario.ts'
 import type { Swarm } from './swarm.ts'

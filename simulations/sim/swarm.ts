@@ -4,7 +4,6 @@ import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { CoreTiming } from '../../src/core/config.ts'
 import type { CommandResult, Effect, Snapshot } from '../../src/core/effect.ts'
 import type { Command } from '../../src/core/event.ts'
-import { fullMeshMax } from '../../src/core/gossip/overlay.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import { address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
@@ -12,6 +11,7 @@ import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { Note } from '../../src/core/note.ts'
+import { fullMeshMax } from '../../src/core/records/peers.ts'
 import {
   type Entry,
   isRecord,

@@ -1,45 +1,18 @@
 /** Shows the agent's state to the operator and to the simulator's checkers. */
 
-import type { Ipam } from './addresses/ipam.ts'
-import type { KeptAddresses } from './addresses/kept.ts'
-import type { Leaks } from './addresses/leaks.ts'
-import type { Admission } from './admission/admission.ts'
-import type { Claimant } from './claims/claimant.ts'
 import type { Cluster } from './claims/cluster.ts'
 import { extraFault, ownerText } from './claims/extras.ts'
 import { clockSetMs } from './claims/ownership.ts'
-import type { Comparison } from './gossip/comparison.ts'
-import type { Joining } from './gossip/joining.ts'
-import type { Publisher } from './gossip/publisher.ts'
-import type { HostKernel } from './host/kernel.ts'
-import type { LivenessJudge } from './liveness/liveness.ts'
 import type { Problem } from './note.ts'
+import type { Parts } from './parts.ts'
 import { pathView } from './paths/diagnosis.ts'
-import type { RecordContents } from './records/own-record.ts'
-import type { Peers } from './records/peers.ts'
 import type { NodeId } from './records/record.ts'
 import type { Context } from './step/context.ts'
-import type { AgentView, ClaimView, Convergence, NamesView, NodeView } from './view.ts'
-
-export interface ViewWorld {
-  readonly cluster: Cluster
-  readonly peers: Peers
-  readonly admission: Admission
-  readonly liveness: LivenessJudge
-  readonly comparison: Comparison
-  readonly joining: Joining
-  readonly publisher: Publisher
-  readonly claimant: Claimant
-  readonly kernel: HostKernel
-  readonly ipam: Ipam
-  readonly leaks: Leaks
-  readonly keeping: KeptAddresses
-  readonly names: NamesView | undefined
-  said(): RecordContents
-}
+import type { AgentView, ClaimView, Convergence, NodeView } from './view.ts'
 
 /** Created once per agent. Every API call uses it and reads only the parts that it needs. */
-export function viewOf(context: Context, world: ViewWorld): AgentView {
+export function viewOf(world: Parts): AgentView {
+  const { context } = world
   const { config } = context
   const { cluster, publisher, joining, kernel, keeping, admission, ipam } = world
   const { records } = cluster
@@ -52,10 +25,8 @@ export function viewOf(context: Context, world: ViewWorld): AgentView {
     bridge: config.bridge,
     looksForNobody: !(config.seeded || config.discovers || config.hasInventory),
     ipam: ipam.view(),
-    names: world.names,
-    get lacksDnsRedirect() {
-      return kernel.dnsRedirect.isMissing
-    },
+    names: undefined,
+    ...world.features.reduce((views, { view }) => Object.assign(views, view), {}),
     get uplink() {
       return own.uplink.name
     },
@@ -69,7 +40,7 @@ export function viewOf(context: Context, world: ViewWorld): AgentView {
       return own.incarnation
     },
     get own() {
-      return own.preview(world.said())
+      return own.preview(world.contents())
     },
     get claims() {
       return claims(context, cluster)
@@ -121,7 +92,7 @@ function claims({ config }: Context, { ownership, records }: Cluster): ClaimView
 
 function nodes(
   { config, now, wallMs }: Context,
-  { cluster, peers, comparison, liveness, kernel }: ViewWorld,
+  { cluster, peers, comparison, liveness, finder }: Parts,
 ): NodeView[] {
   const { records } = cluster
   return records.records().map((record) => {
@@ -137,14 +108,12 @@ function nodes(
       liveness: state,
       sinceMs: since === undefined ? 0 : wallMs - (now - since),
       missedBy: state === 'alive' ? [] : liveness.missersOf(node),
-      paths: kernel.router.paths
-        .to(node)
-        .flatMap((path) => pathView(path, state, config, records) ?? []),
+      paths: finder.paths.to(node).flatMap((path) => pathView(path, state, config, records) ?? []),
     }
   })
 }
 
-function problems(context: Context, world: ViewWorld): Problem[] {
+function problems(context: Context, world: Parts): Problem[] {
   const { admission, kernel, leaks } = world
   return [
     ...context.problems(),
@@ -161,7 +130,7 @@ function ownClock({ config, startedAt }: Context): Problem[] {
   return isSet ? [] : [{ code: 'clock-unset', node: undefined, name: config.name }]
 }
 
-function refusedAnnouncements({ config }: Context, { cluster, publisher }: ViewWorld): Problem[] {
+function refusedAnnouncements({ config }: Context, { cluster, publisher }: Parts): Problem[] {
   return publisher.own.extras.flatMap((extra) => {
     const fault = extraFault(extra, config.self, config, cluster)
     if (!fault) return []
@@ -172,12 +141,12 @@ function refusedAnnouncements({ config }: Context, { cluster, publisher }: ViewW
 
 function convergence(
   { isReady }: Context,
-  { peers, comparison, claimant, kernel }: ViewWorld,
+  { peers, comparison, claimant, kernel, finder }: Parts,
 ): Convergence {
   const claimed = isReady && claimant.complete
   const digestsEqual = isReady && peers.ids().every((peer) => comparison.agrees(peer))
   const kernelEqual = isReady && kernel.isEqual
-  const pathsTested = kernel.arePathsTested
+  const pathsTested = finder.isSettled
   const converged = claimed && digestsEqual && kernelEqual && pathsTested
   return { claimed, digestsEqual, kernelEqual, pathsTested, converged }
 }

@@ -26,6 +26,7 @@ import type { Peers } from './records/peers.ts'
 import { isRecord, type NodeRecord, tombstoneOf } from './records/record.ts'
 import type { Context } from './step/context.ts'
 import { unreachable } from './step/invariant.ts'
+import type { Timer } from './step/timer.ts'
 import { listed } from './text/listed.ts'
 
 const leaveMs = 5_000
@@ -58,15 +59,13 @@ interface Pending {
 export class Commands {
   readonly #context: Context
   readonly #world: CommandWorld
+  readonly #leaveTimer: Timer
   #pending: readonly Pending[] = []
 
   constructor(context: Context, world: CommandWorld) {
     this.#context = context
     this.#world = world
-  }
-
-  get isWaiting(): boolean {
-    return this.#pending.length > 0
+    this.#leaveTimer = context.timer('leave', () => this.#stopAnyway())
   }
 
   answer(until: Pending['until'], instead?: CommandResult): void {
@@ -76,20 +75,25 @@ export class Commands {
     for (const { id, result } of ready) this.#replyOnceStored(id, instead ?? result())
   }
 
-  /** Called when nothing of this node is left on the host. The agent ends once its departure is stored. */
-  stop(): void {
-    if (this.#world.store.isStored) this.#end()
+  /** Answers the commands that wait for the kernel. An agent that has left ends once nothing of it remains. */
+  flush(): void {
+    const { kernel, farewell, store } = this.#world
+    const isLeaving = this.#context.phase === 'left'
+    const isAwaited = this.#pending.length > 0 || isLeaving
+    if (!isAwaited || !kernel.isSettled || farewell.isUnanswered) return
+    this.answer('settled')
+    if (isLeaving && kernel.isBridgeSettled && store.isStored) this.#end()
   }
 
   /** Called when a leaving node has waited long enough for its kernel and disk. */
-  stopAnyway(): void {
+  #stopAnyway(): void {
     for (const { id, result } of this.#pending) this.#reply(id, result())
     this.#pending = []
     this.#end()
   }
 
   #end(): void {
-    this.#context.nothingDue()
+    this.#context.cancelTimers()
     this.#context.emit({ type: 'stop', exitCode: 0 })
   }
 
@@ -273,7 +277,7 @@ export class Commands {
         ),
       )
     }
-    this.#context.nothingDue()
+    this.#context.cancelTimers()
     farewell.begin(publisher.leave())
     claimant.end()
     ipam.abandon()
@@ -282,7 +286,7 @@ export class Commands {
     this.#context.wake('leases', 'subnets', 'keeping')
     // Changes that were waiting will never be published.
     this.answer('published', hasLeft)
-    this.#context.dueIn('leave', leaveMs)
+    this.#leaveTimer.dueIn(leaveMs)
     const keepsKillSwitch = held > 0 && this.#context.config.encryption?.offer.isRequired === true
     this.#settle(id, () => this.#departure({ keepsKillSwitch }))
   }

@@ -5,6 +5,7 @@ import type { AdmissionMode, ReadPaper } from './admission/credential.ts'
 import type { Address } from './ip/address.ts'
 import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
+import type { Table } from './kernel/tables/table.ts'
 import type { NodeId, ProvenKey, Seal, WireguardOffer } from './records/record.ts'
 
 export interface CoreConfig {
@@ -48,8 +49,8 @@ export interface CoreConfig {
   /** True if there are configured or remembered nodes to wait for. */
   readonly seeded: boolean
   readonly discovers?: boolean
-  /** The gateways answer DNS. */
-  readonly dns?: boolean
+  /** The tables of all features, whether they are on or off. */
+  readonly tables?: readonly Table[]
   /** An orchestrator lists the hosts, by `hosts-listed`. */
   readonly hasInventory?: boolean
   readonly timing: CoreTiming

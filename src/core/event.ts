@@ -5,7 +5,7 @@ import type { Naming } from './addresses/naming.ts'
 import type { Reported } from './codes/code.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { DnsClients, ResourceName, ResourceOutcome } from './kernel/resources.ts'
+import type { ResourceOutcome } from './kernel/resources.ts'
 import type {
   BridgeScan,
   KernelChange,
@@ -61,7 +61,14 @@ export type Command =
    */
   | { readonly type: 'adopt'; readonly held: readonly HeldAddress[] }
 
+/** A feature's `core/` adds the events that its part hears. */
+// biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file
+export interface FeatureEvents {}
+
+export type FeatureEvent = FeatureEvents[keyof FeatureEvents]
+
 export type Event =
+  | FeatureEvent
   | { readonly type: 'started' }
   /** The deadline from `nextDeadline` is due. */
   | { readonly type: 'deadline' }
@@ -115,7 +122,7 @@ export type Event =
   | { readonly type: 'uplink-located'; readonly uplink: Uplink }
   | {
       readonly type: 'reconciled'
-      readonly resource: ResourceName
+      readonly resource: string
       readonly outcome: ResourceOutcome
     }
   | ({ readonly type: 'probe-echoed' } & ProbeEcho)
@@ -125,10 +132,6 @@ export type Event =
   | { readonly type: 'probes-overrun' }
   /** Another program changed the host's firewall and may have removed our part. */
   | { readonly type: 'firewall-changed' }
-  /** `fallbacks`: the host's resolvers to which the kernel can forward a container's query, the best first. */
-  | { readonly type: 'resolvers-changed'; readonly fallbacks: readonly Address[] }
-  /** All networks other than starling's from which containers may ask the agent's resolver. */
-  | { readonly type: 'dns-clients-changed'; readonly clients: readonly DnsClients[] }
   /** The last `persist-own` is stored, unless there is an `error`. */
   | { readonly type: 'own-persisted'; readonly error: string }
   /** All changes of the last `persist-leases` are stored, or none because of `error`. */

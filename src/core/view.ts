@@ -45,14 +45,14 @@ export interface AgentView {
   readonly kept: readonly KeptView[]
   /** Undefined if DNS is off. */
   readonly names: NamesView | undefined
-  /** The rules that lead DNS queries to the agent could not be written. */
-  readonly lacksDnsRedirect: boolean
 }
 
 /** Knows only containers that packets reach: none on a host that is down, and none that has lost its address. */
 export interface NamesView {
   /** Equal as long as all answers are. */
   readonly revision: number
+  /** The rules that lead DNS queries to the agent could not be written. */
+  readonly lacksRedirect: boolean
   /** Looks in the project, then in those around it. If many containers have the name, `turn` selects some. */
   resolve(asked: AskedName, turn: number): readonly Address[]
   /** True for `shop` while `db.shop` exists. */

@@ -35,8 +35,8 @@ import { version } from '../config/version.ts'
 import { Agent } from '../core/agent.ts'
 import type { OwnState } from '../core/effect.ts'
 import type { Event, Trouble } from '../core/event.ts'
-import type { Names } from '../core/names/names.ts'
 import { firewallName } from '../core/text/device-names.ts'
+import type { Names } from '../features/names/core/names.ts'
 import type { Discovery } from '../ports/discovery.ts'
 import type { DnsServer } from '../ports/dns.ts'
 import { addDuration, noDurations } from '../ports/durations.ts'
@@ -110,7 +110,7 @@ export async function runAgent(
       discover: config.discovers
         ? (await import('../adapters/mdns/discovery.ts')).MdnsDiscovery
         : undefined,
-      Names: config.dns ? (await import('../core/names/names.ts')).Names : undefined,
+      Names: config.dns ? (await import('../features/names/core/names.ts')).Names : undefined,
       log,
     }).run(stop)
     await leases.close()

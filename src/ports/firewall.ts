@@ -1,11 +1,7 @@
 /** Manages starling's table and rule in the host's firewall. */
 
-import type {
-  FirewallResource,
-  OwnTables,
-  ResourceOutcome,
-  ResourceRequest,
-} from '../core/kernel/resources.ts'
+import type { FirewallRequest, ResourceOutcome } from '../core/kernel/resources.ts'
+import type { OwnTables } from '../core/kernel/tables/tables.ts'
 import type { Answer } from './answer.ts'
 
 export interface Firewall {
@@ -13,7 +9,7 @@ export interface Firewall {
    * Writes only differences, all at once. Changes nothing of other programs, except for one rule with a comment in one
    * of their chains. Never rejects.
    */
-  reconcile(request: ResourceRequest<FirewallResource | 'survey'>): Answer<ResourceOutcome>
+  reconcile(request: FirewallRequest): Answer<ResourceOutcome>
   /**
    * Calls back when another program changed what `reconcile` maintains, as far as that can be noticed. A burst of
    * changes leads to one call.

@@ -1,7 +1,7 @@
 /** Finds out how this host would treat a packet. Changes nothing, and does not block the agent. */
 
 import type { Address, Family } from '../core/ip/address.ts'
-import type { OwnTables } from '../core/kernel/resources.ts'
+import type { OwnTables } from '../core/kernel/tables/tables.ts'
 import type {
   FirewallVerdict,
   Neighbour,

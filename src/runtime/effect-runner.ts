@@ -162,27 +162,28 @@ export class EffectRunner {
 
   #reconcile(request: ResourceRequest): void {
     const { kernel, firewall } = this.#options
-    const { resource, desired } = request
+    const { resource } = request
     const answered = (outcome: ResourceOutcome): Event => ({
       type: 'reconciled',
       resource,
       outcome,
     })
     const ended = (error: string): Event => answered({ error })
-    switch (resource) {
+    // nft takes its time, so kernel requests do not wait for it.
+    if (request.table) return this.#ask(firewall.reconcile(request), answered, ended)
+    switch (request.resource) {
       case 'bridge':
-        return this.#askKernel(() => kernel.configureBridge(desired), ended, ended)
+        return this.#askKernel(() => kernel.configureBridge(request.desired), ended, ended)
       case 'tunnel':
-        return this.#askKernel(() => kernel.configureTunnel(desired), ended, ended)
+        return this.#askKernel(() => kernel.configureTunnel(request.desired), ended, ended)
       case 'wireguard':
         // wireguard-go may hang, so routes do not wait for it.
-        return this.#ask(kernel.configureWireguard(desired), answered, ended)
+        return this.#ask(kernel.configureWireguard(request.desired), answered, ended)
       case 'forwarding': {
-        const { families, links } = desired
+        const { families, links } = request.desired
         return this.#askKernel(() => kernel.checkForwarding(families, links), answered, ended)
       }
       default:
-        // nft takes its time, so kernel requests do not wait for it.
         return this.#ask(firewall.reconcile(request), answered, ended)
     }
   }

@@ -56,7 +56,7 @@ export const mutations: Readonly<Record<string, Mutation>> = {
     checker: 'names',
     scenario: 'small-subnets',
     nodes: 4,
-    changes: one('src/core/names/names.ts', "this.#context.wake('record')", ''),
+    changes: one('src/features/names/core/names.ts', "this.#context.wake('record')", ''),
   },
   'an alien in the way is replaced': {
     checker: 'aliens',

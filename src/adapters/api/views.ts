@@ -1,9 +1,8 @@
 /** Converts an agent's view for the API. */
 
-import { domain } from '../../core/addresses/naming.ts'
+import { domain, nameserver } from '../../core/addresses/naming.ts'
 import { causesOf } from '../../core/codes/causes.ts'
 import type { Description, Level } from '../../core/codes/code.ts'
-import { nameserver } from '../../core/host/dns-redirect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { contains } from '../../core/ip/prefix.ts'

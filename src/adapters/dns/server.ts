@@ -1,10 +1,10 @@
 /** Runs the DNS server at this host's gateways, and follows them. */
 
-import { domain } from '../../core/addresses/naming.ts'
+import { domain, nameserver } from '../../core/addresses/naming.ts'
 import type { Event } from '../../core/event.ts'
-import { dnsListenPort, nameserver } from '../../core/host/dns-redirect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
+import { dnsListenPort } from '../../features/names/core/table.ts'
 import { repeat } from '../../ports/clock.ts'
 import type { DnsServer } from '../../ports/dns.ts'
 import type { Operator } from '../../ports/operator.ts'

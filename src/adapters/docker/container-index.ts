@@ -1,6 +1,6 @@
 /** Knows Docker's running containers by address, and the names on their networks other than starling's. */
 
-import { nameserver } from '../../core/host/dns-redirect.ts'
+import { nameserver } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { DockerContainer } from '../../ports/dns.ts'
 import type { Container, Endpoint } from './engine.ts'

@@ -4,8 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseJson } from '../../config/files/json.ts'
 import { writtenText } from '../../config/files/text.ts'
-import { domain } from '../../core/addresses/naming.ts'
-import { nameserver } from '../../core/host/dns-redirect.ts'
+import { domain, nameserver } from '../../core/addresses/naming.ts'
 
 export const daemonJson = '/etc/docker/daemon.json'
 

@@ -1,20 +1,36 @@
-/** Finds out whether rules of an earlier run may still exist. */
+/** Finds and removes the rules of an earlier run. */
 
-import type { FirewallResource } from '../../core/kernel/resources.ts'
+import type { Table } from '../../core/kernel/tables/table.ts'
 import { ownRulesOf } from './filter.ts'
 import { legacyTables } from './flavours.ts'
 import { openingChain } from './nft-opening.ts'
+import { OpeningRule } from './opening.ts'
 import { attempt, ProgramError } from './program.ts'
+import { KeptTable } from './table.ts'
 
-/** Asks the kernel, because rules also come back when another program restores a saved rule set. */
-export async function remainsOf(name: string): Promise<FirewallResource[]> {
-  const found = await inNftables(name)
-  return (await isInLegacy()) ? [...found, 'opening'] : found
+export interface Remains {
+  /** True if the rule that opens the firewall may exist. */
+  readonly hasOpening: boolean
+  hasTable(table: Table): boolean
 }
 
-export const guardName = (name: string): string => `${name}-tunnel`
-export const killSwitchName = (name: string): string => `${name}-encrypt`
-export const dnsRedirectName = (name: string): string => `${name}-dns`
+/** Asks the kernel, because rules also come back when another program restores a saved rule set. */
+export async function remainsOf(name: string): Promise<Remains> {
+  const lines = await listChains()
+  const chains = [ownRulesOf(name).chain, openingChain(name)]
+  // iptables may be installed without nft.
+  const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
+  return {
+    hasOpening: isInNftables || (await isInLegacy()),
+    hasTable: ({ suffix }) => lines?.has(`table inet ${name}${suffix} {`) === true,
+  }
+}
+
+/** Rejects with a ProgramError. */
+export async function removeRules(name: string, tables: readonly Table[]): Promise<void> {
+  for (const { suffix } of tables) await new KeptTable(name + suffix).remove()
+  await new OpeningRule(name).remove()
+}
 
 /** Reading the rules is expensive, and few hosts have legacy tables. */
 async function isInLegacy(): Promise<boolean> {
@@ -22,23 +38,13 @@ async function isInLegacy(): Promise<boolean> {
   return tables.flat().includes('filter')
 }
 
-/** Reads only the names of chains, which is fast even for a large firewall. */
-async function inNftables(name: string): Promise<FirewallResource[]> {
-  const signs: readonly (readonly [FirewallResource, string])[] = [
-    ['masquerade', `table inet ${name} {`],
-    ['guard', `table inet ${guardName(name)} {`],
-    ['killSwitch', `table inet ${killSwitchName(name)} {`],
-    ['dnsRedirect', `table inet ${dnsRedirectName(name)} {`],
-    ['opening', `chain ${ownRulesOf(name).chain} {`],
-    ['opening', `chain ${openingChain(name)} {`],
-  ]
+/** Reads only the names of chains, which is fast even for a large firewall. Undefined without nft. */
+async function listChains(): Promise<ReadonlySet<string> | undefined> {
   try {
     const { stdout } = await attempt(['nft', 'list', 'chains'])
-    const lines = new Set(stdout.split('\n').map((line) => line.trim()))
-    return signs.flatMap(([part, line]) => (lines.has(line) ? [part] : []))
+    return new Set(stdout.split('\n').map((line) => line.trim()))
   } catch (thrown) {
-    if (!(thrown instanceof ProgramError && thrown.isAbsent)) throw thrown
-    // iptables may be installed without nft.
-    return ['opening']
+    if (thrown instanceof ProgramError && thrown.isAbsent) return undefined
+    throw thrown
   }
 }

@@ -1,28 +1,10 @@
 /** Keeps one nftables table in its wanted state. */
 
+import type { TableContents } from '../../core/kernel/tables/table.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { attempt, complaint, ProgramError, run, type Write } from './program.ts'
 
 export type TableOutcome = 'as it was' | 'written' | 'restored'
-
-export interface TableContents {
-  readonly sets: readonly {
-    readonly name: string
-    /** Such as `type ipv4_addr`. A map's type and elements have the form `key : value`. */
-    readonly type: string
-    readonly elements: readonly string[]
-  }[]
-  readonly chains: readonly TableChain[]
-  /** Matches nft's listing of the rule without which the table is useless. */
-  readonly sign: RegExp
-}
-
-export interface TableChain {
-  readonly name: string
-  /** Type, hook and priority of a base chain. A table always has the same base chains. */
-  readonly base?: string
-  readonly rules: readonly string[]
-}
 
 /** The table was seen to be missing or without its main rule, and could not be written. */
 export class AbsentTable extends Error {}

@@ -1,8 +1,7 @@
 /** Removes what an agent has left in the kernel. */
 
 import { ask } from '../../adapters/doctor/fact.ts'
-import { remainsOf } from '../../adapters/firewall/remains.ts'
-import { removeRules } from '../../adapters/firewall/removal.ts'
+import { remainsOf, removeRules } from '../../adapters/firewall/remains.ts'
 import type { Config } from '../../config/config.ts'
 import { firewallName, tunnelDevice, wireguardDevice } from '../../core/text/device-names.ts'
 import { reasonOf } from '../../ports/thrown.ts'

@@ -7,6 +7,7 @@
 import type { Claimant } from '../claims/claimant.ts'
 import type { Cluster } from '../claims/cluster.ts'
 import { sameAwards } from '../claims/keepers.ts'
+import type { Publisher } from '../gossip/publisher.ts'
 import type { HostKernel } from '../host/kernel.ts'
 import type { Address } from '../ip/address.ts'
 import { compareAddresses } from '../ip/address.ts'
@@ -48,6 +49,7 @@ export interface KeptAddressesWorld {
   readonly ipam: Ipam
   readonly claimant: Claimant
   readonly kernel: HostKernel
+  readonly publisher: Pick<Publisher, 'retractIn'>
 }
 
 export class KeptAddresses {
@@ -178,7 +180,7 @@ export class KeptAddresses {
     if (cluster.keepers.isEmpty && this.#awarded.length === 0) return
     const before = ownersIn(this.#awarded)
     // Until in-sync, or while leases are unreadable, the earlier awards stay.
-    if (!isInSync || ipam.isUnreadable) return ipam.withhold(this.#leftBefore())
+    if (!isInSync || ipam.isUnreadable) return ipam.allocator.withhold(this.#leftBefore())
     const awards: Award[] = []
     const contested: Owned[] = []
     for (const prefix of this.#claimed) {
@@ -187,7 +189,7 @@ export class KeptAddresses {
       awards.push(...this.#awardsIn(prefix, owned, before))
     }
     const left = contested.filter(({ owner }) => owner !== config.self)
-    ipam.withhold(left.map(({ address }) => address))
+    ipam.allocator.withhold(left.map(({ address }) => address))
     const said = awards.slice(0, recordLimits.awarded)
     if (sameAwards(said, this.#awarded)) return
     this.#tellLeft(left)
@@ -195,7 +197,7 @@ export class KeptAddresses {
     this.#awarded = said
     // A container that may lose its address needs the award at once. Containers that only look for neighbours can wait.
     if (isUrgent) this.#context.wake('record')
-    else this.#context.dueIn('unsay', calmMs)
+    else this.#world.publisher.retractIn(calmMs)
   }
 
   #leftBefore(): Address[] {

@@ -7,6 +7,7 @@ import { gatewayOf } from '../ip/pool.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import type { Ipam } from './ipam.ts'
 import type { ContainerAnswer, Lease } from './lease.ts'
 import { isFound } from './lease.ts'
@@ -27,6 +28,7 @@ export class Leaks {
   /** How long a container must be missing before its lease is freed. Also the interval between checks. */
   readonly #leakMs: Millis
   readonly #wireCheck: WireCheck
+  readonly #timer: Timer
   #look: Look | undefined
   #unseen: readonly Lease[] = []
   /** A neighbour check is in progress. */
@@ -49,6 +51,7 @@ export class Leaks {
     this.#wireCheck = new WireCheck(leakMs, context.now)
     // The agent first has to observe the host for a while.
     this.#lookAt = context.now + leakMs
+    this.#timer = context.timer('leaks', () => context.wake('leases'))
   }
 
   flush(): void {
@@ -57,7 +60,7 @@ export class Leaks {
     this.#unseen = [...this.#unseen, ...granted.filter(isWitnessed)]
     if (!this.#look) this.#lookWhereDue()
     const isBusy = this.#look !== undefined || this.#isJudging
-    this.#context.dueAt('leaks', isBusy ? Number.POSITIVE_INFINITY : this.#lookAt)
+    this.#timer.dueAt(isBusy ? Number.POSITIVE_INFINITY : this.#lookAt)
   }
 
   looked(answers: readonly ContainerAnswer[]): void {

@@ -7,6 +7,7 @@ import type { CommandResult } from '../effect.ts'
 import { refuse } from '../effect.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import type { Lease, LeaseChange } from './lease.ts'
 
 /** How long a caller waits for the disk. */
@@ -34,6 +35,7 @@ export interface Write extends Work {
 
 export class LeaseWrites {
   readonly #context: Context
+  readonly #timer: Timer
   #next: Write[] = []
   #underWay: readonly Write[] = []
   /** The newest pending write of each attachment, by its key. */
@@ -43,6 +45,7 @@ export class LeaseWrites {
 
   constructor(context: Context) {
     this.#context = context
+    this.#timer = context.timer('leases', () => this.#expire())
   }
 
   get isBusy(): boolean {
@@ -54,7 +57,7 @@ export class LeaseWrites {
     const write = { ...work, changes, waiting: [...(work.waiting ?? [])], dueAt }
     this.#next.push(write)
     for (const key of work.attachments ?? []) this.#last.set(key, write)
-    if (work.waiting) this.#context.dueIn('leases', patienceMs)
+    if (work.waiting) this.#timer.dueIn(patienceMs)
     this.#context.wake('leases')
   }
 
@@ -66,7 +69,7 @@ export class LeaseWrites {
   join(write: Write, waiting: PendingReply): void {
     if (this.isSlow) return this.answer(waiting.id, slow)
     write.waiting.push(waiting)
-    this.#context.dueIn('leases', write.dueAt - this.#context.now)
+    this.#timer.dueIn(write.dueAt - this.#context.now)
   }
 
   answer(id: number, result: CommandResult): void {
@@ -87,18 +90,18 @@ export class LeaseWrites {
     context.wake('leases')
     context.report('leases', error !== '' && { code: 'leases-unwritable', reason: error })
     const unwanted = error === '' ? this.#finish(writes) : this.#fail(writes, error)
-    context.dueAt('leases', firstDue(this.#next))
+    this.#timer.dueAt(firstDue(this.#next))
     return unwanted
   }
 
   /** Answers callers that have waited too long. Their addresses stay reserved until the store answers. */
-  expire(): void {
+  #expire(): void {
     const context = this.#context
     this.isSlow = true
     context.report('slow', { code: 'leases-slow' })
     const all = [...this.#underWay, ...this.#next]
     for (const write of all) if (write.dueAt <= context.now) this.#reply(write, slow)
-    context.dueAt('leases', firstDue(all))
+    this.#timer.dueAt(firstDue(all))
   }
 
   /** `anew`: moves the stored leases aside first. */

@@ -1,6 +1,14 @@
 /** Turns what a runtime calls a container into DNS names. */
 
+import { type Address, address, type Family } from '../ip/address.ts'
+
 export const domain = 'starling.internal'
+
+/** The same on every host, so that one Compose file serves all: 169.254.83.53 and fd53:83::53. */
+export const nameserver: Readonly<Record<Family, Address>> = {
+  4: address(4, 0xa9fe_5335n),
+  6: address(6, 0xfd53_0083_0000_0000_0000_0000_0000_0053n),
+}
 
 /** All names are relative to `domain`. */
 export interface Naming {

@@ -14,6 +14,7 @@ import type { Backoff } from '../step/backoff.ts'
 import { backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import type { Ipam } from './ipam.ts'
 
 /** The kernel's neighbour table holds 1,024 entries and is shared with other links. */
@@ -29,6 +30,7 @@ export class Unleased {
   subnets: readonly Prefix[] = []
   readonly #context: Context
   readonly #ipam: Ipam
+  readonly #timer: Timer
   /** Each start compares the bridge's ports with the leases, and searches only if a port has none. */
   #stage: 'unread' | 'comparing' | 'searching' | 'done' = 'unread'
   #open: NeighbourQuestion[] = []
@@ -43,6 +45,7 @@ export class Unleased {
   constructor(context: Context, ipam: Ipam) {
     this.#context = context
     this.#ipam = ipam
+    this.#timer = context.timer('search', () => context.wake('leases'))
   }
 
   /** Calls back, in order, once all addresses in use are known. If that takes too long, it passes a refusal. */
@@ -67,11 +70,11 @@ export class Unleased {
   flush(): void {
     if (this.#stage === 'done') return
     const { now, startedAt } = this.#context
-    if (now < startedAt + patienceMs) this.#context.dueBy('search', startedAt + patienceMs)
+    if (now < startedAt + patienceMs) this.#timer.dueBy(startedAt + patienceMs)
     else for (const request of this.#waiting.splice(0)) request(stillSearching)
     // Leases that a reboot ended must be free before others can take their place.
     if (this.#stage === 'unread' || this.#ipam.isWriting) return
-    if (now < this.#scanAt) return this.#context.dueBy('search', this.#scanAt)
+    if (now < this.#scanAt) return this.#timer.dueBy(this.#scanAt)
     this.#scanAt = Number.POSITIVE_INFINITY
     this.#context.emit({ type: 'scan-bridge', questions: this.#open.slice(0, askedMax) })
   }
@@ -102,7 +105,7 @@ export class Unleased {
     this.#stage = 'done'
     this.subnets = []
     this.#report()
-    this.#context.dueAt('search', Number.POSITIVE_INFINITY)
+    this.#timer.dueAt(Number.POSITIVE_INFINITY)
     this.#context.wake('subnets', 'leases')
     for (const request of this.#waiting.splice(0)) request()
   }

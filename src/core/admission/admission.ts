@@ -1,18 +1,21 @@
 /** Applies the operator's papers: installs them, passes them on, and enforces them on all known nodes. */
 
-import type { Cluster } from '../claims/cluster.ts'
 import type { CommandResult } from '../effect.ts'
 import { agree, refuse } from '../effect.ts'
 import type { Event } from '../event.ts'
 import type { Family } from '../ip/address.ts'
 import { isPrivate } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
 import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStore } from '../records/own-state.ts'
 import type { Peers } from '../records/peers.ts'
 import type { Body, NodeId, NodeRecord } from '../records/record.ts'
+import type { RecordCache } from '../records/record-cache.ts'
+import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import type { SyncMessage } from '../sync-message.ts'
 import { syncLimits } from '../sync-message.ts'
 import type { Certificate, Paper, Revocation, TrustFault } from './credential.ts'
@@ -26,16 +29,21 @@ const refusedMs = 600_000
 const expiresSoonMs = 7 * 24 * 3_600_000
 
 export interface AdmissionWorld {
-  readonly cluster: Cluster
+  readonly records: RecordMap
+  readonly cache: RecordCache
   readonly peers: Peers
   readonly own: OwnRecord
   readonly store: OwnStore
+  /** Called with prefixes whose claims must be judged again. */
+  judge(prefixes: Iterable<Prefix>): void
+  expelled(): void
 }
 
 export class Admission {
   readonly trust: Trust
   readonly #context: Context
   readonly #world: AdmissionWorld
+  readonly #sweepTimer: Timer
   /** By address, when a peer from there was last refused. */
   readonly #refusedAt = new Map<string, { readonly peer: NodeId; readonly at: Millis }>()
   /** The two nodes that used each of these join tokens. */
@@ -45,15 +53,16 @@ export class Admission {
     this.#context = context
     this.trust = trust
     this.#world = world
+    this.#sweepTimer = context.timer('trust', () => this.#sweep())
   }
 
   start(): void {
     this.#judgeSelf()
     this.judgeOpenness()
-    if (this.#context.config.admission) this.#context.dueIn('trust', sweepMs)
+    if (this.#context.config.admission) this.#sweepTimer.dueIn(sweepMs)
   }
 
-  sweep(): void {
+  #sweep(): void {
     this.#judgeSelf()
     this.#expelUnfit()
     for (const [address, { at }] of this.#refusedAt) {
@@ -61,7 +70,7 @@ export class Admission {
       this.#refusedAt.delete(address)
       this.#context.report(`refused/${address}`)
     }
-    this.#context.dueIn('trust', sweepMs)
+    this.#sweepTimer.dueIn(sweepMs)
   }
 
   /** Returns why an entry of another node is not admitted. `remainMs` is 0 if only the fences of a tombstone count. */
@@ -277,21 +286,21 @@ export class Admission {
       this.#reusedTokens.delete(token)
       this.#context.report(`token/${token}`)
     }
-    this.#world.cluster.judge(this.trust.pins)
+    this.#world.judge(this.trust.pins)
   }
 
   /** Forgets all nodes that are no longer admitted, which removes their routes and frees their subnets. */
   #expelUnfit(): void {
     if (this.trust.mode !== 'signed') return
-    const { records } = this.#world.cluster
+    const { records } = this.#world
     const { config, now } = this.#context
     for (const { entry, remainMs } of records.allCarried(now)) {
       const { body } = entry
       const why = remainMs > 0 && body.origin !== config.self && this.refuses(body, remainMs)
       if (!why || !records.forget(body.origin)) continue
       this.#context.emit({ type: 'disconnect', peer: body.origin })
-      this.#context.dueIn('remember', 0)
-      this.#context.dueIn('overlay', 0)
+      this.#world.cache.storeIn(0)
+      this.#world.expelled()
       if (body.kind !== 'record') continue
       this.#context.note({ code: 'node-expelled', node: body.origin, name: body.name, why })
     }

@@ -7,6 +7,7 @@ import type { OwnStore } from '../records/own-state.ts'
 import { type Claim, recordLimits } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import { type ChoiceWorld, SubnetChoice } from './subnet-choice.ts'
 import { excludedShare, exclusionsOf, rankAmong } from './subnets.ts'
 
@@ -40,6 +41,7 @@ export class Claimant {
   readonly #context: Context
   readonly #world: ClaimantWorld
   readonly #choice: SubnetChoice
+  readonly #timer: Timer
   readonly #claims = new Map<Family, OwnClaim>()
   /** Since when this node has been leaving free subnets to nodes that rank before it. */
   readonly #waitingFrom = new Map<Family, Millis>()
@@ -62,6 +64,7 @@ export class Claimant {
       const isOurs = context.config.pools.some((pool) => isSubnet(pool, claim.prefix))
       if (isOurs) this.#set(claim)
     }
+    this.#timer = context.timer('claim', () => context.wake('claims'))
   }
 
   get claims(): Claim[] {
@@ -185,7 +188,7 @@ export class Claimant {
       if (this.#reviewPool(pool, isDue)) context.wake('record', 'subnets')
       this.#report(pool)
     }
-    context.dueAt('claim', this.#dueAt)
+    this.#timer.dueAt(this.#dueAt)
   }
 
   #reviewPool(pool: Pool, isDue: boolean): boolean {

@@ -1,7 +1,6 @@
 /** Derives from all records who holds, announces and keeps each prefix. */
 
 import type { Trust } from '../admission/trust.ts'
-import type { Announcements } from '../host/rib.ts'
 import { addressesIn } from '../ip/address-list.ts'
 import { isSubnet } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -11,6 +10,7 @@ import type { Claim, Entry, NodeId, NodeRecord } from '../records/record.ts'
 import { isSamePlace, recordIn } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
+import type { Timer } from '../step/timer.ts'
 import type { Announced, ExtraWorld } from './extras.ts'
 import { Announcers } from './extras.ts'
 import { Keepers } from './keepers.ts'
@@ -22,6 +22,19 @@ import { Tenure, Witnesses } from './tenure.ts'
 /** Minimum time between two checks of contested prefixes when only time has passed. */
 const lookMs = 1_000
 
+/** Everything that other nodes say about one prefix. */
+export interface Announcements {
+  readonly prefix: Prefix
+  /** The winning claim, which may be this node's own. */
+  readonly winner: Standing | undefined
+  /** Nodes that announce the prefix as an extra prefix. */
+  readonly announcers: Iterable<NodeId>
+  /** Returns the node that may keep the address. */
+  keeper(policy: { readonly self: NodeId; isGone(node: NodeId): boolean }): NodeId | undefined
+  readonly world: ExtraWorld
+  record(origin: NodeId): NodeRecord | undefined
+}
+
 export class Cluster implements ExtraWorld {
   readonly records: RecordMap
   readonly ownership: Ownership
@@ -32,6 +45,7 @@ export class Cluster implements ExtraWorld {
   readonly #context: Context
   readonly #trust: Trust
   readonly #peers: Peers
+  readonly #contestTimer: Timer
   /** Prefixes whose holder may have changed since `flush`. */
   readonly #judged = new Map<string, Prefix>()
   /** Prefixes whose announcer or keeper may have changed since `flush`. */
@@ -70,6 +84,7 @@ export class Cluster implements ExtraWorld {
       isEnded: ({ origin, claim }) => records.isEnded(origin, claim),
       isEnding,
     })
+    this.#contestTimer = context.timer('contest', () => this.judge(this.tenure.contested))
   }
 
   /** Must be called for every change of the records, and for nothing else. */
@@ -163,7 +178,7 @@ export class Cluster implements ExtraWorld {
     const { changed, begun, over } = this.tenure.review(judged, now)
     for (const contest of begun) this.#tellContested(contest)
     for (const { text } of over) this.#context.report(`contested/${text}`)
-    this.#context.dueAt('contest', this.tenure.nextDeadline(now))
+    this.#contestTimer.dueAt(this.tenure.nextDeadline(now))
     return { prefixes: this.#withInner(touched), isContested: changed }
   }
 

@@ -9,6 +9,7 @@ import { recordIn } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import { clockSetMs } from './ownership.ts'
 import { excludedShare } from './subnets.ts'
 
@@ -19,6 +20,7 @@ export class MemberReport {
   readonly #context: Context
   readonly #records: RecordMap
   readonly #peers: Peers
+  readonly #twinTimer: Timer
   /** Nodes for which two agents wrote the same version: their addresses, and when that was last seen. */
   readonly #twins = new Map<NodeId, { readonly hops: readonly Address[]; readonly at: Millis }>()
 
@@ -26,6 +28,7 @@ export class MemberReport {
     this.#context = context
     this.#records = records
     this.#peers = peers
+    this.#twinTimer = context.timer('twice', () => this.#forgetTwins())
   }
 
   changed({ node, before, after }: RecordChange): void {
@@ -38,14 +41,14 @@ export class MemberReport {
   /** Handles two different records of one node with the same version. */
   twinHeard({ origin, nextHops }: NodeRecord, other: NodeRecord): void {
     this.#twins.set(origin, { hops: [...nextHops, ...other.nextHops], at: this.#context.now })
-    this.#context.dueIn('twice', twiceMs)
+    this.#twinTimer.dueIn(twiceMs)
     this.#report(origin)
   }
 
   /** Clears nodes that have had only one agent for a while. */
-  forgetTwins(): void {
+  #forgetTwins(): void {
     for (const [node, { at }] of this.#twins) {
-      if (this.#context.now < at + twiceMs) this.#context.dueBy('twice', at + twiceMs)
+      if (this.#context.now < at + twiceMs) this.#twinTimer.dueBy(at + twiceMs)
       else this.#twins.delete(node)
       this.#report(node)
     }

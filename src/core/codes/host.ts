@@ -6,9 +6,6 @@ import { unreachable } from '../step/invariant.ts'
 import { listed } from '../text/listed.ts'
 import { type Description, error, event, info, problem, type Reported, warn } from './code.ts'
 
-/** `tunnel`: the guard of the tunnel. */
-export type FirewallPart = 'masquerade' | 'opening' | 'tunnel' | 'kill-switch' | 'dns'
-
 export const hostCodes = {
   'uplink-located': event<{ name: string; nextHops: readonly string[] }>({
     meaning: 'The agent found, or changed, the interface that leads to other hosts.',
@@ -135,7 +132,7 @@ export const hostCodes = {
             'find what sets it: grep -r forward /etc/sysctl.conf /etc/sysctl.d /etc/ufw',
           ),
   }),
-  'firewall-failed': problem<{ part: FirewallPart; error: string; isProgramMissing?: true }>({
+  'firewall-failed': problem<{ part: string; error: string; isProgramMissing?: true }>({
     meaning:
       '`nft` or `iptables` is missing or fails, or [firewalld](firewall.md#firewalld) keeps its table to itself. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
     examples: [
@@ -145,9 +142,9 @@ export const hostCodes = {
     ],
     describe: ({ part, error, isProgramMissing }) =>
       warn(
-        `cannot update ${rules[part]}: ${error}`,
+        `cannot update ${rulesOf(part)}: ${error}`,
         isProgramMissing
-          ? firewallMends[part]
+          ? (firewallMends[part] ?? installNft)
           : 'the agent tries again; nft list ruleset shows which rules are in force',
       ),
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
@@ -192,12 +189,12 @@ export const hostCodes = {
         'the agent tries again',
       ),
   }),
-  'firewall-restored': event<{ part: FirewallPart }>({
+  'firewall-restored': event<{ part: string }>({
     meaning: 'Another process changed our part of the firewall. The agent put it back at once.',
     examples: [{ part: 'masquerade' }, { part: 'opening' }, { part: 'tunnel' }],
     describe: ({ part }) =>
       warn(
-        `another process ${part === 'opening' ? 'removed' : 'changed'} ${rules[part]}: put back`,
+        `another process ${part === 'opening' ? 'removed' : 'changed'} ${rulesOf(part)}: put back`,
         'find what writes to the firewall: nft monitor',
       ),
   }),
@@ -219,7 +216,8 @@ export const hostCodes = {
   }),
 }
 
-const rules: Readonly<Record<FirewallPart, string>> = {
+/** By the fact `part`. A table that is missing here gets a general wording. */
+const rules: Readonly<Record<string, string>> = {
   masquerade: 'the rules that masquerade',
   opening: 'the rule that opens the firewall',
   tunnel: 'the rules that keep strangers out of the tunnel',
@@ -227,16 +225,17 @@ const rules: Readonly<Record<FirewallPart, string>> = {
   dns: 'the rules that lead DNS queries to the agent',
 }
 
-const firewallMends: Readonly<Record<FirewallPart, string>> = {
-  masquerade:
-    'apt-get install nftables brings nft, and the agent tries again; or start without --masquerade',
+const rulesOf = (part: string): string => rules[part] ?? `the rules for ${part}`
+
+const installNft = 'apt-get install nftables brings nft, and the agent tries again'
+
+const firewallMends: Readonly<Record<string, string>> = {
+  masquerade: `${installNft}; or start without --masquerade`,
   opening:
     'apt-get install iptables brings iptables, and the agent tries again; or start without --open-forward',
-  tunnel:
-    'apt-get install nftables brings nft, and the agent tries again; or start with --tunnel never',
-  'kill-switch':
-    'apt-get install nftables brings nft, and the agent tries again; with encrypt: required, containers get no address until then',
-  dns: 'apt-get install nftables brings nft, and the agent tries again; or set dns to false',
+  tunnel: `${installNft}; or start with --tunnel never`,
+  'kill-switch': `${installNft}; with encrypt: required, containers get no address until then`,
+  dns: `${installNft}; or set dns to false`,
 }
 
 function uplinkMissing(lack: UplinkLack): Description {

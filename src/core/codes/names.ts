@@ -1,6 +1,6 @@
 /** Codes about the names of containers. */
 
-import { nameserver } from '../host/dns-redirect.ts'
+import { nameserver } from '../addresses/naming.ts'
 import type { Blockage } from '../kernel/resources.ts'
 import { counted } from '../text/listed.ts'
 import { problem, type Reported, warn } from './code.ts'

@@ -1,7 +1,6 @@
 /** Works out what to send a neighbour so that both end up with the same records, without sending what both have. */
 
 import type { RecordMap } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import {
   type Carried,
@@ -10,12 +9,6 @@ import {
   type SyncMessage,
   syncLimits,
 } from '../sync-message.ts'
-
-const spreadMs = 200
-
-/** Passes on news from a comparison to the next neighbours, where gossip does not reach. */
-export const spreadSoon = (context: Context): void =>
-  context.dueIn('anti-entropy', spreadMs * (0.5 + context.rng()))
 
 export const probe = (set: RecordMap): SyncMessage => ({ type: 'probe', root: set.root })
 

@@ -9,15 +9,9 @@ import type { Context } from '../step/context.ts'
 import { unreachable } from '../step/invariant.ts'
 import { Overload } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import type { Delta, SyncMessage } from '../sync-message.ts'
-import {
-  answerBuckets,
-  answerProbe,
-  answerSummary,
-  answerWant,
-  probe,
-  spreadSoon,
-} from './anti-entropy.ts'
+import { answerBuckets, answerProbe, answerSummary, answerWant, probe } from './anti-entropy.ts'
 import { Clocks } from './clocks.ts'
 import type { Joining } from './joining.ts'
 import type { Overlay } from './overlay.ts'
@@ -26,6 +20,7 @@ import type { Sponsor } from './sponsor.ts'
 
 /** Digests often differ briefly while messages are in flight. Peers are asked only about lasting differences. */
 const agreementMs = 1_000
+const spreadMs = 200
 /**
  * While containers come and go, digests are seldom equal. If only names have changed since they last were, the peer is
  * asked again after `askMs`, and counts as agreeing for `agreesMs`.
@@ -46,6 +41,8 @@ export interface ComparisonWorld {
 export class Comparison {
   readonly #context: Context
   readonly #world: ComparisonWorld
+  readonly #agreementTimer: Timer
+  readonly #antiEntropyTimer: Timer
   readonly #clocks = new Clocks()
   /** The digest last sent to peers. */
   #rootTold = ''
@@ -62,13 +59,24 @@ export class Comparison {
   constructor(context: Context, world: ComparisonWorld) {
     this.#context = context
     this.#world = world
+    this.#agreementTimer = context.timer('agreement', () => this.#seekAgreement())
+    this.#antiEntropyTimer = context.timer('anti-entropy', () => this.#compare())
+  }
+
+  start(): void {
+    this.#antiEntropyTimer.dueIn(this.#context.config.timing.antiEntropyMs)
+  }
+
+  /** Passes on news to the next neighbours, where gossip does not reach. */
+  spreadSoon(): void {
+    this.#antiEntropyTimer.dueIn(spreadMs * (0.5 + this.#context.rng()))
   }
 
   connected(peer: NodeId): void {
     const { records, admission } = this.#world
     const isFirst = this.#context.config.self < peer
     this.#sayClock(peer)
-    this.#context.dueIn('agreement', agreementMs)
+    this.#agreementTimer.dueIn(agreementMs)
     if (isFirst) admission.compare(peer)
     // One side starts. A joining node always does, because it waits for the answer.
     if (isFirst || !this.#context.isInSync) this.#context.send(peer, probe(records))
@@ -81,7 +89,7 @@ export class Comparison {
     this.tellClocks()
   }
 
-  compare(): void {
+  #compare(): void {
     const { records, peers, admission } = this.#world
     const { config, rng } = this.#context
     const ids = peers.ids()
@@ -91,7 +99,7 @@ export class Comparison {
       this.#context.send(peer, probe(records))
     }
     // The jitter keeps nodes that started together from comparing at the same moment.
-    this.#context.dueIn('anti-entropy', config.timing.antiEntropyMs * (0.75 + rng() / 2))
+    this.#antiEntropyTimer.dueIn(config.timing.antiEntropyMs * (0.75 + rng() / 2))
   }
 
   probeDiffering(): void {
@@ -129,8 +137,8 @@ export class Comparison {
     if (peers.size === 0) return
     const at = now + agreementMs * (0.75 + rng() / 2)
     // Names may change without a pause, so they postpone nothing.
-    if (hasNews) this.#context.dueAt('agreement', at)
-    else this.#context.dueBy('agreement', at)
+    if (hasNews) this.#agreementTimer.dueAt(at)
+    else this.#agreementTimer.dueBy(at)
   }
 
   starved(): void {
@@ -139,8 +147,8 @@ export class Comparison {
 
   digestHeard(peer: NodeId, root: string): void {
     this.#rootHeard(peer, root)
-    if (root === this.#world.records.root || this.#context.isDue('agreement')) return
-    this.#context.dueIn('agreement', agreementMs)
+    if (root === this.#world.records.root || this.#agreementTimer.isSet) return
+    this.#agreementTimer.dueIn(agreementMs)
   }
 
   /**
@@ -148,12 +156,12 @@ export class Comparison {
    * seconds whether it agrees with its peers, however large the cluster. Of two peers, the one with the lower id asks
    * first, since the answer informs both.
    */
-  seekAgreement(): void {
+  #seekAgreement(): void {
     const { records, peers } = this.#world
     const { self, timing } = this.#context.config
     const { now } = this.#context
     // Its digest differs because it is behind with the gossip, and comparing would keep it there.
-    if (this.#isResting) return this.#context.dueAt('agreement', this.#overload.until)
+    if (this.#isResting) return this.#agreementTimer.dueAt(this.#overload.until)
     const open = peers.differing(records.root)
     const isRenaming = now - this.#renamedAt < agreementMs / 2
     for (const peer of open) {
@@ -162,7 +170,7 @@ export class Comparison {
     }
     if (open.length === 0) return
     // The delay doubles so that two nodes that cannot agree do not ask each other forever.
-    this.#context.dueIn('agreement', this.#agreementMs)
+    this.#agreementTimer.dueIn(this.#agreementMs)
     this.#agreementMs = Math.min(this.#agreementMs + 500, timing.antiEntropyMs)
   }
 
@@ -254,7 +262,7 @@ export class Comparison {
     if (want.length > 0) {
       this.#answer(peer, answerWant(records, { want, last }, this.#context.now))
     }
-    if (isNews && !this.#isResting) spreadSoon(this.#context)
+    if (isNews && !this.#isResting) this.spreadSoon()
     if (!last) return
     joining.enter('peer')
     // Only after news. Otherwise two nodes that cannot agree would compare forever.

@@ -3,6 +3,7 @@
 import type { Peers } from '../records/peers.ts'
 import type { Entry } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
+import type { Timer } from '../step/timer.ts'
 
 const toldMax = 8
 /** Together they stay well within the time that a leave may take. */
@@ -11,6 +12,7 @@ const repeats = { everyMs: 500, timesMax: 4 }
 export class Farewell {
   readonly #context: Context
   readonly #peers: Peers
+  readonly #timer: Timer
   #tombstone: Entry | undefined
   #times = 0
   /** True once a peer has sent the tombstone back. */
@@ -19,6 +21,7 @@ export class Farewell {
   constructor(context: Context, peers: Peers) {
     this.#context = context
     this.#peers = peers
+    this.#timer = context.timer('farewell', () => this.#say())
   }
 
   get isUnanswered(): boolean {
@@ -27,11 +30,11 @@ export class Farewell {
 
   begin(tombstone: Entry): void {
     this.#tombstone = tombstone
-    this.say()
+    this.#say()
   }
 
   /** Asks for the tombstone back. `last: false`: a joining peer must not take this for the answer that it waits for. */
-  say(): void {
+  #say(): void {
     const { self, timing } = this.#context.config
     const entry = this.#tombstone
     if (!entry || this.#peers.size === 0 || this.#times === repeats.timesMax) return this.#end()
@@ -39,7 +42,7 @@ export class Farewell {
     const carried = [{ entry, remainMs: timing.tombstoneMs }]
     for (const peer of this.#peers.ids().slice(0, toldMax))
       this.#context.send(peer, { type: 'delta', carried, want: [self], last: false })
-    this.#context.dueIn('farewell', repeats.everyMs)
+    this.#timer.dueIn(repeats.everyMs)
   }
 
   /** Called for each entry about this node that a peer sends. */

@@ -13,6 +13,7 @@ import type { Body, NodeRecord } from '../records/record.ts'
 import { recordLimits } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import type { Joining } from './joining.ts'
 import type { Publisher } from './publisher.ts'
 
@@ -38,6 +39,9 @@ export interface IdentityWorld {
 export class Identity {
   readonly #context: Context
   readonly #world: IdentityWorld
+  readonly #probeTimer: Timer
+  readonly #copyTimer: Timer
+  readonly #moveTimer: Timer
   /** This node's record from its last run, until the host's present address is known. */
   #former: NodeRecord | undefined
   /** The record of another host that may use this identity. */
@@ -56,6 +60,9 @@ export class Identity {
     this.#context = context
     this.#world = world
     this.#former = former?.nextHops.length ? former : undefined
+    this.#probeTimer = context.timer('identity', () => this.#lookAgain())
+    this.#copyTimer = context.timer('copies', () => this.#forgetCopies())
+    this.#moveTimer = context.timer('move', () => this.#completeMove())
   }
 
   start(): void {
@@ -113,7 +120,7 @@ export class Identity {
     }
     this.#looks += 1
     const most = isKnown && type !== 'displaced' ? looksAfterwards : looksMin[type]
-    if (this.#looks < most) return this.#context.dueIn('identity', isKnown ? laterMs : soonMs)
+    if (this.#looks < most) return this.#probeTimer.dueIn(isKnown ? laterMs : soonMs)
     this.#goOn()
     this.#succeed(rival)
     if (rival.version.incarnation >= own.incarnation) publisher.refute(rival, 'older-self')
@@ -121,11 +128,11 @@ export class Identity {
 
   /** The time that a host spent alone does not count towards its move. */
   connected(): void {
-    if (this.#world.peers.size === 1 && this.#context.isDue('move')) this.#beginMove()
+    if (this.#world.peers.size === 1 && this.#moveTimer.isSet) this.#beginMove()
   }
 
   /** Called when the cluster has long known this host as the node. A host that is alone or stays out gains nothing. */
-  completeMove(): void {
+  #completeMove(): void {
     const { own, peers } = this.#world
     if (!this.#context.isReady || peers.size === 0) return this.#beginMove()
     own.formerly = []
@@ -133,7 +140,7 @@ export class Identity {
     this.#context.wake('record')
   }
 
-  lookAgain(): void {
+  #lookAgain(): void {
     const { self: peer } = this.#context.config
     const { addresses = [] } = this.#rival ?? {}
     if (this.#rival) this.#context.emit({ type: 'probe-peer', peer, addresses })
@@ -146,16 +153,16 @@ export class Identity {
     this.#copies.set(at, { address, at: now })
     const facts = { name: config.name, at, here: this.#here, yielding: false }
     this.#context.report(`copy/${at}`, { code: 'duplicate-identity', ...facts })
-    this.#context.dueIn('copies', metMs)
+    this.#copyTimer.dueIn(metMs)
     this.#tell()
   }
 
   /** Forgets copies that no longer ask. */
-  forgetCopies(): void {
+  #forgetCopies(): void {
     const { now } = this.#context
     for (const [text, { at }] of this.#copies) {
       if (now - at < metMs) {
-        this.#context.dueIn('copies', at + metMs - now)
+        this.#copyTimer.dueIn(at + metMs - now)
         continue
       }
       this.#copies.delete(text)
@@ -178,7 +185,7 @@ export class Identity {
 
   #beginMove(): void {
     const { now, config } = this.#context
-    this.#context.dueAt('move', now + moveTenures * config.timing.tenureMs)
+    this.#moveTimer.dueAt(now + moveTenures * config.timing.tenureMs)
   }
 
   /** Takes the place of an absent host that outranks this one, as a fresh copy of it would. */
@@ -206,7 +213,7 @@ export class Identity {
     this.#context.markUnmet('identity')
     if (!isNew) return
     this.#looks = 0
-    this.lookAgain()
+    this.#lookAgain()
   }
 
   #giveWay(rival: NodeRecord): void {
@@ -217,7 +224,7 @@ export class Identity {
     const facts = { name: context.config.name, at, here: this.#here, yielding: true }
     context.report('identity', { code: 'duplicate-identity', ...facts })
     context.markUnmet('identity')
-    context.dueIn('identity', laterMs)
+    this.#probeTimer.dueIn(laterMs)
     context.wake('subnets')
     if (this.#isOnline === false) return
     this.#isOnline = false

@@ -10,6 +10,7 @@ import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Troubles } from '../step/reported-problems.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 
 /**
  * Gives newcomers time to join and to become known through others. Without this delay a whole cluster would dial them
@@ -32,6 +33,8 @@ export class Joining {
   readonly #peers: Peers
   readonly #troubles: Troubles
   readonly #inventory: Inventory
+  readonly #joinTimer: Timer
+  readonly #seekTimer: Timer
   readonly #entered: () => void
   #neighbours: readonly Neighbour[] = []
   /** The neighbours and listed hosts that this node dials. */
@@ -57,6 +60,8 @@ export class Joining {
     this.#troubles = troubles
     this.#inventory = inventory
     this.#entered = entered
+    this.#joinTimer = context.timer('join', () => this.#timeout())
+    this.#seekTimer = context.timer('seek', () => this.#seek())
   }
 
   get heard(): number {
@@ -67,8 +72,8 @@ export class Joining {
     const { self, seeded, discovers, hasInventory = false, timing } = this.#context.config
     this.#remembersOthers = this.#records.records().some(({ origin }) => origin !== self)
     this.#asksInventory = hasInventory && !this.#records.record(self)
-    if (seeded || this.#asksInventory) this.#context.dueIn('join', timing.joinTimeoutMs)
-    else if (discovers) this.#context.dueIn('join', timing.discoveryMs)
+    if (seeded || this.#asksInventory) this.#joinTimer.dueIn(timing.joinTimeoutMs)
+    else if (discovers) this.#joinTimer.dueIn(timing.discoveryMs)
     else this.enter('no-seeds')
     if (this.#asksInventory) this.#enterIfFirst()
   }
@@ -119,7 +124,7 @@ export class Joining {
     if (this.#context.isInSync) return
     const { joinTimeoutMs } = this.#context.config.timing
     this.#context.markMet('cluster')
-    this.#context.dueAt('join', Number.POSITIVE_INFINITY)
+    this.#joinTimer.dueAt(Number.POSITIVE_INFINITY)
     this.#context.report('join-held')
     if (by === 'timeout' && this.#peers.size === 0 && !this.#isLast) {
       this.#context.report('alone', { code: 'joined-alone', waitedMs: joinTimeoutMs })
@@ -129,22 +134,22 @@ export class Joining {
     this.#review()
   }
 
-  timeout(): void {
+  #timeout(): void {
     const { joinTimeoutMs } = this.#context.config.timing
     // Other nodes do not answer a node that is not admitted.
-    if (!this.#context.isMet('admission')) return this.#context.dueIn('join', joinTimeoutMs)
+    if (!this.#context.isMet('admission')) return this.#joinTimer.dueIn(joinTimeoutMs)
     const isBlind = this.#asksInventory && this.#inventory.isAwaited
-    if (isBlind || this.#maySomebodyAnswer()) return this.#context.dueIn('join', lookAgainMs)
+    if (isBlind || this.#maySomebodyAnswer()) return this.#joinTimer.dueIn(lookAgainMs)
     if (this.#peers.size === 0 || this.#hasWaitedForPeer) return this.#enterAlone()
     this.#hasWaitedForPeer = true
-    this.#context.dueIn('join', joinTimeoutMs)
+    this.#joinTimer.dueIn(joinTimeoutMs)
   }
 
   /** Called when this node may have become admitted. The nodes that it dials get the full time to answer. */
   waitAgain(): void {
     const { config, now, isInSync } = this.#context
     if (!isInSync && (config.seeded || this.#sought.length > 0))
-      this.#context.dueAt('join', now + config.timing.joinTimeoutMs)
+      this.#joinTimer.dueAt(now + config.timing.joinTimeoutMs)
   }
 
   /** Called whenever the uplink was checked. */
@@ -163,7 +168,7 @@ export class Joining {
    * Members are dialled by the nodes that watch them. On an IPv6-only LAN, members are heard under link-local
    * addresses, which records do not contain. Each of those is dialled once and then left alone if it is a member.
    */
-  seek(): void {
+  #seek(): void {
     const members = new Set(this.#records.records().flatMap(({ addresses }) => addresses))
     const strangers = this.#strangers()
     this.#dial([...this.#neighbours.filter((each) => !members.has(dialable(each))), ...strangers])
@@ -187,8 +192,7 @@ export class Joining {
 
   #seekSoon(): void {
     const { config, rng } = this.#context
-    if (config.discovers || config.hasInventory)
-      this.#context.dueIn('seek', seekAfterMs * (1 + rng()))
+    if (config.discovers || config.hasInventory) this.#seekTimer.dueIn(seekAfterMs * (1 + rng()))
   }
 
   #enterIfFirst(): void {
@@ -198,7 +202,7 @@ export class Joining {
       return
     if (this.#areSeedsSelf) this.enter('seeds-are-self')
     else if (seeded || !this.#asksInventory) return
-    else if (discovers) this.#context.dueIn('join', timing.discoveryMs)
+    else if (discovers) this.#joinTimer.dueIn(timing.discoveryMs)
     else this.enter('no-seeds')
   }
 
@@ -240,7 +244,7 @@ export class Joining {
       return this.enter(isFirst ? 'nobody-heard' : 'timeout')
     }
     this.#context.report('join-held', { code: 'join-held', seeds })
-    this.#context.dueIn('join', config.timing.joinTimeoutMs)
+    this.#joinTimer.dueIn(config.timing.joinTimeoutMs)
   }
 }
 

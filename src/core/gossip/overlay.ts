@@ -5,16 +5,20 @@ import type { LivenessJudge } from '../liveness/liveness.ts'
 import { isDown } from '../liveness/observations.ts'
 import { fnv1a } from '../records/digest.ts'
 import type { Peers } from '../records/peers.ts'
+import { fullMeshMax } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
-import type { RecordMap } from '../records/record-map.ts'
+import { type Entry, recordIn } from '../records/record.ts'
+import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import { spanOf } from '../records/ring.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
+import type { Joining } from './joining.ts'
 
-/** Up to this many nodes, every node connects to every other. */
-export const fullMeshMax = 32
 /** Expected number of additional random neighbours. They keep the network's diameter small. */
 const chords = 6
+/** Above the full mesh, members change in bursts. The overlay is computed once per burst. */
+const burstMs = 100
 
 /**
  * Returns the neighbours of `self` in ascending order. The relation is symmetric. Random neighbours are chosen by
@@ -47,12 +51,20 @@ const leisure = { calmMs: 1_000, waitMsMax: 3_000, promptMax: 4 }
 /** A cluster that is still growing may outgrow the full mesh. Until `calmMs` after a join, only a smaller one is full. */
 const growing = { meshMax: 16, calmMs: 30_000 }
 
+export interface OverlayWorld {
+  readonly records: RecordMap
+  readonly peers: Peers
+  readonly liveness: LivenessJudge
+  readonly joining: Pick<Joining, 'membersChanged'>
+}
+
 /** Keeps this node connected to its neighbours among the living nodes, and closes connections that it does not need. */
 export class Overlay {
   readonly #context: Context
   readonly #records: RecordMap
   readonly #peers: Peers
   readonly #liveness: LivenessJudge
+  readonly #timer: Timer
   /** Connected nodes that are not neighbours, and since when. */
   readonly #unneededSince = new Map<NodeId, Millis>()
   /** The neighbours that the transport has been given. */
@@ -62,22 +74,35 @@ export class Overlay {
   /** Since when new neighbours have been waiting to be dialled. */
   #waitingSince: Millis | undefined
 
-  constructor(context: Context, records: RecordMap, peers: Peers, liveness: LivenessJudge) {
+  constructor(context: Context, { records, peers, liveness, joining }: OverlayWorld) {
     this.#context = context
     this.#records = records
     this.#peers = peers
     this.#liveness = liveness
+    this.#timer = context.timer('overlay', () => {
+      joining.membersChanged()
+      this.#draw()
+    })
+  }
+
+  drawIn(delayMs: Millis): void {
+    this.#timer.dueIn(delayMs)
+  }
+
+  changed({ before, after }: RecordChange): void {
+    if (dialledAt(before) !== dialledAt(after))
+      this.drawIn(this.#records.size <= fullMeshMax ? 0 : burstMs)
   }
 
   /** Above the full mesh, a new connection may be superfluous. */
   connected(): void {
-    if (this.#records.size > fullMeshMax) this.#context.dueIn('overlay', releaseMs)
+    if (this.#records.size > fullMeshMax) this.#timer.dueIn(releaseMs)
   }
 
   disconnected(peer: NodeId): void {
     const isSponsor = this.#sponsor?.peer === peer
     if (isSponsor) this.#sponsor = undefined
-    if (isSponsor || this.#waitingSince !== undefined) this.#context.dueIn('overlay', 0)
+    if (isSponsor || this.#waitingSince !== undefined) this.#timer.dueIn(0)
   }
 
   /** Called for each message that a peer sends as a sponsor. */
@@ -89,7 +114,7 @@ export class Overlay {
     return this.#sponsor?.at ?? Number.NEGATIVE_INFINITY
   }
 
-  draw(): void {
+  #draw(): void {
     const liveness = this.#liveness
     const living = this.#records.members.filter((node) => !isDown(liveness.of(node)))
     const { sites, watched } = liveness
@@ -118,7 +143,7 @@ export class Overlay {
     const waits =
       wanted.length > Math.max(old.length, leisure.promptMax) && this.#peers.size > 0 && now < until
     this.#waitingSince = waits ? since : undefined
-    if (waits) this.#context.dueBy('overlay', until)
+    if (waits) this.#timer.dueBy(until)
     return waits ? old : wanted
   }
 
@@ -131,7 +156,7 @@ export class Overlay {
       const grownAt = this.#sponsoredAt + growing.calmMs
       if (living.length <= growing.meshMax || grownAt <= this.#context.now)
         return neighbours(self, possible)
-      this.#context.dueBy('overlay', grownAt)
+      this.#timer.dueBy(grownAt)
       const sparse = new Set(neighbours(self, possible, growing.meshMax))
       const isWanted = (node: NodeId) =>
         sparse.has(node) || watched.span.has(node) || this.#peers.has(node)
@@ -177,7 +202,7 @@ export class Overlay {
       if (waitMs > 0) nextMs = Math.min(nextMs, waitMs)
       else if (connected * 2 > wanted.size) this.#context.emit({ type: 'disconnect', peer: id })
     }
-    this.#context.dueIn('overlay', nextMs)
+    this.#timer.dueIn(nextMs)
   }
 
   /**
@@ -197,3 +222,7 @@ export class Overlay {
     return !span.has(this.#context.config.self)
   }
 }
+
+/** Undefined for a node that has ended. */
+const dialledAt = (entry: Entry | undefined): string | undefined =>
+  recordIn(entry)?.addresses.join()

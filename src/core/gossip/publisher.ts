@@ -5,13 +5,13 @@ import type { Tenure } from '../claims/tenure.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import type { OwnRecord, RecordContents } from '../records/own-record.ts'
 import type { OwnStore } from '../records/own-state.ts'
-import type { Body, Entry } from '../records/record.ts'
+import { fullMeshMax } from '../records/peers.ts'
+import type { Body, Entry, NodeRecord } from '../records/record.ts'
 import { recordLimits, tombstoneOf } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import { spreadSoon } from './anti-entropy.ts'
-import { fullMeshMax } from './overlay.ts'
+import type { Timer } from '../step/timer.ts'
 
 /** Minimum time between two publications, so that a burst of changes is published once. */
 const publishMs = 20
@@ -30,13 +30,20 @@ export interface PublisherWorld {
   readonly tenure: Tenure
   /** Collects what other parts want in the record. They complete pending changes first. */
   said(): RecordContents
-  names(): string
+  /** The features' fields. */
+  optional(): Partial<NodeRecord>
+  published(): void
+  /** Passes a record on by comparisons. */
+  spreadSoon(): void
 }
 
 export class Publisher {
   readonly own: OwnRecord
   readonly #context: Context
   readonly #world: PublisherWorld
+  readonly #publishTimer: Timer
+  readonly #witnessTimer: Timer
+  readonly #retractTimer: Timer
   #publishedAt: Millis = Number.NEGATIVE_INFINITY
   #witnessedAt: Millis = Number.NEGATIVE_INFINITY
   #refutedAt: Millis = Number.NEGATIVE_INFINITY
@@ -47,11 +54,22 @@ export class Publisher {
     this.#context = context
     this.own = own
     this.#world = world
+    this.#publishTimer = context.timer('publish', () => {
+      this.#publish()
+      world.published()
+    })
+    this.#witnessTimer = context.timer('witness', () => this.#bearWitness())
+    this.#retractTimer = context.timer('retract', () => this.#publishCalmly())
+  }
+
+  /** Publishes the end of a report later, unless another change takes it along. */
+  retractIn(delayMs: Millis): void {
+    this.#retractTimer.dueIn(delayMs)
   }
 
   /** True if the current claims are published, so that others can have objected to them. */
   get isSettled(): boolean {
-    const isPending = this.#isHeldBack || this.#context.isDue('publish')
+    const isPending = this.#isHeldBack || this.#publishTimer.isSet
     return !isPending || !Number.isFinite(this.#publishedAt)
   }
 
@@ -75,34 +93,34 @@ export class Publisher {
   }
 
   soon(): void {
-    if (this.#context.isDue('publish')) return
-    this.#context.dueAt('publish', Math.max(this.#context.now, this.#publishedAt + publishMs))
+    if (this.#publishTimer.isSet) return
+    this.#publishTimer.dueAt(Math.max(this.#context.now, this.#publishedAt + publishMs))
   }
 
-  publish(): void {
+  #publish(): void {
     if (!this.#write('gossip')) return
     this.#publishedAt = this.#context.now
   }
 
   /** Publishes a change that is not urgent. In a large cluster only comparisons spread it. */
-  publishCalmly(): void {
-    if (this.#world.records.size <= fullMeshMax) this.publish()
+  #publishCalmly(): void {
+    if (this.#world.records.size <= fullMeshMax) this.#publish()
     else this.#write('comparing')
   }
 
   witnessSoon(): void {
     const { now, rng } = this.#context
     const waitMs = Math.max(0, this.#witnessedAt + witnessMs - now)
-    this.#context.dueIn('witness', waitMs + witnessSpreadMs * rng())
+    this.#witnessTimer.dueIn(waitMs + witnessSpreadMs * rng())
   }
 
   /**
    * Publishes what this node knows about contested prefixes. All nodes do that at the same time, so in a large cluster
    * only comparisons spread it: each node gets each record once, and nobody can make the cluster send more.
    */
-  bearWitness(): void {
+  #bearWitness(): void {
     this.#witnessedAt = this.#context.now
-    this.publishCalmly()
+    this.#publishCalmly()
   }
 
   /** Called when other nodes report this one missing. */
@@ -117,13 +135,13 @@ export class Publisher {
   refute(foreign: Body, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
     // Gossip does not return to a host with the sender's identity. A twin gets the answer by comparison.
-    spreadSoon(this.#context)
+    this.#world.spreadSoon()
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })
-    if (!isInSync || this.#context.isDue('publish')) return
+    if (!isInSync || this.#publishTimer.isSet) return
     // Repeated evictions must not make this node publish without limit.
     this.#refutedAt = Math.max(now, this.#refutedAt + refuteMs)
-    this.#context.dueAt('publish', this.#refutedAt)
+    this.#publishTimer.dueAt(this.#refutedAt)
   }
 
   /** Returns the tombstone. */
@@ -153,19 +171,19 @@ export class Publisher {
     const entry = this.#seal()
     this.#take(entry)
     if (by === 'gossip') this.#context.emit({ type: 'publish', entry })
-    else spreadSoon(this.#context)
+    else this.#world.spreadSoon()
     tenure.said(this.#context.now)
     this.#context.wake('claims')
     return true
   }
 
-  /** Names give way if the record would be too long, because other nodes would refuse all of it. */
+  /** The features' fields give way if the record would be too long, because other nodes would refuse all of it. */
   #seal(): Entry {
     const { seal } = this.#context.config
     const record = this.own.record(this.#world.said())
-    const names = this.#world.names()
-    const named = names === '' ? undefined : seal({ ...record, names })
-    return named && named.envelope.length <= recordLimits.recordBytes ? named : seal(record)
+    const optional = this.#world.optional()
+    const full = Object.keys(optional).length > 0 && seal({ ...record, ...optional })
+    return full && full.envelope.length <= recordLimits.recordBytes ? full : seal(record)
   }
 
   #take(entry: Entry): void {

@@ -13,16 +13,15 @@ import type { Endings } from '../liveness/endings.ts'
 import type { LivenessJudge } from '../liveness/liveness.ts'
 import { isDown } from '../liveness/observations.ts'
 import type { Peers } from '../records/peers.ts'
+import { fullMeshMax } from '../records/peers.ts'
 import type { Entry, NodeId, NodeRecord } from '../records/record.ts'
 import { compareVersions, isRenamed, recordIn } from '../records/record.ts'
 import type { RecordChange } from '../records/record-map.ts'
 import { type RecordMap, supersedes } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Carried } from '../sync-message.ts'
-import { spreadSoon } from './anti-entropy.ts'
 import type { Farewell } from './farewell.ts'
 import type { Identity } from './identity.ts'
-import { fullMeshMax } from './overlay.ts'
 import type { Sponsor } from './sponsor.ts'
 
 /** Limit on news passed on individually per second. */
@@ -42,6 +41,7 @@ export interface HearingWorld {
   readonly identity: Identity
   readonly sponsor: Sponsor
   readonly farewell: Farewell
+  spreadSoon(): void
 }
 
 /** `isNews`: the entry changed something here. */
@@ -136,7 +136,7 @@ export class Hearing {
     const credit = Math.min(newsMax, news + ((now - at) / 1_000) * newsMax)
     const isSpent = credit < 1 + reserve
     this.#credit = { news: isSpent ? credit : credit - 1, at: now }
-    if (isSpent) spreadSoon(this.#context)
+    if (isSpent) this.#world.spreadSoon()
     return isSpent
   }
 

@@ -8,12 +8,13 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { LivenessJudge } from '../liveness/liveness.ts'
 import { isDown } from '../liveness/observations.ts'
 import type { Peers } from '../records/peers.ts'
+import { fullMeshMax } from '../records/peers.ts'
 import { type NodeId, recordIn } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import { deltas, probe } from './anti-entropy.ts'
-import { fullMeshMax } from './overlay.ts'
 
 /** Enough for a newcomer to put its dials off for as long as it may, and then to make them. */
 const sponsorMs = 10_000
@@ -32,6 +33,7 @@ export interface SponsorWorld {
 export class Sponsor {
   readonly #context: Context
   readonly #world: SponsorWorld
+  readonly #timer: Timer
   /** The sponsored peers, and until when. */
   readonly #newcomers = new Map<NodeId, Millis>()
   /** The subnets offered to connected newcomers that have claimed none yet. */
@@ -48,6 +50,7 @@ export class Sponsor {
   constructor(context: Context, world: SponsorWorld) {
     this.#context = context
     this.#world = world
+    this.#timer = context.timer('sponsor', () => this.#flush())
   }
 
   sponsors(peer: NodeId): boolean {
@@ -60,7 +63,7 @@ export class Sponsor {
     const isNew = context.isInSync && !this.#world.records.record(peer)
     if (!isNew || this.#newcomers.size >= fullMeshMax) return
     this.#newcomers.set(peer, context.now + sponsorMs)
-    context.dueIn('sponsor', sponsorMs)
+    this.#timer.dueIn(sponsorMs)
     const subnets = this.#world.claimant.vacant([...this.#offers.values()].flat())
     this.#offers.set(peer, subnets)
     context.send(peer, { type: 'welcome', subnets })
@@ -71,14 +74,15 @@ export class Sponsor {
     this.#asked.delete(peer)
   }
 
-  /** Called only while the deadline `sponsor` is set. It stays set as long as there are newcomers. */
   changed({ node, before, after }: RecordChange): void {
+    // The timer stays set as long as there are newcomers.
+    if (!this.#timer.isSet) return
     const { config, from, now } = this.#context
     const { claims = [] } = recordIn(after) ?? {}
     if (claims.length > 0) this.#offers.delete(node)
     // It belongs to another part of the cluster, where it has connections.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#end(node)
-    this.#context.dueBy('sponsor', Math.max(now, this.#passedAt + passMs))
+    this.#timer.dueBy(Math.max(now, this.#passedAt + passMs))
     // Gossip takes this node's own record to all peers, and above the full mesh those of newcomers too.
     if (node === config.self) return
     const { records, peers } = this.#world
@@ -92,10 +96,10 @@ export class Sponsor {
 
   /** Called when a peer has told its digest. */
   answered(peer: NodeId): void {
-    if (this.#asked.delete(peer) && this.#asked.size === 0) this.#context.dueIn('sponsor', 0)
+    if (this.#asked.delete(peer) && this.#asked.size === 0) this.#timer.dueIn(0)
   }
 
-  flush(): void {
+  #flush(): void {
     const { now } = this.#context
     const { records } = this.#world
     for (const [peer, news] of this.#news) {
@@ -107,7 +111,7 @@ export class Sponsor {
       this.#passedAt = now
     }
     for (const [peer, until] of this.#newcomers) {
-      if (until > now) this.#context.dueBy('sponsor', until)
+      if (until > now) this.#timer.dueBy(until)
       else this.#end(peer)
     }
     this.#seekAgreement()

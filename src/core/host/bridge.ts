@@ -13,6 +13,7 @@ import { recordIn } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import type { Resource } from './reconciler.ts'
 
 /** Time for another program that removed a port to attach it to another bridge. */
@@ -20,17 +21,25 @@ const strayMs = 1_000
 /** Limits the list if the bridge with the old addresses never returns. */
 const gatewaysMax = 16
 
+interface BridgeWorld {
+  readonly store: OwnStore
+  readonly host: Host
+  readonly recheck: Timer
+  /** True while a gateway would let containers send packets that no rule stops yet. */
+  isHeld(): boolean
+}
+
 export class Bridge implements Resource<BridgeState> {
   readonly backoff = { minMs: 250, maxMs: 10_000 }
   /** Addresses that this agent or an earlier run put on links. It never removes any others. */
   gateways: readonly LinkAddress[]
   /** The subnets that are being searched for containers. The search needs their gateways. */
   searched: readonly Prefix[] = []
-  /** True while a gateway could let containers send plaintext. */
-  isHeld = false
   readonly #context: Context
   readonly #store: OwnStore
   readonly #host: Host
+  readonly #recheck: Timer
+  readonly #isHeld: () => boolean
   #wanted: readonly LinkAddress[] = []
   #answers = noAnswers
   /** The addresses that the bridge answers for. Undefined if that is unknown. */
@@ -40,12 +49,14 @@ export class Bridge implements Resource<BridgeState> {
   /** Ports that another program removed from the bridge, by interface index. */
   readonly #strays = new Map<number, { readonly name: string; readonly dueAt: Millis }>()
 
-  constructor(context: Context, store: OwnStore, host: Host) {
+  constructor(context: Context, { store, host, recheck, isHeld }: BridgeWorld) {
     const { gateways, entry } = store.stored
     const { kept = [], awarded = [] } = recordIn(entry) ?? {}
     this.#context = context
     this.#store = store
     this.#host = host
+    this.#recheck = recheck
+    this.#isHeld = isHeld
     this.gateways = gateways
     this.#answered = kept.length + awarded.length > 0 ? undefined : noAnswers
   }
@@ -80,12 +91,12 @@ export class Bridge implements Resource<BridgeState> {
   }
 
   desired(): BridgeState | 'undecided' {
-    if (this.isHeld) return 'undecided'
+    if (this.#isHeld()) return 'undecided'
     if (!this.searched.every((subnet) => isAmong(this.#wanted, this.#gatewayOf(subnet))))
       return 'undecided'
     const { now, config } = this.#context
     for (const { dueAt } of this.#strays.values()) {
-      if (dueAt > now) this.#context.dueBy('resources', dueAt)
+      if (dueAt > now) this.#recheck.dueBy(dueAt)
     }
     return {
       name: config.bridge,

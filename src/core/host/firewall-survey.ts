@@ -1,18 +1,17 @@
 /** The resource that reads other programs' firewall rules while there are other hosts or DNS is on. It writes nothing. */
 
 import type { Family } from '../ip/address.ts'
-import { gatewayOf } from '../ip/pool.ts'
-import type { Prefix } from '../ip/prefix.ts'
 import type {
-  DnsClients,
   DnsQueries,
   OuterPackets,
   ResourceOutcome,
   Survey,
+  SurveyFindings,
 } from '../kernel/resources.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import { follower } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
 import type { Router } from './router.ts'
@@ -20,25 +19,28 @@ import type { Router } from './router.ts'
 /** The time that `--open-forward` gets to undo a drop before it is reported. */
 const openingMs = 3_000
 
+interface DnsSurvey {
+  queries(): readonly DnsQueries[]
+  judged(blockage: SurveyFindings['dnsBlockage']): void
+}
+
 export class FirewallSurvey implements Resource<Survey | undefined> {
   readonly backoff = { minMs: 10_000, maxMs: 60_000 }
   readonly spacingMs = 250
   readonly recheckMs = 10_000
-  /** Networks other than starling's, from which containers with several networks send their queries. */
-  dnsClients: readonly DnsClients[] = []
+  /** Set by the feature that answers DNS. */
+  dns: DnsSurvey | undefined
   readonly #context: Context
   readonly #router: Router
-  readonly #subnets: () => readonly Prefix[]
   readonly #follow: ReturnType<typeof follower<Survey | undefined>>
   #wasDesired = false
   #blockedSince: Millis | undefined
   #untracked: readonly OuterPackets[] = []
 
-  constructor(context: Context, router: Router, subnets: () => readonly Prefix[]) {
+  constructor(context: Context, router: Router, recheck: Timer) {
     this.#context = context
     this.#router = router
-    this.#subnets = subnets
-    this.#follow = follower(context)
+    this.#follow = follower(context, recheck)
   }
 
   /** The families in which the host's rules are known to pass untracked packets to this UDP port. */
@@ -53,7 +55,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const revision =
       router.reachableRevision + router.paths.revision + router.paths.encryptedRevision
     const { passages } = router
-    const querying = this.#context.config.dns ? this.#queries() : []
+    const querying = this.dns?.queries() ?? []
     const own = [passages, querying]
     const survey = this.#follow({ own, revision }, () => this.#surveyOf(passages, querying))
     this.#wasDesired ||= survey !== undefined
@@ -65,7 +67,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const { config, now } = this.#context
     const { blockage, dnsBlockage, untracked = [] } = findings ?? {}
     const { bridge } = config
-    this.#context.report('dns', dnsBlockage && { code: 'dns-dropped', ...dnsBlockage })
+    this.dns?.judged(dnsBlockage)
     this.#untracked = untracked
     const since = this.#blockedSince ?? now
     this.#blockedSince = blockage && since
@@ -83,15 +85,6 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
   /** A firewall that cannot be read is not a problem. */
   problem(): Problem | undefined {
     return undefined
-  }
-
-  #queries(): DnsQueries[] {
-    const { bridge } = this.#context.config
-    return this.#subnets().flatMap((subnet) =>
-      [{ bridge, from: subnet }, ...this.dnsClients]
-        .filter(({ from }) => from.family === subnet.family)
-        .map((clients) => ({ ...clients, to: gatewayOf(subnet) })),
-    )
   }
 
   #surveyOf(passages: readonly string[], querying: readonly DnsQueries[]): Survey | undefined {

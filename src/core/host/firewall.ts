@@ -1,14 +1,19 @@
 /** The resources for starling's parts of the host's firewall. */
 
-import type { FirewallPart } from '../codes/host.ts'
 import type { Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { outermost } from '../ip/prefix.ts'
-import type { Masquerade, Resources, TunnelGuard } from '../kernel/resources.ts'
+import type { Resources } from '../kernel/resources.ts'
+import type { TunnelGuard } from '../kernel/tables/guard.ts'
+import { guardTable } from '../kernel/tables/guard.ts'
+import type { Masquerade } from '../kernel/tables/masquerade.ts'
+import { masqueradeTable } from '../kernel/tables/masquerade.ts'
+import type { Table } from '../kernel/tables/table.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import type { Resource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
@@ -17,6 +22,8 @@ const firewallFollowMs = 1_000
 
 export interface FirewallWorld {
   readonly router: Router
+  /** Makes the reconciler ask again what is desired. */
+  readonly recheck: Timer
   readonly survey: { untracked(port: number): Family[] }
   /** The subnets in which this host's containers have addresses. */
   subnets(): readonly Prefix[]
@@ -31,11 +38,11 @@ export interface FirewallWorld {
  */
 export function masqueradeResource(
   context: Context,
-  { router, subnets, extras }: FirewallWorld,
-): Resource<Resources['masquerade']> {
+  { router, recheck, subnets, extras }: FirewallWorld,
+): Resource {
   const { firewall, bridge, port: probePort } = context.config
-  const follow = follower<Masquerade>(context)
-  return firewallResource(context, 'masquerade', () => {
+  const follow = follower<Masquerade>(context, recheck)
+  return tableResource(context, masqueradeTable, () => {
     if (!firewall?.masquerades || router.mode === 'purged') return undefined
     const { isInSync } = context
     const sources = subnets()
@@ -70,12 +77,12 @@ export function openingResource(context: Context, router: Router): Resource<Reso
 
 export function guardResource(
   context: Context,
-  { router, subnets, served, extras, survey }: FirewallWorld,
-): Resource<Resources['guard']> {
+  { router, recheck, subnets, served, extras, survey }: FirewallWorld,
+): Resource {
   const { tunnel, bridge, port: probePort } = context.config
   const { paths } = router
-  const follow = follower<TunnelGuard>(context)
-  return firewallResource(context, 'tunnel', () => {
+  const follow = follower<TunnelGuard>(context, recheck)
+  return tableResource(context, guardTable, () => {
     if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
     const [sources, announced, untracked] = [subnets(), extras(), survey.untracked(tunnel.port)]
@@ -96,9 +103,19 @@ export function guardResource(
   })
 }
 
-export function firewallResource<T>(
+/** `desired` returns undefined if the table must not exist. */
+export const tableResource = <State>(
   context: Context,
-  part: FirewallPart,
+  table: Table<State>,
+  desired: Resource<State | undefined>['desired'],
+): Resource<State | undefined> & { readonly table: Table } => ({
+  ...firewallResource(context, table.part, desired),
+  table,
+})
+
+function firewallResource<T>(
+  context: Context,
+  part: string,
   desired: Resource<T>['desired'],
 ): Resource<T> {
   return {
@@ -127,6 +144,7 @@ interface Inputs {
 /** Caches a value. It follows this host's own state at once, and other nodes every `followMs`. */
 export function follower<T>(
   context: Context,
+  recheck: Timer,
   followMs = firewallFollowMs,
 ): (inputs: Inputs, compute: () => T) => T {
   let last: (Inputs & { readonly value: T; readonly until: Millis }) | undefined
@@ -137,7 +155,7 @@ export function follower<T>(
       // The reconciler compares the value in every step, which is free only for the same object.
       const value = last && isEqual(last.value, fresh) ? last.value : fresh
       last = { ...inputs, value, until: context.now + followMs }
-    } else if (isStale) context.dueBy('resources', last.until)
+    } else if (isStale) recheck.dueBy(last.until)
     return last.value
   }
 }

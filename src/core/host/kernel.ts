@@ -2,7 +2,6 @@
 
 import type { Claimant } from '../claims/claimant.ts'
 import type { Event } from '../event.ts'
-import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type {
   BridgeAnswers,
@@ -11,15 +10,13 @@ import type {
   LinkAddress,
   RouteResult,
 } from '../kernel/route.ts'
-import { isDown } from '../liveness/observations.ts'
+import type { Table } from '../kernel/tables/table.ts'
 import type { Candidate } from '../paths/candidates.ts'
-import { Handshakes } from '../paths/encryption/handshakes.ts'
-import { Relays } from '../paths/nat/relays.ts'
-import type { Detour, Path } from '../paths/path.ts'
+import type { Path } from '../paths/path.ts'
 import type { Readiness } from '../paths/probe.ts'
-import { Prober } from '../paths/prober.ts'
 import type { OwnRecord } from '../records/own-record.ts'
-import { hasMoved, type NodeId, recordIn } from '../records/record.ts'
+import type { OwnStore } from '../records/own-state.ts'
+import { recordIn } from '../records/record.ts'
 import type { RecordChange } from '../records/record-map.ts'
 import type { Backoff } from '../step/backoff.ts'
 import { backoffMs } from '../step/backoff.ts'
@@ -27,13 +24,14 @@ import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { Millis } from '../step/rng.ts'
-import { isAdmitted } from './admitted.ts'
+import type { Timer } from '../step/timer.ts'
 import { Bridge } from './bridge.ts'
-import { DnsRedirect } from './dns-redirect.ts'
-import { guardResource, masqueradeResource, openingResource } from './firewall.ts'
+import { guardResource, masqueradeResource, openingResource, tableResource } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
 import { ForwardingSwitch } from './forwarding.ts'
 import { killSwitchResource } from './kill-switch.ts'
+import { passesProbes } from './probe-readiness.ts'
+import type { Resource } from './reconciler.ts'
 import { Reconciler } from './reconciler.ts'
 import { Router, type RouterWorld } from './router.ts'
 import { Doubts } from './staleness.ts'
@@ -41,28 +39,26 @@ import { tunnelResource } from './tunnel-device.ts'
 import { wireguardResource } from './wireguard-device.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
-const firewallResources = ['masquerade', 'opening', 'guard', 'killSwitch', 'dnsRedirect'] as const
 /** Number of changes to assume when notifications were lost. More than a quiet kernel has. */
 const lostChanges = 1_000
 
 export interface HostWorld extends RouterWorld {
   readonly own: OwnRecord
+  readonly store: OwnStore
   readonly claimant: Claimant
 }
 
 export class HostKernel {
   readonly router: Router
-  readonly prober: Prober
-  readonly relays: Relays
-  readonly dnsRedirect: DnsRedirect
+  readonly survey: FirewallSurvey
   readonly #context: Context
   readonly #world: HostWorld
   readonly #doubts: Doubts
   readonly #bridge: Bridge
   readonly #forwarding: ForwardingSwitch
-  readonly #survey: FirewallSurvey
-  readonly #handshakes: Handshakes
   readonly #reconciler: Reconciler
+  readonly #resyncTimer: Timer
+  readonly #exclusionTimer: Timer
   /** The revision of `reachable` that the firewall knows. */
   #reachableRevision = 0
   #subnets: readonly Prefix[] = []
@@ -81,60 +77,53 @@ export class HostKernel {
       ...this.#subnets,
       ...world.own.extras,
     ])
-    this.#bridge = new Bridge(context, world.store, this.router.host)
-    this.#bridge.isHeld = context.config.encryption?.offer.isRequired === true
-    this.#forwarding = new ForwardingSwitch(context)
     const { router } = this
-    const { records } = world.cluster
-    const subnets = () => [...this.#subnets, ...this.#kept]
-    const survey = new FirewallSurvey(context, router, subnets)
-    this.#survey = survey
+    const recheck = context.timer('resources', () => this.look())
+    const isHeld = () => this.withholdsAddresses
+    this.#resyncTimer = context.timer('kernel', () => this.resync())
+    this.#exclusionTimer = context.timer('exclusions', () => this.#exclude())
+    this.#bridge = new Bridge(context, { ...world, recheck, isHeld })
+    this.#forwarding = new ForwardingSwitch(context)
+    this.survey = new FirewallSurvey(context, router, recheck)
     const own = {
-      router,
-      survey,
-      subnets,
+      ...{ ...world, router, recheck, survey: this.survey, records: world.cluster.records },
+      subnets: () => this.subnets,
       served: () => this.#subnets,
       extras: () => world.own.extras,
+      mayHaveContainers: () => this.#mayHaveContainers,
     }
-    this.dnsRedirect = new DnsRedirect(context, own)
-    const handshakes = new Handshakes(context, router.paths)
-    this.#handshakes = handshakes
-    this.#reconciler = new Reconciler(context, {
+    // The table of a feature that is off is swept.
+    const ofFeatures = (context.config.tables ?? []).map((table) => [
+      table.name,
+      tableResource(context, table, () => undefined),
+    ])
+    this.#reconciler = new Reconciler(context, recheck, {
       bridge: this.#bridge,
       forwarding: this.#forwarding,
       masquerade: masqueradeResource(context, own),
       opening: openingResource(context, router),
       guard: guardResource(context, own),
-      tunnel: tunnelResource(context, router),
-      killSwitch: killSwitchResource(context, {
-        ...own,
-        records,
-        mayHaveContainers: () => this.#mayHaveContainers,
-      }),
-      wireguard: wireguardResource(context, {
-        router,
-        handshakes,
-        own: world.own,
-        offerChanged: () => this.offerChanged(),
-      }),
-      dnsRedirect: this.dnsRedirect.resource,
-      survey,
+      tunnel: tunnelResource(context, own),
+      killSwitch: killSwitchResource(context, own),
+      wireguard: wireguardResource(context, own),
+      ...Object.fromEntries(ofFeatures),
+      survey: this.survey,
     })
-    this.relays = new Relays(context, {
-      ...world,
-      records,
-      paths: router.paths,
-      changed: () => this.offerChanged(),
-    })
-    this.prober = new Prober(context, {
-      paths: router.paths,
-      peers: world.peers,
-      records,
-      sites: world.liveness.sites,
-      readiness: (path, candidate) => this.#readiness(path, candidate),
-      hasGateway: (subnet) => router.host.has(gatewayOf(subnet)),
-      isOwnAddress: (address) => router.host.has(address),
-    })
+  }
+
+  /** Lets a feature decide about one of the tables that it has declared. */
+  keepTable(resource: Resource & { readonly table: Table }): void {
+    this.#reconciler.replace(resource.table.name, resource)
+  }
+
+  /** The subnets in which this host's containers have addresses. */
+  get subnets(): Prefix[] {
+    return [...this.#subnets, ...this.#kept]
+  }
+
+  /** True until this run has written the rules that containers need. After a leave, the gateways must go anyway. */
+  get withholdsAddresses(): boolean {
+    return this.#context.phase !== 'left' && this.#reconciler.withholdsAddresses
   }
 
   /** True if the kernel has and uses exactly the wanted routes. A confirmed subnet counts only once it is served. */
@@ -154,21 +143,8 @@ export class HostKernel {
     return this.#reconciler.isMet('bridge')
   }
 
-  /** True while encryption is required and this run has yet to write the kill switch. No container may start. */
-  get mayLeak(): boolean {
-    return this.#bridge.isHeld
-  }
-
   get gateways(): readonly LinkAddress[] {
     return this.#bridge.gateways
-  }
-
-  get detours(): readonly Detour[] {
-    return this.router.paths.detours
-  }
-
-  get arePathsTested(): boolean {
-    return this.prober.isSettled && this.#handshakes.isSettled
   }
 
   get #isKnown(): boolean {
@@ -178,7 +154,7 @@ export class HostKernel {
   start(): void {
     this.router.wantDump()
     this.locateUplink()
-    this.#context.dueIn('kernel', this.#context.config.timing.resyncMs)
+    this.#resyncTimer.dueIn(this.#context.config.timing.resyncMs)
     this.look()
   }
 
@@ -187,7 +163,7 @@ export class HostKernel {
     this.router.wantDump()
     this.#doubtAll(1)
     this.#doubts.settle('fib')
-    this.#context.dueIn('kernel', this.#context.config.timing.resyncMs)
+    this.#resyncTimer.dueIn(this.#context.config.timing.resyncMs)
   }
 
   /**
@@ -208,8 +184,6 @@ export class HostKernel {
   /** `leases`: how many containers still have an address. */
   leave(leases: number): void {
     this.#mayHaveContainers = leases > 0
-    // The gateways must go even if the kill switch was never written.
-    this.#bridge.isHeld = false
     this.removeRoutes()
   }
 
@@ -223,26 +197,15 @@ export class HostKernel {
     this.#context.wake('kernel')
   }
 
-  connected(peer: NodeId): void {
-    const { cluster, peers } = this.#world
-    const record = cluster.records.record(peer)
-    if (record?.wireguard && peers.dialledAt(record))
-      for (const { prefixes } of this.router.paths.to(peer)) this.reselect([...prefixes.values()])
-    this.prober.connected(peer)
-  }
-
   /** Handles a change of a record, which may have other next hops. */
   changed({ node, before, after }: RecordChange): void {
     if (node === this.#context.config.self) {
       const [was = [], is = []] = [before, after].map((entry) => recordIn(entry)?.extras)
       if (is.length > 0 && textOf(is) !== textOf(was)) this.#checkForwarding()
-      if (textOf(is) !== textOf(was)) this.router.ownPrefixesChanged()
+      if (textOf(is) !== textOf(was)) this.router.checks.ownPrefixesChanged()
       // The firewall admits packets to announced prefixes.
       return this.#context.wake('host')
     }
-    const isRelay = [before, after].some((entry) => recordIn(entry)?.wireguard?.isRelay)
-    if (isRelay && hasMoved({ before, after }))
-      this.reselect(this.router.paths.prefixesThrough(node))
     const hops = {
       before: recordIn(before)?.nextHops ?? [],
       after: recordIn(after)?.nextHops ?? [],
@@ -257,7 +220,7 @@ export class HostKernel {
     if (textOf(subnets) === textOf(this.#subnets) && isEqual(searched, this.#bridge.searched))
       return
     this.#subnets = subnets
-    this.router.ownPrefixesChanged()
+    this.router.checks.ownPrefixesChanged()
     this.#bridge.searched = searched
     this.#bridge.serve({ subnets, kept: this.#kept })
     this.look()
@@ -274,7 +237,7 @@ export class HostKernel {
     this.look()
   }
 
-  exclude(): void {
+  #exclude(): void {
     this.#excludedAt = this.#context.now
     this.#world.claimant.exclude()
   }
@@ -284,27 +247,16 @@ export class HostKernel {
     this.#context.emit({ type: 'locate-uplink', subnets })
   }
 
-  /** Called when this node's record says something new about NAT or WireGuard. */
-  offerChanged(): void {
-    const { own } = this.#world
-    this.relays.review()
-    if (this.router.paths.here) this.router.relocate(own.uplink.ifindex, own.underlay)
-    this.#context.wake('record')
-    this.look()
-  }
-
-  #readiness(path: Path, candidate: Candidate): Readiness {
-    if (isDown(this.#world.liveness.of(path.node))) return 'unable'
+  readiness(path: Path, candidate: Candidate): Readiness {
     const readiness = this.router.readiness(path, candidate)
-    return readiness === 'ready' &&
-      !isAdmitted(path, candidate, this.router.paths, this.#reconciler)
-      ? 'unready'
-      : readiness
+    if (readiness !== 'ready') return readiness
+    return passesProbes(path, candidate, this.router.paths, this.#reconciler) ? 'ready' : 'unready'
   }
 
   #checkForwarding(): void {
     const { claimant, own } = this.#world
-    if (this.mayLeak || (claimant.confirmed.length === 0 && own.extras.length === 0)) return
+    if (this.withholdsAddresses || (claimant.confirmed.length === 0 && own.extras.length === 0))
+      return
     this.#doubts.settle('forwarding')
     this.#forwarding.links = this.router.passages
     this.#reconciler.markDirty('forwarding')
@@ -320,7 +272,7 @@ export class HostKernel {
       case 'kernel-unreadable':
         this.router.dumpFailed()
         this.#context.report('kernel', { code: 'kernel-unreadable', reason: event.reason })
-        return this.#context.dueIn('kernel', writeBackoff.minMs)
+        return this.#resyncTimer.dueIn(writeBackoff.minMs)
       case 'kernel-changed':
         return this.#changedByOthers(event.changes)
       case 'kernel-overrun':
@@ -331,28 +283,11 @@ export class HostKernel {
       case 'next-hops-looked-up':
         return this.router.lookedUp(event.answers)
       case 'usage-looked-up':
-        return this.router.used(event.answers)
+        return this.router.checks.answered(event.answers)
       case 'reconciled':
-        if (this.#reconciler.answered(event.resource, event.outcome)) this.router.wantDump()
-        if (event.resource === 'bridge') this.#checkForwarding()
-        if (this.mayLeak && this.#reconciler.observed('killSwitch')) {
-          this.#bridge.isHeld = false
-          this.#checkForwarding()
-          this.#context.wake('subnets')
-        }
-        return
-      case 'resolvers-changed':
-        this.dnsRedirect.fallbacks = event.fallbacks
-        return
-      case 'dns-clients-changed':
-        this.#survey.dnsClients = event.clients
-        return
+        return this.#reconciled(event)
       case 'firewall-changed':
-        this.#reconciler.markDirty('survey')
-        // A saved rule set that is restored may also bring back parts that are off.
-        if (!firewallResources.some((name) => this.#reconciler.isDesired(name))) return
-        for (const name of firewallResources) this.#reconciler.markDirty(name)
-        return
+        return this.#reconciler.firewallChanged()
       default:
         return unreachable(event)
     }
@@ -382,6 +317,14 @@ export class HostKernel {
     this.#context.wake('kernel', 'host', 'paths')
   }
 
+  #reconciled({ resource, outcome }: Extract<Event, { type: 'reconciled' }>): void {
+    const wasWithholding = this.withholdsAddresses
+    if (this.#reconciler.answered(resource, outcome)) this.router.wantDump()
+    const isReleased = wasWithholding && !this.withholdsAddresses
+    if (resource === 'bridge' || isReleased) this.#checkForwarding()
+    if (isReleased) this.#context.wake('subnets')
+  }
+
   #dumped(dump: KernelDump): void {
     const isFirst = !this.#isKnown
     this.#context.markMet('kernel')
@@ -396,7 +339,7 @@ export class HostKernel {
       this.router.ask('next-hops')
       if (this.router.mode === 'active') this.allowRemovals()
     }
-    this.exclude()
+    this.#exclude()
   }
 
   /** Retries writes that failed for no known reason, less and less often. */
@@ -404,7 +347,7 @@ export class HostKernel {
     this.router.applied(results)
     if (results.some(({ outcome }) => outcome === 'failed' || outcome === 'forbidden')) {
       this.#failedWrites += 1
-      this.#context.dueIn('kernel', backoffMs(writeBackoff, this.#failedWrites))
+      this.#resyncTimer.dueIn(backoffMs(writeBackoff, this.#failedWrites))
     } else if (results.length > 0) this.#failedWrites = 0
   }
 
@@ -412,14 +355,13 @@ export class HostKernel {
     const { config, now } = this.#context
     for (const change of changes) this.#bridge.changed(change)
     this.router.changed(changes)
-    if (this.#context.isDue('exclusions')) return
-    if (!changes.some((change) => this.#maySurround(change))) return
+    if (this.#exclusionTimer.isSet) return
+    if (!changes.some((change) => this.#mayChangeExclusions(change))) return
     const at = Math.max(now, this.#excludedAt + config.timing.exclusionMs)
-    this.#context.dueAt('exclusions', at)
+    this.#exclusionTimer.dueAt(at)
   }
 
-  /** True if the change may affect a network that no node can claim. */
-  #maySurround(change: KernelChange): boolean {
+  #mayChangeExclusions(change: KernelChange): boolean {
     if ('address' in change) return true
     return (
       'route' in change && !change.route.owned && this.router.locals.isInPools(change.route.prefix)
@@ -433,7 +375,7 @@ export class HostKernel {
       if (belief === 'uplink') this.locateUplink()
       else if (belief === 'forwarding') this.#checkForwarding()
       else this.router.ask(belief)
-      if (belief === 'usage' || belief === 'marked-usage') this.router.askUsage()
+      if (belief === 'usage' || belief === 'marked-usage') this.router.checks.ask()
     }
   }
 
@@ -449,8 +391,6 @@ export type KernelReport = Extract<
     type:
       | `kernel-${string}`
       | 'firewall-changed'
-      | 'resolvers-changed'
-      | 'dns-clients-changed'
       | 'routes-applied'
       | 'next-hops-looked-up'
       | 'usage-looked-up'

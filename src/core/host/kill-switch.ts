@@ -3,12 +3,13 @@
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { contains, outermost } from '../ip/prefix.ts'
-import type { KillSwitch, Resources } from '../kernel/resources.ts'
+import type { KillSwitch } from '../kernel/tables/kill-switch.ts'
+import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import { endpointsOf, holdsEndpoint } from '../paths/candidates.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areApart } from '../records/sites.ts'
 import type { Context } from '../step/context.ts'
-import { type FirewallWorld, firewallResource, follower } from './firewall.ts'
+import { type FirewallWorld, follower, tableResource } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
 import { isLetIn } from './rib.ts'
 
@@ -22,13 +23,13 @@ const followMs = 250
 
 export function killSwitchResource(
   context: Context,
-  { router, survey, subnets, served, extras, records, mayHaveContainers }: KillSwitchWorld,
-): Resource<Resources['killSwitch']> {
+  { router, recheck, survey, subnets, served, extras, records, mayHaveContainers }: KillSwitchWorld,
+): Resource {
   const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
   const pools = encryption?.offer.isRequired ? context.config.pools.map(({ prefix }) => prefix) : []
-  const follow = follower<KillSwitch>(context, followMs)
+  const follow = follower<KillSwitch>(context, recheck, followMs)
   let deliveries: KillSwitch['deliveries'] = []
-  return firewallResource(context, 'kill-switch', () => {
+  const resource = tableResource(context, killSwitchTable, () => {
     if (!encryption || !device) return undefined
     // Without starling's routes, only the default route is left for the containers' packets.
     if (router.mode === 'purged')
@@ -90,4 +91,5 @@ export function killSwitchResource(
       compute,
     )
   })
+  return { ...resource, withholdsAddresses: encryption?.offer.isRequired === true }
 }

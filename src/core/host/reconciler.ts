@@ -9,6 +9,7 @@ import type {
   ResourceRequest,
   Resources,
 } from '../kernel/resources.ts'
+import type { Table } from '../kernel/tables/table.ts'
 import type { Problem } from '../note.ts'
 import type { Backoff } from '../step/backoff.ts'
 import { backoffMs } from '../step/backoff.ts'
@@ -16,16 +17,21 @@ import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import { invariant } from '../step/invariant.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 
 export type Observed<T> =
   | { readonly state: 'present'; readonly value: T }
   | { readonly state: 'absent' }
   | { readonly state: 'unknown' }
 
-export interface Resource<T> {
+export interface Resource<T = unknown> {
+  /** Set if the resource is an nftables table. */
+  readonly table?: Table
   readonly backoff: Backoff
   /** These are created first and removed last. If one is seen to be absent, this resource is removed. */
-  readonly needs?: readonly ResourceName[]
+  readonly needs?: readonly string[]
+  /** No container gets an address until this run has written the resource. */
+  readonly withholdsAddresses?: boolean
   /** Minimum time between two requests. */
   readonly spacingMs?: Millis
   /** Interval between checks, for state that can change without a notification. */
@@ -42,8 +48,8 @@ export interface Resource<T> {
 }
 
 interface Slot {
-  readonly name: ResourceName
-  readonly resource: Resource<unknown>
+  readonly name: string
+  resource: Resource
   desired: unknown
   observed: Observed<unknown>
   /** The request in progress. With an `outcome` it waits for a dump. */
@@ -54,18 +60,22 @@ interface Slot {
   failures: number
   /** False while this run only sweeps what an earlier one may have left. */
   wasDesired: boolean
+  wasPresent: boolean
 }
 
 const never = Number.POSITIVE_INFINITY
 
 export class Reconciler {
   readonly #context: Context
+  readonly #timer: Timer
   readonly #slots: readonly Slot[]
 
-  constructor(context: Context, resources: { [Name in ResourceName]: Resource<Resources[Name]> }) {
+  /** `timer` leads to another `flush`. */
+  constructor(context: Context, timer: Timer, resources: Readonly<Record<string, Resource>>) {
     this.#context = context
+    this.#timer = timer
     this.#slots = Object.entries(resources).map(([name, resource]) => ({
-      name: name as ResourceName,
+      name,
       resource,
       desired: 'undecided',
       observed: { state: 'unknown' },
@@ -73,6 +83,7 @@ export class Reconciler {
       readyAt: 0,
       failures: 0,
       wasDesired: false,
+      wasPresent: false,
     }))
   }
 
@@ -83,23 +94,40 @@ export class Reconciler {
     return this.#slots.every((slot) => !slot.pending && isDone(slot))
   }
 
-  isMet(name: ResourceName): boolean {
+  replace(name: string, resource: Resource): void {
+    this.#slot(name).resource = resource
+  }
+
+  isMet(name: string): boolean {
     const slot = this.#slot(name)
     return !slot.pending && slot.desired !== 'undecided' && matches(slot, slot.desired)
   }
 
   /** The state that was last applied. Undefined if it is absent or unknown. */
-  observed<Name extends ResourceName>(name: Name): Resources[Name] | undefined {
-    const { observed } = this.#slot(name)
-    return observed.state === 'present' ? (observed.value as Resources[Name]) : undefined
+  observed<Name extends ResourceName>(name: Name): Resources[Name] | undefined
+  observed<State>(table: Table<State>): State | undefined
+  observed(resource: string | Table): unknown {
+    const { observed } = this.#slot(typeof resource === 'string' ? resource : resource.name)
+    return observed.state === 'present' ? observed.value : undefined
   }
 
-  isDesired(name: ResourceName): boolean {
-    return typeof this.#slot(name).desired === 'object'
+  get withholdsAddresses(): boolean {
+    return this.#slots.some(
+      ({ resource, wasPresent }) => resource.withholdsAddresses && !wasPresent,
+    )
+  }
+
+  /** Called when another program has changed the firewall. */
+  firewallChanged(): void {
+    this.markDirty('survey')
+    const rules = this.#slots.filter(({ name, resource }) => resource.table || name === 'opening')
+    // A saved rule set that is restored may also bring back parts that are off.
+    if (rules.some(({ desired }) => typeof desired === 'object'))
+      for (const { name } of rules) this.markDirty(name)
   }
 
   /** Called when a resource may have changed behind the agent's back. */
-  markDirty(name: ResourceName): void {
+  markDirty(name: string): void {
     this.#slot(name).dirtyAt = 0
     this.#context.wake('host')
   }
@@ -110,12 +138,12 @@ export class Reconciler {
       slot.desired = this.#decide(slot)
       const dueAt = this.#dueAt(slot)
       if (dueAt <= this.#context.now) this.#request(slot)
-      else this.#context.dueBy('resources', dueAt)
+      else this.#timer.dueBy(dueAt)
     }
   }
 
   /** Returns true if only a dump shows the result. */
-  answered(name: ResourceName, outcome: ResourceOutcome): boolean {
+  answered(name: string, outcome: ResourceOutcome): boolean {
     const slot = this.#slot(name)
     if (!slot.pending) return false
     const { isInKernel, isShown } = slot.resource
@@ -153,12 +181,12 @@ export class Reconciler {
   #request(slot: Slot): void {
     const { now } = this.#context
     const { name: resource, desired } = slot
-    const { spacingMs = 0, recheckMs = never } = slot.resource
+    const { table, spacingMs = 0, recheckMs = never } = slot.resource
     slot.pending = { desired }
     slot.wasDesired ||= desired !== undefined
     slot.readyAt = now + spacingMs
     slot.dirtyAt = desired ? now + recheckMs : never
-    this.#context.emit({ type: 'reconcile', ...({ resource, desired } as ResourceRequest) })
+    this.#context.emit({ type: 'reconcile', ...({ resource, desired, table } as ResourceRequest) })
   }
 
   #conclude(slot: Slot, outcome: ResourceOutcome): void {
@@ -168,6 +196,7 @@ export class Reconciler {
     slot.pending = undefined
     if (error) slot.observed = { state: isAbsent ? 'absent' : 'unknown' }
     else slot.observed = value ? { state: 'present', value } : { state: 'absent' }
+    slot.wasPresent ||= slot.observed.state === 'present'
     resource.applied?.(value, outcome)
     // The outcome may have shortened the interval.
     if (value)
@@ -187,7 +216,7 @@ export class Reconciler {
     return (resource.needs ?? []).map((name) => this.#slot(name))
   }
 
-  #slot(name: ResourceName): Slot {
+  #slot(name: string): Slot {
     const slot = this.#slots.find((each) => each.name === name)
     invariant(slot !== undefined, 'every resource has a slot')
     return slot

@@ -2,14 +2,8 @@
  * The routes that this host should have: for each prefix of another node the next hop, or the reason for having none.
  */
 
-import {
-  type ExtraFault,
-  type ExtraWorld,
-  extraFault,
-  isAccepted,
-  ownerText,
-} from '../claims/extras.ts'
-import type { Standing } from '../claims/ownership.ts'
+import type { Announcements } from '../claims/cluster.ts'
+import { type ExtraFault, extraFault, isAccepted, ownerText } from '../claims/extras.ts'
 import type { Refusal } from '../codes/refusal.ts'
 import type { CoreConfig } from '../config.ts'
 import { type Address, address, isLinkLocal } from '../ip/address.ts'
@@ -145,19 +139,6 @@ export interface Selected {
     | { readonly onBridge: true }
     /** `by`: the prefix and node that it conflicts with, as text. */
     | { readonly refusal: Refusal; readonly by?: string }
-}
-
-/** Everything that other nodes say about one prefix. */
-export interface Announcements {
-  readonly prefix: Prefix
-  /** The winning claim, which may be this node's own. */
-  readonly winner: Standing | undefined
-  /** Nodes that announce the prefix as an extra prefix. */
-  readonly announcers: Iterable<NodeId>
-  /** Returns the node that may keep the address. */
-  keeper(policy: Pick<RoutePolicy, 'self' | 'isGone'>): NodeId | undefined
-  readonly world: ExtraWorld
-  record(origin: NodeId): NodeRecord | undefined
 }
 
 /** Decides which routes this host accepts. */

@@ -1,68 +1,55 @@
-/** Keeps the kernel's owned routes equal to what the cluster announces, and checks that the kernel uses them. */
+/** Selects the routes that this host should have, whenever the cluster or the kernel changes. */
 
 import type { Cluster } from '../claims/cluster.ts'
 import type { CoreConfig } from '../config.ts'
 import type { Address } from '../ip/address.ts'
 import { address } from '../ip/address.ts'
 import { gatewayOf, isSubnet } from '../ip/pool.ts'
-import { contains, hostPrefix, type Prefix } from '../ip/prefix.ts'
-import {
-  KernelRoutes,
-  keyText,
-  reconcileKey,
-  sameTarget,
-  withoutGap,
-} from '../kernel/kernel-routes.ts'
+import { type Prefix } from '../ip/prefix.ts'
+import { KernelRoutes, sameTarget } from '../kernel/kernel-routes.ts'
 import { Host, LocalNetworks } from '../kernel/networks.ts'
 import type {
   KernelChange,
   KernelDump,
-  KernelRoute,
   Link,
   NextHopAnswer,
-  RouteChange,
-  RouteKey,
   RouteResult,
-  UsageAnswer,
+  RouteTarget,
 } from '../kernel/route.ts'
-import { routeText } from '../kernel/route-text.ts'
 import type { LivenessJudge } from '../liveness/liveness.ts'
 import { isGone } from '../liveness/observations.ts'
 import type { Problem } from '../note.ts'
-import type { Candidate, Underlay } from '../paths/candidates.ts'
+import type { Candidate } from '../paths/candidates.ts'
 import { pathView } from '../paths/diagnosis.ts'
 import { hopsOf, NextHops } from '../paths/next-hops.ts'
 import { type Path, trialAddressOf } from '../paths/path.ts'
+import type { PathFinder } from '../paths/path-finder.ts'
 import { Paths } from '../paths/paths.ts'
 import type { Readiness } from '../paths/probe.ts'
-import type { OwnStore } from '../records/own-state.ts'
 import type { Peers } from '../records/peers.ts'
+import type { Underlay } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { RouteView } from '../view.ts'
-import { OwnRoutes } from './own-routes.ts'
 import { isLetIn, Rib, type RouterMode, WantedFib } from './rib.ts'
 import { leftoverView, RouteStates } from './route-states.ts'
+import { type Drift, RouteWriter } from './route-writer.ts'
 import { type Belief, causesOf, concerns, type Doubts, type Situation } from './staleness.ts'
-import { isMissing, Usage } from './usage.ts'
+import { UsageChecks } from './usage-checks.ts'
 
 export interface RouterWorld {
   readonly cluster: Cluster
   readonly liveness: LivenessJudge
   readonly peers: Peers
-  readonly store: OwnStore
-}
-
-/** A change of our routes by another program. */
-interface Drift {
-  readonly prefix: Prefix
-  readonly by: 'removed' | 'changed'
+  readonly host: Host
+  readonly finder: PathFinder
 }
 
 export class Router {
-  readonly host = new Host()
+  readonly host: Host
   readonly locals: LocalNetworks
   readonly paths: Paths
+  readonly checks: UsageChecks
   /** Increases whenever a prefix is judged. */
   selections = 0
   readonly #context: Context
@@ -70,10 +57,9 @@ export class Router {
   readonly #doubts: Doubts
   readonly #rib: Rib
   readonly #kernel = new KernelRoutes()
-  readonly #nextHops = new NextHops()
+  readonly #nextHops: NextHops
   readonly #wanted: WantedFib
-  readonly #usage: Usage
-  readonly #ownRoutes: OwnRoutes
+  readonly #writer: RouteWriter
   readonly #states: RouteStates
   readonly #situation: Situation = {
     link: (ifindex) => this.host.link(ifindex),
@@ -81,19 +67,16 @@ export class Router {
     seeksLinks: () => this.#nextHops.anyOffLink(),
     anyObstacle: () => this.#kernel.anyObstacle,
   }
-  readonly #dirty = new Map<string, RouteKey>()
   readonly #unreported = new Set<string>()
   /** Undefined until the kernel has said which interface it is. */
   #uplink: number | undefined
   #reachableRevision = 0
-  /** Keys of routes that the kernel did not use, as if they did not exist. */
-  readonly #missed = new Set<string>()
   #isFull = false
 
   /** `ownPrefixes` returns this host's subnets and announced prefixes. */
   constructor(
     context: Context,
-    { cluster, liveness, peers, store }: RouterWorld,
+    { cluster, liveness, peers, host, finder }: RouterWorld,
     doubts: Doubts,
     ownPrefixes: () => readonly Prefix[],
   ) {
@@ -101,24 +84,10 @@ export class Router {
     this.#context = context
     this.#config = config
     this.#doubts = doubts
+    this.host = host
+    this.paths = finder.paths
+    this.#nextHops = finder.nextHops
     this.locals = new LocalNetworks(config, this.host, () => this.#kernel.fib)
-    this.paths = new Paths(
-      context,
-      {
-        host: this.host,
-        nextHops: this.#nextHops,
-        peers,
-        installed: (prefix) => this.#kernel.fib.owned(this.#wanted.keyOf(prefix))?.target,
-        rerouted: (prefix) => {
-          this.#mark(this.#wanted.keyOf(prefix))
-          context.wake('kernel')
-        },
-        endpointChanged: (far) => this.reselect(this.#rib.covering(far)),
-        placeOf: (node) => cluster.records.record(node),
-        detoursChanged: () => store.changed(),
-      },
-      store.stored.detours ?? [],
-    )
     this.#rib = new Rib(config, (prefix) => cluster.announced(prefix), {
       guards: (prefix) =>
         this.locals.isCutOffBy(prefix) ||
@@ -131,23 +100,11 @@ export class Router {
       isGone: (node) => isGone(liveness.of(node)),
     })
     this.#wanted = new WantedFib(config, { rib: this.#rib, host: this.host, paths: this.paths })
-    const isApart = (address: Address) =>
-      this.host.has(address) ||
-      this.#rib.get(hostPrefix(address)) !== undefined ||
-      this.paths.isTestRoute(hostPrefix(address))
-    const poolOf = (prefix: Prefix) =>
-      config.pools.find((pool) => contains(pool.prefix, prefix))?.prefix.text
-    this.#ownRoutes = new OwnRoutes(context, {
-      locals: this.locals,
-      prefixes: ownPrefixes,
-      isApart,
-      poolOf,
-    })
-    this.#usage = new Usage({
-      table: config.table,
-      aliensWithin: (prefix) => this.#insiders(prefix),
-      isApart,
-      poolOf,
+    const changed = ({ text }: Prefix) => void this.#unreported.add(text)
+    this.#writer = new RouteWriter(this.#kernel, this.#wanted, changed)
+    this.checks = new UsageChecks(context, {
+      ...{ host, doubts, ownPrefixes, changed, locals: this.locals, paths: this.paths },
+      ...{ rib: this.#rib, wanted: this.#wanted, kernel: this.#kernel },
     })
     this.#states = new RouteStates({
       keyOf: this.#wanted.keyOf,
@@ -161,14 +118,14 @@ export class Router {
       },
       offLink: this.#wanted.offLink,
       failure: (key) => this.#kernel.failure(key),
-      bypass: (key) => this.#usage.bypass(key),
+      bypass: (key) => this.checks.usage.bypass(key),
       connectionOf: (node) => peers.get(node)?.address,
     })
   }
 
   /** Nothing is wanted, due or in progress: every route is as it should be or is known to be impossible. */
   get settled(): boolean {
-    return this.#dirty.size === 0 && this.#kernel.still
+    return this.#writer.isSettled
   }
 
   /** Sets where tunnels start, and the link of link-local next hops without an IPv4 next hop beside them. */
@@ -224,7 +181,7 @@ export class Router {
 
   set mode(mode: RouterMode) {
     this.#wanted.mode = mode
-    this.#markOwned()
+    this.#writer.markOwned()
     this.#touchAll()
   }
 
@@ -232,6 +189,15 @@ export class Router {
   get leftovers(): number {
     return [...this.#kernel.fib.allOwned()].filter((route) => !this.#wanted.isSelected(route))
       .length
+  }
+
+  installed(prefix: Prefix): RouteTarget | undefined {
+    return this.#kernel.fib.owned(this.#wanted.keyOf(prefix))?.target
+  }
+
+  rerouted(prefix: Prefix): void {
+    this.#writer.mark(this.#wanted.keyOf(prefix))
+    this.#context.wake('kernel')
   }
 
   reselect(prefixes: Iterable<Prefix>): void {
@@ -249,11 +215,6 @@ export class Router {
     }
   }
 
-  ownPrefixesChanged(): void {
-    this.#ownRoutes.isStale = true
-    this.#doubts.raise('route-found')
-  }
-
   wantDump(): void {
     this.#kernel.forgetTries()
     this.#kernel.needDump()
@@ -267,22 +228,19 @@ export class Router {
       this.#kernel.retryAll(({ outcome }) => outcome !== 'alien')
       this.#touchAll()
     }
-    if (belief !== 'usage') return
-    this.#ownRoutes.isStale = true
-    for (const key of this.#kernel.fib.allOwned())
-      if (!this.#wanted.isRefusal(key)) this.#usage.doubt(key)
+    if (belief === 'usage') this.checks.doubtAll()
   }
 
   dumped(dump: KernelDump): void {
-    this.#replaceHost(dump)
+    this.host.replace(dump)
     this.#findSubnets()
-    this.#markOwned()
+    this.#writer.markOwned()
     this.#kernel.dumped(dump.routes)
-    this.#markOwned()
+    this.#writer.markOwned()
     this.#markUnannounced()
     this.ask('usage')
     this.#reselectAll()
-    this.#kernel.giveUpBlocked((text) => this.#dirty.get(text))
+    this.#writer.giveUpBlocked()
   }
 
   dumpFailed(): void {
@@ -314,10 +272,10 @@ export class Router {
       if (outcome === 'done' && !this.#isForTests(change.key.prefix)) {
         if (change.type === 'add') added += 1
         else removed += 1
-        this.#doubtAround(change.key.prefix)
+        this.checks.doubtAround(change.key.prefix)
       }
       // Compares again, since things may have changed. Failed writes wait for news.
-      this.#mark(change.key)
+      this.#writer.mark(change.key)
     }
     if (added + removed > 0) {
       this.#doubts.raise('written')
@@ -326,12 +284,6 @@ export class Router {
     if (results.some(({ outcome }) => outcome === 'forbidden')) {
       this.#context.note({ code: 'kernel-forbidden' })
     }
-  }
-
-  /** A route affects only those around it, and that of its own prefix, which it may hide by an earlier metric. */
-  #doubtAround(prefix: Prefix): void {
-    for (const around of [prefix, ...this.#rib.covering(address(prefix.family, prefix.first))])
-      this.#usage.doubt(this.#wanted.keyOf(around))
   }
 
   /** Tests route single addresses that no container has, several times a minute. */
@@ -354,38 +306,11 @@ export class Router {
     if (!isEqual(links, this.#nextHops.links())) this.#doubts.raise('next-hop-moved')
   }
 
-  used(answers: readonly UsageAnswer[]): void {
-    const asked = new Set(this.#missed)
-    for (const said of answers) {
-      if (this.#ownRoutes.take(said)) continue
-      const answer = this.#asWanted(said)
-      const key = keyText(answer.question.key)
-      // The kernel may have silently removed our route. A dump checks that, and then the question is asked again.
-      if (!isMissing(answer)) this.#missed.delete(key)
-      else if (!asked.has(key)) {
-        this.#missed.add(key)
-        this.#doubts.raise('route-missing')
-        continue
-      }
-      if (this.#usage.answer(answer)) this.#unreported.add(answer.question.key.prefix.text)
-    }
-  }
-
-  /** The kernel does not say which route rejects a packet, and a bridge without containers has no carrier. */
-  #asWanted(answer: UsageAnswer): UsageAnswer {
-    const { question, use } = answer
-    const wanted = this.#wanted.of(question.key)?.target.type
-    const saysNo = use.type === 'none' && use.error === 'EHOSTUNREACH'
-    const isOurs =
-      (saysNo && wanted === 'unreachable') || (use.type === 'dead' && wanted === 'on-link')
-    return isOurs ? { question, use: { type: 'ours' } } : answer
-  }
-
   /** Requests all due writes, reads and lookups, and reports problems. */
   flush(): void {
     const { questions, lost } = this.#nextHops.ask()
     this.#touchUsersOf(lost)
-    const changes = this.#pendingChanges()
+    const changes = this.#writer.takeChanges()
     if (changes.length > 0) this.#context.emit({ type: 'apply-routes', changes })
     if (questions.length > 0) this.#context.emit({ type: 'look-up-next-hops', questions })
     this.askDump()
@@ -410,21 +335,13 @@ export class Router {
       this.#rib.covering(candidate.far).some((prefix) => this.paths.target(prefix))
     // A host keeps the gateway of a lost subnet for its remaining containers.
     const isLocal = this.host.has(gatewayOf(subnet))
-    if (isCaptured || isLocal || this.#usage.bypass(this.#wanted.keyOf(subnet))) return 'unable'
+    if (isCaptured || isLocal || this.checks.usage.bypass(this.#wanted.keyOf(subnet)))
+      return 'unable'
     const key = this.#wanted.keyOf(testRoute ?? subnet)
     const [wanted, owned] = [this.#wanted.of(key), this.#kernel.fib.owned(key)]
     const isRouted =
       wanted && owned && sameTarget(wanted.target, owned.target) && !this.#kernel.isInFlight(key)
     return isRouted && (!trial || this.host.has(trialAddressOf(own))) ? 'ready' : 'unready'
-  }
-
-  /** Asks how the kernel uses the present routes, once no writes are pending. */
-  askUsage(): void {
-    const questions = this.#usage.ask(
-      (key) => this.#wanted.isSelected(key) && this.#kernel.fib.owned(key) !== undefined,
-    )
-    questions.push(...this.#ownRoutes.ask())
-    if (questions.length > 0) this.#context.emit({ type: 'look-up-usage', questions })
   }
 
   /** Reports each route once when it enters a bad state. */
@@ -461,8 +378,8 @@ export class Router {
       const state = this.#states.of(selected)
       if (state === 'refused') return true
       const key = this.#wanted.keyOf(selected.prefix)
-      if (!this.#usage.isKnown(key)) return false
-      const bypass = this.#usage.bypass(key)
+      if (!this.checks.usage.isKnown(key)) return false
+      const bypass = this.checks.usage.bypass(key)
       // More specific routes rightly take their part of a prefix. That is reported, but is no fault.
       return state === 'installed' || (bypass?.type === 'shadowed' && bypass.part === 'some')
     })
@@ -472,12 +389,10 @@ export class Router {
     const key = this.#wanted.keyOf(prefix)
     this.selections += 1
     const wasLetIn = isLetIn(this.#rib.get(prefix))
-    if (!this.#rib.select(prefix)) {
+    if (this.#rib.select(prefix)) this.checks.selected(key)
+    else {
       this.#states.forget(prefix)
-      this.#missed.delete(keyText(key))
-    } else if (this.#kernel.fib.owned(key) && !this.#usage.isKnown(key)) {
-      this.#usage.doubt(key)
-      this.#doubts.raise('route-found')
+      this.checks.forget(key)
     }
     if (isLetIn(this.#rib.get(prefix)) !== wasLetIn) this.#reachableRevision += 1
     this.#kernel.retry(key)
@@ -505,7 +420,7 @@ export class Router {
   }
 
   #touch(prefix: Prefix): void {
-    this.#mark(this.#wanted.keyOf(prefix))
+    this.#writer.mark(this.#wanted.keyOf(prefix))
     // Only the kernel knows which paths worked before this agent started.
     if (!this.#context.isMet('kernel')) return
     const { outcome, kind } = this.#rib.get(prefix) ?? {}
@@ -518,51 +433,10 @@ export class Router {
     this.paths.subnets = this.locals.subnets.filter(isOfPool)
   }
 
-  #markOwned(): void {
-    for (const key of this.#kernel.fib.allOwned()) this.#mark(key)
-  }
-
-  #mark(key: RouteKey): void {
-    this.#dirty.set(keyText(key), { prefix: key.prefix, metric: key.metric })
-    this.#unreported.add(key.prefix.text)
-  }
-
   /** Routes that exist for this host's own purposes. */
   #markUnannounced(): void {
-    for (const key of this.#wanted.refusals) this.#mark(key)
-    for (const prefix of this.paths.testRoutes) this.#mark(this.#wanted.keyOf(prefix))
-  }
-
-  #pendingChanges(): RouteChange[] {
-    const changes: RouteChange[] = []
-    const removals = this.mode === 'held' ? 'held' : 'allowed'
-    for (const [text, key] of this.#dirty) {
-      // Its result will mark the key as dirty again.
-      if (this.#kernel.isInFlight(key)) continue
-      // The key stays dirty. The write that it waits for comes now or has yet to be answered.
-      if (removals === 'allowed' && this.#isServing(key)) continue
-      this.#dirty.delete(text)
-      const wanted = this.#wanted.of(key)
-      if (this.#kernel.isHopeless(key, wanted?.target) || this.#wanted.isAwaited(key)) continue
-      const needed = reconcileKey(key, wanted, this.#kernel.fib, { removals })
-      for (const change of withoutGap(needed, this.#kernel.fib.owned(key)?.target)) {
-        this.#kernel.sent(change.key)
-        changes.push(change)
-      }
-    }
-    return changes
-  }
-
-  /** True for a route with an earlier metric that must stay until the wanted one exists. */
-  #isServing(key: RouteKey): boolean {
-    const { fib } = this.#kernel
-    const current = this.#wanted.keyOf(key.prefix)
-    if (key.metric === current.metric || this.#wanted.isRefusal(key) || !fib.owned(key))
-      return false
-    if (this.#wanted.isAwaited(current)) return true
-    const wanted = this.#wanted.of(current)
-    if (!wanted || fib.owned(current) || fib.alien(current)) return false
-    return !this.#kernel.isHopeless(current, wanted.target)
+    for (const key of this.#wanted.refusals) this.#writer.mark(key)
+    for (const prefix of this.paths.testRoutes) this.#writer.mark(this.#wanted.keyOf(prefix))
   }
 
   #change(change: KernelChange, drifted: Drift[]): void {
@@ -571,7 +445,7 @@ export class Router {
     switch (change.type) {
       case 'route-added':
       case 'route-removed':
-        this.#routeChanged(change.route, change.type, drifted)
+        this.#writer.routeChanged(change.route, change.type, drifted)
         if (change.route.owned || !this.locals.isInPools(change.route.prefix)) return
         for (const prefix of this.#rib.overlapping(change.route.prefix)) this.#reselect(prefix)
         return
@@ -596,28 +470,6 @@ export class Router {
     return name === this.#config.tunnel?.device || name === this.#config.wireguardDevice
   }
 
-  #routeChanged(route: KernelRoute, type: 'route-added' | 'route-removed', drifted: Drift[]): void {
-    const before = this.#kernel.fib.owned(route)
-    this.#kernel.changed(route, type)
-    this.#mark(route)
-    const wanted = this.#wanted.of(route)
-    if (!route.owned || !wanted) return
-    if (type === 'route-removed') {
-      // Another program may remove a route before the kernel's answer to our write arrives.
-      if (!before && !this.#kernel.isInFlight(route)) return
-      drifted.push({ prefix: route.prefix, by: 'removed' })
-    } else if (before && !sameTarget(route.target, wanted.target)) {
-      drifted.push({ prefix: route.prefix, by: 'changed' })
-    }
-  }
-
-  #replaceHost(dump: KernelDump): void {
-    for (const held of [...this.host.addresses()]) this.host.dropAddress(held)
-    for (const link of [...this.host.links()]) this.host.dropLink(link.ifindex)
-    for (const link of dump.links) this.host.putLink(link)
-    for (const held of dump.addresses) this.host.putAddress(held)
-  }
-
   #matters({ ifindex, name }: Link): boolean {
     if (ifindex === this.#uplink || name === this.#config.bridge) return true
     if (this.#isDevice(name)) return true
@@ -628,11 +480,5 @@ export class Router {
       if (target.type !== 'unreachable' && target.ifindex === ifindex) return true
     }
     return false
-  }
-
-  *#insiders(prefix: Prefix): Generator<{ prefix: Prefix; text: string }> {
-    for (const alien of this.#kernel.aliensWithin(prefix)) {
-      yield { prefix: alien.prefix, text: routeText(alien, this.host.nameOf) }
-    }
   }
 }

@@ -5,6 +5,7 @@ import type { HostAddress, KernelChange, Link } from '../kernel/route.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 
 /** An assumption about the kernel. One request checks each. */
 export type Belief =
@@ -85,11 +86,13 @@ interface Doubt {
 
 export class Doubts {
   readonly #context: Context
+  readonly #timer: Timer
   readonly #standing = new Map<Belief, Doubt>()
   readonly #askedAt = new Map<Belief, Millis>()
 
   constructor(context: Context) {
     this.#context = context
+    this.#timer = context.timer('staleness', () => context.wake('kernel', 'host', 'paths'))
   }
 
   /** Marks everything that depends on this cause as doubtful. `changes`: how many changes of this kind there were. */
@@ -120,7 +123,7 @@ export class Doubts {
   #schedule(): void {
     let next = Number.POSITIVE_INFINITY
     for (const belief of this.#standing.keys()) next = Math.min(next, this.#dueAt(belief))
-    this.#context.dueAt('doubts', next)
+    this.#timer.dueAt(next)
   }
 
   #dueAt(belief: Belief): Millis {

@@ -2,18 +2,22 @@
 
 import { gatewayOf } from '../ip/pool.ts'
 import type { Resources, TunnelState } from '../kernel/resources.ts'
+import { guardTable } from '../kernel/tables/guard.ts'
 import { mtuMin } from '../paths/candidates.ts'
 import { trialAddressOf } from '../paths/path.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { FirewallWorld } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
 import { isObserved } from './reconciler.ts'
-import type { Router } from './router.ts'
 
 /** How long the device stays unused, so that a flapping host does not make it come and go. */
 const lingerMs = 5_000
 
-export function tunnelResource(context: Context, router: Router): Resource<Resources['tunnel']> {
+export function tunnelResource(
+  context: Context,
+  { router, recheck }: FirewallWorld,
+): Resource<Resources['tunnel']> {
   const { tunnel } = context.config
   const { paths, host } = router
   let unusedSince: Millis | undefined
@@ -24,7 +28,7 @@ export function tunnelResource(context: Context, router: Router): Resource<Resou
   }
   return {
     backoff: { minMs: 1_000, maxMs: 60_000 },
-    needs: ['guard'],
+    needs: [guardTable.name],
     desired() {
       if (!tunnel || router.mode === 'purged') return undefined
       if (paths.needsDevice || !paths.device) unusedSince = undefined
@@ -43,7 +47,7 @@ export function tunnelResource(context: Context, router: Router): Resource<Resou
       }
       unusedSince ??= context.now
       if (context.now >= unusedSince + lingerMs) return undefined
-      context.dueBy('resources', unusedSince + lingerMs)
+      recheck.dueBy(unusedSince + lingerMs)
       return 'undecided'
     },
     // With tunnels off, only the adapter knows the name of a device that an earlier run left.

@@ -5,13 +5,16 @@ import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { holds } from '../ip/prefix.ts'
 import type { Resources, WireguardPeer, WireguardState } from '../kernel/resources.ts'
-import type { Candidate, Underlay } from '../paths/candidates.ts'
+import type { Candidate } from '../paths/candidates.ts'
 import { isEncrypted, mtuMin, wireguardOverhead } from '../paths/candidates.ts'
 import type { Handshakes } from '../paths/encryption/handshakes.ts'
 import { type Path, trialAddressOf } from '../paths/path.ts'
+import type { PathFinder } from '../paths/path-finder.ts'
 import type { Paths } from '../paths/paths.ts'
 import type { OwnRecord } from '../records/own-record.ts'
+import type { Underlay } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
+import type { FirewallWorld } from './firewall.ts'
 import { follower } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
 import { isObserved } from './reconciler.ts'
@@ -22,21 +25,19 @@ const keepaliveSeconds = 25
 const followMs = 50
 const recheckMs = 30_000
 
-interface WireguardWorld {
-  readonly router: Router
-  readonly handshakes: Handshakes
+interface WireguardWorld extends FirewallWorld {
+  readonly finder: PathFinder
   readonly own: OwnRecord
-  /** Called when the device turns out to be of another kind than `own` says. */
-  offerChanged(): void
 }
 
 export function wireguardResource(
   context: Context,
-  { router, handshakes, own, offerChanged }: WireguardWorld,
+  { router, recheck, finder, own }: WireguardWorld,
 ): Resource<Resources['wireguard']> {
   const { encryption, wireguardDevice = '' } = context.config
   const { paths, host } = router
-  const follow = follower<WireguardState>(context, followMs)
+  const { handshakes } = finder
+  const follow = follower<WireguardState>(context, recheck, followMs)
   let wasUserspace = false
   const isShown = (desired: WireguardState | undefined): boolean => {
     const device = host.linkNamed(wireguardDevice)
@@ -77,7 +78,7 @@ export function wireguardResource(
       wasUserspace = isUserspace
       if (isUserspace === own.wireguard.isUserspace) return
       own.wireguard = { ...own.wireguard, isUserspace }
-      offerChanged()
+      finder.offerChanged()
     },
     problem: ({ error, isProgramMissing }) => ({
       ...{ code: 'encryption-failed', error },

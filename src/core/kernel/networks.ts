@@ -7,6 +7,7 @@ import { gatewayOf } from '../ip/pool.ts'
 import { contains, holds, hostPrefix, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { FibView } from './kernel-routes.ts'
+import type { KernelDump } from './route.ts'
 import { type HostAddress, type Link, mainTable, type RouteTarget } from './route.ts'
 import { routeText } from './route-text.ts'
 
@@ -26,6 +27,13 @@ export class Host {
   linkNamed(name: string): Link | undefined {
     for (const link of this.#links.values()) if (link.name === name) return link
     return undefined
+  }
+
+  replace(dump: KernelDump): void {
+    for (const held of [...this.addresses()]) this.dropAddress(held)
+    for (const link of [...this.links()]) this.dropLink(link.ifindex)
+    for (const link of dump.links) this.putLink(link)
+    for (const held of dump.addresses) this.putAddress(held)
   }
 
   putLink(link: Link): void {

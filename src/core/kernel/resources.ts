@@ -3,28 +3,31 @@
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { BridgeAnswers, HostAddress, LinkAddress } from './route.ts'
+import type { Table } from './tables/table.ts'
 
-/** The desired state of each resource. Undefined means that it must not exist. */
+/** The desired state of each resource that is no table. Undefined means that it must not exist. */
 export interface Resources {
   readonly bridge: BridgeState
   readonly forwarding: Forwarding
-  readonly masquerade: Masquerade | undefined
   readonly opening: Opening | undefined
   readonly survey: Survey | undefined
-  readonly guard: TunnelGuard | undefined
   readonly tunnel: TunnelState | undefined
-  readonly killSwitch: KillSwitch | undefined
   readonly wireguard: WireguardState | undefined
-  readonly dnsRedirect: DnsRedirect | undefined
 }
 
 export type ResourceName = keyof Resources
-export type FirewallResource = 'masquerade' | 'opening' | 'guard' | 'killSwitch' | 'dnsRedirect'
 
 /** Asks an adapter to read a resource and to write what differs. */
-export type ResourceRequest<Names extends ResourceName = ResourceName> = {
-  [Name in Names]: { readonly resource: Name; readonly desired: Resources[Name] }
-}[Names]
+export type ResourceRequest<Names extends ResourceName = ResourceName> =
+  | { [Name in Names]: Request<Name, Resources[Name]> & { readonly table?: undefined } }[Names]
+  | (Request<string, unknown> & { readonly table: Table })
+
+export type FirewallRequest = ResourceRequest<'opening' | 'survey'>
+
+interface Request<Name, State> {
+  readonly resource: Name
+  readonly desired: State
+}
 
 export interface ResourceOutcome {
   /** Empty if the resource is as desired. An error alone says nothing about its state. */
@@ -90,68 +93,6 @@ export interface WireguardPeer {
   /** Increases with each test that the peer fails. */
   readonly failures: number
 }
-
-/** Only packets from these senders, and only from the sender's own prefix, are unwrapped at the port. */
-export interface TunnelGuard extends Translation {
-  readonly port: number
-  readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
-  /** False if outer packets bypass connection tracking. */
-  readonly isTracked: boolean
-}
-
-/** Packets from and to `covered` pass only through the device, and so do those from `hosts` to `sources`. */
-export interface KillSwitch extends Translation {
-  readonly covered: readonly Prefix[]
-  /** This host's own networks inside them. */
-  readonly spared: readonly Prefix[]
-  /** Containers send no plaintext to these either, because a node may have left, or joined unnoticed. */
-  readonly pools: readonly Prefix[]
-  /** The parts of the pools to which other programs have routes. */
-  readonly aliens: readonly Prefix[]
-  /** This host's own prefixes. Packets that the device decrypts for one leave only by the bridge or its `links`. */
-  readonly deliveries: readonly { readonly prefix: Prefix; readonly links: readonly string[] }[]
-  /** Outer packets from and to this port bypass connection tracking. 0 if none do. */
-  readonly untrackedPort: number
-}
-
-/** Replaces the sources for which the other end of a device would drop a packet or its reply. */
-export interface Translation {
-  /** The own addresses of the hosts behind the tunnel. Packets from `sources` to them are masqueraded. */
-  readonly hosts: readonly Address[]
-  /** This host's container subnets. */
-  readonly sources: readonly Prefix[]
-  /** The prefixes of all nodes, none inside another. Other sources are foreign. */
-  readonly inside: readonly Prefix[]
-  /** At most one per family. It replaces foreign sources that enter `device`, unless they come from `bridge`. */
-  readonly gateways: readonly Address[]
-  readonly device: string
-  readonly bridge: string
-  /** The host's own UDP packets from this port are never translated. */
-  readonly probePort: number
-}
-
-/** Packets from `sources` leave with the host's address, unless they go to `inside`. */
-export interface Masquerade {
-  readonly sources: readonly Prefix[]
-  /** Ascending, and none inside another. */
-  readonly inside: readonly Prefix[]
-  /** Packets that stay on this bridge are not changed. */
-  readonly bridge: string
-  /** The host's own UDP packets from this port are never translated. */
-  readonly probePort: number
-}
-
-/** DNS queries to the gateways and to the common address reach the agent, or a fallback while the agent is down. */
-export interface DnsRedirect {
-  /** The first of each family also gets the queries to the common address. */
-  readonly gateways: readonly Address[]
-  readonly bridge: string
-  /** The first of each family counts. */
-  readonly fallbacks: readonly Address[]
-}
-
-/** The agent's tables as they were last written. */
-export type OwnTables = Partial<Pick<Resources, 'guard' | 'masquerade' | 'killSwitch'>>
 
 /** The traffic for which other programs' firewall rules are read. */
 export interface Survey {

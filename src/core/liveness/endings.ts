@@ -5,13 +5,15 @@
  */
 
 import type { Trust } from '../admission/trust.ts'
-import { fullMeshMax } from '../gossip/overlay.ts'
 import type { Peers } from '../records/peers.ts'
+import { fullMeshMax } from '../records/peers.ts'
 import type { Entry, NodeId, NodeRecord, Tombstone } from '../records/record.ts'
 import { compareVersions, isRecord, recordLimits, tombstoneOf } from '../records/record.ts'
+import type { RecordCache } from '../records/record-cache.ts'
 import { placeOf, type RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import type { Carried } from '../sync-message.ts'
 import type { Inventory } from './inventory.ts'
 import type { LivenessJudge, Missed } from './liveness.ts'
@@ -32,6 +34,7 @@ export interface EndingsWorld {
   readonly trust: Trust
   readonly liveness: LivenessJudge
   readonly inventory: Inventory
+  readonly cache: RecordCache
 }
 
 /** An eviction that its node may still answer. */
@@ -44,6 +47,8 @@ interface PendingEviction {
 export class Endings {
   readonly #context: Context
   readonly #world: EndingsWorld
+  readonly #reclaimTimer: Timer
+  readonly #evictionTimer: Timer
   readonly #pending = new Map<NodeId, PendingEviction>()
   /** Nodes that will be ended unless they answer. */
   readonly pending: ReadonlyMap<NodeId, unknown> = this.#pending
@@ -51,6 +56,12 @@ export class Endings {
   constructor(context: Context, world: EndingsWorld) {
     this.#context = context
     this.#world = world
+    this.#reclaimTimer = context.timer('reclaim', () => this.#reclaim())
+    this.#evictionTimer = context.timer('eviction', () => this.#endDue())
+  }
+
+  reclaimSoon(): void {
+    this.#reclaimTimer.dueIn(0)
   }
 
   /**
@@ -109,7 +120,7 @@ export class Endings {
   }
 
   /** Applies the evictions that were not answered in time. */
-  endDue(): void {
+  #endDue(): void {
     const { records, peers, trust } = this.#world
     const { now, wallMs } = this.#context
     for (const [node, pending] of this.#pending) {
@@ -136,14 +147,14 @@ export class Endings {
     if (this.delayFor(tombstone.origin) > 0) this.wait(carried, undefined)
     else this.#world.records.merge(carried, now)
     this.#context.emit({ type: 'publish', entry })
-    this.#context.dueIn('remember', 0)
+    this.#world.cache.storeIn(0)
   }
 
   /**
    * Evicts nodes that have been gone long enough. Only the living node next to them on the ring does that, and never in
    * a minority. The inventory's word on a deleted host replaces the majority.
    */
-  reclaim(): void {
+  #reclaim(): void {
     const { peers, records, liveness, trust, inventory } = this.#world
     const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
@@ -169,7 +180,7 @@ export class Endings {
       const leftMs = this.#leftMs(missed)
       nextMs = Math.min(nextMs, leftMs > 0 ? leftMs : againMs)
     }
-    if (Number.isFinite(nextMs)) this.#context.dueIn('reclaim', nextMs)
+    if (Number.isFinite(nextMs)) this.#reclaimTimer.dueIn(nextMs)
   }
 
   /** Returns the records of nodes that have been gone long enough. */
@@ -263,6 +274,6 @@ export class Endings {
   #schedule(): void {
     let next = Number.POSITIVE_INFINITY
     for (const { dueAt } of this.#pending.values()) next = Math.min(next, dueAt)
-    this.#context.dueAt('eviction', next)
+    this.#evictionTimer.dueAt(next)
   }
 }

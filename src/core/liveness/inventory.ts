@@ -13,6 +13,8 @@ const seedsMax = 5
 export class Inventory {
   readonly #context: Context
   readonly #records: RecordMap
+  /** Called when the orchestrator has deleted hosts. */
+  readonly #deleted: () => void
   /** By name, ascending. Undefined until the first list. */
   #hosts: ReadonlyMap<string, ListedHost> | undefined
   #addresses: ReadonlySet<string> = new Set()
@@ -20,9 +22,10 @@ export class Inventory {
   /** Members that were listed and no longer are. One that never was may be a host outside the orchestrator. */
   #deletedAt: ReadonlyMap<NodeId, Millis> = new Map()
 
-  constructor(context: Context, records: RecordMap) {
+  constructor(context: Context, records: RecordMap, deleted: () => void) {
     this.#context = context
     this.#records = records
+    this.#deleted = deleted
   }
 
   listed(hosts: readonly ListedHost[]): void {
@@ -38,7 +41,7 @@ export class Inventory {
     this.#subnets = new Set(hosts.flatMap(({ subnets }) => subnets.map(({ text }) => text)))
     this.#deletedAt = deletedAt
     this.#context.wake('claims')
-    if (deletedAt.size > 0) this.#context.dueIn('reclaim', 0)
+    if (deletedAt.size > 0) this.#deleted()
   }
 
   /** True while the first list is missing. */

@@ -10,12 +10,14 @@ import type { OwnRecord } from '../records/own-record.ts'
 import type { Peers } from '../records/peers.ts'
 import type { NodeId, NodeRecord, Observed } from '../records/record.ts'
 import { dialAddresses, hasMoved, multiaddrOf, portOf, recordIn } from '../records/record.ts'
+import type { RecordCache } from '../records/record-cache.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import { Sites } from '../records/sites.ts'
 import type { Backoff } from '../step/backoff.ts'
 import { backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 import type { Liveness } from './observations.ts'
 import { isDown, isGone, Observations } from './observations.ts'
 import type { ProbeAnswer } from './watch.ts'
@@ -41,6 +43,7 @@ export interface LivenessWorld {
   readonly records: RecordMap
   readonly peers: Peers
   readonly own: OwnRecord
+  readonly cache: RecordCache
   /** More nodes to dial, because others report them gone for good. */
   ending(): Iterable<NodeId>
   /** Called with prefixes whose routes may have to change. */
@@ -49,6 +52,11 @@ export interface LivenessWorld {
   refuteAbsence(by: readonly string[]): void
   /** Called once for a node that others reach and this one does not. */
   unreachable(node: NodeId): void
+  /** Asks for another choice of peers. */
+  redrawIn(delayMs: Millis): void
+  /** Asks for a record without the reports that have ended. */
+  retractIn(delayMs: Millis): void
+  reclaimSoon(): void
 }
 
 /** A node that is not simply alive, and since when. */
@@ -63,6 +71,9 @@ export class LivenessJudge {
   readonly #world: LivenessWorld
   readonly #observations: Observations
   readonly #watch: Watch
+  readonly #watchTimer: Timer
+  readonly #suspectTimer: Timer
+  readonly #refuteTimer: Timer
   readonly #missed = new Map<NodeId, Missed>()
   /** Nodes that others miss although this one has heard them recently. */
   readonly #doubted = new Set<NodeId>()
@@ -96,6 +107,9 @@ export class LivenessJudge {
       },
       context.rng,
     )
+    this.#watchTimer = context.timer('watch', () => context.wake('liveness'))
+    this.#suspectTimer = context.timer('suspects', () => this.#judgeDoubted())
+    this.#refuteTimer = context.timer('refute', () => this.#refute())
   }
 
   of(node: NodeId): Liveness {
@@ -151,7 +165,7 @@ export class LivenessJudge {
     this.#judgeAll(this.#observations.update(node, said))
     if (isMoved) {
       this.#judgeAll(this.#observations.subjects)
-      this.#context.dueIn('overlay', redrawMs)
+      this.#world.redrawIn(redrawMs)
     }
     this.#context.wake('liveness')
   }
@@ -209,7 +223,7 @@ export class LivenessJudge {
     const context = this.#context
     if (!this.#context.isReady) return
     this.#watch.review(context.now)
-    if (this.#watch.takeSpanChanged()) context.dueIn('overlay', 0)
+    if (this.#watch.takeSpanChanged()) this.#world.redrawIn(0)
     for (const peer of this.#watch.take(context.now)) {
       const record = this.#world.records.record(peer)
       context.emit({ type: 'probe-peer', peer, addresses: record ? this.#addressesOf(record) : [] })
@@ -217,18 +231,18 @@ export class LivenessJudge {
     const news = this.#watch.takeNews()
     if (news === 'said') {
       context.wake('record')
-      context.dueIn('overlay', 0)
-    } else if (news === 'unsaid') context.dueIn('unsay', unsayMs * (1 + context.rng()))
-    context.dueAt('watch', this.#watch.nextDeadline())
+      this.#world.redrawIn(0)
+    } else if (news === 'unsaid') this.#world.retractIn(unsayMs * (1 + context.rng()))
+    this.#watchTimer.dueAt(this.#watch.nextDeadline())
   }
 
   /** Answers nodes that miss this one. Their reports apply only to its present incarnation. */
-  refute(): void {
+  #refute(): void {
     if (this.#observations.about(this.#context.config.self).length > 0) this.#answer()
   }
 
   /** Judges again the nodes that were kept alive only because this node had just heard them. */
-  judgeDoubted(): void {
+  #judgeDoubted(): void {
     const nodes = [...this.#doubted]
     this.#doubted.clear()
     this.#judgeAll(nodes)
@@ -287,12 +301,12 @@ export class LivenessJudge {
     if (is === was) return
     if (is === 'alive') this.#missed.delete(node)
     else this.#missed.set(node, { state: is, since: context.now })
-    if (isDown(is) || isDown(was)) context.dueIn('reclaim', 0)
+    if (isDown(is) || isDown(was)) this.#world.reclaimSoon()
     if (record) this.#tell(record, is, was)
     else context.report(`missed/${node}`)
-    if (isDown(is) !== isDown(was)) context.dueIn('overlay', 0)
+    if (isDown(is) !== isDown(was)) this.#world.redrawIn(0)
     if (record && isGone(is) !== isGone(was)) {
-      context.dueIn('remember', rememberMs)
+      this.#world.cache.storeIn(rememberMs)
       const kept = record.kept.flatMap((list) => [...addressesIn(list)]).map(hostPrefix)
       const claimed = record.claims.map(({ prefix }) => prefix)
       this.#world.reselect([...claimed, ...record.extras, ...kept])
@@ -311,7 +325,7 @@ export class LivenessJudge {
     const untilMs = peers.heardAt(node) + freshShare * config.timing.watchMs
     if (!peers.isHeard(node) || untilMs <= now) return false
     this.#doubted.add(node)
-    this.#context.dueIn('doubted', untilMs - now)
+    this.#suspectTimer.dueIn(untilMs - now)
     return true
   }
 
@@ -322,7 +336,7 @@ export class LivenessJudge {
     if (words === 0) return
     // Two reports turn routes away. A single one costs only a message per answer.
     const spacingMs = backoffMs(refuteBackoff, words > 1 ? 1 : this.#answers)
-    this.#context.dueIn('refute', Math.max(0, this.#answeredAt + spacingMs - now))
+    this.#refuteTimer.dueIn(Math.max(0, this.#answeredAt + spacingMs - now))
   }
 
   #tell(record: NodeRecord, is: Liveness, was: Liveness): void {

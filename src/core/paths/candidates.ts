@@ -5,7 +5,7 @@ import { compareAddresses, isAmong, isLinkLocal } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { holds } from '../ip/prefix.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
-import type { NodeId, NodeRecord } from '../records/record.ts'
+import type { NodeId, Underlay } from '../records/record.ts'
 import { areApart } from '../records/sites.ts'
 import type { TunnelLack } from './findings.ts'
 
@@ -29,12 +29,6 @@ export type Candidate = { readonly id: string; readonly mtu: number } & (
 )
 
 export type EncryptedCandidate = Extract<Candidate, { kind: 'wireguard' | 'relay' }>
-
-/** The fields of a record that describe its host's place in the underlay. */
-export type Underlay = Pick<
-  NodeRecord,
-  'origin' | 'nextHops' | 'tunnel' | 'paths' | 'nat' | 'wireguard'
->
 
 /** By outer family: IP, UDP and VXLAN-GPE headers, and 14 bytes that the kernel reserves for an Ethernet header. */
 export const tunnelOverhead = { 4: 50, 6: 70 } as const

@@ -1,9 +1,9 @@
 /** Turns the steps of tests into probes, messages and dials. */
 
-import { fullMeshMax } from '../gossip/overlay.ts'
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Peers } from '../records/peers.ts'
+import { fullMeshMax } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
 import { dialAddresses } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'

@@ -4,9 +4,9 @@ import type { CoreConfig } from '../config.ts'
 import type { Host } from '../kernel/networks.ts'
 import type { RouteTarget, WrapReason } from '../kernel/route.ts'
 import type { Peers } from '../records/peers.ts'
-import type { NodeId } from '../records/record.ts'
+import type { NodeId, Underlay } from '../records/record.ts'
 import { areApart } from '../records/sites.ts'
-import type { Candidate, Underlay } from './candidates.ts'
+import type { Candidate } from './candidates.ts'
 import {
   directCandidate,
   encryptedCandidates,

@@ -1,15 +1,13 @@
 /** Builds this node's own record: its version, extra prefixes, and answers to entries that it did not write. */
 
-import type { Trust } from '../admission/trust.ts'
 import type { CoreConfig, TunnelConfig } from '../config.ts'
 import type { OwnState } from '../effect.ts'
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { comparePrefixes, type Prefix } from '../ip/prefix.ts'
 import type { Uplink } from '../kernel/uplink.ts'
-import type { Underlay } from '../paths/candidates.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
-import type { NatPlace, WireguardOffer } from './record.ts'
+import type { NatPlace, Underlay, WireguardOffer } from './record.ts'
 import {
   type Body,
   type Entry,
@@ -34,9 +32,15 @@ export type RecordContents = Pick<
   'claims' | 'exclusions' | 'witnessed' | 'observed' | 'kept' | 'awarded'
 >
 
+interface Credentials {
+  readonly papers: readonly Uint8Array[]
+  readonly shown: { certificate?: Uint8Array }
+  mayAnnounce(prefix: Prefix): boolean
+}
+
 export class OwnRecord {
   readonly #config: CoreConfig
-  readonly #trust: Trust
+  readonly #trust: Credentials
   readonly #bootedAtMs: number
   readonly #announced = new Map<string, Prefix>()
   #incarnation = 0
@@ -57,7 +61,7 @@ export class OwnRecord {
   #refutedWith = Number.POSITIVE_INFINITY
   #refuteAgainAt: Millis = 0
 
-  constructor(config: CoreConfig, trust: Trust, restored: OwnState, now: Millis) {
+  constructor(config: CoreConfig, trust: Credentials, restored: OwnState, now: Millis) {
     this.#config = config
     this.#trust = trust
     this.#bootedAtMs = Math.round(now + config.wallOffsetMs)

@@ -3,6 +3,7 @@
 import type { Effect, OwnState } from '../effect.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
 
 const patienceMs = 2_000
 /** Delay between attempts, because nothing signals that the disk is writable again. */
@@ -18,6 +19,7 @@ type Reply = Extract<Effect, { type: 'reply' }>
 
 export class OwnStore {
   readonly #context: Context
+  readonly #timer: Timer
   readonly #read: () => OwnState
   /** The state on the disk. */
   #stored: OwnState
@@ -31,6 +33,7 @@ export class OwnStore {
     this.#context = context
     this.#stored = stored
     this.#read = read
+    this.#timer = context.timer('own-state', () => this.#expire())
   }
 
   get isStored(): boolean {
@@ -50,7 +53,7 @@ export class OwnStore {
   emitOnceStored(reply: Reply): void {
     if (this.isStored) return this.#context.emit(reply)
     this.#held.push({ revision: this.#revision, since: this.#context.now, reply })
-    this.#context.dueIn('own-state', patienceMs)
+    this.#timer.dueIn(patienceMs)
   }
 
   flush(): void {
@@ -67,7 +70,7 @@ export class OwnStore {
     if (error !== '') {
       this.#tell(error)
       this.#failReplies(error, this.#context.now)
-      return this.#context.dueIn('own-state', againMs)
+      return this.#timer.dueIn(againMs)
     }
     this.#context.report('own-state')
     this.#stored = written.own
@@ -79,12 +82,12 @@ export class OwnStore {
   }
 
   /** Called when a write takes too long, or is to be repeated. */
-  expire(): void {
+  #expire(): void {
     if (!this.#writing) return this.#context.wake('own-state')
     const error = 'the disk does not answer'
     this.#tell(error)
     this.#failReplies(error, this.#context.now - patienceMs)
-    if (this.#held.length > 0) this.#context.dueIn('own-state', patienceMs)
+    if (this.#held.length > 0) this.#timer.dueIn(patienceMs)
   }
 
   #tell(reason: string): void {

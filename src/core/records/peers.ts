@@ -5,6 +5,9 @@ import { isAmong, isLinkLocal, isUnroutable, parseAddress } from '../ip/address.
 import type { Millis } from '../step/rng.ts'
 import { type NodeId, type NodeRecord, portOf } from './record.ts'
 
+/** Up to this many nodes, every node connects to every other. */
+export const fullMeshMax = 32
+
 interface Peer {
   readonly id: NodeId
   readonly address: string

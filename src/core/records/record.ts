@@ -183,6 +183,12 @@ export interface Entry<B extends Body = Body> {
   readonly hash: string
 }
 
+/** The fields of a record that describe its host's place in the underlay. */
+export type Underlay = Pick<
+  NodeRecord,
+  'origin' | 'nextHops' | 'tunnel' | 'paths' | 'nat' | 'wireguard'
+>
+
 export const isRecord = (entry: Entry): entry is Entry<NodeRecord> => entry.body.kind === 'record'
 
 export const recordIn = (entry: Entry | undefined): NodeRecord | undefined =>

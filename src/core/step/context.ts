@@ -1,4 +1,4 @@
-/** Shared by all parts of the agent: the time of the step, requested effects, deadlines, and lasting problems. */
+/** Shared by all parts of the agent: the time of the step, requested effects, timers, and lasting problems. */
 
 import type { CoreConfig } from '../config.ts'
 import type { Effect } from '../effect.ts'
@@ -8,46 +8,7 @@ import type { SyncMessage } from '../sync-message.ts'
 import type { AgentView } from '../view.ts'
 import { isEqual } from './equal.ts'
 import type { Millis, Rng } from './rng.ts'
-
-export type Deadline =
-  | 'agreement'
-  | 'anti-entropy'
-  | 'claim'
-  | 'contest'
-  | 'copies'
-  | 'dial-back'
-  | 'doubted'
-  | 'doubts'
-  | 'eviction'
-  | 'exclusions'
-  | 'farewell'
-  | 'identity'
-  | 'join'
-  | 'kernel'
-  | 'leaks'
-  | 'leases'
-  | 'leave'
-  | 'move'
-  | 'names'
-  | 'nat'
-  | 'overlay'
-  | 'own-state'
-  | 'paths'
-  | 'publish'
-  | 'reclaim'
-  | 'refute'
-  | 'relays'
-  | 'remember'
-  | 'resources'
-  | 'search'
-  | 'seek'
-  | 'sponsor'
-  | 'tombstone'
-  | 'trust'
-  | 'twice'
-  | 'unsay'
-  | 'watch'
-  | 'witness'
+import { type Deadlines, Timer } from './timer.ts'
 
 /** The parts that run at the end of a step if they were woken, in this order. */
 export const parts = [
@@ -89,7 +50,7 @@ export class Context {
   from: NodeId | undefined
   /** True from `starling purge` until the next resync. */
   isPurged = false
-  readonly #deadlines = new Map<Deadline, Millis>()
+  readonly #deadlines: Deadlines = new Map()
   readonly #problems = new Map<string, readonly Problem[]>()
   readonly #woken = new Set<Part>()
   readonly #lacking = new Set<Need>(['cluster', 'kernel', 'uplink'])
@@ -186,40 +147,25 @@ export class Context {
     this.wake('record', 'claims', 'liveness')
   }
 
-  // Deadlines
+  // Timers
 
-  /** Sets the deadline, unless it is already due earlier. */
-  dueIn(deadline: Deadline, delayMs: Millis): void {
-    this.dueBy(deadline, this.now + delayMs)
+  timer(name: string, run: () => void): Timer {
+    return new Timer(name, run, this, this.#deadlines)
   }
 
-  dueBy(deadline: Deadline, at: Millis): void {
-    if ((this.#deadlines.get(deadline) ?? Number.POSITIVE_INFINITY) > at) this.dueAt(deadline, at)
+  runDue(): void {
+    const due = [...this.#deadlines].filter(([, at]) => at <= this.now).map(([timer]) => timer)
+    for (const timer of due) this.#deadlines.delete(timer)
+    for (const timer of due) timer.run()
   }
 
-  /** Sets the deadline, whatever it was before. Infinity removes it. */
-  dueAt(deadline: Deadline, at: Millis): void {
-    if (at === Number.POSITIVE_INFINITY) this.#deadlines.delete(deadline)
-    else this.#deadlines.set(deadline, at)
-  }
-
-  isDue(deadline: Deadline): boolean {
-    return this.#deadlines.has(deadline)
-  }
-
-  takeDue(): Deadline[] {
-    const due = [...this.#deadlines].filter(([, at]) => at <= this.now).map(([name]) => name)
-    for (const deadline of due) this.#deadlines.delete(deadline)
-    return due
-  }
-
-  nothingDue(): void {
+  cancelTimers(): void {
     this.#deadlines.clear()
   }
 
   nextDeadline(): { readonly at: Millis; readonly reason: string } {
     let next = { at: Number.POSITIVE_INFINITY, reason: 'nothing' }
-    for (const [reason, at] of this.#deadlines) if (at < next.at) next = { at, reason }
+    for (const [{ name }, at] of this.#deadlines) if (at < next.at) next = { at, reason: name }
     return next
   }
 

@@ -3,9 +3,6 @@
 import type { Trouble } from '../event.ts'
 import type { Context } from './context.ts'
 
-/** Delay between attempts, because nothing signals that the disk is writable again. */
-const rememberAgainMs = 5_000
-
 export class Troubles {
   readonly #context: Context
   readonly #matters: (trouble: Trouble) => boolean
@@ -25,7 +22,6 @@ export class Troubles {
     const { active, code, subject } = trouble
     const topic = `${code}/${subject}`
     this.#report(topic, trouble)
-    if (active && code === 'store-unwritable') this.#context.dueIn('remember', rememberAgainMs)
     if (active) this.#active.set(topic, trouble)
     else if (this.#active.delete(topic))
       this.#context.note({ code: 'trouble-over', was: code, subject })

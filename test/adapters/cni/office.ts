@@ -161,7 +161,7 @@ export class Office {
   #make(): Ipam {
     const ipam = new Ipam(this.#context, this.damage || this.table.stored())
     ipam.start()
-    ipam.serve(subnets.map(prefixOf))
+    ipam.allocator.serve(subnets.map(prefixOf))
     return ipam
   }
 

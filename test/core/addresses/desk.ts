@@ -77,7 +77,7 @@ export class Desk {
 
   serve(subnets: readonly string[]): void {
     this.#subnets = subnets
-    this.ipam.serve(subnets.map(prefixOf))
+    this.ipam.allocator.serve(subnets.map(prefixOf))
     this.perform()
   }
 
@@ -154,7 +154,7 @@ export class Desk {
   #make(stored: StoredLeases | string): Ipam {
     const ipam = new Ipam(this.context, stored)
     ipam.start()
-    ipam.serve(this.#subnets.map(prefixOf))
+    ipam.allocator.serve(this.#subnets.map(prefixOf))
     this.#take(ipam)
     return ipam
   }

@@ -52,13 +52,13 @@ describe('ipam', () => {
     const desk = new Desk([small], { rng: () => 0 })
     for (const id of ['a', 'b', 'c']) desk.get(id)
     desk.free('b')
-    desk.ipam.withhold(['172.16.8.3', '172.16.8.5'].map(addressOf))
+    desk.ipam.allocator.withhold(['172.16.8.3', '172.16.8.5'].map(addressOf))
     const view = desk.ipam.view().subnets[0]
     assert.deepEqual([view?.used, view?.resting, view?.withheld, view?.free], [2, 0, 2, 1n])
     assert.equal(desk.get('d'), '172.16.8.6')
     assert.equal(desk.get('e'), 'exhausted')
     assert.equal(desk.get('e', { addresses: ['172.16.8.5'] }), 'address-taken')
-    desk.ipam.withhold([])
+    desk.ipam.allocator.withhold([])
     assert.deepEqual(['e', 'f'].map((id) => desk.get(id)).sort(), ['172.16.8.3', '172.16.8.5'])
   })
 

@@ -416,7 +416,10 @@ describe('a revocation', () => {
     for (const host of [first, third]) {
       host.restart()
       table.pass(1_000)
-      assert.equal(host.agent.refusal(b.id, certificateFor(b)), 'the operator revoked it')
+      assert.equal(
+        host.agent.forTransport.refusal(b.id, certificateFor(b)),
+        'the operator revoked it',
+      )
       host.hear(b.seal(recordOf(b, { certificate: certificateFor(b) })))
       table.pass(100)
       assert.ok(!names(host).includes(b.name))

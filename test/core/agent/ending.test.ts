@@ -478,7 +478,11 @@ for (const [what, name, endedMs] of [
       [told.name, told.successorName, told.at],
       [b.name, successor.name, b.nextHop.text],
     )
-    assert.equal(first.agent.hasMember(b.id), false, 'whoever has its address as a seed dials it')
+    assert.equal(
+      first.agent.forTransport.hasMember(b.id),
+      false,
+      'whoever has its address as a seed dials it',
+    )
     const isEnded = () => first.agent.view().nodes.every(({ record }) => record.origin !== b.id)
     table.pass(endedMs / 2 - 12_000)
     assert.equal(isEnded(), false)

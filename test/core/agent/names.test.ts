@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { namingOf } from '../../../src/core/addresses/naming.ts'
 import type { ResourceOutcome } from '../../../src/core/kernel/resources.ts'
-import { Names } from '../../../src/core/names/names.ts'
 import { type NodeRecord, recordIn, recordLimits } from '../../../src/core/records/record.ts'
+import { Names } from '../../../src/features/names/core/names.ts'
 import { requestOf, textOf } from '../addresses/desk.ts'
 import {
   addressOf,

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { fullMeshMax } from '../../../src/core/gossip/overlay.ts'
+import { fullMeshMax } from '../../../src/core/records/peers.ts'
 import { nodeOf, prefixOf } from '../specimens.ts'
 import { type Host, Table } from './harness.ts'
 

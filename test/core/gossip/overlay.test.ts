@@ -2,7 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { fullMeshMax, neighbours } from '../../../src/core/gossip/overlay.ts'
+import { neighbours } from '../../../src/core/gossip/overlay.ts'
+import { fullMeshMax } from '../../../src/core/records/peers.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { nodesInOrder } from '../specimens.ts'
 

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import fc from 'fast-check'
-import { Directory } from '../../../src/core/names/directory.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
+import { Directory } from '../../../src/features/names/core/directory.ts'
 
 const names = ['db', 'db.shop', 'web', 'd']
 const update = fc.tuple(

@@ -111,7 +111,7 @@ const breaks: Readonly<Record<string, Break>> = {
     fault: 'stop-agent',
     changes: [
       {
-        file: 'src/adapters/firewall/kill-switch.ts',
+        file: 'src/core/kernel/tables/kill-switch.ts',
         from: "...dropping('daddr'),",
         to: "'return',",
       },

@@ -3,7 +3,8 @@
 import type { Address } from '../../ip/address.ts'
 import { isAmong } from '../../ip/address.ts'
 import { holds, type Prefix } from '../../ip/prefix.ts'
-import type { KillSwitch, OwnTables } from '../../kernel/resources.ts'
+import type { KillSwitch } from '../../kernel/tables/kill-switch.ts'
+import type { OwnTables } from '../../kernel/tables/tables.ts'
 import type { RouteLookup } from './lookup.ts'
 import { type Step, step } from './step.ts'
 

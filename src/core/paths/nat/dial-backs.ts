@@ -12,6 +12,7 @@ import type { Backoff } from '../../step/backoff.ts'
 import { backoffMs } from '../../step/backoff.ts'
 import type { Context } from '../../step/context.ts'
 import type { Millis } from '../../step/rng.ts'
+import type { Timer } from '../../step/timer.ts'
 import { endpointsOf } from '../candidates.ts'
 
 export interface DialBackWorld {
@@ -42,12 +43,14 @@ interface Dials {
 export class DialBacks {
   readonly #context: Context
   readonly #world: DialBackWorld
+  readonly #timer: Timer
   readonly #dials = new Map<NodeId, Dials>()
   #mayRepeatAt: Millis = 0
 
   constructor(context: Context, world: DialBackWorld) {
     this.#context = context
     this.#world = world
+    this.#timer = context.timer('dial-back', () => this.#repeat())
   }
 
   /** Called when a node connects, and when its record changes. */
@@ -70,7 +73,7 @@ export class DialBacks {
     dials.misses = isReached ? 0 : dials.misses + 1
     dials.hasPassed ||= isReached
     dials.answeredAt = this.#context.now
-    this.#context.dueBy('dial-back', this.#next(peer, dials).at)
+    this.#timer.dueBy(this.#next(peer, dials).at)
     if (answer.type === 'unknown' || answer.type === 'hung') return
     // One lost dial must not hide a peer that was reached before.
     if (dials.hasPassed && dials.misses === 1) return
@@ -79,7 +82,7 @@ export class DialBacks {
   }
 
   /** Repeats the dials that are due, the longest waiting first. */
-  repeat(): void {
+  #repeat(): void {
     const { now } = this.#context
     const queue = [...this.#dials].map(([peer, dials]) => ({
       peer,
@@ -89,7 +92,7 @@ export class DialBacks {
     for (const { peer, dials, at, isHasty } of queue.sort((a, b) => (a.at < b.at ? -1 : 1))) {
       const record = this.#world.records.record(peer)
       const dueAt = isHasty ? at : Math.max(at, this.#mayRepeatAt)
-      if (dueAt > now) this.#context.dueBy('dial-back', dueAt)
+      if (dueAt > now) this.#timer.dueBy(dueAt)
       else if (!record || (dials.misses === 0 && !this.#isInDoubt(record))) this.#dials.delete(peer)
       else {
         if (!isHasty) this.#mayRepeatAt = now + spacingMs

@@ -10,6 +10,7 @@ import { presumedOutside } from '../../records/sites.ts'
 import type { Context } from '../../step/context.ts'
 import { isEqual } from '../../step/equal.ts'
 import type { Millis } from '../../step/rng.ts'
+import type { Timer } from '../../step/timer.ts'
 import type { SyncMessage } from '../../sync-message.ts'
 import { endpointsOf } from '../candidates.ts'
 import type { DialBackWorld } from './dial-backs.ts'
@@ -39,6 +40,7 @@ export class NatDetection {
   readonly dialBacks: DialBacks
   readonly #context: Context
   readonly #world: NatWorld
+  readonly #timer: Timer
   /** Where each connected peer sees this host. Undefined if it can dial it. */
   readonly #sightings = new Map<NodeId, Address | undefined>()
   #openSince: Millis | undefined
@@ -48,6 +50,7 @@ export class NatDetection {
     this.dialBacks = new DialBacks(context, world)
     this.#context = context
     this.#world = world
+    this.#timer = context.timer('nat', () => this.#review())
   }
 
   /** Called when a node connects, and when its record changes. */
@@ -55,10 +58,10 @@ export class NatDetection {
     const { records, peers, own, liveness } = this.#world
     const { now } = this.#context
     if (peers.ipOf(peer)) this.#presumesAt = Math.min(this.#presumesAt, now + verdictMs)
-    if (own.nat) this.#context.dueIn('nat', reviewMs)
+    if (own.nat) this.#timer.dueIn(reviewMs)
     else if (liveness.sites.openCount < records.members.length)
-      this.#context.dueBy('nat', Math.max(now + burstMs, this.#presumesAt))
-    if (own.nat && peers.has(peer) && records.record(peer)?.nat) this.review()
+      this.#timer.dueBy(Math.max(now + burstMs, this.#presumesAt))
+    if (own.nat && peers.has(peer) && records.record(peer)?.nat) this.#review()
     this.dialBacks.met(peer)
   }
 
@@ -79,12 +82,12 @@ export class NatDetection {
     if (outside && this.#isOwn(outside)) return
     const isNews = !this.#sightings.has(peer) || !isEqual(this.#sightings.get(peer), outside)
     this.#sightings.set(peer, outside)
-    if (isNews) this.review()
+    if (isNews) this.#review()
   }
 
   disconnected(peer: NodeId): void {
     this.dialBacks.forget(peer)
-    if (this.#sightings.delete(peer)) this.review()
+    if (this.#sightings.delete(peer)) this.#review()
   }
 
   /** Called for a node that lives, but that this one cannot reach. The neighbours follow to a lower number. */
@@ -94,12 +97,12 @@ export class NatDetection {
     this.#settle({ ...own.nat, site: Math.max(0, own.nat.site - this.#draw(1, siteNumbers.step)) })
   }
 
-  review(): void {
+  #review(): void {
     const before = this.#world.own.nat
     const view = this.#takeOutside()
     const isMoved = view?.outside.text !== before?.outside.text
     if (isMoved) this.#context.note({ code: 'nat-changed', outside: view?.outside.text ?? '' })
-    if (view) this.#context.dueIn('nat', reviewMs)
+    if (view) this.#timer.dueIn(reviewMs)
     this.#settle(view && { ...view, site: this.#siteOf(isMoved ? undefined : before?.site) })
   }
 
@@ -128,7 +131,7 @@ export class NatDetection {
     if (this.#openSince === undefined || [...liveness.missed.keys()].some(isOpen))
       this.#openSince = now
     if (now >= this.#openSince + openAfterMs) return this.#presumed()
-    this.#context.dueBy('nat', this.#openSince + openAfterMs)
+    this.#timer.dueBy(this.#openSince + openAfterMs)
     return before
   }
 

@@ -8,6 +8,7 @@ import { recordLimits } from '../../records/record.ts'
 import type { RecordMap } from '../../records/record-map.ts'
 import type { Context } from '../../step/context.ts'
 import { isEqual } from '../../step/equal.ts'
+import type { Timer } from '../../step/timer.ts'
 import { familiesOf } from '../candidates.ts'
 import type { Path } from '../path.ts'
 import type { Paths } from '../paths.ts'
@@ -27,10 +28,12 @@ const reviewMs = 100
 export class Relays {
   readonly #context: Context
   readonly #world: RelayWorld
+  readonly #timer: Timer
 
   constructor(context: Context, world: RelayWorld) {
     this.#context = context
     this.#world = world
+    this.#timer = context.timer('relays', () => this.review())
   }
 
   reviewSoon(): void {
@@ -38,7 +41,7 @@ export class Relays {
       this.#context.config.encryption &&
       (this.#isNeeded || this.#world.own.wireguard.relays.length > 0)
     )
-      this.#context.dueIn('relays', reviewMs)
+      this.#timer.dueIn(reviewMs)
   }
 
   review(): void {

@@ -1,19 +1,20 @@
 /** Publishes the names of this host's containers, and looks up those of the cluster. */
 
-import type { Ipam } from '../addresses/ipam.ts'
-import type { Cluster } from '../claims/cluster.ts'
-import type { Address } from '../ip/address.ts'
-import type { Pool } from '../ip/pool.ts'
-import { holds, hostPrefix, prefix } from '../ip/prefix.ts'
-import type { LivenessJudge } from '../liveness/liveness.ts'
-import { isGone } from '../liveness/observations.ts'
-import { type NodeId, recordIn, recordLimits } from '../records/record.ts'
-import type { RecordChange } from '../records/record-map.ts'
-import type { Context } from '../step/context.ts'
-import type { Millis } from '../step/rng.ts'
-import type { AskedName, NamesView, NameView } from '../view.ts'
+import type { FeatureEvent } from '../../../core/event.ts'
+import { type Base, type FeaturePart } from '../../../core/feature-part.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import type { Pool } from '../../../core/ip/pool.ts'
+import { holds, hostPrefix, prefix } from '../../../core/ip/prefix.ts'
+import { isGone } from '../../../core/liveness/observations.ts'
+import { type NodeId, recordIn, recordLimits } from '../../../core/records/record.ts'
+import type { RecordChange } from '../../../core/records/record-map.ts'
+import type { Context } from '../../../core/step/context.ts'
+import type { Millis } from '../../../core/step/rng.ts'
+import type { Timer } from '../../../core/step/timer.ts'
+import type { AskedName, NamesView, NameView } from '../../../core/view.ts'
 import { Directory } from './directory.ts'
 import { containersIn, containersWith, linesOf, within } from './name-list.ts'
+import { Redirect } from './redirect.ts'
 
 /** A container's changes often come in several steps. */
 const gatherMs = 10
@@ -25,39 +26,47 @@ const perSecond = { records: 50, bytes: 200_000 }
 /** Limits what one lookup costs. */
 const containersMax = 128
 
-export interface NamesWorld {
-  readonly cluster: Cluster
-  readonly liveness: LivenessJudge
-  readonly ipam: Ipam
-}
+export const createPart = (context: Context, base: Base): FeaturePart => new Names(context, base)
 
-export class Names implements NamesView {
+class Names implements FeaturePart, NamesView {
+  readonly view = { names: this }
   readonly #context: Context
-  readonly #world: NamesWorld
+  readonly #world: Base
+  readonly #redirect: Redirect
+  readonly #timer: Timer
   readonly #directory = new Directory()
   /** Caches the holders of subnets until the next revision. */
   readonly #holders = new Map<string, NodeId>()
   #revision = 0
   #leasesRevision = -1
-  #said = ''
-  #containers = { named: 0, said: 0 }
+  #list = ''
+  #containers = { named: 0, listed: 0 }
   /** The rest of the last record left no room for its names. */
   #isCrowdedOut = false
   /** When the whole burst is available again. */
   #restedAt: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(context: Context, world: NamesWorld) {
+  constructor(context: Context, world: Base) {
     this.#context = context
     this.#world = world
+    this.#redirect = new Redirect(context, world.kernel)
+    this.#timer = context.timer('names', () => this.#publish())
   }
 
   get revision(): number {
     return this.#revision
   }
 
-  /** The list for this node's record. */
-  get said(): string {
-    return this.#said
+  get lacksRedirect(): boolean {
+    return this.#redirect.isMissing
+  }
+
+  record(): { names?: string } {
+    return this.#list === '' ? {} : { names: this.#list }
+  }
+
+  heard(event: FeatureEvent): void {
+    this.#redirect.heard(event)
   }
 
   changed({ node, after }: RecordChange): void {
@@ -65,17 +74,15 @@ export class Names implements NamesView {
     this.touched()
     // This host answers from its leases, which may be newer and more.
     if (node !== this.#context.config.self) return this.#directory.update(node, list)
-    this.#isCrowdedOut = list === '' && this.#said !== '' && recordIn(after) !== undefined
+    this.#isCrowdedOut = list === '' && this.#list !== '' && recordIn(after) !== undefined
     this.#report()
   }
 
-  /** Called when a subnet may have another holder, or a host has gone or returned. */
   touched(): void {
     this.#revision += 1
     this.#holders.clear()
   }
 
-  /** Follows this host's leases. */
   flush(): void {
     const { ipam } = this.#world
     const { config, now, isReady } = this.#context
@@ -83,21 +90,21 @@ export class Names implements NamesView {
     this.#leasesRevision = ipam.revision
     this.touched()
     const lines = linesOf(ipam.view().leases())
-    const said = within(lines, recordLimits.namesBytes)
+    const listed = within(lines, recordLimits.namesBytes)
     this.#directory.update(config.self, lines.join('\n'))
-    this.#containers = { named: lines.length, said: said.length }
+    this.#containers = { named: lines.length, listed: listed.length }
     this.#report()
-    const before = this.#said
-    this.#said = said.join('\n')
-    if (this.#said === before || !isReady) return
+    const before = this.#list
+    this.#list = listed.join('\n')
+    if (this.#list === before || !isReady) return
     const allowedAt = this.#restedAt - (burst - 1) * this.#spacingMs
-    this.#context.dueBy('names', Math.max(now + gatherMs, allowedAt))
+    this.#timer.dueBy(Math.max(now + gatherMs, allowedAt))
   }
 
   /** Asks for a new record, unless another change has taken the names along. */
-  publish(): void {
+  #publish(): void {
     const { config, now } = this.#context
-    if ((this.#world.cluster.records.record(config.self)?.names ?? '') === this.#said) return
+    if ((this.#world.cluster.records.record(config.self)?.names ?? '') === this.#list) return
     this.#restedAt = Math.max(now, this.#restedAt) + this.#spacingMs
     this.#context.wake('record')
   }
@@ -198,13 +205,13 @@ export class Names implements NamesView {
   }
 
   get #spacingMs(): Millis {
-    const seconds = Math.max(1 / perSecond.records, this.#said.length / perSecond.bytes)
+    const seconds = Math.max(1 / perSecond.records, this.#list.length / perSecond.bytes)
     return Math.max(spacingMsMin, 1_000 * seconds * this.#world.cluster.records.size)
   }
 
   #report(): void {
-    const { named, said } = this.#containers
-    const containers = this.#isCrowdedOut ? named : named - said
+    const { named, listed } = this.#containers
+    const containers = this.#isCrowdedOut ? named : named - listed
     this.#context.report('names', containers > 0 && { code: 'names-left-out', containers })
   }
 }

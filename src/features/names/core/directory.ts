@@ -1,6 +1,6 @@
 /** Holds the name lists of all nodes, and knows which of them may contain a name. */
 
-import type { NodeId } from '../records/record.ts'
+import type { NodeId } from '../../../core/records/record.ts'
 import { wordsIn } from './name-list.ts'
 
 export class Directory {

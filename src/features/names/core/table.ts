@@ -1,11 +1,12 @@
 /** The table that leads DNS queries to the agent, and to the host's resolver once the agent has fallen silent. */
 
-import { dnsListenPort, nameserver } from '../../core/host/dns-redirect.ts'
-import type { Address } from '../../core/ip/address.ts'
-import type { DnsRedirect } from '../../core/kernel/resources.ts'
-import type { TableChain, TableContents } from './table.ts'
-import { families, ip } from './translation.ts'
+import { nameserver } from '../../../core/addresses/naming.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import type { Table, TableChain, TableContents } from '../../../core/kernel/tables/table.ts'
+import { families, ip } from '../../../core/kernel/tables/table.ts'
 
+/** The agent's sockets have this port, which leaves port 53 to other programs. */
+export const dnsListenPort = 7853
 /** Longer than a restart takes, during which clients must ask again rather than hear that a name does not exist. */
 const aliveSeconds = 12
 /**
@@ -20,7 +21,23 @@ const icmp = { 4: 'icmp', 6: 'icmpv6' } as const
 const query = 'meta l4proto { tcp, udp } th dport 53'
 const fromContainer = 'meta iifkind "bridge"'
 
-export function dnsRedirectContents(redirect: DnsRedirect): TableContents {
+/** DNS queries to the gateways and to the common address reach the agent, or a fallback while the agent is down. */
+export interface DnsRedirect {
+  /** The first of each family also gets the queries to the common address. */
+  readonly gateways: readonly Address[]
+  readonly bridge: string
+  /** The first of each family counts. */
+  readonly fallbacks: readonly Address[]
+}
+
+export const dnsTable: Table<DnsRedirect> = {
+  name: 'dnsRedirect',
+  suffix: '-dns',
+  part: 'dns',
+  contents: contentsOf,
+}
+
+function contentsOf(redirect: DnsRedirect): TableContents {
   const { gateways } = redirect
   const served = families.filter((v) => gateways.some(({ family }) => family === v))
   const addressSets = (name: string, addresses: readonly Address[]) =>
@@ -41,6 +58,7 @@ export function dnsRedirectContents(redirect: DnsRedirect): TableContents {
     ],
     chains: [...switchChains, ...natChains(redirect), ...portChains],
     sign: /udp dport set \d+$/m,
+    bridge: redirect.bridge,
   }
 }
 

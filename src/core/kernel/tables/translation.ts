@@ -1,11 +1,25 @@
 /** The sets and chains that replace sources for which the other end of a tunnel would drop a packet or its reply. */
 
-import type { Translation } from '../../core/kernel/resources.ts'
-import { prefixSets } from './masquerade.ts'
+import type { Address } from '../../ip/address.ts'
+import type { Prefix } from '../../ip/prefix.ts'
 import type { TableChain, TableContents } from './table.ts'
+import { families, ip, prefixSets } from './table.ts'
 
-export const families = [4, 6] as const
-export const ip = { 4: 'ip', 6: 'ip6' } as const
+/** Replaces the sources for which the other end of a device would drop a packet or its reply. */
+export interface Translation {
+  /** The own addresses of the hosts behind the tunnel. Packets from `sources` to them are masqueraded. */
+  readonly hosts: readonly Address[]
+  /** This host's container subnets. */
+  readonly sources: readonly Prefix[]
+  /** The prefixes of all nodes, none inside another. Other sources are foreign. */
+  readonly inside: readonly Prefix[]
+  /** At most one per family. It replaces foreign sources that enter `device`, unless they come from `bridge`. */
+  readonly gateways: readonly Address[]
+  readonly device: string
+  readonly bridge: string
+  /** The host's own UDP packets from this port are never translated. */
+  readonly probePort: number
+}
 
 export const translationSets = ({ sources, inside, hosts }: Translation): TableContents['sets'] => [
   ...prefixSets({ sources, inside }),

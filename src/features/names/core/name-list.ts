@@ -3,9 +3,9 @@
  * The text is searched as it is, because objects for 100,000 names would take ten times the memory.
  */
 
-import { attachmentKey, type Lease } from '../addresses/lease.ts'
-import { isName, nameLengthMax } from '../addresses/naming.ts'
-import { type Address, parseAddress } from '../ip/address.ts'
+import { attachmentKey, type Lease } from '../../../core/addresses/lease.ts'
+import { isName, nameLengthMax } from '../../../core/addresses/naming.ts'
+import { type Address, parseAddress } from '../../../core/ip/address.ts'
 
 export interface NamedContainer {
   readonly addresses: readonly Address[]

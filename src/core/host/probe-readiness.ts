@@ -2,6 +2,8 @@
 
 import type { Prefix } from '../ip/prefix.ts'
 import { contains } from '../ip/prefix.ts'
+import { guardTable } from '../kernel/tables/guard.ts'
+import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import type { Candidate } from '../paths/candidates.ts'
 import { isEncrypted } from '../paths/candidates.ts'
 import type { Path } from '../paths/path.ts'
@@ -9,7 +11,7 @@ import type { Paths } from '../paths/paths.ts'
 import type { Reconciler } from './reconciler.ts'
 import { peerKeyOf } from './wireguard-device.ts'
 
-export function isAdmitted(
+export function passesProbes(
   path: Path,
   candidate: Candidate,
   paths: Paths,
@@ -27,8 +29,8 @@ export function isAdmitted(
       !path.trial
     return candidate.ifindex !== 0 && hasPeer
   }
-  if (reconciler.observed('killSwitch')?.covered.some(covers)) return false
-  const guard = reconciler.observed('guard')
+  if (reconciler.observed(killSwitchTable)?.covered.some(covers)) return false
+  const guard = reconciler.observed(guardTable)
   if (candidate.kind === 'direct' || !guard) return true
   return guard.senders.some(
     ({ address, prefix }) => address.text === candidate.far.text && covers(prefix),

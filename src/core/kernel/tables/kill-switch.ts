@@ -1,11 +1,34 @@
 /** The table that drops the cluster's packets if they would leave or arrive in plaintext. */
 
-import type { KillSwitch } from '../../core/kernel/resources.ts'
-import { prefixSets } from './masquerade.ts'
-import type { TableContents } from './table.ts'
-import { families, ip, translationChains, translationSets } from './translation.ts'
+import type { Prefix } from '../../ip/prefix.ts'
+import type { Table, TableContents } from './table.ts'
+import { families, ip, prefixSets } from './table.ts'
+import type { Translation } from './translation.ts'
+import { translationChains, translationSets } from './translation.ts'
 
-export function killSwitchContents(killSwitch: KillSwitch): TableContents {
+/** Packets from and to `covered` pass only through the device, and so do those from `hosts` to `sources`. */
+export interface KillSwitch extends Translation {
+  readonly covered: readonly Prefix[]
+  /** This host's own networks inside them. */
+  readonly spared: readonly Prefix[]
+  /** Containers send no plaintext to these either, because a node may have left, or joined unnoticed. */
+  readonly pools: readonly Prefix[]
+  /** The parts of the pools to which other programs have routes. */
+  readonly aliens: readonly Prefix[]
+  /** This host's own prefixes. Packets that the device decrypts for one leave only by the bridge or its `links`. */
+  readonly deliveries: readonly { readonly prefix: Prefix; readonly links: readonly string[] }[]
+  /** Outer packets from and to this port bypass connection tracking. 0 if none do. */
+  readonly untrackedPort: number
+}
+
+export const killSwitchTable: Table<KillSwitch> = {
+  name: 'killSwitch',
+  suffix: '-encrypt',
+  part: 'kill-switch',
+  contents: contentsOf,
+}
+
+function contentsOf(killSwitch: KillSwitch): TableContents {
   const { covered, spared, pools, aliens, deliveries, device, bridge, untrackedPort } = killSwitch
   // A packet with one other port may belong to a host behind NAT, which a rule cannot name.
   const untracked = (rule: string) =>
@@ -52,6 +75,7 @@ export function killSwitchContents(killSwitch: KillSwitch): TableContents {
       ...translationChains(killSwitch),
     ],
     sign: /daddr @covered4 .* drop$/m,
+    bridge,
   }
 }
 

@@ -1,12 +1,32 @@
 /** The tunnel's table. It drops packets from strangers, and those in which a member uses another one's addresses. */
 
-import { type Address, bitsOf } from '../../core/ip/address.ts'
-import type { Prefix } from '../../core/ip/prefix.ts'
-import type { TunnelGuard } from '../../core/kernel/resources.ts'
-import type { TableChain, TableContents } from './table.ts'
-import { families, ip, translationChains, translationSets } from './translation.ts'
+import { type Address, bitsOf } from '../../ip/address.ts'
+import type { Prefix } from '../../ip/prefix.ts'
+import type { Table, TableChain, TableContents } from './table.ts'
+import { families, ip, isNameable } from './table.ts'
+import type { Translation } from './translation.ts'
+import { translationChains, translationSets } from './translation.ts'
 
-export function guardContents(guard: TunnelGuard): TableContents {
+/** Only packets from these senders, and only from the sender's own prefix, are unwrapped at the port. */
+export interface TunnelGuard extends Translation {
+  readonly port: number
+  readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
+  /** False if outer packets bypass connection tracking. */
+  readonly isTracked: boolean
+}
+
+export const guardTable: Table<TunnelGuard> = {
+  name: 'guard',
+  suffix: '-tunnel',
+  part: 'tunnel',
+  // nft needs 150 ms to list the chains of 1,000 senders.
+  isLarge: true,
+  contents: contentsOf,
+}
+
+function contentsOf(wanted: TunnelGuard): TableContents {
+  // Only the rules for foreign sources name the bridge, and the tunnel works without them.
+  const guard = isNameable(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
   const { senders } = guard
   const bySender = Map.groupBy(senders, ({ address }) => chainOf(address))
   const addresses = senders.map(({ address }) => address)

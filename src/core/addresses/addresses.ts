@@ -1,0 +1,76 @@
+/** Decides which subnets grant addresses, and runs the parts that look after leases. */
+
+import type { Identity } from '../gossip/identity.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { OwnStore } from '../records/own-state.ts'
+import { type Claim, recordIn } from '../records/record.ts'
+import type { Context } from '../step/context.ts'
+import { Ipam } from './ipam.ts'
+import { KeptAddresses, type KeptAddressesWorld } from './kept.ts'
+import { Leaks } from './leaks.ts'
+import type { StoredLeases } from './lease.ts'
+import { Unleased } from './unleased.ts'
+
+interface AddressWorld extends Omit<KeptAddressesWorld, 'ipam'> {
+  readonly identity: Identity
+  readonly store: OwnStore
+}
+
+export class Addresses {
+  readonly ipam: Ipam
+  readonly leaks: Leaks
+  readonly unleased: Unleased
+  readonly keeping: KeptAddresses
+  readonly #context: Context
+  readonly #world: AddressWorld
+
+  constructor(context: Context, world: AddressWorld, stored: StoredLeases | string) {
+    const ipam = new Ipam(context, stored)
+    this.#context = context
+    this.#world = world
+    this.ipam = ipam
+    this.leaks = new Leaks(context, ipam)
+    this.unleased = new Unleased(context, ipam)
+    this.keeping = new KeptAddresses(
+      context,
+      { ...world, ipam },
+      recordIn(world.store.stored.entry),
+    )
+  }
+
+  /** Passes on the subnets that certainly belong to this node. Only those get a gateway and grant addresses. */
+  serve(): void {
+    const claimed = this.#world.identity.isYielding ? [] : this.#world.claimant.confirmed
+    const subnets = claimed.map(({ prefix }) => prefix).filter((prefix) => this.#mayServe(prefix))
+    const searched = this.#context.phase === 'left' ? [] : this.unleased.subnets
+    this.#world.kernel.serve({ subnets, searched })
+    this.ipam.allocator.serve(this.#world.kernel.withholdsAddresses ? [] : subnets)
+    this.#context.wake('leases')
+  }
+
+  flush(): void {
+    for (const prefix of this.ipam.used) this.#world.claimant.use(prefix)
+    this.unleased.flush()
+    this.leaks.flush()
+    this.ipam.flush()
+    this.keeping.flush()
+  }
+
+  /**
+   * True if the claim is published and stored as confirmed. An eviction that is being refuted does not end that: only
+   * another holder does.
+   */
+  #mayServe(prefix: Prefix): boolean {
+    const { self } = this.#context.config
+    const records = [
+      this.#world.cluster.records.record(self),
+      recordIn(this.#world.store.stored.entry),
+    ]
+    const isThis = (claim: Claim) => claim.prefix.text === prefix.text
+    const isConfirmed = records.every((record) =>
+      record?.claims.some((claim) => isThis(claim) && claim.state === 'confirmed'),
+    )
+    const holder = this.#world.cluster.holder(prefix)
+    return isConfirmed && (holder === undefined || holder.origin === self)
+  }
+}

@@ -1,0 +1,212 @@
+/** Chooses the addresses that a request gets, from the subnets that this node serves. */
+
+import type { Refused } from '../effect.ts'
+import { refuse } from '../effect.ts'
+import type { Address, Family } from '../ip/address.ts'
+import { holds, type Prefix } from '../ip/prefix.ts'
+import type { Context } from '../step/context.ts'
+import { FreeAddresses, type TakenAddress } from './free-addresses.ts'
+import { isFound, type Lease, type LeaseRequest, type RestingAddress } from './lease.ts'
+import { LeaseBook } from './lease-book.ts'
+import { addressesOf, LeaseWrites } from './lease-writes.ts'
+
+export class Allocator {
+  /** This node's confirmed subnets. */
+  serving: readonly Prefix[] = []
+  readonly #context: Context
+  readonly #book: LeaseBook
+  readonly #writes: LeaseWrites
+  readonly #subnets = new Map<Family, FreeAddresses>()
+  /** Released addresses whose subnet is not served yet. */
+  #restored: readonly RestingAddress[]
+  #withheld: readonly Address[] = []
+
+  constructor(
+    context: Context,
+    book: LeaseBook,
+    writes: LeaseWrites,
+    resting: readonly RestingAddress[],
+  ) {
+    this.#context = context
+    this.#book = book
+    this.#writes = writes
+    this.#restored = resting
+  }
+
+  get served(): FreeAddresses[] {
+    return this.serving.flatMap(({ family }) => this.#subnets.get(family) ?? [])
+  }
+
+  get resting(): RestingAddress[] {
+    return [...this.#subnets.values()].flatMap(({ resting }) => [...resting.values()])
+  }
+
+  /** Sets this node's confirmed subnets, the only ones that addresses are granted from. */
+  serve(subnets: readonly Prefix[]): void {
+    if (textOf(subnets) === textOf(this.serving)) return
+    this.serving = subnets
+    for (const subnet of subnets) {
+      if (this.#subnets.get(subnet.family)?.subnet.text !== subnet.text) this.#open(subnet)
+    }
+  }
+
+  /** Sets the addresses of these subnets that containers of other nodes have. */
+  withhold(addresses: readonly Address[]): void {
+    const isLess = addresses.length < this.#withheld.length
+    if (isLess) for (const family of [4, 6] as const) this.#context.report(exhausted(family))
+    this.#withheld = addresses
+    for (const free of this.#subnets.values()) free.withhold(within(free.subnet, addresses))
+  }
+
+  /** Takes the addresses that a request needs in addition to `held`. If the request is refused, nothing is taken. */
+  plan(request: LeaseRequest, held: readonly Lease[]): readonly TakenAddress[] | Refused {
+    const missing = request.addresses.filter(
+      (asked) => !held.some(({ address }) => address.text === asked.text),
+    )
+    if (missing.length > 0 && held.length > 0) {
+      return refuse('other-address', `it holds ${addressesOf(held)} already: release that first`)
+    }
+    const served = this.serving.map(({ family }) => family)
+    const had = [...request.addresses, ...held.map(({ address }) => address)]
+    const open = (request.families === 'served' ? served : request.families).filter(
+      (family) => !had.some((address) => address.family === family),
+    )
+    const absent = open.find((family) => !served.includes(family))
+    if (absent || served.length === 0) return noSubnet(absent)
+    const takes: TakenAddress[] = []
+    for (const wanted of [...missing, ...open]) {
+      const taken = typeof wanted === 'number' ? this.#take(wanted, request) : this.#claim(wanted)
+      if ('code' in taken) {
+        this.giveBack(takes)
+        return taken
+      }
+      takes.push(taken)
+    }
+    return takes
+  }
+
+  /** The container that was found with this address has now asked for it. */
+  vacate(address: Address): void {
+    const found = this.#book.holder(address.text)
+    if (!found) return
+    this.#book.beginRelease(found)
+    this.#book.endRelease(found)
+    this.free(address)?.giveBack({ address, rest: undefined })
+  }
+
+  refusal(asked: Address): Refused | undefined {
+    const free = this.free(asked)
+    if (!(free && this.serving.some(({ text }) => text === free.subnet.text))) {
+      const subnets = textOf(this.serving)
+      return refuse('address-outside', `${asked.text} is not in this node's subnet ${subnets}`)
+    }
+    if (free.isWithheld(asked)) {
+      const message = `${asked.text} is a container's of another node, which had it before this node had the subnet: ask for another one`
+      return refuse('address-taken', message)
+    }
+    if (!free.isUsable(asked)) {
+      const message = `${asked.text} is the network, gateway or broadcast address of ${free.subnet.text}`
+      return refuse('address-unusable', message)
+    }
+    const holder = this.#book.holder(asked.text)
+    if (!holder || isFound(holder)) return undefined
+    const { door, id } = holder.attachment
+    const message = `${asked.text} is held by ${id} (${door}): ask for another one, or release it`
+    return refuse('address-taken', message)
+  }
+
+  giveBack(takes: readonly TakenAddress[]): void {
+    for (const taken of takes.toReversed()) this.free(taken.address)?.giveBack(taken)
+  }
+
+  rest(rest: RestingAddress): void {
+    const { address } = rest.lease
+    // The address was released at the start, before its subnet was served.
+    if (!this.#subnets.has(address.family)) {
+      this.#restored = [...this.#restored, rest]
+      return
+    }
+    const free = this.free(address)
+    if (free) this.#context.report(exhausted(address.family))
+    const forgotten = free ? free.release(rest) : address
+    if (forgotten) this.#forget(forgotten)
+  }
+
+  free(address: Address): FreeAddresses | undefined {
+    const free = this.#subnets.get(address.family)
+    return free?.holds(address) ? free : undefined
+  }
+
+  #claim(asked: Address): TakenAddress | Refused {
+    const refused = this.refusal(asked)
+    if (!refused) this.vacate(asked)
+    return refused ?? this.free(asked)?.claim(asked) ?? noSubnet(asked.family)
+  }
+
+  #take(family: Family, { name, within }: LeaseRequest): TakenAddress | Refused {
+    const free = this.#subnets.get(family)
+    if (!free) return noSubnet(family)
+    const isHeld = (text: string) => this.#book.holder(text) !== undefined
+    const last = this.#book.lastOf(name, family)
+    const isFree =
+      last &&
+      holds(within ?? free.subnet, last) &&
+      free.isUsable(last) &&
+      !free.isReserved(last) &&
+      !free.isWithheld(last) &&
+      !isHeld(last.text)
+    if (isFree) return free.claim(last)
+    const taken = within ? free.takeWithin(within, isHeld) : free.take(isHeld)
+    return taken ?? this.#exhaust(free.subnet, within)
+  }
+
+  #exhaust({ family, text: prefix }: Prefix, within: Prefix | undefined): Refused {
+    if (within) {
+      const message = `every address of ${within.text} is held: ask for another part of the subnet`
+      return refuse('exhausted', message)
+    }
+    this.#context.report(exhausted(family), { code: 'subnet-exhausted', prefix })
+    const message = `every address of ${prefix} is held: release what is not needed (starling ip list), or lower prefixLength`
+    return refuse('exhausted', message)
+  }
+
+  /** Starts to serve a subnet, with the leases and released addresses that are already known. */
+  #open(subnet: Prefix): void {
+    const { family } = subnet
+    const former = this.#subnets.get(family)
+    const { config, rng } = this.#context
+    const free = new FreeAddresses(subnet, config.reserve, rng)
+    this.#subnets.set(family, free)
+    this.#context.report(exhausted(family))
+    free.withhold(within(subnet, this.#withheld))
+    for (const { address } of this.#book.taken()) if (free.holds(address)) free.claim(address)
+    const isOfFamily = ({ lease }: RestingAddress) => lease.address.family === family
+    const rests = [...this.#restored.filter(isOfFamily), ...(former?.resting.values() ?? [])]
+    this.#restored = this.#restored.filter((rest) => !isOfFamily(rest))
+    for (const rest of rests) {
+      const { address } = rest.lease
+      if (this.#book.holder(address.text)) continue
+      const forgotten = free.holds(address) ? free.rest(rest) : address
+      if (forgotten) this.#forget(forgotten)
+    }
+  }
+
+  #forget(address: Address): void {
+    this.#book.forget(address)
+    // If the write fails, the row is removed after the next start.
+    this.#writes.add([{ type: 'forget', address }])
+  }
+}
+
+const exhausted = (family: Family): string => `exhausted/${family}`
+
+const textOf = (subnets: readonly Prefix[]): string => subnets.map(({ text }) => text).join(', ')
+
+export function noSubnet(family: Family | undefined): Refused {
+  const what = family ? `IPv${family} subnet` : 'subnet'
+  const message = `this node has no confirmed ${what} to grant addresses from: starling status says why`
+  return refuse('no-subnet', message)
+}
+
+export const within = (subnet: Prefix, addresses: readonly Address[]): Address[] =>
+  addresses.filter((address) => holds(subnet, address))

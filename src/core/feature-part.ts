@@ -1,0 +1,34 @@
+/** The part that a feature adds to the core. It follows the same rules as the base's parts. */
+
+import type { Ipam } from './addresses/ipam.ts'
+import type { Cluster } from './claims/cluster.ts'
+import type { FeatureEvent } from './event.ts'
+import type { HostKernel } from './host/kernel.ts'
+import type { LivenessJudge } from './liveness/liveness.ts'
+import type { NodeRecord } from './records/record.ts'
+import type { RecordChange } from './records/record-map.ts'
+import type { Context } from './step/context.ts'
+import type { AgentView } from './view.ts'
+
+export type CreatePart = (context: Context, base: Base) => FeaturePart
+
+/** The parts of the base that a feature may use. */
+export interface Base {
+  readonly cluster: Cluster
+  readonly liveness: LivenessJudge
+  readonly ipam: Ipam
+  readonly kernel: HostKernel
+}
+
+export interface FeaturePart {
+  readonly view: Partial<AgentView>
+  /** Its fields in this node's record. */
+  record(): Partial<NodeRecord>
+  /** Called with the events of all features. */
+  heard(event: FeatureEvent): void
+  changed(change: RecordChange): void
+  /** Called when a subnet may have another holder, or a host has gone or returned. */
+  touched(): void
+  /** Called when this host's leases may have changed. */
+  flush(): void
+}

@@ -1,0 +1,94 @@
+import { type Prefix } from '../ip/prefix.ts'
+import {
+  KernelRoutes,
+  keyText,
+  reconcileKey,
+  sameTarget,
+  withoutGap,
+} from '../kernel/kernel-routes.ts'
+import type { KernelRoute, RouteChange, RouteKey } from '../kernel/route.ts'
+import { WantedFib } from './rib.ts'
+
+/** A change of our routes by another program. */
+export interface Drift {
+  readonly prefix: Prefix
+  readonly by: 'removed' | 'changed'
+}
+
+export class RouteWriter {
+  readonly #kernel: KernelRoutes
+  readonly #wanted: WantedFib
+  readonly #marked: (prefix: Prefix) => void
+  readonly #dirty = new Map<string, RouteKey>()
+
+  constructor(kernel: KernelRoutes, wanted: WantedFib, marked: (prefix: Prefix) => void) {
+    this.#kernel = kernel
+    this.#wanted = wanted
+    this.#marked = marked
+  }
+
+  /** Every route is as it should be, or is known to be impossible. */
+  get isSettled(): boolean {
+    return this.#dirty.size === 0 && this.#kernel.still
+  }
+
+  giveUpBlocked(): void {
+    this.#kernel.giveUpBlocked((text) => this.#dirty.get(text))
+  }
+
+  mark(key: RouteKey): void {
+    this.#dirty.set(keyText(key), { prefix: key.prefix, metric: key.metric })
+    this.#marked(key.prefix)
+  }
+
+  markOwned(): void {
+    for (const key of this.#kernel.fib.allOwned()) this.mark(key)
+  }
+
+  takeChanges(): RouteChange[] {
+    const changes: RouteChange[] = []
+    const removals = this.#wanted.mode === 'held' ? 'held' : 'allowed'
+    for (const [text, key] of this.#dirty) {
+      // Its result will mark the key as dirty again.
+      if (this.#kernel.isInFlight(key)) continue
+      // The key stays dirty. The write that it waits for comes now or has yet to be answered.
+      if (removals === 'allowed' && this.#isServing(key)) continue
+      this.#dirty.delete(text)
+      const wanted = this.#wanted.of(key)
+      if (this.#kernel.isHopeless(key, wanted?.target) || this.#wanted.isAwaited(key)) continue
+      const needed = reconcileKey(key, wanted, this.#kernel.fib, { removals })
+      for (const change of withoutGap(needed, this.#kernel.fib.owned(key)?.target)) {
+        this.#kernel.sent(change.key)
+        changes.push(change)
+      }
+    }
+    return changes
+  }
+
+  /** True for a route with an earlier metric that must stay until the wanted one exists. */
+  #isServing(key: RouteKey): boolean {
+    const { fib } = this.#kernel
+    const current = this.#wanted.keyOf(key.prefix)
+    if (key.metric === current.metric || this.#wanted.isRefusal(key) || !fib.owned(key))
+      return false
+    if (this.#wanted.isAwaited(current)) return true
+    const wanted = this.#wanted.of(current)
+    if (!wanted || fib.owned(current) || fib.alien(current)) return false
+    return !this.#kernel.isHopeless(current, wanted.target)
+  }
+
+  routeChanged(route: KernelRoute, type: 'route-added' | 'route-removed', drifted: Drift[]): void {
+    const before = this.#kernel.fib.owned(route)
+    this.#kernel.changed(route, type)
+    this.mark(route)
+    const wanted = this.#wanted.of(route)
+    if (!route.owned || !wanted) return
+    if (type === 'route-removed') {
+      // Another program may remove a route before the kernel's answer to our write arrives.
+      if (!before && !this.#kernel.isInFlight(route)) return
+      drifted.push({ prefix: route.prefix, by: 'removed' })
+    } else if (before && !sameTarget(route.target, wanted.target)) {
+      drifted.push({ prefix: route.prefix, by: 'changed' })
+    }
+  }
+}

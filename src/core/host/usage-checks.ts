@@ -1,0 +1,137 @@
+/** Asks the kernel whether it uses the routes that it has. */
+
+import type { Address } from '../ip/address.ts'
+import { address } from '../ip/address.ts'
+import { contains, hostPrefix, type Prefix } from '../ip/prefix.ts'
+import { KernelRoutes, keyText } from '../kernel/kernel-routes.ts'
+import { Host, LocalNetworks } from '../kernel/networks.ts'
+import type { RouteKey, UsageAnswer } from '../kernel/route.ts'
+import { routeText } from '../kernel/route-text.ts'
+import { Paths } from '../paths/paths.ts'
+import type { Context } from '../step/context.ts'
+import { OwnRoutes } from './own-routes.ts'
+import { Rib, WantedFib } from './rib.ts'
+import { type Doubts } from './staleness.ts'
+import { isMissing, Usage } from './usage.ts'
+
+interface UsageWorld {
+  readonly host: Host
+  readonly locals: LocalNetworks
+  readonly paths: Paths
+  readonly rib: Rib
+  readonly wanted: WantedFib
+  readonly kernel: KernelRoutes
+  readonly doubts: Doubts
+  /** This host's subnets and announced prefixes. */
+  ownPrefixes(): readonly Prefix[]
+  /** Called when the kernel's use of a route has changed. */
+  changed(prefix: Prefix): void
+}
+
+export class UsageChecks {
+  readonly usage: Usage
+  readonly #context: Context
+  readonly #world: UsageWorld
+  readonly #ownRoutes: OwnRoutes
+  /** Keys of routes that the kernel did not use, as if they did not exist. */
+  readonly #missed = new Set<string>()
+
+  constructor(context: Context, world: UsageWorld) {
+    const { config } = context
+    const { host, locals, paths, rib, ownPrefixes } = world
+    this.#context = context
+    this.#world = world
+    const isApart = (address: Address) =>
+      host.has(address) ||
+      rib.get(hostPrefix(address)) !== undefined ||
+      paths.isTestRoute(hostPrefix(address))
+    const poolOf = (prefix: Prefix) =>
+      config.pools.find((pool) => contains(pool.prefix, prefix))?.prefix.text
+    this.#ownRoutes = new OwnRoutes(context, {
+      locals,
+      prefixes: ownPrefixes,
+      isApart,
+      poolOf,
+    })
+    this.usage = new Usage({
+      table: config.table,
+      aliensWithin: (prefix) => this.#insiders(prefix),
+      isApart,
+      poolOf,
+    })
+  }
+
+  doubtAll(): void {
+    const { kernel, wanted } = this.#world
+    this.#ownRoutes.isStale = true
+    for (const key of kernel.fib.allOwned()) if (!wanted.isRefusal(key)) this.usage.doubt(key)
+  }
+
+  /** Called for an announced route. One from an earlier run needs no write, and so would go unchecked. */
+  selected(key: RouteKey): void {
+    if (!this.#world.kernel.fib.owned(key) || this.usage.isKnown(key)) return
+    this.usage.doubt(key)
+    this.#world.doubts.raise('route-found')
+  }
+
+  forget(key: RouteKey): void {
+    this.#missed.delete(keyText(key))
+  }
+
+  ownPrefixesChanged(): void {
+    this.#ownRoutes.isStale = true
+    this.#world.doubts.raise('route-found')
+  }
+
+  /** A route affects only those around it, and that of its own prefix, which it may hide by an earlier metric. */
+  doubtAround(prefix: Prefix): void {
+    for (const around of [
+      prefix,
+      ...this.#world.rib.covering(address(prefix.family, prefix.first)),
+    ])
+      this.usage.doubt(this.#world.wanted.keyOf(around))
+  }
+
+  /** Asks how the kernel uses the present routes, once no writes are pending. */
+  ask(): void {
+    const questions = this.usage.ask(
+      (key) =>
+        this.#world.wanted.isSelected(key) && this.#world.kernel.fib.owned(key) !== undefined,
+    )
+    questions.push(...this.#ownRoutes.ask())
+    if (questions.length > 0) this.#context.emit({ type: 'look-up-usage', questions })
+  }
+
+  answered(answers: readonly UsageAnswer[]): void {
+    const asked = new Set(this.#missed)
+    for (const said of answers) {
+      if (this.#ownRoutes.take(said)) continue
+      const answer = this.#asWanted(said)
+      const key = keyText(answer.question.key)
+      // The kernel may have silently removed our route. A dump checks that, and then the question is asked again.
+      if (!isMissing(answer)) this.#missed.delete(key)
+      else if (!asked.has(key)) {
+        this.#missed.add(key)
+        this.#world.doubts.raise('route-missing')
+        continue
+      }
+      if (this.usage.answer(answer)) this.#world.changed(answer.question.key.prefix)
+    }
+  }
+
+  /** The kernel does not say which route rejects a packet, and a bridge without containers has no carrier. */
+  #asWanted(answer: UsageAnswer): UsageAnswer {
+    const { question, use } = answer
+    const wanted = this.#world.wanted.of(question.key)?.target.type
+    const saysNo = use.type === 'none' && use.error === 'EHOSTUNREACH'
+    const isOurs =
+      (saysNo && wanted === 'unreachable') || (use.type === 'dead' && wanted === 'on-link')
+    return isOurs ? { question, use: { type: 'ours' } } : answer
+  }
+
+  *#insiders(prefix: Prefix): Generator<{ prefix: Prefix; text: string }> {
+    for (const alien of this.#world.kernel.aliensWithin(prefix)) {
+      yield { prefix: alien.prefix, text: routeText(alien, this.#world.host.nameOf) }
+    }
+  }
+}

@@ -1,0 +1,61 @@
+/** The table that gives containers' packets the host's address when they leave the cluster. */
+
+import type { Prefix } from '../../ip/prefix.ts'
+import type { Table, TableContents } from './table.ts'
+import { prefixSets } from './table.ts'
+
+/** Packets from `sources` leave with the host's address, unless they go to `inside`. */
+export interface Masquerade {
+  readonly sources: readonly Prefix[]
+  /** Ascending, and none inside another. */
+  readonly inside: readonly Prefix[]
+  /** Packets that stay on this bridge are not changed. */
+  readonly bridge: string
+  /** The host's own UDP packets from this port are never translated. */
+  readonly probePort: number
+}
+
+export const masqueradeTable: Table<Masquerade> = {
+  name: 'masquerade',
+  suffix: '',
+  part: 'masquerade',
+  contents: contentsOf,
+}
+
+function contentsOf(masquerade: Masquerade): TableContents {
+  return {
+    sets: prefixSets({ sources: masquerade.sources, inside: masquerade.inside }),
+    chains: [
+      {
+        name: 'postrouting',
+        base: 'type nat hook postrouting priority srcnat',
+        rules: [sparingProbes(masquerade.probePort), ...rulesOf(masquerade)],
+      },
+    ],
+    sign: / masquerade$/m,
+    bridge: masquerade.bridge,
+  }
+}
+
+/** Only the host's own packets have no input interface. The rule uses no set, because sets lag behind the cluster. */
+const sparingProbes = (port: number): string => `iif 0 udp sport ${port} return`
+
+/** Destinations that are never outside: they are not forwarded, or have a different meaning on each link. */
+const nowhere = {
+  4: '169.254.0.0/16, 224.0.0.0/4, 255.255.255.255',
+  6: 'fe80::/10, ff00::/8',
+} as const
+
+function rulesOf({ bridge }: Masquerade): string[] {
+  const staying = ['lo', ...(bridge === '' ? [] : [bridge])].map((link) => `"${link}"`).join(', ')
+  return ([4, 6] as const).map((family) => {
+    const word = family === 4 ? 'ip' : 'ip6'
+    return [
+      `${word} saddr @sources${family}`,
+      `${word} daddr != @inside${family}`,
+      `${word} daddr != { ${nowhere[family]} }`,
+      `oifname != { ${staying} }`,
+      'masquerade',
+    ].join(' ')
+  })
+}

@@ -1,0 +1,54 @@
+/** Declares an nftables table. One resource and one adapter keep all of them. */
+
+import type { Prefix } from '../../ip/prefix.ts'
+
+export interface Table<State = unknown> {
+  /** The name of its resource. */
+  readonly name: string
+  /** Follows `starling` in its name in the kernel. */
+  readonly suffix: string
+  /** The fact `part` of the firewall's codes. */
+  readonly part: string
+  /** Listing it takes long, so it counts as intact while nft reports no change. */
+  readonly isLarge?: true
+  contents(state: State): TableContents
+}
+
+export interface TableContents {
+  readonly sets: readonly {
+    readonly name: string
+    /** Such as `type ipv4_addr`. A map's type and elements have the form `key : value`. */
+    readonly type: string
+    readonly elements: readonly string[]
+  }[]
+  readonly chains: readonly TableChain[]
+  /** Matches nft's listing of the rule without which the table is useless. */
+  readonly sign: RegExp
+  /** The bridge that the rules name. */
+  readonly bridge?: string
+}
+
+export interface TableChain {
+  readonly name: string
+  /** Type, hook and priority of a base chain. A table always has the same base chains. */
+  readonly base?: string
+  readonly rules: readonly string[]
+}
+
+export const families = [4, 6] as const
+export const ip = { 4: 'ip', 6: 'ip6' } as const
+
+/** Neither nft nor iptables can express every interface name that the kernel allows. */
+export const isNameable = (link: string): boolean => /^[A-Za-z0-9_.@-]*$/.test(link)
+
+/** Returns two sets for each list: `sources4` and `sources6`, for example. */
+export const prefixSets = (
+  lists: Readonly<Record<string, readonly Prefix[]>>,
+): TableContents['sets'] =>
+  families.flatMap((v) =>
+    Object.entries(lists).map(([name, prefixes]) => ({
+      name: `${name}${v}`,
+      type: `type ipv${v}_addr; flags interval`,
+      elements: prefixes.filter(({ family }) => family === v).map(({ text }) => text),
+    })),
+  )

@@ -1,0 +1,15 @@
+/** The tables of the base. */
+
+import { guardTable, type TunnelGuard } from './guard.ts'
+import { type KillSwitch, killSwitchTable } from './kill-switch.ts'
+import { type Masquerade, masqueradeTable } from './masquerade.ts'
+import type { Table } from './table.ts'
+
+export const baseTables: readonly Table[] = [masqueradeTable, guardTable, killSwitchTable]
+
+/** The tables that `starling explain` reads, as they were last written. */
+export interface OwnTables {
+  readonly masquerade?: Masquerade | undefined
+  readonly guard?: TunnelGuard | undefined
+  readonly killSwitch?: KillSwitch | undefined
+}

@@ -1,0 +1,147 @@
+/** Creates the parts of an agent, floor by floor. A lower part reaches a higher one only by a function given here. */
+
+import { Addresses } from './addresses/addresses.ts'
+import { Admission } from './admission/admission.ts'
+import { Trust } from './admission/trust.ts'
+import { Claimant } from './claims/claimant.ts'
+import { Cluster } from './claims/cluster.ts'
+import { MemberReport } from './claims/members.ts'
+import { Commands } from './commands.ts'
+import type { CoreConfig } from './config.ts'
+import type { Snapshot } from './effect.ts'
+import type { CreatePart } from './feature-part.ts'
+import { Comparison } from './gossip/comparison.ts'
+import { Farewell } from './gossip/farewell.ts'
+import { Identity } from './gossip/identity.ts'
+import { Joining } from './gossip/joining.ts'
+import { Overlay } from './gossip/overlay.ts'
+import { Publisher } from './gossip/publisher.ts'
+import { Hearing } from './gossip/receiver.ts'
+import { Sponsor } from './gossip/sponsor.ts'
+import { HostKernel } from './host/kernel.ts'
+import { isSubnet } from './ip/pool.ts'
+import type { Prefix } from './ip/prefix.ts'
+import { Host } from './kernel/networks.ts'
+import { Endings } from './liveness/endings.ts'
+import { Inventory } from './liveness/inventory.ts'
+import { LivenessJudge } from './liveness/liveness.ts'
+import { PathFinder } from './paths/path-finder.ts'
+import type { RecordContents } from './records/own-record.ts'
+import { OwnRecord } from './records/own-record.ts'
+import { OwnStore } from './records/own-state.ts'
+import { Peers } from './records/peers.ts'
+import { recordIn } from './records/record.ts'
+import { RecordCache } from './records/record-cache.ts'
+import type { RecordChange, RecordMapLimits } from './records/record-map.ts'
+import { RecordMap } from './records/record-map.ts'
+import { Context } from './step/context.ts'
+import { Troubles } from './step/reported-problems.ts'
+
+export interface AgentConfig extends CoreConfig {
+  /** The parts of the features that are on. */
+  readonly parts?: readonly CreatePart[]
+}
+
+/** Calls that concern many parts, in an order that the agent fixes. */
+interface Order {
+  changed(change: RecordChange): void
+  entered(): void
+  /** Completes pending changes of the contents of this node's record. */
+  settle(): void
+}
+
+export type Parts = ReturnType<typeof createParts>
+
+export function createParts(
+  context: Context,
+  config: AgentConfig,
+  restored: Snapshot,
+  order: Order,
+) {
+  const former = recordIn(restored.own.entry)
+  const peers = new Peers()
+  const host = new Host()
+  const trust = new Trust(config, restored.own)
+  const own = new OwnRecord(config, trust, restored.own, context.now)
+  const store: OwnStore = new OwnStore(context, restored.own, () => {
+    const { detours } = finder.paths
+    return { ...own.state, gateways: kernel.gateways, ...(detours.length > 0 && { detours }) }
+  })
+  const records = new RecordMap(config.timing.tombstoneMs, limitsOf(config), order.changed)
+  const cache = new RecordCache(context, records)
+  const known = { records, cache, peers, trust, own, store }
+
+  const admission: Admission = new Admission(context, trust, {
+    ...known,
+    judge: (prefixes) => cluster.judge(prefixes),
+    expelled: () => overlay.drawIn(0),
+  })
+  const reclaimSoon = () => endings.reclaimSoon()
+  const liveness: LivenessJudge = new LivenessJudge(context, {
+    ...known,
+    reclaimSoon,
+    ending: () => endings.pending.keys(),
+    reselect: (prefixes) => cluster.touch(prefixes),
+    refuteAbsence: (by) => publisher.refuteAbsence(by),
+    retractIn: (delayMs) => publisher.retractIn(delayMs),
+    redrawIn: (delayMs) => overlay.drawIn(delayMs),
+    unreachable: (node) => finder.nat.split(node),
+  })
+  const inventory = new Inventory(context, records, reclaimSoon)
+  const endings: Endings = new Endings(context, { ...known, liveness, inventory })
+
+  const cluster = new Cluster(context, records, trust, peers, (node) => endings.pending.has(node))
+  const members = new MemberReport(context, records, peers)
+  const locals = (pool: Prefix) => kernel.router.locals.inside(pool)
+  const judged = { ...known, admission, liveness, inventory, endings, cluster, members }
+  const claimant: Claimant = new Claimant(context, { ...judged, locals }, former?.claims ?? [])
+
+  const contents = (): RecordContents => ({
+    claims: claimant.claims,
+    exclusions: claimant.exclusions,
+    witnessed: cluster.tenure.witnessed,
+    observed: liveness.observed,
+    ...addresses.keeping.said,
+  })
+  const spreadSoon = () => comparison.spreadSoon()
+  const publisher: Publisher = new Publisher(context, own, {
+    ...known,
+    spreadSoon,
+    tenure: cluster.tenure,
+    said: () => {
+      order.settle()
+      return contents()
+    },
+    optional: () => Object.assign({}, ...features.map((part) => part.record())),
+    published: () => commands.answer('published'),
+  })
+  const farewell = new Farewell(context, peers)
+  const troubles = new Troubles(context, (trouble) => !joining.isFormerSeed(trouble))
+  const joining: Joining = new Joining(context, { ...judged, troubles }, order.entered)
+  const identity = new Identity(context, { ...known, publisher, joining }, former)
+  const sponsor = new Sponsor(context, { ...judged, claimant })
+  const overlay = new Overlay(context, { ...judged, joining })
+  const gossip = { ...judged, claimant, publisher, farewell, joining, identity, sponsor, overlay }
+  const hearing = new Hearing(context, { ...gossip, spreadSoon })
+  const comparison: Comparison = new Comparison(context, { ...gossip, hearing })
+
+  const finder: PathFinder = new PathFinder(context, {
+    ...judged,
+    host,
+    routes: () => kernel.router,
+    readiness: (path, candidate) => kernel.readiness(path, candidate),
+  })
+  const kernel: HostKernel = new HostKernel(context, { ...gossip, host, finder })
+  const addresses: Addresses = new Addresses(context, { ...gossip, kernel }, restored.leases)
+  const base = { ...gossip, ...addresses, comparison, finder, kernel }
+
+  const features = (config.parts ?? []).map((create) => create(context, base))
+  const commands: Commands = new Commands(context, base)
+  return { ...base, context, troubles, hearing, addresses, features, commands, contents }
+}
+
+const limitsOf = ({ limits: { nodes }, pools }: CoreConfig): RecordMapLimits => ({
+  nodes,
+  remembered: 2 * nodes,
+  isOurs: (prefix) => pools.some((pool) => isSubnet(pool, prefix)),
+})

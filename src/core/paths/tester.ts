@@ -1,0 +1,263 @@
+/** Runs the tests that this agent leads, and moves traffic to the best candidate that answers. */
+
+import type { Address } from '../ip/address.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Candidate } from './candidates.ts'
+import { isEncrypted, sharesFate } from './candidates.ts'
+import { changeNote } from './diagnosis.ts'
+import type { OutboxWorld } from './outbox.ts'
+import { Outbox } from './outbox.ts'
+import type { Path } from './path.ts'
+import type { TestPlan, TestResult, TestTools } from './path-test.ts'
+import { PathTest } from './path-test.ts'
+import type { Probes, Readiness, Silence } from './probe.ts'
+import type { Occasion } from './test-schedule.ts'
+import { TestSchedule } from './test-schedule.ts'
+
+export interface TesterWorld extends OutboxWorld {
+  /** Tells whether this host's kernel would send and admit probes of the candidate. */
+  readiness(path: Path, candidate: Candidate): Readiness
+  /** True once the kernel has this host's gateway in the subnet. */
+  hasGateway(subnet: Prefix): boolean
+  isOwnAddress(address: Address): boolean
+}
+
+/** The kernel also refuses a single datagram if two of one flow race for conntrack. */
+const refusalsMax = 3
+
+/**
+ * How long each passing condition of a path lasts. A trial must outlast the patience of the agent that leads it.
+ * `untested` counts per node of the cluster.
+ */
+const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, untested: 100 } as const
+type Passing = keyof typeof lifetimeMs
+
+export class Tester {
+  readonly #context: Context
+  readonly #world: TesterWorld
+  readonly #schedule: TestSchedule
+  readonly #outbox: Outbox
+  readonly tests = new Map<Path, { readonly test: PathTest; readonly occasion: Occasion }>()
+  readonly expiries = new Map<Path, Map<Passing, Millis>>()
+  /** Paths that are new or suspect, until their next test ends. */
+  readonly awaited = new Set<Path>()
+  /** Paths whose last test reached neither the gateway nor the agent. */
+  readonly #unreached = new WeakSet<Path>()
+  /** Paths whose other agent got no verdict from this one, and waits to hear that they work. */
+  readonly owed = new WeakSet<Path>()
+  #ids = 0
+  /** Probes that this host refused to send since the path's last test began. */
+  readonly #refusals = new WeakMap<Path, { readonly count: number; readonly error: string }>()
+  readonly #tools: TestTools = {
+    readiness: ({ plan }) => this.readiness(plan.path, plan.candidate),
+    probe: ({ id, plan }, sizes) => this.#outbox.probe(plan.path, id, sizes),
+    ask: (test) => this.#outbox.ask(test, this.tests.get(test.plan.path)?.occasion),
+  }
+
+  constructor(context: Context, world: TesterWorld, schedule: TestSchedule, outbox: Outbox) {
+    this.#context = context
+    this.#world = world
+    this.#schedule = schedule
+    this.#outbox = outbox
+  }
+
+  blocked({ node, to }: Probes, error: string): void {
+    const path = this.#world.paths.get(node, to.family)
+    if (path) this.#refusals.set(path, { count: 1 + (this.#refusals.get(path)?.count ?? 0), error })
+  }
+
+  start(plan: TestPlan, occasion: Occasion): void {
+    const { path, candidate, purpose } = plan
+    this.#refusals.delete(path)
+    this.#ids = (this.#ids % 0xffff_ffff) + 1
+    this.tests.set(path, {
+      test: new PathTest(this.#ids, plan, this.#tools, this.#context.now),
+      occasion,
+    })
+    if (purpose === 'try') this.change(path, { trial: candidate })
+    if (purpose === 'widen') this.change(path, { isWidened: true })
+  }
+
+  end(path: Path): void {
+    const { purpose } = this.tests.get(path)?.test.plan ?? {}
+    this.tests.delete(path)
+    this.awaited.delete(path)
+    if (purpose === 'try' || purpose === 'widen')
+      this.change(path, { trial: undefined, isWidened: false })
+  }
+
+  /** Answers may be waiting to be read, so the test begins again later. */
+  putOff(test: PathTest): void {
+    const { path, purpose } = test.plan
+    const isAwaited = this.awaited.has(path)
+    if (purpose === 'try') this.#outbox.tell(test, 'discard')
+    this.end(path)
+    if (isAwaited) this.awaited.add(path)
+    this.#schedule.add(path, 'retry')
+  }
+
+  conclude(test: PathTest, result: TestResult, occasion: Occasion): void {
+    const { path, candidate, purpose, rest = [] } = test.plan
+    this.#context.wake('paths')
+    if (purpose === 'try') this.#outbox.tell(test, result === 'works' ? 'use' : 'discard')
+    if (purpose === 'try' && result === 'works') return this.use(path, candidate)
+    this.end(path)
+    if (result === 'works') this.#passed(test, occasion)
+    else if (purpose === 'check') this.#failed(test, result)
+    else if (purpose === 'try' && result !== 'unknown') {
+      if (candidate.kind === 'wireguard' && result === 'dropped')
+        this.change(path, { failures: path.failures + 1 })
+      this.#improve(path, rest)
+    }
+  }
+
+  use(path: Path, candidate: Candidate): void {
+    const { current: former, isSilent: wasSilent } = path
+    this.#world.paths.change(path, () => path.switchTo(candidate))
+    this.end(path)
+    this.limit(path, 'former')
+    this.awaited.add(path)
+    this.start(
+      { path, candidate, purpose: 'check', isJoint: true },
+      path.measuredMtu ? 'retry' : 'news',
+    )
+    if (former?.id !== candidate.id) this.#context.note(changeNote(path, this.#world.records))
+    this.#spread(path, 'retry', (other) =>
+      wasSilent ? other.state === 'silent' : other.better.length > 0,
+    )
+  }
+
+  fellSilent(path: Path, silence: Silence): void {
+    if (path.isSilent) return this.change(path, { silence })
+    this.change(path, { state: 'searching', silence })
+    // WireGuard repeats a lost handshake only after 5 s.
+    this.limit(path, 'searching', isEncrypted(path.current) ? 2 : 1)
+    this.#spread(
+      path,
+      'news',
+      (other) => !other.isSilent && sharesFate(other.current, path.current),
+    )
+  }
+
+  limit(path: Path, condition: Passing, factor = 1): void {
+    const times = this.expiries.get(path) ?? new Map<Passing, Millis>()
+    this.expiries.set(
+      path,
+      times.set(condition, this.#context.now + factor * lifetimeMs[condition]),
+    )
+  }
+
+  expire(): void {
+    for (const [path, times] of this.expiries) {
+      for (const [condition, at] of times) {
+        if (at > this.#context.now) continue
+        times.delete(condition)
+        if (condition === 'former') this.change(path, { former: undefined })
+        if (condition === 'searching' && path.isSilent) this.#giveUp(path)
+        if (condition === 'untested' && path.state === condition) this.#schedule.add(path, 'news')
+        if (condition !== 'trial' || !path.trial || this.tests.has(path)) continue
+        // The verdict was lost, so the other host may have switched.
+        this.change(path, { trial: undefined })
+        this.#schedule.add(path, 'news')
+      }
+      if (times.size === 0) this.expiries.delete(path)
+    }
+  }
+
+  change(path: Path, fields: Partial<Path>): void {
+    this.#world.paths.change(path, () => Object.assign(path, fields))
+  }
+
+  readiness(path: Path, candidate: Candidate): Readiness {
+    if (this.#refusal(path) !== undefined) return 'unable'
+    return this.hasGateway(path) ? this.#world.readiness(path, candidate) : 'unready'
+  }
+
+  hasGateway(path: Path): boolean {
+    const subnet = this.ownSubnet(path)
+    return subnet !== undefined && this.#world.hasGateway(subnet)
+  }
+
+  ownSubnet({ family }: Path): Prefix | undefined {
+    return this.#world.paths.subnetOf(family)
+  }
+
+  #passed(test: PathTest, occasion: Occasion): void {
+    const { path, candidate, purpose } = test.plan
+    const { isSilent: wasSilent, mtu: before } = path
+    this.#unreached.delete(path)
+    this.#world.paths.change(path, () =>
+      path.answered(test.search.largest, test.rttMs, this.#context.now),
+    )
+    const { mtu, better } = path
+    if (this.owed.delete(path) || test.isJoint || wasSilent) this.#outbox.tell(test, 'works')
+    if (wasSilent) this.#spread(path, 'news', (other) => other.isSilent)
+    if (mtu !== before) {
+      this.#context.note(changeNote(path, this.#world.records))
+      this.#spread(path, mtu > before ? 'retry' : 'news', (other) => other.mtu === before)
+      // The other agent must measure its direction too.
+      this.start({ path, candidate, purpose: 'check', isJoint: true }, 'news')
+    } else if (occasion === 'retry' && purpose === 'check') {
+      // One candidate at a time keeps the cost of a retry low.
+      const at = better.length > 1 ? Math.floor(this.#context.rng() * better.length) : 0
+      this.#improve(path, better.slice(at, at + 1))
+    }
+  }
+
+  #failed(test: PathTest, result: Exclude<TestResult, 'works'>): void {
+    const { path, candidate } = test.plan
+    this.change(path, { blockedBy: this.#refusal(path) ?? '' })
+    if (result === 'unknown') return
+    if (result === 'unable') return this.change(path, { state: 'untested' })
+    // If the host is down, its watchers say so before a second test ends.
+    if (result === 'unreached' && !this.#unreached.has(path)) {
+      this.#unreached.add(path)
+      return this.#schedule.add(path, 'news')
+    }
+    if (result === 'dropped') this.#outbox.tell(test, result)
+    const wasSilent = path.isSilent
+    this.fellSilent(path, result === 'differs' ? 'unrouted' : result)
+    if (candidate.kind === 'wireguard') {
+      this.change(path, { failures: path.failures + 1 })
+      // A new handshake may be enough, and a relay sees the packets.
+      if (!wasSilent && result !== 'differs') return
+    }
+    if (result === 'differs') this.#improve(path, path.candidates)
+    if (result === 'unrouted') this.#improve(path, path.better)
+    if (result === 'dropped' || (result === 'unreached' && isEncrypted(candidate)))
+      this.#improve(
+        path,
+        path.candidates.filter(({ id }) => id !== candidate.id),
+      )
+  }
+
+  /** Tries these candidates in turn, and then a larger MTU. */
+  #improve(path: Path, [candidate, ...rest]: readonly Candidate[]): void {
+    const { current, state, measuredMtu, mtu } = path
+    if (candidate) this.start({ path, candidate, purpose: 'try', rest }, 'retry')
+    else if (current && state === 'works' && measuredMtu === mtu) {
+      this.start({ path, candidate: current, purpose: 'widen' }, 'retry')
+    }
+  }
+
+  #spread(path: Path, occasion: Occasion, isAlike: (other: Path) => boolean): void {
+    this.#outbox.allowDial()
+    for (const other of this.#schedule.takeSimilar(path, isAlike)) {
+      if (occasion === 'news') this.awaited.add(other)
+      this.#schedule.add(other, occasion)
+    }
+  }
+
+  /** A silent detour ends, because the other agent may have lost it, or been replaced by an older one. */
+  #giveUp(path: Path): void {
+    if (path.detour) this.#world.paths.change(path, () => path.choose(path.candidates[0]))
+    else this.change(path, { state: 'silent' })
+  }
+
+  #refusal(path: Path): string | undefined {
+    const { count = 0, error } = this.#refusals.get(path) ?? {}
+    return count >= refusalsMax ? error : undefined
+  }
+}

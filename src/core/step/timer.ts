@@ -1,0 +1,45 @@
+/** A deadline with the function that runs when it is due. */
+
+import type { Millis } from './rng.ts'
+
+/** The timers that are set, in the order in which they were set. */
+export type Deadlines = Map<Timer, Millis>
+
+export class Timer {
+  /** Appears in traces. */
+  readonly name: string
+  readonly run: () => void
+  readonly #clock: { readonly now: Millis }
+  readonly #deadlines: Deadlines
+
+  constructor(
+    name: string,
+    run: () => void,
+    clock: { readonly now: Millis },
+    deadlines: Deadlines,
+  ) {
+    this.name = name
+    this.run = run
+    this.#clock = clock
+    this.#deadlines = deadlines
+  }
+
+  get isSet(): boolean {
+    return this.#deadlines.has(this)
+  }
+
+  /** Sets the timer, unless it is already due earlier. */
+  dueIn(delayMs: Millis): void {
+    this.dueBy(this.#clock.now + delayMs)
+  }
+
+  dueBy(at: Millis): void {
+    if ((this.#deadlines.get(this) ?? Number.POSITIVE_INFINITY) > at) this.dueAt(at)
+  }
+
+  /** Sets the timer, whatever it was before. Infinity cancels it. */
+  dueAt(at: Millis): void {
+    if (at === Number.POSITIVE_INFINITY) this.#deadlines.delete(this)
+    else this.#deadlines.set(this, at)
+  }
+}

@@ -1,0 +1,44 @@
+/** Answers the questions that the transport asks before it dials or accepts a peer. */
+
+import type { Parts } from './parts.ts'
+import { fullMeshMax } from './records/peers.ts'
+import type { NodeId } from './records/record.ts'
+
+export interface TransportView {
+  knows(node: NodeId): boolean
+  /**
+   * True if the node is a member that its watchers can dial, so that nobody else needs to. False if another node
+   * answers at its address, because that one may not know anybody yet.
+   */
+  hasMember(node: NodeId): boolean
+  /** Returns the other member with this multiaddr. Undefined in a small cluster, which cannot flood a seed. */
+  memberAt(address: string): NodeId | undefined
+  isListed(address: string): boolean
+  /** True until this node knows the cluster. */
+  joins(): boolean
+  certificate(): Uint8Array | undefined
+  /** Explains why a peer with this certificate is not admitted, or returns an empty text. */
+  refusal(peer: NodeId, certificate: Uint8Array): string
+}
+
+export function transportViewOf(parts: Parts): TransportView {
+  const { context, records, liveness, inventory, admission } = parts
+  const addressesOf = (node: NodeId) => records.record(node)?.addresses ?? []
+  const hasMember = (node: NodeId) =>
+    addressesOf(node).length > 0 &&
+    liveness.sites.canDial(node) &&
+    liveness.of(node) !== 'displaced'
+  const isOther = (node: NodeId) => node !== context.config.self && hasMember(node)
+  return {
+    knows: (node) => records.get(node) !== undefined,
+    hasMember,
+    memberAt: (address) =>
+      records.size > fullMeshMax
+        ? records.members.find((node) => addressesOf(node).includes(address) && isOther(node))
+        : undefined,
+    isListed: (address) => inventory.hasAddress(address),
+    joins: () => !context.isInSync,
+    certificate: () => admission.trust.certificate,
+    refusal: (peer, certificate) => admission.refusalOf(peer, certificate),
+  }
+}

@@ -1,0 +1,68 @@
+/** Keeps the rules that lead containers' DNS queries to the agent, and checks that the host's firewall lets them in. */
+
+import type { FeatureEvent } from '../../../core/event.ts'
+import { tableResource } from '../../../core/host/firewall.ts'
+import type { HostKernel } from '../../../core/host/kernel.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import { gatewayOf } from '../../../core/ip/pool.ts'
+import type { DnsClients, DnsQueries } from '../../../core/kernel/resources.ts'
+import type { Context } from '../../../core/step/context.ts'
+import { dnsTable } from './table.ts'
+
+declare module '../../../core/event.ts' {
+  interface FeatureEvents {
+    names: RedirectEvent
+  }
+}
+
+type RedirectEvent =
+  /** `fallbacks`: the host's resolvers to which the kernel can forward a container's query, the best first. */
+  | { readonly type: 'resolvers-changed'; readonly fallbacks: readonly Address[] }
+  /** All networks other than starling's from which containers may ask the agent's resolver. */
+  | { readonly type: 'dns-clients-changed'; readonly clients: readonly DnsClients[] }
+
+export class Redirect {
+  /** True if the rules are known to be missing, so that no query reaches the agent. */
+  isMissing = false
+  readonly #bridge: string
+  readonly #kernel: HostKernel
+  #fallbacks: readonly Address[] = []
+  #clients: readonly DnsClients[] = []
+
+  constructor(context: Context, kernel: HostKernel) {
+    const { bridge } = context.config
+    this.#bridge = bridge
+    this.#kernel = kernel
+    const resource = tableResource(context, dnsTable, () => {
+      if (kernel.router.mode === 'purged') return undefined
+      const gateways = kernel.subnets.map(gatewayOf)
+      return gateways.length > 0 ? { gateways, bridge, fallbacks: this.#fallbacks } : 'undecided'
+    })
+    kernel.keepTable({
+      ...resource,
+      applied: (_, outcome) => {
+        const { error, isAbsent = false, isProgramMissing = false } = outcome
+        if (error === '' || isAbsent || isProgramMissing) this.isMissing = error !== ''
+        resource.applied?.(undefined, outcome)
+      },
+    })
+    kernel.survey.dns = {
+      queries: () => this.#queries(),
+      judged: (blockage) => context.report('dns', blockage && { code: 'dns-dropped', ...blockage }),
+    }
+  }
+
+  heard(event: FeatureEvent): void {
+    if (event.type === 'resolvers-changed') this.#fallbacks = event.fallbacks
+    if (event.type === 'dns-clients-changed') this.#clients = event.clients
+    this.#kernel.look()
+  }
+
+  #queries(): DnsQueries[] {
+    return this.#kernel.subnets.flatMap((subnet) =>
+      [{ bridge: this.#bridge, from: subnet }, ...this.#clients]
+        .filter(({ from }) => from.family === subnet.family)
+        .map((clients) => ({ ...clients, to: gatewayOf(subnet) })),
+    )
+  }
+}
