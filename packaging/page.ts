@@ -1,4 +1,4 @@
-/** Bundles src/page with esbuild: the files for browsers, plain and compressed. */
+/** Bundles src/features/page/browser with esbuild: the files for browsers, plain and compressed. */
 
 import { copyFile, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -20,7 +20,10 @@ const withoutParser: Plugin = {
 const resolved = 'resolved'
 
 const options = {
-  entryPoints: { page: 'src/page/page.tsx', style: 'src/page/style.css' },
+  entryPoints: {
+    page: 'src/features/page/browser/page.tsx',
+    style: 'src/features/page/browser/style.css',
+  },
   outdir: 'dist/page',
   bundle: true,
   minify: true,
@@ -41,7 +44,8 @@ const fixed = ['index.html', 'icon.svg']
 export async function buildPage(project: string): Promise<Metafile> {
   const { metafile } = await build({ ...options, absWorkingDir: project })
   const directory = join(project, options.outdir)
-  for (const name of fixed) await copyFile(join(project, 'src/page', name), join(directory, name))
+  for (const name of fixed)
+    await copyFile(join(project, 'src/features/page/browser', name), join(directory, name))
   for (const name of ['page.js', 'style.css', ...fixed]) {
     const file = join(directory, name)
     // Without a timestamp, so that the same sources give the same bytes.

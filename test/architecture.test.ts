@@ -75,7 +75,7 @@ describe('the rules of the architecture', () => {
       ...empty,
       'src/adapters/api/server.ts': `export * from '../../wire/cni/call.ts'\n`,
       'src/adapters/cni/server.ts': `export * from '../../wire/cni/call.ts'\n`,
-      'src/wire/cni/call.ts': `import { readFileSync } from 'node:fs'\nexport const call = readFileSync\n`,
+      'src/features/cni/wire/call.ts': `import { readFileSync } from 'node:fs'\nexport const call = readFileSync\n`,
     })
     assert.match(found, /has a border: src\/adapters\/api\/server.ts -> src\/wire\/cni\/call.ts/)
     assert.match(found, /\^src\/wire\/cni\/ is closed: src\/wire\/cni\/call.ts -> fs/)

@@ -5,8 +5,9 @@ import { version } from '../config/version.ts'
 import { addAdmin } from './admin-commands.ts'
 import { type CommandRunner, settingsCommands } from './command-runner.ts'
 import { addChange, addSee, addWords } from './commands.ts'
-import { addContainers } from './container-commands.ts'
 import { addExamples } from './examples.ts'
+import { featureCommands } from './feature-commands.ts'
+import { addIp } from './ip-commands.ts'
 import { exitCode } from './session.ts'
 
 export async function runCli(args: readonly string[]): Promise<number> {
@@ -95,7 +96,8 @@ export function createProgram(outcome: { code: number }): Command {
   const means = { program, run }
   addSee(means)
   addChange(means)
-  addContainers(means)
+  addIp(means)
+  for (const { addCommands } of featureCommands) addCommands(means)
   addAdmin(means)
   addWords(means)
   addExamples(program)

@@ -23,7 +23,6 @@ export function addSee({ program, run }: CommandRunner): void {
   see('claims', 'List the subnets and the nodes that claim them.').action(run(lists, 'claims'))
   see('routes', 'Compare the wanted routes with those in the kernel.').action(run(lists, 'routes'))
   see('peers', 'List the nodes of the cluster.').action(run(lists, 'peers'))
-  see('names', "List the names of the cluster's containers.").action(run(lists, 'names'))
   see('explain', 'Show everything about an address, a prefix, a node or a container.')
     .argument('<subject>', 'address, prefix, name or id of a node, or name of a container')
     .argument('[destination]', 'follow a packet from the subject to this address or name, and back')

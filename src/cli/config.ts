@@ -3,7 +3,8 @@
  * start would use.
  */
 
-import { type EffectiveSetting, loadConfig, printProblems } from '../config/config.ts'
+import { loadConfig, printProblems } from '../config/config.ts'
+import { type EffectiveSetting } from '../config/source.ts'
 import { type Column, table } from './layout.ts'
 import { answerMs, exitCode, printJson } from './session.ts'
 

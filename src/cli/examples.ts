@@ -1,6 +1,7 @@
 /** Examples for the help texts. Each command line works after its names are replaced. */
 
 import type { Command } from 'commander'
+import { featureCommands } from './feature-commands.ts'
 
 export interface Example {
   readonly about: string
@@ -51,9 +52,6 @@ routes
 peers
   # Who is connected, who is down, and since when?
   starling peers
-names
-  # Where does db run?
-  starling names
 top
   # Watch this host until q:
   starling top
@@ -112,30 +110,6 @@ ip adopt
   starling ip adopt
   # From another cache:
   starling ip adopt --from /var/lib/cni/cache/results
-docker network
-  # A network for docker run --network pods:
-  starling docker network pods
-  # Print the docker command that would create it:
-  starling docker network pods --print
-podman network
-  # A network for podman run --network starling:
-  starling podman network starling
-  # Print the podman command that would create it:
-  starling podman network starling --print
-podman install
-  # Only the plugin, as after an upgrade:
-  starling podman install
-podman uninstall
-  # After podman network rm:
-  starling podman uninstall
-cni install
-  # For containerd, CRI-O and Nomad:
-  starling cni install
-  # In an init container, before any agent runs:
-  starling cni install --plugin-only --bin-dir /opt/cni/bin
-cni uninstall
-  # Remove what install wrote:
-  starling cni uninstall
 admin init
   # Once, off the cluster:
   starling admin init --cluster starling
@@ -173,7 +147,11 @@ completion
 `
 
 export const examples: ReadonlyMap<string, readonly Example[]> = new Map(
-  [...written.matchAll(/^(\w.*)\n((?: {2}.*\n)+)/gm)].map(([, name = '', all = '']) => [
+  [
+    ...[written, ...featureCommands.map((each) => each.examples)]
+      .join('')
+      .matchAll(/^(\w.*)\n((?: {2}.*\n)+)/gm),
+  ].map(([, name = '', all = '']) => [
     name,
     [...all.matchAll(/ {2}# (.*)\n {2}(.*)\n/g)].map(([, about = '', line = '']) => ({
       about,

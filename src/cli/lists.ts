@@ -1,8 +1,7 @@
-/** Implements `starling claims`, `routes`, `peers` and `names`, which print tables. */
+/** Implements `starling claims`, `routes` and `peers`, which print tables. */
 
 import type {
   ClaimMessage,
-  NameMessage,
   PathMessage,
   PeerMessage,
   RouteMessage,
@@ -38,22 +37,11 @@ export const peers = (shared: Shared): Promise<number> =>
     listText([...table(all, peerColumns), ...pathLines(all)], 'no nodes are known'),
   )
 
-export const names = (shared: Shared): Promise<number> =>
-  ask(shared, 'Names', {}, ({ names: all }) =>
-    listText(table(all, nameColumns), 'no container has a name'),
-  )
-
 /** `none`: the text for an empty table. */
-const listText = (lines: readonly string[], none: string): string =>
+export const listText = (lines: readonly string[], none: string): string =>
   lines.length > 1 ? lines.join('\n') : none
 
 const name = { to: 12, keep: 'start' } as const
-
-const nameColumns: readonly Column<NameMessage>[] = [
-  { title: 'NAME', text: (each) => each.name },
-  { title: 'ADDRESSES', text: ({ addresses }) => addresses.join(' ') },
-  { title: 'NODE', text: ({ nodeName }) => nodeName, shorten: name },
-]
 
 const claimColumns: readonly Column<ClaimMessage>[] = [
   { title: 'SUBNET', text: ({ prefix }) => prefix },

@@ -1,6 +1,6 @@
 /** Asks the agent where a network of Docker or podman belongs. */
 
-import { mtuOf } from '../adapters/cni/installation.ts'
+import { mtuOf } from '../adapters/host/mtu.ts'
 import { fail, type Shared, statusOf, withAgent } from './session.ts'
 
 export interface Place {

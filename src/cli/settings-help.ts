@@ -1,8 +1,9 @@
 /** Adds the settings to the help of commands that accept them. */
 
 import { type Command, Option } from 'commander'
-import { fieldKeys, fields } from '../config/fields.ts'
+import { defaultOf } from '../config/field.ts'
 import { fileFlag, fileVariable, flagOf } from '../config/names.ts'
+import { fieldKeys, fieldOf } from '../config/settings.ts'
 import { settingsCommands } from './command-runner.ts'
 
 export function describeSettings(program: Command): void {
@@ -18,8 +19,8 @@ function describe(command: Command): void {
     ),
   )
   for (const key of fieldKeys) {
-    const { value, about, list, group, isSwitch } = fields[key]
-    const usual = fields[key].defaultText || fields[key].default({ hostname: '' }).join(', ')
+    const { value, about, list, group, isSwitch } = fieldOf(key)
+    const usual = fieldOf(key).defaultText || defaultOf(fieldOf(key), { hostname: '' }).join(', ')
     const parts = [about, list ? 'Repeatable.' : '', usual === '' ? '' : `Default: ${usual}.`]
     const mayStandAlone = key === 'encrypt' && command.name() === 'up'
     if (mayStandAlone) parts.push('Without a value: required.')

@@ -187,7 +187,7 @@ export function status(options: StatusOptions): Promise<number> {
     async (agent, leftMs) => {
       const timeoutMs = Math.max(1, Math.round(leftMs))
       const state = await agent.call('Status', { wait, timeoutMs }, timeoutMs + answerMs)
-      const problems = options.json ? [] : await Promise.all(state.problems.map(withDockerName))
+      const problems = options.json ? [] : await reworded(state.problems)
       print(options, state, () => statusText({ ...state, problems }).join('\n'))
       // With `wait`, only convergence matters. Otherwise every problem counts.
       const well = state.convergence.converged && (wait || state.problems.length === 0)
@@ -197,14 +197,10 @@ export function status(options: StatusOptions): Promise<number> {
   )
 }
 
-/** The agent knows a Docker network only by its id, which stays if Docker does not tell the name within a second. */
-async function withDockerName(problem: ProblemMessage): Promise<ProblemMessage> {
-  const id = /^docker network rm (\w+)/.exec(problem.mend)?.[1]
-  if (!id) return problem
-  const host = process.env.DOCKER_HOST ?? 'unix:///var/run/docker.sock'
-  const name = await import('../adapters/docker/engine.ts')
-    .then(({ engineAt }) => engineAt(host, 1_000).nameOf(id))
-    .catch(() => id)
-  const message = `${problem.message} (Docker network ${name})`
-  return { ...problem, message, mend: problem.mend.replace(id, name) }
+async function reworded(problems: readonly ProblemMessage[]): Promise<readonly ProblemMessage[]> {
+  if (problems.length === 0) return problems
+  let all = problems
+  for (const { reword } of (await import('./feature-runtimes.ts')).runtimes)
+    if (reword) all = await Promise.all(all.map(reword))
+  return all
 }

@@ -1,22 +1,10 @@
 /** Lists the effective settings with their sources. Secrets are masked. */
 
-import type { Address } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
-import { type FieldKey, fieldKeys, fields, type Settings } from './fields.ts'
-import type { Origin, Reading } from './source.ts'
-import type { Endpoint, WrittenReserve } from './text.ts'
-
-export interface EffectiveSetting {
-  /** Name of the setting. */
-  readonly key: FieldKey
-  /** Its value. Null if it is not set. Secrets are masked. */
-  readonly value: Scalar | readonly Scalar[] | null
-  /** Where the value comes from. */
-  readonly from: Origin
-  /** The flag, the variable or `file:line`. Empty for a default. */
-  readonly where: string
-}
+import { fieldKeys, fieldOf } from './settings.ts'
+import type { Reading } from './source.ts'
+import { type EffectiveSetting, type Scalar } from './source.ts'
 
 /** The same in the written form. Empty if the setting is not set. */
 export interface WrittenSetting extends Omit<EffectiveSetting, 'value'> {
@@ -28,7 +16,7 @@ export const writtenSetting = ({ value, ...setting }: EffectiveSetting): Written
   values: [value ?? []].flat().map(String),
 })
 
-type Scalar = string | number | boolean
+type Values = ReadonlyMap<string, unknown>
 
 /** Settings that are derived from the pools unless they are set. */
 interface Derived {
@@ -38,28 +26,33 @@ interface Derived {
 
 export function effectiveSettings(
   derived: Derived,
-  settings: Settings,
-  readings: ReadonlyMap<FieldKey, Reading>,
+  settings: Values,
+  readings: ReadonlyMap<string, Reading>,
 ): EffectiveSetting[] {
   return fieldKeys.map((key) => {
     const { from = 'default', where = '' } = readings.get(key) ?? {}
     const value = shown(key, derived, settings)
     const isSet = value !== null && String(value) !== ''
-    return { key, value: fields[key].secret && isSet ? mask : value, from, where }
+    return { key, value: fieldOf(key).secret && isSet ? mask : value, from, where }
   })
 }
 
 const mask = '********'
 
-function shown(key: FieldKey, derived: Derived, settings: Settings): EffectiveSetting['value'] {
+function shown(key: string, derived: Derived, settings: Values): EffectiveSetting['value'] {
   if (key === 'prefixLength') return derived.pools.map((pool) => pool.subnetLength)
   if (key === 'acceptPrefixes') return derived.accept.map(print)
-  const value: Printable | readonly Printable[] | undefined = settings[key]
+  return shownValue(settings.get(key))
+}
+
+/** Every parser returns scalars, or objects with their text. */
+export function shownValue(parsed: unknown): EffectiveSetting['value'] {
+  const value = parsed as Printable | readonly Printable[] | undefined
   if (value === undefined) return null
   return isList(value) ? value.map(print) : print(value)
 }
 
-type Printable = string | number | boolean | Prefix | Address | WrittenReserve | Endpoint
+type Printable = Scalar | { readonly text: string }
 
 const isList = (value: Printable | readonly Printable[]): value is readonly Printable[] =>
   Array.isArray(value)

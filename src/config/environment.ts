@@ -1,14 +1,14 @@
 /** Reads settings from environment variables. */
 
-import { type FieldKey, fieldKeys, fields } from './fields.ts'
 import { fileVariable, invitationVariable, nearest, variableOf, variablePrefix } from './names.ts'
+import { fieldKeys, fieldOf } from './settings.ts'
 import { type Problem, type Reading, type Source, writtenValues } from './source.ts'
 
 export type Environment = Readonly<Record<string, string | undefined>>
 
 /** An empty variable counts as absent, because Compose and unit files often contain some. */
 export function readEnvironment(env: Environment): Source {
-  const readings = new Map<FieldKey, Reading>()
+  const readings = new Map<string, Reading>()
   const problems: Problem[] = []
   for (const variable of Object.keys(env).sort()) {
     const value = env[variable]
@@ -19,13 +19,13 @@ export function readEnvironment(env: Environment): Source {
       problems.push(unknownVariable(variable, value))
       continue
     }
-    const values = writtenValues(value, fields[key].list, variable)
+    const values = writtenValues(value, fieldOf(key).list, variable)
     readings.set(key, { from: 'environment', where: variable, values })
   }
   return { readings, problems }
 }
 
-const keyByVariable: ReadonlyMap<string, FieldKey> = new Map(
+const keyByVariable: ReadonlyMap<string, string> = new Map(
   fieldKeys.map((key) => [variableOf(key), key]),
 )
 

@@ -3,11 +3,11 @@
 import { readFileSync, statSync } from 'node:fs'
 import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument, stringify } from 'yaml'
 import { reasonOf } from '../ports/thrown.ts'
-import { type FieldKey, fieldKeys, fields } from './fields.ts'
 import { writtenLines, writtenText } from './files/text.ts'
 import { nearest } from './names.ts'
+import { key as clusterKey } from './parsers.ts'
+import { fieldKeys, fieldOf } from './settings.ts'
 import type { Problem, Reading, Source, Values, WrittenValue } from './source.ts'
-import { key as clusterKey } from './text.ts'
 
 export function readFile(path: string, namedBy: string): Source {
   const bytes = bytesOf(path, namedBy)
@@ -18,7 +18,7 @@ export function readFile(path: string, namedBy: string): Source {
 
 /** Returns the text of a settings file. */
 export function printFile(values: Values): string {
-  const entries = [...values].map(([key, all]) => [key, fields[key].list ? all : all[0]])
+  const entries = [...values].map(([key, all]) => [key, fieldOf(key).list ? all : all[0]])
   return stringify(Object.fromEntries(entries), { schema: 'failsafe' })
 }
 
@@ -26,8 +26,8 @@ export function readKeyFile(path: string, where: string): string | Problem {
   const bytes = bytesOf(path, where)
   if ('mend' in bytes) return bytes
   const lines = writtenLines(bytes)
-  const result = clusterKey.safeParse(lines.join('\n'))
-  if (result.success) return result.data
+  const result = clusterKey(lines.join('\n'))
+  if ('value' in result) return result.value
   return {
     where: path,
     message: lines.length === 0 ? 'is empty' : 'does not hold exactly 64 hex digits',
@@ -41,8 +41,8 @@ export function readKeyFile(path: string, where: string): string | Problem {
 export function readKeysFile(path: string, where: string): readonly string[] | Problem {
   const bytes = bytesOf(path, where)
   if ('mend' in bytes) return bytes
-  const results = writtenLines(bytes).map((line) => clusterKey.safeParse(line))
-  const keys = results.flatMap((result) => (result.success ? [result.data] : []))
+  const results = writtenLines(bytes).map(clusterKey)
+  const keys = results.flatMap((result) => ('value' in result ? [result.value] : []))
   if (keys.length === results.length && keys.length <= acceptedMax) return keys
   return {
     where: path,
@@ -111,7 +111,7 @@ function readYaml(text: string, path: string): Source {
   if (!isMap(root)) {
     return empty([{ where: path, message: 'is no map', mend: 'write lines of key: value' }])
   }
-  const readings = new Map<FieldKey, Reading>()
+  const readings = new Map<string, Reading>()
   const problems: Problem[] = []
   for (const pair of root.items) {
     const keyNode = pair.key as Node | null
@@ -132,14 +132,14 @@ function readYaml(text: string, path: string): Source {
 const empty = (problems: readonly Problem[]): Source => ({ readings: new Map(), problems })
 
 function valuesOf(
-  key: FieldKey,
+  key: string,
   node: Node | null,
   at: (offset: number) => string,
 ): WrittenValue[] | { message: string; mend: string } {
   if (node === null || (isScalar(node) && node.value === '')) {
     return { message: 'has no value', mend: 'write one or remove the line' }
   }
-  const { list } = fields[key]
+  const { list } = fieldOf(key)
   const nodes = list && isSeq(node) ? node.items : [node]
   const values: WrittenValue[] = []
   for (const item of nodes) {

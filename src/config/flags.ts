@@ -1,9 +1,9 @@
 /** Reads settings from command-line flags. */
 
 import { parseArgs } from 'node:util'
-import { type FieldKey, fieldKeys, fields } from './fields.ts'
 import { unquoted } from './files/text.ts'
 import { fileFlag, flagOf, nearest } from './names.ts'
+import { fieldKeys, fieldOf } from './settings.ts'
 import { type Problem, type Reading, type Source, writtenValues } from './source.ts'
 
 export interface FlagSource extends Source {
@@ -12,7 +12,7 @@ export interface FlagSource extends Source {
 
 /** `others`: flags without a value that the caller handles. */
 export function readFlags(args: readonly string[], others: readonly string[]): FlagSource {
-  const readings = new Map<FieldKey, Reading>()
+  const readings = new Map<string, Reading>()
   const problems: Problem[] = []
   let file: string | undefined
   let previous: Token | undefined
@@ -46,9 +46,9 @@ export function readFlags(args: readonly string[], others: readonly string[]): F
     } else if (key === undefined) {
       file = unquoted(value)
     } else {
-      const written = writtenValues(value, fields[key].list, flag)
+      const written = writtenValues(value, fieldOf(key).list, flag)
       const earlier = readings.get(key)
-      if (earlier && !fields[key].list) {
+      if (earlier && !fieldOf(key).list) {
         problems.push({ where: flag, message: 'is given twice', mend: 'give it once' })
       }
       const values = [...(earlier?.values ?? []), ...written]
@@ -76,7 +76,7 @@ type Token =
   | { readonly kind: 'positional'; readonly value: string }
   | { readonly kind: 'option-terminator' }
 
-const keyByFlag: ReadonlyMap<string, FieldKey> = new Map(fieldKeys.map((key) => [flagOf(key), key]))
+const keyByFlag: ReadonlyMap<string, string> = new Map(fieldKeys.map((key) => [flagOf(key), key]))
 
 function tokenize(args: readonly string[], others: readonly string[]): readonly Token[] {
   const options = new Map<string, { type: 'string' | 'boolean' }>()
@@ -116,12 +116,12 @@ const isBare = ({ rawName, value }: OptionToken): boolean =>
 
 function isValueOf({ rawName }: OptionToken, word: string): boolean {
   const key = keyByFlag.get(rawName)
-  return key !== undefined && fields[key].type.safeParse([word]).success
+  return key !== undefined && 'value' in fieldOf(key).parse([word])
 }
 
 function isSwitch(flag: string): boolean {
   const key = keyByFlag.get(flag)
-  return key !== undefined && fields[key].isSwitch
+  return key !== undefined && fieldOf(key).isSwitch === true
 }
 
 const isKnown = (word: string, others: readonly string[]): boolean =>

@@ -1,39 +1,15 @@
 /** Packs the settings that another host needs into one word. Unlike a join token, it holds the cluster key itself. */
 
 import { crc32 } from 'node:zlib'
-import { z } from 'zod'
-import type { FieldKey } from './fields.ts'
 import { parseJson } from './files/json.ts'
 import { unquoted } from './files/text.ts'
+import { keysWhere } from './settings.ts'
 import type { Values } from './source.ts'
 
-/** Hosts do not work together unless these are equal. */
-export const essentialKeys: readonly FieldKey[] = [
-  'cluster',
-  'clusterKey',
-  'pool',
-  'prefixLength',
-  'port',
-]
-/** Nothing that names a file or opens a listener belongs here. */
-export const sharedKeys: readonly FieldKey[] = [
-  ...essentialKeys,
-  ...(['tunnel', 'tunnelPort', 'protocol', 'mtu', 'operatorKey', 'discover'] as const),
-  ...(['encrypt', 'wireguardPort'] as const),
-  ...([
-    'dialNetworks',
-    'acceptPrefixes',
-    'noMasquerade',
-    'refuseUnclaimed',
-    'nodesMax',
-    'routesMax',
-  ] as const),
-  ...(['settleMs', 'tenureMs', 'joinTimeoutMs', 'antiEntropyMs', 'watchMs'] as const),
-  ...(['displacedAfter', 'reclaimAfter', 'tombstoneMs'] as const),
-]
+export const essentialKeys = keysWhere(({ shared }) => shared === 'essential')
+export const sharedKeys = keysWhere(({ shared }) => shared)
 
 const start = 'starling-invitation:'
-const contents = z.partialRecord(z.enum(['seed', ...sharedKeys]), z.array(z.string()))
 
 /** The format is JSON in base64url, followed by the CRC-32 of that text. */
 export function printInvitation(values: Values): string {
@@ -58,13 +34,22 @@ export function parseInvitation(written: string): Values | string {
   const body = word.slice(0, -8)
   if (word.slice(-8) !== checksumOf(body)) return refuse('the invitation is damaged or cut off')
   const json = parseJson(Buffer.from(body, 'base64url').toString())
-  const { data } = contents.safeParse('value' in json && json.value)
-  if (!data)
+  const data = 'value' in json && json.value
+  if (!isShared(data))
     return refuse(
       'the invitation has settings that this version does not share',
       'upgrade starling on this host',
     )
-  return new Map(Object.entries(data) as [FieldKey, string[]][])
+  return new Map(Object.entries(data))
 }
+
+const isShared = (data: unknown): data is Record<string, string[]> =>
+  data?.constructor === Object &&
+  Object.entries(data).every(
+    ([key, values]) =>
+      (key === 'seed' || sharedKeys.includes(key)) &&
+      Array.isArray(values) &&
+      values.every((value) => typeof value === 'string'),
+  )
 
 const checksumOf = (text: string): string => crc32(text).toString(16).padStart(8, '0')

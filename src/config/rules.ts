@@ -1,17 +1,19 @@
 /** Checks settings against each other. */
 
-import { type Family, isLoopback } from '../core/ip/address.ts'
-import type { Pool } from '../core/ip/pool.ts'
+import { isLoopback } from '../core/ip/address.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
-import type { FieldKey, Settings } from './fields.ts'
+import type { Refuse } from '../features/feature.ts'
+import { features } from '../features/features.ts'
+import { subnetLengthMax, zipPools } from './derived.ts'
+import type { Settings } from './fields.ts'
+import type { Endpoint } from './parsers.ts'
+import { keysWhere } from './settings.ts'
 import type { Problem } from './source.ts'
 
 /** Settings with errors of their own are absent here, so that rules about them do not report more. */
 export type Parsed = Partial<Settings>
 
-type Refuse = (key: FieldKey, message: string, mend: string) => void
-
-export function checkRules(parsed: Parsed, whereOf: (key: FieldKey) => string): Problem[] {
+export function checkRules(parsed: Parsed, whereOf: (key: string) => string): Problem[] {
   const problems: Problem[] = []
   const refuse: Refuse = (key, message, mend) => {
     problems.push({ where: whereOf(key), message, mend })
@@ -62,27 +64,6 @@ export function checkRules(parsed: Parsed, whereOf: (key: FieldKey) => string): 
       'name the interface that reaches the other hosts, or another bridge',
     )
   }
-  if (parsed.dockerPlugin !== undefined && parsed.dockerPlugin === parsed.socket) {
-    refuse(
-      'dockerPlugin',
-      `dockerPlugin is ${parsed.socket}, the socket of the operator API`,
-      'write /run/docker/plugins/starling.sock or another path',
-    )
-  }
-  if (parsed.dns && (parsed.kubernetes || parsed.bridge === 'none')) {
-    const cause = parsed.kubernetes ? 'Kubernetes has its own DNS' : 'bridge is none'
-    refuse('dns', `dns is on, and ${cause}`, 'set dns to false')
-  }
-  if (parsed.cniConfDir !== undefined && parsed.bridge === 'none') {
-    refuse(
-      'cniConfDir',
-      'cniConfDir is set, and bridge is none',
-      'name a bridge for the containers, or remove cniConfDir',
-    )
-  }
-  if (parsed.cniBinDir !== undefined && parsed.cniConfDir === undefined) {
-    refuse('cniBinDir', 'cniBinDir is set, and cniConfDir is not', 'set cniConfDir, or remove it')
-  }
   if (parsed.socketReadGroup !== undefined && parsed.socketReadGroup === parsed.socketGroup) {
     refuse(
       'socketReadGroup',
@@ -101,7 +82,7 @@ export function checkRules(parsed: Parsed, whereOf: (key: FieldKey) => string): 
       'use 83 or another free number',
     )
   }
-  checkGrpc(parsed, refuse)
+  for (const feature of features) feature.check?.(parsed, refuse)
   checkWeb(parsed, refuse)
   if (parsed.listen?.length === 0) refuse('listen', 'listen is empty', 'name at least one address')
   for (const key of ['pool', 'nextHop', 'publicAddress'] as const) {
@@ -129,31 +110,12 @@ const alternatives = [
 const isSet = (value: string | readonly string[] | undefined): boolean =>
   value !== undefined && value.length > 0
 
-function checkGrpc(parsed: Parsed, refuse: Refuse): void {
-  const { grpcListen, insecure } = parsed
-  const files = (['grpcCertFile', 'grpcKeyFile', 'grpcClientCaFile'] as const).filter(
-    (key) => parsed[key] !== undefined,
-  )
-  const [first] = files
-  if (first && files.length < 3) {
-    refuse(
-      first,
-      `${files.join(' and ')} ${files.length === 1 ? 'is' : 'are'} set alone`,
-      'set grpcCertFile, grpcKeyFile and grpcClientCaFile, or none of them',
-    )
-  } else if (first && !grpcListen) {
-    refuse(first, `${first} is set, and grpcListen is not`, 'set grpcListen, or remove the files')
-  } else if (grpcListen && !first && !insecure && !isLoopback(grpcListen.host)) {
-    refuse(
-      'grpcListen',
-      `grpcListen ${grpcListen.text} can be reached from other hosts, in plaintext`,
-      'listen on 127.0.0.1, or set grpcCertFile, grpcKeyFile and grpcClientCaFile',
-    )
-  }
-}
-
 function checkWeb(parsed: Parsed, refuse: Refuse): void {
-  const { metricsListen, uiListen, webCertFile, webKeyFile, webClientCaFile, insecure } = parsed
+  const { webCertFile, webKeyFile, webClientCaFile, insecure } = parsed
+  const keys = keysWhere(({ isWeb }) => isWeb)
+  const listeners = Object.entries(parsed).filter(
+    ([key, at]) => at && keys.includes(key),
+  ) as unknown as [string, Endpoint][]
   const hasPair = webCertFile !== undefined && webKeyFile !== undefined
   const alone = webCertFile === undefined ? 'webKeyFile' : 'webCertFile'
   if (!hasPair && parsed[alone] !== undefined) {
@@ -164,41 +126,24 @@ function checkWeb(parsed: Parsed, refuse: Refuse): void {
       'webClientCaFile is set, and no certificate is',
       'set webCertFile and webKeyFile',
     )
-  } else if (hasPair && !metricsListen && !uiListen) {
+  } else if (hasPair && listeners.length === 0) {
     refuse(
       'webCertFile',
-      'webCertFile is set, and neither metricsListen nor uiListen is',
+      `webCertFile is set, and neither ${keys.join(' nor ')} is`,
       'set one of them, or remove the files',
     )
   }
-  for (const key of ['metricsListen', 'uiListen'] as const) {
-    const listen = parsed[key]
-    if (!listen || hasPair || insecure || isLoopback(listen.host)) continue
+  for (const [key, listen] of listeners) {
+    const [first] = listeners.find(([, { text }]) => text === listen.text) ?? []
+    if (first !== key) refuse(key, `${key} is ${listen.text}, as ${first} is`, 'set another port')
+    if (hasPair || insecure || isLoopback(listen.host)) continue
     refuse(
       key,
       `${key} ${listen.text} can be reached from other hosts, in plaintext`,
       'listen on 127.0.0.1, set webCertFile and webKeyFile, or set insecure',
     )
   }
-  if (metricsListen && uiListen && metricsListen.text === uiListen.text) {
-    refuse('uiListen', `uiListen is ${uiListen.text}, as metricsListen is`, 'set another port')
-  }
 }
-
-/** Combines pools with subnet lengths in the written order. Missing lengths get the default. */
-export const zipPools = (prefixes: readonly Prefix[], lengths: readonly number[]): Pool[] =>
-  prefixes.map((prefix, index) => ({
-    prefix,
-    subnetLength: lengths[index] ?? defaultSubnetLength(prefix),
-  }))
-
-function defaultSubnetLength({ family, length }: Prefix): number {
-  const usual = family === 4 ? 30 : length < 64 ? 64 : subnetLengthMax[6]
-  return Math.min(length + 10, usual)
-}
-
-/** A subnet needs a network address, a gateway and at least one more address. */
-const subnetLengthMax: Readonly<Record<Family, number>> = { 4: 30, 6: 126 }
 
 function checkLengths(
   prefixes: readonly Prefix[],

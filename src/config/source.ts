@@ -1,6 +1,6 @@
 /** Settings from one source: the written values of each key and where they were written. */
 
-import type { FieldKey } from './fields.ts'
+import type { Config } from './derived.ts'
 import { unquoted } from './files/text.ts'
 
 export type Origin = 'flag' | 'environment' | 'file' | 'default'
@@ -18,11 +18,30 @@ export interface Reading {
   readonly values: readonly WrittenValue[]
 }
 
+export interface LoadedConfig {
+  readonly config: Config
+  readonly settings: readonly EffectiveSetting[]
+  readonly warnings: readonly string[]
+}
+
+export interface EffectiveSetting {
+  /** Name of the setting. */
+  readonly key: string
+  /** Its value. Null if it is not set. Secrets are masked. */
+  readonly value: Scalar | readonly Scalar[] | null
+  /** Where the value comes from. */
+  readonly from: Origin
+  /** The flag, the variable or `file:line`. Empty for a default. */
+  readonly where: string
+}
+
+export type Scalar = string | number | boolean
+
 /** Settings in their written form. */
-export type Values = ReadonlyMap<FieldKey, readonly string[]>
+export type Values = ReadonlyMap<string, readonly string[]>
 
 export interface Source {
-  readonly readings: ReadonlyMap<FieldKey, Reading>
+  readonly readings: ReadonlyMap<string, Reading>
   readonly problems: readonly Problem[]
 }
 

@@ -1,7 +1,9 @@
 /** Runs `starling agent`: reads the settings and starts the agent or a dry run. */
 
 import { loadConfig, printProblems } from '../config/config.ts'
-import { type Outcome, runAgent } from './daemon.ts'
+import { runAgent } from './daemon.ts'
+import { type Outcome } from './hooks.ts'
+import { loadFeatures } from './load-features.ts'
 
 export async function agentCommand(args: readonly string[], stop: AbortSignal): Promise<Outcome> {
   const isDry = args.includes('--dry-run')
@@ -9,9 +11,9 @@ export async function agentCommand(args: readonly string[], stop: AbortSignal): 
   const others = isDry ? ['--dry-run', '--json'] : []
   const load = () => loadConfig({ args, env: process.env, others })
   let result = load()
-  if (result.ok && result.config.kubernetes && !isDry) {
-    const { fetchSharedSettings } = await import('./kubernetes-settings.ts')
-    const outcome = await fetchSharedSettings(result, stop)
+  for (const { prepare } of result.ok && !isDry ? (await loadFeatures(result.config)).hooks : []) {
+    if (!prepare || !result.ok) continue
+    const outcome = await prepare(result, stop)
     if (outcome !== undefined) return outcome
     result = load()
   }

@@ -1,15 +1,10 @@
 /** The daemon: creates the adapters, connects them with the core, and stops them. */
 
 import { randomBytes } from 'node:crypto'
-import { createServer, isIPv6 } from 'node:net'
-import { basename, dirname, join } from 'node:path'
-import { type ApiServer, serveApi } from '../adapters/api/server.ts'
+import { createServer } from 'node:net'
+import { join } from 'node:path'
+import { serveApi } from '../adapters/api/server.ts'
 import { clearSocket, listenOnSocket } from '../adapters/api/socket.ts'
-import { openCniDoor } from '../adapters/cni/door.ts'
-import { keepNetwork } from '../adapters/cni/kept-network.ts'
-import { openDockerDoor } from '../adapters/docker/door.ts'
-import type { FindSilent } from '../adapters/docker/driver.ts'
-import type { DockerWatch } from '../adapters/docker/watch.ts'
 import { programFirewall } from '../adapters/firewall/firewall.ts'
 import { judgeForwarded } from '../adapters/firewall/forwarded.ts'
 import { hasNetAdmin, readInabilities } from '../adapters/host/abilities.ts'
@@ -18,7 +13,6 @@ import { hostContainers } from '../adapters/host/containers.ts'
 import { answers } from '../adapters/host/probe.ts'
 import { UdpProbes } from '../adapters/host/udp-probes.ts'
 import { libp2pTransport } from '../adapters/libp2p/transport.ts'
-import type { MdnsDiscovery } from '../adapters/mdns/discovery.ts'
 import { inspectKernel, type KernelInspection } from '../adapters/netlink/inspection.ts'
 import { NetlinkKernel } from '../adapters/netlink/kernel.ts'
 import { openAdmission } from '../adapters/store/admission.ts'
@@ -28,21 +22,17 @@ import { openStore } from '../adapters/store/store.ts'
 import { openWireguardSecret } from '../adapters/store/wireguard-secret.ts'
 import { type Log, logTelemetry } from '../adapters/telemetry/log.ts'
 import { type FanOut, fanOut, type History, rememberNotes } from '../adapters/telemetry/notes.ts'
-import type { LoadedConfig } from '../config/config.ts'
-import { type EffectiveSetting, writtenSetting } from '../config/config.ts'
-import { cniSocketBeside, unusualCniSocket } from '../config/socket-path.ts'
-import { version } from '../config/version.ts'
+import { writtenSetting } from '../config/config.ts'
+import type { LoadedConfig } from '../config/source.ts'
+import { type EffectiveSetting } from '../config/source.ts'
 import { Agent } from '../core/agent.ts'
 import type { OwnState } from '../core/effect.ts'
 import type { Event, Trouble } from '../core/event.ts'
 import { firewallName } from '../core/text/device-names.ts'
-import type { Names } from '../features/names/core/names.ts'
 import type { Discovery } from '../ports/discovery.ts'
-import type { DnsServer } from '../ports/dns.ts'
 import { addDuration, noDurations } from '../ports/durations.ts'
 import type { Firewall } from '../ports/firewall.ts'
 import type { Kernel } from '../ports/kernel.ts'
-import type { Door } from '../ports/listener.ts'
 import type { Remote } from '../ports/remote.ts'
 import type { Store } from '../ports/store.ts'
 import { reasonOf } from '../ports/thrown.ts'
@@ -52,11 +42,13 @@ import { AgentOperator } from '../runtime/agent-operator.ts'
 import { EffectRunner } from '../runtime/effect-runner.ts'
 import { EventLoop } from '../runtime/event-loop.ts'
 import { systemClock } from '../runtime/system-clock.ts'
-import { servesAll } from '../wire/cni/answers.ts'
 import { wireguardKeyOf } from '../wire/wireguard-key.ts'
+import { type DaemonContext, type Outcome, type Running } from './hooks.ts'
+import { loadFeatures } from './load-features.ts'
 import {
   type CoreParts,
   coreConfig,
+  discoveryOf,
   netlinkOptions,
   transportOptions,
   wallOffsetMs,
@@ -107,10 +99,7 @@ export async function runAgent(
       leases,
       snapshot,
       bootId: await readBootId(),
-      discover: config.discovers
-        ? (await import('../adapters/mdns/discovery.ts')).MdnsDiscovery
-        : undefined,
-      Names: config.dns ? (await import('../features/names/core/names.ts')).Names : undefined,
+      features: await loadFeatures(config),
       log,
     }).run(stop)
     await leases.close()
@@ -124,16 +113,10 @@ export async function runAgent(
   }
 }
 
-/** An exit code, or the signal that stopped the agent. */
-export type Outcome = number | NodeJS.Signals
-
 interface DaemonParts extends CoreParts {
   readonly settings: readonly EffectiveSetting[]
   readonly store: Store
   readonly leases: OpenedLeases
-  /** Undefined if discovery is off. The code is loaded only if needed. */
-  readonly discover: typeof MdnsDiscovery | undefined
-  readonly Names: typeof Names | undefined
   readonly log: Log
 }
 
@@ -154,7 +137,6 @@ class Daemon {
   readonly #applied = noDurations([0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500])
   readonly #deliver = (event: Event): void => this.#loop.push(event)
   readonly #tell = (trouble: Trouble): void => this.#deliver({ type: 'trouble-reported', trouble })
-  readonly #silent: FindSilent = async (asked) => (await this.#kernel.probeNeighbours(asked)).silent
   #end: (outcome: Outcome) => void = () => undefined
 
   constructor(parts: DaemonParts) {
@@ -168,11 +150,10 @@ class Daemon {
     this.#kernel = new NetlinkKernel({ ...netlink, wireguardKey: parts.wireguardKey?.privateKey })
     this.#firewall = programFirewall({ name: firewallName(config.protocol), clock: systemClock })
     this.#probes = new UdpProbes(config.port, this.#deliver)
-    const core = { ...coreConfig(parts), Names: parts.Names }
-    const agent = new Agent(core, snapshot, Math.random, systemClock.now())
+    const agent = new Agent(coreConfig(parts), snapshot, Math.random, systemClock.now())
     const options = transportOptions(parts, agent, this.#traffic)
     this.#transport = libp2pTransport(options)
-    this.#discovery = parts.discover && new parts.discover(options)
+    this.#discovery = discoveryOf(parts, options)
     this.#operator = new AgentOperator({
       view: () => agent.view(),
       watch: this.#telemetry.watch,
@@ -207,190 +188,59 @@ class Daemon {
   }
 
   async run(stop: AbortSignal): Promise<Outcome> {
-    const { config } = this.#parts
+    const { config, log, bootId, settings, features } = this.#parts
     const ended = new Promise<Outcome>((resolve) => {
       this.#end = resolve
     })
+    const shared = {
+      ...{ config, clock: systemClock, operator: this.#operator, remote: this.#transport },
+      inabilities: () => readInabilities(this.#operator.view().ipam.leases()),
+      recent: this.#history.last,
+    }
     // Must come first, because it finds out whether another agent is running.
     const api = await serveApi({
-      socket: config.socket,
-      ...config.socketGroups,
-      ...(config.grpc && { tcp: config.grpc }),
-      operator: this.#operator,
-      remote: this.#transport,
+      ...shared,
+      ...{ socket: config.socket, group: config.socketGroup, readGroup: config.socketReadGroup },
+      services: features.hooks.flatMap((hooks) => hooks.service?.(shared) ?? []),
       inspection: {
         ...this.#inspection,
         answers,
         firewall: (packet) => judgeForwarded(packet, config.firewall?.opens ? '' : config.bridge),
         tables: this.#firewall.tables,
       },
-      inabilities: () => readInabilities(this.#operator.view().ipam.leases()),
-      settings: this.#parts.settings.map(writtenSetting),
-      recent: this.#history.last,
-      clock: systemClock,
+      settings: settings.map(writtenSetting),
     })
+    const context: DaemonContext = {
+      ...{ ...shared, log, bootId, offers: {}, explain: api.explain },
+      ...{ deliver: this.#deliver, tell: this.#tell, kernel: this.#kernel },
+      ...{ traffic: this.#traffic, applied: this.#applied },
+      wallMs: () => systemClock.now() + wallOffsetMs,
+      kernelWaitMs: () => (this.#loop.isClosed ? undefined : this.#runner.kernelWaitMs),
+    }
     const stopListening = this.#listenTo(stop)
-    const doors: (Door | undefined)[] = [api]
-    let docker: Door | undefined
+    const running: (Running | undefined)[] = [api]
     try {
-      doors.push(await this.#servePage(api), await this.#serveMetrics())
+      for (const hooks of features.hooks) running.push(await hooks.listen?.(context))
       await this.#kernel.start(this.#deliver)
       await this.#transport.start(this.#deliver)
       this.#firewall.watch(() => this.#deliver({ type: 'firewall-changed' }))
       this.#discovery?.start(this.#deliver)
       this.#deliver({ type: 'started' })
-      const dockerWatch = await this.#followDocker()
-      const dns = await this.#serveDns(dockerWatch)
-      doors.push(dockerWatch, dns)
-      docker = await this.#serveDocker()
-      doors.push(await this.#serveCni(dns), this.#keepNetwork(), await this.#followKubernetes())
+      for (const hooks of features.hooks) running.push(await hooks.start?.(context))
       return await ended
     } finally {
       stopListening()
-      // Closed first, while the agent can still answer. Docker repeats failed requests without their content.
-      await docker?.close()
-      await this.#stop(doors)
+      for (const each of running) await each?.drain?.()
+      await this.#stop(running)
     }
   }
 
-  async #serveMetrics(): Promise<Door | undefined> {
-    const { metrics: endpoint } = this.#parts.config
-    if (!endpoint) return undefined
-    const { serveMetrics } = await import('../adapters/web/metrics.ts')
-    return serveMetrics({
-      endpoint,
-      operator: this.#operator,
-      traffic: this.#traffic,
-      applied: this.#applied,
-      linesLost: () => this.#parts.log.lost,
-      software: version,
-      kernelWaitMs: () => (this.#loop.isClosed ? undefined : this.#runner.kernelWaitMs),
-      clock: systemClock,
-    })
-  }
-
-  async #servePage({ explain }: ApiServer): Promise<Door | undefined> {
-    const { config, log } = this.#parts
-    if (!config.ui) return undefined
-    const [{ openPage }, { followBoard }] = await Promise.all([
-      import('../adapters/web/page.ts'),
-      import('../adapters/api/board.ts'),
-    ])
-    const page = await openPage({
-      ...(await followBoard({
-        operator: this.#operator,
-        inabilities: () => readInabilities(this.#operator.view().ipam.leases()),
-        clock: systemClock,
-      })),
-      endpoint: config.ui,
-      watch: this.#telemetry.watch,
-      recent: this.#history.last,
-      explainAddress: explain,
-      clock: systemClock,
-      wallMs: Date.now,
-      failed: (thrown) => log.warn(`the page failed: ${String(thrown)}`),
-    })
-    const { host, port, tls } = config.ui
-    log.info(
-      `the page is at ${tls ? 'https' : 'http'}://${isIPv6(host) ? `[${host}]` : host}:${port}/`,
-    )
-    return page
-  }
-
-  async #followDocker(): Promise<DockerWatch | undefined> {
-    const { dockerPlugin, dockerSocket, stateDir } = this.#parts.config
-    if (dockerPlugin === undefined || dockerSocket === undefined) return undefined
-    const { DockerWatch } = await import('../adapters/docker/watch.ts')
-    const { dockerdInstance } = await import('../adapters/docker/daemon.ts')
-    const { engineAt } = await import('../adapters/docker/engine.ts')
-    return new DockerWatch({
-      engine: engineAt(`unix://${dockerSocket}`),
-      instance: dockerdInstance,
-      driver: basename(dockerPlugin, '.sock'),
-      stateDir,
-      operator: this.#operator,
-      silent: this.#silent,
-      clock: systemClock,
-      tell: this.#tell,
-    })
-  }
-
-  async #serveDns(docker: DockerWatch | undefined): Promise<DnsServer | undefined> {
-    const { names } = this.#operator.view()
-    if (!names) return undefined
-    const { serveDns } = await import('../adapters/dns/server.ts')
-    return serveDns({
-      names,
-      docker,
-      operator: this.#operator,
-      resolvers: this.#parts.config.dnsResolvers,
-      clock: systemClock,
-      deliver: this.#deliver,
-    })
-  }
-
-  /** The agent runs even if this socket is unavailable. */
-  async #serveDocker(): Promise<Door | undefined> {
-    const { dockerPlugin } = this.#parts.config
-    if (dockerPlugin === undefined) return undefined
-    return openDockerDoor({
-      listen: (server) => listenOnSocket(server, dockerPlugin, '--docker-plugin'),
-      operator: this.#operator,
-      silent: this.#silent,
-      clock: systemClock,
-      tell: this.#tell,
-    })
-  }
-
-  /** The plugin's socket and the directory for undelivered calls are next to the API's socket. */
-  async #serveCni(dns: DnsServer | undefined): Promise<Door> {
-    const directory = dirname(this.#parts.config.socket)
-    return openCniDoor({
-      listen: (server) =>
-        listenOnSocket(server, cniSocketBeside(this.#parts.config.socket), '--socket', 0o600),
-      queue: join(directory, 'del'),
-      operator: this.#operator,
-      containers: hostContainers,
-      dns,
-      clock: systemClock,
-      bootId: this.#parts.bootId,
-      wallMs: () => systemClock.now() + wallOffsetMs,
-      tell: this.#tell,
-    })
-  }
-
-  #keepNetwork(): Door | undefined {
-    const { cni, socket } = this.#parts.config
-    if (!cni) return undefined
-    return keepNetwork({
-      network: 'starling',
-      places: { ...cni, cniSocket: unusualCniSocket(socket) },
-      operator: this.#operator,
-      clock: systemClock,
-      tell: this.#tell,
-    })
-  }
-
-  async #followKubernetes(): Promise<Door | undefined> {
-    const { kubernetes, name, pools } = this.#parts.config
-    if (!kubernetes) return undefined
-    const { startNodeAgent } = await import('../adapters/kubernetes/node-agent.ts')
-    return startNodeAgent({
-      name,
-      families: pools.map(({ prefix }) => prefix.family),
-      clock: systemClock,
-      serves: () => servesAll(this.#operator.view()),
-      listed: (hosts) => this.#deliver({ type: 'hosts-listed', hosts }),
-      tell: this.#tell,
-    })
-  }
-
   /** Routes and the claim stay, so a restart causes no outage. */
-  async #stop(doors: readonly (Door | undefined)[]): Promise<void> {
+  async #stop(running: readonly (Running | undefined)[]): Promise<void> {
     this.#loop.close()
     this.#operator.close()
     this.#probes.stop()
-    const closed = doors.map((door) => door?.close())
+    const closed = running.map((each) => each?.close())
     const ended = [
       this.#discovery?.stop(),
       ...[this.#transport, this.#kernel, this.#inspection, this.#firewall].map((part) =>

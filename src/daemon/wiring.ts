@@ -1,18 +1,22 @@
 import type { Libp2pOptions } from '../adapters/libp2p/options.ts'
 import { seedAddresses } from '../adapters/libp2p/seeds.ts'
 import type { NetlinkOptions } from '../adapters/netlink/kernel.ts'
-import type { Config } from '../config/config.ts'
+import type { Config } from '../config/derived.ts'
 import { version } from '../config/version.ts'
 import type { Agent } from '../core/agent.ts'
-import type { AdmissionConfig, CoreConfig } from '../core/config.ts'
+import type { AdmissionConfig } from '../core/config.ts'
 import type { Snapshot } from '../core/effect.ts'
 import { mainTable } from '../core/kernel/route.ts'
+import type { AgentConfig } from '../core/parts.ts'
 import { wireguardDevice } from '../core/text/device-names.ts'
+import { features as allFeatures } from '../features/features.ts'
+import { type Discovery, type DiscoveryOptions } from '../ports/discovery.ts'
 import type { Traffic } from '../ports/traffic.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { type KeyPair, sealer } from '../wire/signature.ts'
 import type { WireguardKey } from '../wire/wireguard-key.ts'
 import { isProven } from '../wire/wireguard-key.ts'
+import type { LoadedFeatures } from './load-features.ts'
 
 export interface CoreParts {
   readonly config: Config
@@ -22,6 +26,7 @@ export interface CoreParts {
   readonly admission: AdmissionConfig
   readonly snapshot: Snapshot
   readonly bootId: string
+  readonly features: LoadedFeatures
 }
 
 export const netlinkOptions = (config: Config, node: string): NetlinkOptions => ({
@@ -78,49 +83,34 @@ export const transportOptions = (
   traffic,
 })
 
-export function coreConfig({
-  config,
-  keys,
-  wireguardKey,
-  snapshot,
-  bootId,
-  admission,
-}: CoreParts): CoreConfig {
+export function coreConfig(parts: CoreParts): AgentConfig {
+  const { keys, wireguardKey, snapshot, bootId, admission, features } = parts
+  // The core never sees a secret.
+  const { clusterKey, clusterKeyAccept, clusterKeysAccepted, joinToken, ...open } = parts.config
+  const { table, firewall, tunnel, encryption, ...config } = open
   return {
-    admission,
-    self: keys.id,
-    name: config.name,
-    cluster: config.cluster,
-    software: version,
-    seal: sealer(keys),
-    bootId,
-    wallOffsetMs,
-    pools: config.pools,
-    accept: config.accept,
-    announce: config.announce,
-    reserve: config.reserve,
-    bridge: config.bridge,
-    metric: config.metric,
-    ...(config.table !== mainTable && { table: config.table }),
-    port: config.port,
-    discovers: config.discovers,
-    dns: config.dns,
-    hasInventory: config.kubernetes,
-    seeded: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
-    timing: config.timing,
-    limits: config.limits,
-    ...(config.firewall ? { firewall: config.firewall } : {}),
-    ...(config.tunnel ? { tunnel: config.tunnel } : {}),
-    ...(config.encryption &&
+    ...features.hooks.reduce((all, { core }) => Object.assign(all, core), {}),
+    ...config,
+    ...{ admission, bootId, wallOffsetMs, self: keys.id, software: version, seal: sealer(keys) },
+    ...(table !== mainTable && { table }),
+    ...(firewall && { firewall }),
+    ...(tunnel && { tunnel }),
+    ...(encryption &&
       wireguardKey && {
-        encryption: { offer: { ...config.encryption, ...wireguardKey.proven }, isProven },
+        encryption: { offer: { ...encryption, ...wireguardKey.proven }, isProven },
       }),
+    seeded: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
+    parts: features.parts,
+    tables: allFeatures.flatMap(({ tables = [] }) => tables),
     wireguardDevice: wireguardDevice(config.protocol),
-    publicAddresses: config.publicAddresses,
-    mtu: config.mtu,
-    refusesUnclaimed: config.refusesUnclaimed,
+    refusesUnclaimed: config.refuseUnclaimed,
   }
 }
+
+export const discoveryOf = (
+  { features }: CoreParts,
+  options: DiscoveryOptions,
+): Discovery | undefined => features.hooks.find((hooks) => hooks.discovery)?.discovery?.(options)
 
 /** Leases and claims use the wall clock as of the start, so that later changes do not affect them. */
 export const wallOffsetMs = Date.now() - systemClock.now()

@@ -2,8 +2,20 @@
 
 import type { Event } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
+import type { Rng } from '../core/step/rng.ts'
+import type { Clock } from './clock.ts'
 
 export type DiscoveryEvent = Extract<Event, { type: 'neighbours-heard' | 'trouble-reported' }>
+
+export interface DiscoveryOptions {
+  readonly cluster: string
+  /** Each key gives a name to be found by. If empty, anybody who knows the cluster's name can find this node. */
+  readonly clusterKeys: readonly Uint8Array[]
+  /** The port at which others can dial this node. Undefined if it only asks and never answers. */
+  readonly port: number | undefined
+  readonly clock: Clock
+  readonly rng: Rng
+}
 
 export interface Discovery {
   /**

@@ -26,8 +26,8 @@ import {
   knownVersions,
   ownName,
   unreadable,
-} from '../../src/wire/cni/conflist.ts'
-import { versions } from '../../src/wire/cni/netconf.ts'
+} from '../../src/features/cni/wire/conflist.ts'
+import { versions } from '../../src/features/cni/wire/netconf.ts'
 import { fakePlugin, requireNative } from '../wire/cni/plugins.ts'
 import { type FakeAgent, healthyView, startFakeAgent } from './fake-agent.ts'
 import { run } from './run.ts'

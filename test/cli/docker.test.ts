@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { after, afterEach, before, describe, test } from 'node:test'
-import { createCommand, obstacleTo, wantedNetwork } from '../../src/cli/docker-network.ts'
 import type { AgentView } from '../../src/core/view.ts'
+import { createCommand, obstacleTo, wantedNetwork } from '../../src/features/docker/cli/network.ts'
 import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from './fake-agent.ts'
 import { type FakeEngine, startFakeEngine } from './fake-engine.ts'
 import { type Outcome, run } from './run.ts'

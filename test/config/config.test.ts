@@ -5,15 +5,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
-import {
-  type Config,
-  type ConfigResult,
-  type EffectiveSetting,
-  loadConfig,
-  printProblems,
-} from '../../src/config/config.ts'
-import { fieldKeys, fields } from '../../src/config/fields.ts'
+import { type ConfigResult, loadConfig, printProblems } from '../../src/config/config.ts'
+import { type Config } from '../../src/config/derived.ts'
 import { flagOf, variableOf } from '../../src/config/names.ts'
+import { fieldKeys, fieldOf } from '../../src/config/settings.ts'
+import { type EffectiveSetting } from '../../src/config/source.ts'
 import { defaultTiming } from '../../src/core/config.ts'
 import { savings } from './files/savings.ts'
 
@@ -136,7 +132,7 @@ const alone = [
 describe('sources', () => {
   for (const key of fieldKeys) {
     const sample = samples[key] ?? ''
-    const args = fields[key].isSwitch ? [flagOf(key)] : [flagOf(key), sample]
+    const args = fieldOf(key).isSwitch ? [flagOf(key)] : [flagOf(key), sample]
     const env = { [variableOf(key)]: sample }
     // These are not valid alone. Other tests read them.
     if (key.startsWith('clusterKeyAccept') || alone.includes(key)) continue
@@ -152,7 +148,7 @@ describe('sources', () => {
           (each) => each.key === key,
         )
         assert.deepEqual([setting?.from, setting?.where], [from, where])
-        const shown: string = fields[key].secret ? '********' : sample
+        const shown: string = fieldOf(key).secret ? '********' : sample
         assert.equal(String(setting?.value), shown)
       }
     })

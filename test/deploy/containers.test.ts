@@ -13,8 +13,8 @@ import type { DaemonSet } from 'kubernetes-types/apps/v1.js'
 import type { Container, PodSpec } from 'kubernetes-types/core/v1.js'
 import { parseAllDocuments, parse as parseYaml } from 'yaml'
 import { memoryShortage } from '../../src/adapters/host/memory.ts'
-import { fieldKeys, fields } from '../../src/config/fields.ts'
 import { variableOf } from '../../src/config/names.ts'
+import { fieldKeys } from '../../src/config/settings.ts'
 
 /** What a container is given, whoever starts it. */
 interface Given {

@@ -10,8 +10,8 @@ import type { ConfigMap, Container, PodSpec } from 'kubernetes-types/core/v1.js'
 import { parseAllDocuments } from 'yaml'
 import { manifestOf } from '../../packaging/manifest.ts'
 import { memoryShortage } from '../../src/adapters/host/memory.ts'
-import { fieldKeys } from '../../src/config/fields.ts'
 import { variableOf } from '../../src/config/names.ts'
+import { fieldKeys } from '../../src/config/settings.ts'
 
 const project = join(import.meta.dirname, '../..')
 const path = join(project, 'deploy/kubernetes/starling.yaml')

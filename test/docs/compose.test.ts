@@ -2,8 +2,8 @@
 
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { fieldKeys } from '../../src/config/fields.ts'
 import { fileVariable, variableOf } from '../../src/config/names.ts'
+import { fieldKeys } from '../../src/config/settings.ts'
 import { assertPage } from './generated.ts'
 
 test('the compose file passes every setting on to the agent', () => {

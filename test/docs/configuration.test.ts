@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { type FieldKey, fieldKeys, fields } from '../../src/config/fields.ts'
 import { flagOf, variableOf } from '../../src/config/names.ts'
+import { fieldKeys, fieldOf } from '../../src/config/settings.ts'
 import { assertGenerated } from './generated.ts'
 
 const path = new URL('../../docs/configuration.md', import.meta.url)
@@ -26,8 +26,8 @@ function reference(): string {
   const lines: string[] = []
   let group = ''
   for (const key of fieldKeys) {
-    if (fields[key].group !== group) {
-      group = fields[key].group
+    if (fieldOf(key).group !== group) {
+      group = fieldOf(key).group
       lines.push(`### ${group}`, '')
     }
     lines.push(...entry(key))
@@ -35,9 +35,9 @@ function reference(): string {
   return lines.join('\n')
 }
 
-function entry(key: FieldKey): string[] {
-  const { about, trade, bounds, unit, list, defaultText } = fields[key]
-  const written = fields[key].default({ hostname: '' }).join(', ')
+function entry(key: string): string[] {
+  const { about, trade, bounds, unit, list, defaultText } = fieldOf(key)
+  const written = defaultOf(fieldOf(key), { hostname: '' }).join(', ')
   const usual = defaultText || (written === '' ? '' : `\`${written}\``)
   // The page describes these once for all.
   const isOnOff = bounds === 'true or false'

@@ -1,8 +1,8 @@
 /** Checks that docs/metrics.md describes every metric and alert as the code and the rules do. */
 
 import { test } from 'node:test'
-import type { Metric } from '../../src/adapters/web/metric.ts'
-import { metricGroups } from '../../src/adapters/web/metrics.ts'
+import type { Metric } from '../../src/features/metrics/metric.ts'
+import { metricGroups } from '../../src/features/metrics/server.ts'
 import { alertRules } from '../deploy/alert-rules.ts'
 import { assertGenerated } from './generated.ts'
 

@@ -9,11 +9,11 @@ const files = [
   'src/cli/down/down.ts',
   'src/daemon/dry-run/dry-run.ts',
   'src/cli/admin.ts',
-  'src/cli/cni.ts',
+  'src/features/cni/cli/install.ts',
   'src/cli/config.ts',
-  'src/cli/docker.ts',
+  'src/features/docker/cli/network-command.ts',
   'src/cli/doctor/doctor.ts',
-  'src/cli/podman.ts',
+  'src/features/podman/cli/podman.ts',
   'src/cli/session.ts',
 ] as const
 

@@ -12,7 +12,7 @@ import { buildPage } from '../../packaging/page.ts'
 import { startDnsAgent } from '../../simulations/lab/dns.ts'
 import { Forward } from '../../simulations/lab/forward.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { pointAt } from '../../src/page/hilbert.ts'
+import { pointAt } from '../../src/features/page/browser/hilbert.ts'
 import { faultsOf, launchBrowser } from '../page/browser.ts'
 import { leasedTo, ready, startHosts, subnetOf, until, withLab } from './lab.ts'
 

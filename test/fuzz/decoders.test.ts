@@ -5,7 +5,6 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseBody, Refused } from '../../src/adapters/docker/driver.ts'
 import { decodeBeat, encodeBeat } from '../../src/adapters/libp2p/sync-stream.ts'
 import {
   frame,
@@ -17,9 +16,10 @@ import {
 } from '../../src/adapters/store/frame.ts'
 import { leaseOf } from '../../src/adapters/store/lease-database.ts'
 import { type Body, isRecord } from '../../src/core/records/record.ts'
+import { parseCall } from '../../src/features/cni/wire/call.ts'
+import { parseRequest } from '../../src/features/cni/wire/request.ts'
+import { parseBody, Refused } from '../../src/features/docker/driver.ts'
 import { type BodyReader, decodeBody, encodeBody } from '../../src/wire/body.ts'
-import { parseCall } from '../../src/wire/cni/call.ts'
-import { parseRequest } from '../../src/wire/cni/request.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
 import { papersIn, paperText, parseToken, tokenText } from '../../src/wire/credential.ts'
 import { pack, unpack } from '../../src/wire/packing.ts'

@@ -6,7 +6,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, beforeEach, test } from 'node:test'
-import { installPlugin } from '../../src/adapters/cni/installation.ts'
+import { installPlugin } from '../../src/features/cni/installation.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-netavark-'))
 const plugin = await installPlugin(directory, undefined, 'starling')

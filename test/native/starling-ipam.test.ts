@@ -18,7 +18,7 @@ import { createServer, type Server, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { after, afterEach, before, describe, it } from 'node:test'
 import { platforms } from '../../packaging/native.ts'
-import { parseCall } from '../../src/wire/cni/call.ts'
+import { parseCall } from '../../src/features/cni/wire/call.ts'
 import { ended, Plugin } from './plugin.ts'
 
 const plugin = new Plugin()

@@ -9,8 +9,8 @@ import { after, before, describe, it } from 'node:test'
 import { promisify } from 'node:util'
 import { gunzipSync } from 'node:zlib'
 import { makeDeb } from '../../packaging/debian.ts'
-import { fieldKeys } from '../../src/config/fields.ts'
 import { flagOf } from '../../src/config/names.ts'
+import { fieldKeys } from '../../src/config/settings.ts'
 
 const run = promisify(execFile)
 const project = join(import.meta.dirname, '../..')

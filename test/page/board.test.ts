@@ -2,18 +2,18 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { boardOf } from '../../src/adapters/api/board.ts'
 import { explainPrefix } from '../../src/adapters/api/explain-node.ts'
-import { placeIn, poolMessage } from '../../src/adapters/api/pool-map.ts'
+import { cellPrefix, cellsOf, cellText } from '../../src/features/page/browser/cells.ts'
 import {
-  boardText,
-  changes,
-  printableText,
-  wholeBoard,
-} from '../../src/adapters/web/page-changes.ts'
+  type Change,
+  changed,
+  nothing,
+  type Shown,
+} from '../../src/features/page/browser/snapshot.ts'
+import { boardText, changes, printableText, wholeBoard } from '../../src/features/page/changes.ts'
+import { placeIn, poolMessage } from '../../src/features/page/pool-map.ts'
+import { boardOf } from '../../src/features/page/snapshot.ts'
 import { verdictOf } from '../../src/messages/status/verdict.ts'
-import { type Change, changed, nothing, type Shown } from '../../src/page/board.ts'
-import { cellPrefix, cellsOf, cellText } from '../../src/page/cells.ts'
 import { addressOf, namesView, nodeB, prefixOf } from '../cli/fake-agent.ts'
 import { clusterView, defaultPool } from './cluster-view.ts'
 

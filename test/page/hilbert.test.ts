@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { extentOf, indexAt, pointAt } from '../../src/page/hilbert.ts'
+import { extentOf, indexAt, pointAt } from '../../src/features/page/browser/hilbert.ts'
 
 for (const bits of [0, 1, 2, 3, 5, 6, 10, 11, 12]) {
   describe(`a map of 2^${bits} cells`, () => {

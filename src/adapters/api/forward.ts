@@ -1,4 +1,4 @@
-/** Forwards calls of Stellar's API from one agent to another, with the same messages over libp2p. */
+/** Forwards calls of the API from one agent to another, with the same messages over libp2p. */
 
 import grpc from '@grpc/grpc-js'
 import type { FailureCode } from '../../core/note.ts'
@@ -16,19 +16,10 @@ import { rateLimit } from './lasting.ts'
 import { addressOf } from './leases.ts'
 import type * as api from './proto/starling.ts'
 import type { Codec, Service } from './service.ts'
-import { type Forward, StellarNetwork } from './stellar.ts'
+import { type FeatureService, type Perform } from './service.ts'
 
-// The calls that are forwarded. A request is the call's name, a line feed and the message. An answer is `+` and the
+// A request is the call's name, a line feed and the message. An answer is `+` and the
 // message, or `-` and the failure as JSON: [status, code, text].
-
-const methods = [
-  ...(['AllocateIP', 'GetIP', 'ReleaseIP', 'AddRoute', 'DeleteRoute', 'DeallocateSubnet'] as const),
-]
-
-export const forwardBy =
-  (remote: Remote, network: Service): Forward =>
-  (node, method, request) =>
-    carry(remote, node, { method, codec: network.codec(method), request })
 
 export const askLeaseBy =
   (remote: Remote, operator: Service): AskLease =>
@@ -48,7 +39,7 @@ export const askHostBy =
     return { there: boundedSteps(there), back: boundedSteps(back) }
   }
 
-async function carry(
+export async function carry(
   remote: Remote,
   node: NodeRecord,
   { method, codec, request }: { method: string; codec: Codec; request: object },
@@ -63,22 +54,20 @@ async function carry(
 /** Answers calls from other nodes. A forwarded call is not forwarded again. */
 export function answerForwarded(
   remote: Remote,
-  services: { network: Service; operator: Service },
+  services: { features: readonly FeatureService[]; operator: Service },
   { operator, inspection, clock }: { operator: Operator; inspection: Inspection; clock: Clock },
 ): void {
   const turn = rateLimit(inspections, clock)
-  const network = new StellarNetwork(operator, async ({ name }) => {
-    const message = `this node knows of ${name} what the one that asks does not yet: try again`
-    throw new Refused('moved', message)
-  })
   const explain = ({ address }: api.ExplainRequest) =>
     explainAddress(operator, addressOf(address), undefined)
   const inspect = async (request: api.ExplainPathRequest) => {
     await turn()
     return inspectHost(operator.view(), inspection, endsOf(request))
   }
-  const calls = new Map<string, readonly [Service, (request: never) => Promise<object>]>([
-    ...methods.map((name) => [name, [services.network, network[name].bind(network)]] as const),
+  const calls = new Map<string, readonly [Service, Perform]>([
+    ...services.features.flatMap((service) =>
+      [...service.forwarded].map(([name, perform]) => [name, [service, perform]] as const),
+    ),
     ['Explain', [services.operator, explain]],
     ['Inspect', [services.operator, inspect]],
   ])

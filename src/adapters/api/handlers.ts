@@ -17,7 +17,7 @@ import { inspectHost } from './inspect.ts'
 import { type LastingCalls, rateLimit } from './lasting.ts'
 import { addressOf, leaseHandlers } from './leases.ts'
 import { readLinkNames } from './link-names.ts'
-import { nameMessages } from './names.ts'
+import { nameMessages } from './name-views.ts'
 import type * as api from './proto/starling.ts'
 import {
   claimMessage,

@@ -1,4 +1,4 @@
-/** Serves all APIs on the unix socket and, if configured, Stellar's API on TCP. */
+/** Serves all services on the unix socket. A feature's service may also listen on TCP. */
 
 import { createServer, type Server as Listener, type Socket } from 'node:net'
 import grpc from '@grpc/grpc-js'
@@ -10,19 +10,17 @@ import type { Operator } from '../../ports/operator.ts'
 import type { Remote } from '../../ports/remote.ts'
 import { answer } from './answer.ts'
 import { explainAddress } from './explain.ts'
-import { answerForwarded, askHostBy, askLeaseBy, forwardBy } from './forward.ts'
+import { answerForwarded, askHostBy, askLeaseBy } from './forward.ts'
 import { operatorHandlers, readingOnly, type SelfKnowledge } from './handlers.ts'
 import { healthHandlers } from './health.ts'
 import { LastingCalls } from './lasting.ts'
 import health from './proto/health.json' with { type: 'json' }
-import network from './proto/network.json' with { type: 'json' }
 import reflection from './proto/reflection.json' with { type: 'json' }
 import type { ExplainResponse } from './proto/starling.ts'
 import { reflectionHandlers } from './reflection.ts'
+import type { FeatureService } from './service.ts'
 import { loadService, operatorService, renamed, type Service, serviceNames } from './service.ts'
 import { giveToGroup, groupId, listenOnSocket } from './socket.ts'
-import { StellarNetwork } from './stellar.ts'
-import { listenOnTcp, type TcpEndpoint } from './tcp.ts'
 
 export { SocketError } from './socket.ts'
 
@@ -33,11 +31,10 @@ export interface ApiServer extends Door {
 export interface ApiOptions extends SelfKnowledge {
   readonly socket: string
   /** The group that may use the socket. Undefined for the agent's own group. */
-  readonly group?: string
+  readonly group?: string | undefined
   /** The group that may only read, with a separate socket. Undefined for none. */
-  readonly readGroup?: string
-  /** Serves only Stellar's API, health and reflection. */
-  readonly tcp?: TcpEndpoint
+  readonly readGroup?: string | undefined
+  readonly services?: readonly FeatureService[]
   readonly operator: Operator
   readonly remote: Remote
   readonly inspection: Inspection
@@ -49,10 +46,7 @@ type Offer = readonly [name: string, service: Service, handlers: grpc.UntypedSer
 /** Rejects with a SocketError: `already-running` if another agent answers on the socket. */
 export async function serveApi(options: ApiOptions): Promise<ApiServer> {
   const { operator, remote, inspection, clock, socket } = options
-  const services = {
-    operator: operatorService(),
-    network: loadService(network, serviceNames.network),
-  }
+  const services = { operator: operatorService(), features: options.services ?? [] }
   answerForwarded(remote, services, options)
   const askLease = askLeaseBy(remote, services.operator)
   const askHost = askHostBy(remote, services.operator)
@@ -61,12 +55,6 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
   const readersLasting = new LastingCalls()
   const operatorCalls = (calls: LastingCalls) =>
     operatorHandlers({ ...options, askLease, askHost }, calls)
-  const stellar = new StellarNetwork(operator, forwardBy(remote, services.network))
-  const networkOffer: Offer = [
-    serviceNames.network,
-    services.network,
-    unaryHandlers(services.network, stellar),
-  ]
   const group = groupId(options.group, '--socket-group')
   const readGroup = groupId(options.readGroup, '--socket-read-group')
   const doors: DoorToServer[] = []
@@ -81,7 +69,7 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
   }
   try {
     const offer: Offer = [serviceNames.operator, services.operator, operatorCalls(lasting)]
-    await listenOnSocket(open([offer, networkOffer], lasting), socket)
+    await listenOnSocket(open([offer, ...services.features.map(offerOf)], lasting), socket)
     if (group !== undefined) giveToGroup(socket, group)
     if (readGroup !== undefined) {
       const handlers = readingOnly(operatorCalls(readersLasting))
@@ -89,9 +77,9 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
       await listenOnSocket(readers, readSocketOf(socket))
       giveToGroup(readSocketOf(socket), readGroup)
     }
-    if (options.tcp) {
-      const { credentials, listen } = listenOnTcp(options.tcp)
-      await listen(open([networkOffer], lasting, credentials))
+    for (const service of services.features) {
+      const tcp = service.tcp?.()
+      await tcp?.listen(open([offerOf(service)], lasting, tcp.credentials))
     }
   } catch (thrown) {
     await Promise.all(doors.map((door) => door.close()))
@@ -134,19 +122,12 @@ function serverOf(offers: readonly Offer[], lasting: LastingCalls): grpc.Server 
   return server
 }
 
-function unaryHandlers(
-  service: Service,
-  network: StellarNetwork,
-): grpc.UntypedServiceImplementation {
-  const methods = network as unknown as Record<string, (request: object) => Promise<object>>
-  return Object.fromEntries(
-    Object.keys(service.definition).map((name) => [
-      name,
-      answer<object, object>(({ request }) =>
-        (methods[name] as (typeof methods)[string]).call(network, request),
-      ),
-    ]),
-  )
+function offerOf(service: FeatureService): Offer {
+  const handlers = [...service.calls].map(([name, perform]) => [
+    name,
+    answer<never, object>(({ request }) => perform(request)),
+  ])
+  return [service.name, service, Object.fromEntries(handlers)]
 }
 
 /** Listens itself, because grpc would create the socket with another mode and without a limit on connections. */

@@ -3,7 +3,8 @@
  * start.
  */
 
-import type { ServiceDefinition } from '@grpc/grpc-js'
+import type { Server } from 'node:net'
+import type { ServerCredentials, ServiceDefinition } from '@grpc/grpc-js'
 import protobuf from 'protobufjs/light.js'
 import { invariant } from '../../core/step/invariant.ts'
 import descriptor from './proto/starling.json' with { type: 'json' }
@@ -11,6 +12,24 @@ import descriptor from './proto/starling.json' with { type: 'json' }
 export interface Service {
   readonly definition: ServiceDefinition
   codec(method: string): Codec
+}
+
+/** A service that a feature offers beside the operator's. All its calls are unary. */
+export interface FeatureService extends Service {
+  readonly name: string
+  readonly calls: ReadonlyMap<string, Perform>
+  /** The calls that other agents may forward to this one. */
+  readonly forwarded: ReadonlyMap<string, Perform>
+  /** Offers the service on TCP too. Throws a SocketError. */
+  readonly tcp?: (() => TcpOffer) | undefined
+}
+
+/** Rejects with a Refused. */
+export type Perform = (request: never) => Promise<object>
+
+export interface TcpOffer {
+  readonly credentials: ServerCredentials
+  listen(listener: Server): Promise<void>
 }
 
 export interface Codec {
@@ -102,7 +121,6 @@ export const codeKey = 'starling-code'
 
 export const serviceNames = {
   operator: 'starling.v1.Operator',
-  network: 'stellar.services.network.v1.Network',
   health: 'grpc.health.v1.Health',
   reflection: 'grpc.reflection.v1.ServerReflection',
   reflectionAlpha: 'grpc.reflection.v1alpha.ServerReflection',

@@ -5,6 +5,7 @@ import type { Prefix } from '../../core/ip/prefix.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { type Flavour, tablesSeenBy } from '../firewall/flavours.ts'
 import { nftChainsOf } from '../firewall/forwarded.ts'
+import type { NftBaseChain } from '../firewall/nft-chains.ts'
 import { judgeIn, type NftBase } from '../firewall/nft-chains.ts'
 import { ProgramError } from '../firewall/program.ts'
 import { asRoot, type Fact, known, unknown } from './fact.ts'
@@ -15,6 +16,8 @@ export interface ForwardingChain {
   readonly name: string
   readonly hook: NftBase['hook']
   readonly policy: 'accept' | 'drop'
+  /** All chains of its table. */
+  readonly others: NftBaseChain['others']
   readonly verdicts: readonly (FirewallVerdict & { readonly way: 'from' | 'to' })[]
 }
 
@@ -36,7 +39,7 @@ export async function readForwarding(
       chains.map((chain) => {
         const { family, table, name, hook } = chain.base
         const verdicts = packets.map(({ way, ...packet }) => ({ way, ...judgeIn(chain, packet) }))
-        return { family, table, name, hook, policy: chain.policy, verdicts }
+        return { family, table, name, hook, policy: chain.policy, others: chain.others, verdicts }
       }),
     )
   } catch (thrown) {
@@ -45,7 +48,7 @@ export async function readForwarding(
   }
 }
 
-function packetsIn(
+export function packetsIn(
   { family, first, last }: Prefix,
   { bridge, uplink }: ForwardingPath,
 ): (Packet & { readonly way: 'from' | 'to' })[] {

@@ -82,6 +82,18 @@ export function judge(chains: readonly BaseChain[], packet: Flow): FirewallVerdi
   return doubt ?? { verdict: 'pass', by: pass }
 }
 
+/** Leaves out the rules that may concern only some packets of a flow, or do something unknown. */
+export function withoutExceptions(base: BaseChain): BaseChain {
+  const certain = ({ name, rules }: Chain): Chain => ({
+    name,
+    rules: rules
+      .filter(({ action }) => action.type !== 'unknown')
+      .map((rule) => ({ ...rule, matches: (packet) => rule.matches(packet) ?? false })),
+  })
+  const others = new Map([...base.others].map(([name, chain]) => [name, certain(chain)]))
+  return { ...base, ...certain(base), others }
+}
+
 const policyOf = ({ name, policy }: BaseChain): Outcome => ({
   type: policy,
   by: `policy ${policy} of ${name}`,

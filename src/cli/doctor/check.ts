@@ -1,9 +1,7 @@
 /** Types for the doctor's checks and the facts that they use. */
 
 import type * as api from '../../adapters/api/proto/starling.ts'
-import type { Inspection } from '../../adapters/cni/installation.ts'
 import type { Fact } from '../../adapters/doctor/fact.ts'
-import type { NftChain } from '../../adapters/doctor/firewall.ts'
 import type { ForwardingChain } from '../../adapters/doctor/forwarding.ts'
 import type { KernelPart, Presence } from '../../adapters/doctor/host.ts'
 import type { Sysctls } from '../../adapters/doctor/network.ts'
@@ -35,14 +33,16 @@ export interface Line extends Finding {
   readonly code: string
 }
 
-export interface Check {
+export interface Check<Known extends Facts = Facts> {
   readonly code: string
+  /** Places the check of a feature among the base's. */
+  readonly group?: Group
   /** When the check warns or fails, and why that matters. */
   readonly wrong: string
   /** How to fix it on any host. */
   readonly mend: string
   /** Returns an empty list if the check does not apply to this host. */
-  judge(facts: Facts): Findings
+  judge(facts: Known): Findings
 }
 
 export type Findings = Finding | readonly Finding[]
@@ -69,9 +69,7 @@ export interface Facts {
   readonly networkManager: Fact<NetworkManager>
   readonly docker: Fact<Docker>
   readonly iptables: Fact<readonly Flavour[]>
-  readonly nft: Fact<readonly NftChain[]>
   readonly forwarding: Fact<readonly ForwardingChain[]>
-  readonly cni: Fact<Inspection>
   readonly seeds: readonly SeedFacts[]
   /** Undefined if nothing was probed. `unprobed` explains why. */
   readonly ways: Ways | undefined
@@ -139,6 +137,8 @@ export function setupOf(settings: readonly api.SettingMessage[]) {
     return value === 'none' ? '' : value
   }
   return {
+    /** For the settings of features. */
+    written: new Map(settings.map(({ key }) => [key, one(key)])),
     pools: values('pool').flatMap((text) => parsePrefix(text) ?? []),
     bridge: one('bridge'),
     interface: one('interface'),
@@ -148,8 +148,6 @@ export function setupOf(settings: readonly api.SettingMessage[]) {
     seeds: values('seed'),
     masquerades: one('masquerade') === 'true',
     opens: one('openForward') === 'true',
-    cniConfDir: one('cniConfDir'),
-    cniBinDir: one('cniBinDir'),
     tunnelPort: Number(one('tunnelPort')),
     /** 0 if encryption is off. */
     wireguardPort: ['', 'off'].includes(one('encrypt')) ? 0 : Number(one('wireguardPort')),

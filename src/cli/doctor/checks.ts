@@ -1,8 +1,8 @@
 /** The list of all checks. The output, docs/doctor.md and the tests are derived from it. */
 
+import { features } from '../../features/features.ts'
 import type { Check, Facts, Group, Line, Verdict } from './check.ts'
 import { clusterChecks } from './cluster-checks.ts'
-import { containerChecks } from './container-checks.ts'
 import { firewallChecks } from './firewall-checks.ts'
 import { hostChecks } from './host-checks.ts'
 import { networkChecks } from './network-checks.ts'
@@ -12,14 +12,23 @@ const byGroup: Readonly<Record<Group, readonly Check[]>> = {
   host: hostChecks,
   network: [...networkChecks, ...poolChecks],
   firewall: firewallChecks,
-  containers: containerChecks,
+  containers: [],
   cluster: clusterChecks,
 }
 
 export const groups = Object.keys(byGroup) as readonly Group[]
 
+export const featureChecks = await Promise.all(
+  features.flatMap((feature) => feature.checks?.() ?? []),
+)
+
+const ofFeatures = featureChecks.flatMap((each) => each.checks)
+
 export const checks = groups.flatMap((group) =>
-  byGroup[group].map((check) => ({ ...check, group })),
+  [...byGroup[group], ...ofFeatures.filter((check) => check.group === group)].map((check) => ({
+    ...check,
+    group,
+  })),
 )
 
 export const diagnose = (facts: Facts): readonly Line[] =>

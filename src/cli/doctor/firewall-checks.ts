@@ -1,22 +1,23 @@
 /** Checks that other programs' firewall rules let containers' packets pass. */
 
 import type { ForwardingChain } from '../../adapters/doctor/forwarding.ts'
+import { packetsIn } from '../../adapters/doctor/forwarding.ts'
 import { type Flavour, savedTable } from '../../adapters/firewall/flavours.ts'
-import { contains, overlaps, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
-import { counted, listed } from '../../core/text/listed.ts'
-import {
-  type Check,
-  type Facts,
-  type Findings,
-  fail,
-  judged,
-  ok,
-  type Setup,
-  unknown,
-  warn,
-} from './check.ts'
+import { parseSaved } from '../../adapters/firewall/iptables-chains.ts'
+import { judge, withoutExceptions } from '../../adapters/firewall/verdict.ts'
+import { overlaps } from '../../core/ip/prefix.ts'
+import { listed } from '../../core/text/listed.ts'
+import { type Check, type Facts, type Findings, fail, judged, ok, unknown, warn } from './check.ts'
 
-const all: readonly Check[] = [
+/** Without a managed bridge, it is unknown whose packets must pass. */
+export const ofFirewall = (checks: readonly Check[]): Check[] =>
+  checks.map((check) => ({
+    ...check,
+    group: 'firewall',
+    judge: (facts) => (facts.setup.bridge === '' ? [] : check.judge(facts)),
+  }))
+
+export const firewallChecks = ofFirewall([
   {
     code: 'forward-policy',
     wrong: 'iptables drops forwarded packets, and no rule accepts those to and from the bridge.',
@@ -33,58 +34,6 @@ const all: readonly Check[] = [
           .filter(({ table }) => table !== 'firewalld')
           .flatMap((chain) => judgeChain(chain, facts))
         return findings.length > 0 ? findings : ok('no chain of nftables drops forwarded packets')
-      }),
-  },
-  {
-    code: 'docker-raw',
-    wrong:
-      'Docker 28.2 and later drops packets to containers that arrive on another interface than their bridge.',
-    mend: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
-    judge: (facts) =>
-      judgeDocker(facts, "to containers' addresses", ({ saved }, { bridge, subnets }) =>
-        rulesOf(saved, 'raw')
-          .filter(({ chain, rule }) => {
-            if (chain !== 'PREROUTING' || !rule.endsWith('-j DROP')) return false
-            const to = parsePrefix(/(?:^| )-d (\S+)/.exec(rule)?.[1] ?? '')
-            const isOurs = to !== undefined && subnets.some((subnet) => contains(subnet, to))
-            return isOurs || rule.includes(`! -i ${bridge} `)
-          })
-          .map(({ rule }) => rule),
-      ),
-  },
-  {
-    code: 'docker-filter',
-    wrong: 'Docker 28 and later drops packets to ports that it does not publish.',
-    mend: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
-    judge: (facts) =>
-      judgeDocker(facts, 'to ports that it does not publish', ({ saved }, { bridge }) =>
-        rulesOf(saved, 'filter')
-          .filter(
-            ({ chain, rule }) =>
-              /^DOCKER/.test(chain) &&
-              chain !== 'DOCKER-USER' &&
-              rule.endsWith('-j DROP') &&
-              rule.includes(`-o ${bridge} `) &&
-              rule.includes(`! -i ${bridge} `),
-          )
-          .map(({ rule }) => rule),
-      ),
-  },
-  {
-    code: 'docker-nft',
-    wrong: 'Docker with `--firewall-backend=nftables` drops packets to containers.',
-    mend: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
-    judge: ({ nft, setup: { bridge } }) =>
-      judged(nft, "Docker's tables of nftables", (chains) => {
-        const dropping = chains.filter(
-          ({ table, name, rules }) =>
-            table === 'docker-bridges' &&
-            (name === `filter-forward-in__${bridge}` || name === 'raw-PREROUTING') &&
-            rules.some((rule) => rule.includes('"drop"') && isAbout(rule, name, bridge)),
-        )
-        if (dropping.length === 0) return ok("Docker's nftables rules drop nothing for the bridge")
-        const names = listed(dropping.map(({ family, name }) => `${family} ${name}`))
-        return fail(`Docker drops packets to containers: ${names}`, anewMend)
       }),
   },
   {
@@ -110,13 +59,7 @@ const all: readonly Check[] = [
     mend: 'Start the agent with --open-forward, or switch the setting off unless Kubernetes needs it.',
     judge: judgeBridgeFilter,
   },
-]
-
-/** Without a managed bridge, it is unknown whose packets must pass. */
-export const firewallChecks: readonly Check[] = all.map((check) => ({
-  ...check,
-  judge: (facts) => (facts.setup.bridge === '' ? [] : check.judge(facts)),
-}))
+])
 
 /** A running agent with the setting has already done what it can. */
 const openMend = ({ setup, agent }: Pick<Facts, 'setup' | 'agent'>, commands: string): string =>
@@ -148,9 +91,6 @@ function chainMend({ family, table, name, hook }: ForwardingChain, facts: Facts)
     ),
   )
 }
-
-const anewMend =
-  'create the network again: docker network rm NAME; starling docker network NAME (it sets gateway_mode_ipv4=nat-unprotected)'
 
 /**
  * With the pool as a source in `trusted`, a LAN inside the pool could reach everything on this host. Only the bridge is
@@ -185,7 +125,7 @@ function zoneMend({ setup, routes, uplink }: Facts): string {
 
 function judgePolicies(all: readonly Flavour[], facts: Facts): Findings {
   const { setup } = facts
-  const closed = closedFlavours(all, setup)
+  const closed = closedFlavours(all, facts)
   if (closed.length > 0) {
     const programs = closed.map(({ program }) => program)
     const accepts = ['-i', '-o'].map(
@@ -200,66 +140,21 @@ function judgePolicies(all: readonly Flavour[], facts: Facts): Findings {
   return ok(`FORWARD lets containers' packets through (${policies.join(', ') || 'no iptables'})`)
 }
 
-/** Returns variants whose policy or last rule drops packets, unless other rules accept those from and to the bridge. */
-const closedFlavours = (all: readonly Flavour[], { bridge, pools }: Setup): readonly Flavour[] =>
+/** Returns the variants whose FORWARD chain drops containers' packets, or all but some of them. */
+const closedFlavours = (all: readonly Flavour[], { setup, uplink }: Facts): readonly Flavour[] =>
   all.filter(({ family, saved }) => {
-    if (!pools.some((pool) => pool.family === family)) return false
-    const asked = reachedFrom('FORWARD', rulesOf(saved, 'filter'))
-    const isClosed =
-      policyOf(saved) !== 'ACCEPT' ||
-      asked.some(({ chain, rule }) => chain === 'FORWARD' && /^-j (DROP|REJECT)/.test(rule))
-    const takes = (rule: string): boolean => asked.some((each) => each.rule === rule)
-    return isClosed && !(takes(`-i ${bridge} -j ACCEPT`) && takes(`-o ${bridge} -j ACCEPT`))
+    const chains = parseSaved(saved).filter(({ isOpenable }) => isOpenable)
+    const packets = setup.pools
+      .filter((pool) => pool.family === family)
+      .flatMap((pool) => packetsIn(pool, { ...setup, uplink }))
+    return packets.some((packet) => judge(chains.map(withoutExceptions), packet).verdict === 'drop')
   })
-
-interface Rule {
-  readonly chain: string
-  readonly rule: string
-}
 
 const policyOf = (saved: string): string =>
   savedTable(saved, 'filter').chains.get('FORWARD') ?? 'ACCEPT'
 
-const rulesOf = (saved: string, table: string): Rule[] =>
-  [...savedTable(saved, table).rules].flatMap(([chain, rules]) =>
-    rules.map((rule) => ({ chain, rule: rule.trim() })),
-  )
-
-function reachedFrom(first: string, rules: readonly Rule[]): Rule[] {
-  const chains = new Set([first])
-  for (const chain of chains) {
-    for (const each of rules) {
-      const target = each.chain === chain && /-j (\S+)/.exec(each.rule)?.[1]
-      if (target) chains.add(target)
-    }
-  }
-  return rules.filter(({ chain }) => chains.has(chain))
-}
-
-/** A chain named after its bridge concerns all of its packets. */
-const isAbout = (rule: string, chain: string, bridge: string): boolean =>
-  chain.endsWith(`__${bridge}`) || rule.includes(`"${bridge}"`)
-
-interface Ours {
-  readonly bridge: string
-  readonly subnets: readonly Prefix[]
-}
-
-function judgeDocker(
-  { iptables, setup, agent }: Facts,
-  what: string,
-  find: (flavour: Flavour, ours: Ours) => readonly string[],
-): Findings {
-  const subnets = (agent?.status.claims ?? []).flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
-  return judged(iptables, "Docker's rules", (all) => {
-    const found = all.flatMap((flavour) => find(flavour, { bridge: setup.bridge, subnets }))
-    if (found.length === 0) return ok(`Docker drops no packets ${what}`)
-    const rules = counted(found.length, 'rule')
-    return fail(`Docker drops packets ${what} (${rules}: ${found[0]})`, anewMend)
-  })
-}
-
-function judgeBridgeFilter({ sysctls, setup, iptables }: Facts): Findings {
+function judgeBridgeFilter(facts: Facts): Findings {
+  const { sysctls, iptables } = facts
   const on = ([4, 6] as const).filter(
     (family) =>
       sysctls.get(`bridge/bridge-nf-call-${family === 4 ? 'iptables' : 'ip6tables'}`) === '1',
@@ -271,7 +166,7 @@ function judgeBridgeFilter({ sysctls, setup, iptables }: Facts): Findings {
       iptables.mend,
     )
   }
-  const closed = closedFlavours(iptables.value, setup).filter(({ family }) => on.includes(family))
+  const closed = closedFlavours(iptables.value, facts).filter(({ family }) => on.includes(family))
   if (closed.length === 0) return ok('frames on bridges pass iptables, which lets them through')
   return warn(
     'frames on bridges pass iptables, which drops them: containers of one host do not reach each other',

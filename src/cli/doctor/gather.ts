@@ -2,11 +2,9 @@
 
 import { access, constants } from 'node:fs/promises'
 import { ApiError, talkTo } from '../../adapters/api/client.ts'
-import { inspect } from '../../adapters/cni/installation.ts'
-import { known, unknown } from '../../adapters/doctor/fact.ts'
-import { readIptables, readNft } from '../../adapters/doctor/firewall.ts'
 import { readForwarding } from '../../adapters/doctor/forwarding.ts'
 import { readKernel, readNetAdmin } from '../../adapters/doctor/host.ts'
+import { readIptables } from '../../adapters/doctor/iptables.ts'
 import { isSocketHere, readLinks, readSysctls } from '../../adapters/doctor/network.ts'
 import { type HostRoute, readRoutes } from '../../adapters/doctor/routes.ts'
 import { readDocker, readNetworkd, readNetworkManager } from '../../adapters/doctor/services.ts'
@@ -16,9 +14,9 @@ import { seedPlace } from '../../config/seed.ts'
 import { version } from '../../config/version.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { holds } from '../../core/ip/prefix.ts'
-import { codeOf } from '../../ports/thrown.ts'
 import { answerMs, statusOf } from '../session.ts'
 import { type AgentFacts, type Facts, type SeedFacts, type Setup, setupOf } from './check.ts'
+import { featureChecks } from './checks.ts'
 import { probeWays, withAgentsProbes } from './ways.ts'
 
 /** `given`: the settings that an agent started here would have. Used when no agent answers. */
@@ -48,28 +46,28 @@ export async function gatherFacts(socket: string, given: Setup, all: boolean): P
     readSysctls(looked),
     canWrite('/proc/sys/net/ipv4/ip_forward'),
   ])
-  const [networkd, networkManager, docker, iptables, nft, cni] = await Promise.all([
+  const [networkd, networkManager, docker, iptables] = await Promise.all([
     readNetworkd(setup.bridge),
     readNetworkManager(),
     readDocker(links),
     readIptables(),
-    readNft(),
-    readCni(setup),
   ])
   const forwarding = await readForwarding(iptables, { ...setup, uplink })
-  return {
+  const facts: Facts = {
     setup,
     agent: answering,
     absence: typeof agent === 'string' ? agent : '',
     ownSoftware: version,
     ...{ netAdmin, kernel, state, write, links, sysctls, canWriteSysctls, routes, uplink },
-    ...{ networkd, networkManager, docker, iptables, nft, forwarding, cni, seeds },
+    ...{ networkd, networkManager, docker, iptables, forwarding, seeds },
     ways:
       answering && typeof ways === 'object'
         ? await withAgentsProbes(ways, answering, () => askAgent(socket))
         : undefined,
     unprobed: typeof ways === 'string' ? ways : '',
   }
+  for (const { gather } of featureChecks) Object.assign(facts, await gather?.(facts))
+  return facts
 }
 
 /** Returns the agent's facts, or why it does not answer. */
@@ -110,15 +108,6 @@ const best = (answers: readonly Answer[]): Answer | undefined =>
   answers.find(({ outcome }) => outcome === 'answered') ??
   answers.find(({ outcome }) => outcome === 'refused') ??
   answers[0]
-
-async function readCni({ cniConfDir, cniBinDir }: Setup): Promise<Facts['cni']> {
-  try {
-    const binDir = cniBinDir || undefined
-    return known(await inspect({ confDir: cniConfDir || '/etc/cni/net.d', binDir }))
-  } catch (thrown) {
-    return unknown(`the directory cannot be read (${codeOf(thrown)})`, 'run it as root')
-  }
-}
 
 const canWrite = (path: string): Promise<boolean> =>
   access(path, constants.W_OK).then(

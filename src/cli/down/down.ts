@@ -1,16 +1,16 @@
 /** Implements `starling down`, which undoes `starling up`. Each step looks first, so the command can be repeated. */
 
-import { daemonJson, globalDns } from '../../adapters/docker/daemon.ts'
 import type { FailureCode } from '../../core/note.ts'
 import { listed } from '../../core/text/listed.ts'
 import { CodedError } from '../../ports/thrown.ts'
+import { runtimes } from '../feature-runtimes.ts'
+import type { Remains } from '../runtime.ts'
 import { exitCode, fail, printJson } from '../session.ts'
 import { disableService, isServiceOn } from '../up/service.ts'
 import { UpError } from '../up/up-error.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
 import { bridgePorts, hasOwnBridge, removeFromKernel } from './kernel.ts'
 import { leaveCluster, withAgentRunning } from './membership.ts'
-import { findNetworks, type Networks, removeDockerNetworks, removePlugins } from './runtimes.ts'
 import { Steps } from './steps.ts'
 
 const asJson = { json: true } as const
@@ -40,24 +40,24 @@ export async function down(args: readonly string[]): Promise<number> {
 }
 
 async function takeDown(installation: Installation, steps: Steps): Promise<void> {
-  const networks = await findNetworks(installation)
-  await refuseWhileInUse(installation, networks)
+  const remains: Remains[] = []
+  for (const runtime of runtimes) remains.push(await runtime.findRemains(installation))
+  await refuseWhileInUse(installation, remains)
   await withAgentRunning(installation, steps, async () => {
-    // Without its driver, Docker waits 15 s for each address of the network.
-    await removeDockerNetworks(networks, installation.config, steps)
+    for (const each of remains) await each.removeBeforeLeave?.(steps)
     await leaveCluster(installation, steps)
   })
   if (installation.hasService && (await isServiceOn()))
     await steps.take('service', ['disable', 'starling.service'], disableService)
-  // A running agent may write the CNI network again.
-  await removePlugins(networks, installation, steps)
+  for (const each of remains) await each.remove?.(steps)
   await removeFromKernel(installation.config, steps)
 }
 
 async function refuseWhileInUse(
   { config, status }: Installation,
-  { users }: Networks,
+  remains: readonly Remains[],
 ): Promise<void> {
+  const users = remains.flatMap((each) => each.users ?? []).sort()
   const inUse = (text: string) => new UpError('in-use', `nothing was changed, because ${text}`)
   if (users.length > 0)
     throw inUse(`containers use starling's network: remove ${listed(users)} first`)
@@ -68,9 +68,5 @@ async function refuseWhileInUse(
     )
   if (!hasOwnBridge(config) && status?.subnets.some(({ used }) => used > 0))
     throw inUse('containers have addresses: stop them, or release those (starling ip list)')
-  const keys = await globalDns(status?.claims.map(({ gateway }) => gateway) ?? [])
-  if (keys !== '')
-    throw inUse(
-      `Docker's containers would lose their resolver: remove ${keys} from ${daemonJson}, and restart Docker`,
-    )
+  for (const { obstacle } of remains) if (obstacle) throw inUse(obstacle)
 }

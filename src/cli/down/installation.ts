@@ -4,34 +4,28 @@ import { existsSync } from 'node:fs'
 import { readdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { ApiError, talkTo } from '../../adapters/api/client.ts'
-import type { StatusResponse } from '../../adapters/api/proto/starling.ts'
-import { type Config, loadConfig } from '../../config/config.ts'
+import { loadConfig } from '../../config/config.ts'
+import { type Config } from '../../config/derived.ts'
 import type { Environment } from '../../config/environment.ts'
 import { readFlags } from '../../config/flags.ts'
 import { fileVariable, flagOf } from '../../config/names.ts'
+import { keysWhere } from '../../config/settings.ts'
 import { problemText } from '../../config/source.ts'
 import { codeOf } from '../../ports/thrown.ts'
+import type { InstalledAgent } from '../runtime.ts'
 import { answerMs, statusOf } from '../session.ts'
 import { readService, usualSettings, variablesFile } from '../up/service.ts'
 import { UpError } from '../up/up-error.ts'
 import type { Steps } from './steps.ts'
 
-export interface Installation {
-  readonly config: Config
+export interface Installation extends InstalledAgent {
   /** The flags and variables that start its agent. */
   readonly args: readonly string[]
   readonly env: Environment
   /** The settings file. Undefined if there is none. */
   readonly path: string | undefined
-  /** False for a second agent on this host, which has another socket. */
-  readonly isUsual: boolean
   readonly hasService: boolean
-  /** Undefined if no agent runs. */
-  readonly status: StatusResponse | undefined
 }
-
-/** These settings say where an agent leaves something. One that was started by hand has its own. */
-const places = ['stateDir', 'bridge', 'protocol', 'table', 'dockerPlugin', 'dockerSocket'] as const
 
 /** `others`: the command's flags that are no settings. Throws an UpError. */
 export async function findInstallation(
@@ -68,11 +62,14 @@ export async function findInstallation(
     return { ...written, status: undefined }
   }
   const [status, { settings }] = told
+  // An agent that was started by hand has its own places.
+  const places = keysWhere(({ isPlace }) => isPlace)
   const words = places.flatMap((key) => {
     const [value] = settings.find((each) => each.key === key)?.values ?? []
     return value === undefined ? [] : `${flagOf(key)}=${value}`
   })
-  return { ...written, status, config: { ...load(words, {}), socket, cni: written.config.cni } }
+  const running = Object.entries(load(words, {})).filter(([key]) => places.includes(key))
+  return { ...written, status, config: { ...written.config, ...Object.fromEntries(running) } }
 }
 
 /** A stopped agent cannot tell its places, and the defaults are those of the first agent. */

@@ -2,8 +2,10 @@
 
 import { ask } from '../../adapters/doctor/fact.ts'
 import { remainsOf, removeRules } from '../../adapters/firewall/remains.ts'
-import type { Config } from '../../config/config.ts'
+import type { Config } from '../../config/derived.ts'
+import { baseTables } from '../../core/kernel/tables/tables.ts'
 import { firewallName, tunnelDevice, wireguardDevice } from '../../core/text/device-names.ts'
+import { features } from '../../features/features.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { UpError } from '../up/up-error.ts'
 import type { Steps } from './steps.ts'
@@ -37,9 +39,11 @@ export async function removeFromKernel(config: Config, steps: Steps): Promise<vo
       await steps.take('links', ['remove', ifname], () => ip('link', 'delete', 'dev', ifname))
   }
   const name = firewallName(protocol)
-  if ((await remainsOf(name)).length === 0) return
+  const tables = [...baseTables, ...features.flatMap((feature) => feature.tables ?? [])]
+  const { hasOpening, hasTable } = await remainsOf(name)
+  if (!hasOpening && !tables.some(hasTable)) return
   await steps.take('firewall', ['remove', "starling's rules"], () =>
-    removeRules(name).catch((thrown) => {
+    removeRules(name, tables).catch((thrown) => {
       throw new UpError('not-removed', `cannot remove the firewall rules: ${reasonOf(thrown)}`)
     }),
   )

@@ -3,17 +3,19 @@
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { isGiven, type LoadedConfig, loadConfig, writtenSetting } from '../../config/config.ts'
+import type { ConfigResult } from '../../config/config.ts'
+import { isGiven, loadConfig, writtenSetting } from '../../config/config.ts'
+import { zipPools } from '../../config/derived.ts'
+import { shownValue } from '../../config/effective.ts'
 import { type Environment, readEnvironment } from '../../config/environment.ts'
-import { type FieldKey, fields } from '../../config/fields.ts'
 import { printFile } from '../../config/file.ts'
 import { writtenEnvironment } from '../../config/files/text.ts'
 import { readFlags } from '../../config/flags.ts'
 import { essentialKeys } from '../../config/invitation.ts'
 import { fileVariable, flagOf, variableOf } from '../../config/names.ts'
-import { zipPools } from '../../config/rules.ts'
+import { fieldOf, fields } from '../../config/settings.ts'
 import type { Values } from '../../config/source.ts'
-import { type Problem, problemText, type Source } from '../../config/source.ts'
+import { type LoadedConfig, type Problem, problemText, type Source } from '../../config/source.ts'
 import { clashesWith, clearPool } from '../../core/ip/clear-pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import { codeOf } from '../../ports/thrown.ts'
@@ -38,12 +40,6 @@ export interface Plan extends LoadedConfig {
   /** Contents of new files by path, in the order of writing. Empty if the host keeps its settings. */
   readonly files: ReadonlyMap<string, string>
 }
-
-const conveniences: Values = new Map([
-  ['masquerade', ['true']],
-  ['openForward', ['true']],
-  ['dockerPlugin', ['/run/docker/plugins/starling.sock']],
-])
 
 /** Throws an UpError. */
 export function planSettings(request: Request): Plan {
@@ -78,21 +74,20 @@ export function planSettings(request: Request): Plan {
   }
   const bare = { ...serviceEnv, [fileVariable]: '' }
   refuseChanges(load(new Map(), bare), firm, [...variables.keys()], variablesFile)
-  const values = new Map([...conveniences, ...wishes].filter(([key]) => !variables.has(key)))
-  if (!values.has('dns') && !variables.has('dns') && canServeDns(load(values, bare).config))
-    values.set('dns', ['true'])
+  const values = new Map([...wishes].filter(([key]) => !variables.has(key)))
+  for (const [key, { suggested }] of fields) {
+    if (suggested === undefined || values.has(key) || variables.has(key)) continue
+    if (!tryLoad(values.set(key, [suggested]), bare).ok) values.delete(key)
+  }
   return newSettings(values, path, { ...request, serviceEnv: bare })
 }
-
-const canServeDns = ({ bridge, kubernetes }: LoadedConfig['config']): boolean =>
-  bridge !== '' && !kubernetes
 
 /** `--encrypt` alone means `required`. */
 const withEncryptValue = (word: string, at: number, words: readonly string[]): string =>
   word === '--encrypt' && (words[at + 1] ?? '-').startsWith('-') ? '--encrypt=required' : word
 
 function newSettings(
-  values: Map<FieldKey, readonly string[]>,
+  values: Map<string, readonly string[]>,
   path: string,
   { serviceEnv, used }: Request,
 ): Plan {
@@ -161,7 +156,7 @@ function exists(path: string): boolean {
 }
 
 /** Returns a setting's effective value, with secrets unmasked. */
-export function valuesOf({ config, settings }: LoadedConfig, key: FieldKey): readonly string[] {
+export function valuesOf({ config, settings }: LoadedConfig, key: string): readonly string[] {
   if (key === 'clusterKey' || key === 'joinToken') return [config[key] ?? []].flat()
   if (key === 'clusterKeyAccept') return config.clusterKeysAccepted
   return settings.filter((each) => each.key === key).flatMap((each) => writtenSetting(each).values)
@@ -170,7 +165,7 @@ export function valuesOf({ config, settings }: LoadedConfig, key: FieldKey): rea
 function refuseChanges(
   has: LoadedConfig,
   wishes: Values,
-  keys: readonly FieldKey[],
+  keys: readonly string[],
   place: string,
 ): void {
   const differing = keys.filter((key) => {
@@ -188,9 +183,9 @@ function refuseChanges(
 }
 
 /** Returns what `valuesOf` would give if the setting were written like this. */
-function effectOf({ config }: LoadedConfig, key: FieldKey, written: readonly string[]): string[] {
-  const { data } = fields[key].type.safeParse(written)
-  const texts = [data ?? []].flat().map((each) => `${typeof each === 'object' ? each.text : each}`)
+function effectOf({ config }: LoadedConfig, key: string, written: readonly string[]): string[] {
+  const result = fieldOf(key).parse(written)
+  const texts = [('value' in result ? shownValue(result.value) : null) ?? []].flat().map(String)
   if (key !== 'prefixLength') return texts
   // Pools without a length of their own get the default.
   const rest = config.pools.slice(texts.length).map(({ prefix }) => prefix)
@@ -198,7 +193,7 @@ function effectOf({ config }: LoadedConfig, key: FieldKey, written: readonly str
 }
 
 /** Returns a shell command that changes a setting where this host has it, or else in its settings file. */
-export function commandToSet({ settings, path }: Plan, key: FieldKey, value: string): string {
+export function commandToSet({ settings, path }: Plan, key: string, value: string): string {
   const isVariable = settings.some((each) => each.key === key && each.from === 'environment')
   const [file, start] =
     path === undefined || isVariable ? [variablesFile, `${variableOf(key)}=`] : [path, `${key}: `]
@@ -214,11 +209,11 @@ function valuesIn(sources: readonly Source[]): Values {
   return new Map(readings.map(([key, { values }]) => [key, values.map(({ text }) => text)]))
 }
 
+const tryLoad = (values: Values, env: Environment): ConfigResult =>
+  loadConfig({ args: [...values].map(([key, all]) => `${flagOf(key)}=${all.join()}`), env })
+
 function load(values: Values, env: Environment): LoadedConfig {
-  const result = loadConfig({
-    args: [...values].map(([key, all]) => `${flagOf(key)}=${all.join()}`),
-    env,
-  })
+  const result = tryLoad(values, env)
   if (!result.ok) throw errorOf(result.problems)
   return result
 }

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { ApiError, talkTo } from '../../adapters/api/client.ts'
 import type { PeerMessage, StatusResponse } from '../../adapters/api/proto/starling.ts'
 import { writtenSetting } from '../../config/config.ts'
-import { fields } from '../../config/fields.ts'
+import { fieldOf } from '../../config/settings.ts'
 import type { ProblemCode } from '../../core/note.ts'
 import { counted, listed } from '../../core/text/listed.ts'
 import { answerMs, statusOf } from '../session.ts'
@@ -31,7 +31,7 @@ export async function runsAsPlanned({ config, settings, files }: Plan): Promise<
       ({ key }) =>
         key === 'port' ||
         key === 'dockerPlugin' ||
-        (key !== 'name' && fields[key].group !== 'Process'),
+        (key !== 'name' && fieldOf(key).group !== 'Process'),
     )
     .filter(({ key, values }) => running.has(key) && running.get(key) !== values.join())
   if (differing.length === 0) return true

@@ -14,7 +14,6 @@ import { verdictOf } from '../../messages/status/verdict.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { factLines } from '../layout.ts'
 import { exitCode, fail, printJson } from '../session.ts'
-import { dockerDnsLines } from './docker-dns.ts'
 import { hasLink, likelyNextHops, usedNetworks } from './host-networks.ts'
 import { invitationOf, livingSeeds } from './invitation.ts'
 import { commandToSet, type Plan, planSettings } from './plan.ts'
@@ -27,7 +26,7 @@ import {
   runsAsPlanned,
   statusOnceUp,
 } from './running-agent.ts'
-import { connect, findRuntimes, type Runtime } from './runtimes.ts'
+import { connect, type Found, findRuntimes } from './runtimes.ts'
 import { readService, startCommand, startService, variablesFile } from './service.ts'
 import { UpError } from './up-error.ts'
 
@@ -178,12 +177,12 @@ async function bringUp(
   )
   const seeds = await livingSeeds(plan.config.seeds, await nodesOf(plan.config.socket))
   const runtimes = await findRuntimes(plan.config)
-  const hasDocker = runtimes.some((each) => each.name === 'Docker' && 'command' in each)
+  const connected = runtimes.filter((each) => 'command' in each)
   return {
     // At another site, this host's private address would lead elsewhere.
     invitation: invitationOf(plan, [...(natAddress ? seeds : []), ...nextHops], seeds),
     agentCommand,
-    dockerDns: dns && hasDocker ? dockerDnsLines(dns) : [],
+    dockerDns: connected.flatMap(({ runtime }) => (dns && runtime.dnsAdvice?.(dns)) ?? []),
     code: await connectRuntimes(runtimes, plan, run),
   }
 }
@@ -254,18 +253,18 @@ async function awaitPath(
 }
 
 async function connectRuntimes(
-  runtimes: readonly Runtime[],
+  runtimes: readonly Found[],
   { config }: Plan,
   { isDry, say }: Run,
 ): Promise<number> {
   if (runtimes.length === 0)
     say('runtimes', 'none found; run starling up again after you install one')
   let code: number = exitCode.fine
-  for (const runtime of runtimes) {
-    if ('skipped' in runtime) say(runtime.name, `left alone: ${runtime.skipped}`)
-    else if (isDry) say(runtime.name, `would run starling ${runtime.command.join(' ')}`)
+  for (const { runtime, ...connection } of runtimes) {
+    if ('skipped' in connection) say(runtime.name, `left alone: ${connection.skipped}`)
+    else if (isDry) say(runtime.name, `would run starling ${connection.command.join(' ')}`)
     else {
-      const { isDone, text } = await connect(runtime.command, config)
+      const { isDone, text } = await connect(connection.command, config)
       say(runtime.name, isDone ? text : `failed: ${text}`)
       if (!isDone) code = exitCode.failed
     }

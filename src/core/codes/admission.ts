@@ -38,18 +38,6 @@ export const admissionCodes = {
       ),
     check: '`starling config`',
   }),
-  /** `subject`: the interface used for discovery. */
-  'discovery-failed': problem<Reported>({
-    meaning:
-      'Multicast DNS fails: another program holds UDP port 5353, a firewall refuses the packets, or somebody floods the port. Seeds and connections still work.',
-    examples: [{ subject: 'eth0', reason: 'EADDRINUSE' }],
-    describe: ({ subject, reason }) =>
-      warn(
-        `the agent finds no others by multicast DNS on ${subject}: ${reason}`,
-        'allow UDP port 5353 there, and let no program hold it for itself (ss -ulpn sport = 5353); or use --seed and --discover off',
-      ),
-    check: '`nft list ruleset`',
-  }),
   'not-admitted-self': problem<NotAdmitted>({
     meaning:
       "This node's certificate is missing, expired, revoked, or for another name. It has no subnet and no routes.",

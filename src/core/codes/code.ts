@@ -33,6 +33,8 @@ export interface Failure {
   readonly fix: string
 }
 
+export type CodeTable = Readonly<Record<string, Message | Failure>>
+
 /** The facts of a problem that an adapter reports. */
 export interface Reported {
   readonly subject: string

@@ -37,10 +37,6 @@ export const failures = {
     meaning: 'Several nodes have that name or address: use the id.',
     fix: nodes,
   },
-  'bridge-in-use': {
-    meaning: "Another Docker network already has this host's bridge or subnet.",
-    fix: 'Use that network, or remove it first.',
-  },
   'bundle-unwritable': {
     meaning: 'The bundle cannot be written, or a file with its name exists.',
     fix: otherFile,
@@ -56,14 +52,6 @@ export const failures = {
   'dns-off': {
     meaning: 'The setting dns is off, so this agent keeps no list of names.',
     fix: 'Start it with --dns.',
-  },
-  'docker-refused': {
-    meaning: 'Docker refused.',
-    fix: 'The message says why.',
-  },
-  'docker-unreachable': {
-    meaning: 'Docker does not answer on its socket.',
-    fix: 'Start Docker, or name its socket: --docker-host.',
   },
   exhausted: {
     meaning: 'Every address of the subnet is taken.',
@@ -174,21 +162,9 @@ export const failures = {
     meaning: 'The agent manages no bridge.',
     fix: 'Start it without --bridge none.',
   },
-  'no-bridge-plugin': {
-    meaning: 'No known directory has the CNI plugin bridge.',
-    fix: 'Install containernetworking-plugins, or name its directory: --bin-dir.',
-  },
   'no-certificate': {
     meaning: 'The node has no certificate.',
     fix: certificate,
-  },
-  'no-common-version': {
-    meaning: 'The plugins have no CNI version in common.',
-    fix: 'Update the plugins.',
-  },
-  'no-ipv4': {
-    meaning: 'This host has no IPv4 subnet, and this Docker needs one.',
-    fix: 'Use Docker 28 or later, or give all agents an IPv4 --pool.',
   },
   'no-operator-key': {
     meaning: 'The directory has no readable operator key.',
@@ -197,14 +173,6 @@ export const failures = {
   'no-paper': {
     meaning: 'The file holds neither a certificate nor a revocation.',
     fix: 'Use the output of starling admin.',
-  },
-  'no-plugin': {
-    meaning: 'This installation has no CNI plugin for this processor.',
-    fix: 'Install another package.',
-  },
-  'no-podman': {
-    meaning: 'The command podman is not in the PATH.',
-    fix: 'Install podman, or print the command and run it on the host: --print.',
   },
   'no-subnet': {
     meaning: 'This node has no subnet of that address family, or not yet.',
@@ -251,10 +219,6 @@ export const failures = {
     fix: 'starling ip list shows which.',
   },
   'other-node': { meaning: 'The certificate is for another node.', fix: certificate },
-  'podman-refused': {
-    meaning: 'The command podman failed, cannot use the plugin, or still needs it.',
-    fix: 'The message says why.',
-  },
   'read-only': {
     meaning: 'This socket (socketReadGroup) is read-only.',
     fix: "Use the agent's main socket.",

@@ -2,10 +2,8 @@
 
 import { addressCodes } from './addresses.ts'
 import { admissionCodes } from './admission.ts'
-import { dockerCodes } from './docker.ts'
 import { encryptionCodes } from './encryption.ts'
 import { hostCodes } from './host.ts'
-import { nameCodes } from './names.ts'
 import { nodeCodes } from './nodes.ts'
 import { pathCodes } from './paths.ts'
 import { routeCodes } from './routes.ts'
@@ -18,8 +16,6 @@ export const baseTopics = {
   'Paths to other hosts': pathCodes,
   'Encryption and NAT': encryptionCodes,
   'Addresses of containers': addressCodes,
-  'Names of containers': nameCodes,
-  Docker: dockerCodes,
   'The host': hostCodes,
   Admission: admissionCodes,
 }

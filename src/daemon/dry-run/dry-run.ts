@@ -11,7 +11,7 @@ import { readStored } from '../../adapters/store/store.ts'
 import { StoreError } from '../../adapters/store/store-error.ts'
 import { readWireguardSecret } from '../../adapters/store/wireguard-secret.ts'
 import { fail } from '../../cli/session.ts'
-import type { Config } from '../../config/config.ts'
+import type { Config } from '../../config/derived.ts'
 import { version } from '../../config/version.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { printable } from '../../core/text/printable.ts'
@@ -20,6 +20,7 @@ import type { Store } from '../../ports/store.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { keyPairFromSeed } from '../../wire/signature.ts'
 import { wireguardKeyOf } from '../../wire/wireguard-key.ts'
+import { loadFeatures } from '../load-features.ts'
 import type { CoreParts } from '../wiring.ts'
 import { type Rehearsed, rehearse } from './trial.ts'
 
@@ -45,8 +46,18 @@ export async function dryRun(
     const secret =
       config.encryption && ((await readWireguardSecret(config.stateDir)) ?? randomBytes(32))
     const wireguardKey = secret && wireguardKeyOf(secret, keys.id)
-    const parts = { config, keys, wireguardKey, snapshot, admission, bootId: await readBootId() }
-    if (admission.mode !== 'signed' && (config.seeds.length > 0 || config.discovers)) {
+    const features = await loadFeatures(config)
+    const discovers = features.hooks.some(({ discovery }) => discovery)
+    const parts = {
+      features,
+      config,
+      keys,
+      wireguardKey,
+      snapshot,
+      admission,
+      bootId: await readBootId(),
+    }
+    if (admission.mode !== 'signed' && (config.seeds.length > 0 || discovers)) {
       const seconds = config.timing.joinTimeoutMs / 1_000
       console.error(`starling: asking the cluster, for ${seconds} s at most`)
     }

@@ -17,7 +17,13 @@ import { EffectRunner } from '../../runtime/effect-runner.ts'
 import { EventLoop } from '../../runtime/event-loop.ts'
 import { systemClock } from '../../runtime/system-clock.ts'
 import { keyPairFromSeed } from '../../wire/signature.ts'
-import { type CoreParts, coreConfig, netlinkOptions, transportOptions } from '../wiring.ts'
+import {
+  type CoreParts,
+  coreConfig,
+  discoveryOf,
+  netlinkOptions,
+  transportOptions,
+} from '../wiring.ts'
 
 export interface Rehearsed {
   readonly view: AgentView
@@ -80,13 +86,7 @@ export async function rehearse(
     }),
     keys.id,
   )
-  const discovery =
-    asks && config.discovers
-      ? new (await import('../../adapters/mdns/discovery.ts')).MdnsDiscovery({
-          ...options,
-          port: undefined,
-        })
-      : undefined
+  const discovery = asks ? discoveryOf(parts, { ...options, port: undefined }) : undefined
   const deliver = (event: Event): void => loop.push(event)
   const runner = new EffectRunner({
     clock: systemClock,

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
-import { Rows, rowsMax } from '../../../src/adapters/api/rows.ts'
+import { Rows, rowsMax } from '../../../src/features/page/rows.ts'
 
 interface Fact {
   readonly name: string

@@ -12,7 +12,7 @@ import network from '../../../src/adapters/api/proto/network.json' with { type: 
 import { type ApiServer, serveApi } from '../../../src/adapters/api/server.ts'
 import { loadService } from '../../../src/adapters/api/service.ts'
 import { SocketError } from '../../../src/adapters/api/socket.ts'
-import type { TcpEndpoint } from '../../../src/adapters/api/tcp.ts'
+import type { TcpEndpoint } from '../../../src/features/stellar/tcp.ts'
 import {
   fakeInspection,
   healthyView,

@@ -5,7 +5,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, before, beforeEach, describe, it } from 'node:test'
-import { installPlugin, uninstall } from '../../../src/adapters/cni/installation.ts'
+import { installPlugin, uninstall } from '../../../src/features/cni/installation.ts'
 import { requireNative } from '../../wire/cni/plugins.ts'
 
 let directory: string

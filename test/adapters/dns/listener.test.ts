@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { connect } from 'node:net'
 import { it } from 'node:test'
-import { listen } from '../../../src/adapters/dns/listener.ts'
-import { framed, unframed } from '../../../src/adapters/dns/message.ts'
 import { parseAddress } from '../../../src/core/ip/address.ts'
+import { listen } from '../../../src/features/names/listener.ts'
+import { framed, unframed } from '../../../src/features/names/message.ts'
 import { freePort } from '../free-port.ts'
 
 it('a slow query does not hold up the next, and is answered after the client has closed its side', async (t) => {

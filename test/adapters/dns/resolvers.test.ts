@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { Resolvers } from '../../../src/adapters/dns/resolvers.ts'
+import { Resolvers } from '../../../src/features/names/resolvers.ts'
 
 const gateway = '172.16.0.1'
 const upstreams = new Map([

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Network } from '../../../src/adapters/docker/engine.ts'
-import { releaseStale } from '../../../src/adapters/docker/stale-leases.ts'
 import type { Door } from '../../../src/core/addresses/lease.ts'
+import type { Network } from '../../../src/features/docker/engine.ts'
+import { releaseStale } from '../../../src/features/docker/stale-leases.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
 import { requestOf } from '../../core/addresses/desk.ts'
 import { FakeOperator } from './fake-operator.ts'

@@ -11,7 +11,7 @@ import type { TestContext } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import type { Node } from 'kubernetes-types/core/v1.d.ts'
 import type { Status } from 'kubernetes-types/meta/v1.d.ts'
-import { ApiServer } from '../../../src/adapters/kubernetes/api-server.ts'
+import { ApiServer } from '../../../src/features/kubernetes/api-server.ts'
 import { loopbackCertificate } from './certificate.ts'
 
 type Verb = 'list' | 'verify' | 'watch' | 'patch'

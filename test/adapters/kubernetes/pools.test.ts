@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { assumedNetwork, unusedNetwork, withRoom } from '../../../src/adapters/kubernetes/pools.ts'
-import { zipPools } from '../../../src/config/rules.ts'
+import { zipPools } from '../../../src/config/derived.ts'
 import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
+import { assumedNetwork, unusedNetwork, withRoom } from '../../../src/features/kubernetes/pools.ts'
 
 const prefixes = (text: string) => text.split(' ').flatMap((each) => parsePrefix(each) ?? [])
 const textOf = (all: readonly Prefix[]) => all.map(({ text }) => text).join(' ')

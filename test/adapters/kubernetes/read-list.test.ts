@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import fc from 'fast-check'
-import { readList } from '../../../src/adapters/kubernetes/read-list.ts'
+import { readList } from '../../../src/features/kubernetes/read-list.ts'
 
 const tricky = fc.string({ unit: fc.constantFrom(...'{}[]"\\,a') })
 const item = fc.dictionary(tricky, fc.oneof(tricky, fc.jsonValue()))

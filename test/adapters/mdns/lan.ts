@@ -1,7 +1,7 @@
 /** Simulates a LAN: each socket hears what any other one sends to the group. */
 
-import type { MulticastLink } from '../../../src/adapters/mdns/link.ts'
-import type { openSocket } from '../../../src/adapters/mdns/socket.ts'
+import type { MulticastLink } from '../../../src/features/discovery/link.ts'
+import type { openSocket } from '../../../src/features/discovery/socket.ts'
 import { prefixOf } from '../../core/specimens.ts'
 
 type Listener = Parameters<typeof openSocket>[1]

@@ -6,10 +6,10 @@
 import assert from 'node:assert/strict'
 import { EventEmitter } from 'node:events'
 import { beforeEach, describe, test } from 'node:test'
-import type { Board } from '../../../src/adapters/web/page-changes.ts'
-import { PageStream } from '../../../src/adapters/web/page-stream.ts'
-import { type Stream, viewersMax, waitingBytesMax } from '../../../src/adapters/web/page-viewers.ts'
 import type { Note } from '../../../src/core/note.ts'
+import type { Board } from '../../../src/features/page/changes.ts'
+import { PageStream } from '../../../src/features/page/stream.ts'
+import { type Stream, viewersMax, waitingBytesMax } from '../../../src/features/page/viewers.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
 /** Records what a browser has received, and how much of it the browser has read. */

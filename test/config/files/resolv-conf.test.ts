@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { parseResolvConf } from '../../../src/config/files/resolv-conf.ts'
+import { parseResolvConf } from '../../../src/features/names/resolv-conf.ts'
 
 it('takes all resolvers and the last search list, and skips comments', () => {
   const lines = [

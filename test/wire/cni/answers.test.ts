@@ -3,21 +3,19 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { LeaseRefusal } from '../../../src/core/addresses/lease.ts'
+import { isBlind, servesAll, serviceProblem } from '../../../src/core/addresses/readiness.ts'
 import type { Problem } from '../../../src/core/note.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import {
   difference,
-  isBlind,
   lossAmong,
   resultText,
-  servesAll,
-  serviceProblem,
   unusedLeases,
-} from '../../../src/wire/cni/answers.ts'
-import { wrongLength } from '../../../src/wire/cni/asked.ts'
-import { areDifferent, isNewer } from '../../../src/wire/cni/call-time.ts'
-import { failureText, refusal } from '../../../src/wire/cni/failure.ts'
-import { versions } from '../../../src/wire/cni/netconf.ts'
+} from '../../../src/features/cni/wire/answers.ts'
+import { wrongLength } from '../../../src/features/cni/wire/asked.ts'
+import { areDifferent, isNewer } from '../../../src/features/cni/wire/call-time.ts'
+import { failureText, refusal } from '../../../src/features/cni/wire/failure.ts'
+import { versions } from '../../../src/features/cni/wire/netconf.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 import { addressOf, poolOf, prefixOf } from '../../core/specimens.ts'
 import { bootId, conf, leaseOf, requestOf, v4, v6, witness } from './calls.ts'

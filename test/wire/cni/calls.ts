@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import type { Lease, Witness } from '../../../src/core/addresses/lease.ts'
-import { type Call, parseCall } from '../../../src/wire/cni/call.ts'
-import { Failure } from '../../../src/wire/cni/failure.ts'
-import { parseRequest, type Request } from '../../../src/wire/cni/request.ts'
+import { type Call, parseCall } from '../../../src/features/cni/wire/call.ts'
+import { Failure } from '../../../src/features/cni/wire/failure.ts'
+import { parseRequest, type Request } from '../../../src/features/cni/wire/request.ts'
 import { addressOf, prefixOf } from '../../core/specimens.ts'
 
 export const bootId = 'b2a7f0de-0000-4000-8000-000000000001'

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { parseCall } from '../../../src/wire/cni/call.ts'
-import { failureText } from '../../../src/wire/cni/failure.ts'
-import { versionIn, versions } from '../../../src/wire/cni/netconf.ts'
-import { callTimeOf } from '../../../src/wire/cni/request.ts'
+import { parseCall } from '../../../src/features/cni/wire/call.ts'
+import { failureText } from '../../../src/features/cni/wire/failure.ts'
+import { versionIn, versions } from '../../../src/features/cni/wire/netconf.ts'
+import { callTimeOf } from '../../../src/features/cni/wire/request.ts'
 import { savings } from '../../config/files/savings.ts'
 import { bodyOf, bootId, callOf, conf, failureOf, requestOf, type Told, witness } from './calls.ts'
 

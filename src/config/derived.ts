@@ -1,0 +1,107 @@
+import { defaultTiming, type FirewallConfig, type TunnelConfig } from '../core/config.ts'
+import type { Family } from '../core/ip/address.ts'
+import type { Pool } from '../core/ip/pool.ts'
+import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
+import type { WireguardOffer } from '../core/records/record.ts'
+import { tunnelDevice } from '../core/text/device-names.ts'
+import type { Settings } from './fields.ts'
+
+/** The agent's settings by their keys, and what follows from them. Deeply frozen. */
+export type Config = Readonly<Omit<Settings, keyof Derived> & Derived>
+
+type Derived = ReturnType<typeof derive>
+
+/** `keys`: in lower-case hex, from the settings or their files. */
+export function derive(
+  settings: Settings,
+  keys: { readonly clusterKey: string | undefined; readonly accepted: readonly string[] },
+  isDefault: (key: keyof Settings) => boolean,
+) {
+  const { webCertFile: certificate, webKeyFile: key, webClientCaFile: clientCa } = settings
+  const accepted = isDefault('acceptPrefixes') ? undefined : settings.acceptPrefixes
+  const { settleMs, tenureMs, joinTimeoutMs, antiEntropyMs, watchMs } = settings
+  const { tombstoneMs, resyncMs, leakMs } = settings
+  return {
+    seeds: settings.seed,
+    operatorKeys: settings.operatorKey,
+    nextHops: settings.nextHop,
+    publicAddresses: settings.publicAddress,
+    /** Undefined for private and link-local networks and those of the seeds. */
+    dialNetworks: isDefault('dialNetworks') ? undefined : settings.dialNetworks,
+    /** Undefined if any node may join. */
+    clusterKey: keys.clusterKey,
+    clusterKeysAccepted: keys.accepted,
+    pools: zipPools(settings.pool, settings.prefixLength),
+    accept: accepted ?? defaultAccept(settings.pool),
+    /** Empty if no bridge is managed. */
+    bridge: settings.bridge === 'none' ? '' : settings.bridge,
+    firewall: firewallOf(settings, accepted ?? []),
+    tunnel: tunnelOf(settings),
+    encryption: encryptionOf(settings),
+    metric: { 4: settings.metric, 6: settings.metric || ipv6Metric },
+    web: {
+      names: [settings.name, ...settings.webName],
+      tls: certificate && key ? { certificate, key, clientCa } : undefined,
+    },
+    log: { level: settings.logLevel, format: settings.logFormat },
+    limits: { nodes: settings.nodesMax, routes: settings.routesMax },
+    timing: {
+      ...defaultTiming,
+      ...{ settleMs, tenureMs, joinTimeoutMs, antiEntropyMs, watchMs },
+      ...{ tombstoneMs, resyncMs, leakMs },
+      displacedMs: settings.displacedAfter,
+      reclaimMs: settings.reclaimAfter,
+    },
+  }
+}
+
+/** Combines pools with subnet lengths in the written order. Missing lengths get the default. */
+export const zipPools = (prefixes: readonly Prefix[], lengths: readonly number[]): Pool[] =>
+  prefixes.map((prefix, index) => ({
+    prefix,
+    subnetLength: lengths[index] ?? defaultSubnetLength(prefix),
+  }))
+
+function defaultSubnetLength({ family, length }: Prefix): number {
+  const usual = family === 4 ? 30 : length < 64 ? 64 : subnetLengthMax[6]
+  return Math.min(length + 10, usual)
+}
+
+/** A subnet needs a network address, a gateway and at least one more address. */
+export const subnetLengthMax: Readonly<Record<Family, number>> = { 4: 30, 6: 126 }
+
+/** The default accept list says what other nodes may announce, not what they do announce. */
+function firewallOf(settings: Settings, accepted: readonly Prefix[]): FirewallConfig | undefined {
+  const { masquerade, openForward, noMasquerade } = settings
+  if (!masquerade && !openForward) return undefined
+  return { masquerades: masquerade, inside: noMasquerade, accepted, opens: openForward }
+}
+
+function tunnelOf({ tunnel, tunnelPort: port, protocol }: Settings): TunnelConfig | undefined {
+  if (tunnel === 'never') return undefined
+  return { device: tunnelDevice(protocol), id: protocol, port, isAlways: tunnel === 'always' }
+}
+
+const encryptionOf = ({
+  encrypt,
+  wireguardPort: port,
+  refuseRelay,
+}: Settings): Pick<WireguardOffer, 'port' | 'isRequired' | 'isRelay'> | undefined =>
+  encrypt === 'off'
+    ? undefined
+    : { port, isRequired: encrypt === 'required', isRelay: !refuseRelay }
+
+const defaultAccept = (pools: readonly Prefix[]): readonly Prefix[] => [
+  ...pools.filter((pool) => privateSpace.every((space) => space.text !== pool.text)),
+  ...privateSpace,
+]
+
+const privateSpace: readonly Prefix[] = [
+  '10.0.0.0/8',
+  '172.16.0.0/12',
+  '192.168.0.0/16',
+  'fc00::/7',
+].flatMap((text) => parsePrefix(text) ?? [])
+
+/** The kernel's default, which it also uses instead of 0. */
+const ipv6Metric = 1024

@@ -1,0 +1,209 @@
+/** Parses the written values of settings, or explains what is wrong with one. */
+
+import { parseReserve, type Reserve } from '../core/addresses/reserve.ts'
+import {
+  type Address,
+  type Family,
+  isLoopback,
+  isUnroutable,
+  parseAddress,
+} from '../core/ip/address.ts'
+import { type Prefix, parseInterface, parsePrefix } from '../core/ip/prefix.ts'
+import { nodeNameOf } from '../core/records/node-name.ts'
+import { seedPlace } from './seed.ts'
+
+export type Parser<T> = (written: string) => Parsed<T>
+
+export type Parsed<T> = { readonly value: T } | Mistake
+
+export interface Mistake {
+  readonly message: string
+  readonly mend: string
+}
+
+export const integer =
+  (min: number, max: number): Parser<number> =>
+  (written) => {
+    const value = /^[0-9]{1,15}$/.test(written) ? Number(written) : Number.NaN
+    if (value >= min && value <= max) return { value }
+    return wrong('is out of bounds or no whole number', `write a number from ${min} to ${max}`)
+  }
+
+/** Accepts whole milliseconds or a number with a unit: `600`, `250ms`, `30s`, `5m`, `12h`, `7d`. */
+export const duration =
+  (minMs: number, maxMs: number): Parser<number> =>
+  (written) => {
+    const [, amount, unit] = /^([0-9]{1,15})(ms|s|m|h|d)?$/.exec(written) ?? []
+    if (amount === undefined) {
+      return wrong('is no duration', 'write milliseconds (600) or a unit: 250ms, 30s, 5m, 12h, 7d')
+    }
+    const value = Number(amount) * unitsMs[(unit ?? 'ms') as keyof typeof unitsMs]
+    if (value >= minMs && value <= maxMs) return { value }
+    return wrong('is out of bounds', `write ${printMs(minMs)} to ${printMs(maxMs)}`)
+  }
+
+export const oneOf =
+  <const T extends string>(...words: readonly T[]): Parser<T> =>
+  (written) => {
+    const value = words.find((word) => word === written)
+    return value === undefined
+      ? wrong('is not known here', `write one of ${words.join(', ')}`)
+      : { value }
+  }
+
+/** Accepts `True` and `TRUE`, which Python and spreadsheets write. */
+export const trueOrFalse: Parser<boolean> = (written) =>
+  /^(true|false)$/i.test(written)
+    ? { value: written.toLowerCase() === 'true' }
+    : wrong('is neither true nor false', 'write true or false')
+
+/** Checks the text, but does not change it. */
+const matching =
+  (pattern: RegExp, message: string, mend: string): Parser<string> =>
+  (written) =>
+    pattern.test(written) ? { value: written } : wrong(message, mend)
+
+/** Accepts names that are safe in logs, tables and file names. */
+export const label = (lengthMax: number): Parser<string> =>
+  matching(
+    new RegExp(`^[A-Za-z0-9][A-Za-z0-9._-]{0,${lengthMax - 1}}$`),
+    'is no usable name',
+    `write 1 to ${lengthMax} letters, digits, dots, dashes and underscores, a letter or digit first`,
+  )
+
+export const nodeName: Parser<string> = (written) => {
+  const result = label(253)(written)
+  return 'value' in result ? { value: nodeNameOf(result.value) } : result
+}
+
+/** Accepts names that the kernel allows for interfaces. */
+export const interfaceName: Parser<string> = matching(
+  /^(?!\.{1,2}$)[^\s/:]{1,15}$/,
+  'is no name of a network interface',
+  'write 1 to 15 characters without spaces, slashes and colons',
+)
+
+export const absolutePath =
+  (bytesMax: number): Parser<string> =>
+  (written) =>
+    pathOf(written, bytesMax)
+
+/** Accepts an operator's key as printed by `starling admin init`. */
+export const operatorKey: Parser<string> = matching(
+  /^starling-operator:[A-Za-z0-9_-]{43}$/,
+  'is no key of an operator',
+  'write what starling admin init printed',
+)
+
+/** Accepts a token as printed by `starling admin token`. */
+export const joinToken: Parser<string> = matching(
+  /^starling-token:[A-Za-z0-9_-]{1,4096}$/,
+  'is no join token',
+  'write what starling admin token printed; an invitation belongs to starling up --join',
+)
+
+/** Accepts 32 bytes in hex and returns them in lower case. */
+export const key: Parser<string> = (written) =>
+  /^[0-9a-fA-F]{64}$/.test(written)
+    ? { value: written.toLowerCase() }
+    : wrong(
+        'is not 64 hex digits',
+        "write the cluster's key; openssl rand -hex 32 makes one for a new cluster",
+      )
+
+export const prefix: Parser<Prefix> = prefixOf
+
+export const prefixWithin =
+  (bounds: Readonly<Record<Family, readonly [number, number]>>): Parser<Prefix> =>
+  (written) => {
+    const result = prefixOf(written)
+    if ('mend' in result) return result
+    const [min, max] = bounds[result.value.family]
+    const { family, length } = result.value
+    if (length >= min && length <= max) return result
+    const fault = length < min ? 'is too broad' : 'is too narrow'
+    return wrong(fault, `IPv${family} may have /${min} to /${max} here`)
+  }
+
+/** Keeps the written text, because a reserve has no other one. */
+export type WrittenReserve = Reserve & { readonly text: string }
+
+export const reserveText: Parser<WrittenReserve> = (written) => {
+  const reserve = parseReserve(written)
+  return reserve
+    ? { value: { ...reserve, text: written } }
+    : wrong(
+        'is no range of addresses',
+        'write an address, a prefix, first-last, or offsets into the subnet: +10, +10-+20',
+      )
+}
+
+export interface Endpoint {
+  readonly host: Address
+  readonly port: number
+  readonly text: string
+}
+
+/** Accepts `127.0.0.1:9000` and `[::1]:9000`. */
+export const endpoint: Parser<Endpoint> = (written) => {
+  const [, v6, v4, portText] = /^(?:\[([^\]]+)\]|([^:]+)):([0-9]{1,5})$/.exec(written) ?? []
+  const host = parseAddress(v6 ?? v4 ?? '')
+  const port = Number(portText)
+  return host && port >= 1 && port <= 65_535
+    ? { value: { host, port, text: written } }
+    : wrong('is no address with a port', 'write 127.0.0.1:9000 or [::1]:9000')
+}
+
+/** Accepts an address of this host, or 0.0.0.0 or :: for all. */
+export const listenAddress: Parser<Address> = (written) => {
+  const value = parseAddress(written)
+  if (!value) return wrong('is not an IP address', 'write 0.0.0.0, :: or an address of this host')
+  return value.value !== 0n && isUnroutable(value) && !isLoopback(value)
+    ? wrong('cannot be listened on', 'write 0.0.0.0, :: or an address of this host')
+    : { value }
+}
+
+/** Accepts an address that other hosts can send packets to. */
+export const nextHopAddress: Parser<Address> = (written) => {
+  const value = parseAddress(written)
+  if (!value)
+    return wrong('is not an IP address', 'write an address of this host, without a length')
+  return isUnroutable(value)
+    ? wrong('is not reachable from other hosts', 'write an address of this host on the shared link')
+    : { value }
+}
+
+/** Accepts a host, `host:port`, `[v6]:port` or a multiaddr. */
+export const seedText: Parser<string> = (written) =>
+  seedPlace(written)
+    ? { value: written }
+    : wrong(
+        'is no seed',
+        'write host, host:port, [v6 address]:port or a multiaddr such as /ip4/10.0.1.70/tcp/7871',
+      )
+
+export const wrong = (message: string, mend: string) => ({ message, mend })
+
+function pathOf(written: string, bytesMax: number): Parsed<string> {
+  if (!written.startsWith('/')) return wrong('is not absolute', 'write a path that starts with /')
+  if (written.includes('\0')) return wrong('contains a NUL byte', 'remove it')
+  const bytes = Buffer.byteLength(written)
+  if (bytes <= bytesMax) return { value: written }
+  return wrong(`has ${bytes} bytes`, `write a path of at most ${bytesMax} bytes`)
+}
+
+function prefixOf(written: string): Parsed<Prefix> {
+  const value = parsePrefix(written)
+  if (value) return { value }
+  const canonical = parseInterface(written)?.prefix
+  if (canonical) return wrong('has host bits set', `write ${canonical.text}`)
+  return wrong('is no prefix', 'write address/length, such as 10.0.0.0/8 or fd00:10::/40')
+}
+
+const unitsMs = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const
+
+/** Uses the largest unit without a remainder: 90000 becomes `90s`. */
+function printMs(ms: number): string {
+  const unit = (['d', 'h', 'm', 's'] as const).find((name) => ms > 0 && ms % unitsMs[name] === 0)
+  return unit ? `${ms / unitsMs[unit]}${unit}` : `${ms}ms`
+}

@@ -1,0 +1,66 @@
+/** The places where a feature joins the daemon, and what it gets there. */
+
+import type * as api from '../adapters/api/proto/starling.ts'
+import type { FeatureService } from '../adapters/api/service.ts'
+import type { Log } from '../adapters/telemetry/log.ts'
+import type { Config } from '../config/derived.ts'
+import type { Fields, ValuesOf } from '../config/field.ts'
+import type { LoadedConfig } from '../config/source.ts'
+import type { CoreConfig } from '../core/config.ts'
+import type { Event, Trouble } from '../core/event.ts'
+import type { Address } from '../core/ip/address.ts'
+import type { Clock } from '../ports/clock.ts'
+import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
+import type { DnsServer, DockerContainers } from '../ports/dns.ts'
+import type { Durations } from '../ports/durations.ts'
+import type { Kernel } from '../ports/kernel.ts'
+import type { Door } from '../ports/listener.ts'
+import type { Operator } from '../ports/operator.ts'
+import type { Remote } from '../ports/remote.ts'
+import type { Noted } from '../ports/telemetry.ts'
+import type { Traffic } from '../ports/traffic.ts'
+
+/** The exports of a feature's `agent.ts`, in the order of their use. */
+export interface AgentHooks<Own extends Fields = Record<never, never>> {
+  /** Runs before the settings are read for the last time. An outcome ends the start. */
+  prepare?(loaded: LoadedConfig, stop: AbortSignal): Promise<Outcome | undefined>
+  /** Tells the core which other sources of peers it has. */
+  readonly core?: Pick<CoreConfig, 'discovers' | 'hasInventory'>
+  discovery?(options: DiscoveryOptions): Discovery
+  service?(context: Pick<DaemonContext<Own>, 'config' | 'operator' | 'remote'>): FeatureService
+  /** Runs before the agent changes the host, so that a port in use ends the start. */
+  listen?(context: DaemonContext<Own>): Promise<Running | undefined>
+  start?(context: DaemonContext<Own>): Promise<Running | undefined>
+}
+
+/** An exit code, or the signal that stopped the agent. */
+export type Outcome = number | NodeJS.Signals
+
+export interface Running extends Door {
+  /** Called before `close`, while the agent can still answer. */
+  drain?(): Promise<void>
+}
+
+export interface DaemonContext<Own extends Fields = Record<never, never>> {
+  readonly config: Config & ValuesOf<Own>
+  readonly clock: Clock
+  readonly log: Log
+  readonly bootId: string
+  readonly operator: Operator
+  readonly remote: Remote
+  readonly kernel: Pick<Kernel, 'probeNeighbours'>
+  readonly traffic: Traffic
+  /** The times that writes of routes took. */
+  readonly applied: Durations
+  /** Offers of features to those that start later. */
+  readonly offers: { docker?: DockerContainers; dns?: DnsServer }
+  deliver(event: Event): void
+  tell(trouble: Trouble): void
+  /** The time on the clock that leases use. */
+  wallMs(): number
+  /** How long the kernel has been working on a request. Undefined once the agent has stopped. */
+  kernelWaitMs(): number | undefined
+  recent(count: number): readonly Noted[]
+  inabilities(): Promise<readonly api.InabilityMessage[]>
+  explain(address: Address): Promise<api.ExplainResponse>
+}

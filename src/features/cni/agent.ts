@@ -1,0 +1,25 @@
+/** Listens for the plugin's calls, and keeps the network's file. */
+
+import { dirname, join } from 'node:path'
+import { listenOnSocket } from '../../adapters/api/socket.ts'
+import { hostContainers } from '../../adapters/host/containers.ts'
+import type { DaemonContext, Running } from '../../daemon/hooks.ts'
+import type { Own } from './feature.ts'
+import { keepNetwork } from './kept-network.ts'
+import { openCniDoor } from './listener.ts'
+import { cniSocketBeside, unusualCniSocket } from './socket-path.ts'
+
+export async function start(context: DaemonContext<Own>): Promise<Running> {
+  const { socket, cniConfDir: confDir, cniBinDir: binDir } = context.config
+  const listener = await openCniDoor({
+    ...context,
+    listen: (server) => listenOnSocket(server, cniSocketBeside(socket), '--socket', 0o600),
+    queue: join(dirname(socket), 'del'),
+    containers: hostContainers,
+    dns: context.offers.dns,
+  })
+  if (confDir === undefined) return listener
+  const places = { confDir, binDir, cniSocket: unusualCniSocket(socket) }
+  const network = keepNetwork({ ...context, network: 'starling', places })
+  return { close: async () => void (await Promise.all([listener.close(), network.close()])) }
+}

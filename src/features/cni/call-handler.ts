@@ -1,0 +1,331 @@
+/**
+ * Carries out the plugin's calls. At every moment a lease belongs to a container that knows about it, or is being
+ * undone.
+ */
+
+import { type Attachment, attachmentKey, isFound, type Lease } from '../../core/addresses/lease.ts'
+import { isBlind, serviceProblem } from '../../core/addresses/readiness.ts'
+import { unreachable } from '../../core/step/invariant.ts'
+import type { Millis } from '../../core/step/rng.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Containers } from '../../ports/containers.ts'
+import type { DnsServer } from '../../ports/dns.ts'
+import type { Operator } from '../../ports/operator.ts'
+import type { Answer, Caller } from './caller.ts'
+import { DelQueue } from './del-queue.ts'
+import { difference, lossAmong, resultText, unusedLeases, withDnsText } from './wire/answers.ts'
+import { wrongLength } from './wire/asked.ts'
+import { type Call, parseCall } from './wire/call.ts'
+import { areDifferent, type CallTime, type HostTime, isNewer } from './wire/call-time.ts'
+import { Failure, failureText, refusal } from './wire/failure.ts'
+import { versionIn } from './wire/netconf.ts'
+import {
+  type AddRequest,
+  type CheckRequest,
+  callTimeOf,
+  type DelRequest,
+  type GcRequest,
+  parseRequest,
+} from './wire/request.ts'
+
+const done: Answer = { exitCode: 0, text: '' }
+
+interface Adding {
+  readonly uptimeMs: number
+  /** The stored DELs were executed before it. */
+  isReady: boolean
+  isDeleted: boolean
+  /** Resolves when a later DEL arrives. */
+  readonly deleted: PromiseWithResolvers<false>
+}
+
+interface CallHandlerHost {
+  readonly operator: Operator
+  readonly containers: Containers
+  readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
+  readonly clock: Clock
+  readonly now: () => HostTime
+  readonly directory: string
+}
+
+export class CallHandler {
+  readonly #host: CallHandlerHost
+  readonly #queue: DelQueue
+  readonly #turns = new KeyedTurns()
+  /** By attachment. */
+  readonly #adding = new Map<string, Set<Adding>>()
+  /** Since when containers have not been served. */
+  #unservedSince: Millis | undefined
+  /** Leases whose containers never got the answer, and that must still be released. */
+  readonly #undone = new Map<string, Attachment>()
+
+  constructor(host: CallHandlerHost) {
+    this.#host = host
+    this.#queue = new DelQueue(host.directory, (body) => this.#late(body))
+  }
+
+  /** Rejects if the plugin's directory cannot be read. */
+  async sweep(): Promise<void> {
+    this.#statusFailure()
+    for (const [key, attachment] of this.#undone) {
+      if (this.#adding.has(key)) continue
+      await this.#turns.take(key, async () => {
+        if (this.#undone.has(key)) await this.#undo(key, attachment)
+      })
+    }
+    await this.#queue.drain()
+  }
+
+  /** If there is no answer, the plugin behaves as without an agent. */
+  async serve(body: Uint8Array, caller: Caller): Promise<void> {
+    const call = parseCall(body)
+    if (!call) return
+    const request = parseRequest(call)
+    if (request instanceof Failure) return this.#say(caller, failed(request, call))
+    switch (request.type) {
+      case 'add':
+        return this.#add(request, call, caller)
+      case 'dns': {
+        const ours = this.#host.dns?.settingsFor(this.#held(request.attachment))
+        return this.#say(caller, { exitCode: 0, text: withDnsText(request.result, ours) })
+      }
+      case 'del':
+        return this.#del(request, call, caller)
+      case 'check':
+        return this.#say(caller, this.#check(request, call))
+      case 'gc':
+        await this.#gc(request, callTimeOf(call))
+        return this.#say(caller, done)
+      case 'status':
+        return this.#say(caller, answerOf(this.#statusFailure(), call))
+      default:
+        return unreachable(request)
+    }
+  }
+
+  /** A temporary problem makes STATUS fail only after some time. */
+  #statusFailure(): Failure | undefined {
+    const found = serviceProblem(this.#host.operator.view())
+    const now = this.#host.clock.now()
+    const since = this.#unservedSince ?? now
+    this.#unservedSince = found && since
+    if (!found || (found.isTemporary && now - since < lastingMs)) return undefined
+    return new Failure('unavailable', found.reason)
+  }
+
+  async #add(request: AddRequest, call: Call, caller: Caller): Promise<void> {
+    const key = attachmentKey(request.attachment)
+    const mine: Adding = {
+      uptimeMs: callTimeOf(call).uptimeMs,
+      isReady: false,
+      isDeleted: false,
+      deleted: Promise.withResolvers(),
+    }
+    const all = this.#adding.get(key) ?? new Set()
+    this.#adding.set(key, all.add(mine))
+    try {
+      // A stored DEL of this container must be executed before its ADD, as the runtime intended.
+      const waiting = await this.#queue.drain()
+      if (waiting.has(key)) return await this.#say(caller, failed(unfinished, call))
+      mine.isReady = true
+      await this.#turns.take(key, () => this.#addInTurn(request, call, { caller, mine, key }))
+    } finally {
+      all.delete(mine)
+      if (all.size === 0) this.#adding.delete(key)
+    }
+  }
+
+  async #addInTurn(
+    request: AddRequest,
+    call: Call,
+    { caller, mine, key }: { caller: Caller; mine: Adding; key: string },
+  ): Promise<void> {
+    if (this.#isGivenUp(caller, callTimeOf(call)) || mine.isDeleted) return
+    this.#undone.delete(key)
+    const former = this.#held(request.attachment)
+    // A new container has the name of one that was never deleted.
+    const isAnother = former.some(({ witness }) => areDifferent(witness, request.witness))
+    const answer =
+      isAnother && !(await this.#release(request.attachment))
+        ? failed(unfinished, call)
+        : await this.#allocate(request, isAnother ? former : [], call)
+    const isTold =
+      !mine.isDeleted && (await Promise.race([caller.answer(answer), mine.deleted.promise]))
+    // Earlier leases belong to another ADD, whose container knows them.
+    const isMine = former.length === 0 || isAnother
+    if (answer.exitCode === 0 && isMine && !isTold) await this.#undo(key, request.attachment)
+  }
+
+  /** `former`: existing leases, whose addresses are used again. */
+  async #allocate(request: AddRequest, former: readonly Lease[], call: Call): Promise<Answer> {
+    const { attachment, name, naming, witness, conf } = request
+    const subnets = this.#host.operator.view().ipam.subnets.map(({ prefix }) => prefix)
+    const wrong = wrongLength(request.asked, subnets)
+    if (wrong) return failed(wrong, call)
+    const asked = request.asked.map(({ address }) => address)
+    const again = former
+      .filter(({ subnet }) => subnets.some(({ text }) => text === subnet.text))
+      .map(({ address }) => address)
+      .filter(({ family }) => !asked.some((each) => each.family === family))
+    const addresses = [...asked, ...again]
+    const result = await this.#host.operator.command({
+      type: 'allocate',
+      request: { attachment, name, naming, addresses, families: 'served', witness, mac: '' },
+    })
+    if (!result.ok) return failed(refusal(result), call)
+    const { leases = [] } = result
+    return { exitCode: 0, text: resultText(leases, conf, this.#host.dns?.settingsFor(leases)) }
+  }
+
+  async #undo(key: string, attachment: Attachment): Promise<void> {
+    this.#undone.set(key, attachment)
+    if (await this.#release(attachment)) this.#undone.delete(key)
+  }
+
+  async #del(request: DelRequest, call: Call, caller: Caller): Promise<void> {
+    const { attachment } = request
+    const key = attachmentKey(attachment)
+    const moment = callTimeOf(call)
+    this.#tellUntil(key, moment.uptimeMs)
+    const isReleased = await this.#turns.take(key, async () => {
+      // The plugin has given up, and the runtime may have created the container again meanwhile.
+      if (this.#isGivenUp(caller, moment) && this.#isNewer(attachment, moment)) return true
+      return this.#end(request)
+    })
+    // Without an answer the plugin stores the DEL for later, so a full disk here does not block the container.
+    if (isReleased) await this.#say(caller, done)
+  }
+
+  /** Executes a stored DEL. Resolves with the attachment's key if it must be tried again later. */
+  async #late(body: Buffer): Promise<string | undefined> {
+    const call = parseCall(body)
+    const request = call && parseRequest(call)
+    if (!call || !request || request instanceof Failure || request.type !== 'del') return undefined
+    const { attachment } = request
+    const key = attachmentKey(attachment)
+    const moment = callTimeOf(call)
+    // An ADD of the same millisecond came after the file.
+    this.#tellUntil(key, moment.uptimeMs - 1)
+    const ready = [...(this.#adding.get(key) ?? [])].filter(({ isReady }) => isReady)
+    // The leases of a later ADD must stay. This also avoids waiting for its plugin.
+    if (ready.some(({ uptimeMs }) => uptimeMs >= moment.uptimeMs)) return undefined
+    return this.#turns.take(key, async () => {
+      const isOver = this.#isNewer(attachment, moment) || (await this.#end(request))
+      return isOver ? undefined : key
+    })
+  }
+
+  /** Ends the ADDs before this DEL without waiting for their plugins. */
+  #tellUntil(key: string, uptimeMs: number): void {
+    for (const adding of this.#adding.get(key) ?? []) {
+      if (adding.uptimeMs > uptimeMs) continue
+      adding.isDeleted = true
+      adding.deleted.resolve(false)
+    }
+  }
+
+  #check(request: CheckRequest, call: Call): Answer {
+    const view = this.#host.operator.view()
+    if (isBlind(view)) return done
+    const leases = view.ipam.of(request.attachment)
+    return answerOf(lossAmong(leases, view) ?? difference(leases, request.previous), call)
+  }
+
+  async #gc(request: GcRequest, call: CallTime): Promise<void> {
+    const now = this.#host.now()
+    const leases = unusedLeases(request, this.#host.operator.view().ipam.leases(), call, now)
+    const answers = await this.#host.containers.look(
+      leases.map(({ address, witness: { path, inode } }) => ({ address, path, inode })),
+    )
+    await Promise.all(
+      leases.map(async (lease, at) => {
+        const key = attachmentKey(lease.attachment)
+        // Another runtime may use the same network and know this container.
+        const life = answers[at]?.life
+        const isThere = life === 'alive' || life === 'elsewhere'
+        if ((isThere && lease.witness.bootId === now.bootId) || this.#adding.has(key)) return
+        await this.#turns.take(key, async () => {
+          const isSame = this.#held(lease.attachment).some(
+            ({ address, sinceMs }) =>
+              address.text === lease.address.text && sinceMs === lease.sinceMs,
+          )
+          if (isSame) await this.#release(lease.attachment)
+        })
+      }),
+    )
+  }
+
+  /**
+   * After a suspension, the agent finds calls of plugins that have already ended. It reads their data before it notices
+   * their end.
+   */
+  #isGivenUp(caller: Caller, { uptimeMs }: CallTime): boolean {
+    return caller.isGone || this.#host.now().uptimeMs - uptimeMs > pluginMs
+  }
+
+  #held(attachment: Attachment): readonly Lease[] {
+    return this.#host.operator.view().ipam.of(attachment)
+  }
+
+  #isNewer(attachment: Attachment, call: CallTime): boolean {
+    const now = this.#host.now()
+    return this.#held(attachment).some((lease) => isNewer(lease, call, now))
+  }
+
+  /** An agent that lost its state has found the container's addresses, but not its name. */
+  async #end({ attachment, previous }: DelRequest): Promise<boolean> {
+    const { ipam } = this.#host.operator.view()
+    const found = previous.flatMap((address) => ipam.at(address) ?? []).filter(isFound)
+    const all = [attachment, ...found.map((lease) => lease.attachment)]
+    const answers = await Promise.all(all.map((each) => this.#release(each)))
+    return answers.every((isReleased) => isReleased)
+  }
+
+  async #release(attachment: Attachment): Promise<boolean> {
+    const { ok } = await this.#host.operator.command({
+      type: 'release',
+      attachment,
+      address: undefined,
+    })
+    return ok
+  }
+
+  async #say(caller: Caller, answer: Answer): Promise<void> {
+    await caller.answer(answer)
+  }
+}
+
+const pluginMs = 2_000
+
+/** `starling-ipam` waits equally long for an agent that does not answer. */
+const lastingMs = 60_000
+
+const unfinished = new Failure(
+  'tryLater',
+  'an earlier DEL of this container and interface is not finished: the agent waits for its disk',
+)
+
+const failed = (failure: Failure, call: Call): Answer => ({
+  exitCode: 1,
+  text: failureText(failure, versionIn(call.config)),
+})
+
+const answerOf = (failure: Failure | undefined, call: Call): Answer =>
+  failure ? failed(failure, call) : done
+
+/** Runs tasks with the same key one after the other, in order. */
+export class KeyedTurns {
+  readonly #last = new Map<string, Promise<unknown>>()
+
+  /** Starts `work` when all earlier tasks of the key have ended, even if they failed. */
+  take<T>(key: string, work: () => Promise<T>): Promise<T> {
+    const mine = (this.#last.get(key) ?? Promise.resolve()).then(work)
+    const ended = mine
+      .catch(() => undefined)
+      .then(() => {
+        if (this.#last.get(key) === ended) this.#last.delete(key)
+      })
+    this.#last.set(key, ended)
+    return mine
+  }
+}

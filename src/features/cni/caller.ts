@@ -1,0 +1,79 @@
+/** Handles a plugin's connection: reads its call, sends the answer, and waits for the receipt. */
+
+import type { Socket } from 'node:net'
+import type { Clock } from '../../ports/clock.ts'
+import { callBytesMax } from './wire/call.ts'
+
+export interface Answer {
+  readonly exitCode: 0 | 1
+  readonly text: string
+}
+
+export class Caller {
+  readonly #socket: Socket
+  readonly #gone = Promise.withResolvers<false>()
+  readonly #receipt = Promise.withResolvers<true>()
+  #read: (chunk: Buffer) => void = () => undefined
+  #isGone = false
+
+  constructor(socket: Socket) {
+    this.#socket = socket
+    socket.on('data', (chunk) => this.#read(chunk))
+    // 'close' follows and reports the end.
+    socket.on('error', () => socket.destroy())
+    for (const event of ['end', 'close'] as const) {
+      socket.on(event, () => {
+        this.#isGone = true
+        this.#gone.resolve(false)
+      })
+    }
+  }
+
+  /** The plugin has ended or was killed, so nobody will get the answer. */
+  get isGone(): boolean {
+    return this.#isGone
+  }
+
+  /** Returns the body of the call, or undefined if it is incomplete, late or too long. */
+  async call(clock: Clock): Promise<Buffer | undefined> {
+    const body = Promise.withResolvers<Buffer | undefined>()
+    const cancel = clock.schedule(clock.now() + callMs, () => body.resolve(undefined))
+    const chunks: Buffer[] = []
+    let length = 0
+    this.#read = (chunk) => {
+      chunks.push(chunk)
+      length += chunk.length
+      if (length < headBytes) return
+      const all = chunks.length === 1 ? chunk : Buffer.concat(chunks)
+      chunks.splice(0, chunks.length, all)
+      const end = headBytes + all.readUInt32BE()
+      if (end > headBytes + callBytesMax || length > end) body.resolve(undefined)
+      else if (length === end) body.resolve(all.subarray(headBytes))
+    }
+    const whole = await Promise.race([body.promise, this.#gone.promise])
+    cancel()
+    this.#read = () => this.#receipt.resolve(true)
+    return whole || undefined
+  }
+
+  /** Resolves with true when the plugin has passed on the answer, or with false if it ended before that. */
+  answer({ exitCode, text }: Answer): Promise<boolean> {
+    const length = Buffer.byteLength(text)
+    const frame = Buffer.alloc(answerHeadBytes + length)
+    frame.writeUInt8(exitCode)
+    frame.writeUInt32BE(length, 1)
+    frame.write(text, answerHeadBytes)
+    this.#socket.write(frame)
+    // The plugin ends right after its receipt, so the first event counts.
+    return Promise.race([this.#receipt.promise, this.#gone.promise])
+  }
+
+  end(): void {
+    this.#socket.destroy()
+  }
+}
+
+/** Longer than the plugin itself waits, which is 2 s. */
+const callMs = 5_000
+const headBytes = 4
+const answerHeadBytes = 5

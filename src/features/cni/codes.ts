@@ -1,0 +1,54 @@
+/** Codes about CNI's plugins and networks. */
+
+import { problem, type Reported, warn } from '../../core/codes/code.ts'
+
+declare module '../../core/note.ts' {
+  interface FeatureCodes {
+    cni: typeof codes
+  }
+}
+
+export const codes = {
+  /** `subject`: the directory in which CNI runtimes look for networks. */
+  'network-unwritten': problem<Reported>({
+    meaning:
+      "The agent cannot write its CNI plugin or network: a directory is read-only or not mounted, the plugin `bridge` is missing, or somebody else's file has that name. A Kubernetes node stays `NotReady`.",
+    examples: [
+      {
+        subject: '/etc/cni/net.d',
+        reason: "EROFS: read-only file system, mkdir '/etc/cni/net.d': let starling write there",
+      },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `CNI runtimes get no network from this agent in ${subject}: ${reason}`,
+        'fix that; the agent tries again every 30 s',
+      ),
+    check: '`ls -l /etc/cni/net.d /opt/cni/bin`',
+    fix: 'Mount the directories writable; with systemd, [allow them](systemd.md#what-the-service-may-do). Install `containernetworking-plugins`, or set `cniBinDir`.',
+  }),
+  /** `reason`: the files that runtimes prefer. */
+  'network-preceded': problem<Reported>({
+    meaning:
+      "Another file in `cniConfDir` comes before the agent's by name, so most runtimes use that. No route leads to their containers.",
+    examples: [{ subject: '/etc/cni/net.d', reason: '/etc/cni/net.d/05-other.conflist' }],
+    describe: ({ reason }) =>
+      warn(
+        `CNI runtimes use another network than this agent's: ${reason} comes first, and most use only the first file`,
+        'rename or remove that file, unless it is meant to come first',
+      ),
+    check: '`ls /etc/cni/net.d`; `crictl info` shows the network in use',
+  }),
+  'no-bridge-plugin': {
+    meaning: 'No known directory has the CNI plugin bridge.',
+    fix: 'Install containernetworking-plugins, or name its directory: --bin-dir.',
+  },
+  'no-common-version': {
+    meaning: 'The plugins have no CNI version in common.',
+    fix: 'Update the plugins.',
+  },
+  'no-plugin': {
+    meaning: 'This installation has no CNI plugin for this processor.',
+    fix: 'Install another package.',
+  },
+}

@@ -1,0 +1,337 @@
+/** Installs and removes the CNI plugin and its networks. Runtimes never see an incomplete file. */
+
+import { execFile } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { chmod, mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { dirname, extname, join, resolve } from 'node:path'
+import { mtuOf } from '../../adapters/host/mtu.ts'
+import { parseJson } from '../../config/files/json.ts'
+import { writtenText } from '../../config/files/text.ts'
+import { CodedError, unlessAbsent } from '../../ports/thrown.ts'
+import {
+  commonVersions,
+  conflistText,
+  crashesAtCheck,
+  type FurtherPlugin,
+  fileOf,
+  furtherPlugins,
+  ipamPlugin,
+  knownVersions,
+  ownName,
+  unreadable,
+} from './wire/conflist.ts'
+import type { Version } from './wire/netconf.ts'
+
+export interface Places {
+  /** Undefined for the directory of the bridge plugin. */
+  readonly binDir?: string | undefined
+  readonly confDir: string
+}
+
+export interface Wanted extends Places {
+  /** At least one name. */
+  readonly networks: readonly string[]
+  readonly bridge: string
+  /** The interface that leads to other hosts. Empty if unknown. */
+  readonly uplink: string
+  /** The agent answers DNS. */
+  readonly dns?: boolean
+  /** The path that the plugin must be told. Undefined for its default. */
+  readonly cniSocket: string | undefined
+}
+
+export interface Installed {
+  readonly binary: string
+  readonly conflists: readonly string[]
+  readonly versions: readonly Version[]
+  readonly warnings: readonly string[]
+}
+
+/** Files that were already written remain, which does no harm. */
+export class InstallationError extends CodedError<
+  'no-plugin' | 'no-bridge-plugin' | 'no-common-version' | 'foreign' | 'unwritable'
+> {}
+
+/** Rejects with an InstallationError. Unchanged files are not written again. */
+export async function install(wanted: Wanted): Promise<Installed> {
+  const warnings: string[] = []
+  const { confDir, networks, bridge, dns } = wanted
+  const { directory, versions, further, failsAtCheck } = await survey(wanted.binDir)
+  for (const name of furtherPlugins) {
+    if (further.includes(name)) continue
+    warnings.push(`there is no CNI plugin ${name}: containers get no ${purposes[name]}`)
+  }
+  if (failsAtCheck) {
+    const message =
+      'the bandwidth plugin of this host crashes at CHECK, so the network switches CHECK off: plugins from 1.9.1 on do not crash'
+    warnings.push(message)
+  }
+  const mtu = await mtuOf(wanted.uplink)
+  if (mtu === undefined) warnings.push('the MTU of the uplink is not known: containers get 1500')
+
+  // The plugin comes first, because runtimes use a new network at once.
+  const binary = await installPlugin(directory, wanted.cniSocket)
+  const conflists: string[] = []
+  for (const name of networks) {
+    const path = join(confDir, fileOf(name))
+    const network = { name, bridge, mtu, further, dns, failsAtCheck, versions }
+    await refuseForeign(path)
+    await replace(path, conflistText(network), 0o644)
+    conflists.push(path)
+  }
+  return { binary, conflists, versions, warnings }
+}
+
+/** Installs only the plugin. The file is replaced atomically, so running plugins are not affected. */
+export async function installPlugin(
+  directory: string,
+  cniSocket: string | undefined,
+  name: string = ipamPlugin,
+): Promise<string> {
+  const source = pluginFile()
+  if (!existsSync(source)) {
+    const message = `${source} is missing: this starling was built without a C compiler; build it with one (gcc)`
+    throw new InstallationError('no-plugin', message)
+  }
+  const beside = join(directory, socketFileOf(name))
+  if (cniSocket === undefined) await writing(() => rm(beside, { force: true }))
+  else await replace(beside, `${cniSocket}\n`, 0o644)
+  const path = join(directory, name)
+  await replace(path, await readFile(source), 0o755)
+  return path
+}
+
+/** Undoes `installPlugin`, and returns the removed files. */
+export async function removePlugin(directory: string, name: string): Promise<readonly string[]> {
+  const paths = [name, socketFileOf(name)].map((file) => join(directory, file)).filter(existsSync)
+  for (const path of paths) await writing(() => rm(path))
+  return paths
+}
+
+/** Returns the socket that each installed plugin calls. Undefined stands for its default. */
+export function pluginSockets(
+  directory: string | undefined,
+  name: string = ipamPlugin,
+): Promise<(string | undefined)[]> {
+  const plugins = (directory === undefined ? usualDirs : [directory])
+    .map((each) => join(each, name))
+    .filter(existsSync)
+  return Promise.all(
+    plugins.map(async (plugin) => {
+      const text = await readFile(socketFileOf(plugin), 'utf8').catch(unlessAbsent)
+      return text?.split('\n')[0]
+    }),
+  )
+}
+
+/** Returns the removed files. */
+export async function uninstall(places: Places): Promise<readonly string[]> {
+  const ours = await installedFiles(places)
+  await writing(async () => {
+    for (const path of ours) await rm(path)
+  })
+  return ours
+}
+
+/** Leaves out networks written by others. */
+export async function installedFiles({ binDir, confDir }: Places): Promise<readonly string[]> {
+  const ours: string[] = []
+  for (const path of await networkFiles(confDir)) {
+    const name = ownName(writtenText(await readFile(path)))
+    // If the file has another name, a person has changed the network.
+    if (name !== undefined && path.endsWith(`/${fileOf(name)}`)) ours.push(path)
+  }
+  const binDirs = binDir === undefined ? usualDirs : [binDir]
+  for (const directory of [confDir, ...binDirs]) {
+    const names = existsSync(directory) ? await readdir(directory) : []
+    const named = directory === confDir ? [] : [ipamPlugin, socketFileOf(ipamPlugin)]
+    const found = names.filter((name) => named.includes(name) || isTemporary(name))
+    ours.push(...found.map((name) => join(directory, name)))
+  }
+  return ours
+}
+
+interface Unread {
+  readonly path: string
+  readonly why: string
+}
+
+export interface Inspection {
+  /** All network files, in the order in which runtimes read them. */
+  readonly files: readonly string[]
+  /** The files of starling's networks. */
+  readonly ours: readonly string[]
+  readonly unread: readonly Unread[]
+  /** Versions that all plugins support, ascending. If there are none, `lack` explains why. */
+  readonly versions: readonly Version[]
+  readonly lack: string
+  /** `other`: from another version of starling. `unknown`: this one was built without the plugin. */
+  readonly plugin: 'same' | 'other' | 'absent' | 'unknown'
+}
+
+/** Rejects if a directory cannot be read. */
+export async function inspect({ binDir, confDir }: Places): Promise<Inspection> {
+  const files = await networkFiles(confDir)
+  const ours: string[] = []
+  const unread: Unread[] = []
+  for (const path of files) {
+    const file = await readFile(path)
+    const why = unreadable(file)
+    if (why !== undefined) unread.push({ path, why })
+    else if (ownName(writtenText(file)) !== undefined) ours.push(path)
+  }
+  try {
+    const { directory, versions } = await survey(binDir)
+    const plugin = await comparePlugin(join(directory, ipamPlugin))
+    return { files, ours, unread, versions, lack: '', plugin }
+  } catch (thrown) {
+    if (!(thrown instanceof InstallationError)) throw thrown
+    return { files, ours, unread, versions: [], lack: thrown.message, plugin: 'unknown' }
+  }
+}
+
+async function comparePlugin(path: string): Promise<Inspection['plugin']> {
+  if (!existsSync(path)) return 'absent'
+  if (!existsSync(pluginFile())) return 'unknown'
+  return (await readFile(path)).equals(await readFile(pluginFile())) ? 'same' : 'other'
+}
+
+/** Returns the networks that runtimes read before `conflist`. Most use only the first one. */
+export async function precedingNetworks(conflist: string): Promise<readonly string[]> {
+  return (await networkFiles(dirname(conflist))).filter((path) => path < conflist)
+}
+
+const usualDirs = ['/opt/cni/bin', '/usr/lib/cni', '/usr/libexec/cni']
+
+const purposes: Readonly<Record<FurtherPlugin, string>> = {
+  portmap: 'published ports',
+  bandwidth: 'limits of bandwidth',
+}
+
+interface Survey {
+  readonly directory: string
+  readonly versions: readonly Version[]
+  readonly further: readonly FurtherPlugin[]
+  readonly failsAtCheck: boolean
+}
+
+/** Finds the standard plugins. Rejects with an InstallationError if they cannot attach a container. */
+export async function survey(binDir: string | undefined): Promise<Survey> {
+  const dirs = [...(binDir === undefined ? [] : [resolve(binDir)]), ...usualDirs]
+  const bridge = await findPlugin('bridge', dirs)
+  if (!bridge) {
+    const message = `there is no CNI plugin bridge in ${dirs.join(', ')}: install containernetworking-plugins, or name the directory of the plugins`
+    throw new InstallationError('no-bridge-plugin', message)
+  }
+  const further: FurtherPlugin[] = []
+  const known = [bridge.versions]
+  let failsAtCheck = false
+  for (const name of furtherPlugins) {
+    const plugin = await findPlugin(name, dirs)
+    if (!plugin) continue
+    further.push(name)
+    known.push(plugin.versions)
+    failsAtCheck ||=
+      name === 'bandwidth' && crashesAtCheck(await printed(plugin.path, '', 'stderr'))
+  }
+  const versions = commonVersions(known)
+  if (versions.length === 0) {
+    const message =
+      'the CNI plugins of this host have no version in common: install plugins of one release'
+    throw new InstallationError('no-common-version', message)
+  }
+  const directory = binDir === undefined ? bridge.directory : resolve(binDir)
+  return { directory, versions, further, failsAtCheck }
+}
+
+async function findPlugin(
+  name: string,
+  directories: readonly string[],
+): Promise<
+  | { readonly directory: string; readonly path: string; readonly versions: readonly Version[] }
+  | undefined
+> {
+  for (const directory of directories) {
+    const path = join(directory, name)
+    const versions = knownVersions(await printed(path, 'VERSION', 'stdout'))
+    if (versions.length > 0) return { directory, path, versions }
+  }
+  return undefined
+}
+
+/** Returns the program's output, or an empty text if it cannot be run, fails or hangs. */
+function printed(program: string, command: string, to: 'stdout' | 'stderr'): Promise<string> {
+  const env = { CNI_COMMAND: command }
+  return new Promise((answered) => {
+    const child = execFile(program, { env, timeout: 5_000 }, (error, stdout, stderr) =>
+      answered(error ? '' : to === 'stdout' ? stdout : stderr),
+    )
+    // The program ended without reading its input.
+    child.stdin?.on('error', () => {})
+    child.stdin?.end('{"cniVersion":"1.0.0"}')
+  })
+}
+
+const socketFileOf = (plugin: string): string => `${plugin}.socket`
+
+/** Returns the plugin's path next to the code. */
+const pluginFile = (): string => {
+  const dist = extname(import.meta.filename) === '.ts' ? '../../../dist' : '.'
+  const platform = `linux-${process.arch}`
+  return join(import.meta.dirname, dist, 'native', platform, ipamPlugin)
+}
+
+/** Runtimes ignore such names. The name is random because installers in different containers may have the same pid. */
+const temporaryName = (): string => `.${randomUUID()}.${ipamPlugin}`
+const isTemporary = (name: string): boolean =>
+  /^\.[0-9a-f-]{36}\.(.*)$/.exec(name)?.[1] === ipamPlugin
+
+async function refuseForeign(path: string): Promise<void> {
+  if (!existsSync(path)) return
+  const text = writtenText(await readFile(path))
+  if (ownName(text) !== undefined) return
+  const parsed = parseJson(text)
+  const fault =
+    'faultAt' in parsed ? `is no JSON (${parsed.faultAt})` : "is not a network of starling's"
+  throw new InstallationError('foreign', `${path} ${fault}: rename or remove it`)
+}
+
+async function replace(path: string, contents: string | Buffer, mode: number): Promise<void> {
+  const temporary = join(dirname(path), temporaryName())
+  await writing(async () => {
+    await mkdir(dirname(path), { recursive: true })
+    if (existsSync(path)) {
+      const present = await readFile(path)
+      const isSame = present.equals(Buffer.from(contents))
+      if (isSame && ((await stat(path)).mode & 0o777) === mode) return
+    }
+    try {
+      await writeFile(temporary, contents, { flag: 'wx', flush: true })
+      // Independent of the process's umask.
+      await chmod(temporary, mode)
+      await rename(temporary, path)
+    } catch (thrown) {
+      await rm(temporary, { force: true })
+      throw thrown
+    }
+  })
+}
+
+async function writing(write: () => Promise<void>): Promise<void> {
+  try {
+    await write()
+  } catch (thrown) {
+    if (!(thrown instanceof Error && 'code' in thrown)) throw thrown
+    throw new InstallationError('unwritable', `${thrown.message}: let starling write there`)
+  }
+}
+
+/** Returns the files that runtimes read, in their order. */
+async function networkFiles(directory: string): Promise<readonly string[]> {
+  const names = existsSync(directory) ? await readdir(directory) : []
+  return names
+    .filter((name) => ['.conf', '.conflist', '.json'].includes(extname(name)))
+    .sort()
+    .map((name) => join(directory, name))
+}

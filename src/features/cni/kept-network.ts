@@ -1,0 +1,81 @@
+/** Writes the CNI network once this node can serve containers, and reports what prevents that. */
+
+import { existsSync } from 'node:fs'
+import { access, readFile } from 'node:fs/promises'
+import { servesAll } from '../../core/addresses/readiness.ts'
+import type { Trouble } from '../../core/event.ts'
+import { type Clock, repeat } from '../../ports/clock.ts'
+import type { Door } from '../../ports/listener.ts'
+import type { Operator } from '../../ports/operator.ts'
+import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { type Installed, install, precedingNetworks, type Wanted } from './installation.ts'
+
+/**
+ * Runtimes treat a host with a network as ready, so there must be none before containers can get addresses. The network
+ * stays after the agent has ended, because containers still come and go.
+ */
+export function keepNetwork(options: {
+  readonly network: string
+  readonly places: Pick<Wanted, 'binDir' | 'confDir' | 'cniSocket'>
+  readonly operator: Pick<Operator, 'view'>
+  readonly clock: Clock
+  readonly tell: (trouble: Trouble) => void
+}): Door {
+  const { network, places, operator, clock } = options
+  const subject = places.confDir
+  const unwritten = troubleReporter(options.tell, { code: 'network-unwritten', subject })
+  const preceded = troubleReporter(options.tell, { code: 'network-preceded', subject })
+  let written: Written | undefined
+
+  const look = async (): Promise<void> => {
+    const view = operator.view()
+    if (view.phase === 'left') return
+    // Kubernetes cannot stop the agent before `cni uninstall`, so that lasts after a purge.
+    if (view.phase === 'purged' && written && isUninstalled(written)) return
+    if (written === undefined && !servesAll(view)) return
+    try {
+      if (written === undefined || !(await isAsWritten(written))) {
+        const host = { bridge: view.bridge, uplink: view.uplink, dns: view.names !== undefined }
+        written = await asWritten(await install({ ...places, ...host, networks: [network] }))
+      }
+      unwritten(undefined)
+      preceded((await precedingNetworks(written.conflist)).join(', '))
+    } catch (thrown) {
+      unwritten(thrown)
+    }
+  }
+  const { stop } = repeat(clock, async () => {
+    await look()
+    return written === undefined && !servesAll(operator.view()) ? awaitMs : attendMs
+  })
+  return { close: stop }
+}
+
+interface Written {
+  readonly binary: string
+  readonly conflist: string
+  readonly text: string
+}
+
+async function asWritten({ binary, conflists }: Installed): Promise<Written> {
+  const [conflist = ''] = conflists
+  return { binary, conflist, text: await readFile(conflist, 'utf8') }
+}
+
+const isUninstalled = ({ binary, conflist }: Written): boolean =>
+  !existsSync(binary) && !existsSync(conflist)
+
+/** Upgrades of other packages may empty the plugin directory. */
+async function isAsWritten({ binary, conflist, text }: Written): Promise<boolean> {
+  try {
+    await access(binary)
+    return (await readFile(conflist, 'utf8')) === text
+  } catch {
+    // Writing the files again reports the error, if it lasts.
+    return false
+  }
+}
+
+/** `awaitMs` is short because somebody may be waiting for the host to be ready. */
+const awaitMs = 500
+const attendMs = 30_000

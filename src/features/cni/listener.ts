@@ -1,0 +1,90 @@
+/** Opens the socket for the CNI plugin, and reports and retries failures. */
+
+import { rm } from 'node:fs/promises'
+import { createServer, type Server, type Socket } from 'node:net'
+import { uptime } from 'node:os'
+import { dirname, join } from 'node:path'
+import type { Trouble } from '../../core/event.ts'
+import { type Clock, repeat } from '../../ports/clock.ts'
+import type { Containers } from '../../ports/containers.ts'
+import type { DnsServer } from '../../ports/dns.ts'
+import type { Door } from '../../ports/listener.ts'
+import type { Operator } from '../../ports/operator.ts'
+import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { CallHandler } from './call-handler.ts'
+import { Caller } from './caller.ts'
+import type { HostTime } from './wire/call-time.ts'
+
+/** Resolves after the first attempt. `listen`: binds the server to the socket, which only root may use. */
+export async function openCniDoor(options: {
+  readonly listen: (server: Server) => Promise<void>
+  /** The directory in which the plugin stores DELs that no agent answered. */
+  readonly queue: string
+  readonly operator: Operator
+  readonly containers: Containers
+  readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
+  readonly clock: Clock
+  readonly bootId: string
+  readonly wallMs: () => number
+  readonly tell: (trouble: Trouble) => void
+}): Promise<Door> {
+  const { listen, queue, operator, containers, dns, clock, tell } = options
+  const now = hostClock(options.bootId, options.wallMs)
+  const handler = new CallHandler({ operator, containers, dns, clock, now, directory: queue })
+  const callers = new Set<Caller>()
+  const trouble = troubleReporter(tell, { code: 'door-shut', subject: 'CNI' })
+
+  const serve = async (caller: Caller): Promise<void> => {
+    try {
+      const body = await caller.call(clock)
+      if (body) await handler.serve(body, caller)
+    } catch (thrown) {
+      trouble(thrown)
+    }
+    caller.end()
+  }
+  const server = createServer((socket: Socket) => {
+    const caller = new Caller(socket)
+    callers.add(caller)
+    socket.once('close', () => callers.delete(caller))
+    void serve(caller)
+  })
+  // Further connections are refused, which looks to the plugin as if there were no agent.
+  server.maxConnections = callersMax
+
+  // After `listen` has succeeded, errors concern single callers.
+  server.on('error', () => {})
+  const attending = repeat(clock, async () => {
+    try {
+      // Stored calls come first, before new ones can arrive.
+      await handler.sweep()
+      if (!server.listening) await listen(server)
+      // Plugins use this file to measure how long there has been no agent.
+      await rm(join(dirname(queue), 'unanswered'), { force: true })
+      trouble(undefined)
+    } catch (thrown) {
+      trouble(thrown)
+    }
+    return attendMs
+  })
+  await attending.first
+
+  return {
+    close: async () => {
+      const end = clock.schedule(clock.now() + graceMs, () => {
+        for (const caller of callers) caller.end()
+      })
+      await attending.stop()
+      await new Promise<void>((resolve) => server.close(() => resolve()))
+      end()
+    },
+  }
+}
+
+const callersMax = 1_024
+const graceMs = 500
+const attendMs = 30_000
+
+export const hostClock =
+  (bootId: string, wallMs: () => number): (() => HostTime) =>
+  () => ({ bootId, uptimeMs: uptime() * 1_000, wallMs: wallMs() })

@@ -1,0 +1,168 @@
+/** Answers CNI calls: the result of ADD, and the findings of CHECK, GC and STATUS. */
+
+import type { Lease } from '../../../core/addresses/lease.ts'
+import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
+import { gatewayOf } from '../../../core/ip/pool.ts'
+import { holds, parseInterface } from '../../../core/ip/prefix.ts'
+import type { AgentView } from '../../../core/view.ts'
+import { type CallTime, type HostTime, isNewer } from './call-time.ts'
+import { Failure } from './failure.ts'
+import { asObject, type JsonObject, quoted } from './json.ts'
+import { type Dns, isAtLeast, type Netconf, type RouteSpec } from './netconf.ts'
+
+/**
+ * Formats the leases of one attachment for the requested CNI version. The bridge is not given as a gateway, because
+ * routes name it.
+ */
+export function resultText(leases: readonly Lease[], conf: Netconf, ours?: Dns): string {
+  const { version } = conf
+  const dns = merged(conf.dns, ours)
+  const routes = conf.routes ?? defaultRoutes(leases)
+  const shape = isAtLeast(version, '0.3.0')
+    ? { ips: leases.map((lease) => ipOf(lease, !isAtLeast(version, '1.0.0'))), routes }
+    : Object.fromEntries(
+        leases.map((lease) => [`ip${lease.address.family}`, oldIpOf(lease, routes)]),
+      )
+  return `${JSON.stringify({ cniVersion: version, ...shape, dns })}\n`
+}
+
+/** Passes the result of earlier plugins on, with the agent's resolver. */
+export const withDnsText = (result: JsonObject, ours: Dns | undefined): string =>
+  `${JSON.stringify({ ...result, dns: merged(asObject(result.dns) ?? {}, ours) })}\n`
+
+/** The network's own configuration wins. */
+const merged = (written: Dns | JsonObject, ours: Dns | undefined): object =>
+  written.nameservers ? written : { ...ours, ...written }
+
+const anywhere: Readonly<Record<Family, string>> = { 4: '0.0.0.0/0', 6: '::/0' }
+
+function defaultRoutes(leases: readonly Lease[]): readonly RouteSpec[] {
+  const gateways = new Map(leases.map(({ subnet }) => [subnet.family, gatewayOf(subnet).text]))
+  return [...gateways].map(([family, gw]) => ({ dst: anywhere[family], gw }))
+}
+
+function ipOf(lease: Lease, withFamily: boolean) {
+  const family = withFamily ? { version: `${lease.address.family}` } : {}
+  return { ...family, address: textOf(lease), gateway: gatewayOf(lease.subnet).text }
+}
+
+/** In versions 0.1.0 and 0.2.0 each family has one address with its routes. */
+function oldIpOf(lease: Lease, routes: readonly RouteSpec[]) {
+  const isV6 = lease.address.family === 6
+  return {
+    ip: textOf(lease),
+    gateway: gatewayOf(lease.subnet).text,
+    routes: routes.filter(({ dst }) => dst.includes(':') === isV6),
+  }
+}
+
+const textOf = ({ address, subnet }: Lease): string => `${address.text}/${subnet.length}`
+
+/** Undefined if the runtime does not tell. */
+export type PreviousAddresses = readonly Address[] | undefined
+
+export function previousAddresses({ prevResult }: JsonObject): PreviousAddresses | Failure {
+  if (prevResult === undefined || prevResult === null) return undefined
+  const ips = asObject(prevResult)?.ips ?? []
+  if (!Array.isArray(ips)) return new Failure('config', 'prevResult.ips is no list')
+  const addresses: Address[] = []
+  for (const each of ips) {
+    const text = asObject(each)?.address
+    const address =
+      typeof text === 'string' ? (parseInterface(text)?.address ?? parseAddress(text)) : undefined
+    if (!address) return new Failure('config', `prevResult.ips: ${quoted(each)} is no address`)
+    addresses.push(address)
+  }
+  return addresses
+}
+
+/** After a network partition, a container on another host may have the same address and keep it. */
+export function lossAmong(
+  leases: readonly Lease[],
+  { kept }: Pick<AgentView, 'kept'>,
+): Failure | undefined {
+  for (const { address } of leases) {
+    const { lostTo = '' } = kept.find(({ lease }) => lease.address.text === address.text) ?? {}
+    if (lostTo === '') continue
+    const message = `${address.text} is lost to a container of ${lostTo}: recreate this container, and it gets another address`
+    return new Failure('leaseDiffers', message)
+  }
+  return undefined
+}
+
+/**
+ * Compares an attachment's leases with the runtime's information. Addresses of other subnets belong to other plugins.
+ */
+export function difference(
+  leases: readonly Lease[],
+  previous: PreviousAddresses,
+): Failure | undefined {
+  if (leases.length === 0) {
+    return new Failure('leaseDiffers', 'no address is leased to this container and interface')
+  }
+  if (!previous) return undefined
+  const has = new Set(previous.map(({ text }) => text))
+  const lacking = leases.find(({ address }) => !has.has(address.text))
+  if (lacking) {
+    const message = `${lacking.address.text} is leased to this container, and prevResult lacks it`
+    return new Failure('leaseDiffers', message)
+  }
+  const leased = new Set(leases.map(({ address }) => address.text))
+  const foreign = previous.find(
+    (address) => !leased.has(address.text) && leases.some(({ subnet }) => holds(subnet, address)),
+  )
+  return (
+    foreign &&
+    new Failure(
+      'leaseDiffers',
+      `prevResult has ${foreign.text}, which is not leased to this container`,
+    )
+  )
+}
+
+/** Entries have the form `ID\0IFNAME`. Undefined if the runtime does not tell, so that nothing counts as garbage. */
+export type ValidAttachments = ReadonlySet<string> | undefined
+
+/** libcni also writes the list under an older name. */
+const keys = ['cni.dev/valid-attachments', 'cni.dev/attachments'] as const
+
+/** Go writes an empty list as null. */
+export function validAttachments(json: JsonObject): ValidAttachments | Failure {
+  const present = keys.filter((key) => key in json)
+  if (present.length === 0) return undefined
+  const valid = new Set<string>()
+  for (const key of present) {
+    const list = json[key] ?? []
+    if (!Array.isArray(list)) return new Failure('config', `${key} is no list`)
+    for (const each of list) {
+      const { containerID, ifname } = asObject(each) ?? {}
+      if (typeof containerID !== 'string' || typeof ifname !== 'string') {
+        return new Failure('config', `${key}: each has a containerID and an ifname`)
+      }
+      valid.add(keyOf(containerID, ifname))
+    }
+  }
+  return valid
+}
+
+/**
+ * Returns leases whose container the runtime no longer knows. Excludes other networks and doors, and containers that
+ * came after the list.
+ */
+export function unusedLeases(
+  { network, valid }: { readonly network: string; readonly valid: ValidAttachments },
+  leases: readonly Lease[],
+  call: CallTime,
+  now: HostTime,
+): readonly Lease[] {
+  if (!valid) return []
+  return leases.filter(
+    (lease) =>
+      lease.attachment.door === 'cni' &&
+      lease.attachment.network === network &&
+      !valid.has(keyOf(lease.attachment.id, lease.attachment.ifname)) &&
+      !isNewer(lease, call, now),
+  )
+}
+
+const keyOf = (id: string, ifname: string): string => `${id}\0${ifname}`

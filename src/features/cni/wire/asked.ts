@@ -1,0 +1,109 @@
+/** Finds the addresses that a container requests, in all supported ways. */
+
+import { type Address, bitsOf, parseAddress } from '../../../core/ip/address.ts'
+import { holds, type Prefix, parseInterface } from '../../../core/ip/prefix.ts'
+import { Failure } from './failure.ts'
+import { asObject, asTexts, type JsonObject, quoted } from './json.ts'
+
+export interface Asked {
+  readonly address: Address
+  readonly length: number | undefined
+}
+
+/** The annotation of a Pod. Several addresses are separated by commas. */
+const annotation = 'starling/ips'
+const annotations = 'io.kubernetes.cri.pod-annotations'
+
+const askedMax = 16
+
+export function askedAddresses(json: JsonObject, given: Arguments): readonly Asked[] | Failure {
+  const runtime = asObject(json.runtimeConfig)
+  const args = asObject(asObject(json.args)?.cni)
+  const ways: readonly (readonly [string, unknown])[] = [
+    ['runtimeConfig.ips', runtime?.ips],
+    ['args.cni.ips', args?.ips],
+    ['CNI_ARGS IP', given.get('IP')],
+    [`the annotation ${annotation}`, asObject(runtime?.[annotations])?.[annotation]],
+  ]
+  const found = new Map<string, Asked>()
+  for (const [way, value] of ways) {
+    const wrong = (what: unknown) =>
+      new Failure(
+        way.startsWith('CNI_ARGS') ? 'environment' : 'config',
+        `${way}: ${quoted(what)} is no address`,
+      )
+    const texts = textsIn(value)
+    if (!texts) return wrong(value)
+    for (const text of texts) {
+      const asked = parseAsked(text)
+      if (!asked) return wrong(text)
+      found.set(asked.address.text, { ...found.get(asked.address.text), ...asked })
+    }
+  }
+  if (found.size > askedMax) {
+    return new Failure('config', `${found.size} addresses are asked for, and ${askedMax} is most`)
+  }
+  return [...found.values()]
+}
+
+/** Checks the written prefix length: that of the subnet or of a single host, or none. */
+export function wrongLength(
+  asked: readonly Asked[],
+  subnets: readonly Prefix[],
+): Failure | undefined {
+  for (const { address, length } of asked) {
+    const subnet = subnets.find((each) => holds(each, address))
+    if (length === undefined || length === bitsOf(address.family)) continue
+    // An address outside all subnets is refused for that reason.
+    if (!subnet || subnet.length === length) continue
+    return new Failure(
+      'config',
+      `${address.text}/${length} is asked for, and the subnet is ${subnet.text}: write /${subnet.length} or no length`,
+    )
+  }
+  return undefined
+}
+
+function textsIn(value: unknown): readonly string[] | undefined {
+  if (value === undefined || value === null) return []
+  const texts = typeof value === 'string' ? value.split(',') : asTexts(value)
+  return texts?.map((text) => text.trim()).filter((text) => text !== '')
+}
+
+function parseAsked(text: string): Asked | undefined {
+  if (!text.includes('/')) {
+    const address = parseAddress(text)
+    return address && { address, length: undefined }
+  }
+  const parsed = parseInterface(text)
+  return parsed && { address: parsed.address, length: parsed.prefix.length }
+}
+
+export type Arguments = ReadonlyMap<string, string>
+
+/** Parses `KEY=VALUE` pairs separated by semicolons. Ignores everything else. */
+export function parseArguments(text: string): Arguments {
+  const found = new Map<string, string>()
+  for (const each of text.split(';')) {
+    const equals = each.indexOf('=')
+    if (equals > 0) found.set(each.slice(0, equals), each.slice(equals + 1))
+  }
+  return found
+}
+
+/**
+ * Returns a name that survives the container: the Pod in Kubernetes and podman, the group in Nomad, or an empty text. A
+ * second interface gets a different name, otherwise the two would swap addresses.
+ */
+export function nameIn(given: Arguments, ifname: string): string {
+  const parts =
+    [
+      ['K8S_POD_NAMESPACE', 'K8S_POD_NAME'],
+      ['NOMAD_NAMESPACE', 'NOMAD_JOB_ID', 'NOMAD_GROUP_NAME'],
+    ].find((keys) => given.get(keys.at(-1) ?? '')) ?? []
+  const name = parts.flatMap((key) => given.get(key) || []).join('/')
+  if (name === '' || name.length > nameLengthMax) return ''
+  return ifname === 'eth0' ? name : `${name}/${ifname}`
+}
+
+const nameLengthMax = 512

@@ -1,0 +1,31 @@
+/** Compares the time of a call with the time of a lease. */
+
+import type { Lease, Witness } from '../../../core/addresses/lease.ts'
+
+/** Uses the host's uptime clock, which never jumps. */
+export interface CallTime {
+  readonly bootId: string
+  readonly uptimeMs: number
+}
+
+/** The same clocks as read by the agent. */
+export interface HostTime extends CallTime {
+  /** Wall clock, which leases use. */
+  readonly wallMs: number
+}
+
+/**
+ * True if the lease was granted after the call, or during another boot, so that the call cannot refer to it. A
+ * difference of a few clock ticks of 10 ms does not count.
+ */
+export function isNewer(lease: Lease, call: CallTime, now: HostTime): boolean {
+  if (call.bootId !== now.bootId) return true
+  const calledAtMs = now.wallMs - (now.uptimeMs - call.uptimeMs)
+  return lease.sinceMs > calledAtMs + clockStepMs
+}
+
+const clockStepMs = 20
+
+/** True if these are two different namespaces, whatever their paths. */
+export const areDifferent = (a: Witness, b: Witness): boolean =>
+  a.inode !== '' && b.inode !== '' && (a.inode !== b.inode || a.bootId !== b.bootId)

@@ -1,0 +1,29 @@
+/** Parses one call from the plugin: its variables, and the runtime's input. */
+
+import { writtenText } from '../../../config/files/text.ts'
+
+export interface Call {
+  readonly entries: ReadonlyMap<string, string>
+  readonly config: string
+}
+
+/** The plugin's own limit: 1 MiB of input and 256 KiB of variables. */
+export const callBytesMax = 1_310_720
+
+/** Expects `KEY=VALUE\0` for each variable, an empty entry, and the input. Returns undefined if the format is wrong. */
+export function parseCall(body: Uint8Array): Call | undefined {
+  const entries = new Map<string, string>()
+  const decoder = new TextDecoder()
+  for (let from = 0; ; ) {
+    const end = body.indexOf(0, from)
+    if (end < 0) return undefined
+    if (end === from) return { entries, config: writtenText(body.subarray(end + 1)) }
+    const entry = decoder.decode(body.subarray(from, end))
+    const equals = entry.indexOf('=')
+    if (equals <= 0) return undefined
+    const key = entry.slice(0, equals)
+    // Like getenv(), uses the first of several variables with the same name.
+    if (!entries.has(key)) entries.set(key, entry.slice(equals + 1))
+    from = end + 1
+  }
+}

@@ -1,0 +1,118 @@
+/** Creates and recognizes the CNI network that attaches containers to starling's bridge. */
+
+import { parseJson } from '../../../config/files/json.ts'
+import { writtenText } from '../../../config/files/text.ts'
+import { isAtLeast, isVersion, type Version, versions } from './netconf.ts'
+
+export const ipamPlugin = 'starling-ipam'
+
+/** Plugins that are added if they are installed. */
+export const furtherPlugins = ['portmap', 'bandwidth'] as const
+
+export type FurtherPlugin = (typeof furtherPlugins)[number]
+
+export interface Network {
+  readonly name: string
+  readonly bridge: string
+  /** MTU of the interface that leads to other hosts. Undefined if unknown. */
+  readonly mtu: number | undefined
+  readonly further: readonly FurtherPlugin[]
+  /** The agent answers DNS. */
+  readonly dns?: boolean | undefined
+  /** One of these plugins always fails at CHECK. */
+  readonly failsAtCheck: boolean
+  /** Versions that all plugins support, ascending. There is at least one. */
+  readonly versions: readonly Version[]
+}
+
+/** Sorted before other networks, because most runtimes use the first file. */
+export const fileOf = (name: string): string => `10-${name}.conflist`
+
+export function commonVersions(known: readonly (readonly string[])[]): readonly Version[] {
+  return versions.filter((version) => known.every((each) => each.includes(version)))
+}
+
+export function conflistText(network: Network): string {
+  const { name, bridge, mtu, further } = network
+  const bridgePlugin = {
+    type: 'bridge',
+    bridge,
+    // The agent gives the bridge its addresses and masquerades.
+    isGateway: false,
+    ipMasq: false,
+    // Lets a container reach itself through a forwarded port of its host.
+    hairpinMode: true,
+    ...(mtu === undefined ? {} : { mtu }),
+    ipam: { type: ipamPlugin },
+    capabilities: { ips: true, 'io.kubernetes.cri.pod-annotations': true },
+  }
+  const plugins = [
+    bridgePlugin,
+    ...(network.dns ? [{ type: ipamPlugin, addsDns: true }] : []),
+    ...further.map((plugin) => configurations[plugin]),
+  ]
+  // A runtime may stop a container if CHECK fails.
+  const flags = network.failsAtCheck ? { disableCheck: true } : {}
+  const conflist = { ...versionsOf(network.versions), name, ...flags, plugins }
+  return `${JSON.stringify(conflist, undefined, 2)}\n`
+}
+
+/** Explains why runtimes cannot read a file. They need JSON in UTF-8 without a byte-order mark. */
+export function unreadable(file: Uint8Array): string | undefined {
+  const parsed = parseJson(writtenText(file))
+  if ('faultAt' in parsed) return `it is no JSON: ${parsed.faultAt}`
+  const strict = parseJson(new TextDecoder('utf-8', { ignoreBOM: true }).decode(file))
+  return 'faultAt' in strict ? `it is not plain UTF-8: ${strict.faultAt}` : undefined
+}
+
+/** Returns the name if the text is one of our networks, otherwise undefined. */
+export function ownName(text: string): string | undefined {
+  try {
+    const { name, plugins } = JSON.parse(text) as {
+      name?: unknown
+      plugins?: { ipam?: { type?: unknown } }[]
+    }
+    const isOurs = plugins?.some((plugin) => plugin?.ipam?.type === ipamPlugin) === true
+    return isOurs && typeof name === 'string' ? name : undefined
+  } catch {
+    // The text is not JSON, or has another structure.
+    return undefined
+  }
+}
+
+const configurations: Readonly<Record<FurtherPlugin, object>> = {
+  portmap: { type: 'portmap', snat: true, capabilities: { portMappings: true } },
+  bandwidth: { type: 'bandwidth', capabilities: { bandwidth: true } },
+}
+
+/**
+ * Since version 1.1.0, which added STATUS and GC, runtimes read the list of versions and take the highest that they
+ * support. Older ones refuse an unknown `cniVersion`, whatever the plugins support.
+ */
+function versionsOf(common: readonly Version[]): object {
+  const plain = common.filter((version) => !isAtLeast(version, '1.1.0')).at(-1)
+  const newest = common.at(-1)
+  if (plain === undefined || plain === newest) return { cniVersion: newest }
+  return { cniVersion: plain, cniVersions: common.filter((version) => isAtLeast(version, plain)) }
+}
+
+/**
+ * True if this bandwidth plugin crashes at CHECK for a container without a limit, as all versions before 1.9.1 do.
+ * `about`: what it prints without a command. Debian's version does not print its number.
+ */
+export function crashesAtCheck(about: string): boolean {
+  const [, major = 0, minor = 0, patch = 0] = (
+    /plugin v?(\d+)\.(\d+)\.(\d+)/.exec(about) ?? []
+  ).map(Number)
+  return major * 1e6 + minor * 1e3 + patch < 1_009_001
+}
+
+export function knownVersions(answer: string): readonly Version[] {
+  try {
+    const { supportedVersions } = JSON.parse(answer) as { supportedVersions?: unknown }
+    return Array.isArray(supportedVersions) ? supportedVersions.filter(isVersion) : []
+  } catch {
+    // This is not a CNI plugin.
+    return []
+  }
+}

@@ -1,0 +1,53 @@
+/**
+ * Reports why a call failed, with the codes of the CNI specification. Temporary failures ask the runtime to try again
+ * later.
+ */
+
+import type { LeaseRefusal } from '../../../core/addresses/lease.ts'
+
+const codes = {
+  version: 1,
+  unsupportedField: 2,
+  environment: 4,
+  decoding: 6,
+  config: 7,
+  tryLater: 11,
+  unavailable: 50,
+  /** Not in the specification: the attachment's leases differ from the runtime's information. */
+  leaseDiffers: 100,
+} as const
+
+export class Failure {
+  readonly kind: keyof typeof codes
+  readonly message: string
+
+  constructor(kind: keyof typeof codes, message: string) {
+    this.kind = kind
+    this.message = message
+  }
+}
+
+/** `version`: the version of the configuration. */
+export function failureText({ kind, message }: Failure, version: string): string {
+  return `${JSON.stringify({ cniVersion: version, code: codes[kind], msg: message })}\n`
+}
+
+/**
+ * go-cni ignores a DEL error that contains one of these words, and its caller then forgets the container. Our own
+ * messages have none, but text from the configuration may.
+ */
+export const withoutSwallowedWords = ({ kind, message }: Failure): Failure =>
+  new Failure(
+    kind,
+    message.replace(/not found|no such file/gi, (words) => words.replace(' ', '_')),
+  )
+
+const forGood: ReadonlySet<string> = new Set<LeaseRefusal>([
+  'address-outside',
+  'address-unusable',
+  'other-address',
+])
+
+/** Converts a refusal of the agent. Temporary ones become "try again later". */
+export const refusal = ({ code, message }: { code: string; message: string }): Failure =>
+  new Failure(forGood.has(code) ? 'config' : 'tryLater', message)

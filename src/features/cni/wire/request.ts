@@ -1,0 +1,193 @@
+/** Checks a CNI call as far as that is possible without the agent. */
+
+import type { Attachment, Witness } from '../../../core/addresses/lease.ts'
+import type { Naming } from '../../../core/addresses/naming.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import {
+  type PreviousAddresses,
+  previousAddresses,
+  type ValidAttachments,
+  validAttachments,
+} from './answers.ts'
+import { type Arguments, type Asked, askedAddresses, nameIn, parseArguments } from './asked.ts'
+import type { Call } from './call.ts'
+import type { CallTime } from './call-time.ts'
+import { Failure, withoutSwallowedWords } from './failure.ts'
+import { asObject, type JsonObject, quoted } from './json.ts'
+import { namingIn } from './naming.ts'
+import { isAtLeast, isName, type Netconf, nameRule, parseNetconf } from './netconf.ts'
+
+export interface AddRequest {
+  readonly type: 'add'
+  readonly conf: Netconf
+  readonly attachment: Attachment
+  readonly name: string
+  readonly naming: Naming | undefined
+  readonly asked: readonly Asked[]
+  readonly witness: Witness
+}
+
+/** The plugin runs after `bridge`, whose versions before 1.2 drop the resolver from the answer to ADD. */
+export interface DnsRequest {
+  readonly type: 'dns'
+  readonly attachment: Attachment
+  readonly result: JsonObject
+}
+
+export interface DelRequest {
+  readonly type: 'del'
+  readonly attachment: Attachment
+  /** The container's addresses according to the runtime. Empty if its namespace is gone. */
+  readonly previous: readonly Address[]
+}
+
+export interface CheckRequest {
+  readonly type: 'check'
+  readonly attachment: Attachment
+  readonly previous: PreviousAddresses
+}
+
+export interface GcRequest {
+  readonly type: 'gc'
+  readonly network: string
+  readonly valid: ValidAttachments
+}
+
+export type Request =
+  | AddRequest
+  | DnsRequest
+  | DelRequest
+  | CheckRequest
+  | GcRequest
+  | { readonly type: 'status' }
+
+export function parseRequest(call: Call): Request | Failure {
+  const command = call.entries.get('CNI_COMMAND') ?? ''
+  const parsed = parse(command, call)
+  return command === 'DEL' && parsed instanceof Failure ? withoutSwallowedWords(parsed) : parsed
+}
+
+export function callTimeOf({ entries }: Call): CallTime {
+  const uptimeMs = Number(entries.get('STARLING_UPTIME_MS'))
+  return {
+    bootId: entries.get('STARLING_BOOT_ID') ?? '',
+    // Without a valid time the call counts as older than everything, so that it undoes nothing.
+    uptimeMs: Number.isSafeInteger(uptimeMs) ? uptimeMs : 0,
+  }
+}
+
+/** The version of the plugin's own protocol. */
+const protocol = '1'
+
+function parse(command: string, call: Call): Request | Failure {
+  if (call.entries.get('STARLING_PROTOCOL') !== protocol) {
+    const message = 'the plugin starling-ipam is of another version than the agent'
+    return new Failure('environment', `${message}: starling cni install replaces it`)
+  }
+  const needed = variables.get(command)
+  if (!needed) {
+    return new Failure('environment', `unknown CNI_COMMAND ${quoted(command)}`)
+  }
+  const missing = needed.filter((name) => !call.entries.get(name))
+  if (missing.length > 0) {
+    return new Failure('environment', `${command} needs ${missing.join(', ')}`)
+  }
+  const conf = parseNetconf(call.config)
+  if (conf instanceof Failure) return conf
+  const least =
+    command === 'CHECK' ? '0.4.0' : ['GC', 'STATUS'].includes(command) ? '1.1.0' : '0.1.0'
+  if (!isAtLeast(conf.version, least)) {
+    return new Failure('version', `config version ${conf.version} does not allow ${command}`)
+  }
+  if (command === 'STATUS') return { type: 'status' }
+  if (conf.network === '') return new Failure('config', 'the configuration has no name')
+  if (command === 'GC') return gc(conf)
+  const attachment = attachmentOf(call, conf)
+  if (attachment instanceof Failure) return attachment
+  switch (command) {
+    case 'ADD':
+      return conf.json.addsDns === true ? dns(conf, attachment) : add(call, conf, attachment)
+    case 'CHECK':
+      return check(conf, attachment)
+    default:
+      return { type: 'del', attachment, previous: addressesOf(call, conf) }
+  }
+}
+
+/**
+ * If the container ended long before its DEL, another one may have its addresses. Bad data from the runtime never makes
+ * a DEL fail.
+ */
+function addressesOf({ entries }: Call, { json }: Netconf): readonly Address[] {
+  if (!entries.get('STARLING_NETNS')) return []
+  const previous = previousAddresses(json)
+  return previous instanceof Failure ? [] : (previous ?? [])
+}
+
+const variables: ReadonlyMap<string, readonly string[]> = new Map([
+  ['ADD', ['CNI_CONTAINERID', 'CNI_NETNS', 'CNI_IFNAME', 'CNI_PATH']],
+  ['CHECK', ['CNI_CONTAINERID', 'CNI_NETNS', 'CNI_IFNAME', 'CNI_PATH']],
+  ['DEL', ['CNI_CONTAINERID', 'CNI_IFNAME', 'CNI_PATH']],
+  ['GC', ['CNI_PATH']],
+  ['STATUS', ['CNI_PATH']],
+])
+
+function attachmentOf({ entries }: Call, { network }: Netconf): Attachment | Failure {
+  const id = entries.get('CNI_CONTAINERID') ?? ''
+  const ifname = entries.get('CNI_IFNAME') ?? ''
+  if (!isName(id)) {
+    return new Failure('environment', `CNI_CONTAINERID ${quoted(id)} is none: ${nameRule}`)
+  }
+  if (!isInterface(ifname)) {
+    const message = `CNI_IFNAME ${quoted(ifname)} is none: 1 to 15 characters without /, : and blanks`
+    return new Failure('environment', message)
+  }
+  return { door: 'cni', network, id, ifname }
+}
+
+/** Applies the kernel's rules. The limit is in bytes. */
+const isInterface = (text: string): boolean =>
+  /^[^\s/:\0]{1,15}$/u.test(text) &&
+  new TextEncoder().encode(text).length <= 15 &&
+  text !== '.' &&
+  text !== '..'
+
+function add(call: Call, conf: Netconf, attachment: Attachment): AddRequest | Failure {
+  const given: Arguments = parseArguments(call.entries.get('CNI_ARGS') ?? '')
+  const asked = askedAddresses(conf.json, given)
+  if (asked instanceof Failure) return asked
+  const families = asked.map(({ address }) => address.family)
+  if (!isAtLeast(conf.version, '0.3.0') && new Set(families).size < families.length) {
+    const message = `cniVersion ${conf.version} has room for one address of each family`
+    return new Failure('config', message)
+  }
+  return {
+    type: 'add',
+    conf,
+    attachment,
+    name: nameIn(given, attachment.ifname),
+    naming: namingIn(given, conf.json, attachment.id),
+    asked,
+    witness: {
+      bootId: call.entries.get('STARLING_BOOT_ID') ?? '',
+      path: call.entries.get('CNI_NETNS') ?? '',
+      inode: call.entries.get('STARLING_NETNS') ?? '',
+    },
+  }
+}
+
+function dns({ json }: Netconf, attachment: Attachment): DnsRequest | Failure {
+  const result = asObject(json.prevResult)
+  if (result) return { type: 'dns', attachment, result }
+  return new Failure('config', 'addsDns needs prevResult: put this plugin after bridge')
+}
+
+function check(conf: Netconf, attachment: Attachment): CheckRequest | Failure {
+  const previous = previousAddresses(conf.json)
+  return previous instanceof Failure ? previous : { type: 'check', attachment, previous }
+}
+
+function gc(conf: Netconf): GcRequest | Failure {
+  const valid = validAttachments(conf.json)
+  return valid instanceof Failure ? valid : { type: 'gc', network: conf.network, valid }
+}

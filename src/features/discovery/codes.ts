@@ -1,0 +1,24 @@
+/** Codes about discovery on the LAN. */
+
+import { problem, type Reported, warn } from '../../core/codes/code.ts'
+
+declare module '../../core/note.ts' {
+  interface FeatureCodes {
+    discovery: typeof codes
+  }
+}
+
+export const codes = {
+  /** `subject`: the interface used for discovery. */
+  'discovery-failed': problem<Reported>({
+    meaning:
+      'Multicast DNS fails: another program holds UDP port 5353, a firewall refuses the packets, or somebody floods the port. Seeds and connections still work.',
+    examples: [{ subject: 'eth0', reason: 'EADDRINUSE' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `the agent finds no others by multicast DNS on ${subject}: ${reason}`,
+        'allow UDP port 5353 there, and let no program hold it for itself (ss -ulpn sport = 5353); or use --seed and --discover off',
+      ),
+    check: '`nft list ruleset`',
+  }),
+}

@@ -1,0 +1,236 @@
+/** Implements `Discovery` by multicast DNS. Asks less and less often and remembers who answered. */
+
+import type { Backoff } from '../../core/step/backoff.ts'
+import { backoffMs } from '../../core/step/backoff.ts'
+import type { Millis } from '../../core/step/rng.ts'
+import type { Discovery, DiscoveryEvent, DiscoveryOptions } from '../../ports/discovery.ts'
+import { isLinkLocalText, type MulticastLink, multicastLinkOn } from './link.ts'
+import { Neighbours } from './neighbours.ts'
+import { answer, clusterNames, instanceName, question, read, ttlMs } from './packet.ts'
+import { type MulticastSocket, openSocket } from './socket.ts'
+
+export interface MdnsOptions extends DiscoveryOptions {
+  readonly open?: typeof openSocket
+  readonly findLink?: typeof multicastLinkOn
+}
+
+/** Intervals between questions, as in RFC 6762, 5.2. */
+const pauses: Backoff = { minMs: 1_000, maxMs: 120_000 }
+/** Random delay, so that hosts do not answer at the same moment (RFC 6762, 6). */
+const answerMs = { least: 20, spread: 100 }
+/** Minimum time between two answers, which limits the cost of questions. */
+const answerAgainMs = 1_000
+/** Packets per second. Beyond that the socket is closed for a while, so that a flood costs nothing. */
+const packetsMax = 250
+const floodedMs = 10_000
+/** The kernel tests a new IPv6 address for a second or two before it can be used, and joining nodes wait for three. */
+const retryMs = 1_000
+
+type Uplink = Parameters<Discovery['follow']>[0]
+
+export class MdnsDiscovery implements Discovery {
+  readonly #options: MdnsOptions
+  readonly #names: readonly string[]
+  readonly #instance = instanceName()
+  readonly #neighbours = new Neighbours()
+  readonly #packets = { since: Number.NEGATIVE_INFINITY, count: 0 }
+  #deliver: ((event: DiscoveryEvent) => void) | undefined
+  #uplink: Uplink = { link: '', nextHops: [] }
+  /** The socket's link and address. Undefined without a socket. */
+  #place: MulticastLink | undefined
+  #socket: MulticastSocket | undefined
+  #questions = 0
+  #askAt: Millis = Number.POSITIVE_INFINITY
+  #answerAt: Millis = Number.POSITIVE_INFINITY
+  #answeredAt: Millis = Number.NEGATIVE_INFINITY
+  /** How often to announce this node. A new one does it twice. */
+  #announces = 0
+  #cancel: (() => void) | undefined
+  #trouble: { readonly link: string; readonly reason: string } | undefined
+
+  constructor(options: MdnsOptions) {
+    this.#options = options
+    this.#names = clusterNames(options.cluster, options.clusterKeys)
+  }
+
+  start(deliver: (event: DiscoveryEvent) => void): void {
+    this.#deliver = deliver
+  }
+
+  follow(uplink: Uplink): void {
+    this.#uplink = uplink
+    this.#settle()
+    this.#arm()
+  }
+
+  async stop(): Promise<void> {
+    this.#deliver = undefined
+    this.#cancel?.()
+    if (this.#answeredAt > Number.NEGATIVE_INFINITY) await this.#say(0)
+    await this.#close()
+  }
+
+  /** Moves the socket to the uplink and its present addresses. */
+  #settle(): void {
+    const { link, nextHops } = this.#uplink
+    const { findLink: find = multicastLinkOn, clock } = this.#options
+    const place = link === '' ? undefined : find(link, nextHops)
+    if (this.#socket && placeText(place) === placeText(this.#place)) return
+    void this.#close()
+    if (this.#place?.link !== place?.link) this.#forgetAll()
+    this.#place = place
+    if (!place) return this.#told(undefined)
+    this.#open(place)
+    this.#questions = 0
+    this.#askAt = this.#soon(clock.now())
+    this.#announces = 2
+    this.#answerAt = this.#askAt
+  }
+
+  #open(place: MulticastLink): void {
+    const { open = openSocket, clock } = this.#options
+    const socket = open(place, {
+      heard: (bytes, sender, from) => {
+        if (this.#socket === socket) this.#heard(bytes, sender, from)
+      },
+      failed: (reason) => {
+        if (this.#socket !== socket) return
+        this.#told({ link: place.link, reason })
+        this.#pause(clock.now() + retryMs)
+      },
+    })
+    this.#socket = socket
+  }
+
+  /** Closes the socket until then. */
+  #pause(until: Millis): void {
+    void this.#close()
+    this.#askAt = until
+    this.#answerAt = Number.POSITIVE_INFINITY
+    this.#arm()
+  }
+
+  async #close(): Promise<void> {
+    const socket = this.#socket
+    this.#socket = undefined
+    this.#askAt = Number.POSITIVE_INFINITY
+    this.#answerAt = Number.POSITIVE_INFINITY
+    await socket?.close()
+  }
+
+  #heard(bytes: Uint8Array, sender: string, from: 'its-port' | 'another-port'): void {
+    const now = this.#options.clock.now()
+    if (this.#isFlooded(now)) return
+    const heard = read(bytes, this.#names)
+    if (!heard) return
+    const { says, asks } = heard
+    if (says) {
+      if (says.instance === this.#instance || from === 'another-port') return
+      if (isLinkLocalText(sender)) return
+      if (this.#neighbours.heard({ address: sender, port: says.port }, says.forMs, now))
+        this.#tell()
+      return
+    }
+    // This node also hears answers to other nodes' questions (RFC 6762, 7.3), so in a large cluster one question serves
+    // all.
+    if (asks && this.#pauseMs >= pauses.maxMs) this.#askAt = now + this.#spread(this.#pauseMs)
+    this.#answerSoon(now)
+    this.#arm()
+  }
+
+  #answerSoon(now: Millis): void {
+    const at = Math.max(this.#soon(now), this.#answeredAt + answerAgainMs)
+    if (this.#options.port !== undefined) this.#answerAt = Math.min(this.#answerAt, at)
+  }
+
+  #isFlooded(now: Millis): boolean {
+    if (now - this.#packets.since >= 1_000) {
+      this.#packets.since = now
+      this.#packets.count = 0
+    }
+    this.#packets.count += 1
+    if (this.#packets.count <= packetsMax) return false
+    const link = this.#uplink.link
+    this.#told({ link, reason: `more than ${packetsMax} packets came in a second` })
+    this.#pause(now + floodedMs)
+    return true
+  }
+
+  #arm(): void {
+    this.#cancel?.()
+    const at = Math.min(this.#askAt, this.#answerAt)
+    if (!Number.isFinite(at) || !this.#deliver) return
+    this.#cancel = this.#options.clock.schedule(at, () => this.#wake())
+  }
+
+  #wake(): void {
+    const now = this.#options.clock.now()
+    if (this.#neighbours.forget(now)) this.#tell()
+    // An address may have changed, or the socket may be lost.
+    if (this.#askAt <= now) this.#settle()
+    if (this.#askAt <= now) this.#ask(now)
+    if (this.#answerAt <= now) this.#answer(now)
+    this.#arm()
+  }
+
+  #ask(now: Millis): void {
+    void this.#socket?.send(question(this.#names))
+    // The second question shows that the socket works, which ends an earlier problem.
+    if (this.#questions > 0) this.#told(undefined)
+    this.#askAt = now + this.#spread(this.#pauseMs)
+    this.#questions += 1
+  }
+
+  #answer(now: Millis): void {
+    this.#answerAt = Number.POSITIVE_INFINITY
+    if (this.#options.port === undefined) return
+    void this.#say(ttlMs)
+    this.#answeredAt = now
+    this.#announces -= 1
+    if (this.#announces > 0) this.#answerAt = now + answerAgainMs
+  }
+
+  async #say(forMs: number): Promise<void> {
+    const { port } = this.#options
+    if (port === undefined) return
+    await this.#socket?.send(answer(this.#names, { instance: this.#instance, port, forMs }))
+  }
+
+  #soon(now: Millis): Millis {
+    return now + answerMs.least + answerMs.spread * this.#options.rng()
+  }
+
+  get #pauseMs(): number {
+    return backoffMs(pauses, this.#questions + 1)
+  }
+
+  #spread(pauseMs: number): number {
+    return pauseMs * (1 + this.#options.rng() / 4)
+  }
+
+  #forgetAll(): void {
+    if (this.#neighbours.all.length === 0) return
+    this.#neighbours.clear()
+    this.#tell()
+  }
+
+  #tell(): void {
+    this.#deliver?.({ type: 'neighbours-heard', neighbours: this.#neighbours.all })
+  }
+
+  #told(trouble: { readonly link: string; readonly reason: string } | undefined): void {
+    const before = this.#trouble
+    if (before?.link === trouble?.link && before?.reason === trouble?.reason) return
+    this.#trouble = trouble
+    const report = ({ link, reason }: NonNullable<typeof trouble>, active: boolean) =>
+      this.#deliver?.({
+        type: 'trouble-reported',
+        trouble: { code: 'discovery-failed', subject: link, reason, active },
+      })
+    if (before && before.link !== trouble?.link) report(before, false)
+    if (trouble) report(trouble, true)
+  }
+}
+
+const placeText = (at: MulticastLink | undefined): string =>
+  at ? [at.link, at.interface, at.source, ...at.networks.map(({ text }) => text)].join(' ') : ''

@@ -1,0 +1,37 @@
+/** Finds other nodes on the LAN by multicast DNS. */
+
+import { grouped, one } from '../../config/field.ts'
+import { type Parser, wrong } from '../../config/parsers.ts'
+import { feature } from '../feature.ts'
+import { codes } from './codes.ts'
+
+/** Also accepts `true` and `false`, because a flag without a value means true. */
+const onOffAuto: Parser<'on' | 'off' | 'auto'> = (written) => {
+  if (/^(true|on)$/i.test(written)) return { value: 'on' }
+  if (/^(false|off)$/i.test(written)) return { value: 'off' }
+  return written.toLowerCase() === 'auto'
+    ? { value: 'auto' }
+    : wrong('is not known here', 'write on, off or auto')
+}
+
+const settings = grouped('Cluster', {
+  discover: one(onOffAuto, {
+    value: 'on|off|auto',
+    default: ['auto'],
+    about:
+      'Finds nodes on the LAN by multicast DNS. auto: if there is a cluster key. The flag alone means on.',
+    trade: "Without a cluster key, all agents on the LAN with this cluster's name join.",
+    bounds: 'on, off or auto',
+    isSwitch: true,
+    shared: 'optional',
+  }),
+})
+
+export const discovery = feature({
+  title: 'Discovery',
+  settings,
+  codes,
+  isOn: ({ discover, clusterKey }) =>
+    discover === 'on' || (discover === 'auto' && clusterKey !== undefined),
+  agent: () => import('./agent.ts'),
+})

@@ -1,0 +1,112 @@
+/** Checks that Docker's own firewall rules let routed packets reach its containers. */
+
+import { type Flavour, savedTable } from '../../../adapters/firewall/flavours.ts'
+import {
+  type Check,
+  type Facts,
+  type Findings,
+  fail,
+  judged,
+  ok,
+} from '../../../cli/doctor/check.ts'
+import { ofFirewall } from '../../../cli/doctor/firewall-checks.ts'
+import { contains, type Prefix, parsePrefix } from '../../../core/ip/prefix.ts'
+import { counted, listed } from '../../../core/text/listed.ts'
+
+export const checks: readonly Check[] = ofFirewall([
+  {
+    code: 'docker-raw',
+    wrong:
+      'Docker 28.2 and later drops packets to containers that arrive on another interface than their bridge.',
+    mend: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
+    judge: (facts) =>
+      judgeDocker(facts, "to containers' addresses", ({ saved }, { bridge, subnets }) =>
+        rulesOf(saved, 'raw')
+          .filter(({ chain, rule }) => {
+            if (chain !== 'PREROUTING' || !rule.endsWith('-j DROP')) return false
+            const to = parsePrefix(/(?:^| )-d (\S+)/.exec(rule)?.[1] ?? '')
+            const isOurs = to !== undefined && subnets.some((subnet) => contains(subnet, to))
+            return isOurs || rule.includes(`! -i ${bridge} `)
+          })
+          .map(({ rule }) => rule),
+      ),
+  },
+  {
+    code: 'docker-filter',
+    wrong: 'Docker 28 and later drops packets to ports that it does not publish.',
+    mend: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
+    judge: (facts) =>
+      judgeDocker(facts, 'to ports that it does not publish', ({ saved }, { bridge }) =>
+        rulesOf(saved, 'filter')
+          .filter(
+            ({ chain, rule }) =>
+              /^DOCKER/.test(chain) &&
+              chain !== 'DOCKER-USER' &&
+              rule.endsWith('-j DROP') &&
+              rule.includes(`-o ${bridge} `) &&
+              rule.includes(`! -i ${bridge} `),
+          )
+          .map(({ rule }) => rule),
+      ),
+  },
+  {
+    code: 'docker-nft',
+    wrong: 'Docker with `--firewall-backend=nftables` drops packets to containers.',
+    mend: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
+    judge: judgeNft,
+  },
+])
+
+/** Docker reaches these chains by maps, which hide them from the evaluator. */
+function judgeNft({ forwarding, setup: { bridge } }: Facts): Findings {
+  return judged(forwarding, "Docker's tables of nftables", (bases) => {
+    const dropping = bases
+      .filter(({ table }) => table === 'docker-bridges')
+      .flatMap(({ family, others }) => {
+        const drops = (chain: string, part = '') =>
+          others
+            .get(chain)
+            ?.rules.some(({ action, text }) => action.type === 'drop' && text.includes(part))
+            ? `${family} ${chain}`
+            : []
+        return [
+          drops('raw-PREROUTING', ` ${bridge} `),
+          drops(`filter-forward-in__${bridge}`),
+        ].flat()
+      })
+    if (dropping.length === 0) return ok("Docker's nftables rules drop nothing for the bridge")
+    return fail(`Docker drops packets to containers: ${listed([...new Set(dropping)])}`, anewMend)
+  })
+}
+
+const anewMend =
+  'create the network again: docker network rm NAME; starling docker network NAME (it sets gateway_mode_ipv4=nat-unprotected)'
+
+interface Ours {
+  readonly bridge: string
+  readonly subnets: readonly Prefix[]
+}
+
+function judgeDocker(
+  { iptables, setup, agent }: Facts,
+  what: string,
+  find: (flavour: Flavour, ours: Ours) => readonly string[],
+): Findings {
+  const subnets = (agent?.status.claims ?? []).flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
+  return judged(iptables, "Docker's rules", (all) => {
+    const found = all.flatMap((flavour) => find(flavour, { bridge: setup.bridge, subnets }))
+    if (found.length === 0) return ok(`Docker drops no packets ${what}`)
+    const rules = counted(found.length, 'rule')
+    return fail(`Docker drops packets ${what} (${rules}: ${found[0]})`, anewMend)
+  })
+}
+
+interface Rule {
+  readonly chain: string
+  readonly rule: string
+}
+
+const rulesOf = (saved: string, table: string): Rule[] =>
+  [...savedTable(saved, table).rules].flatMap(([chain, rules]) =>
+    rules.map((rule) => ({ chain, rule: rule.trim() })),
+  )

@@ -1,0 +1,102 @@
+/** Finds Docker for `starling up`, and takes starling's network away for `starling down`. */
+
+import { existsSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { basename } from 'node:path'
+import type { DnsMessage, ProblemMessage } from '../../../adapters/api/proto/starling.ts'
+import {
+  type Connection,
+  type InstalledAgent,
+  isInstalled,
+  type Remains,
+  type Runtime,
+  usualNetwork,
+} from '../../../cli/runtime.ts'
+import { listed } from '../../../core/text/listed.ts'
+import { daemonJson, globalDns, networkMemo } from '../dockerd.ts'
+import { type Engine, EngineError, engineAt } from '../engine.ts'
+import type { Own } from '../feature.ts'
+import { ipamDriver } from './network.ts'
+
+export const runtime: Runtime<Own> = { name: 'Docker', find, dnsAdvice, reword, findRemains }
+
+type Config = InstalledAgent<Own>['config']
+
+async function find({ dockerPlugin }: Config): Promise<Connection | false> {
+  const host = process.env.DOCKER_HOST || 'unix:///var/run/docker.sock'
+  // podman can answer at Docker's socket, but has no IPAM drivers.
+  if (isInstalled('podman') && !isInstalled('dockerd')) return false
+  try {
+    const networks = await engineAt(host).networks()
+    if (!dockerPlugin) return { skipped: 'the setting dockerPlugin is off' }
+    // The bridge can have only one network.
+    const own = networks.find((each) => each.ipamDriver === ipamDriver)
+    return { command: ['docker', 'network', own?.name ?? usualNetwork] }
+  } catch (thrown) {
+    if (!(thrown instanceof EngineError)) throw thrown
+    return (
+      isInstalled('dockerd') && {
+        skipped: 'dockerd does not answer; start it, and run starling up again',
+      }
+    )
+  }
+}
+
+/** An IPAM driver cannot tell Docker of a resolver. */
+function dnsAdvice({ nameservers, addresses }: DnsMessage): string[] {
+  // An agent of an earlier version has only its gateways.
+  const [address] = [...nameservers, ...addresses]
+  return [
+    `Docker's containers find each other by name with --dns ${address}.`,
+    'docs/compose.md has the lines for Compose.',
+  ]
+}
+
+/** The agent knows a Docker network only by its id, which stays if Docker does not tell the name within a second. */
+async function reword(problem: ProblemMessage): Promise<ProblemMessage> {
+  const id = /^docker network rm (\w+)/.exec(problem.mend)?.[1]
+  if (!id) return problem
+  const host = process.env.DOCKER_HOST ?? 'unix:///var/run/docker.sock'
+  const name = await engineAt(host, 1_000)
+    .nameOf(id)
+    .catch(() => id)
+  const message = `${problem.message} (Docker network ${name})`
+  return { ...problem, message, mend: problem.mend.replace(id, name) }
+}
+
+async function findRemains({ config, isUsual, status }: InstalledAgent<Own>): Promise<Remains> {
+  const socket = config.dockerSocket ?? '/run/docker.sock'
+  const engine = engineAt(process.env.DOCKER_HOST || `unix://${socket}`)
+  const networks = isUsual || config.dockerPlugin ? await ownNetworks(engine, config) : []
+  const attached = await Promise.all(networks.map(engine.attached))
+  const keys = await globalDns(status?.claims.map(({ gateway }) => gateway) ?? [])
+  return {
+    users: attached.flat().map(({ name }) => name),
+    obstacle:
+      keys !== '' &&
+      `Docker's containers would lose their resolver: remove ${keys} from ${daemonJson}, and restart Docker`,
+    // Without its driver, Docker waits 15 s for each address of the network.
+    async removeBeforeLeave(steps) {
+      for (const name of networks) {
+        const stopped = await Promise.all((await engine.stopped(name)).map(engine.container))
+        await steps.take('Docker', ['remove', `network ${name}`], () => engine.remove(name))
+        const names = listed(stopped.map((each) => each.name))
+        if (names)
+          steps.say('warning', `stopped containers cannot start without that network: ${names}`)
+      }
+      if (!steps.isDry) await rm(networkMemo(config.stateDir), { force: true })
+    },
+  }
+}
+
+async function ownNetworks(engine: Engine, { dockerPlugin, stateDir }: Config): Promise<string[]> {
+  const driver = basename(dockerPlugin ?? 'starling', '.sock')
+  try {
+    const networks = await engine.networks()
+    return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driver ? name : []))
+  } catch (thrown) {
+    // A Docker that is only stopped would keep the network, and bring the bridge back.
+    if (!(thrown instanceof EngineError) || existsSync(networkMemo(stateDir))) throw thrown
+    return []
+  }
+}

@@ -1,0 +1,91 @@
+/** Codes about Docker. */
+
+import { nameserver } from '../../core/addresses/naming.ts'
+import { error, problem, type Reported, warn } from '../../core/codes/code.ts'
+import { listed } from '../../core/text/listed.ts'
+
+declare module '../../core/note.ts' {
+  interface FeatureCodes {
+    docker: typeof codes
+  }
+}
+
+export const codes = {
+  /** `reason`: the names of the containers, separated by spaces. */
+  'docker-containers-down': problem<Reported>({
+    meaning:
+      'Docker could not restart these containers, because the agent was not there to give them addresses. Docker does not try again.',
+    examples: [{ subject: 'Docker', reason: 'shop-db-1 shop-web-1' }],
+    describe: ({ subject, reason }) =>
+      error(
+        `${subject} gave up on ${listed(reason.split(' '))} while the agent was down`,
+        `docker start ${reason}`,
+      ),
+    check: "`docker inspect --format '{{.State.Error}}' NAME`",
+    fix: 'Remove a container that is no longer needed.',
+  }),
+  /** `subject`: the network's name. `reason`: `removed`, or the subnets that it has in place of the host's. */
+  'docker-network-missing': problem<Reported>({
+    meaning:
+      "Docker no longer has a network with this host's subnet, so its containers cannot start. `docker system prune` removes the network while no container uses it.",
+    examples: [
+      { subject: 'starling', reason: 'removed' },
+      { subject: 'starling', reason: '172.16.4.0/22' },
+    ],
+    describe: ({ subject, reason }) =>
+      reason === 'removed'
+        ? error(`Docker's network ${subject} was removed`, `starling docker network ${subject}`)
+        : error(
+            `Docker's network ${subject} has ${reason}, which is no longer this host's subnet`,
+            `docker network rm ${subject} && starling docker network ${subject}`,
+          ),
+    check: '`docker network ls`',
+    fix: 'Stop its containers first, and create them again afterwards. If Docker needs no network any more, remove the setting `dockerPlugin`.',
+  }),
+  /** `subject`: Docker's settings file. `reason`: the agent's addresses in it. */
+  'docker-dns-global': problem<Reported>({
+    meaning:
+      "Docker gives the agent's resolver to all containers, also to those that do not use starling. They may reach a stranger's container by name, and lose all names when starling goes.",
+    examples: [{ subject: '/etc/docker/daemon.json', reason: '"dns", "dns-search", "dns-opts"' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `${subject} makes all of Docker's containers depend on starling's resolver`,
+        `remove ${reason} from it and restart Docker; give --dns ${nameserver[4].text} to the containers that need names`,
+      ),
+    check: '`cat /etc/docker/daemon.json`',
+    fix: 'For Compose, see [compose.md](compose.md).',
+  }),
+  'docker-names-missing': problem<Reported>({
+    meaning:
+      "The agent cannot reach Docker's API, which tells the names of its containers. They have addresses, but other hosts cannot look them up.",
+    examples: [
+      {
+        subject: 'Docker',
+        reason: 'cannot talk to the Docker of /run/docker.sock: connect ENOENT',
+      },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `new containers of ${subject} have no names: ${reason}`,
+        "set dockerSocket to Docker's socket, and mount it if the agent runs in a container",
+      ),
+    check: '`starling config`; `starling ip list`',
+    fix: 'See [names.md](names.md#docker). With `dockerSocket: none` the agent does not ask.',
+  }),
+  'bridge-in-use': {
+    meaning: "Another Docker network already has this host's bridge or subnet.",
+    fix: 'Use that network, or remove it first.',
+  },
+  'docker-refused': {
+    meaning: 'Docker refused.',
+    fix: 'The message says why.',
+  },
+  'docker-unreachable': {
+    meaning: 'Docker does not answer on its socket.',
+    fix: 'Start Docker, or name its socket: --docker-host.',
+  },
+  'no-ipv4': {
+    meaning: 'This host has no IPv4 subnet, and this Docker needs one.',
+    fix: 'Use Docker 28 or later, or give all agents an IPv4 --pool.',
+  },
+}

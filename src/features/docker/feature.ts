@@ -1,0 +1,57 @@
+/** Gives Docker's containers addresses, as its IPAM driver. */
+
+import { grouped, one } from '../../config/field.ts'
+import { absolutePath, type Parser, wrong } from '../../config/parsers.ts'
+import { feature } from '../feature.ts'
+import { codes } from './codes.ts'
+
+/** Accepts a path that ends in .sock, because Docker finds no other plugin. `none` becomes undefined. */
+const socketOrNone =
+  (usual: string): Parser<string | undefined> =>
+  (written) => {
+    if (written === 'none') return { value: undefined }
+    const path = absolutePath(107)(written)
+    if ('mend' in path || /[^/]\.sock$/.test(path.value)) return path
+    return wrong('does not end in .sock', `write ${usual}`)
+  }
+
+const settings = grouped('Process', {
+  dockerPlugin: one(socketOrNone('/run/docker/plugins/starling.sock'), {
+    value: 'path',
+    default: ['none'],
+    about: 'Socket where Docker asks for addresses. Its file name is the name of the IPAM driver.',
+    trade: 'Docker finds `/run/docker/plugins/starling.sock` by itself.',
+    bounds: 'absolute path of at most 107 bytes that ends in .sock, or `none`',
+    suggested: '/run/docker/plugins/starling.sock',
+    isPlace: true,
+  }),
+  dockerSocket: one(socketOrNone('/run/docker.sock'), {
+    value: 'path',
+    default: ['/run/docker.sock'],
+    about: "Socket of Docker's API, where the agent reads the names and the state of containers.",
+    bounds: 'as dockerPlugin',
+    isPlace: true,
+  }),
+})
+
+export type Own = typeof settings
+
+export const docker = feature({
+  title: 'Docker',
+  settings,
+  check(parsed, refuse) {
+    if (parsed.dockerPlugin !== undefined && parsed.dockerPlugin === parsed.socket) {
+      refuse(
+        'dockerPlugin',
+        `dockerPlugin is ${parsed.socket}, the socket of the operator API`,
+        'write /run/docker/plugins/starling.sock or another path',
+      )
+    }
+  },
+  codes,
+  isOn: ({ dockerPlugin }) => dockerPlugin !== undefined,
+  agent: () => import('./agent.ts'),
+  commands: () => import('./cli/commands.ts'),
+  runtime: () => import('./cli/runtime.ts'),
+  checks: () => import('./cli/checks.ts'),
+})

@@ -1,0 +1,97 @@
+/** Reports what keeps Docker's containers from starting or from finding each other. */
+
+import { readFile, writeFile } from 'node:fs/promises'
+import type { Trouble } from '../../core/event.ts'
+import type { Operator } from '../../ports/operator.ts'
+import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { daemonJson, globalDns, networkMemo } from './dockerd.ts'
+import { type Engine, type Network, unlessGone } from './engine.ts'
+
+export interface HealthParts {
+  readonly engine: Pick<Engine, 'networks' | 'stopped' | 'container'>
+  readonly driver: string
+  readonly stateDir: string
+  readonly operator: Pick<Operator, 'view'>
+  readonly tell: (trouble: Trouble) => void
+}
+
+type Reporter = ReturnType<typeof troubleReporter>
+
+export class DockerHealth {
+  readonly #parts: HealthParts
+  readonly #reportDown: Reporter
+  readonly #reportDns: Reporter
+  #reportNetwork: Reporter = () => undefined
+  /** The names of the containers that Docker has given up on, by id. */
+  readonly #down = new Map<string, string>()
+  /** The name that the driver's network last had. Empty if it never existed. */
+  #name = ''
+  /** Undefined while Docker's networks are unknown. */
+  #networks: readonly Network[] | undefined
+
+  constructor(parts: HealthParts) {
+    const { tell } = parts
+    this.#parts = parts
+    this.#reportDown = troubleReporter(tell, { code: 'docker-containers-down', subject: 'Docker' })
+    this.#reportDns = troubleReporter(tell, { code: 'docker-dns-global', subject: daemonJson })
+  }
+
+  /** dockerd reads its settings, and gives up on containers, before it answers. */
+  async connected(): Promise<void> {
+    const { engine, operator, stateDir, driver } = this.#parts
+    const gateways = operator.view().ipam.subnets.map(({ gateway }) => gateway.text)
+    this.#reportDns(await globalDns(gateways))
+    // A missing or unreadable file only costs the report of a missing network.
+    this.#rename((await readFile(networkMemo(stateDir), 'utf8').catch(() => this.#name)).trim())
+    await this.readNetworks()
+    for (const id of this.#name === '' ? [] : await engine.stopped(this.#name)) {
+      const { name = '', restarts, error = '' } = (await unlessGone(engine.container(id))) ?? {}
+      if (restarts && (error.includes(driver) || /ipam/i.test(error))) this.#down.set(id, name)
+    }
+    this.#tellDown()
+  }
+
+  disconnected(): void {
+    this.#networks = undefined
+    this.#down.clear()
+    this.#tellDown()
+    this.judgeNetwork()
+  }
+
+  /** Called when a container runs or is removed. */
+  recovered(id: string): void {
+    if (this.#down.delete(id)) this.#tellDown()
+  }
+
+  async readNetworks(): Promise<void> {
+    const { engine, driver, stateDir } = this.#parts
+    this.#networks = (await engine.networks()).filter(({ ipamDriver }) => ipamDriver === driver)
+    const [{ name } = { name: this.#name }] = this.#networks
+    const isNew = name !== this.#name
+    this.#rename(name)
+    this.judgeNetwork()
+    // If the disk fails, which is a problem of its own, the name lasts for this run.
+    if (isNew) await writeFile(networkMemo(stateDir), `${name}\n`).catch(() => undefined)
+  }
+
+  judgeNetwork(): void {
+    const own = this.#parts.operator.view().ipam.subnets.map(({ prefix }) => prefix)
+    const [network] = this.#networks ?? []
+    const isOutdated = (subnet: string) =>
+      own.some(({ family, text }) => (family === 6) === subnet.includes(':') && text !== subnet)
+    if (network) this.#reportNetwork(network.subnets.filter(isOutdated).join(' and '))
+    else this.#reportNetwork(this.#networks && this.#name && 'removed')
+  }
+
+  #rename(name: string): void {
+    if (name === this.#name) return
+    this.#name = name
+    this.#reportNetwork(undefined)
+    const condition = { code: 'docker-network-missing', subject: name } as const
+    this.#reportNetwork = troubleReporter(this.#parts.tell, condition)
+  }
+
+  #tellDown(): void {
+    this.#reportDown([...this.#down.values()].sort().join(' '))
+  }
+}

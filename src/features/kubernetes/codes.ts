@@ -1,0 +1,36 @@
+/** Codes about Kubernetes. */
+
+import { problem, type Reported, warn } from '../../core/codes/code.ts'
+
+declare module '../../core/note.ts' {
+  interface FeatureCodes {
+    kubernetes: typeof codes
+  }
+}
+
+export const codes = {
+  'kubernetes-failed': problem<Reported>({
+    meaning:
+      'Requests to the API server fail. Routing goes on, but deleted Nodes keep their subnets, and a new node waits.',
+    examples: [{ subject: 'read Nodes', reason: 'connect ECONNREFUSED 10.96.0.1:443' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `cannot ${subject} in Kubernetes: ${reason}; routes are not affected`,
+        "check the API server and this node's kube-proxy; if the request is forbidden, apply the manifest again",
+      ),
+    check: '`kubectl auth can-i watch nodes --as system:serviceaccount:starling:starling`',
+  }),
+  'bridge-netfilter-off': problem<Reported>({
+    meaning:
+      "Replies between Pods of one node bypass kube-proxy's rules, so a Service fails whenever it picks a Pod on the caller's node.",
+    examples: [
+      { subject: 'net.bridge.bridge-nf-call-iptables', reason: 'br_netfilter is not loaded' },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `Pods cannot reach Services on their own node: ${reason}`,
+        `on the node, now and at each boot: modprobe br_netfilter && sysctl -w ${subject}=1`,
+      ),
+    check: '`sysctl net.bridge`',
+  }),
+}

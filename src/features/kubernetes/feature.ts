@@ -1,0 +1,11 @@
+/** Takes seeds, key and pool from Kubernetes, and follows its Nodes. */
+
+import { feature } from '../feature.ts'
+import { codes } from './codes.ts'
+
+export const kubernetes = feature({
+  title: 'Kubernetes',
+  codes,
+  isOn: (config) => config.kubernetes,
+  agent: () => import('./agent.ts'),
+})

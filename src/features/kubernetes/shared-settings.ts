@@ -1,0 +1,217 @@
+/** Gets the settings that all nodes of a Kubernetes installation share. The first agent chooses them. */
+
+import { randomBytes } from 'node:crypto'
+import { mkdir } from 'node:fs/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Secret } from 'kubernetes-types/core/v1.d.ts'
+import { probe } from '../../adapters/host/probe.ts'
+import { DurableFile, pathOf, readPresent } from '../../adapters/store/durable-file.ts'
+import { readIdentity } from '../../adapters/store/identity.ts'
+import { readStored } from '../../adapters/store/store.ts'
+import { type Log, logTelemetry } from '../../adapters/telemetry/log.ts'
+import { installationFile, isGiven, loadConfig } from '../../config/config.ts'
+import { type Config, zipPools } from '../../config/derived.ts'
+import { printFile, readFile } from '../../config/file.ts'
+import { type LoadedConfig } from '../../config/source.ts'
+import type { Pool } from '../../core/ip/pool.ts'
+import { recordIn } from '../../core/records/record.ts'
+import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
+import type { Outcome } from '../../daemon/hooks.ts'
+import { reasonOf } from '../../ports/thrown.ts'
+import { systemClock } from '../../runtime/system-clock.ts'
+import { ApiServer, StatusError } from './api-server.ts'
+import { type KubernetesNode, nodeKind } from './nodes.ts'
+import { assumedNetwork, declaredNetwork, unusedNetwork, withRoom } from './pools.ts'
+import { listOnce } from './reflector.ts'
+import { askedMs } from './retries.ts'
+
+/** Only these settings are shared, so that no node can reconfigure the others. */
+const sharedKeys = ['clusterKey', 'pool', 'prefixLength'] as const
+/** Lists have commas. */
+type Shared = { readonly [Key in (typeof sharedKeys)[number]]?: string }
+
+/** A node that has run before starts without the API server after this time. */
+const patienceMs = 3_000
+
+/** Writes the node's copy, which `loadConfig` reads. Returns undefined if the agent can start. */
+export async function fetchSharedSettings(
+  loaded: LoadedConfig,
+  stop: AbortSignal,
+): Promise<Outcome | undefined> {
+  const log = logTelemetry({ ...loaded.config.log, clock: systemClock })
+  try {
+    if (new ApiServer(stop).host === '') {
+      log.error(
+        'kubernetes is set, but the agent is not in a Pod: unset it, or see docs/kubernetes.md',
+      )
+      return 2
+    }
+    await updateCopy(loaded, log, stop)
+    return stop.reason
+  } catch (thrown) {
+    log.error(reasonOf(thrown))
+    return 1
+  } finally {
+    log.close()
+  }
+}
+
+/** A new node waits for the API server until `stop`. */
+async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Promise<void> {
+  const place = { directory: loaded.config.stateDir, name: installationFile }
+  const copy = (await readPresent(place))?.toString()
+  const former = copy ? readCopy(pathOf(place)) : await storedPools(loaded.config)
+  const server = new ApiServer(stop)
+  let shared: Shared | undefined
+  for (let failures = 1; !shared && !stop.aborted; failures += 1) {
+    try {
+      const first = await readSecret(
+        former ? new ApiServer(AbortSignal.timeout(patienceMs)) : server,
+      )
+      shared = await agree(server, first, () => propose(server, loaded, former))
+    } catch (thrown) {
+      shared = former
+      const next = former
+        ? "starting with this node's copy"
+        : "a new node needs the API server and this node's kube-proxy, and tries again"
+      log.warn(`cannot get key and pool from Kubernetes: ${reasonOf(thrown)}; ${next}`)
+      const pauseMs = Math.max(
+        backoffMs(dialBackoff, failures, Math.random),
+        askedMs(thrown, Math.random),
+      )
+      if (!former) await Promise.allSettled([sleep(pauseMs, 0, { signal: stop })])
+    }
+  }
+  if (shared && !shared.clusterKey && !loaded.config.clusterKey)
+    log.warn('this installation has no cluster key: docs/kubernetes.md shows how to add one')
+  if (!shared?.pool || fileText(shared) === copy) return
+  const text = fileText(shared)
+  await mkdir(place.directory, { recursive: true, mode: 0o700 })
+  await new DurableFile(place).replace(() => Buffer.from(text))
+}
+
+const secretPath = async (server: ApiServer): Promise<string> =>
+  `/api/v1/namespaces/${await server.namespace()}/secrets/starling-cluster`
+
+const readSecret = async (server: ApiServer): Promise<Secret> =>
+  server.get(await secretPath(server))
+
+/** The first proposal wins, and makes the Secret immutable. An empty proposal leaves the choice to another node. */
+async function agree(
+  server: ApiServer,
+  secret: Secret,
+  proposal: () => Promise<Shared>,
+): Promise<Shared> {
+  if (secret.data) return sharedIn(secret)
+  const stringData = await proposal()
+  const metadata = { resourceVersion: secret.metadata?.resourceVersion }
+  try {
+    if (!stringData.pool) return sharedIn(await readSecret(server))
+    await server.patch(await secretPath(server), { metadata, stringData, immutable: true })
+    return stringData
+  } catch (thrown) {
+    if (!(thrown instanceof StatusError && thrown.status === 409)) throw thrown
+    return agree(server, await readSecret(server), proposal)
+  }
+}
+
+/** Only a new installation gets a key. State on a node does not show an existing one, because it may be left over. */
+async function propose(
+  server: ApiServer,
+  loaded: LoadedConfig,
+  former: Shared | undefined,
+): Promise<Shared> {
+  const { clusterKey, seeds, pools, port } = loaded.config
+  const isConfigured = seeds.length > 0 || clusterKey !== undefined
+  const hasOwnPool = loaded.settings.some(
+    ({ key, from }) => key === 'pool' && from === 'environment',
+  )
+  if (former && (isConfigured || hasOwnPool)) return former
+  const nodes = await listOnce(server, nodeKind)
+  if (await isAgentAmong(nodes, port)) {
+    // Only the nodes that have run know the installation's pool.
+    if (former || isConfigured) return former ?? {}
+    throw new Error(
+      'agents run, but the Secret starling-cluster was empty: if that lasts, delete the Pod of one',
+    )
+  }
+  // Seeds lead to a cluster that exists.
+  if (seeds.length > 0) return poolSettings(pools)
+  const chosen = former ?? (await choosePools(server, loaded, nodes))
+  return clusterKey ? chosen : { ...chosen, clusterKey: randomBytes(32).toString('hex') }
+}
+
+async function choosePools(
+  server: ApiServer,
+  loaded: LoadedConfig,
+  nodes: readonly KubernetesNode[],
+): Promise<Shared> {
+  const { config } = loaded
+  const own = config.pools.map(({ prefix }) => prefix)
+  const known = isGiven(loaded, 'pool')
+    ? [own]
+    : [await declaredNetwork(server), assumedNetwork(nodes)]
+  const network = known.find(({ length }) => length > 0) ?? unusedNetwork(own, nodes, server.host)
+  const lengths = isGiven(loaded, 'prefixLength')
+    ? config.pools.map((pool) => pool.subnetLength)
+    : []
+  const pools = zipPools(network, lengths).map((pool, at) =>
+    at < lengths.length ? pool : withRoom(pool, nodes),
+  )
+  const chosen = poolSettings(pools)
+  const checked = loadConfig({
+    args: ['--pool', chosen.pool, '--prefix-length', chosen.prefixLength],
+    env: {},
+  })
+  if (!checked.ok)
+    throw new Error(`${checked.problems[0]?.message}: set STARLING_POOL in the ConfigMap starling`)
+  return chosen
+}
+
+/** Agents of this version listen only after the choice, so this finds earlier ones. */
+async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Promise<boolean> {
+  const hosts = nodes.flatMap(({ state, addresses }) =>
+    state === 'unready' ? [] : addresses.slice(0, 1),
+  )
+  const answers = await Promise.all(hosts.slice(0, 16).map((host) => probe({ host, port }, 2_000)))
+  return answers.some(({ outcome }) => outcome === 'answered')
+}
+
+/** A node that ran before this setting keeps its pools. */
+async function storedPools({ stateDir }: Config): Promise<Shared | undefined> {
+  const keys = await readIdentity(stateDir)
+  const record = keys && recordIn((await readStored(stateDir, keys.id)).own.entry)
+  return record && poolSettings(record.pools)
+}
+
+const poolSettings = (pools: readonly Pool[]): { pool: string; prefixLength: string } => ({
+  pool: pools.map(({ prefix }) => prefix.text).join(),
+  prefixLength: pools.map(({ subnetLength }) => subnetLength).join(),
+})
+
+const sharedFrom = (read: (key: keyof Shared) => string | undefined): Shared =>
+  Object.fromEntries(sharedKeys.map((key) => [key, read(key)]).filter(([, value]) => value))
+
+const sharedIn = ({ data }: Secret): Shared =>
+  sharedFrom((key) =>
+    Buffer.from(data?.[key] ?? '', 'base64')
+      .toString()
+      .trim(),
+  )
+
+function readCopy(path: string): Shared {
+  const { readings } = readFile(path, 'kubernetes')
+  return sharedFrom((key) =>
+    readings
+      .get(key)
+      ?.values.map(({ text }) => text)
+      .join(),
+  )
+}
+
+function fileText(shared: Shared): string {
+  const values = new Map<string, string[]>()
+  for (const key of sharedKeys) if (shared[key]) values.set(key, shared[key].split(','))
+  // A key would switch on multicast discovery, which Nodes make needless.
+  return printFile(shared.clusterKey ? values.set('discover', ['off']) : values)
+}

@@ -1,0 +1,167 @@
+/** Metrics about this host: routes, addresses and leases. */
+
+import type { Door } from '../../core/addresses/lease.ts'
+import type { WrapReason } from '../../core/kernel/route.ts'
+import type { RouteState, RouteView, SubnetView } from '../../core/view.ts'
+import { families, familyOf } from './cluster.ts'
+import {
+  all,
+  counter,
+  gauge,
+  histogram,
+  type Metric,
+  type NoteCode,
+  type Sample,
+  type Scrape,
+  tally,
+} from './metric.ts'
+
+const routeStates = all<RouteState>({
+  installed: true,
+  shadowed: true,
+  dead: true,
+  missing: true,
+  alien: true,
+  'not-on-link': true,
+  refused: true,
+  failed: true,
+  leftover: true,
+})
+
+const wrapReasons = all<WrapReason>({
+  'behind-router': true,
+  'other-family': true,
+  always: true,
+  'always-there': true,
+  'direct-silent': true,
+  encrypted: true,
+})
+
+const doors = all<Door>({ cni: true, docker: true, grpc: true, manual: true })
+
+const repairs: Readonly<Record<string, NoteCode>> = {
+  route: 'route-drifted',
+  forwarding: 'forwarding-restored',
+  firewall: 'firewall-restored',
+}
+
+const addressStates: Readonly<Record<string, (subnet: SubnetView) => number>> = {
+  used: ({ used }) => used,
+  resting: ({ resting }) => resting,
+  withheld: ({ withheld }) => withheld,
+  free: ({ free }) => Number(free),
+  reserved: ({ size, used, resting, withheld, free }) =>
+    Math.max(0, Number(size - free - BigInt(used + resting + withheld))),
+}
+
+export const hostMetrics: readonly Metric[] = [
+  gauge('starling_rib_routes', {
+    labels: { family: families },
+    help: 'Routes that this node wants in its kernel.',
+    read: ({ routes }) =>
+      tally(
+        'family',
+        families,
+        routes.filter(({ wanted }) => wanted),
+        familyOfRoute,
+      ),
+  }),
+  gauge('starling_tunnel_routes', {
+    labels: { reason: wrapReasons },
+    help: 'Routes whose packets go through a tunnel, by the reason that `starling routes` shows.',
+    read: ({ routes }) =>
+      wrapReasons.map((reason) => ({
+        labels: { reason },
+        value: routes.filter(({ wrapped }) => wrapped === reason).length,
+      })),
+  }),
+  gauge('starling_fib_routes', {
+    labels: { family: families },
+    help: 'Routes of this node that its kernel has.',
+    read: ({ routes }) =>
+      tally(
+        'family',
+        families,
+        routes.filter(({ kernel }) => kernel?.owned),
+        familyOfRoute,
+      ),
+  }),
+  gauge('starling_routes', {
+    labels: { state: routeStates },
+    help: 'Routes that nodes announce, by their state here.',
+    read: ({ routes }) => tally('state', routeStates, routes, ({ state }) => state),
+  }),
+  counter('starling_routes_written_total', {
+    labels: { change: ['added', 'removed'] },
+    help: 'Routes added to the kernel or removed from it.',
+    read: ({ notes: { added, removed } }) => [
+      { labels: { change: 'added' }, value: added },
+      { labels: { change: 'removed' }, value: removed },
+    ],
+  }),
+  histogram('starling_route_apply_duration_seconds', {
+    help: 'How long each write of one or many routes took.',
+    read: ({ applied }) => applied,
+  }),
+  counter('starling_log_lines_lost_total', {
+    help: 'Lines of the log that were lost because nobody read it.',
+    read: ({ linesLost }) => linesLost,
+  }),
+  counter('starling_drift_repairs_total', {
+    labels: { what: Object.keys(repairs) },
+    help: 'How often this node undid changes by others. Routes repaired at the same moment count as one.',
+    read: ({ notes }) =>
+      Object.entries(repairs).map(([what, code]) => ({
+        labels: { what },
+        value: notes.byCode.get(code) ?? 0,
+      })),
+  }),
+  gauge('starling_addresses_capacity', {
+    labels: { family: families },
+    help: 'Addresses that containers can have in the subnet of this node.',
+    read: (scrape) => ofSubnets(scrape, ({ size }) => Number(size)),
+  }),
+  gauge('starling_addresses', {
+    labels: { family: families, state: Object.keys(addressStates) },
+    help: 'Of those, by state: resting after a release, withheld for containers of other nodes, or reserved for explicit requests.',
+    read: (scrape) =>
+      Object.entries(addressStates).flatMap(([state, count]) =>
+        ofSubnets(scrape, count).map(({ labels, value }) => ({
+          labels: { ...labels, state },
+          value,
+        })),
+      ),
+  }),
+  gauge('starling_leases', {
+    labels: { family: families, door: doors },
+    help: 'Addresses of containers, by how they were requested.',
+    read: ({ ipam }) => {
+      const leases = ipam.leases()
+      return families.flatMap((family) => {
+        const found = leases.filter(({ address }) => familyOf(address.family) === family)
+        const counted = tally('door', doors, found, ({ attachment }) => attachment.door)
+        return counted.map(({ labels, value }) => ({ labels: { family, ...labels }, value }))
+      })
+    },
+  }),
+  gauge('starling_leases_kept', {
+    help: 'Of those, the ones in a subnet that this node has lost.',
+    read: ({ kept }) => kept.length,
+  }),
+  counter('starling_leases_leaked_total', {
+    help: 'Leases freed because their container was gone without a release.',
+    read: ({ notes }) => notes.byCode.get('lease-leaked') ?? 0,
+  }),
+  counter('starling_leases_reused_early_total', {
+    help: 'Addresses granted to another container within a minute of their release.',
+    read: ({ ipam }) => ipam.reusedEarly,
+  }),
+]
+
+const familyOfRoute = ({ prefix }: RouteView) => familyOf(prefix.family)
+
+const ofSubnets = ({ ipam }: Scrape, count: (subnet: SubnetView) => number): Sample[] =>
+  ipam.subnets.map((subnet) => ({
+    labels: { family: familyOf(subnet.prefix.family) },
+    value: count(subnet),
+  }))

@@ -1,0 +1,147 @@
+/** Serves /metrics, /healthz and /readyz. */
+
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { listenOnWeb, type WebEndpoint } from '../../adapters/web/listener.ts'
+import type { Millis } from '../../core/step/rng.ts'
+import type { AgentView } from '../../core/view.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Durations } from '../../ports/durations.ts'
+import type { Door } from '../../ports/listener.ts'
+import type { Operator } from '../../ports/operator.ts'
+import type { Traffic } from '../../ports/traffic.ts'
+import { clusterMetrics } from './cluster.ts'
+import { exposer } from './exposition.ts'
+import { hostMetrics } from './host.ts'
+import { countNotes, type Metric, type Scrape } from './metric.ts'
+import { pathMetrics } from './paths.ts'
+import { trafficMetrics } from './traffic.ts'
+
+export interface MetricsOptions {
+  readonly endpoint: WebEndpoint
+  readonly operator: Pick<Operator, 'view' | 'watch'>
+  readonly traffic: Traffic
+  readonly applied: Durations
+  readonly linesLost: () => number
+  readonly software: string
+  /** How long the kernel has been working on a request. Undefined while the agent is stopping. */
+  readonly kernelWaitMs: () => Millis | undefined
+  readonly clock: Clock
+}
+
+/** Rejects with a WebError if it cannot listen. */
+export async function serveMetrics(options: MetricsOptions): Promise<Door> {
+  const { endpoint, operator, kernelWaitMs } = options
+  const { counts, stop } = countNotes(operator.watch)
+  const isReady = readiness(operator.view)
+  const scrape = scraper(options, counts, () => isReady() === '')
+  const expose = exposer(metrics)
+  const answers: Readonly<
+    Record<string, (request: IncomingMessage, response: ServerResponse) => void>
+  > = {
+    '/metrics': (request, response) => {
+      expose(scrape, request.headers.accept ?? '').then(
+        ({ contentType, text }) => {
+          response.writeHead(200, { 'content-type': contentType }).end(text)
+        },
+        () => say(response, 500, 'The agent could not answer.'),
+      )
+    },
+    '/healthz': (_, response) => judge(response, liveness(kernelWaitMs())),
+    '/readyz': (_, response) => judge(response, isReady()),
+  }
+  try {
+    const listener = await listenOnWeb(endpoint, '--metrics-listen', (request, response) => {
+      const [path = ''] = (request.url ?? '').split('?')
+      const answer = Object.hasOwn(answers, path) ? answers[path] : undefined
+      if (answer) answer(request, response)
+      else say(response, 404, `There are ${Object.keys(answers).join(', ')}.`)
+    })
+    return {
+      close: () => {
+        stop()
+        return listener.close()
+      },
+    }
+  } catch (error) {
+    stop()
+    throw error
+  }
+}
+
+function scraper(
+  { operator, traffic, applied, linesLost, software, clock }: MetricsOptions,
+  notes: Scrape['notes'],
+  isReady: () => boolean,
+): () => Scrape {
+  let changed = { to: false, at: clock.now() }
+  return () => {
+    const { claims, convergence, ipam, kept, nodes, own, problems, root, routes } = operator.view()
+    const now = clock.now()
+    if (convergence.converged !== changed.to) changed = { to: convergence.converged, at: now }
+    return {
+      ...{ claims, convergence, ipam, kept, nodes, own, problems, root, routes },
+      ...{ notes, traffic, applied, linesLost: linesLost(), software },
+      isReady: isReady(),
+      convergedMs: now - changed.at,
+    }
+  }
+}
+
+const judge = (response: ServerResponse, verdict: HealthProblem): void =>
+  verdict === '' ? say(response, 200, 'ok') : say(response, 503, verdict)
+
+function say(response: ServerResponse, status: number, text: string): void {
+  response.writeHead(status, { 'content-type': 'text/plain; charset=utf-8' }).end(`${text}\n`)
+}
+
+/** Empty if all is well, otherwise a line that explains the problem. */
+export type HealthProblem = string
+
+/** The kernel normally answers within milliseconds, or seconds for thousands of routes. */
+const kernelWaitMsMax = 30_000
+
+/**
+ * `kernelWaitMs`: how long the kernel has been working on a request. Undefined while the agent is stopping. Other nodes
+ * do not matter here.
+ */
+export function liveness(kernelWaitMs: Millis | undefined): HealthProblem {
+  if (kernelWaitMs === undefined) return 'the agent is stopping'
+  if (kernelWaitMs < kernelWaitMsMax) return ''
+  const seconds = Math.round(kernelWaitMs / 1_000)
+  return `the kernel has not answered for ${seconds} s: routes are not kept`
+}
+
+/** Once ready, the agent stays ready. Later problems appear in the metrics, and a restart would not fix them. */
+export function readiness(view: () => AgentView): () => HealthProblem {
+  let isReady = false
+  return () => {
+    if (isReady) return ''
+    const verdict = unready(view())
+    isReady = verdict === ''
+    return verdict
+  }
+}
+
+function unready({ phase, convergence, routes }: AgentView): HealthProblem {
+  if (phase === 'joining') return 'it joins: no peer has told it yet what there is'
+  if (!convergence.claimed) return 'it has no confirmed subnet'
+  if (convergence.kernelEqual) return ''
+  const wanted = routes.filter((route) => route.wanted)
+  const missing = wanted.filter(({ state }) => state !== 'installed').length
+  return missing > 0
+    ? `its kernel is not as it should be yet: ${missing} of ${wanted.length} routes are not in use`
+    : 'its kernel is not as it should be yet: it has routes that are not wanted'
+}
+
+/**
+ * In the order of docs/metrics.md. Dashboards and alerts depend on these names, so a published metric is never removed
+ * and never changes its meaning.
+ */
+export const metricGroups: Readonly<Record<string, readonly Metric[]>> = {
+  'The cluster as this node sees it': clusterMetrics,
+  'Routes and addresses of this host': hostMetrics,
+  'Paths to other hosts': pathMetrics,
+  'Gossip and the process': trafficMetrics,
+}
+
+export const metrics: readonly Metric[] = Object.values(metricGroups).flat()

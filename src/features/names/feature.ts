@@ -1,0 +1,52 @@
+/** Lets containers find each other by name, on all hosts. */
+
+import { grouped, many, onOff } from '../../config/field.ts'
+import { type Parser, wrong } from '../../config/parsers.ts'
+import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
+import { feature } from '../feature.ts'
+import { codes } from './codes.ts'
+import { dnsTable } from './core/table.ts'
+
+/** Accepts the address of a server. */
+const addressOrNone: Parser<Address | 'none'> = (written) => {
+  const value = written === 'none' ? written : parseAddress(written)
+  return value === 'none' || (value && (isLoopback(value) || !isUnroutable(value)))
+    ? { value }
+    : wrong('is not the IP address of a server', 'write an address without a port, or none')
+}
+
+const settings = grouped('Host network', {
+  dns: onOff({
+    about:
+      "Publishes the names of this host's containers, and answers their DNS queries (docs/names.md).",
+    trade: 'Needs nft, and port 7853 of the gateway.',
+    bounds: 'true or false; not with kubernetes or bridge none',
+    suggested: 'true',
+  }),
+  dnsResolver: many(addressOrNone, 3, {
+    value: 'address',
+    defaultText: 'those of /etc/resolv.conf',
+    about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',
+    trade: 'It does not follow when DHCP gives the host other resolvers.',
+    bounds: 'up to 3',
+  }),
+})
+
+export type Own = typeof settings
+
+export const names = feature({
+  title: 'Names of containers',
+  settings,
+  check(parsed, refuse) {
+    if (parsed.dns && (parsed.kubernetes || parsed.bridge === 'none')) {
+      const cause = parsed.kubernetes ? 'Kubernetes has its own DNS' : 'bridge is none'
+      refuse('dns', `dns is on, and ${cause}`, 'set dns to false')
+    }
+  },
+  codes,
+  tables: [dnsTable],
+  isOn: ({ dns }) => dns,
+  part: () => import('./core/names.ts'),
+  agent: () => import('./agent.ts'),
+  commands: () => import('./cli/commands.ts'),
+})

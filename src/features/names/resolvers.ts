@@ -1,0 +1,94 @@
+/** Follows the host's resolvers: tells the forwarder whom to ask, and the kernel who stands in for the agent. */
+
+import { readFile } from 'node:fs/promises'
+import { isIP } from 'node:net'
+import { writtenText } from '../../config/files/text.ts'
+import type { Event } from '../../core/event.ts'
+import { type Address, isLoopback, parseAddress } from '../../core/ip/address.ts'
+import { troubleReporter } from '../../ports/problem-reporter.ts'
+import type { Forwarder } from './forwarder.ts'
+import { parseResolvConf, type ResolvConf, resolvConfPath } from './resolv-conf.ts'
+
+/** As in the C library. */
+const resolversMax = 3
+/** Where the C library looks if resolv.conf names no resolver. */
+const loopback = '127.0.0.1'
+
+type Read = (path: string) => Promise<ResolvConf | undefined>
+
+export class Resolvers {
+  readonly #forwarder: Pick<Forwarder, 'follow' | 'usable'>
+  readonly #setting: readonly string[] | undefined
+  readonly #deliver: (event: Event) => void
+  readonly #read: Read
+  readonly #trouble: (reason: string | undefined) => void
+  #file: ResolvConf = { nameservers: [], search: [] }
+  #fallbacks = ''
+
+  /** `setting`: the resolvers that take the place of those in resolv.conf. */
+  constructor(
+    forwarder: Pick<Forwarder, 'follow' | 'usable'>,
+    setting: readonly Address[] | undefined,
+    deliver: (event: Event) => void,
+    read: Read = readResolvConf,
+  ) {
+    this.#read = read
+    this.#forwarder = forwarder
+    this.#setting = setting?.map(({ text }) => text)
+    this.#deliver = deliver
+    this.#trouble = troubleReporter((trouble) => deliver({ type: 'trouble-reported', trouble }), {
+      code: 'dns-no-resolver',
+      subject: setting ? 'dnsResolver' : resolvConfPath,
+    })
+  }
+
+  get search(): readonly string[] {
+    return this.#file.search
+  }
+
+  /** `isOwn`: true for the agent's addresses, which a host may list to look up containers. */
+  async follow(isOwn: (address: Address) => boolean): Promise<void> {
+    // The file is missing for a moment while some programs replace it.
+    this.#file = (await this.#read(resolvConfPath)) ?? this.#file
+    const written = this.#file.nameservers.filter(isIP).slice(0, resolversMax)
+    const listed = this.#setting ?? (written.length > 0 ? written : [loopback])
+    const others = listed.filter((text) => !addressesIn([text]).some(isOwn))
+    this.#forwarder.follow(others)
+    const { usable } = this.#forwarder
+    if (usable.length > 0 || listed.length === 0) this.#trouble(undefined)
+    else if (others.length === 0) this.#trouble('lists only the agent itself')
+    else if (!this.#setting && written.length === 0) this.#trouble('lists no resolver')
+    else this.#trouble(`lists only resolvers that do not answer (${others.join(', ')})`)
+    const ranked = await Promise.all(
+      addressesIn([...usable, ...others]).map((each) => pastLoopback(each, this.#read)),
+    )
+    this.#tellFallbacks(ranked.flat().filter((each) => !isLoopback(each) && !isOwn(each)))
+  }
+
+  #tellFallbacks(ranked: readonly Address[]): void {
+    const fallbacks = [4, 6].flatMap((v) => ranked.find(({ family }) => family === v) ?? [])
+    const texts = fallbacks.map(({ text }) => text).join()
+    if (texts === this.#fallbacks) return
+    this.#fallbacks = texts
+    this.#deliver({ type: 'resolvers-changed', fallbacks })
+  }
+}
+
+/** The kernel forwards no packet to loopback, so the upstreams of a stub resolver take its place. */
+async function pastLoopback(resolver: Address, read: Read): Promise<Address[]> {
+  if (!isLoopback(resolver)) return [resolver]
+  const upstreams = /^127\.0\.0\.5[34]$/.test(resolver.text)
+    ? '/run/systemd/resolve/resolv.conf'
+    : '/run/NetworkManager/no-stub-resolv.conf'
+  return addressesIn((await read(upstreams))?.nameservers ?? [])
+}
+
+/** Leaves out addresses with a zone. */
+const addressesIn = (texts: readonly string[]): Address[] =>
+  [...new Set(texts)].flatMap((text) => parseAddress(text) ?? [])
+
+const readResolvConf: Read = (path) =>
+  readFile(path).then(
+    (bytes) => parseResolvConf(writtenText(bytes)),
+    () => undefined,
+  )

@@ -1,0 +1,102 @@
+/** Runs the DNS server at this host's gateways, and follows them. */
+
+import { domain, nameserver } from '../../core/addresses/naming.ts'
+import type { Event } from '../../core/event.ts'
+import type { Address } from '../../core/ip/address.ts'
+import { gatewayOf } from '../../core/ip/pool.ts'
+import { repeat } from '../../ports/clock.ts'
+import type { DnsServer } from '../../ports/dns.ts'
+import type { Operator } from '../../ports/operator.ts'
+import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { codeOf } from '../../ports/thrown.ts'
+import { dnsListenPort } from './core/table.ts'
+import { Forwarder } from './forwarder.ts'
+import { type Listener, listen } from './listener.ts'
+import { networksOf } from './local-networks.ts'
+import { Resolvers } from './resolvers.ts'
+import { NameResponder, type ResponderParts } from './responder.ts'
+
+export interface DnsOptions extends Pick<ResponderParts, 'names' | 'clock' | 'docker'> {
+  readonly operator: Pick<Operator, 'view' | 'watch'>
+  /** Undefined for those of resolv.conf. */
+  readonly resolvers: readonly Address[] | undefined
+  readonly deliver: (event: Event) => void
+}
+
+const followMs = 1_000
+
+export async function serveDns(options: DnsOptions): Promise<DnsServer> {
+  const { operator, clock, docker, deliver } = options
+  const view = operator.view()
+  const forwarder = new Forwarder(clock, 53)
+  const resolvers = new Resolvers(forwarder, options.resolvers, deliver)
+  const responder = new NameResponder({ ...options, view, forwarder })
+  const trouble = troubleReporter((trouble) => deliver({ type: 'trouble-reported', trouble }), {
+    code: 'dns-failed',
+    subject: `port ${dnsListenPort}`,
+  })
+  /** By gateway: its sockets, or why it has none. */
+  const listeners = new Map<string, Listener | string>()
+
+  // Containers in a lost subnet still ask its gateway.
+  const gateways = (): Map<string, Address> => {
+    const subnets = [...view.ipam.subnets.map(({ prefix }) => prefix)]
+    for (const { lease } of view.kept) subnets.push(lease.subnet)
+    return new Map(subnets.map(gatewayOf).map((gateway) => [gateway.text, gateway]))
+  }
+
+  const listenAt = async (wanted: ReadonlyMap<string, Address>): Promise<void> => {
+    for (const [text, listener] of listeners) {
+      if (wanted.has(text)) continue
+      if (typeof listener === 'object') listener.close()
+      listeners.delete(text)
+    }
+    for (const [text, gateway] of wanted) {
+      if (typeof listeners.get(text) === 'object') continue
+      listeners.set(text, await listen(gateway, dnsListenPort, responder).catch(codeOf))
+    }
+    for (const listener of listeners.values()) if (typeof listener === 'object') listener.beat()
+    const [failed] = [...listeners].filter(([, state]) => isFailure(state))
+    trouble(failed && `cannot listen on ${failed[0]} (${failed[1]})`)
+  }
+  let listening = Promise.resolve()
+  const follow = (wanted = gateways): Promise<void> => {
+    listening = listening.then(() => listenAt(wanted()))
+    return listening
+  }
+
+  const stopWatching = operator.watch(({ code }) => {
+    if (code === 'bridge-configured') void follow()
+  })
+  let toldRevision = 0
+  const following = repeat(clock, async () => {
+    const own = gateways()
+    await resolvers.follow(({ family, text }) => own.has(text) || text === nameserver[family].text)
+    await follow()
+    if (docker && docker.revision !== toldRevision) {
+      toldRevision = docker.revision
+      deliver({ type: 'dns-clients-changed', clients: networksOf(docker.sideAddresses()) })
+    }
+    return followMs
+  })
+  await following.first
+  return {
+    settingsFor(leases) {
+      // Unlike the common address, a gateway needs no default route.
+      const all = new Set(leases.map(({ subnet }) => gatewayOf(subnet).text))
+      const nameservers = [...all].filter((gateway) => !isFailure(listeners.get(gateway)))
+      if (nameservers.length === 0 || options.names.lacksRedirect) return undefined
+      return { nameservers, search: [...new Set([domain, ...resolvers.search])] }
+    },
+    async close() {
+      stopWatching()
+      await following.stop()
+      await follow(() => new Map())
+      forwarder.close()
+    },
+  }
+}
+
+/** A gateway that is not on the bridge yet soon will be, or the bridge has its own problem. */
+const isFailure = (state: unknown): boolean =>
+  typeof state === 'string' && state !== 'EADDRNOTAVAIL'

@@ -1,0 +1,90 @@
+/**
+ * Explains the address, prefix or node that the viewer chose. The choice is part of the page's address, so that it can
+ * be shared.
+ */
+
+import { signal } from '@preact/signals'
+import type {
+  ExplainPrefixResponse,
+  ExplainResponse,
+} from '../../../adapters/api/proto/starling.ts'
+import { shown } from './follow.ts'
+
+export type Explained =
+  | { readonly kind: 'nothing' }
+  | { readonly kind: 'asking'; readonly of: string }
+  | { readonly kind: 'problem'; readonly of: string; readonly problem: string }
+  | { readonly kind: 'node'; readonly of: string; readonly nodes: readonly string[] }
+  | Answered<'prefix', ExplainPrefixResponse>
+  | Answered<'address', ExplainResponse>
+
+interface Answered<Kind, Answer> {
+  readonly kind: Kind
+  readonly of: string
+  readonly at: number
+  readonly answer: Answer
+}
+
+export const explained = signal<Explained>({ kind: 'nothing' })
+
+export function explain(of: string): void {
+  const wanted = `#${encodeURIComponent(of)}`
+  if (location.hash === wanted) void ask(of)
+  else location.hash = wanted
+}
+
+export function followAddressBar(): void {
+  const look = (): void => {
+    const of = decoded(location.hash.slice(1))
+    if (of !== '') void ask(of)
+  }
+  addEventListener('hashchange', look)
+  // Nodes are only known once the board has arrived.
+  const stop = shown.subscribe(({ head }) => {
+    if (!head) return
+    queueMicrotask(() => stop())
+    look()
+  })
+}
+
+async function ask(of: string): Promise<void> {
+  const nodes = nodesNamed(of)
+  if (nodes.length > 0) {
+    explained.value = { kind: 'node', of, nodes }
+    return
+  }
+  const asking: Explained = { kind: 'asking', of }
+  explained.value = asking
+  const answer = await answerTo(of)
+  // The viewer may have chosen something else meanwhile.
+  if (explained.value === asking) explained.value = answer
+}
+
+async function answerTo(of: string): Promise<Explained> {
+  try {
+    const response = await fetch(`api/explain?of=${encodeURIComponent(of)}`)
+    const answer = (await response.json()) as { problem?: string }
+    if (answer.problem !== undefined) return { kind: 'problem', of, problem: answer.problem }
+    const at = Date.now()
+    return of.includes('/')
+      ? { kind: 'prefix', of, at, answer: answer as unknown as ExplainPrefixResponse }
+      : { kind: 'address', of, at, answer: answer as unknown as ExplainResponse }
+  } catch {
+    return { kind: 'problem', of, problem: 'The agent does not answer.' }
+  }
+}
+
+/** Searches by id, then by name. Several nodes may have the same name. */
+function nodesNamed(of: string): readonly string[] {
+  const { nodes } = shown.peek().lists
+  if (nodes.has(of)) return [of]
+  return [...nodes.values()].filter(({ name }) => name === of).map(({ node }) => node)
+}
+
+function decoded(text: string): string {
+  try {
+    return decodeURIComponent(text)
+  } catch {
+    return ''
+  }
+}

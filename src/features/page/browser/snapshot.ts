@@ -1,0 +1,85 @@
+/** Applies messages from the agent to the page's copy of the board. */
+
+import type { BoardEvent, BoardLists, HeadMessage } from '../snapshot.ts'
+
+export interface Shown {
+  /** Undefined until the first message. */
+  readonly head: HeadMessage | undefined
+  readonly lists: BoardLists
+  /** Names of the nodes whose claims ended while the page was open, by prefix. */
+  readonly former: ReadonlyMap<string, string>
+}
+
+/** Contains new or changed rows, and the keys of removed ones. */
+export interface Change {
+  readonly head?: HeadMessage
+  readonly lists: {
+    readonly [name in keyof BoardLists]?: {
+      readonly set: readonly (readonly [string, ValueOf<BoardLists[name]>])[]
+      readonly gone: readonly string[]
+    }
+  }
+}
+
+type ValueOf<M> = M extends ReadonlyMap<string, infer V> ? V : never
+
+export interface Events {
+  readonly events: readonly BoardEvent[]
+  readonly missed: number
+}
+
+export const nothing: Shown = {
+  head: undefined,
+  lists: {
+    nodes: new Map(),
+    claims: new Map(),
+    excluded: new Map(),
+    routes: new Map(),
+    leases: new Map(),
+    names: new Map(),
+  },
+  former: new Map(),
+}
+
+/** Unchanged lists stay the same objects. */
+export function changed(before: Shown, { head = before.head, lists }: Change): Shown {
+  const { nodes, claims, excluded, routes, leases, names } = before.lists
+  const after: BoardLists = {
+    nodes: merged(nodes, lists.nodes),
+    claims: merged(claims, lists.claims),
+    excluded: merged(excluded, lists.excluded),
+    routes: merged(routes, lists.routes),
+    leases: merged(leases, lists.leases),
+    names: merged(names, lists.names),
+  }
+  return { head, lists: after, former: formerAfter(before, lists.claims?.gone ?? [], after) }
+}
+
+function merged<V>(
+  before: ReadonlyMap<string, V>,
+  change: { set: readonly (readonly [string, V])[]; gone: readonly string[] } | undefined,
+): ReadonlyMap<string, V> {
+  if (!change) return before
+  const after = new Map(before)
+  for (const key of change.gone) after.delete(key)
+  for (const [key, row] of change.set) after.set(key, row)
+  return after
+}
+
+function formerAfter(
+  { former, lists }: Shown,
+  gone: readonly string[],
+  after: BoardLists,
+): ReadonlyMap<string, string> {
+  if (after.claims === lists.claims) return former
+  const next = new Map(former)
+  for (const key of gone) {
+    const claim = lists.claims.get(key)
+    if (claim) next.set(claim.prefix, claim.name)
+  }
+  for (const { prefix } of after.claims.values()) next.delete(prefix)
+  for (const prefix of next.keys()) if (next.size > formerMax) next.delete(prefix)
+  return next
+}
+
+const formerMax = 256

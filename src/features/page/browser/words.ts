@@ -1,0 +1,62 @@
+/** Formats facts for the page, with the time of day and grouped digits. */
+
+import type * as api from '../../../adapters/api/proto/starling.ts'
+import { livenessText, namesText } from '../../../messages/status/facts.ts'
+import { kernelRouteText } from '../../../messages/status/route.ts'
+
+/** Formats the local time, with the date if it is not today. */
+export function timeText(time: string | number): string {
+  const at = new Date(time)
+  if (Number.isNaN(at.getTime())) return String(time)
+  const clock = at.toLocaleTimeString('en-GB')
+  return at.toDateString() === new Date().toDateString()
+    ? clock
+    : `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())} ${clock}`
+}
+
+const two = (part: number): string => String(part).padStart(2, '0')
+
+export const counted = (count: number, one: string, many = `${one}s`): string =>
+  `${grouped(count)} ${count === 1 ? one : many}`
+
+export const grouped = (count: number | string): string => BigInt(count).toLocaleString('en')
+
+export function peerText({ self, connected, digest, draining, liveness }: api.PeerMessage): string {
+  if (self) return draining ? 'this node, leaving' : 'this node'
+  if (liveness !== 'alive') return livenessText(liveness)
+  if (draining) return 'leaving'
+  if (!connected) return 'alive, not connected'
+  return digest === 'equal' ? 'agrees' : digest === 'different' ? 'differs' : 'not compared yet'
+}
+
+export const kernelText = ({ kernel }: api.RouteMessage): string =>
+  kernel ? kernelRouteText(kernel) : '–'
+
+/** Returns the name of the container, or how its runtime identifies it. */
+export const holderText = (lease: api.LeaseMessage): string =>
+  `${namesText(lease) || lease.id || 'somebody'} (${[lease.door, lease.network].filter((part) => part !== '').join(', ')})`
+
+export function addressText(answer: api.ExplainResponse): string {
+  const { address, state, lease, unanswered, claims, route } = answer
+  const node = (route?.kind === 'kept' ? route.name : claims[0]?.name) ?? 'its node'
+  switch (state) {
+    case 'leased':
+      return lease
+        ? `${address} is held by ${holderText(lease)} on ${node} since ${timeText(lease.since)}.`
+        : `${address} is leased.`
+    case 'outside':
+      return `${address} is in no subnet of the cluster.`
+    case 'free':
+      return `${address} is free, in the subnet of ${node}.`
+    case 'resting':
+      return `${address} is free, and rests since its release at ${timeText(answer.released)}.`
+    case 'network':
+    case 'gateway':
+    case 'broadcast':
+      return `${address} is the ${state} address of the subnet of ${node}.`
+    default:
+      return unanswered === ''
+        ? `Only ${node} knows who has ${address}.`
+        : `Only ${node} knows who has ${address}, and cannot be asked: ${unanswered}.`
+  }
+}

@@ -1,0 +1,181 @@
+/** Serves the web page: its files, its event stream and searches. Read-only. */
+
+import { existsSync, readFileSync } from 'node:fs'
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { extname, join } from 'node:path'
+import { listenOnWeb, type WebEndpoint, WebError } from '../../adapters/web/listener.ts'
+import { type Address, parseAddress } from '../../core/ip/address.ts'
+import { type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
+import type { Door } from '../../ports/listener.ts'
+import { printableText } from './changes.ts'
+import { type PageSource, PageStream } from './stream.ts'
+import { viewersMax } from './viewers.ts'
+
+export interface PageOptions extends PageSource {
+  readonly endpoint: WebEndpoint
+  readonly explainAddress: (address: Address) => Promise<object>
+  readonly explainPrefix: (prefix: Prefix) => object
+  /** The directory of the page's files. Undefined for the one that the build uses. */
+  readonly directory?: string
+}
+
+/** Rejects with a WebError if it cannot listen or the page is not built. */
+export async function openPage(options: PageOptions): Promise<Door> {
+  const files = readPageFiles(options.directory)
+  const stream = new PageStream(options)
+  const explain = explainer(options)
+  try {
+    const listener = await listenOnWeb(options.endpoint, '--ui-listen', (request, response) => {
+      for (const [name, value] of Object.entries(cautions)) response.setHeader(name, value)
+      const { pathname, searchParams } = new URL(`http://page${request.url ?? '/'}`)
+      const file = files.get(pathname)
+      if (file) sendFile(request, response, file)
+      else if (!pathname.startsWith('/api/')) notFound(response)
+      // Pages of other sites could not read the answer, but would use up resources.
+      else if (isForeign(request)) answer(response, 403, { problem: 'This is for the page alone.' })
+      else if (pathname === '/api/watch') watch(stream, request, response)
+      else if (pathname === '/api/explain') void explain(searchParams.get('of') ?? '', response)
+      else notFound(response)
+    })
+    return {
+      close: () => {
+        stream.close()
+        return listener.close()
+      },
+    }
+  } catch (thrown) {
+    stream.close()
+    throw thrown
+  }
+}
+
+/** Allows only resources from this server and nothing inline, and prevents text from becoming markup. */
+const cautions: Readonly<Record<string, string>> = {
+  'content-security-policy': [
+    "default-src 'none'",
+    "script-src 'self'",
+    "style-src 'self'",
+    "img-src 'self'",
+    "connect-src 'self'",
+    "base-uri 'none'",
+    "form-action 'none'",
+    "frame-ancestors 'none'",
+    "require-trusted-types-for 'script'",
+    "trusted-types 'none'",
+  ].join('; '),
+  'cross-origin-opener-policy': 'same-origin',
+}
+
+function isForeign({ headers }: IncomingMessage): boolean {
+  const site = headers['sec-fetch-site']
+  // Clients that are not browsers do not send this header.
+  return site !== undefined && site !== 'same-origin' && site !== 'none'
+}
+
+function sendFile(request: IncomingMessage, response: ServerResponse, file: PageFile): void {
+  const packed = /(^|[, ])gzip\b/.test(String(request.headers['accept-encoding'] ?? ''))
+  const body = packed ? file.gzip : file.plain
+  response.writeHead(200, {
+    'content-type': file.type,
+    'content-length': body.length,
+    vary: 'accept-encoding',
+    ...(packed ? { 'content-encoding': 'gzip' } : {}),
+  })
+  response.end(request.method === 'HEAD' ? undefined : body)
+}
+
+function watch(stream: PageStream, request: IncomingMessage, response: ServerResponse): void {
+  response.writeHead(200, { 'content-type': 'text/event-stream; charset=utf-8' })
+  if (request.method === 'HEAD') response.end()
+  else if (stream.isFull)
+    response.end(`event: refused\ndata: ${printableText({ problem: full })}\n\n`)
+  else stream.join(response)
+}
+
+const full = `${viewersMax} viewers look at this agent already: close one of them.`
+
+function explainer({
+  explainAddress,
+  explainPrefix,
+  failed,
+}: PageOptions): (of: string, response: ServerResponse) => Promise<void> {
+  let underWay = 0
+  return async (of, response) => {
+    const address = parseAddress(of)
+    const prefix = address ? undefined : parsePrefix(of)
+    // Status 200, because a typing error is not a failure.
+    if (!address && !prefix) return answer(response, 200, { problem: notUnderstood })
+    if (underWay >= explainsMax) return answer(response, 503, { problem: busy })
+    underWay += 1
+    try {
+      const explained = address ? await explainAddress(address) : prefix && explainPrefix(prefix)
+      answer(response, 200, explained ?? {})
+    } catch (thrown) {
+      failed(thrown)
+      answer(response, 500, { problem: 'The agent could not answer.' })
+    } finally {
+      underWay -= 1
+    }
+  }
+}
+
+const notUnderstood =
+  'This is no address, no prefix and no known node. A prefix is written with zero host bits: 172.16.4.0/22.'
+const busy = 'Too much is asked at once: try again.'
+/** Each search may wait for another node. */
+const explainsMax = 8
+
+function answer(response: ServerResponse, status: number, body: object): void {
+  response.writeHead(status, { 'content-type': 'application/json; charset=utf-8' })
+  response.end(printableText(body))
+}
+
+function notFound(response: ServerResponse): void {
+  response.writeHead(404, { 'content-type': 'text/plain; charset=utf-8' }).end('Not found.\n')
+}
+
+export interface PageFile {
+  readonly type: string
+  readonly plain: Buffer
+  readonly gzip: Buffer
+}
+
+/** By request path. The files are created by `npm run build`. Throws a WebError if they are missing. */
+export function readPageFiles(directory: string = builtPage): ReadonlyMap<string, PageFile> {
+  if (!existsSync(directory)) {
+    throw new WebError(`the page is not built: there is no ${directory}`, 'run npm run build')
+  }
+  return new Map(
+    Object.entries(fileNames).map(([path, name]) => {
+      const file = join(directory, name)
+      return [
+        path,
+        {
+          type: fileTypes[extname(name)] ?? '',
+          plain: readFileSync(file),
+          gzip: readFileSync(`${file}.gz`),
+        },
+      ]
+    }),
+  )
+}
+
+const fileNames: Readonly<Record<string, string>> = {
+  '/': 'index.html',
+  '/page.js': 'page.js',
+  '/style.css': 'style.css',
+  '/icon.svg': 'icon.svg',
+}
+
+const fileTypes: Readonly<Record<string, string>> = {
+  '.html': 'text/html; charset=utf-8',
+  '.js': 'text/javascript; charset=utf-8',
+  '.css': 'text/css; charset=utf-8',
+  '.svg': 'image/svg+xml',
+}
+
+/** The source file is three directories deeper than the built one. */
+const builtPage = join(
+  import.meta.dirname,
+  extname(import.meta.filename) === '.ts' ? '../../../dist/page' : 'page',
+)

@@ -1,0 +1,247 @@
+/** Builds the web page's view of the agent: bounded lists of API messages with keys. */
+
+import { explainPrefix } from '../../adapters/api/explain-node.ts'
+import { leaseMessages } from '../../adapters/api/lease-views.ts'
+import { readLinkNames } from '../../adapters/api/link-names.ts'
+import type * as api from '../../adapters/api/proto/starling.ts'
+import {
+  claimMessage,
+  eventMessage,
+  type LinkNames,
+  peerMessage,
+  routeMessage,
+  statusMessage,
+} from '../../adapters/api/views.ts'
+import { exclusionsIn } from '../../core/claims/subnets.ts'
+import type { Pool } from '../../core/ip/pool.ts'
+import type { Prefix } from '../../core/ip/prefix.ts'
+import type { AgentView, ClaimView, NamesView, NodeView, RouteView } from '../../core/view.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Operator } from '../../ports/operator.ts'
+import type { Noted } from '../../ports/telemetry.ts'
+import { type PlaceMessage, type PoolMessage, placeIn, poolMessage } from './pool-map.ts'
+import { Rows, rowsMax } from './rows.ts'
+
+export interface HeadMessage extends Omit<api.StatusResponse, 'uptimeMs'> {
+  readonly bootedAtMs: number
+  readonly pools: readonly PoolMessage[]
+  /** The full length of each list, which may be longer than what is sent. */
+  readonly totals: Readonly<Record<Exclude<keyof BoardLists, 'names'>, number>>
+  readonly problemsTotal: number
+  /** More containers have names than are sent. Counting them would mean reading them all. */
+  readonly hasMoreNames: boolean
+}
+
+export type PlacedClaim = api.ClaimMessage & PlaceMessage
+
+/** A part of a pool that hosts use themselves. */
+export interface ExcludedMessage extends PlaceMessage {
+  readonly prefix: string
+  /** Names of the first few nodes. */
+  readonly by: readonly string[]
+  readonly nodes: number
+}
+
+/** One container with all of its names. */
+export interface NamedMessage {
+  readonly names: readonly string[]
+  readonly addresses: readonly string[]
+  readonly node: string
+}
+
+export type BoardLists = {
+  readonly nodes: ReadonlyMap<string, api.PeerMessage>
+  readonly claims: ReadonlyMap<string, PlacedClaim>
+  readonly excluded: ReadonlyMap<string, ExcludedMessage>
+  readonly routes: ReadonlyMap<string, api.RouteMessage>
+  readonly leases: ReadonlyMap<string, api.LeaseMessage>
+  readonly names: ReadonlyMap<string, NamedMessage>
+}
+
+export interface Board {
+  readonly head: HeadMessage
+  readonly lists: BoardLists
+}
+
+interface HostSide {
+  readonly links: LinkNames
+  readonly inabilities: readonly api.InabilityMessage[]
+}
+
+/** Creates boards for a running agent, and answers questions about prefixes and events. */
+export async function followBoard({
+  operator: { view },
+  inabilities,
+  clock,
+}: {
+  readonly operator: Operator
+  readonly inabilities: () => Promise<readonly api.InabilityMessage[]>
+  readonly clock: Clock
+}): Promise<{
+  /** Starts to follow the agent. The returned function gives the present board. */
+  follow(): () => Board
+  event(noted: Noted): BoardEvent | undefined
+  explainPrefix(prefix: Prefix): api.ExplainPrefixResponse
+}> {
+  const read = async (): Promise<HostSide> => {
+    const [links, lacks] = await Promise.all([readLinkNames(), inabilities()])
+    return { links, inabilities: lacks }
+  }
+  let host = await read()
+  let readAt = clock.now()
+  const refresh = async (): Promise<void> => {
+    readAt = clock.now()
+    host = await read()
+  }
+  return {
+    follow: () => {
+      const board = boardMaker()
+      return () => {
+        if (clock.now() >= readAt + hostMs) void refresh()
+        return board(view(), host)
+      }
+    },
+    event: ({ note, timeMs }) => {
+      const { fields, dropped, ...event } = eventMessage(note, timeMs, 0)
+      return event.level === 'debug' ? undefined : event
+    },
+    explainPrefix: (prefix) => explainPrefix(view(), prefix, host.links),
+  }
+}
+
+export type BoardEvent = Omit<api.EventMessage, 'fields' | 'dropped'>
+
+export const boardOf = (view: AgentView, host: HostSide): Board => boardMaker()(view, host)
+
+/** Creates successive boards of one agent. Unchanged rows are the same objects as before. */
+function boardMaker(): (live: AgentView, host: HostSide) => Board {
+  const nodes = new Rows<NodeView, api.PeerMessage>()
+  const claims = new Rows<ClaimView, PlacedClaim>()
+  const routes = new Rows<RouteView, api.RouteMessage>()
+  let named = namedIn(undefined)
+  return (live, host) => {
+    // Copied, because each property is computed when it is read.
+    const view: AgentView = { ...live }
+    const { own, phase, ipam, kept } = view
+    const { links } = host
+    const taken = view.claims.map(({ claim }) => claim.prefix)
+    const pools = own.pools.map((pool) => poolMessage(pool, taken))
+    const leases = [...ipam.leases(), ...kept.map(({ lease }) => lease)]
+    const excluded = exclusionsOf(view.nodes, own.pools)
+    if (named.revision !== view.names?.revision) named = namedIn(view.names)
+    return {
+      head: headOf(view, host, {
+        pools,
+        excluded: excluded.size,
+        leases: leases.length,
+        hasMoreNames: named.hasMore,
+      }),
+      lists: {
+        nodes: nodes.of(view.nodes, {}, { key: ({ record }) => record.origin, row: peerMessage }),
+        claims: claims.of(
+          view.claims,
+          { cells: pools.map(({ cellLength }) => cellLength) },
+          {
+            key: ({ claim, origin }) => `${claim.prefix.text} ${origin}`,
+            row: (claim) => ({ ...claimMessage(claim), ...placeIn(pools, claim.claim.prefix) }),
+          },
+        ),
+        excluded: new Map(
+          [...excluded]
+            .slice(0, rowsMax)
+            .map(([text, { prefix, by, nodes: count }]) => [
+              text,
+              { prefix: text, by, nodes: count, ...placeIn(pools, prefix) },
+            ]),
+        ),
+        routes: routes.of(
+          differingFirst(view.routes),
+          { phase, links },
+          {
+            key: ({ prefix, origin = '', kind, wanted, kernel }) =>
+              // A prefix may have several leftover routes with different metrics.
+              `${prefix.text} ${origin} ${wanted ? kind : kernel?.metric}`,
+            row: (route) => routeMessage(route, phase, links),
+          },
+        ),
+        leases: new Map(
+          leaseMessages(leases.slice(0, rowsMax), view).map((lease) => [lease.address, lease]),
+        ),
+        names: named.rows,
+      },
+    }
+  }
+}
+
+function headOf(
+  view: AgentView,
+  { links, inabilities }: HostSide,
+  known: { pools: readonly PoolMessage[]; excluded: number; leases: number; hasMoreNames: boolean },
+): HeadMessage {
+  const { uptimeMs, problems, ...status } = statusMessage(view, 0, links)
+  return {
+    ...status,
+    inabilities,
+    problems: problems.slice(0, problemsMax),
+    problemsTotal: problems.length,
+    hasMoreNames: known.hasMoreNames,
+    bootedAtMs: view.own.bootedAtMs,
+    pools: known.pools,
+    totals: {
+      nodes: view.nodes.length,
+      claims: view.claims.length,
+      excluded: known.excluded,
+      routes: view.routes.length,
+      leases: known.leases,
+    },
+  }
+}
+
+/** Reads no more containers than it returns, so the cost does not grow with the cluster. */
+function namedIn(view: NamesView | undefined) {
+  const first = Iterator.from(view?.all() ?? [])
+    .take(containersMax + 1)
+    .toArray()
+  const rows = first
+    .slice(0, containersMax)
+    .map(({ names, addresses, node }): [string, NamedMessage] => {
+      const texts = addresses.map(({ text }) => text)
+      return [texts.join(), { names, addresses: texts, node }]
+    })
+  return { revision: view?.revision, rows: new Map(rows), hasMore: first.length > containersMax }
+}
+
+/** If the list is too long, the routes without problems are left out. */
+const differingFirst = (routes: readonly RouteView[]): readonly RouteView[] =>
+  routes.length <= rowsMax
+    ? routes
+    : routes.toSorted((a, b) => Number(a.state === 'installed') - Number(b.state === 'installed'))
+
+interface Exclusion {
+  readonly prefix: Prefix
+  readonly by: string[]
+  nodes: number
+}
+
+/** Includes only exclusions that other nodes respect. Excluding a whole pool is the host's own problem. */
+function exclusionsOf(
+  nodes: readonly NodeView[],
+  pools: readonly Pool[],
+): ReadonlyMap<string, Exclusion> {
+  const found = new Map<string, Exclusion>()
+  for (const { record } of nodes) {
+    for (const prefix of exclusionsIn(pools, record.exclusions)) {
+      const entry = found.get(prefix.text) ?? { prefix, by: [], nodes: 0 }
+      entry.nodes += 1
+      if (entry.by.length < namesMax) entry.by.push(record.name)
+      found.set(prefix.text, entry)
+    }
+  }
+  return found
+}
+
+/** Maximum age of facts about the host. */
+const hostMs = 15_000
+const problemsMax = 100
+const namesMax = 3
+const containersMax = 1_000

@@ -1,0 +1,166 @@
+/**
+ * Sends viewers the agent's board and its changes, at most once per second. Each change is computed once for all
+ * viewers.
+ */
+
+import type { Note } from '../../core/note.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Noted } from '../../ports/telemetry.ts'
+import {
+  type Board,
+  type BoardText,
+  boardText,
+  changes,
+  printableText,
+  wholeBoard,
+} from './changes.ts'
+import { type Stream, Viewers } from './viewers.ts'
+
+export interface PageSource {
+  follow(): () => Board
+  /** Returns undefined if the event is not shown. */
+  event(noted: Noted): object | undefined
+  /** Returns up to `count` recent notes, oldest first. Listeners are called after a note was added here. */
+  recent(count: number): readonly Noted[]
+  watch(listener: (note: Note) => void): () => void
+  readonly clock: Clock
+  readonly wallMs: () => number
+  /** Called with unexpected errors. The agent goes on. */
+  failed(thrown: unknown): void
+}
+
+/**
+ * Uses server-sent events: `board` has everything, `change` only differences, `events` a list, and `beat` shows that
+ * the connection works.
+ */
+export class PageStream {
+  readonly #source: PageSource
+  readonly #viewers: Viewers
+  readonly #unwatch: () => void
+  #news: object[] = []
+  #missed = 0
+  #board: (() => Board) | undefined
+  #written: BoardText | undefined
+  #whole: Buffer | undefined
+  #beatAt = 0
+  #cancel: () => void = () => undefined
+
+  constructor(source: PageSource) {
+    this.#source = source
+    this.#viewers = new Viewers(() => this.#rest())
+    this.#unwatch = source.watch((note) => this.#heard(note))
+  }
+
+  get isFull(): boolean {
+    return this.#viewers.isFull
+  }
+
+  /** The headers must have been sent. */
+  join(stream: Stream): void {
+    const { clock } = this.#source
+    if (!this.#written) {
+      this.#board = this.#source.follow()
+      this.#written = boardText(this.#board())
+      this.#news = []
+      this.#missed = 0
+      this.#beatAt = clock.now() + beatMs
+      this.#arm()
+    }
+    // Later changes refer to this state.
+    this.#whole ??= message('board', wholeBoard(this.#written))
+    const recent = this.#source
+      .recent(recentMax)
+      .flatMap((noted) => this.#source.event(noted) ?? [])
+    const events = recent.slice(0, recent.length - this.#news.length)
+    this.#viewers.add(stream, [
+      message('beat', this.#beat()),
+      this.#whole,
+      message('events', printableText({ events, missed: 0 })),
+    ])
+  }
+
+  close(): void {
+    this.#unwatch()
+    this.#viewers.close()
+    this.#rest()
+  }
+
+  #heard(note: Note): void {
+    if (!this.#written) return
+    const event = this.#source.event({ note, timeMs: this.#source.wallMs() })
+    if (!event) return
+    this.#news.push(event)
+    if (this.#news.length <= newsMax) return
+    this.#news.shift()
+    this.#missed += 1
+  }
+
+  /** `costMs`: how long the last update took. */
+  #arm(costMs = 0): void {
+    const { clock } = this.#source
+    // Limits the CPU time in large clusters.
+    const pauseMs = Math.max(paceMs, Math.min(costMs * restPerWork, pauseMsMax))
+    this.#cancel = clock.schedule(clock.now() + pauseMs, () => this.#tick())
+  }
+
+  #tick(): void {
+    const startedAt = this.#source.clock.now()
+    try {
+      this.#tell()
+    } catch (thrown) {
+      this.#source.failed(thrown)
+      this.#viewers.close()
+    }
+    if (this.#written) this.#arm(this.#source.clock.now() - startedAt)
+  }
+
+  #tell(): void {
+    const before = this.#written
+    if (!before || !this.#board) return
+    const messages: Buffer[] = []
+    const after = boardText(this.#board())
+    const changed = changes(before, after)
+    if (changed !== undefined) {
+      this.#written = after
+      this.#whole = undefined
+      messages.push(message('change', changed))
+    }
+    if (this.#news.length > 0) {
+      messages.push(message('events', printableText({ events: this.#news, missed: this.#missed })))
+      this.#news = []
+      this.#missed = 0
+    }
+    const now = this.#source.clock.now()
+    if (now >= this.#beatAt) {
+      this.#beatAt = now + beatMs
+      this.#viewers.sweep()
+      messages.push(message('beat', this.#beat()))
+    }
+    this.#viewers.send(messages)
+  }
+
+  #beat(): string {
+    return JSON.stringify({ nowMs: this.#source.wallMs() })
+  }
+
+  /** Frees the board, because nobody is watching. */
+  #rest(): void {
+    this.#cancel()
+    this.#board = undefined
+    this.#written = undefined
+    this.#whole = undefined
+    this.#news = []
+  }
+}
+
+const message = (event: string, data: string): Buffer =>
+  Buffer.from(`event: ${event}\ndata: ${data}\n\n`)
+
+const paceMs = 1_000
+/** Updates take at most 1 % of a CPU, but come at least every few seconds. */
+const restPerWork = 100
+const pauseMsMax = 5_000
+const beatMs = 15_000
+const recentMax = 200
+/** Limit on events per update. */
+const newsMax = 100

@@ -1,0 +1,38 @@
+/** Finds podman for `starling up`, and takes starling's networks and plugin away for `starling down`. */
+
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import {
+  type InstalledAgent,
+  isInstalled,
+  type Remains,
+  type Runtime,
+  usualNetwork,
+} from '../../../cli/runtime.ts'
+import { ofAnother, owns } from '../../cni/cli/runtime.ts'
+import { pluginSockets, removePlugin } from '../../cni/installation.ts'
+import { containersOn, driver, ownNetworks, removeNetwork } from '../networks.ts'
+import { podmanPluginDir } from './commands.ts'
+
+export const runtime: Runtime = {
+  name: 'podman',
+  find: async () => isInstalled('podman') && { command: ['podman', 'network', usualNetwork] },
+  findRemains,
+}
+
+async function findRemains(agent: InstalledAgent): Promise<Remains> {
+  const isOwn = owns(agent, await pluginSockets(podmanPluginDir, driver))
+  const networks = isOwn ? await ownNetworks() : []
+  return {
+    users: (await Promise.all(networks.map(containersOn))).flat(),
+    async remove(steps) {
+      for (const name of networks)
+        await steps.take('podman', ['remove', `network ${name}`], () => removeNetwork(name))
+      const plugin = join(podmanPluginDir, driver)
+      if (!existsSync(plugin)) return
+      if (isOwn)
+        await steps.take('podman', ['remove', plugin], () => removePlugin(podmanPluginDir, driver))
+      else steps.say('podman', `kept ${plugin}${ofAnother('podman')}`)
+    },
+  }
+}

@@ -1,0 +1,18 @@
+/** Codes about podman. */
+
+declare module '../../core/note.ts' {
+  interface FeatureCodes {
+    podman: typeof codes
+  }
+}
+
+export const codes = {
+  'no-podman': {
+    meaning: 'The command podman is not in the PATH.',
+    fix: 'Install podman, or print the command and run it on the host: --print.',
+  },
+  'podman-refused': {
+    meaning: 'The command podman failed, cannot use the plugin, or still needs it.',
+    fix: 'The message says why.',
+  },
+}

@@ -1,0 +1,61 @@
+/** Offers Stellar's service to clients, and to agents that forward their calls. */
+
+import { Refused } from '../../adapters/api/answer.ts'
+import { carry } from '../../adapters/api/forward.ts'
+import descriptor from '../../adapters/api/proto/network.json' with { type: 'json' }
+import { type FeatureService, loadService, type Perform } from '../../adapters/api/service.ts'
+import type { DaemonContext } from '../../daemon/hooks.ts'
+import type { Own } from './feature.ts'
+import { StellarNetwork } from './network.ts'
+import { listenOnTcp, type TcpEndpoint } from './tcp.ts'
+
+const name = 'stellar.services.network.v1.Network'
+const forwarded = [
+  'AllocateIP',
+  'GetIP',
+  'ReleaseIP',
+  'AddRoute',
+  'DeleteRoute',
+  'DeallocateSubnet',
+]
+
+export const service = ({
+  config,
+  ...ports
+}: Pick<DaemonContext<Own>, 'config' | 'operator' | 'remote'>): FeatureService =>
+  stellarService(ports, endpointOf(config))
+
+export function stellarService(
+  { operator, remote }: Pick<DaemonContext, 'operator' | 'remote'>,
+  endpoint?: TcpEndpoint,
+): FeatureService {
+  const loaded = loadService(descriptor, name)
+  const forClients = new StellarNetwork(operator, (node, method, request) =>
+    carry(remote, node, { method, codec: loaded.codec(method), request }),
+  )
+  const forAgents = new StellarNetwork(operator, async (node) => {
+    const message = `this node knows of ${node.name} what the one that asks does not yet: try again`
+    throw new Refused('moved', message)
+  })
+  return {
+    ...loaded,
+    name,
+    calls: callsOf(forClients, Object.keys(loaded.definition)),
+    forwarded: callsOf(forAgents, forwarded),
+    tcp: endpoint && (() => listenOnTcp(endpoint)),
+  }
+}
+
+const callsOf = (network: StellarNetwork, methods: readonly string[]): Map<string, Perform> =>
+  new Map(methods.map((method) => [method, network[method as keyof StellarNetwork].bind(network)]))
+
+function endpointOf(config: DaemonContext<Own>['config']): TcpEndpoint | undefined {
+  const {
+    grpcListen: at,
+    grpcCertFile: certificate,
+    grpcKeyFile: key,
+    grpcClientCaFile: clientCa,
+  } = config
+  const tls = certificate && key && clientCa ? { certificate, key, clientCa } : undefined
+  return at && { host: at.host.text, port: at.port, tls }
+}

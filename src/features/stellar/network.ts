@@ -1,0 +1,297 @@
+/** Implements Stellar's network API. Calls that concern another node are forwarded to it. */
+
+import grpc from '@grpc/grpc-js'
+import { accepted, Refused } from '../../adapters/api/answer.ts'
+import type { Attachment, Lease } from '../../core/addresses/lease.ts'
+import type { Command } from '../../core/event.ts'
+import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
+import { gatewayOf, type Pool, subnetAt, subnetCount } from '../../core/ip/pool.ts'
+import { contains, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
+import { nodeNameOf } from '../../core/records/node-name.ts'
+import type { Claim, NodeRecord } from '../../core/records/record.ts'
+import type { Operator } from '../../ports/operator.ts'
+
+/** Stellar's clients recognize errors by these texts. */
+const text = {
+  noSubnets: 'no available subnets in network configuration',
+  noSubnet: 'subnet not found',
+  exhausted: 'IP allocation exhausted',
+  routeExists: 'route exists in configuration',
+} as const
+
+/** Limit on entries in `Subnets`. Each takes about 36 bytes, and clients accept 4 MiB by default. */
+const subnetsMax = 65_536
+const idBytesMax = 1_024
+
+/** Makes the same call to `node` and resolves with its response. */
+export type Forward = (node: NodeRecord, method: string, request: object) => Promise<object>
+
+interface Route {
+  readonly cidr: string
+  readonly target: string
+}
+
+type Words<Names extends string> = { readonly [Name in Names]: string }
+type Empty = Readonly<Record<never, never>>
+
+/** Implements every call of the service. The methods reject with a Refused. */
+export class StellarNetwork {
+  readonly #operator: Operator
+  readonly #forward: Forward
+
+  constructor(operator: Operator, forward: Forward) {
+    this.#operator = operator
+    this.#forward = forward
+  }
+
+  async Info(): Promise<Words<'id'>> {
+    return { id: 'stellar.services.network.v1' }
+  }
+
+  async AllocateSubnet({ node }: Words<'node'>): Promise<Words<'subnetCidr' | 'node'>> {
+    const record = this.#known(node)
+    const claim = subnetOf(record)
+    if (!claim) {
+      if (this.#isSelf(record)) await this.#command({ type: 'claim' })
+      throw new Refused('no-subnet', text.noSubnets, grpc.status.RESOURCE_EXHAUSTED)
+    }
+    return { subnetCidr: claim.prefix.text, node: node || record.name }
+  }
+
+  async GetSubnet({ node }: Words<'node'>): Promise<Words<'subnetCidr'>> {
+    const claim = subnetOf(this.#known(node))
+    if (!claim) throw noSuchSubnet()
+    return { subnetCidr: claim.prefix.text }
+  }
+
+  async Subnets(): Promise<{ readonly subnets: readonly Words<'cidr' | 'gateway'>[] }> {
+    const pools = this.#operator.view().own.pools.filter(({ prefix }) => prefix.family === 4)
+    return { subnets: pools.flatMap(subnetsOf) }
+  }
+
+  async DeallocateSubnet(request: Words<'subnetCidr' | 'node'>): Promise<Empty> {
+    const prefix = prefixOf(request.subnetCidr)
+    const record = this.#find(request.node)
+    if (!record?.claims.some((claim) => claim.prefix.text === prefix.text)) return {}
+    if (this.#isSelf(record)) await this.#command({ type: 'give-up', prefix })
+    else await this.#ask(record, 'DeallocateSubnet', request)
+    return {}
+  }
+
+  async AllocateIP(request: Words<'id' | 'subnetCidr' | 'node'>): Promise<Words<'ip' | 'node'>> {
+    const { id, subnetCidr, node } = request
+    const attachment = attachmentOf(id)
+    const record = this.#known(node)
+    if (!this.#isSelf(record)) {
+      const { ip } = (await this.#ask(record, 'AllocateIP', request)) as Words<'ip'>
+      return { ip, node }
+    }
+    const held = this.#heldBy(attachment)
+    if (held) return { ip: held.address.text, node: node || record.name }
+    const within = subnetCidr === '' ? undefined : prefixOf(subnetCidr)
+    if (within) this.#mustLieIn(within, record)
+    const result = await this.#operator.command({
+      type: 'allocate',
+      request: {
+        attachment,
+        name: '',
+        addresses: [],
+        families: [within?.family ?? this.#family()],
+        ...(within && { within }),
+        witness: { bootId: '', path: '', inode: '' },
+        mac: '',
+      },
+    })
+    if (!result.ok && result.code === 'exhausted') {
+      throw new Refused('exhausted', text.exhausted)
+    }
+    const [lease] = accepted(result).leases ?? []
+    return { ip: lease?.address.text ?? '', node: node || record.name }
+  }
+
+  /** An unknown id is not an error. Otherwise Stellar's plugin could not delete it. */
+  async GetIP(request: Words<'id' | 'node'>): Promise<Words<'ip'>> {
+    const record = this.#find(request.node)
+    if (!record) return { ip: '' }
+    if (!this.#isSelf(record)) {
+      return (await this.#ask(record, 'GetIP', request)) as Words<'ip'>
+    }
+    return { ip: this.#heldBy(attachmentOf(request.id))?.address.text ?? '' }
+  }
+
+  /** An invalid address, such as Go's `<nil>`, counts as none. */
+  async ReleaseIP(request: Words<'id' | 'ip' | 'node'>): Promise<Empty> {
+    const record = this.#find(request.node)
+    if (!record) return {}
+    if (this.#isSelf(record)) {
+      const address = parseAddress(request.ip)
+      const attachment = attachmentOf(request.id)
+      await this.#command({ type: 'release', attachment, address })
+    } else await this.#ask(record, 'ReleaseIP', request)
+    return {}
+  }
+
+  async Configure(): Promise<Empty> {
+    await this.#command({ type: 'resync' })
+    return {}
+  }
+
+  async AddRoute({ cidr, target }: Route): Promise<Empty> {
+    const prefix = prefixOf(cidr)
+    const hop = parseAddress(target)
+    const node = hop && this.#at(hop)
+    if (!node) {
+      const what = JSON.stringify(target)
+      const message = `${what} is no address by which a node is reached: Routes lists them`
+      throw new Refused('unknown-target', message)
+    }
+    const holders = this.#holders(prefix)
+    if (holders.some(({ origin }) => origin === node.origin)) return {}
+    if (holders.length > 0) {
+      throw new Refused('route-exists', text.routeExists)
+    }
+    if (this.#isSelf(node)) await this.#command({ type: 'announce', prefix })
+    else await this.#forward(node, 'AddRoute', { cidr, target })
+    return {}
+  }
+
+  async DeleteRoute(request: Route): Promise<Empty> {
+    const prefix = prefixOf(request.cidr)
+    if (this.#claimants(prefix).length > 0) {
+      const message = `${prefix.text} is the subnet of a node, and goes with it: starling leave or evict`
+      throw new Refused('is-claimed', message)
+    }
+    for (const node of this.#holders(prefix)) {
+      if (this.#isSelf(node)) await this.#command({ type: 'withdraw', prefix })
+      else await this.#forward(node, 'DeleteRoute', request)
+    }
+    return {}
+  }
+
+  async Routes(): Promise<{ readonly routes: readonly Route[] }> {
+    const routes = this.#records().flatMap((record) =>
+      [...confirmed(record).map(({ prefix }) => prefix), ...record.extras].map((prefix) => ({
+        cidr: prefix.text,
+        target: hopOf(record, prefix.family),
+      })),
+    )
+    return { routes: routes.sort((a, b) => (a.cidr < b.cidr ? -1 : a.cidr > b.cidr ? 1 : 0)) }
+  }
+
+  /** Makes the call to the node that it concerns, identified by its id. */
+  #ask(record: NodeRecord, method: string, request: object): Promise<object> {
+    return this.#forward(record, method, { ...request, node: record.origin })
+  }
+
+  async #command(command: Command): Promise<void> {
+    accepted(await this.#operator.command(command))
+  }
+
+  /** Finds a node by id or name. An empty text means this node. */
+  #find(named: string): NodeRecord | undefined {
+    const records = this.#records()
+    const byId = named === '' ? records[0] : records.find(({ origin }) => origin === named)
+    if (byId) return byId
+    const [match, ...more] = records.filter(({ name }) => name === nodeNameOf(named))
+    if (more.length === 0) return match
+    throw new Refused(
+      'ambiguous-node',
+      `${more.length + 1} nodes are named ${named}: name one by its id (starling peers)`,
+    )
+  }
+
+  #known(named: string): NodeRecord {
+    const record = this.#find(named)
+    if (!record) throw noSuchSubnet()
+    return record
+  }
+
+  #isSelf({ origin }: NodeRecord): boolean {
+    return origin === this.#operator.view().self
+  }
+
+  #at(address: Address): NodeRecord | undefined {
+    return this.#records().find(({ nextHops }) =>
+      nextHops.some(({ text: hop }) => hop === address.text),
+    )
+  }
+
+  #claimants(prefix: Prefix): readonly NodeRecord[] {
+    return this.#records().filter(({ claims }) =>
+      claims.some((claim) => claim.prefix.text === prefix.text),
+    )
+  }
+
+  #holders(prefix: Prefix): readonly NodeRecord[] {
+    const announcers = this.#records().filter(({ extras }) =>
+      extras.some((extra) => extra.text === prefix.text),
+    )
+    return [...this.#claimants(prefix), ...announcers]
+  }
+
+  /** This node comes first. */
+  #records(): readonly NodeRecord[] {
+    const { own, self, nodes } = this.#operator.view()
+    return [own, ...nodes.map(({ record }) => record).filter(({ origin }) => origin !== self)]
+  }
+
+  #heldBy(attachment: Attachment): Lease | undefined {
+    return this.#operator.view().ipam.of(attachment)[0]
+  }
+
+  #mustLieIn(within: Prefix, { claims }: NodeRecord): void {
+    if (claims.some(({ prefix }) => contains(prefix, within))) return
+    const subnets = claims.map(({ prefix }) => prefix.text).join(' or ')
+    const message = `${within.text} is not in the subnet of this node: ${subnets || 'it has none'}`
+    throw new Refused('address-outside', message)
+  }
+
+  /** Stellar only knows IPv4. A node without it grants IPv6 addresses. */
+  #family(): Family {
+    const [first, ...more] = this.#operator.view().ipam.subnets.map(({ prefix }) => prefix.family)
+    return more.includes(4) ? 4 : (first ?? 4)
+  }
+}
+
+const noSuchSubnet = (): Refused => new Refused('no-subnet', text.noSubnet, grpc.status.NOT_FOUND)
+
+const confirmed = ({ claims }: NodeRecord): readonly Claim[] =>
+  claims.filter(({ state }) => state === 'confirmed')
+
+/** Prefers IPv4, because Stellar's plugin expects four bytes. */
+function subnetOf(record: NodeRecord): Claim | undefined {
+  const claims = confirmed(record)
+  return claims.find(({ prefix }) => prefix.family === 4) ?? claims[0]
+}
+
+function subnetsOf(pool: Pool): Words<'cidr' | 'gateway'>[] {
+  const count = subnetCount(pool)
+  if (count > subnetsMax) {
+    const message = `pool ${pool.prefix.text} has ${count} subnets, more than the ${subnetsMax} that one answer holds`
+    throw new Refused('too-many-subnets', message)
+  }
+  return Array.from({ length: Number(count) }, (_, index) => {
+    const subnet = subnetAt(pool, BigInt(index))
+    return { cidr: subnet.text, gateway: gatewayOf(subnet).text }
+  })
+}
+
+const hopOf = ({ nextHops }: NodeRecord, family: Family): string =>
+  (nextHops.find((hop) => hop.family === family) ?? nextHops[0])?.text ?? ''
+
+function attachmentOf(id: string): Attachment {
+  if (id === '') throw new Refused('invalid-id', 'id is empty: name the container')
+  if (Buffer.byteLength(id) > idBytesMax) {
+    throw new Refused('invalid-id', `id has more than ${idBytesMax} bytes`)
+  }
+  return { door: 'grpc', network: '', id, ifname: '' }
+}
+
+function prefixOf(cidr: string): Prefix {
+  const prefix = parsePrefix(cidr)
+  if (prefix) return prefix
+  throw new Refused(
+    'invalid-prefix',
+    `${JSON.stringify(cidr.slice(0, 64))} is no subnet: write address/length, without host bits`,
+  )
+}
