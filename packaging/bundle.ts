@@ -89,6 +89,18 @@ const agentApart: Plugin = {
   },
 }
 
+/** The agent and the command line each leave out the code that only the other one loads of a feature. */
+const leavingOut = (filter: RegExp): Plugin => ({
+  name: 'leaving-out',
+  setup: ({ onResolve }) => {
+    onResolve({ filter }, ({ kind, importer }) =>
+      kind === 'dynamic-import' && importer.endsWith('/feature.ts')
+        ? { external: true }
+        : undefined,
+    )
+  },
+})
+
 const common = {
   outdir: 'dist',
   bundle: true,
@@ -105,7 +117,7 @@ const common = {
 
 const modules = {
   ...common,
-  plugins: [requiredHttp, parsersAlone, agentApart],
+  plugins: [requiredHttp, parsersAlone, agentApart, leavingOut(/^[.]\/(agent[.]|core\/)/)],
   entryPoints: {
     starling: 'src/starling.ts',
     'monitor-child': 'src/adapters/netlink/monitor-child.ts',
@@ -126,7 +138,7 @@ const modules = {
 
 const script = {
   ...common,
-  plugins: [requiredHttp, parsersAlone, plainOrder, quietEnd],
+  plugins: [requiredHttp, parsersAlone, plainOrder, quietEnd, leavingOut(/^[.]\/cli\//)],
   entryPoints: { agent: 'src/daemon/agent-command.ts' },
   format: 'cjs',
   define: {

@@ -70,16 +70,35 @@ describe('the rules of the architecture', () => {
     assert.match(found, /has a border: src\/adapters\/api\/server.ts -> src\/adapters\/store/)
   })
 
-  it('find a second adapter that parses CNI, and a parser that does I/O', async () => {
-    const found = await violationsOf('cni', {
+  it('find a floor of the core that uses a higher one', async () => {
+    const found = await violationsOf('floors', {
       ...empty,
-      'src/adapters/api/server.ts': `export * from '../../wire/cni/call.ts'\n`,
-      'src/adapters/cni/server.ts': `export * from '../../wire/cni/call.ts'\n`,
-      'src/features/cni/wire/call.ts': `import { readFileSync } from 'node:fs'\nexport const call = readFileSync\n`,
+      'src/core/records/a.ts': `export * from '../gossip/b.ts'\n`,
+      'src/core/gossip/b.ts': `export * from '../claims/c.ts'\n`,
+      'src/core/claims/c.ts': 'export const c = 1\n',
     })
-    assert.match(found, /has a border: src\/adapters\/api\/server.ts -> src\/wire\/cni\/call.ts/)
-    assert.match(found, /\^src\/wire\/cni\/ is closed: src\/wire\/cni\/call.ts -> fs/)
-    assert.doesNotMatch(found, /src\/adapters\/cni/)
+    assert.match(found, /^[^\n]* is closed: src\/core\/records\/a.ts -> src\/core\/gossip\/b.ts$/)
+  })
+
+  it('find a base that uses a feature, and a feature that uses another', async () => {
+    const found = await violationsOf('features', {
+      ...empty,
+      'src/daemon/daemon.ts': `export * from '../features/cni/call.ts'\n`,
+      'src/features/docker/driver.ts': `export * from '../cni/call.ts'\n`,
+      'src/features/podman/networks.ts': `export * from '../cni/call.ts'\n`,
+      'src/features/cni/call.ts': 'export const call = 1\n',
+    })
+    assert.match(found, /has a border: src\/daemon\/daemon.ts -> src\/features\/cni/)
+    assert.match(found, /has a border: src\/features\/docker\/driver.ts -> src\/features\/cni/)
+    assert.doesNotMatch(found, /podman\/networks/)
+  })
+
+  it("find a feature's core that does I/O", async () => {
+    const found = await violationsOf('impure', {
+      ...empty,
+      'src/features/names/core/names.ts': `export { readFileSync } from 'node:fs'\n`,
+    })
+    assert.match(found, /is closed: src\/features\/names\/core\/names.ts -> fs/)
   })
 
   it('find a command line that reaches libp2p indirectly', async () => {
@@ -89,7 +108,7 @@ describe('the rules of the architecture', () => {
       'src/config/config.ts': `export * from '../adapters/libp2p/node.ts'\n`,
       'src/adapters/libp2p/node.ts': 'export const node = 1\n',
     })
-    assert.match(found, /out of reach of \^src\/cli\/: src\/cli\/cli.ts -> src\/adapters\/libp2p/)
+    assert.match(found, /out of reach of .*: src\/cli\/cli.ts -> src\/adapters\/libp2p/)
   })
 
   it('find a simulator that reaches an adapter indirectly', async () => {

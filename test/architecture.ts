@@ -7,38 +7,66 @@ interface Rule {
   readonly to: readonly string[]
 }
 
+/** The core's floors, from the bottom. */
+const floors = [
+  'ip|text',
+  'step',
+  'kernel',
+  'records',
+  'admission',
+  'liveness',
+  'claims',
+  'gossip',
+  'paths',
+  'host',
+  'addresses',
+]
+
+/** The types that all floors exchange, and the codes. */
+const vocabulary = '^src/core/(codes/|(config|effect|event|note|records/record|sync-message|view)[.]ts$)'
+
+/** A feature may import only these others. */
+const featurePairs: Readonly<Record<string, readonly string[]>> = { podman: ['cni'] }
+
+const featureList = '^src/features/features?[.]ts$'
+
 /** These folders may import only what is listed. */
 const closed: readonly Rule[] = [
   { from: '^src/core/(?!ip/)', to: ['^src/core/'] },
   { from: '^src/core/ip/', to: ['^src/core/ip/', folderOf('ip-num')] },
-  { from: '^src/messages/(?!status/)', to: ['^src/core/', '^src/messages/'] },
+  ...floors.map((floor, at) => ({
+    from: `^src/core/(?!ip/)(${floor})/`,
+    to: [`^src/core/(${floors.slice(0, at).join('|')}|$1)/`, vocabulary],
+  })),
+  { from: '^src/features/(\\w+)/(core/|codes[.]ts)', to: ['^src/core/', '^src/features/$1/core/'] },
+  // Every process loads the descriptions.
+  {
+    from: '^src/features/(\\w+)/feature[.]ts$',
+    to: ['^src/(core/|config/(field|parsers)[.]ts$)', featureList, '^src/features/$1/'],
+  },
+  { from: '^src/messages/(?!status/)', to: ['^src/core/', '^src/messages/', featureList] },
   { from: '^src/config/files/', to: ['^src/config/files/'] },
   {
-    from: '^src/wire/(?!cni/)',
+    from: '^src/wire/',
     to: [
-      '^src/core/',
-      '^src/wire/',
-      folderOf('msgpackr'),
-      folderOf('multiformats'),
-      folderOf('quick-lru'),
+      '^src/(core|wire)/',
+      ...['msgpackr', 'multiformats', 'quick-lru'].map(folderOf),
       '^crypto$',
     ],
   },
   { from: '^src/ports/', to: ['^src/core/', '^src/ports/'] },
-  { from: '^src/wire/cni/', to: ['^src/core/', '^src/config/files/', '^src/wire/cni/'] },
+  { from: '^src/features/cni/wire/', to: ['^src/(core|config/files|features/cni/wire)/'] },
   { from: '^src/runtime/', to: ['^src/core/', '^src/ports/', '^src/runtime/'] },
   {
     from: '^src/messages/status/',
-    to: ['^src/messages/status/', '^src/adapters/api/proto/starling[.]ts$'],
+    to: ['^src/(messages/status|core/text)/', '^src/adapters/api/proto/starling[.]ts$'],
   },
   {
-    from: '^src/page/',
+    from: '^src/features/page/browser/',
     to: [
-      '^src/page/',
-      '^src/messages/status/',
-      '^src/core/ip/',
+      '^src/(features/page/browser|messages/status|core/ip|core/text)/',
       // Only types of messages.
-      '^src/adapters/api/(board|proto/starling|pool-map)[.]ts$',
+      '^src/(features/page/(snapshot|pool-map)|adapters/api/proto/starling)[.]ts$',
       ...['preact', '@preact'].map(folderOf),
     ],
   },
@@ -46,9 +74,18 @@ const closed: readonly Rule[] = [
 
 /** These folders may import only what is listed of this project, and any package. */
 const bordered: readonly Rule[] = [
+  { from: '^src/(?!features/)', to: ['^src/(?!features/)', featureList] },
   {
-    from: '^src/adapters/(?!(?:cni|doctor)/)([^/]+)/',
-    to: ['^src/(core|messages|wire(?!/cni)|ports|config/files)/', '^src/adapters/$1/'],
+    from: `^src/features/(?!(?:${Object.keys(featurePairs).join('|')})/)(\\w+)/`,
+    to: ['^src/(?!features/)', featureList, '^src/features/$1/'],
+  },
+  ...Object.entries(featurePairs).map(([name, others]) => ({
+    from: `^src/features/${name}/`,
+    to: ['^src/(?!features/)', featureList, `^src/features/(${[name, ...others].join('|')})/`],
+  })),
+  {
+    from: '^src/adapters/(?!doctor/)([^/]+)/',
+    to: ['^src/(core|messages|wire|ports|config/files)/', '^src/adapters/$1/', featureList],
   },
   {
     from: '^src/adapters/doctor/',
@@ -60,27 +97,17 @@ const bordered: readonly Rule[] = [
     ],
   },
   {
-    from: '^src/adapters/cni/',
-    to: ['^src/core/', '^src/ports/', '^src/config/files/', '^src/wire/cni/', '^src/adapters/cni/'],
-  },
-  {
     from: '^src/cli/',
     to: [
-      '^src/cli/',
-      '^src/config/',
-      '^src/core/ip/',
-      '^src/core/(cluster/(digest|paper|record|trust)|device-names|failure-code|listed|note|printable|problem|sysctl)[.]ts$',
-      '^src/messages/',
-      '^src/wire/(paper|signature)[.]ts$',
+      '^src/(cli|config|messages|core/(codes|ip|text)|adapters/doctor)/',
+      '^src/core/(records/(digest|record)|admission/(credential|trust)|note)[.]ts$',
+      '^src/wire/(credential|signature)[.]ts$',
       '^src/ports/thrown[.]ts$',
-      '^src/wire/cni/',
-      '^src/adapters/api/(client|definition|proto/starling)[.]ts$',
-      '^src/adapters/(docker/(daemon|engine)|podman/networks)[.]ts$',
-      '^src/adapters/cni/installation[.]ts$',
-      '^src/adapters/doctor/',
-      '^src/adapters/host/probe[.]ts$',
-      '^src/adapters/firewall/(flavours|program|remains|removal)[.]ts$',
+      '^src/adapters/api/(client|proto/starling)[.]ts$',
+      '^src/adapters/host/(mtu|probe)[.]ts$',
+      '^src/adapters/firewall/(flavours|iptables-chains|program|remains|verdict)[.]ts$',
       '^src/adapters/store/(identity|store)[.]ts$',
+      featureList,
     ],
   },
   {
@@ -88,6 +115,7 @@ const bordered: readonly Rule[] = [
     to: [
       '^simulations/(sim/|insider/|literal|shrink|report/|chaos/plan/)',
       '^src/(core|wire|ports|runtime)/',
+      featureList,
     ],
   },
   {
@@ -100,11 +128,11 @@ const bordered: readonly Rule[] = [
   },
 ]
 
-/** These folders must not reach the others, however many imports are in between. */
+/** These folders must not reach the others, however many imports are in between. The list of features loads nothing. */
 const outOfReach: readonly Rule[] = [
   { from: '^simulations/sim/', to: ['^src/adapters/'] },
   {
-    from: '^src/cli/',
+    from: '^src/(features/\\w+/)?cli/',
     to: [
       '^src/adapters/(libp2p|netlink)/',
       '^src/runtime/',
@@ -117,19 +145,20 @@ const outOfReach: readonly Rule[] = [
 const owners: readonly Rule[] = [
   { from: '^src/adapters/libp2p/', to: ['libp2p', '@libp2p', '@chainsafe', '@multiformats'] },
   { from: '^src/adapters/netlink/', to: ['netlink'] },
-  { from: '^src/adapters/api/', to: ['@grpc'] },
-  { from: '^src/adapters/m?dns/', to: ['dns-packet'] },
+  { from: '^src/(adapters/api|features/stellar)/', to: ['@grpc'] },
+  { from: '^src/features/(names|discovery)/', to: ['dns-packet'] },
   { from: '^src/adapters/telemetry/', to: ['pino', 'pino-pretty'] },
-  { from: '^src/adapters/web/', to: ['prom-client'] },
-  { from: '^src/cli/', to: ['commander'] },
-  { from: '^src/page/', to: ['preact', '@preact'] },
-  { from: '^src/config', to: ['yaml', 'zod', 'fastest-levenshtein'] },
+  { from: '^src/features/metrics/', to: ['prom-client'] },
+  { from: '^src/(cli/|features/\\w+/cli/commands)', to: ['commander'] },
+  { from: '^src/features/page/browser/', to: ['preact', '@preact'] },
+  { from: '^src/config', to: ['yaml', 'fastest-levenshtein'] },
 ]
 
 const ours = '^(src|simulations|bench|test)/'
 
 const forbidden: IForbiddenRuleType[] = [
-  { name: 'no cycles', from: {}, to: { circular: true } },
+  // A description names types of the base and loads its feature late, so a cycle through it does no harm.
+  { name: 'no cycles', from: {}, to: { circular: true, viaOnly: { pathNot: '/features?[.]ts$' } } },
   { name: 'no unknown imports', from: {}, to: { couldNotResolve: true } },
   { name: 'sources know no tests', from: { path: '^src/' }, to: { path: ours, pathNot: '^src/' } },
   ...closed.map(({ from, to }) => ({
@@ -141,11 +170,6 @@ const forbidden: IForbiddenRuleType[] = [
     name: `${from} has a border`,
     from: { path: from },
     to: { path: ours, pathNot: [...to] },
-  })),
-  ...outOfReach.map(({ from, to }) => ({
-    name: `out of reach of ${from}`,
-    from: { path: from },
-    to: { path: [...to], reachable: true as const },
   })),
   ...owners.map(({ from, to }) => ({
     name: `known to ${from} alone`,
@@ -169,8 +193,26 @@ export async function architectureOf(
   const { modules, summary } = await cruiseResult(baseDir, folders)
   return {
     files: modules.map(({ source }) => source).filter((source) => source.match(ours)),
-    violations: summary.violations.map(({ rule, from, to }) => `${rule.name}: ${from} -> ${to}`),
+    violations: [
+      ...summary.violations.map(({ rule, from, to }) => `${rule.name}: ${from} -> ${to}`),
+      ...outOfReach.flatMap((rule) => reached(modules, rule)),
+    ],
   }
+}
+
+function reached(modules: ICruiseResult['modules'], { from, to }: Rule): string[] {
+  const imports = new Map(modules.map(({ source, dependencies }) => [source, dependencies]))
+  const starts = new Map(
+    [...imports.keys()].flatMap((file) => (file.match(from) ? [[file, file]] : [])),
+  )
+  for (const [file, start] of starts) {
+    if (/\/features?[.]ts$/.test(file)) continue
+    for (const { resolved } of imports.get(file) ?? [])
+      if (!starts.has(resolved)) starts.set(resolved, start)
+  }
+  return [...starts]
+    .filter(([file]) => to.some((path) => file.match(path)))
+    .map(([file, start]) => `out of reach of ${from}: ${start} -> ${file}`)
 }
 
 async function cruiseResult(baseDir: string, folders: readonly string[]): Promise<ICruiseResult> {

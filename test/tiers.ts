@@ -34,16 +34,18 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
   [
     'the CNI plugin and the packages (gcc, git, lintian)',
     [
-      'test/{adapters/cni,native}/**',
-      'test/cli/{cni,docs}.test.ts',
+      'test/features/cni/{cli/install,native/*,installation,kept-network,listener}.test.ts',
+      'test/features/podman/netavark.test.ts',
+      'test/cli/docs.test.ts',
       'test/packaging/{deb,git}.test.ts',
     ],
   ],
   [
     'other programs (protoc, openssl, promtool, zsh, fish)',
     [
-      'test/adapters/api/{descriptor,tcp}.test.ts',
-      'test/adapters/web/metrics.test.ts',
+      'test/adapters/api/descriptor.test.ts',
+      'test/features/stellar/tcp.test.ts',
+      'test/features/metrics/server.test.ts',
       'test/cli/completion.test.ts',
       'test/deploy/alerts.test.ts',
     ],

@@ -3,7 +3,7 @@
 import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/config.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
-import { Names } from '../../src/features/names/core/names.ts'
+import { features } from '../../src/features/features.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
 import { isProven, wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
 import { addressOf, prefixOf } from '../literal.ts'
@@ -32,6 +32,11 @@ export interface Surroundings {
 export const clusterName = 'simulation'
 
 const port = 7946
+
+/** Every feature that has a part in the core is on. */
+const parts = (await Promise.all(features.flatMap((feature) => feature.part?.() ?? []))).map(
+  ({ createPart }) => createPart,
+)
 
 /** Values copied from another host. By default the addresses follow from the index, and the key is new. */
 export interface Likeness {
@@ -66,8 +71,8 @@ export function makeHost(
     firewall: { masquerades: true, opens: true, inside: [], accepted: [] },
     tunnel: { device: 'starling-x', id: 83, port: 4790, isAlways: false },
     wireguardDevice: deviceName,
-    dns: true,
-    Names,
+    parts,
+    tables: features.flatMap(({ tables = [] }) => tables),
     timing: { ...defaultTiming, ...timing },
     limits: defaultLimits,
   }

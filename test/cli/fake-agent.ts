@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type ApiServer, serveApi } from '../../src/adapters/api/server.ts'
+import type { FeatureService } from '../../src/adapters/api/service.ts'
 import type { CommandResult } from '../../src/core/effect.ts'
 import type { Command } from '../../src/core/event.ts'
 import { type Address, parseAddress } from '../../src/core/ip/address.ts'
@@ -61,6 +62,7 @@ export interface FakeAgent {
 export async function startFakeAgent(
   view: AgentView = healthyView(),
   directory: string = mkdtempSync(join(tmpdir(), 'starling-api-')),
+  servicesOf: (operator: Operator) => FeatureService[] = () => [],
 ): Promise<FakeAgent> {
   const socket = join(directory, 'starling.sock')
   const listeners = new Set<(note: Note) => void>()
@@ -78,6 +80,7 @@ export async function startFakeAgent(
   }
   const server = await serveApi({
     socket,
+    services: servicesOf(operator),
     remote: noRemote,
     inspection: fakeInspection,
     inabilities: noInabilities,
@@ -212,6 +215,7 @@ export const fakeInspection: Inspection = {
 }
 
 export const namesView: NamesView = {
+  lacksRedirect: false,
   revision: 1,
   resolve: () => [],
   hasBelow: () => false,
@@ -229,7 +233,6 @@ export function healthyView(): AgentView {
     bridge: 'starling0',
     looksForNobody: false,
     names: undefined,
-    lacksDnsRedirect: false,
     uplink: 'eth0',
     discovery: { link: 'eth0', heard: 2 },
     admission: 'key',

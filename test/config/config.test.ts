@@ -165,14 +165,12 @@ describe('sources', () => {
   })
 
   test('a switch takes the next word as its value if it is one', () => {
-    const discovers = (...args: string[]) => configured(args).discovers
-    const key = ['--cluster-key', 'ab'.repeat(32)]
+    const given = (...args: string[]) => Object(configured(args)).discover
     assert.deepEqual(
-      [discovers(), discovers('--discover'), discovers('--discover', 'on'), discovers(...key)],
-      [false, true, true, true],
+      [given(), given('--discover'), given('--discover', 'on'), given('--discover', 'off')],
+      ['auto', 'on', 'on', 'off'],
     )
-    assert.equal(discovers('--discover', 'off', ...key), false)
-    assert.equal(configured(['--masquerade', '--discover']).discovers, true)
+    assert.equal(given('--masquerade', '--discover'), 'on')
     const result = load(['--discover', 'never'])
     assert.match(result.ok ? '' : printProblems(result.problems), /argument "never"/)
   })
@@ -191,27 +189,16 @@ describe('sources', () => {
     assert.deepEqual(configured(['--config', path]).seeds, wanted)
   })
 
-  test('the API on TCP needs all of its certificates', () => {
-    const files = ['--grpc-cert-file', '/c', '--grpc-key-file', '/k', '--grpc-client-ca-file', '/a']
-    assert.deepEqual(configured(['--grpc-listen', '[fd00::1]:9000', ...files]).grpc, {
-      host: 'fd00::1',
-      port: 9_000,
-      tls: { certificate: '/c', key: '/k', clientCa: '/a' },
-    })
-    assert.equal(configured(['--grpc-listen', '127.0.0.1:9000']).grpc?.tls, undefined)
-  })
-
   test("metrics and the page share their certificate, and answer to the node's name", () => {
     const tls = ['--web-cert-file', '/c', '--web-key-file', '/k']
     const listen = ['--metrics-listen', '0.0.0.0:9101', '--ui-listen', '[::]:9102']
-    const { metrics, ui } = configured(['--name', 'gw', '--web-name', 'x', ...listen, ...tls])
-    const shared = {
+    assert.deepEqual(configured(['--name', 'gw', '--web-name', 'x', ...listen, ...tls]).web, {
       names: ['gw', 'x'],
       tls: { certificate: '/c', key: '/k', clientCa: undefined },
-    }
-    assert.deepEqual(metrics, { host: '0.0.0.0', port: 9_101, ...shared })
-    assert.deepEqual(ui, { host: '::', port: 9_102, ...shared })
-    assert.equal(configured([]).ui, undefined)
+    })
+    assert.match(refused(tls).join(), /neither metricsListen nor uiListen is/)
+    const same = ['--metrics-listen', '127.0.0.1:1', '--ui-listen', '127.0.0.1:1']
+    assert.match(refused(same).join(), /^--ui-listen: uiListen is 127.0.0.1:1, as metricsListen is/)
   })
 
   test('plaintext listeners that others can reach must be allowed explicitly', () => {
@@ -238,8 +225,10 @@ describe('sources', () => {
   })
 
   test('a switch is accepted in upper and lower case', () => {
-    const config = configured(['--config', file('discover: True')], { STARLING_MASQUERADE: 'TRUE' })
-    assert.deepEqual([config.discovers, config.firewall?.masquerades], [true, true])
+    const config = configured(['--config', file('refuseRelay: True')], {
+      STARLING_MASQUERADE: 'TRUE',
+    })
+    assert.deepEqual([config.refuseRelay, config.firewall?.masquerades], [true, true])
   })
 
   test('durations are milliseconds or have a unit', () => {

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
+import { defaultOf } from '../../src/config/field.ts'
 import { flagOf, variableOf } from '../../src/config/names.ts'
 import { fieldKeys, fieldOf } from '../../src/config/settings.ts'
 import { assertGenerated } from './generated.ts'
@@ -36,7 +37,7 @@ function reference(): string {
 }
 
 function entry(key: string): string[] {
-  const { about, trade, bounds, unit, list, defaultText } = fieldOf(key)
+  const { about, trade = '', bounds, unit = '', list, defaultText } = fieldOf(key)
   const written = defaultOf(fieldOf(key), { hostname: '' }).join(', ')
   const usual = defaultText || (written === '' ? '' : `\`${written}\``)
   // The page describes these once for all.

@@ -14,7 +14,7 @@ import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { ended } from '../../simulations/lab/programs.ts'
 import network from '../../src/adapters/api/proto/network.json' with { type: 'json' }
-import { loadService, serviceNames } from '../../src/adapters/api/service.ts'
+import { loadService } from '../../src/adapters/api/service.ts'
 import { inNamespace } from '../adapters/netlink/in-namespace.ts'
 import { withContainerds } from './containerds.ts'
 import { converged, leases, ready, shell, startHosts, until, withLab } from './lab.ts'
@@ -273,7 +273,7 @@ const idsOn = async (host: LabHost): Promise<string[]> =>
   (await leases(host)).map(({ id }) => id).sort()
 
 async function allocateByGrpc(host: LabHost, id: string): Promise<void> {
-  const { definition } = loadService(network, serviceNames.network)
+  const { definition } = loadService(network, 'stellar.services.network.v1.Network')
   const Client = grpc.makeGenericClientConstructor(definition, 'Network')
   const client = new Client(`unix:${host.socket}`, grpc.credentials.createInsecure())
   type Call = (request: object, done: (error: grpc.ServiceError | null) => void) => void

@@ -13,7 +13,7 @@ import { startDnsAgent } from '../../simulations/lab/dns.ts'
 import { Forward } from '../../simulations/lab/forward.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { pointAt } from '../../src/features/page/browser/hilbert.ts'
-import { faultsOf, launchBrowser } from '../page/browser.ts'
+import { faultsOf, launchBrowser } from '../features/page/browser.ts'
 import { leasedTo, ready, startHosts, subnetOf, until, withLab } from './lab.ts'
 
 const port = 7_880

@@ -1,10 +1,6 @@
-/**
- * Feeds every decoder with inputs that are nearly right: none throws unexpectedly, and accepted values survive another
- * round trip. FUZZ sets the number of inputs, and FUZZ_SEED repeats a failed run.
- */
+/** Fuzzes the base's decoders: none throws unexpectedly, and accepted values survive another round trip. */
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { decodeBeat, encodeBeat } from '../../src/adapters/libp2p/sync-stream.ts'
 import {
   frame,
@@ -16,9 +12,6 @@ import {
 } from '../../src/adapters/store/frame.ts'
 import { leaseOf } from '../../src/adapters/store/lease-database.ts'
 import { type Body, isRecord } from '../../src/core/records/record.ts'
-import { parseCall } from '../../src/features/cni/wire/call.ts'
-import { parseRequest } from '../../src/features/cni/wire/request.ts'
-import { parseBody, Refused } from '../../src/features/docker/driver.ts'
 import { type BodyReader, decodeBody, encodeBody } from '../../src/wire/body.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
 import { papersIn, paperText, parseToken, tokenText } from '../../src/wire/credential.ts'
@@ -27,11 +20,8 @@ import { MalformedError, Parsed } from '../../src/wire/shape.ts'
 import { wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
 import { byToken, certificateFor, read, revocationOf, tokenOf } from '../core/admission/operator.ts'
 import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../core/specimens.ts'
-import { bodyOf } from '../wire/cni/calls.ts'
-import { Chance, mutateBytes, mutateValue } from './mutate.ts'
-
-const inputs = Number(process.env.FUZZ ?? 6_000)
-const firstSeed = Number(process.env.FUZZ_SEED ?? Date.now() % 1_000_000_000)
+import { allowing, fuzz } from './fuzz.ts'
+import { type Chance, mutateBytes, mutateValue } from './mutate.ts'
 
 const author = nodeOf(1)
 const bodies: readonly Body[] = [
@@ -111,12 +101,6 @@ const row = {
   ...{ ifname: 'eth0', name: 'x', since_ms: 1_000, boot_id: 'b', netns_path: '/run/netns/c1' },
   ...{ netns_inode: '4:1', seen_by: '', mac: '', released_ms: null },
 }
-const netconf = {
-  ...{ cniVersion: '1.1.0', name: 'net', type: 'bridge', ipam: { type: 'starling-ipam' } },
-  prevResult: { cniVersion: '1.1.0', ips: [{ address: '172.16.4.2/22', gateway: '172.16.4.1' }] },
-  args: { cni: { ips: ['172.16.4.2'] } },
-  'cni.dev/valid-attachments': [{ containerID: 'c1', ifname: 'eth0' }],
-}
 
 const reader: BodyReader = {
   parsed: new Parsed(),
@@ -134,7 +118,7 @@ const papersText = Buffer.from(`${paperText(certificateFor(author))}\n${tokenTex
 const packedChange = (value: unknown, chance: Chance): Uint8Array =>
   chance.next() < 0.5 ? pack(mutateValue(value, chance)) : mutateBytes(pack(value), chance)
 
-const decoders: Readonly<Record<string, (chance: Chance) => void>> = {
+fuzz({
   envelope(chance) {
     const decoded = decodeEntry(packedChange(unpack(chance.of(entries).envelope), chance))
     if (decoded.ok) assert.ok(entries.some(({ hash }) => hash === decoded.value.hash))
@@ -189,48 +173,4 @@ const decoders: Readonly<Record<string, (chance: Chance) => void>> = {
     const lease = leaseOf(changed as Record<string, unknown>)
     if (lease) assert.ok(Number.isSafeInteger(lease.sinceMs))
   },
-  'docker body'(chance) {
-    const text = JSON.stringify({ PoolID: 'p', Options: { a: 'b' }, Address: '172.16.4.2' })
-    const changed =
-      chance.next() < 0.5
-        ? jsonOf(mutateValue(JSON.parse(text), chance))
-        : Buffer.from(mutateBytes(Buffer.from(text), chance)).toString()
-    allowing([Refused], () => parseBody(changed))
-  },
-  'cni call'(chance) {
-    const command = chance.of(['ADD', 'DEL', 'CHECK', 'GC', 'STATUS'])
-    const config = jsonOf(mutateValue(netconf, chance))
-    const body =
-      chance.next() < 0.5 ? bodyOf(command, config) : mutateBytes(bodyOf(command, netconf), chance)
-    const call = parseCall(body)
-    if (call) parseRequest(call)
-  },
-}
-
-for (const [name, decode] of Object.entries(decoders)) {
-  test(`the decoder of ${name} keeps its promises for ${inputs} inputs from seed ${firstSeed}`, () => {
-    for (let seed = firstSeed; seed < firstSeed + inputs; seed += 1) {
-      try {
-        decode(new Chance(seed))
-      } catch (thrown) {
-        throw new Error(`FUZZ_SEED=${seed} FUZZ=1: ${String(thrown)}`, { cause: thrown })
-      }
-    }
-  })
-}
-
-/** Returns undefined if it throws one of these. */
-function allowing<T>(
-  allowed: readonly (abstract new (...words: never[]) => Error)[],
-  decode: () => T,
-): T | undefined {
-  try {
-    return decode()
-  } catch (thrown) {
-    if (allowed.some((kind) => thrown instanceof kind)) return undefined
-    throw thrown
-  }
-}
-
-const jsonOf = (value: unknown): string =>
-  JSON.stringify(value, (_key, part: unknown) => (typeof part === 'bigint' ? 0 : part)) ?? ''
+})

@@ -5,6 +5,7 @@ import { describe, it } from 'node:test'
 import type { Effect, OwnState } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'
 import { noAnswers, type RouteChange } from '../../src/core/kernel/route.ts'
+import { guardTable } from '../../src/core/kernel/tables/guard.ts'
 import type { Firewall } from '../../src/ports/firewall.ts'
 import type { Kernel } from '../../src/ports/kernel.ts'
 import type { LeaseStore, Store } from '../../src/ports/store.ts'
@@ -39,7 +40,12 @@ const forwarding: Effect = {
   resource: 'forwarding',
   desired: { families: [4], links: [] },
 }
-const firewall: Effect = { type: 'reconcile', resource: 'guard', desired: undefined }
+const firewall: Effect = {
+  type: 'reconcile',
+  resource: 'guard',
+  table: guardTable,
+  desired: undefined,
+}
 const locate: Effect = { type: 'locate-uplink', subnets: [] }
 
 /** Ports that record requests, and answer when the test lets them. */

@@ -8,6 +8,7 @@ import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts
 import { flavoursOf, tablesSeenBy } from './flavours.ts'
 import { parseSaved } from './iptables-chains.ts'
 import { basesIn, type IptablesTables, type NftBaseChain, tableIn } from './nft-chains.ts'
+import { isOwnTable } from './own-tables.ts'
 import { ProgramError, run } from './program.ts'
 import { type BaseChain, hooks, isForwarding, judge } from './verdict.ts'
 
@@ -35,10 +36,6 @@ export async function judgeForwarded(packet: Packet, unopened: string): Promise<
 }
 
 export type Read = (words: readonly [string, ...string[]]) => Promise<string>
-
-/** True for the tables of any agent on this host. They are large, and the agent knows what they do. */
-export const isOwnTable = (name: string): boolean =>
-  /^starling(-\d+)?(-tunnel|-encrypt|-dns)?$/.test(name)
 
 /** Rejects with a ProgramError. */
 export async function chainsOf(

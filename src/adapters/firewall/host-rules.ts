@@ -3,8 +3,9 @@
 import type { Family } from '../../core/ip/address.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { legacyTables } from './flavours.ts'
-import { chainsOf, charactersMax, isOwnTable, type Read } from './forwarded.ts'
+import { chainsOf, charactersMax, type Read } from './forwarded.ts'
 import { trustMs } from './monitor.ts'
+import { isOwnTable } from './own-tables.ts'
 import { ProgramError, run } from './program.ts'
 import type { BaseChain } from './verdict.ts'
 

@@ -5,6 +5,7 @@ import { ownRulesOf } from './filter.ts'
 import { legacyTables } from './flavours.ts'
 import { openingChain } from './nft-opening.ts'
 import { OpeningRule } from './opening.ts'
+import { ownTables } from './own-tables.ts'
 import { attempt, ProgramError } from './program.ts'
 import { KeptTable } from './table.ts'
 
@@ -26,9 +27,14 @@ export async function remainsOf(name: string): Promise<Remains> {
   }
 }
 
+export async function hasRemains(name: string): Promise<boolean> {
+  const { hasOpening, hasTable } = await remainsOf(name)
+  return hasOpening || ownTables.some(hasTable)
+}
+
 /** Rejects with a ProgramError. */
-export async function removeRules(name: string, tables: readonly Table[]): Promise<void> {
-  for (const { suffix } of tables) await new KeptTable(name + suffix).remove()
+export async function removeRules(name: string): Promise<void> {
+  for (const { suffix } of ownTables) await new KeptTable(name + suffix).remove()
   await new OpeningRule(name).remove()
 }
 

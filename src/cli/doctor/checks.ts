@@ -22,17 +22,18 @@ export const featureChecks = await Promise.all(
   features.flatMap((feature) => feature.checks?.() ?? []),
 )
 
-const ofFeatures = featureChecks.flatMap((each) => each.checks)
-
-export const checks = groups.flatMap((group) =>
-  [...byGroup[group], ...ofFeatures.filter((check) => check.group === group)].map((check) => ({
-    ...check,
-    group,
-  })),
+export const baseChecks = groups.flatMap((group) =>
+  byGroup[group].map((check) => ({ ...check, group })),
 )
 
-export const diagnose = (facts: Facts): readonly Line[] =>
-  checks.flatMap(({ group, code, judge }) =>
+export const checks = groups.flatMap((group) =>
+  [...baseChecks, ...featureChecks.flatMap((each) => each.checks)]
+    .filter((check) => check.group === group)
+    .map((check) => ({ ...check, group })),
+)
+
+export const diagnose = (facts: Facts, among = checks): readonly Line[] =>
+  among.flatMap(({ group, code, judge }) =>
     [judge(facts)].flat().map((finding) => ({ group, code, ...finding })),
   )
 

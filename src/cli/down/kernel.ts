@@ -1,11 +1,9 @@
 /** Removes what an agent has left in the kernel. */
 
 import { ask } from '../../adapters/doctor/fact.ts'
-import { remainsOf, removeRules } from '../../adapters/firewall/remains.ts'
+import { hasRemains, removeRules } from '../../adapters/firewall/remains.ts'
 import type { Config } from '../../config/derived.ts'
-import { baseTables } from '../../core/kernel/tables/tables.ts'
 import { firewallName, tunnelDevice, wireguardDevice } from '../../core/text/device-names.ts'
-import { features } from '../../features/features.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { UpError } from '../up/up-error.ts'
 import type { Steps } from './steps.ts'
@@ -39,11 +37,9 @@ export async function removeFromKernel(config: Config, steps: Steps): Promise<vo
       await steps.take('links', ['remove', ifname], () => ip('link', 'delete', 'dev', ifname))
   }
   const name = firewallName(protocol)
-  const tables = [...baseTables, ...features.flatMap((feature) => feature.tables ?? [])]
-  const { hasOpening, hasTable } = await remainsOf(name)
-  if (!hasOpening && !tables.some(hasTable)) return
+  if (!(await hasRemains(name))) return
   await steps.take('firewall', ['remove', "starling's rules"], () =>
-    removeRules(name, tables).catch((thrown) => {
+    removeRules(name).catch((thrown) => {
       throw new UpError('not-removed', `cannot remove the firewall rules: ${reasonOf(thrown)}`)
     }),
   )

@@ -7,17 +7,13 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { explainPath } from '../../../src/adapters/api/explain-path.ts'
 import { answerForwarded, askHostBy } from '../../../src/adapters/api/forward.ts'
-import network from '../../../src/adapters/api/proto/network.json' with { type: 'json' }
-import { loadService, operatorService, serviceNames } from '../../../src/adapters/api/service.ts'
+import { operatorService } from '../../../src/adapters/api/service.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
 import type { Operator } from '../../../src/ports/operator.ts'
 import type { Remote } from '../../../src/ports/remote.ts'
 import { addressOf, fakeInspection, healthyView, nodeB } from '../../cli/fake-agent.ts'
 
-const services = {
-  operator: operatorService(),
-  network: loadService(network, serviceNames.network),
-}
+const services = { operator: operatorService(), features: [] }
 const [from, to] = [addressOf('172.16.4.7'), addressOf('172.16.0.9')] as const
 
 /** A second agent on the host of `healthyView`, and the questions that wait there. */

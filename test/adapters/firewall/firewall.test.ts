@@ -13,23 +13,25 @@ import { afterEach, beforeEach, describe, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { programFirewall } from '../../../src/adapters/firewall/firewall.ts'
 import { attempt, ProgramError, run } from '../../../src/adapters/firewall/program.ts'
-import { remainsOf } from '../../../src/adapters/firewall/remains.ts'
+import { hasRemains } from '../../../src/adapters/firewall/remains.ts'
 import { KeptTable } from '../../../src/adapters/firewall/table.ts'
-import type { FirewallResource, Resources } from '../../../src/core/kernel/resources.ts'
+import type { Resources } from '../../../src/core/kernel/resources.ts'
+import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
 import type { Masquerade } from '../../../src/core/kernel/tables/masquerade.ts'
-import { masqueradeContents } from '../../../src/core/kernel/tables/masquerade.ts'
+import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
+import type { OwnTables } from '../../../src/core/kernel/tables/tables.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
 import { addressOf, prefixOf, realClock } from '../../cli/fake-agent.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
 
-type HostFirewall = Partial<Pick<Resources, FirewallResource>>
+type HostFirewall = OwnTables & Partial<Pick<Resources, 'opening'>>
 
 /** Reconciles all resources together, as the agent does. */
 async function configure(wanted: HostFirewall, port: Firewall = firewall) {
   const outcomes = await Promise.all([
-    port.reconcile({ resource: 'masquerade', desired: wanted.masquerade }),
+    port.reconcile({ resource: 'masquerade', table: masqueradeTable, desired: wanted.masquerade }),
     port.reconcile({ resource: 'opening', desired: wanted.opening }),
-    port.reconcile({ resource: 'guard', desired: wanted.guard }),
+    port.reconcile({ resource: 'guard', table: guardTable, desired: wanted.guard }),
   ])
   return {
     restored: outcomes.flatMap(({ restored = [] }) => restored),
@@ -230,8 +232,8 @@ function table(): void {
     ]) {
       const { masquerade: wanted } = masquerade(inside)
       assert.ok(wanted)
-      assert.equal(await table.keep(masqueradeContents(wanted)), 'written')
-      assert.equal(await table.keep(masqueradeContents(wanted)), 'as it was')
+      assert.equal(await table.keep(masqueradeTable.contents(wanted)), 'written')
+      assert.equal(await table.keep(masqueradeTable.contents(wanted)), 'as it was')
     }
     assert.deepEqual(written.slice(1), [
       'add element inet starling inside4 { 192.168.7.0/24 }\n',
@@ -283,7 +285,7 @@ function table(): void {
   })
 
   test('is noticed if it was saved and restored, as with the rule', async () => {
-    const mayExist = async () => (await remainsOf('starling')).length > 0
+    const mayExist = () => hasRemains('starling')
     const before =
       'table inet starling-90 { chain a { }; }; table ip filter { chain STARLING-90 { }; }'
     sh(`nft '${before}'`)

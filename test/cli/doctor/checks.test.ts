@@ -2,16 +2,20 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { type Fact, known, unknown } from '../../../src/adapters/doctor/fact.ts'
+import { known } from '../../../src/adapters/doctor/fact.ts'
 import type { ForwardingChain } from '../../../src/adapters/doctor/forwarding.ts'
-import { parseNft } from '../../../src/adapters/doctor/iptables.ts'
 import { parseIpRoutes } from '../../../src/adapters/doctor/routes.ts'
-import type { AgentFacts, Facts, Line, Verdict } from '../../../src/cli/doctor/check.ts'
-import { checks, diagnose, verdictOf } from '../../../src/cli/doctor/checks.ts'
+import type { AgentFacts, Facts, Line } from '../../../src/cli/doctor/check.ts'
+import {
+  baseChecks,
+  checks,
+  diagnose as diagnoseBy,
+  verdictOf,
+} from '../../../src/cli/doctor/checks.ts'
 import { prefixOf } from '../fake-agent.ts'
+import { type Case, filter, testChecks, unseen } from './cases.ts'
 import { agentFacts, route, setup, soundFacts } from './facts.ts'
 
-const unseen: Fact<never> = unknown('it is not to be seen', 'look at the host')
 const sysctls = (...changed: readonly (readonly [string, string | undefined])[]) => ({
   sysctls: new Map([...soundFacts().sysctls, ...changed]),
 })
@@ -26,20 +30,6 @@ const offLink: AgentFacts['routes'][number] = {
 const routes = (...further: ReturnType<typeof route>[]) => ({
   routes: { isWhole: true, routes: [...soundFacts().routes.routes, ...further] },
 })
-const filter = (...lines: readonly string[]) => ({
-  iptables: known([
-    {
-      family: 4 as const,
-      program: 'iptables-nft',
-      saved: ['*filter', ...lines, 'COMMIT'].join('\n'),
-    },
-  ]),
-})
-const chain = (name: string, table: string, policy: string, ...rules: readonly string[]) => ({
-  family: 'inet',
-  hook: 'forward',
-  ...{ name, table, policy, rules },
-})
 /** Describes one nftables chain by its verdict on packets from containers and to them. */
 const forwarding = (
   table: string,
@@ -50,7 +40,14 @@ const forwarding = (
     { way: 'from', verdict: from, by: 'it depends' },
     { way: 'to', verdict: to, by: 'it depends' },
   ] as const
-  const chain = { family: 'inet', table, name: 'f', hook: 'forward', policy: 'accept' } as const
+  const chain = {
+    family: 'inet',
+    table,
+    name: 'f',
+    hook: 'forward',
+    policy: 'accept',
+    others: new Map(),
+  } as const
   return { forwarding: known([{ ...chain, verdicts, ...change }]) }
 }
 const way = (outcome: 'answered' | 'refused' | 'unreachable' | 'silent' | 'no-source') => ({
@@ -66,9 +63,7 @@ const seed = (facts: Partial<Facts['seeds'][number]>) => ({
 const noAgent = { agent: undefined, absence: 'no agent listens on /x' }
 const dropped = { outcome: 'silent', error: '', ms: 2_000 } as const
 
-type Case = readonly [code: string, verdict: Verdict, what: RegExp, change: Partial<Facts>]
-
-const cases: readonly Case[] = [
+const cases: readonly Case<Facts>[] = [
   ['capability', 'fail', /CAP_NET_ADMIN is missing/, { ...noAgent, netAdmin: known(false) }],
   ['capability', 'ok', /is there/, noAgent],
   ['capability', 'unknown', /not to be seen/, { ...noAgent, netAdmin: unseen }],
@@ -396,6 +391,24 @@ const cases: readonly Case[] = [
       '-A STARLING -o starling0 -j ACCEPT',
     ),
   ],
+  [
+    'forward-policy',
+    'fail',
+    /FORWARD drops/,
+    filter(':FORWARD DROP [0:0]', '-A FORWARD -p tcp --dport 80 -j ACCEPT'),
+  ],
+  [
+    'forward-policy',
+    'ok',
+    /lets/,
+    filter(':FORWARD DROP [0:0]', '-A FORWARD -s 172.16.0.0/12 -j ACCEPT'),
+  ],
+  [
+    'forward-policy',
+    'ok',
+    /lets/,
+    filter(':FORWARD ACCEPT [0:0]', '-A FORWARD -p tcp --dport 25 -j DROP'),
+  ],
   ['forward-policy', 'unknown', /not to be seen/, { iptables: unseen }],
   ['forward-chain', 'fail', /chain f of table inet t drops/, forwarding('t', ['pass', 'drop'])],
   ['forward-chain', 'ok', /no chain/, forwarding('t', ['pass', 'pass'], { policy: 'drop' })],
@@ -407,93 +420,6 @@ const cases: readonly Case[] = [
     forwarding('t', ['unknown', 'pass'], { policy: 'drop' }),
   ],
   ['forward-chain', 'unknown', /not to be seen/, { forwarding: unseen }],
-  [
-    'docker-raw',
-    'fail',
-    /172\.16\.0\.9\/32/,
-    {
-      iptables: known([
-        {
-          family: 4,
-          program: 'iptables',
-          saved: '*raw\n-A PREROUTING -d 172.16.0.9/32 ! -i br-1 -j DROP\nCOMMIT',
-        },
-      ]),
-    },
-  ],
-  [
-    'docker-raw',
-    'ok',
-    /no packets/,
-    {
-      iptables: known([
-        {
-          family: 4,
-          program: 'iptables',
-          saved: '*raw\n-A PREROUTING -d 192.168.9.9/32 ! -i docker0 -j DROP\nCOMMIT',
-        },
-      ]),
-    },
-  ],
-  ['docker-raw', 'unknown', /not to be seen/, { iptables: unseen }],
-  [
-    'docker-filter',
-    'fail',
-    /-o starling0 -j DROP/,
-    filter('-A DOCKER ! -i starling0 -o starling0 -j DROP'),
-  ],
-  ['docker-filter', 'ok', /no packets/, filter('-A DOCKER ! -i docker0 -o docker0 -j DROP')],
-  [
-    'docker-nft',
-    'fail',
-    /filter-forward-in__starling0/,
-    {
-      nft: known([
-        {
-          ...chain('filter-forward-in__starling0', 'docker-bridges', '', '[{"drop":null}]'),
-          family: 'ip',
-          hook: '',
-        },
-      ]),
-    },
-  ],
-  [
-    'docker-nft',
-    'fail',
-    /raw-PREROUTING/,
-    {
-      nft: known([
-        {
-          ...chain(
-            'raw-PREROUTING',
-            'docker-bridges',
-            'accept',
-            '[{"match":{"op":"!=","right":"starling0"}},{"drop":null}]',
-          ),
-          family: 'ip',
-          hook: 'prerouting',
-        },
-      ]),
-    },
-  ],
-  [
-    'docker-nft',
-    'ok',
-    /drop nothing/,
-    {
-      nft: known([
-        {
-          ...chain(
-            'raw-PREROUTING',
-            'docker-bridges',
-            'accept',
-            '[{"match":{"right":"docker0"}},{"drop":null}]',
-          ),
-          family: 'ip',
-        },
-      ]),
-    },
-  ],
   ['firewalld', 'ok', /does not run/, {}],
   ['firewalld', 'fail', /from and to containers/, forwarding('firewalld', ['drop', 'drop'])],
   ['firewalld', 'fail', /packets to containers/, forwarding('firewalld', ['pass', 'drop'])],
@@ -510,98 +436,6 @@ const cases: readonly Case[] = [
     'unknown',
     /not known/,
     { iptables: unseen, ...sysctls(['bridge/bridge-nf-call-iptables', '1']) },
-  ],
-  [
-    'cni-network',
-    'warn',
-    /00-a\.conf comes before/,
-    {
-      cni: known({
-        files: ['/c/00-a.conf', '/c/10-starling.conflist'],
-        ours: ['/c/10-starling.conflist'],
-        unread: [],
-        versions: ['1.0.0'],
-        lack: '',
-        plugin: 'same',
-      }),
-    },
-  ],
-  [
-    'cni-network',
-    'warn',
-    /cannot read \/c\/1: it is no JSON/,
-    {
-      cni: known({
-        files: ['/c/1'],
-        ours: [],
-        unread: [{ path: '/c/1', why: 'it is no JSON: line 1, column 5' }],
-        versions: [],
-        lack: '',
-        plugin: 'unknown',
-      }),
-    },
-  ],
-  ['cni-network', 'fail', /is not there/, { setup: { ...setup, cniConfDir: '/c' } }],
-  ['cni-network', 'unknown', /not to be seen/, { cni: unseen }],
-  [
-    'cni-plugins',
-    'fail',
-    /no bridge/,
-    {
-      cni: known({
-        files: ['/c/10-starling.conflist'],
-        ours: ['/c/10-starling.conflist'],
-        unread: [],
-        versions: [],
-        lack: 'no bridge',
-        plugin: 'unknown',
-      }),
-    },
-  ],
-  [
-    'cni-plugins',
-    'fail',
-    /starling-ipam is missing/,
-    {
-      cni: known({
-        files: ['/c/1'],
-        ours: ['/c/1'],
-        unread: [],
-        versions: ['1.0.0'],
-        lack: '',
-        plugin: 'absent',
-      }),
-    },
-  ],
-  [
-    'cni-plugins',
-    'warn',
-    /not the plugin of this/,
-    {
-      cni: known({
-        files: ['/c/1'],
-        ours: ['/c/1'],
-        unread: [],
-        versions: ['1.0.0'],
-        lack: '',
-        plugin: 'other',
-      }),
-    },
-  ],
-  [
-    'cni-plugins',
-    'ok',
-    /CNI 1\.0\.0/,
-    {
-      cni: known({
-        files: ['/c/1'],
-        ours: ['/c/1'],
-        unread: [],
-        versions: ['1.0.0'],
-        lack: '',
-        plugin: 'same',
-      }),
-    },
   ],
   ['agent', 'unknown', /no agent listens/, noAgent],
   ['agent-here', 'unknown', /namespace/, { agent: { ...agentFacts(), isHere: false } }],
@@ -727,33 +561,15 @@ const cases: readonly Case[] = [
   ],
 ]
 
+const diagnose = (facts: Facts) => diagnoseBy(facts, baseChecks)
+
 const linesOf = (code: string, change: Partial<Facts>): readonly Line[] =>
   diagnose({ ...soundFacts(), ...change }).filter((line) => line.code === code)
 
 describe('the doctor', () => {
-  test('finds nothing wrong with a healthy host', () => {
-    const lines = diagnose(soundFacts())
-    assert.deepEqual(
-      lines.filter(({ verdict }) => verdict !== 'ok'),
-      [],
-    )
-    assert.equal(verdictOf(lines), 'ok')
-  })
+  testChecks(baseChecks, soundFacts, cases)
 
-  for (const [code, verdict, what, change] of cases) {
-    test(`${code} is ${verdict}: ${what.source}`, () => {
-      const line = linesOf(code, change).find(({ message }) => what.test(message))
-      assert.equal(line?.verdict, verdict, JSON.stringify(linesOf(code, change)))
-      assert.equal(line?.mend === '', verdict === 'ok', 'what is not well has a mend')
-    })
-  }
-
-  test('has a case for each of its lines that is not ok', () => {
-    const tried = new Set(cases.filter(([, verdict]) => verdict !== 'ok').map(([code]) => code))
-    assert.deepEqual(
-      checks.map(({ code }) => code).filter((code) => !tried.has(code)),
-      [],
-    )
+  test('has one code for each check', () => {
     assert.equal(new Set(checks.map(({ code }) => code)).size, checks.length)
   })
 
@@ -768,16 +584,6 @@ describe('the doctor', () => {
     assert.deepEqual(cluster, ['agent', 'seed'])
     assert.equal(verdictOf(lines), 'unknown')
   })
-})
-
-test('reads the rules in the chains of nft', () => {
-  const place = { family: 'ip', table: 'filter' }
-  const nftables = [
-    { chain: { ...place, name: 'FORWARD', hook: 'forward', policy: 'drop' } },
-    { rule: { ...place, chain: 'FORWARD', expr: [{ drop: null }] } },
-  ]
-  const [chain] = parseNft(JSON.stringify({ nftables }))
-  assert.deepEqual(chain?.rules, ['[{"drop":null}]'])
 })
 
 test("a tunnel's far end is not taken for the destination of its route", () => {

@@ -16,8 +16,7 @@ export const setup: Setup = {
   seeds: [],
   masquerades: false,
   opens: false,
-  cniConfDir: '',
-  cniBinDir: '',
+  written: new Map(),
   tunnelPort: 4790,
   wireguardPort: 0,
   wraps: false,
@@ -97,9 +96,7 @@ export function soundFacts(): Facts {
     networkManager: known({ isRunning: false, unmanaged: [] }),
     docker: known({ isThere: false, pools: undefined }),
     iptables: known([{ family: 4, program: 'iptables-nft', saved: emptyIptables.join('\n') }]),
-    nft: known([]),
     forwarding: known([]),
-    cni: known({ files: [], ours: [], unread: [], versions: [], lack: '', plugin: 'unknown' }),
     seeds: [
       {
         seed: '10.0.1.71',

@@ -124,7 +124,7 @@ export class Desk {
 
   wait(ms: number): void {
     this.now += ms
-    if (this.context.takeDue().includes('leases')) this.ipam.expire()
+    this.context.runDue()
     assert.ok(this.context.nextDeadline().at > this.now, 'the deadline is satisfied')
     this.perform()
   }

@@ -41,7 +41,7 @@ class Scene {
       const next = this.desk.context.nextDeadline().at
       if (next > until) break
       this.desk.now = Math.max(this.desk.now, next)
-      this.desk.context.takeDue()
+      this.desk.context.runDue()
       this.run()
     }
     this.desk.now = until

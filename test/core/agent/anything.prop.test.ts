@@ -4,7 +4,6 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import fc from 'fast-check'
 import type { Command, Event } from '../../../src/core/event.ts'
-import type { ResourceName } from '../../../src/core/kernel/resources.ts'
 import type { KernelDump, KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import type { Entry, NodeId } from '../../../src/core/records/record.ts'
 import { message } from '../../wire/arbitraries.ts'
@@ -105,14 +104,7 @@ const event = fc.oneof<fc.Arbitrary<Event>[]>(
   }),
   plainRecord({
     type: fc.constant('reconciled' as const),
-    resource: fc.constantFrom<ResourceName>(
-      'bridge',
-      'forwarding',
-      'masquerade',
-      'opening',
-      'guard',
-      'tunnel',
-    ),
+    resource: fc.constantFrom('bridge', 'forwarding', 'masquerade', 'opening', 'guard', 'tunnel'),
     outcome: plainRecord({
       isAbsent: fc.boolean(),
       restored: fc.constantFrom([], ['net.ipv4.ip_forward']),

@@ -56,7 +56,7 @@ export class Contract {
         return
       }
       case 'reconcile':
-        if (effect.resource !== 'bridge') return
+        if (effect.table || effect.resource !== 'bridge') return
         for (const { address, length } of effect.desired.addresses) {
           assert.ok(this.#holds(address, length), 'a gateway before its claim was stored')
         }

@@ -3,6 +3,8 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { FirewallConfig } from '../../../src/core/config.ts'
+import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
+import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import {
   addressOf,
   claimOf,
@@ -37,7 +39,7 @@ function pair(options: HostOptions): { table: Table; first: Host; second: Host }
 }
 
 const wantedBy = (host: Host) => ({
-  masquerade: host.desired('masquerade').at(-1),
+  masquerade: host.desired(masqueradeTable).at(-1),
   opening: host.desired('opening').at(-1),
 })
 
@@ -57,8 +59,9 @@ describe('a firewall that is not configured', () => {
     first.push({ type: 'firewall-changed' })
     first.command({ type: 'purge' })
     table.pass(100_000)
-    for (const name of ['masquerade', 'opening', 'guard'] as const)
-      assert.deepEqual(first.desired(name), [undefined])
+    for (const table of [masqueradeTable, guardTable])
+      assert.deepEqual(first.desired<unknown>(table), [undefined])
+    assert.deepEqual(first.desired('opening'), [undefined])
   })
 })
 
@@ -100,7 +103,7 @@ describe('masquerading', () => {
   it('follows a thousand new nodes in few steps, and forgets those that are gone', () => {
     const { table, first } = pair({ firewall: masquerading })
     table.pass(2_000)
-    const before = first.desired('masquerade').length
+    const before = first.desired(masqueradeTable).length
     const others = Array.from({ length: 1_000 }, (_, index) => {
       // The first two subnets belong to the hosts.
       const number = index + 2
@@ -115,7 +118,7 @@ describe('masquerading', () => {
     table.pass(1_000)
     const inside = () => wantedBy(first).masquerade?.inside ?? []
     assert.equal(inside().length, 1_002)
-    const times = first.desired('masquerade').length - before
+    const times = first.desired(masqueradeTable).length - before
     assert.ok(times <= 5, `${times} times in 4 s`)
     for (const { node, record } of others.slice(10)) first.hear(node.seal(tombstoneOf(record)))
     table.pass(2_000)
@@ -132,11 +135,11 @@ describe('masquerading', () => {
   it('is requested only when something relevant changes', () => {
     const { table, first, second } = pair({ firewall: masquerading })
     table.pass(1_000)
-    const asked = first.desired('masquerade').length
+    const asked = first.desired(masqueradeTable).length
     second.command({ type: 'resync' })
     second.command({ type: 'announce', prefix: prefixOf('172.31.0.0/24') })
     table.pass(5_000)
-    assert.equal(first.desired('masquerade').length, asked)
+    assert.equal(first.desired(masqueradeTable).length, asked)
   })
 
   it('starts at a boot before any peer answers, as do the gateway, forwarding and the opening', () => {
@@ -154,7 +157,7 @@ describe('masquerading', () => {
   it('stays as it is at a restart, also if the stored records lack a node', () => {
     const { table, first } = pair({ firewall: masquerading, refusesUnclaimed: true })
     const before = wantedBy(first).masquerade
-    const asked = first.desired('masquerade').length
+    const asked = first.desired(masqueradeTable).length
     for (const known of [first.stored.known, []]) {
       first.stored = { ...first.stored, known }
       first.restart({ seeded: true })
@@ -162,7 +165,7 @@ describe('masquerading', () => {
       table.connectAll()
       table.pass(2_000)
     }
-    const later = first.desired('masquerade').slice(asked)
+    const later = first.desired(masqueradeTable).slice(asked)
     assert.ok(later.length > 0)
     for (const each of later) assert.deepEqual(each, before)
   })
@@ -180,7 +183,7 @@ describe('masquerading', () => {
     const table = new Table()
     const host = table.running(a, { firewall: masquerading, seeded: true })
     table.pass(10_000)
-    assert.deepEqual(host.desired('masquerade'), [])
+    assert.deepEqual(host.desired(masqueradeTable), [])
   })
 
   it('is removed before a purge or a leave is answered, and returns after a resync', () => {
@@ -193,9 +196,9 @@ describe('masquerading', () => {
     first.kernelIsSlow = false
     table.pass(1_000)
     assert.equal(first.replies.get(purge)?.ok, true)
-    const asked = first.desired('masquerade').length
+    const asked = first.desired(masqueradeTable).length
     table.pass(100_000)
-    assert.equal(first.desired('masquerade').length, asked, 'what is gone is not looked after')
+    assert.equal(first.desired(masqueradeTable).length, asked, 'what is gone is not looked after')
     first.command({ type: 'resync' })
     table.pass(1_000)
     assert.equal(masqueradeOf(first), '172.16.0.0/22 but to 172.16.0.0/22, 172.16.4.0/22')
@@ -208,7 +211,7 @@ describe('masquerading', () => {
   it('is checked when others change the firewall, with limited frequency, and now and then', () => {
     const { table, first } = pair({ firewall: masquerading })
     table.pass(1_000)
-    const count = () => first.desired('masquerade').length
+    const count = () => first.desired(masqueradeTable).length
     const before = count()
     for (let ms = 0; ms < 1_000; ms += 10) {
       first.push({ type: 'firewall-changed' })
@@ -232,7 +235,7 @@ describe('masquerading', () => {
     const codes = () => first.agent.view().problems.map(({ code }) => code)
     assert.deepEqual(codes(), ['firewall-failed'])
     assert.equal(first.notes('firewall-failed').length, 1, 'told once')
-    const tries = first.desired('masquerade').length
+    const tries = first.desired(masqueradeTable).length
     assert.ok(tries > 5 && tries < 12, `${tries}`)
     first.firewallAnswers = {}
     table.pass(61_000)

@@ -16,12 +16,12 @@ import type { CommandResult, Effect, Snapshot, Verdict } from '../../../src/core
 import type { Command, Event } from '../../../src/core/event.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import type {
-  FirewallResource,
   ResourceName,
   ResourceOutcome,
   Resources,
 } from '../../../src/core/kernel/resources.ts'
 import type { KernelChange, RouteChange } from '../../../src/core/kernel/route.ts'
+import type { Table as NftTable } from '../../../src/core/kernel/tables/table.ts'
 import type { ProbeAnswer } from '../../../src/core/liveness/watch.ts'
 import type { Note, Problem } from '../../../src/core/note.ts'
 import { type AgentConfig } from '../../../src/core/parts.ts'
@@ -103,7 +103,7 @@ export class Host {
   /** `full`: every write fails. `hung`: no write is answered. */
   disk: 'well' | 'full' | 'hung' = 'well'
   /** Answers that replace those of a working firewall. */
-  firewallAnswers: Partial<Record<FirewallResource | 'survey', ResourceOutcome>> = {}
+  firewallAnswers: Record<string, ResourceOutcome> = {}
   readonly failing = new Set<PortName>()
   disorder: Disorder = {}
   probes: FakeProbes | undefined
@@ -235,9 +235,13 @@ export class Host {
   }
 
   /** The states that the agent has requested for a resource, in order. */
-  desired<Name extends ResourceName>(name: Name): Resources[Name][] {
-    const requests = this.of('reconcile').filter(({ resource }) => resource === name)
-    return requests.map(({ desired }) => desired as Resources[Name])
+  desired<Name extends ResourceName>(name: Name): Resources[Name][]
+  desired<State>(table: NftTable<State>): (State | undefined)[]
+  desired(asked: string | NftTable): unknown[] {
+    const name = typeof asked === 'string' ? asked : asked.name
+    return this.of('reconcile').flatMap(({ resource, desired }) =>
+      resource === name ? [desired] : [],
+    )
   }
 
   get writes(): RouteChange[] {

@@ -6,6 +6,7 @@ import { exchange } from '../../../simulations/sim/traffic.ts'
 import type { Conditions } from '../../../simulations/sim/underlay.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import { address } from '../../../src/core/ip/address.ts'
+import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { describe as describeNote } from '../../../src/messages/catalogue.ts'
 import { addressOf, defaultPool, nodeOf, prefixOf } from '../specimens.ts'
 import { type Host, type HostOptions, Table } from './harness.ts'
@@ -72,7 +73,7 @@ describe('a path that works', () => {
     const before = a.effects.length
     table.pass(60_000)
     assertBoth('direct 1500 works')
-    assert.deepEqual(a.desired('guard').filter(Boolean), [])
+    assert.deepEqual(a.desired(guardTable).filter(Boolean), [])
     const isOfPaths = (effect: Effect) =>
       effect.type === 'send' ? effect.message.type === 'path' : /probes|apply/.test(effect.type)
     assert.deepEqual(

@@ -68,7 +68,7 @@ function effectText(effect: Effect): string {
     case 'look-up-next-hops':
       return `look-up-next-hops ${effect.questions.map(({ nextHop }) => nextHop.text).join(', ')}`
     case 'reconcile': {
-      if (effect.resource !== 'bridge')
+      if (effect.table || effect.resource !== 'bridge')
         return `reconcile ${effect.resource}${effect.desired ? '' : ' absent'}`
       const addresses = effect.desired.addresses.map(
         ({ address, length }) => `${address.text}/${length}`,

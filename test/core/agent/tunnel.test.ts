@@ -6,6 +6,7 @@ import { portNames } from '../../../simulations/sim/host-ports.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { outermost } from '../../../src/core/ip/prefix.ts'
 import { routeText } from '../../../src/core/kernel/route-text.ts'
+import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
 import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
 import {
   addressOf,
@@ -131,13 +132,14 @@ describe('a host behind a router', () => {
     const { table, host } = apart()
     table.pass(5_000)
     const { writes } = host.kernel
-    const before = host.desired('guard').length
+    const before = host.desired(guardTable).length
     host.restart()
     host.hear(wordOf())
     table.pass(20_000)
     assert.equal(host.kernel.writes, writes)
     // Nobody is locked out meanwhile either.
-    for (const guard of host.desired('guard').slice(before)) assert.equal(guard?.senders.length, 1)
+    for (const guard of host.desired(guardTable).slice(before))
+      assert.equal(guard?.senders.length, 1)
   })
 
   for (const port of portNames.filter((name) => name !== 'transport')) {

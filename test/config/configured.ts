@@ -1,0 +1,11 @@
+/** Reads settings from flags, and fails the test if they are refused. */
+
+import assert from 'node:assert/strict'
+import { loadConfig, printProblems } from '../../src/config/config.ts'
+import type { Config } from '../../src/config/derived.ts'
+
+export function configOf(...args: readonly string[]): Config {
+  const result = loadConfig({ args, env: {}, host: { hostname: 'a' } })
+  if (!result.ok) assert.fail(printProblems(result.problems))
+  return result.config
+}

@@ -1,0 +1,109 @@
+/** Tests what the doctor concludes from CNI's networks and plugins. */
+
+import { known } from '../../../../src/adapters/doctor/fact.ts'
+import { type CniFacts, checks } from '../../../../src/features/cni/cli/checks.ts'
+import { type Case, testChecks, unseen } from '../../../cli/doctor/cases.ts'
+import { soundFacts } from '../../../cli/doctor/facts.ts'
+
+const sound = (): CniFacts => ({
+  ...soundFacts(),
+  cniConfDir: '',
+  cni: known({ files: [], ours: [], unread: [], versions: [], lack: '', plugin: 'unknown' }),
+})
+
+const cases: readonly Case<CniFacts>[] = [
+  [
+    'cni-network',
+    'warn',
+    /00-a\.conf comes before/,
+    {
+      cni: known({
+        files: ['/c/00-a.conf', '/c/10-starling.conflist'],
+        ours: ['/c/10-starling.conflist'],
+        unread: [],
+        versions: ['1.0.0'],
+        lack: '',
+        plugin: 'same',
+      }),
+    },
+  ],
+  [
+    'cni-network',
+    'warn',
+    /cannot read \/c\/1: it is no JSON/,
+    {
+      cni: known({
+        files: ['/c/1'],
+        ours: [],
+        unread: [{ path: '/c/1', why: 'it is no JSON: line 1, column 5' }],
+        versions: [],
+        lack: '',
+        plugin: 'unknown',
+      }),
+    },
+  ],
+  ['cni-network', 'fail', /is not there/, { cniConfDir: '/c' }],
+  ['cni-network', 'unknown', /not to be seen/, { cni: unseen }],
+  [
+    'cni-plugins',
+    'fail',
+    /no bridge/,
+    {
+      cni: known({
+        files: ['/c/10-starling.conflist'],
+        ours: ['/c/10-starling.conflist'],
+        unread: [],
+        versions: [],
+        lack: 'no bridge',
+        plugin: 'unknown',
+      }),
+    },
+  ],
+  [
+    'cni-plugins',
+    'fail',
+    /starling-ipam is missing/,
+    {
+      cni: known({
+        files: ['/c/1'],
+        ours: ['/c/1'],
+        unread: [],
+        versions: ['1.0.0'],
+        lack: '',
+        plugin: 'absent',
+      }),
+    },
+  ],
+  [
+    'cni-plugins',
+    'warn',
+    /not the plugin of this/,
+    {
+      cni: known({
+        files: ['/c/1'],
+        ours: ['/c/1'],
+        unread: [],
+        versions: ['1.0.0'],
+        lack: '',
+        plugin: 'other',
+      }),
+    },
+  ],
+  [
+    'cni-plugins',
+    'ok',
+    /CNI 1\.0\.0/,
+    {
+      cni: known({
+        files: ['/c/1'],
+        ours: ['/c/1'],
+        unread: [],
+        versions: ['1.0.0'],
+        lack: '',
+        plugin: 'same',
+      }),
+    },
+  ],
+]
+
+testChecks(checks, sound, cases)

@@ -1,0 +1,25 @@
+/** Fuzzes the decoder of the plugin's calls. */
+
+import { parseCall } from '../../../src/features/cni/wire/call.ts'
+import { parseRequest } from '../../../src/features/cni/wire/request.ts'
+import { fuzz, jsonOf } from '../../fuzz/fuzz.ts'
+import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
+import { bodyOf } from './wire/calls.ts'
+
+const netconf = {
+  ...{ cniVersion: '1.1.0', name: 'net', type: 'bridge', ipam: { type: 'starling-ipam' } },
+  prevResult: { cniVersion: '1.1.0', ips: [{ address: '172.16.4.2/22', gateway: '172.16.4.1' }] },
+  args: { cni: { ips: ['172.16.4.2'] } },
+  'cni.dev/valid-attachments': [{ containerID: 'c1', ifname: 'eth0' }],
+}
+
+fuzz({
+  'cni call'(chance) {
+    const command = chance.of(['ADD', 'DEL', 'CHECK', 'GC', 'STATUS'])
+    const config = jsonOf(mutateValue(netconf, chance))
+    const body =
+      chance.next() < 0.5 ? bodyOf(command, config) : mutateBytes(bodyOf(command, netconf), chance)
+    const call = parseCall(body)
+    if (call) parseRequest(call)
+  },
+})

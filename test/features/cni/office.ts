@@ -1,0 +1,251 @@
+/** Runs the CNI door with the real allocator, on a disk that answers only when a test says so. */
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { connect, type Socket } from 'node:net'
+import { uptime } from 'node:os'
+import { join } from 'node:path'
+import { until as pollUntil } from '../../../simulations/lab/poll.ts'
+import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
+import { hostContainers } from '../../../src/adapters/host/containers.ts'
+import { Ipam } from '../../../src/core/addresses/ipam.ts'
+import type { Lease, LeaseChange } from '../../../src/core/addresses/lease.ts'
+import type { CommandResult } from '../../../src/core/effect.ts'
+import type { Command } from '../../../src/core/event.ts'
+import { Context } from '../../../src/core/step/context.ts'
+import { openCniDoor } from '../../../src/features/cni/listener.ts'
+import type { Door } from '../../../src/ports/listener.ts'
+import type { Operator } from '../../../src/ports/operator.ts'
+import { healthyView } from '../../cli/fake-agent.ts'
+import { configOf, nodeOf, prefixOf } from '../../core/specimens.ts'
+import { ManualClock } from '../../runtime/manual-clock.ts'
+import { bodyOf, type Told } from './wire/calls.ts'
+
+export const hostBootId = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim()
+
+const subnets = ['172.16.0.0/22']
+
+export class Office {
+  readonly directory = mkdtempSync('/run/starling-cni-')
+  readonly socket = join(this.directory, 'cni.sock')
+  readonly queue = join(this.directory, 'del')
+  readonly clock = new ManualClock()
+  readonly table = new LeaseTable()
+  readonly reports: string[] = []
+  /** The commands, in the order of their arrival. */
+  readonly commands: Command[] = []
+  /** While true, the disk does not answer. */
+  isHeld = false
+  /** From the next start on, the stored leases cannot be read for this reason. Empty: they can be read. */
+  damage = ''
+  /** The error that the disk answers with. Empty: the write succeeds. */
+  diskError = ''
+  #context = this.#open()
+  #ipam = this.#make()
+  #underWay: readonly LeaseChange[] | undefined
+  #nextId = 1
+  readonly #waiting = new Map<number, (result: CommandResult) => void>()
+  #door: Door | undefined
+
+  readonly #operator: Operator = {
+    view: () => ({ ...healthyView(), ipam: this.#ipam.view(), problems: this.#context.problems() }),
+    command: (command) => {
+      this.commands.push(command)
+      const id = this.#nextId
+      this.#nextId += 1
+      const answered = new Promise<CommandResult>((resolve) => this.#waiting.set(id, resolve))
+      this.#context.now = performance.now()
+      if (command.type === 'allocate') this.#ipam.allocate(id, command.request)
+      else if (command.type === 'release') {
+        this.#ipam.release(id, command.attachment, command.address)
+      } else assert.fail(command.type)
+      this.#perform()
+      return answered
+    },
+    watch: () => () => undefined,
+  }
+
+  async open(): Promise<void> {
+    this.#door = await openCniDoor({
+      operator: this.#operator,
+      containers: hostContainers,
+      clock: this.clock,
+      bootId: hostBootId,
+      wallMs: () => performance.now() + wallOffsetMs,
+      queue: this.queue,
+      listen: (server) =>
+        new Promise((resolve, reject) => {
+          server.once('error', reject)
+          server.listen(this.socket, resolve)
+        }),
+      tell: ({ reason }) => this.reports.push(reason),
+    })
+  }
+
+  /** Ends the process at once. What the disk has not written is lost. */
+  async crash(): Promise<void> {
+    await this.close()
+    this.#underWay = undefined
+    this.#waiting.clear()
+    this.#context = this.#open()
+    this.#ipam = this.#make()
+  }
+
+  async close(): Promise<void> {
+    const closed = this.#door?.close()
+    // The door closes the remaining connections after this time.
+    this.clock.pass(1_000)
+    await closed
+    this.#door = undefined
+  }
+
+  async remove(): Promise<void> {
+    await this.close()
+    rmSync(this.directory, { recursive: true, force: true })
+  }
+
+  /** Lets the disk answer again. */
+  let(): void {
+    this.isHeld = false
+    this.#perform()
+  }
+
+  /** Lets two seconds pass without an answer from the disk. */
+  expire(): void {
+    this.#context.now = performance.now() + 10_000
+    this.#context.runDue()
+    this.#perform()
+  }
+
+  get leases(): readonly Lease[] {
+    return this.#ipam.view().leases()
+  }
+
+  held(id = 'c1'): string[] {
+    return this.leases
+      .filter(({ attachment }) => attachment.id === id)
+      .map(({ address }) => address.text)
+  }
+
+  /** Writes a queued DEL, as the plugin does. */
+  putAside(name: string, body: Buffer): void {
+    mkdirSync(this.queue, { recursive: true })
+    writeFileSync(join(this.queue, name), body)
+  }
+
+  get aside(): string[] {
+    return readdirSync(this.queue)
+  }
+
+  async call(command: string, config?: object | string, told?: Told): Promise<Caller> {
+    const caller = new Caller(connect(this.socket))
+    await caller.send(stamped(command, config, told))
+    return caller
+  }
+
+  /** Sends a call as the plugin does, reads the answer, and confirms it. */
+  async ask(command: string, config?: object | string, told?: Told): Promise<Heard | undefined> {
+    const caller = await this.call(command, config, told)
+    const heard = await caller.answer()
+    caller.acknowledge()
+    await caller.gone
+    return heard
+  }
+
+  #open(): Context {
+    const config = { ...configOf(nodeOf(1)), wallOffsetMs, bootId: hostBootId }
+    return new Context(config, () => 0, performance.now())
+  }
+
+  #make(): Ipam {
+    const ipam = new Ipam(this.#context, this.damage || this.table.stored())
+    ipam.start()
+    ipam.allocator.serve(subnets.map(prefixOf))
+    return ipam
+  }
+
+  #perform(): void {
+    for (;;) {
+      if (this.#underWay && !this.isHeld) {
+        if (this.diskError === '') this.table.apply(this.#underWay)
+        this.#underWay = undefined
+        this.#ipam.persisted(this.diskError)
+      }
+      this.#ipam.flush()
+      const effects = this.#context.takeEffects()
+      if (effects.length === 0) return
+      for (const effect of effects) {
+        if (effect.type === 'persist-leases') this.#underWay = effect.changes
+        else if (effect.type === 'reply') {
+          this.#waiting.get(effect.id)?.(effect.result)
+          this.#waiting.delete(effect.id)
+        }
+      }
+    }
+  }
+}
+
+export const stamped = (command: string, config?: object | string, told: Told = {}): Buffer =>
+  bodyOf(command, config, { STARLING_UPTIME_MS: uptimeMs(), STARLING_BOOT_ID: hostBootId, ...told })
+
+export const uptimeMs = (agoMs = 0): string => `${Math.round(uptime() * 1_000 - agoMs)}`
+
+export interface Heard {
+  readonly exitCode: number
+  readonly text: string
+}
+
+/** The plugin's end of a connection. */
+export class Caller {
+  readonly #socket: Socket
+  readonly #answer = Promise.withResolvers<Heard | undefined>()
+  readonly gone: Promise<unknown>
+  #heard = Buffer.alloc(0)
+
+  constructor(socket: Socket) {
+    this.#socket = socket
+    this.gone = once(socket, 'close')
+    socket.on('error', () => {})
+    socket.on('close', () => this.#answer.resolve(undefined))
+    socket.on('data', (chunk) => {
+      this.#heard = Buffer.concat([this.#heard, chunk])
+      if (this.#heard.length < 5) return
+      const end = 5 + this.#heard.readUInt32BE(1)
+      if (this.#heard.length < end) return
+      const text = this.#heard.toString('utf8', 5, end)
+      this.#answer.resolve({ exitCode: this.#heard.readUInt8(), text })
+    })
+  }
+
+  async send(body: Buffer): Promise<void> {
+    const head = Buffer.alloc(4)
+    head.writeUInt32BE(body.length)
+    await this.raw(Buffer.concat([head, body]))
+  }
+
+  raw(bytes: Buffer): Promise<void> {
+    return new Promise((resolve) => this.#socket.write(bytes, () => resolve()))
+  }
+
+  /** Undefined: the agent closed the connection without an answer. */
+  answer(): Promise<Heard | undefined> {
+    return this.#answer.promise
+  }
+
+  acknowledge(): void {
+    this.#socket.end('k')
+  }
+
+  /** Ends like a killed plugin. */
+  async die(): Promise<void> {
+    this.#socket.destroy()
+    await this.gone
+  }
+}
+
+const wallOffsetMs = Date.now() - performance.now()
+
+/** Looks after each turn of the event loop, so that no step of the door is missed. */
+export const until = (what: string, holds: () => boolean): Promise<true> =>
+  pollUntil(what, holds, 10_000, { pauseMs: 0 })

@@ -1,0 +1,294 @@
+/** Tests the answers: results in each version's format, CHECK, GC, STATUS, and refusals by the agent. */
+
+import assert from 'node:assert/strict'
+import { describe, it } from 'node:test'
+import type { LeaseRefusal } from '../../../../src/core/addresses/lease.ts'
+import { isBlind, servesAll, serviceProblem } from '../../../../src/core/addresses/readiness.ts'
+import type { Problem } from '../../../../src/core/note.ts'
+import type { AgentView } from '../../../../src/core/view.ts'
+import {
+  difference,
+  lossAmong,
+  resultText,
+  unusedLeases,
+} from '../../../../src/features/cni/wire/answers.ts'
+import { wrongLength } from '../../../../src/features/cni/wire/asked.ts'
+import { areDifferent, isNewer } from '../../../../src/features/cni/wire/call-time.ts'
+import { failureText, refusal } from '../../../../src/features/cni/wire/failure.ts'
+import { versions } from '../../../../src/features/cni/wire/netconf.ts'
+import { healthyView } from '../../../cli/fake-agent.ts'
+import { addressOf, poolOf, prefixOf } from '../../../core/specimens.ts'
+import { bootId, conf, leaseOf, requestOf, v4, v6, witness } from './calls.ts'
+
+const result = (leases: Parameters<typeof resultText>[0], fields: object): unknown =>
+  JSON.parse(resultText(leases, requestOf('add', conf(fields)).conf))
+
+describe('the result of an ADD', () => {
+  const routes = [
+    { dst: '0.0.0.0/0', gw: '172.16.8.1' },
+    { dst: '::/0', gw: 'fd00:10::1' },
+  ]
+  const ips = [
+    { address: '172.16.8.5/22', gateway: '172.16.8.1' },
+    { address: 'fd00:10::5/64', gateway: 'fd00:10::1' },
+  ]
+  const shapes = new Map<string, object>([
+    ...['0.1.0', '0.2.0'].map((version): [string, object] => [
+      version,
+      {
+        ip4: { ip: '172.16.8.5/22', gateway: '172.16.8.1', routes: routes.slice(0, 1) },
+        ip6: { ip: 'fd00:10::5/64', gateway: 'fd00:10::1', routes: routes.slice(1) },
+      },
+    ]),
+    ...['0.3.0', '0.3.1', '0.4.0'].map((version): [string, object] => [
+      version,
+      {
+        ips: [
+          { version: '4', ...ips[0] },
+          { version: '6', ...ips[1] },
+        ],
+        routes,
+      },
+    ]),
+    ...['1.0.0', '1.1.0'].map((version): [string, object] => [version, { ips, routes }]),
+  ])
+
+  for (const cniVersion of versions) {
+    it(`has the shape of ${cniVersion}`, () => {
+      const dns = { nameservers: ['10.0.0.1'], domain: 'x', search: ['y'], options: ['z'] }
+      assert.deepEqual(result([v4, v6], { cniVersion, dns }), {
+        cniVersion,
+        ...shapes.get(cniVersion),
+        dns,
+      })
+    })
+  }
+
+  it('has one family if there is one, and no dns if none is configured', () => {
+    assert.deepEqual(result([v4], {}), {
+      cniVersion: '1.1.0',
+      ips: ips.slice(0, 1),
+      routes: routes.slice(0, 1),
+      dns: {},
+    })
+    assert.deepEqual(result([v6], { cniVersion: '0.2.0' }), {
+      cniVersion: '0.2.0',
+      ip6: { ip: 'fd00:10::5/64', gateway: 'fd00:10::1', routes: routes.slice(1) },
+      dns: {},
+    })
+  })
+
+  it('has one default route for two addresses of a family', () => {
+    const second = leaseOf('172.16.8.6', '172.16.8.0/22')
+    const { ips: all, routes: one } = result([v4, second], {}) as {
+      ips: object[]
+      routes: object[]
+    }
+    assert.equal(all.length, 2)
+    assert.deepEqual(one, routes.slice(0, 1))
+  })
+
+  it("has the configuration's routes if it has some, or none", () => {
+    const own = [
+      { dst: '10.0.0.0/8', mtu: 1_400, advmss: 1_360, priority: 50, table: 7, scope: 253 },
+      { dst: 'fd00::/8', gw: 'fd00:10::1' },
+    ]
+    const withRoutes = (cniVersion: string, list: object[]) =>
+      result([v4, v6], { cniVersion, ipam: { type: 'x', routes: list } }) as {
+        routes: object[]
+        ip4: { routes: object[] }
+        ip6: { routes: object[] }
+      }
+    assert.deepEqual(withRoutes('1.1.0', own).routes, own)
+    assert.deepEqual(withRoutes('1.1.0', []).routes, [])
+    assert.deepEqual(withRoutes('0.2.0', own).ip4.routes, own.slice(0, 1))
+    assert.deepEqual(withRoutes('0.2.0', own).ip6.routes, own.slice(1))
+  })
+
+  it('is one line', () => assert.match(resultText([v4], requestOf('add').conf), /^[^\n]+\n$/))
+})
+
+describe('the prefix length of a requested address', () => {
+  const subnets = [prefixOf('172.16.8.0/22'), prefixOf('fd00:10::/64')]
+  const asked = (address: string, length?: number) => [{ address: addressOf(address), length }]
+
+  it("may be the subnet's, a host's or missing", () => {
+    for (const length of [22, 32, undefined]) {
+      assert.equal(wrongLength(asked('172.16.8.5', length), subnets), undefined)
+    }
+    assert.equal(wrongLength(asked('fd00:10::5', 64), subnets), undefined)
+    assert.match(wrongLength(asked('172.16.8.5', 24), subnets)?.message ?? '', /\/24.*write \/22/)
+  })
+
+  it("is not checked here if the address is in none of the agent's subnets", () => {
+    assert.equal(wrongLength(asked('10.0.0.1', 24), subnets), undefined)
+  })
+})
+
+describe('CHECK', () => {
+  it("accepts what is leased and reported, and other plugins' addresses besides", () => {
+    const previous = [v4.address, v6.address, addressOf('10.0.0.1')]
+    assert.equal(difference([v4, v6], previous), undefined)
+    assert.equal(difference([v4], undefined), undefined)
+  })
+
+  it('finds an address lost to another container after a partition, but no kept one', () => {
+    const kept = [
+      { lease: v4, lostTo: '' },
+      { lease: v6, lostTo: 'h7' },
+    ]
+    assert.equal(lossAmong([v4], { kept }), undefined)
+    const loss = lossAmong([v4, v6], { kept })
+    assert.equal(loss?.kind, 'leaseDiffers')
+    assert.match(loss?.message ?? '', /^fd00:10::5 is lost to a container of h7: recreate/)
+  })
+
+  it('finds addresses that are not leased, not reported, or reported but not leased', () => {
+    assert.match(difference([], [v4.address])?.message ?? '', /^no address is leased/)
+    assert.match(difference([v4, v6], [v4.address])?.message ?? '', /^fd00:10::5 is leased.*lacks/)
+    const another = addressOf('172.16.8.9')
+    assert.match(
+      difference([v4], [v4.address, another])?.message ?? '',
+      /172\.16\.8\.9.*not leased/,
+    )
+  })
+})
+
+describe('GC', () => {
+  const at = (id: string, more: object = {}) =>
+    leaseOf('172.16.8.5', '172.16.8.0/22', {
+      attachment: { door: 'cni', network: 'net', id, ifname: 'eth0', ...more },
+    })
+  const leases = [
+    at('a'),
+    at('b'),
+    at('a', { ifname: 'net1' }),
+    at('c', { network: 'other' }),
+    at('d', { door: 'docker' }),
+    at('e', { door: 'manual' }),
+  ]
+  const now = { bootId, uptimeMs: 60_000, wallMs: 1_000_000 }
+  const call = { bootId, uptimeMs: 59_000 }
+  const found = (valid: ReadonlySet<string> | undefined) =>
+    unusedLeases({ network: 'net', valid }, leases, call, now).map(
+      ({ attachment: { id, ifname } }) => `${id} ${ifname}`,
+    )
+
+  it('finds invalid leases of its network that came through CNI', () => {
+    assert.deepEqual(found(new Set(['a\0eth0'])), ['b eth0', 'a net1'])
+    assert.deepEqual(found(new Set()), ['a eth0', 'b eth0', 'a net1'])
+  })
+
+  it('finds nothing if the runtime sends no list', () => assert.deepEqual(found(undefined), []))
+
+  it('keeps leases that are newer than the list', () => {
+    const late = leaseOf('172.16.8.5', '172.16.8.0/22', { sinceMs: 999_900 })
+    assert.deepEqual(unusedLeases({ network: 'net', valid: new Set() }, [late], call, now), [])
+  })
+})
+
+describe('the time of a call', () => {
+  const now = { bootId, uptimeMs: 60_000, wallMs: 1_000_000 }
+  const since = (sinceMs: number) => leaseOf('172.16.8.5', '172.16.8.0/22', { sinceMs })
+
+  it('says whether a lease is newer', () => {
+    const call = { bootId, uptimeMs: 50_000 }
+    assert.equal(isNewer(since(989_000), call, now), false)
+    assert.equal(isNewer(since(990_010), call, now), false, 'as exact as the clocks are')
+    assert.equal(isNewer(since(990_100), call, now), true)
+  })
+
+  it('is before everything if it is from another boot or unknown', () => {
+    for (const other of ['', 'another']) {
+      assert.equal(isNewer(since(0), { bootId: other, uptimeMs: 60_000 }, now), true)
+    }
+  })
+
+  it('does not affect whether two namespaces are the same', () => {
+    assert.equal(areDifferent(witness, { ...witness, path: '/elsewhere' }), false)
+    assert.equal(areDifferent(witness, { ...witness, inode: '' }), false, 'unknown')
+    assert.equal(areDifferent(witness, { ...witness, inode: '4:1' }), true)
+    assert.equal(areDifferent(witness, { ...witness, bootId: 'another' }), true)
+  })
+})
+
+describe('STATUS', () => {
+  const healthy = healthyView()
+  const [subnet] = healthy.ipam.subnets
+  const view = (more: Partial<AgentView>): AgentView => ({ ...healthy, ...more })
+  const ipam = (subnets: AgentView['ipam']['subnets']) =>
+    view({ ipam: { ...healthy.ipam, subnets } })
+  const ofProblem = (problem: Problem) => view({ problems: [problem] })
+  const dual = { ...healthy.own, pools: [...healthy.own.pools, poolOf('fd00::/48', 64)] }
+  type Word = 'well' | 'passes' | 'lasts'
+  const wordOf = (seen: AgentView): Word => {
+    const found = serviceProblem(seen)
+    return found ? (found.isTemporary ? 'passes' : 'lasts') : 'well'
+  }
+
+  /** The last value says whether a runtime that has no network yet should use this one. */
+  const cases: readonly (readonly [string, AgentView, Word, boolean])[] = [
+    ['all is well', healthy, 'well', true],
+    ['something else is wrong', ofProblem({ code: 'joined-alone', waitedMs: 1 }), 'well', true],
+    ['all is held', ipam(subnet ? [{ ...subnet, free: 0n, resting: 0 }] : []), 'well', true],
+    ['one family has no subnet', view({ own: dual }), 'well', false],
+    ['forwarding is off', ofProblem({ code: 'forwarding-off', error: 'y' }), 'well', false],
+    ['routes are purged', view({ phase: 'purged' }), 'well', false],
+    ['an agent joins again', { ...ipam([]), phase: 'joining' }, 'passes', false],
+    ['the disk is slow', ofProblem({ code: 'leases-slow' }), 'passes', false],
+    ['the disk is full', ofProblem({ code: 'leases-unwritable', reason: 'x' }), 'passes', false],
+    [
+      'there is no bridge',
+      ofProblem({ code: 'bridge-failed', name: 'x', error: 'y' }),
+      'passes',
+      false,
+    ],
+    [
+      'leases cannot be read',
+      ofProblem({ code: 'leases-unreadable', reason: 'x' }),
+      'lasts',
+      false,
+    ],
+    [
+      'there is neither subnet nor claim',
+      { ...ipam([]), own: { ...healthy.own, claims: [] } },
+      'lasts',
+      false,
+    ],
+    ['the node has left', view({ phase: 'left' }), 'lasts', false],
+  ]
+  for (const [what, seen, word, serves] of cases) {
+    it(`${word} if ${what}`, () =>
+      assert.deepEqual([wordOf(seen), servesAll(seen)], [word, serves]))
+  }
+
+  it('reports what CHECK cannot know', () => {
+    assert.equal(isBlind(healthy), false)
+    assert.equal(isBlind(ofProblem({ code: 'leases-unreadable', reason: 'x' })), true)
+  })
+})
+
+describe('a refusal by the agent', () => {
+  const codes: readonly (readonly [LeaseRefusal | 'stopping', number])[] = [
+    ['no-subnet', 11],
+    ['exhausted', 11],
+    ['address-taken', 11],
+    ['address-outside', 7],
+    ['address-unusable', 7],
+    ['other-address', 7],
+    ['leases-unwritable', 11],
+    ['leases-slow', 11],
+    ['leases-unreadable', 11],
+    ['stopping', 11],
+  ]
+  for (const [code, expected] of codes) {
+    it(`${code}: ${expected}`, () => {
+      const failure = refusal({ code, message: 'why' })
+      assert.deepEqual(JSON.parse(failureText(failure, '0.4.0')), {
+        cniVersion: '0.4.0',
+        code: expected,
+        msg: 'why',
+      })
+    })
+  }
+})

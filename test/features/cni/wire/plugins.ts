@@ -1,0 +1,21 @@
+/** Provides CNI plugins for tests of the installation. */
+
+import { existsSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { compileNative } from '../../../../packaging/native.ts'
+
+const project = join(import.meta.dirname, '../../..')
+
+/** Builds the plugin. It stays for other tests, which then skip the build. */
+export async function requireNative(): Promise<void> {
+  const built = join(project, 'dist/native')
+  if (!existsSync(built)) await compileNative(project, built)
+}
+
+/** Writes a plugin that only answers VERSION. */
+export function fakePlugin(directory: string, name: string, known: readonly string[]): void {
+  const answer = JSON.stringify({ cniVersion: '1.0.0', supportedVersions: known })
+  const about = `CNI ${name} plugin v1.9.1`
+  const script = `#!/bin/sh\n[ "$CNI_COMMAND" = VERSION ] && echo '${answer}' || echo '${about}' >&2\n`
+  writeFileSync(join(directory, name), script, { mode: 0o755 })
+}

@@ -1,0 +1,270 @@
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { describe, it } from 'node:test'
+import { Random } from '../../../simulations/sim/random.ts'
+import { defaultTiming } from '../../../src/core/config.ts'
+import { MdnsDiscovery, type MdnsOptions } from '../../../src/features/discovery/discovery.ts'
+import { isOnLink, multicastLinkOn } from '../../../src/features/discovery/link.ts'
+import { answer, clusterNames, question, read } from '../../../src/features/discovery/packet.ts'
+import type { DiscoveryEvent } from '../../../src/ports/discovery.ts'
+import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
+import { addressOf } from '../../core/specimens.ts'
+import { Lan, placeWith } from './lan.ts'
+
+const uplink = { link: 'eth0', nextHops: [] }
+const [key, otherKey] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
+const names = clusterNames('c', [key])
+const said = (port: number, forMs = 120_000) =>
+  answer(names, { instance: `i${port}._starling._tcp.local`, port, forMs })
+
+class Node {
+  readonly events: DiscoveryEvent[] = []
+  readonly discovery
+  readonly #address: string
+
+  constructor(lan: Lan, clock: FakeClock, number: number, options: Partial<MdnsOptions> = {}) {
+    this.#address = `10.0.1.${number}`
+    this.discovery = new MdnsDiscovery({
+      cluster: 'c',
+      clusterKeys: [key],
+      port: 7000 + number,
+      clock,
+      rng: () => 0.5,
+      open: lan.at(this.#address),
+      findLink: placeWith(this.#address),
+      ...options,
+    })
+    this.discovery.start((event) => this.events.push(event))
+    this.discovery.follow(uplink)
+  }
+
+  /** The ports of the agents that it hears. */
+  get heard(): number[] {
+    const all = this.events.filter((event) => event.type === 'neighbours-heard')
+    return (all.at(-1)?.neighbours ?? []).map(({ port }) => port).sort()
+  }
+
+  get troubles(): string[] {
+    return this.events.flatMap((event) =>
+      event.type === 'trouble-reported'
+        ? `${event.trouble.active ? '' : 'over: '}${event.trouble.subject}: ${event.trouble.reason}`
+        : [],
+    )
+  }
+}
+
+function lan() {
+  return { on: new Lan(), clock: new FakeClock() }
+}
+
+describe('agents on one LAN', () => {
+  it('hear each other within half a second, whichever starts first, but not themselves', async () => {
+    const { on, clock } = lan()
+    const first = new Node(on, clock, 1)
+    const twin = new Node(on, clock, 2)
+    await clock.advance(500)
+    assert.deepEqual([first.heard, twin.heard], [[7002], [7001]])
+    await clock.advance(100_000)
+    const late = new Node(on, clock, 3)
+    await clock.advance(500)
+    assert.deepEqual(late.heard, [7001, 7002])
+    assert.deepEqual(first.heard, [7002, 7003])
+  })
+
+  it('with another name or key are not heard, and neither is revealed', async () => {
+    const { on, clock } = lan()
+    const node = new Node(on, clock, 1)
+    const others = [
+      new Node(on, clock, 2, { cluster: 'other' }),
+      new Node(on, clock, 3, { clusterKeys: [otherKey] }),
+      new Node(on, clock, 4, { clusterKeys: [] }),
+    ]
+    await clock.advance(10_000)
+    assert.deepEqual(
+      [node, ...others].map(({ heard }) => heard),
+      [[], [], [], []],
+    )
+    const shown = Buffer.concat(on.packets.map(({ bytes }) => bytes)).toString('latin1')
+    assert.ok(!shown.includes(Buffer.from(key).toString('hex')))
+    assert.ok(!shown.includes('other'))
+  })
+
+  it('hear each other during a change of keys', async () => {
+    const { on, clock } = lan()
+    const former = new Node(on, clock, 1, { clusterKeys: [otherKey, key] })
+    const newcomer = new Node(on, clock, 2, { clusterKeys: [key, otherKey] })
+    await clock.advance(500)
+    assert.deepEqual([former.heard, newcomer.heard], [[7002], [7001]])
+  })
+
+  it('that leave are forgotten at once, and those that are cut off after five minutes', async () => {
+    const { on, clock } = lan()
+    const node = new Node(on, clock, 1)
+    const leaving = new Node(on, clock, 2)
+    on.say('10.0.1.3', said(7003, 300_000))
+    await clock.advance(1_000)
+    assert.deepEqual(node.heard, [7002, 7003])
+    await leaving.discovery.stop()
+    assert.deepEqual(node.heard, [7003])
+    await clock.advance(600_000)
+    assert.deepEqual(node.heard, [])
+  })
+
+  it('ask less and less often, and one question serves all', async () => {
+    const { on, clock } = lan()
+    const random = new Random(1)
+    for (let number = 1; number <= 10; number += 1)
+      new Node(on, clock, number, { rng: () => random.next() })
+    await clock.advance(600_000)
+    const before = on.packets.length
+    await clock.advance(1_200_000)
+    const perMinute = (on.packets.length - before) / 20
+    // One question and ten answers in about two minutes.
+    assert.ok(perMinute > 3 && perMinute < 8, `${perMinute} packets a minute`)
+  })
+
+  it('answer a thousand questions with at most one packet per second', async () => {
+    const { on, clock } = lan()
+    new Node(on, clock, 1)
+    await clock.advance(60_000)
+    const before = on.packets.filter(({ from }) => from === '10.0.1.1').length
+    for (let second = 0; second < 10; second += 1) {
+      for (let count = 0; count < 100; count += 1) on.say('10.0.1.9', question(names))
+      await clock.advance(1_000)
+    }
+    const sent = on.packets.filter(({ from }) => from === '10.0.1.1').length - before
+    assert.ok(sent >= 9 && sent <= 11, `${sent}`)
+  })
+})
+
+describe('what others send on the LAN', () => {
+  it('is remembered for at most 64 agents, four per address', async () => {
+    const { on, clock } = lan()
+    const node = new Node(on, clock, 1)
+    for (let port = 1; port <= 50; port += 1) on.say('10.0.1.2', said(port))
+    assert.equal(node.heard.length, 4)
+    for (let host = 3; host <= 250; host += 1) on.say(`10.0.1.${host}`, said(9))
+    assert.equal(node.heard.length, 64)
+  })
+
+  it('is read up to 250 packets a second: above that, the socket closes for ten seconds, which is reported', async () => {
+    const { on, clock } = lan()
+    const node = new Node(on, clock, 1)
+    for (let count = 0; count < 251; count += 1) on.say('10.0.1.2', randomBytes(40))
+    assert.equal(on.listening, 0)
+    assert.deepEqual(node.troubles, ['eth0: more than 250 packets came in a second'])
+    await clock.advance(12_000)
+    assert.equal(on.listening, 1)
+    assert.match(node.troubles.at(-1) ?? '', /^over: /)
+    on.say('10.0.1.3', said(7003))
+    assert.deepEqual(node.heard, [7003])
+  })
+
+  it('counts only from its own port, and only if well formed', () => {
+    const { on, clock } = lan()
+    const node = new Node(on, clock, 1)
+    on.say('10.0.1.2', said(7002), 'another-port')
+    // An agent cannot be dialled at this address.
+    on.say('fe80::2%eth0', said(7005))
+    for (let length = 0; length < 100; length += 1) on.say('10.0.1.3', randomBytes(length))
+    const whole = said(7004)
+    for (let end = 0; end < whole.length; end += 3) on.say('10.0.1.4', whole.subarray(0, end))
+    assert.deepEqual(node.heard, [])
+  })
+
+  it('allocates nothing for the quarter of a million records that a header claims', (t) => {
+    const [honest, vast] = [said(7003), Buffer.from(said(7003)).fill(255, 4, 12)]
+    // The decoder calls `new Array(count)` for each section.
+    const arrays = t.mock.method(globalThis, 'Array').mock
+    assert.equal(read(vast, names), undefined)
+    assert.equal(arrays.callCount(), 0)
+    assert.ok(read(honest, names))
+    assert.ok(arrays.callCount() > 0, 'the test sees what the decoder allocates')
+  })
+
+  it('is what was written', () => {
+    const says = { instance: 'x._starling._tcp.local', port: 7871, forMs: 300_000 }
+    assert.deepEqual(read(answer(names, says), names), { asks: false, says })
+    assert.deepEqual(read(question(names), names), { asks: true, says: undefined })
+    assert.equal(read(answer(names, says), clusterNames('d', [key])), undefined)
+  })
+})
+
+describe('an uplink', () => {
+  it('that is missing is reported, and tried again', async () => {
+    const { on, clock } = lan()
+    on.refuses = 'bind EADDRINUSE'
+    const node = new Node(on, clock, 1)
+    await clock.advance(1_000)
+    assert.deepEqual(node.troubles, ['eth0: bind EADDRINUSE'])
+    on.refuses = ''
+    await clock.advance(15_000)
+    assert.equal(on.listening, 1)
+    assert.deepEqual(node.troubles.slice(1), ['over: eth0: bind EADDRINUSE'])
+  })
+
+  it('is used before a newcomer claims alone, even while the kernel still tests its address', async () => {
+    const { on, clock } = lan()
+    on.refuses = 'send EADDRNOTAVAIL'
+    const node = new Node(on, clock, 1)
+    await clock.advance(1_800)
+    on.refuses = ''
+    new Node(on, clock, 2)
+    await clock.advance(defaultTiming.discoveryMs - 1_800)
+    assert.deepEqual(node.heard, [7002])
+  })
+
+  it('is followed when it changes its address, appears late or disappears', async () => {
+    const { on, clock } = lan()
+    const other = new Node(on, clock, 2)
+    let address = '10.0.1.5'
+    const node = new Node(on, clock, 1, { findLink: (link) => placeWith(address)(link) })
+    await clock.advance(1_000)
+    const { length } = on.packets
+    address = '10.0.1.6'
+    node.discovery.follow(uplink)
+    await clock.advance(500)
+    assert.ok(on.packets.length > length, 'it says anew that it is there')
+    node.discovery.follow({ link: '', nextHops: [] })
+    assert.deepEqual([on.listening, node.heard], [1, []])
+    node.discovery.follow(uplink)
+    await clock.advance(1_500)
+    assert.deepEqual(node.heard, [7002])
+    assert.deepEqual(other.heard, [7001])
+  })
+
+  it('is used from the next hop, and in IPv6 only if it has no IPv4 address', () => {
+    const held = (family: 'IPv4' | 'IPv6', address: string, length: number) =>
+      ({
+        family,
+        address,
+        cidr: `${address}/${length}`,
+        netmask: '',
+        mac: '',
+        internal: false,
+      }) as never
+    const interfaces = {
+      eth0: [
+        held('IPv4', '192.168.1.1', 24),
+        held('IPv4', '10.0.1.1', 24),
+        held('IPv6', 'fe80::1', 64),
+      ],
+      eth1: [held('IPv6', 'fe80::1', 64)],
+      eth2: [held('IPv6', 'fe80::1', 64), held('IPv6', 'fd00::1', 64), held('IPv6', 'fd00::2', 64)],
+      br0: [],
+    }
+    const v4 = multicastLinkOn('eth0', [addressOf('10.0.1.1')], interfaces)
+    assert.equal(v4?.interface, '10.0.1.1')
+    assert.ok(v4 && isOnLink(v4, '192.168.1.9') && isOnLink(v4, '10.0.1.9'))
+    assert.ok(!isOnLink(v4, '10.0.2.9') && !isOnLink(v4, 'fe80::9%eth1'))
+    const v6 = multicastLinkOn('eth1', [], interfaces)
+    assert.equal(v6?.interface, '::%eth1')
+    assert.equal(v6?.source, undefined)
+    assert.equal(multicastLinkOn('eth1', [addressOf('fe80::1')], interfaces)?.source, undefined)
+    assert.equal(multicastLinkOn('eth2', [addressOf('fd00::2')], interfaces)?.source, 'fd00::2')
+    assert.equal(multicastLinkOn('eth2', [], interfaces)?.source, 'fd00::1')
+    assert.ok(v6 && isOnLink(v6, 'fe80::9%eth1') && !isOnLink(v6, 'fe80::9%br0'))
+    assert.equal(multicastLinkOn('br0', [], interfaces), undefined)
+    assert.equal(multicastLinkOn('gone', [], interfaces), undefined)
+  })
+})

@@ -1,0 +1,16 @@
+/** Fuzzes the decoder of Docker's requests. */
+
+import { parseBody, Refused } from '../../../src/features/docker/driver.ts'
+import { allowing, fuzz, jsonOf } from '../../fuzz/fuzz.ts'
+import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
+
+fuzz({
+  'docker body'(chance) {
+    const text = JSON.stringify({ PoolID: 'p', Options: { a: 'b' }, Address: '172.16.4.2' })
+    const changed =
+      chance.next() < 0.5
+        ? jsonOf(mutateValue(JSON.parse(text), chance))
+        : Buffer.from(mutateBytes(Buffer.from(text), chance)).toString()
+    allowing([Refused], () => parseBody(changed))
+  },
+})

@@ -1,0 +1,322 @@
+/** Tests names in the whole agent: what it publishes, how often, and what it answers. */
+
+import assert from 'node:assert/strict'
+import { describe, it } from 'node:test'
+import { namingOf } from '../../../../src/core/addresses/naming.ts'
+import type { ResourceOutcome } from '../../../../src/core/kernel/resources.ts'
+import { type NodeRecord, recordIn, recordLimits } from '../../../../src/core/records/record.ts'
+import { createPart } from '../../../../src/features/names/core/names.ts'
+import { dnsTable } from '../../../../src/features/names/core/table.ts'
+import { requestOf, textOf } from '../../../core/addresses/desk.ts'
+import { type Host, type HostOptions, Table } from '../../../core/agent/harness.ts'
+import {
+  addressOf,
+  claimOf,
+  nodesInOrder,
+  prefixOf,
+  recordOf,
+  type Specimen,
+  tombstoneOf,
+} from '../../../core/specimens.ts'
+
+const [a, b, c, d] = nodesInOrder(4) as [Specimen, Specimen, Specimen, Specimen]
+const dns = { parts: [createPart], tables: [dnsTable] }
+
+function started(options: HostOptions = dns): [Table, Host] {
+  const table = new Table()
+  const host = table.running(a, options)
+  table.pass(5_000)
+  return [table, host]
+}
+
+function run(table: Table, host: Host, id: string, ...names: string[]): string {
+  const request = { ...requestOf(id, {}), naming: namingOf(names) }
+  const asked = host.command({ type: 'allocate', request })
+  table.settle()
+  return textOf(host.replies.get(asked))
+}
+
+const stop = (host: Host, id: string) =>
+  host.command({ type: 'release', attachment: requestOf(id, {}).attachment, address: undefined })
+
+const resolved = (host: Host, name: string, project = '', turn = 0) =>
+  host.agent
+    .view()
+    .names?.resolve({ name, project }, turn)
+    .map(({ text }) => text)
+
+const published = (host: Host) => recordIn(host.of('publish').at(-1)?.entry)
+
+const subnets = new Map([
+  [b, '172.20.0.0/22'],
+  [c, '172.21.0.0/22'],
+])
+
+/** Lets the host hear a record of b or c. */
+function tell(
+  table: Table,
+  host: Host,
+  node: Specimen,
+  more: Partial<NodeRecord>,
+  seqno = 1,
+): void {
+  const claims = [claimOf(subnets.get(node) ?? '')]
+  host.hear(node.seal(recordOf(node, { claims, version: { incarnation: 1, seqno }, ...more })))
+  table.settle()
+}
+
+describe('a name', () => {
+  it('reaches other nodes, outlasts a crash, and ends with its lease', () => {
+    const [table, host] = started()
+    const other = table.running(b, { ...dns, seeded: true })
+    table.connectAll()
+    table.pass(5_000)
+    const address = run(table, host, 'one', 'db', 'sql')
+    assert.deepEqual(resolved(host, 'db'), [address], 'at once on its own host')
+    table.pass(50)
+    assert.deepEqual(resolved(other, 'sql'), [address])
+    assert.equal(other.agent.view().names?.nameOf(addressOf(address)), 'db')
+    host.restart()
+    table.connectAll()
+    table.pass(5_000)
+    for (const each of [host, other]) assert.deepEqual(resolved(each, 'db'), [address])
+    stop(host, 'one')
+    table.pass(50)
+    for (const each of [host, other]) assert.deepEqual(resolved(each, 'db'), [])
+  })
+
+  it('can come after the lease, and never goes to the next holder of the address', () => {
+    const [table, host] = started()
+    const address = addressOf(run(table, host, 'one'))
+    const name = (id: string, names: string[]) => {
+      const { attachment } = requestOf(id, {})
+      host.command({ type: 'name', attachment, address, naming: { names, project: '' } })
+      table.settle()
+    }
+    name('earlier', ['wrong'])
+    assert.equal(host.agent.view().names?.nameOf(address), undefined)
+    name('one', ['late'])
+    host.restart()
+    table.pass(5_000)
+    assert.deepEqual(resolved(host, 'late'), [address.text])
+  })
+
+  it('stays with the lease, and out of the record, if DNS is off', () => {
+    const [table, host] = started({})
+    run(table, host, 'one', 'db')
+    table.pass(5_000)
+    assert.deepEqual(host.agent.view().ipam.leases()[0]?.naming?.names, ['db'])
+    assert.equal(published(host)?.names, undefined)
+  })
+})
+
+describe('publishing', () => {
+  it('sends a few changes at once, then one record a second, and ends with the last state', () => {
+    const [table, host] = started()
+    run(table, host, 'first', 'first')
+    table.pass(10_000)
+    const before = host.of('publish').length
+    for (let count = 0; count < 100; count += 1) {
+      run(table, host, `c${count}`, `c${count}`)
+      table.pass(100)
+      if (count === 4) assert.equal(host.of('publish').length - before, 5)
+    }
+    table.pass(1_000)
+    assert.equal(host.of('publish').length - before, 15)
+    assert.match(published(host)?.names ?? '', / c99$/)
+  })
+
+  it('leaves out the newest beyond the budget, which keep their addresses and work on their host', () => {
+    const [table, host] = started()
+    const long = (count: number) => `${'n'.repeat(50)}${count}`
+    for (let count = 0; count < 200; count += 1) {
+      assert.match(run(table, host, `c${count}`, long(count)), /^172/)
+      table.pass(1)
+    }
+    table.pass(2_000)
+    const list = published(host)?.names ?? ''
+    const lines = list.split('\n')
+    assert.ok(list.length <= recordLimits.namesBytes && list.length > recordLimits.namesBytes - 70)
+    assert.ok(lines.every((line, at) => line.endsWith(` ${long(at)}`)))
+    assert.deepEqual(host.problems('names-left-out'), [
+      { code: 'names-left-out', containers: 200 - lines.length },
+    ])
+    assert.equal(resolved(host, long(199))?.length, 1)
+    for (let count = 0; count < 30; count += 1) stop(host, `c${count}`)
+    table.pass(2_000)
+    assert.deepEqual(host.problems('names-left-out'), [])
+  })
+
+  it('leaves all names out of a record that would otherwise be refused', () => {
+    const [table, host] = started({
+      ...dns,
+      software: 's'.repeat(recordLimits.recordBytes - 1_000),
+    })
+    for (let count = 0; count < 20; count += 1) run(table, host, `c${count}`, 'n'.repeat(60))
+    table.pass(2_000)
+    assert.ok(
+      host.of('publish').every(({ entry }) => entry.envelope.length <= recordLimits.recordBytes),
+    )
+    assert.equal(published(host)?.claims[0]?.used, true)
+    assert.deepEqual(host.problems('names-left-out'), [{ code: 'names-left-out', containers: 20 }])
+  })
+
+  it('in a large cluster, forwards a new route at once while names change all the time', () => {
+    const [table, host] = started()
+    const others = nodesInOrder(44).filter((node) => node !== a)
+    const hearAll = (nodes: readonly Specimen[], seqno: number, more: Partial<NodeRecord>) => {
+      const version = { incarnation: 1, seqno }
+      host.hear(...nodes.map((node) => node.seal(recordOf(node, { version, ...more }))))
+      table.settle()
+      return host
+        .of('verdict')
+        .slice(-nodes.length)
+        .filter(({ verdict }) => verdict === 'accept').length
+    }
+    hearAll(others, 1, {})
+    table.pass(2_000)
+    assert.equal(hearAll(others, 2, { names: '172.20.0.2 db' }), 8)
+    assert.equal(hearAll([b], 3, { extras: [prefixOf('10.9.0.0/16')] }), 1)
+  })
+
+  it("stores other nodes' records once a minute while only names change", () => {
+    const [table, host] = started()
+    tell(table, host, b, {})
+    table.pass(5_000)
+    const before = host.of('persist-known').length
+    for (let seqno = 2; seqno < 64; seqno += 1) {
+      tell(table, host, b, { names: `172.20.0.2 c${seqno}` }, seqno)
+      table.pass(1_000)
+    }
+    assert.equal(host.of('persist-known').length - before, 1)
+  })
+})
+
+describe('a lookup', () => {
+  it('finds whole names only, on all nodes', () => {
+    const [table, host] = started()
+    tell(table, host, b, { names: '172.20.0.2 db2 adb db.x\n172.20.0.3 x db\n172.20.0.22 db' })
+    tell(table, host, c, { names: '172.21.0.2 db' })
+    assert.deepEqual(resolved(host, 'db'), ['172.20.0.3', '172.20.0.22', '172.21.0.2'])
+    assert.deepEqual(resolved(host, '172.20.0.3'), [])
+    assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), 'db2')
+  })
+
+  it("prefers the asker's project, and never looks into another", () => {
+    const [table, host] = started()
+    const names = ['2 db.shop', '3 db.blog', '4 cache', '5 cache.shop', '6 api.staging']
+    tell(table, host, b, { names: names.map((line) => `172.20.0.${line}`).join('\n') })
+    for (const [name, project, ...last] of [
+      ['db', 'shop', 2],
+      ['db', 'blog', 3],
+      ['db', 'wiki'],
+      ['db', ''],
+      ['db.shop', 'blog', 2],
+      ['cache', 'shop', 5],
+      ['cache', 'blog', 4],
+      ['api', 'web.staging', 6],
+    ] as const) {
+      const expected = last.map((octet) => `172.20.0.${octet}`)
+      assert.deepEqual(resolved(host, name, project), expected, `${name} from ${project}`)
+    }
+  })
+
+  it('leaves out a host that is down or has left, but not one whose agent is down', () => {
+    const [table, host] = started()
+    tell(table, host, b, { names: '172.20.0.2 web db.shop' })
+    host.push({ type: 'peer-connected', peer: c.id, address: c.nextHop.text })
+    const report = (state: 'agent-down' | 'host-down', seqno: number) => {
+      const observed = [{ node: b.id, incarnation: 1, observer: 1, state }]
+      host.hear(d.seal(recordOf(d, { observed, version: { incarnation: 1, seqno } })))
+      tell(table, host, c, { observed, names: '172.21.0.2 web db' }, seqno)
+    }
+    report('agent-down', 1)
+    assert.deepEqual(resolved(host, 'web'), ['172.20.0.2', '172.21.0.2'])
+    report('host-down', 2)
+    assert.deepEqual(resolved(host, 'web'), ['172.21.0.2'])
+    assert.deepEqual(resolved(host, 'db', 'shop'), [], 'the db outside the project is another')
+    assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), undefined)
+    host.hear(c.seal(tombstoneOf(recordOf(c, { version: { incarnation: 1, seqno: 3 } }))))
+    table.settle()
+    assert.deepEqual(resolved(host, 'db'), [])
+  })
+
+  it('ignores addresses that are not routed to the node, and text that is no name', () => {
+    const [table, host] = started()
+    tell(table, host, c, {})
+    const names = '192.0.2.1,172.21.0.2,172.20.0.2,x db \u001b[2J UP\nnonsense\n\n 172.20.0.3'
+    tell(table, host, b, { names })
+    assert.deepEqual(resolved(host, 'db'), ['172.20.0.2'])
+    assert.deepEqual(
+      [...(host.agent.view().names?.all() ?? [])],
+      [{ node: b.id, addresses: [addressOf('172.20.0.2')], names: ['db'] }],
+    )
+  })
+
+  it('gives at most 128 containers, and others at the next turn', () => {
+    const [table, host] = started()
+    const many = (second: number) =>
+      Array.from({ length: 200 }, (_, at) => `172.${second}.0.${at + 2} web`).join('\n')
+    tell(table, host, b, { names: many(20) })
+    tell(table, host, c, { names: many(21) })
+    const [first = [], second = []] = [0, 1].map((turn) => resolved(host, 'web', '', turn))
+    assert.equal(first.length, 128)
+    assert.equal(new Set([...first, ...second]).size, 256)
+  })
+})
+
+describe('convergence', () => {
+  /** The peer agrees at first, and says nothing by itself. */
+  function agreed(): [Table, Host, () => boolean] {
+    const [table, host] = started()
+    host.push({ type: 'peer-connected', peer: b.id, address: b.nextHop.text })
+    tell(table, host, b, {})
+    host.push({ type: 'digest-heard', peer: b.id, root: host.agent.view().root })
+    table.settle()
+    return [table, host, () => host.agent.view().convergence.digestsEqual]
+  }
+
+  it('lasts while only names change, and ends with any other change', () => {
+    const [table, host, isEqual] = agreed()
+    tell(table, host, b, { names: '172.20.0.2 db' }, 2)
+    assert.ok(isEqual())
+    tell(table, host, b, { extras: [prefixOf('10.9.0.0/16')] }, 3)
+    assert.ok(!isEqual())
+  })
+
+  it('ends if changing names hide a difference for a minute, and the peer is asked before', () => {
+    const [table, host, isEqual] = agreed()
+    for (let seqno = 2; seqno < 602; seqno += 1) {
+      assert.ok(isEqual())
+      tell(table, host, b, { names: `172.20.0.2 c${seqno}` }, seqno)
+      table.pass(100)
+    }
+    assert.ok(!isEqual())
+    const probes = host.of('send').filter(({ message }) => message.type === 'probe')
+    // Anti-entropy accounts for about twelve, and comparing after each second for sixty.
+    assert.ok(probes.length > 20 && probes.length < 60, `${probes.length} probes`)
+  })
+})
+
+describe('the redirect', () => {
+  it("follows the host's resolver", () => {
+    const [table, host] = started()
+    const fallbacks = [addressOf('10.0.1.1')]
+    host.push({ type: 'resolvers-changed', fallbacks })
+    table.pass(1_000)
+    assert.deepEqual(host.desired(dnsTable).at(-1)?.fallbacks, fallbacks)
+  })
+
+  it('counts as missing only if it was seen to be', () => {
+    const [table, host] = started()
+    const isMissingAfter = (outcome: ResourceOutcome) => {
+      host.firewallAnswers.dnsRedirect = outcome
+      table.pass(61_000)
+      return host.agent.view().names?.lacksRedirect
+    }
+    assert.equal(isMissingAfter({ error: 'nft did not end' }), false)
+    assert.equal(isMissingAfter({ error: 'nft is not there', isProgramMissing: true }), true)
+    assert.equal(isMissingAfter({ error: 'nft did not end' }), true)
+    assert.equal(isMissingAfter({ error: '' }), false)
+  })
+})

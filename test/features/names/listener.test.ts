@@ -1,0 +1,26 @@
+/** Tests queries over TCP. */
+
+import assert from 'node:assert/strict'
+import { connect } from 'node:net'
+import { it } from 'node:test'
+import { parseAddress } from '../../../src/core/ip/address.ts'
+import { listen } from '../../../src/features/names/listener.ts'
+import { framed, unframed } from '../../../src/features/names/message.ts'
+import { freePort } from '../../adapters/free-port.ts'
+
+it('a slow query does not hold up the next, and is answered after the client has closed its side', async (t) => {
+  const [host, port] = ['127.0.53.100', await freePort()]
+  const slow = Promise.withResolvers<Buffer>()
+  const listener = await listen(parseAddress(host) ?? assert.fail(), port, {
+    admits: () => true,
+    respond: (query) => (`${query}` === 'slow' ? slow.promise : query),
+  })
+  t.after(listener.close)
+  const queries = ['slow', 'quick'].map((text) => framed(Buffer.from(text)))
+  const responses: string[] = []
+  for await (const response of unframed(connect(port, host).end(Buffer.concat(queries)))) {
+    responses.push(`${response}`)
+    slow.resolve(Buffer.from('late'))
+  }
+  assert.deepEqual(responses, ['quick', 'late'])
+})

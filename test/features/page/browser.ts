@@ -1,0 +1,39 @@
+/** Drives Debian's Chromium with playwright, and records what a page must not do. */
+
+import { accessSync, constants } from 'node:fs'
+import { delimiter, join } from 'node:path'
+import { type Browser, chromium, type Page } from 'playwright-core'
+import { path } from '../../../setup/machine.ts'
+
+export const launchBrowser = (): Promise<Browser> =>
+  chromium.launch({
+    executablePath: programNamed('chromium'),
+    // Chromium's sandbox refuses to run as root. The browser only visits this machine.
+    args: ['--no-sandbox', '--disable-background-networking', '--disable-component-update'],
+  })
+
+function programNamed(name: string): string {
+  const found = path.split(delimiter).find((directory) => {
+    try {
+      accessSync(join(directory, name), constants.X_OK)
+      return true
+    } catch {
+      return false
+    }
+  })
+  if (found === undefined) throw new Error(`${name} is missing: npm run setup`)
+  return join(found, name)
+}
+
+/** Collects console errors (including policy violations), exceptions, and requests to other places than `origin`. */
+export function faultsOf(page: Page, origin: string): readonly string[] {
+  const faults: string[] = []
+  page.on('console', (message) => {
+    if (message.type() === 'error') faults.push(`console: ${message.text()}`)
+  })
+  page.on('pageerror', (error) => faults.push(`thrown: ${error.message}`))
+  page.on('request', (request) => {
+    if (!request.url().startsWith(`${origin}/`)) faults.push(`requested: ${request.url()}`)
+  })
+  return faults
+}

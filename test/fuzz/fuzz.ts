@@ -1,0 +1,37 @@
+/** Feeds decoders with inputs that are nearly right. FUZZ sets the number of inputs, and FUZZ_SEED repeats a failed run. */
+
+import { test } from 'node:test'
+import { Chance } from './mutate.ts'
+
+const inputs = Number(process.env.FUZZ ?? 6_000)
+const firstSeed = Number(process.env.FUZZ_SEED ?? Date.now() % 1_000_000_000)
+
+export function fuzz(decoders: Readonly<Record<string, (chance: Chance) => void>>): void {
+  for (const [name, decode] of Object.entries(decoders)) {
+    test(`the decoder of ${name} keeps its promises for ${inputs} inputs from seed ${firstSeed}`, () => {
+      for (let seed = firstSeed; seed < firstSeed + inputs; seed += 1) {
+        try {
+          decode(new Chance(seed))
+        } catch (thrown) {
+          throw new Error(`FUZZ_SEED=${seed} FUZZ=1: ${String(thrown)}`, { cause: thrown })
+        }
+      }
+    })
+  }
+}
+
+/** Returns undefined if it throws one of these. */
+export function allowing<T>(
+  allowed: readonly (abstract new (...words: never[]) => Error)[],
+  decode: () => T,
+): T | undefined {
+  try {
+    return decode()
+  } catch (thrown) {
+    if (allowed.some((kind) => thrown instanceof kind)) return undefined
+    throw thrown
+  }
+}
+
+export const jsonOf = (value: unknown): string =>
+  JSON.stringify(value, (_key, part: unknown) => (typeof part === 'bigint' ? 0 : part)) ?? ''
