@@ -23,7 +23,8 @@ const floors = [
 ]
 
 /** The types that all floors exchange, and the codes. */
-const vocabulary = '^src/core/(codes/|(config|effect|event|note|records/record|sync-message|view)[.]ts$)'
+const vocabulary =
+  '^src/core/(codes/|(config|effect|event|note|records/record|sync-message|view)[.]ts$)'
 
 /** A feature may import only these others. */
 const featurePairs: Readonly<Record<string, readonly string[]>> = { podman: ['cni'] }

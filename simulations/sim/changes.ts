@@ -116,7 +116,7 @@ function massRestart(swarm: Swarm): void {
   swarm.world.runFor(random.between(0, 5_000))
   swarm.start(swarm.hosts, 500)
   swarm.settle('all restarted')
-  swarm.stayQuiet('all restarted')
+  swarm.referee.stayQuiet('all restarted')
   before.expectNoFlap()
   before.expectSubnets()
 }
@@ -134,7 +134,7 @@ function rollingUpgrade(swarm: Swarm): void {
     if (index === hosts.length >> 1) swarm.settle('half of them')
   }
   swarm.settle('all of them')
-  swarm.stayQuiet('all of them')
+  swarm.referee.stayQuiet('all of them')
   before.expectNoFlap()
   before.expectSubnets()
 }
@@ -154,7 +154,7 @@ function addressChanges(swarm: Swarm): void {
   swarm.settle('moved all at once')
   // Time to withdraw reports about the moved hosts.
   swarm.world.runFor(20_000)
-  swarm.stayQuiet('moved all at once')
+  swarm.referee.stayQuiet('moved all at once')
   before.expectSubnets()
 }
 
@@ -174,7 +174,7 @@ function oneWay(swarm: Swarm): void {
     swarm.network.unmute()
     swarm.settle(`heard again after being ${direction}`, 30_000)
   }
-  swarm.stayQuiet('heard again')
+  swarm.referee.stayQuiet('heard again')
   before.expectSubnets()
 }
 
@@ -215,7 +215,7 @@ function crashAtEveryWrite(swarm: Swarm): void {
       swarm.settle(`dead ${moment} write ${write}`)
     }
   }
-  swarm.stayQuiet('after all')
+  swarm.referee.stayQuiet('after all')
   before.expectSubnets()
 }
 
@@ -254,7 +254,7 @@ function copiedIdentity(swarm: Swarm): void {
   swarm.settle('the copy is gone', 60_000)
   // The record lists the copy until it has been silent for a while.
   swarm.world.runFor(twinMs)
-  swarm.stayQuiet('the copy is gone')
+  swarm.referee.stayQuiet('the copy is gone')
   before.expectSubnets()
   swarm.expect(ownedBy(original).length === routes, 'it has all of its routes', original.name)
 }
@@ -266,7 +266,7 @@ function portsFail(swarm: Swarm): void {
   swarm.settle('before')
   swarm.allocate(host, 2)
   swarm.world.runFor(5_000)
-  swarm.keepTraffic(() => {
+  swarm.referee.keepTraffic(() => {
     for (const port of portNames) {
       for (const fault of ['failing', 'hung', 'slow'] as const) {
         host.portFaults.set(port, fault)

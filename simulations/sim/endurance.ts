@@ -62,7 +62,7 @@ function comeAndGo(swarm: Swarm, times: number): void {
   )
   swarm.world.runFor(3 * retentionMs)
   swarm.settle('all are gone')
-  swarm.stayQuiet('all are gone')
+  swarm.referee.stayQuiet('all are gone')
   for (const host of survivors) {
     const { known, tombstones, fences, bytes } = swarm.sizeOf(host)
     swarm.remark(
@@ -118,5 +118,5 @@ function forgotten(swarm: Swarm): void {
   swarm.powerOn(gone)
   swarm.settle('back')
   swarm.expect(swarm.subnetOf(newcomer) === held, `the newcomer keeps ${held}`, newcomer.name)
-  swarm.stayQuiet('back')
+  swarm.referee.stayQuiet('back')
 }

@@ -76,22 +76,22 @@ const minority = (swarm: Swarm): Host[] => {
 function hostsDie(swarm: Swarm): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
-  swarm.rest(10_000)
+  swarm.referee.rest(10_000)
   const [one] = swarm.world.random.sample(swarm.hosts, 1)
   if (!one) return
   swarm.powerOff(one)
   swarm.settle('one without power', oneMs)
   swarm.powerOn(one)
   swarm.settle('its power again', soonMs)
-  swarm.rest(30_000)
+  swarm.referee.rest(30_000)
   const dead = minority(swarm)
   const held = dead.map((host) => swarm.subnetOf(host))
   for (const host of dead) swarm.powerOff(host)
   swarm.settle('without power', swarm.hosts.length > 32 ? manyMs : soonMs)
-  swarm.stayQuiet('without power')
+  swarm.referee.stayQuiet('without power')
   for (const host of dead) swarm.powerOn(host)
   swarm.settle('power again', soonMs)
-  swarm.stayQuiet('power again')
+  swarm.referee.stayQuiet('power again')
   swarm.expect(
     held.join() === dead.map((host) => swarm.subnetOf(host)).join(),
     'all have what they had',
@@ -109,7 +109,7 @@ function freeze(swarm: Swarm): void {
   swarm.world.runFor(60_000)
   for (const host of frozen) host.thaw()
   swarm.settle('thawed', soonMs)
-  swarm.stayQuiet('thawed')
+  swarm.referee.stayQuiet('thawed')
   swarm.expect(writes() === before, `no route flaps: kernel writes ${before}, then ${writes()}`)
 }
 
@@ -127,7 +127,7 @@ function setUpAnew(swarm: Swarm): void {
     swarm.expect(isOne(), `one subnet for each host, after ${round} times`)
   }
   swarm.settle('after')
-  swarm.stayQuiet('after')
+  swarm.referee.stayQuiet('after')
 }
 
 /**
@@ -144,7 +144,7 @@ function setUpAnewWithoutAddress(swarm: Swarm): void {
     swarm.settle(`${host.name} is set up anew`, 60_000)
   }
   swarm.world.runFor(180_000)
-  swarm.stayQuiet('after')
+  swarm.referee.stayQuiet('after')
 }
 
 function goneForLong(swarm: Swarm): void {
@@ -160,7 +160,7 @@ function goneForLong(swarm: Swarm): void {
   swarm.settle('still its own')
   swarm.world.runFor(60_000)
   swarm.settle('reclaimed')
-  swarm.stayQuiet('reclaimed')
+  swarm.referee.stayQuiet('reclaimed')
   swarm.start([newcomer], 0)
   swarm.settle('newcomer')
   const taken = swarm.subnetOf(newcomer)
@@ -168,7 +168,7 @@ function goneForLong(swarm: Swarm): void {
   swarm.powerOn(gone)
   swarm.settle('back')
   swarm.expect(swarm.subnetOf(newcomer) === held, `the newcomer keeps ${held}`, newcomer.name)
-  swarm.stayQuiet('back')
+  swarm.referee.stayQuiet('back')
 }
 
 /** Two halves that have never met, with the same subnets and containers in them. */
@@ -192,7 +192,7 @@ function leasesOutlive(swarm: Swarm): void {
   swarm.world.runFor(400)
   for (const host of killed) swarm.tryAllocate(host)
   swarm.settle('joined')
-  swarm.stayQuiet('joined')
+  swarm.referee.stayQuiet('joined')
   const lost = holders.filter(({ agent }) =>
     agent
       ?.view()
@@ -223,5 +223,5 @@ function leasesOutlive(swarm: Swarm): void {
   swarm.expect(swarm.hosts.every(isOver), 'nobody keeps anything')
   const owned = new Set(swarm.hosts.map((host) => ownedBy(host).length))
   swarm.expect(owned.size === 1 && owned.has(swarm.hosts.length - 1), 'one route for each subnet')
-  swarm.stayQuiet('the old containers are gone')
+  swarm.referee.stayQuiet('the old containers are gone')
 }

@@ -37,7 +37,7 @@ function acrossRouters(swarm: Swarm): void {
   }
   swarm.start(swarm.hosts, 500)
   swarm.settle('three LANs')
-  swarm.stayQuiet('three LANs')
+  swarm.referee.stayQuiet('three LANs')
 
   const [moved] = swarm.world.random.sample(
     swarm.hosts.filter((host) => lanOf(swarm, host) > 0),
@@ -66,9 +66,9 @@ function changingUnderlay(swarm: Swarm): void {
   swarm.isRough = true
   swarm.start(hosts, 500)
   swarm.settle('direct')
-  swarm.rest(60_000)
+  swarm.referee.rest(60_000)
   const before = hosts.map(({ probesSent }) => probesSent)
-  swarm.rest(60_000)
+  swarm.referee.rest(60_000)
   const most = Math.max(...hosts.map(({ probesSent }, at) => probesSent - (before[at] ?? 0)))
   swarm.expect(most >= 14 && most <= 16, `${most} probes in an idle minute`)
   swarm.remark(`probes of a host in an idle minute: at most ${most}`)
@@ -83,6 +83,6 @@ function changingUnderlay(swarm: Swarm): void {
   ] as const) {
     kernel.conditions = conditions
     swarm.settle(name, withinMs + batchesMs)
-    swarm.rest(60_000)
+    swarm.referee.rest(60_000)
   }
 }

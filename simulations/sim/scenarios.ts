@@ -113,7 +113,7 @@ export const scenarios: readonly Scenario[] = [
 function coldStart(swarm: Swarm): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('cold start')
-  swarm.stayQuiet('cold start')
+  swarm.referee.stayQuiet('cold start')
 }
 
 function joinTwoHalves(swarm: Swarm): void {
@@ -129,7 +129,7 @@ function joinTwoHalves(swarm: Swarm): void {
   )
   swarm.heal()
   swarm.settle('joined')
-  swarm.stayQuiet('joined')
+  swarm.referee.stayQuiet('joined')
 }
 
 function partitionAndHeal(swarm: Swarm): void {
@@ -151,7 +151,7 @@ function partitionAndHeal(swarm: Swarm): void {
   )
   swarm.heal()
   swarm.settle('healed')
-  swarm.stayQuiet('healed')
+  swarm.referee.stayQuiet('healed')
 }
 
 function crashRestart(swarm: Swarm): void {
@@ -166,7 +166,7 @@ function crashRestart(swarm: Swarm): void {
     swarm.start([victim], random.between(0, 2_000))
   }
   swarm.settle('crashes while starting')
-  swarm.stayQuiet('crashes while starting')
+  swarm.referee.stayQuiet('crashes while starting')
 
   const victims = random.sample(swarm.hosts, Math.ceil(swarm.hosts.length / 3))
   const subnets = victims.map((victim) => swarm.subnetOf(victim))
@@ -176,7 +176,7 @@ function crashRestart(swarm: Swarm): void {
   swarm.world.runFor(8_000)
   swarm.start(victims, 500)
   swarm.settle('crashes when settled')
-  swarm.stayQuiet('crashes when settled')
+  swarm.referee.stayQuiet('crashes when settled')
   swarm.expect(writes() === before, `no route flaps: kernel writes ${before}, then ${writes()}`)
   victims.forEach((victim, index) => {
     const subnet = swarm.subnetOf(victim)
@@ -194,20 +194,20 @@ function leaveAndRejoin(swarm: Swarm): void {
   swarm.leave(leaver)
   swarm.expect(ownedBy(leaver).length === 0, 'the leaver keeps no owned route', leaver.name)
   swarm.settle('left')
-  swarm.stayQuiet('left')
+  swarm.referee.stayQuiet('left')
   swarm.start([newcomer], 0)
   swarm.settle('newcomer')
   const taken = swarm.subnetOf(newcomer)
   swarm.expect(taken === freed, `the newcomer takes ${freed}, has ${taken}`, newcomer.name)
   swarm.start([leaver], 0)
   swarm.settle('rejoined')
-  swarm.stayQuiet('rejoined')
+  swarm.referee.stayQuiet('rejoined')
 }
 
 function fullPool(swarm: Swarm): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('full')
-  swarm.stayQuiet('full')
+  swarm.referee.stayQuiet('full')
   const waiting = swarm.hosts.filter((host) => swarm.subnetOf(host) === undefined)
   for (const host of waiting) {
     const codes = host.agent?.view().problems.map(({ code }) => code) ?? []
@@ -219,7 +219,7 @@ function fullPool(swarm: Swarm): void {
   swarm.leave(leaver)
   swarm.settle('one freed')
   swarm.expect(subnetsOf(swarm, waiting).has(freed ?? ''), `one of those who waited has ${freed}`)
-  swarm.stayQuiet('one freed')
+  swarm.referee.stayQuiet('one freed')
 }
 
 function aliens(swarm: Swarm): void {
@@ -243,17 +243,17 @@ function aliens(swarm: Swarm): void {
     const subnet = swarm.subnetOf(host)
     swarm.expect(subnet !== '172.16.0.0/22', 'claims no local network of another', host.name)
   }
-  swarm.stayQuiet('claimed round the aliens')
+  swarm.referee.stayQuiet('claimed round the aliens')
 
   // An alien route to a prefix that already has our route must stay, and ours must return once it has gone.
   const subnet = swarm.subnetOf(third)
   if (!subnet) return
   swarm.plant(second, via(subnet))
   swarm.settle('alien in the way')
-  swarm.stayQuiet('alien in the way')
+  swarm.referee.stayQuiet('alien in the way')
   swarm.unplant(second, via(subnet))
   swarm.settle('alien gone')
-  swarm.stayQuiet('alien gone')
+  swarm.referee.stayQuiet('alien gone')
 }
 
 function evict(swarm: Swarm): void {
@@ -268,7 +268,7 @@ function evict(swarm: Swarm): void {
   swarm.world.runFor(5_000)
   swarm.command(author, { type: 'evict', node: victim.name })
   swarm.settle('evicted')
-  swarm.stayQuiet('evicted')
+  swarm.referee.stayQuiet('evicted')
   swarm.start([newcomer], 0)
   swarm.settle('newcomer')
   const taken = swarm.subnetOf(newcomer)
@@ -276,7 +276,7 @@ function evict(swarm: Swarm): void {
   swarm.start([victim], 0)
   swarm.settle('back')
   swarm.expect(swarm.subnetOf(newcomer) === held, `the newcomer keeps ${held}`, newcomer.name)
-  swarm.stayQuiet('back')
+  swarm.referee.stayQuiet('back')
 }
 
 /** Plays each attack in random order. Before some of them a host goes down, and returns afterwards. */
@@ -302,12 +302,12 @@ function insider(swarm: Swarm): void {
     }
     member.say(say, said)
     // Any member may evict a node that is absent for longer than the tenure.
-    swarm.endure(name, absent ? 8_000 : 45_000)
+    swarm.referee.endure(name, absent ? 8_000 : 45_000)
     if (!absent) continue
     swarm.start([absent], 0)
     swarm.world.runFor(5_000)
     swarm.expect(swarm.subnetOf(absent) === had, `comes back to ${had} after ${name}`, absent.name)
-    swarm.endure(`${name}, and a host back`, 45_000)
+    swarm.referee.endure(`${name}, and a host back`, 45_000)
   }
   swarm.start([newcomer], 0)
   const roots = () => new Set(swarm.hosts.map(({ agent }) => agent?.view().root))
@@ -320,7 +320,7 @@ function kernelFaults(swarm: Swarm): void {
   for (const host of swarm.hosts) host.kernel.failWrites(random.below(4))
   swarm.start(swarm.hosts, 500)
   swarm.settle('failing writes')
-  swarm.stayQuiet('failing writes')
+  swarm.referee.stayQuiet('failing writes')
   for (const host of random.sample(swarm.hosts, 5)) {
     const [route, other] = ownedBy(host)
     if (route) host.kernel.removeRoute(route)
@@ -339,7 +339,7 @@ function kernelFaults(swarm: Swarm): void {
     host.kernel.overrun('simulated')
   }
   swarm.settle('lost notifications', 5_000)
-  swarm.stayQuiet('lost notifications')
+  swarm.referee.stayQuiet('lost notifications')
 }
 
 const subnetsOf = (swarm: Swarm, hosts: readonly Host[]): Set<string | undefined> =>

@@ -179,7 +179,7 @@ function play(swarm: Swarm, { rounds }: Schedule): void {
     playRound(swarm, round, absentees)
     const boundMs = Math.max(rightMs, ...round.faults.map(({ name }) => kindOf(name).rightWithinMs))
     swarm.settle(`round ${round.number}`, boundMs)
-    swarm.rest(5_000)
+    swarm.referee.rest(5_000)
   }
   if (absentees.size > 0) swarm.remark(`left out: ${[...absentees].join(', ')}`)
 }

@@ -4,9 +4,10 @@ import type { Millis } from '../../src/core/step/rng.ts'
 import type { NetworkFaults } from './network.ts'
 import type { Violation } from './observed.ts'
 import type { Phase } from './phase.ts'
+import { NotSettled } from './referee.ts'
 import type { Mark, Sample } from './sampling.ts'
 import type { Scenario } from './scenario.ts'
-import { NotSettled, Swarm } from './swarm.ts'
+import { Swarm } from './swarm.ts'
 import { Trace } from './trace.ts'
 import { World } from './world.ts'
 
@@ -63,7 +64,7 @@ export function simulate(options: SimulationOptions): Outcome {
     nodes,
     seed,
     faults,
-    phases: swarm.phases,
+    phases: swarm.referee.phases,
     violations: [...swarm.violations, ...bugs],
     remarks: swarm.remarks,
     samples: swarm.samples,

@@ -148,11 +148,11 @@ function natSites(swarm: Swarm): void {
   forbid('node-down', 'missed-by-others', 'encrypted-path-silent')
   swarm.start(hosts, 500)
   swarm.settle('three sites', 30_000)
-  swarm.rest(90_000)
+  swarm.referee.rest(90_000)
   forbidPlaintext(swarm)
 
   forbid('node-evicted', 'eviction-pending', 'encrypted-path-silent')
-  swarm.keepTraffic(() => {
+  swarm.referee.keepTraffic(() => {
     for (const host of hosts.slice(0, 4)) {
       swarm.crash(host)
       world.runFor(120_000)
@@ -166,7 +166,7 @@ function natSites(swarm: Swarm): void {
         host.name,
       )
       start(swarm, [host])
-      swarm.rest(30_000)
+      swarm.referee.rest(30_000)
     }
   })
 
@@ -175,7 +175,7 @@ function natSites(swarm: Swarm): void {
     swarm.settle(`without ${relay.name}`, 15_000)
     swarm.powerOn(relay)
     swarm.settle(`${relay.name} is back`, 40_000)
-    swarm.rest(30_000)
+    swarm.referee.rest(30_000)
   }
 
   siteFaults['deleted-device'](swarm, hosts.slice(-1))()
@@ -193,8 +193,8 @@ function rollingEncryption(swarm: Swarm): void {
       world.runFor(10_000)
       for (const host of some) restartWith(swarm, host, mode)
       world.runFor(2_000)
-      swarm.keepTraffic(() => {
-        for (const host of hosts) swarm.called(host, 'tunnel')
+      swarm.referee.keepTraffic(() => {
+        for (const host of hosts) swarm.referee.called(host, 'tunnel')
       })
     }
     swarm.settle(mode)

@@ -111,7 +111,7 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[]): void {
   if (world.random.chance(0.5)) for (const host of swarm.hosts) swarm.tryAllocate(host)
   world.runFor(5_000)
   if (swarm.host(0).encryption) forbidPlaintext(swarm)
-  swarm.keepTraffic(() => {
+  swarm.referee.keepTraffic(() => {
     blow(
       swarm,
       drawn.filter(({ name }) => harmless.test(name)),
@@ -124,7 +124,7 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[]): void {
   // Replaced nodes are evicted, and reports about them are withdrawn.
   world.runFor(endedMs)
   swarm.settle('calm', mendedMs)
-  swarm.keepTraffic(() => swarm.stayQuiet('calm'))
+  swarm.referee.keepTraffic(() => swarm.referee.stayQuiet('calm'))
   swarm.violations.push(...afresh(swarm))
 }
 

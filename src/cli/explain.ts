@@ -12,10 +12,10 @@ import {
   secondText,
   standingText,
 } from '../messages/status/facts.ts'
+import { connectionText, fullPeerText, isMissed } from '../messages/status/peer.ts'
 import { lookupText, routeStateText, wantedText } from '../messages/status/route.ts'
 import { factLines, paint, wrap } from './layout.ts'
 import { attachmentText } from './lease-text.ts'
-import { isMissed, missedText } from './lists.ts'
 import { findNamed } from './named.ts'
 import { actionMs, ask, exitCode, fail, print, type Shared, withAgent } from './session.ts'
 
@@ -155,23 +155,13 @@ function nodeRows(answer: api.ExplainNodeResponse): Rows {
 const announcerRows = (announcers: readonly api.AnnouncerMessage[]): Rows =>
   announcers.map(({ prefix, name }) => ['announced', `${prefix} by ${name}`])
 
-/** Returns `alive, connected at 10.0.1.71:7871, has the same records, version 0.1.0`. */
+/** Returns `connected, agrees, at 10.0.1.71:7871, version 0.1.0`. */
 function peerText(peer: api.PeerMessage): string {
-  const { self, connected, address, digest, draining, software } = peer
-  if (self) return 'this node'
-  const agrees =
-    digest === 'equal'
-      ? 'has the same records'
-      : digest === 'different'
-        ? 'has other records'
-        : 'records not compared yet'
-  const parts = [
-    isMissed(peer) ? missedText(peer) : 'alive',
-    connected ? `connected at ${dialText(address)}, ${agrees}` : 'not connected to this node',
-    draining ? 'about to leave' : '',
-    `version ${software}`,
-  ]
-  return parts.filter((part) => part !== '').join(', ')
+  const state = fullPeerText(peer, Date.now())
+  if (peer.self) return state
+  const connection = isMissed(peer) ? [connectionText(peer)] : []
+  const address = peer.connected ? [`at ${dialText(peer.address)}`] : []
+  return [state, ...connection, ...address, `version ${peer.software}`].join(', ')
 }
 
 function holder({ state, lease, unanswered, claims, route }: api.ExplainResponse): string {

@@ -7,8 +7,9 @@ import type {
   RouteMessage,
 } from '../adapters/api/proto/starling.ts'
 import { pathText } from '../core/text/path.ts'
-import { dialText, durationText, livenessText, secondText } from '../messages/status/facts.ts'
+import { dialText, secondText } from '../messages/status/facts.ts'
 import { answerText, pathStateText, rttText } from '../messages/status/path.ts'
+import { fullPeerText, isMissed } from '../messages/status/peer.ts'
 import { kernelRouteText, routeStateText, wantedText } from '../messages/status/route.ts'
 import { type Column, table, wrap } from './layout.ts'
 import { ask, type Shared } from './session.ts'
@@ -86,7 +87,7 @@ const peerColumns: readonly Column<PeerMessage>[] = [
   { title: 'NAME', text: (peer) => peer.name, shorten: name },
   {
     title: 'STATUS',
-    text: peerStatus,
+    text: (peer) => fullPeerText(peer, Date.now()),
     format: (peer) =>
       isMissed(peer)
         ? 'red'
@@ -129,16 +130,6 @@ const pathColumns: readonly Column<PathMessage & { readonly name: string }>[] = 
   },
 ]
 
-function peerStatus(peer: PeerMessage): string {
-  const { self, connected, digest, draining } = peer
-  if (self) return draining ? 'this node, leaving' : 'this node'
-  if (isMissed(peer)) return missedText(peer)
-  if (!connected) return draining ? 'leaving' : 'not connected'
-  const agrees =
-    digest === 'equal' ? 'agrees' : digest === 'different' ? 'differs' : 'not compared yet'
-  return draining ? `leaving, ${agrees}` : `connected, ${agrees}`
-}
-
 /** Explains why routes are not in the kernel, limited to one screen. */
 function reasons(all: readonly RouteMessage[]): string[] {
   const wrong = all.filter(({ reason }) => reason !== '')
@@ -152,12 +143,3 @@ function reasons(all: readonly RouteMessage[]): string[] {
 }
 
 const reasonsMax = 10
-
-export const isMissed = ({ self, liveness }: PeerMessage): boolean => !self && liveness !== 'alive'
-
-/** Returns `host down 12 s (h2, h5)`. */
-export function missedText({ liveness, since, missedBy }: PeerMessage): string {
-  const forMs = Math.max(0, Date.now() - Date.parse(since))
-  const by = missedBy.slice(0, 2).join(', ') + (missedBy.length > 2 ? ', ...' : '')
-  return `${livenessText(liveness)} ${durationText(forMs)} (${by})`
-}

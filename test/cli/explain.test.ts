@@ -68,10 +68,7 @@ describe('explain', { concurrency: false }, () => {
       const { code, out } = await explain(named)
       assert.equal(code, 0)
       assert.match(out, /^node +c {2}12D3KooWC3/m)
-      assert.match(
-        out,
-        /^state +host down .* \(b, d\), connected at 10\.0\.1\.72:7871, has other records/m,
-      )
+      assert.match(out, /^state +host down .* \(b, d\), connected, differs, at 10\.0\.1\.72:7871/m)
       assert.match(out, /^subnet +172\.16\.8\.0\/22 of c/m)
       assert.match(out, /^announced +10\.9\.0\.0\/16$/m)
       assert.match(out, /^differs +it runs version 0\.2\.0, this node 0\.1\.0$/m)

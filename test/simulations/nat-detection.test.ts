@@ -38,11 +38,11 @@ story(
   (swarm) => {
     const server = swarm.host(1)
     const mend = travelFaults['lost-dial-backs'](swarm, [server])
-    swarm.rest(10_000)
+    swarm.referee.rest(10_000)
     assert.equal(natOf(server)?.outside.family, 6)
     mend()
     swarm.onNote = ({ code }) => swarm.expect(code !== 'peer-disconnected', code)
-    swarm.rest(90_000)
+    swarm.referee.rest(90_000)
     assert.equal(natOf(server), undefined)
     assertWell(swarm)
   },
@@ -61,9 +61,9 @@ story('an address that a host has does not hide it', { nodes: 3, open: 3 }, (swa
   swarm.network.losesDialBacks.add(host.config.self)
   swarm.readdress(swarm.host(1), 1)
   swarm.start([host], 0)
-  swarm.rest(3_000)
+  swarm.referee.rest(3_000)
   host.connectNow(swarm.host(1))
-  swarm.rest(20_000)
+  swarm.referee.rest(20_000)
   assert.deepEqual(outsides(swarm), [undefined, undefined, undefined])
 })
 
@@ -76,18 +76,18 @@ story('an office is hidden only while its laptop is away', { nodes: 4 }, (swarm)
   ]
   assert.deepEqual(outsides(swarm), open)
   swarm.relocate(laptop, home)
-  swarm.rest(120_000)
+  swarm.referee.rest(120_000)
   assert.deepEqual(outsides(swarm), away)
   assertWell(swarm)
   swarm.relocate(laptop, location, place)
-  swarm.rest(120_000)
+  swarm.referee.rest(120_000)
   assert.deepEqual(outsides(swarm), open)
   assertWell(swarm)
 
   swarm.relocate(laptop, home)
-  swarm.rest(120_000)
+  swarm.referee.rest(120_000)
   swarm.leave(laptop)
-  swarm.rest(30_000)
+  swarm.referee.rest(30_000)
   assert.deepEqual(outsides(swarm), open.slice(1))
 })
 
@@ -96,7 +96,7 @@ story(
   { nodes: 4 },
   (swarm) => {
     swarm.relocate(swarm.host(3), behindNat(addressOf('198.51.100.1'), 'guests'))
-    swarm.rest(60_000)
+    swarm.referee.rest(60_000)
     assertWell(swarm)
   },
 )
@@ -113,7 +113,7 @@ for (const keepsAddress of [false, true]) {
         // As a seed or discovery would, before any verdict.
         for (const other of swarm.hosts)
           if (other !== laptop && other.location.site === to.site) laptop.connectNow(other)
-        swarm.rest(90_000)
+        swarm.referee.rest(90_000)
         assertWell(swarm)
         assert.equal(new Set(swarm.hosts.map((host) => natOf(host)?.site)).size, 4)
       }
@@ -127,9 +127,9 @@ story(
   (swarm) => {
     const guests = behindNat(addressOf('203.0.113.1'), 'guests')
     for (const host of [swarm.host(7), swarm.host(10)]) swarm.relocate(host, guests, host.place)
-    swarm.rest(90_000)
+    swarm.referee.rest(90_000)
     swarm.onNote = ({ code }) => swarm.expect(!/node-down|missed-by-others/.test(code), code)
-    swarm.rest(900_000)
+    swarm.referee.rest(900_000)
     assertWell(swarm)
   },
 )
@@ -139,7 +139,7 @@ story('a newcomer takes the number of its site', { nodes: 7, open: 1 }, (swarm) 
   const before = numbers()
   for (let round = 0; round < 4; round += 1) {
     for (const host of swarm.hosts.slice(4)) swarm.setUpAnew(host)
-    swarm.rest(10_000)
+    swarm.referee.rest(10_000)
     assert.deepEqual(numbers(), before)
   }
 })
@@ -147,9 +147,9 @@ story('a newcomer takes the number of its site', { nodes: 7, open: 1 }, (swarm) 
 story('a site is not hidden once all other hosts have left', { nodes: 5, open: 1 }, (swarm) => {
   for (const at of [2, 3, 0]) {
     swarm.leave(swarm.host(at))
-    swarm.rest(5_000)
+    swarm.referee.rest(5_000)
   }
-  swarm.rest(180_000)
+  swarm.referee.rest(180_000)
   assert.deepEqual(outsides(swarm), [undefined, undefined])
 })
 
@@ -157,7 +157,7 @@ story('a host stays hidden while it cannot ask anybody', { nodes: 5, open: 1 }, 
   const host = swarm.host(1)
   swarm.powerOff(swarm.host(0))
   restart(swarm, host)
-  swarm.rest(300_000)
+  swarm.referee.rest(300_000)
   assert.equal(natOf(host)?.outside.text, '203.0.113.1')
   assert.equal(nodeOf(host, swarm.host(4))?.paths[0]?.kind, 'wireguard')
 })

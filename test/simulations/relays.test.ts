@@ -21,7 +21,7 @@ function assertPath(swarm: Swarm, [a, b]: readonly [Host, Host], kind: string): 
 function separate(swarm: Swarm, open: number): readonly [Host, Host] {
   const pair = [swarm.host(open), swarm.host(open + 3)] as const
   swarm.relocate(pair[1], guests)
-  swarm.rest(30_000)
+  swarm.referee.rest(30_000)
   assertPath(swarm, pair, 'relay')
   return pair
 }
@@ -32,10 +32,10 @@ story(
   (swarm) => {
     const pair = separate(swarm, 1)
     swarm.onNote = ({ code }) => swarm.expect(!/node-down|missed-by-others|silent/.test(code), code)
-    swarm.rest(600_000)
+    swarm.referee.rest(600_000)
     assertPath(swarm, pair, 'relay')
     swarm.relocate(pair[1], pair[0].location, pair[1].place)
-    swarm.rest(80_000)
+    swarm.referee.rest(80_000)
     assertPath(swarm, pair, 'wireguard')
     assert.deepEqual(swarm.hosts.flatMap(codesOf), [])
   },
@@ -43,10 +43,10 @@ story(
 
 story('a restart on a detour loses no packet', { nodes: 5, open: 1 }, (swarm) => {
   const pair = separate(swarm, 1)
-  swarm.keepTraffic(() => {
+  swarm.referee.keepTraffic(() => {
     for (const hosts of [pair.slice(0, 1), pair.slice(1), pair, swarm.hosts]) {
       for (const host of hosts) restart(swarm, host)
-      swarm.rest(30_000)
+      swarm.referee.rest(30_000)
     }
   })
   assertPath(swarm, pair, 'relay')
@@ -57,7 +57,7 @@ story('a detour moves to the next relay', { nodes: 6, open: 2 }, (swarm) => {
   const relay = swarm.hosts.find(({ name }) => name === pathOf(...pair)?.relay)
   assert.ok(relay)
   swarm.powerOff(relay)
-  swarm.rest(15_000)
+  swarm.referee.rest(15_000)
   assertPath(swarm, pair, 'relay')
 })
 
@@ -68,7 +68,7 @@ story(
     const [server, hidden] = [swarm.host(1), swarm.host(2)]
     siteFaults['blocked-port'](swarm, [server])
     swarm.onNote = ({ code }) => swarm.expect(code !== 'path-changed', code)
-    swarm.rest(120_000)
+    swarm.referee.rest(120_000)
     assert.deepEqual(
       [pathOf(hidden, server)?.kind, pathOf(hidden, server)?.state],
       ['wireguard', 'silent'],
@@ -82,7 +82,7 @@ story(
   (swarm) => {
     const [host, guest] = separate(swarm, 1)
     siteFaults['blocked-port'](swarm, [guest])
-    swarm.rest(90_000)
+    swarm.referee.rest(90_000)
     assert.deepEqual(
       [pathOf(host, guest)?.kind, pathOf(host, guest)?.state],
       ['wireguard', 'silent'],
@@ -99,7 +99,7 @@ story(
       encrypt(server, { isRequired: true, isRelay: false }, new Uint8Array(32)),
     )
     swarm.relocate(guest, guests)
-    swarm.rest(60_000)
+    swarm.referee.rest(60_000)
     for (const one of [host, guest]) assert.ok(codesOf(one)?.includes('encrypted-path-silent'))
   },
 )

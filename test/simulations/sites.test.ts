@@ -5,7 +5,7 @@ import { addressOf, prefixOf } from '../../simulations/literal.ts'
 import { behindNat, internet } from '../../simulations/sim/location.ts'
 import { encrypt } from '../../simulations/sim/make-host.ts'
 import { siteFaults } from '../../simulations/sim/sites.ts'
-import { leasesOf } from '../../simulations/sim/swarm.ts'
+import { leasesOf } from '../../simulations/sim/stored.ts'
 import { messages } from '../../src/messages/catalogue.ts'
 import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
 
@@ -19,7 +19,7 @@ story(
     restart(swarm, thief, () => {
       thief.encryption = owner.encryption
     })
-    swarm.rest(30_000)
+    swarm.referee.rest(30_000)
     assert.deepEqual(codesOf(viewer), ['encryption-refused'])
     assert.equal(
       viewer.agent?.view().routes.find(({ name }) => name === thief.name)?.kernel?.target.type,
@@ -35,15 +35,15 @@ story(
     const host = swarm.host(1)
     host.portFaults.set('firewall', 'hung')
     siteFaults.reboot(swarm, [host])()
-    swarm.rest(5_000)
+    swarm.referee.rest(5_000)
     swarm.tryAllocate(host)
-    swarm.rest(30_000)
+    swarm.referee.rest(30_000)
     assert.deepEqual(
       [leasesOf(host), host.kernel.linkIndex('starling0'), host.kernel.forwards],
       [[], undefined, false],
     )
     host.portFaults.clear()
-    swarm.rest(5_000)
+    swarm.referee.rest(5_000)
     swarm.allocate(host, 1)
     assert.ok(host.kernel.forwards)
   },
@@ -64,11 +64,11 @@ for (const [fault, harm] of [
         swarm.hosts.filter(({ name }) => name === first),
       )
       assert.ok(!reach(swarm, a, b))
-      swarm.rest(15_000)
+      swarm.referee.rest(15_000)
       for (const other of swarm.hosts.slice(3)) assert.ok(reach(swarm, a, other), other.name)
       mend()
       swarm.settle('mended')
-      swarm.rest(60_000)
+      swarm.referee.rest(60_000)
       assert.notEqual(nodeOf(a, b)?.paths[0]?.relay, first)
     },
   )
@@ -77,7 +77,7 @@ for (const [fault, harm] of [
 story('only a neighbour tells that a hidden host is down', { nodes: 5, open: 1 }, (swarm) => {
   const [withNeighbour, alone] = [swarm.host(1), swarm.host(2)]
   for (const host of [withNeighbour, alone]) swarm.powerOff(host)
-  swarm.rest(30_000)
+  swarm.referee.rest(30_000)
   for (const viewer of swarm.running)
     assert.deepEqual(
       [withNeighbour, alone].map((host) => nodeOf(viewer, host)?.liveness),
@@ -91,12 +91,12 @@ story(
   (swarm) => {
     const [open, former] = [swarm.host(0), swarm.host(1)]
     const anew = swarm.setUpAnew(former)
-    swarm.rest(30_000)
+    swarm.referee.rest(30_000)
     const down = open.agent?.view().problems.find(({ code }) => code === 'node-down')
     const advice = down && messages.get(down.code)?.describe(down).mend
     const [node = ''] = advice?.match(/(?<=starling evict )\S+/) ?? []
     swarm.command(open, { type: 'evict', node })
-    swarm.rest(90_000)
+    swarm.referee.rest(90_000)
     assert.deepEqual([nodeOf(open, former), nodeOf(open, anew)?.liveness], [undefined, 'alive'])
   },
 )
@@ -104,7 +104,7 @@ story(
 story('sites that have lost the internet evict nobody', { nodes: 7, open: 1 }, (swarm) => {
   swarm.onNote = ({ code }) => swarm.expect(!code.includes('evict'), code)
   swarm.partition([swarm.hosts.slice(0, 1), swarm.hosts.slice(1)])
-  swarm.rest(300_000)
+  swarm.referee.rest(300_000)
   swarm.heal()
   swarm.settle('healed')
 })
@@ -116,12 +116,12 @@ story(
     const [gone, offline] = [swarm.host(2), swarm.host(3)]
     swarm.partition([swarm.hosts.filter((host) => host !== offline), [offline]])
     swarm.powerOff(gone)
-    swarm.rest(30_000)
+    swarm.referee.rest(30_000)
     swarm.command(swarm.host(0), { type: 'evict', node: gone.name })
     // By then its watchers have withdrawn their reports.
-    swarm.rest(300_000)
+    swarm.referee.rest(300_000)
     swarm.heal()
-    swarm.rest(90_000)
+    swarm.referee.rest(90_000)
     assert.equal(nodeOf(offline, gone), undefined)
     swarm.settle('healed', 1_000)
   },
@@ -131,12 +131,12 @@ story('no site ends a hidden host that answers its eviction', { nodes: 5, open: 
   const host = swarm.host(2)
   swarm.onNote = ({ code }) => swarm.expect(code !== 'node-evicted', code)
   swarm.crash(host)
-  swarm.rest(20_000)
+  swarm.referee.rest(20_000)
   swarm.command(swarm.host(0), { type: 'evict', node: host.name })
-  swarm.rest(20_000)
+  swarm.referee.rest(20_000)
   assert.ok(codesOf(swarm.host(3))?.includes('eviction-pending'))
   swarm.start([host], 0)
-  swarm.rest(120_000)
+  swarm.referee.rest(120_000)
   swarm.settle('back', 1_000)
 })
 
@@ -158,7 +158,7 @@ story(
       traveller.location = behindNat(addressOf('203.0.113.2'))
       swarm.readdress(traveller)
     })
-    swarm.rest(90_000)
+    swarm.referee.rest(90_000)
     swarm.settle('moved', 1_000)
     assert.equal(swarm.wordOf(leaver)?.body.nat, undefined)
     assert.deepEqual(
@@ -173,7 +173,7 @@ story(
   'above the full mesh, hidden hosts keep few connections and are watched',
   { nodes: 40, open: 8 },
   (swarm) => {
-    swarm.rest(60_000)
+    swarm.referee.rest(60_000)
     const connections = swarm.hosts
       .slice(8)
       .map(({ agent }) => agent?.view().nodes.filter(({ connected }) => connected).length ?? 0)
@@ -181,7 +181,7 @@ story(
     assert.equal(Math.max(...connections), 14)
     assert.deepEqual(swarm.hosts.flatMap(codesOf), [])
     swarm.powerOff(swarm.host(20))
-    swarm.rest(20_000)
+    swarm.referee.rest(20_000)
     for (const viewer of swarm.running)
       assert.equal(nodeOf(viewer, swarm.host(20))?.liveness, 'host-down')
     // A guest and the hosts beside it have no open neighbour in common.
@@ -204,12 +204,12 @@ story(
       restart(swarm, each, () =>
         encrypt(each, { isRequired: false, isRelay: true }, new Uint8Array(32)),
       )
-    swarm.rest(10_000)
+    swarm.referee.rest(10_000)
     swarm.powerOff(host)
-    swarm.rest(20_000)
+    swarm.referee.rest(20_000)
     host.encryption = undefined
     swarm.powerOn(host)
-    swarm.rest(15_000)
+    swarm.referee.rest(15_000)
     assert.ok(reach(swarm, swarm.host(0), host))
   },
 )
@@ -222,7 +222,7 @@ story(
     const { kernel } = host
     const subnet = swarm.subnetOf(host) ?? ''
     const allowed = () => {
-      swarm.rest(2_000)
+      swarm.referee.rest(2_000)
       return kernel.firewall.killSwitch?.deliveries.map(
         ({ prefix, links }) => `${prefix.text} ${links}`,
       )

@@ -23,7 +23,7 @@ export function story(name: string, { nodes, open }: Layout, play: (swarm: Swarm
     else spreadOverSites(swarm, open)
     swarm.start(swarm.hosts, 500)
     swarm.settle('start')
-    swarm.rest(30_000)
+    swarm.referee.rest(30_000)
     play(swarm)
   }
   const scenario = {

@@ -7,58 +7,38 @@ import { createHash } from 'node:crypto'
 import { type Address, address as addressWith } from '../../core/ip/address.ts'
 import { overlaps, type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type { BridgeState } from '../../core/kernel/resources.ts'
-import type { BridgeAnswers, HostAddress } from '../../core/kernel/route.ts'
+import type { BridgeAnswers } from '../../core/kernel/route.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import { codeOf } from '../../ports/thrown.ts'
-import { writeAddress } from './address-message.ts'
 import type { BridgePorts } from './bridge-ports.ts'
-import { distrustPorts, ensure, kernelSettings } from './forwarding.ts'
-import { type LinkFacts, writeBridge, writeLinkChange } from './link-message.ts'
-import {
-  type ProxiedNeighbour,
-  writeNeighbourRequest,
-  writePromptProxy,
-  writeProxiedNeighbour,
-  writeProxyArp,
-} from './neighbour-message.ts'
-import type { KernelAddress, Reader } from './reader.ts'
-import { writeLearnedRemoval } from './route-message.ts'
-import { NetlinkError, type RequestSocket } from './socket.ts'
+import { distrustPorts, ensure } from './forwarding.ts'
+import { type Addressed, type LinkEditor } from './link-editor.ts'
+import { type LinkFacts } from './link-message.ts'
+import { type ProxiedNeighbour } from './neighbour-message.ts'
+import type { KernelAddress } from './reader.ts'
+import { NetlinkError } from './socket.ts'
 import { isLanBridge } from './uplink.ts'
 
-type Addressed = Omit<HostAddress, 'ifindex'>
-
-/** Each error answer takes 1 KiB of the receive buffer, and most neighbours have no entry. */
-const removalsPerExchange = 32
-
-interface Marks {
-  /** The protocol number of the agent's addresses. */
-  readonly protocol: number
-  /** The node id from which the bridge's hardware address is derived. */
-  readonly node: string
-}
-
 export class BridgeKeeper {
-  readonly #socket: RequestSocket
-  readonly #reader: Reader
-  readonly #marks: Marks
+  readonly #editor: LinkEditor
+  readonly #node: string
   readonly #ports: BridgePorts
   /** This agent made the bridge answer for others, so it may also undo that. */
   #answers = false
   /** Index of the bridge whose hardware address was fixed. */
   #fixed = 0
 
-  constructor(socket: RequestSocket, reader: Reader, ports: BridgePorts, marks: Marks) {
-    this.#socket = socket
-    this.#reader = reader
+  /** The bridge's hardware address is derived from `node`. */
+  constructor(editor: LinkEditor, ports: BridgePorts, node: string) {
+    this.#editor = editor
     this.#ports = ports
-    this.#marks = marks
+    this.#node = node
   }
 
   /** Returns an error text, or an empty one. */
   async configure(wanted: BridgeState): Promise<string> {
     try {
-      const links = await this.#reader.links()
+      const links = await this.#editor.links()
       const found = links.find(({ name }) => name === wanted.name)
       if (wanted.addresses.length === 0) {
         await this.#readdress(wanted, links)
@@ -73,12 +53,14 @@ export class BridgeKeeper {
       if (!isLanBridge(bridge, links)) await this.#isolate(bridge)
       const { ifindex } = bridge
       if (!bridge.up) {
-        await this.#socket.perform(`cannot set ${wanted.name} up`, (writer, seq) =>
-          writeLinkChange(writer, { up: true }, { ifindex, seq }),
-        )
+        await this.#editor.write(`cannot set ${wanted.name} up`, {
+          type: 'change',
+          ifindex,
+          change: { up: true },
+        })
       }
       if (wanted.addresses.some(({ address }) => address.family === 6)) {
-        await keepAddressesOnDown(wanted.name)
+        await keepAddressesOnDown(wanted.name, this.#editor)
       }
       await this.#readdress(wanted, links, ifindex)
       await this.#adopt(ifindex)
@@ -89,27 +71,13 @@ export class BridgeKeeper {
     }
   }
 
-  async forget(addresses: readonly Address[]): Promise<void> {
-    const ifindex = this.#ports.bridge
-    if (ifindex === 0) return
-    for (let from = 0; from < addresses.length; from += removalsPerExchange) {
-      const chunk = addresses.slice(from, from + removalsPerExchange)
-      await this.#socket.ask(
-        chunk.length,
-        (writer, seq, place) => {
-          const address = chunk[place] as Address
-          writeNeighbourRequest(writer, 'delNeighbour', { address, ifindex, seq })
-        },
-        () => undefined,
-      )
-    }
-  }
-
   async #create(name: string): Promise<LinkFacts> {
-    await this.#socket.perform(`cannot create bridge ${name}`, (writer, seq) =>
-      writeBridge(writer, { name, mac: macOf(this.#marks.node), seq }),
-    )
-    const bridge = (await this.#reader.links()).find((link) => link.name === name)
+    await this.#editor.write(`cannot create bridge ${name}`, {
+      type: 'bridge',
+      name,
+      mac: macOf(this.#node),
+    })
+    const bridge = (await this.#editor.links()).find((link) => link.name === name)
     if (!bridge) throw new NetlinkError('ENODEV', `bridge ${name} vanished`)
     this.#fixed = bridge.ifindex
     return bridge
@@ -117,27 +85,29 @@ export class BridgeKeeper {
 
   /** Keeps containers from changing the host's routes or the bridge's hardware address. */
   async #isolate({ ifindex, name, mac: found }: LinkFacts): Promise<void> {
-    if (await distrustPorts(name, kernelSettings)) await this.#forgetLearned(ifindex)
+    if (await distrustPorts(name, this.#editor.settings)) await this.#forgetLearned(ifindex)
     if (this.#fixed === ifindex) return
     // A container that starts before the agent creates the bridge and fails. Without ports, the address is all zeros.
-    const mac = found.some((byte) => byte !== 0) ? found : macOf(this.#marks.node)
-    await this.#socket.perform(`cannot fix the hardware address of ${name}`, (writer, seq) =>
-      writeLinkChange(writer, { mac }, { ifindex, seq }),
-    )
+    const mac = found.some((byte) => byte !== 0) ? found : macOf(this.#node)
+    await this.#editor.write(`cannot fix the hardware address of ${name}`, {
+      type: 'change',
+      ifindex,
+      change: { mac },
+    })
     this.#fixed = ifindex
   }
 
   /** Removes routes and addresses that routers on the bridge advertised before the host stopped accepting them. */
   async #forgetLearned(ifindex: number): Promise<void> {
-    for (const one of await this.#reader.addresses()) {
+    for (const one of await this.#editor.addresses()) {
       if (one.ifindex === ifindex && one.isLearned) await this.#writeAddress('remove', ifindex, one)
     }
-    for (const route of await this.#reader.learned()) {
+    for (const route of await this.#editor.learned()) {
       if (route.ifindex !== ifindex) continue
-      await this.#socket.perform(
-        'cannot remove a route that a container advertised',
-        (writer, seq) => writeLearnedRemoval(writer, route, seq),
-      )
+      await this.#editor.write('cannot remove a route that a container advertised', {
+        type: 'forget-route',
+        route,
+      })
     }
   }
 
@@ -145,13 +115,15 @@ export class BridgeKeeper {
   async #adopt(master: number): Promise<void> {
     const { loose } = this.#ports
     if (loose.length === 0) return
-    for (const { ifindex, name, master: other } of await this.#reader.links()) {
+    for (const { ifindex, name, master: other } of await this.#editor.links()) {
       if (other !== 0 || !loose.includes(ifindex)) continue
-      await this.#socket.perform(`cannot attach ${name}`, (writer, seq) =>
-        writeLinkChange(writer, { master }, { ifindex, seq }),
-      )
+      await this.#editor.write(`cannot attach ${name}`, {
+        type: 'change',
+        ifindex,
+        change: { master },
+      })
     }
-    this.#ports.read(await this.#reader.links())
+    this.#ports.read(await this.#editor.links())
   }
 
   /**
@@ -160,8 +132,8 @@ export class BridgeKeeper {
    * however, a second address would be secondary to the first and disappear with it.
    */
   async #readdress(wanted: BridgeState, links: readonly LinkFacts[], ifindex = 0): Promise<void> {
-    const addresses = await this.#reader.addresses()
-    const obsolete = obsoleteAddresses(wanted, { addresses, links }, this.#marks.protocol)
+    const addresses = await this.#editor.addresses()
+    const obsolete = obsoleteAddresses(wanted, { addresses, links }, this.#editor.protocol)
     const isHeld = (each: Addressed) =>
       addresses.some((one) => one.ifindex === ifindex && isSameAddress(each, one))
     const mustWait = (each: Addressed) =>
@@ -178,18 +150,13 @@ export class BridgeKeeper {
     ifindex: number,
     { address, length }: Addressed,
   ): Promise<void> {
-    return this.#socket.perform(
-      `cannot ${action} address ${address.text}/${length}`,
-      (writer, seq) =>
-        writeAddress(writer, action, {
-          family: address.family,
-          value: address.value,
-          length,
-          ifindex,
-          protocol: this.#marks.protocol,
-          seq,
-        }),
-    )
+    return this.#editor.write(`cannot ${action} address ${address.text}/${length}`, {
+      type: 'address',
+      action,
+      ifindex,
+      address,
+      length,
+    })
   }
 
   /** Answers ARP and neighbour solicitations for addresses that are routed elsewhere. */
@@ -200,44 +167,46 @@ export class BridgeKeeper {
     const isWanted = arp || neighbours.length > 0
     if (!isWanted && !this.#answers && !afresh) return
     this.#answers = isWanted
-    await this.#socket.perform(`cannot set proxy ARP on ${name}`, (writer, seq) =>
-      writeProxyArp(writer, { ifindex, on: arp, seq }),
-    )
-    if (neighbours.length > 0) await switchOnProxies(name)
+    await this.#editor.write(`cannot set proxy ARP on ${name}`, {
+      type: 'proxy-arp',
+      ifindex,
+      on: arp,
+    })
+    if (neighbours.length > 0) await switchOnProxies(name, this.#editor)
     for (const family of [
       ...(arp ? [4 as const] : []),
       ...(neighbours.length > 0 ? [6 as const] : []),
     ]) {
-      await this.#socket.perform(`cannot set the delay of proxies on ${name}`, (writer, seq) =>
-        writePromptProxy(writer, { family, ifindex, seq }),
-      )
+      await this.#editor.write(`cannot set the delay of proxies on ${name}`, {
+        type: 'prompt-proxy',
+        ifindex,
+        family,
+      })
     }
-    const held = (await this.#reader.proxied()).filter((one) => one.ifindex === ifindex)
+    const held = (await this.#editor.proxied()).filter((one) => one.ifindex === ifindex)
     const write = (action: 'add' | 'remove', address: Address) =>
-      this.#socket.perform(`cannot ${action} the proxy of ${address.text}`, (writer, seq) =>
-        writeProxiedNeighbour(writer, action, {
-          address,
-          ifindex,
-          protocol: this.#marks.protocol,
-          seq,
-        }),
-      )
-    const { add, remove } = proxyChanges(held, neighbours, this.#marks.protocol)
+      this.#editor.write(`cannot ${action} the proxy of ${address.text}`, {
+        type: 'proxy',
+        action,
+        ifindex,
+        address,
+      })
+    const { add, remove } = proxyChanges(held, neighbours, this.#editor.protocol)
     for (const address of remove) await write('remove', address)
     for (const address of add) await write('add', address)
   }
 }
 
 /** Optional. Otherwise the bridge loses its IPv6 address when it goes down, and the address is added again. */
-async function keepAddressesOnDown(name: string): Promise<void> {
+async function keepAddressesOnDown(name: string, { settings }: LinkEditor): Promise<void> {
   // /proc/sys is read-only or there is no IPv6. Adding the address shows whether that matters.
-  await ensure(kernelSettings, `net/ipv6/conf/${name}/keep_addr_on_down`, '1').catch(() => false)
+  await ensure(settings, `net/ipv6/conf/${name}/keep_addr_on_down`, '1').catch(() => false)
 }
 
-async function switchOnProxies(name: string): Promise<void> {
+async function switchOnProxies(name: string, { settings }: LinkEditor): Promise<void> {
   const setting = `net/ipv6/conf/${name}/proxy_ndp`
   try {
-    await ensure(kernelSettings, setting, '1')
+    await ensure(settings, setting, '1')
   } catch (thrown) {
     throw new NetlinkError(
       codeOf(thrown),
@@ -257,7 +226,7 @@ function macOf(node: string): Uint8Array {
 }
 
 /** Returns addresses that this agent added anywhere and no longer needs. Never includes another program's. */
-export function obsoleteAddresses(
+function obsoleteAddresses(
   { name, addresses, former }: BridgeState,
   held: { readonly addresses: readonly KernelAddress[]; readonly links: readonly LinkFacts[] },
   ours: number,
@@ -273,7 +242,7 @@ export function obsoleteAddresses(
 }
 
 /** `held`: the bridge's present entries. Those of other programs stay. */
-export function proxyChanges(
+function proxyChanges(
   held: readonly ProxiedNeighbour[],
   wanted: readonly Address[],
   ours: number,

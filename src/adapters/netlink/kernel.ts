@@ -16,15 +16,15 @@ import { BridgePorts } from './bridge-ports.ts'
 import { checkForwarding } from './forwarding.ts'
 import { Interner, linkOf } from './interner.ts'
 import { Ledger } from './ledger.ts'
+import { kernelEditor, type LinkEditor } from './link-editor.ts'
 import { Monitor, nativeReader } from './monitor.ts'
 import type { News } from './monitor-queue.ts'
-import { probeNeighbours, scanBridge } from './neighbours.ts'
+import { forgetNeighbours, probeNeighbours, scanBridge } from './neighbours.ts'
 import { readNotifications } from './notification.ts'
 import { type KernelAddress, Reader } from './reader.ts'
 import { RouteWriter, type WriteOutcome } from './route-writer.ts'
 import { byteScope, ScopeFilter, watchKey } from './scope.ts'
 import { RequestSocket } from './socket.ts'
-import type { Netlink } from './tunnel.ts'
 import { configureTunnel } from './tunnel.ts'
 import { locateUplink, type UplinkOptions, uplinkNames } from './uplink.ts'
 import type { WireguardDevice } from './wireguard/device.ts'
@@ -56,6 +56,7 @@ export class NetlinkKernel implements Kernel {
   readonly #socket = new RequestSocket(dumpPartBytes)
   readonly #writer: RouteWriter
   readonly #reader: Reader
+  readonly #editor: LinkEditor
   readonly #ports: BridgePorts
   readonly #bridges: BridgeKeeper
   readonly #monitor: Monitor
@@ -88,7 +89,8 @@ export class NetlinkKernel implements Kernel {
       protocol,
     })
     this.#ports = new BridgePorts(uplink.bridge)
-    this.#bridges = new BridgeKeeper(this.#socket, this.#reader, this.#ports, { protocol, node })
+    this.#editor = kernelEditor(this.#socket, this.#reader, protocol)
+    this.#bridges = new BridgeKeeper(this.#editor, this.#ports, node)
     this.#monitor = new Monitor(reader, {
       setup: () => ({
         order: {
@@ -145,17 +147,13 @@ export class NetlinkKernel implements Kernel {
 
   configureBridge: Kernel['configureBridge'] = (bridge) => this.#bridges.configure(bridge)
 
-  configureTunnel: Kernel['configureTunnel'] = (tunnel) => configureTunnel(this.#netlink, tunnel)
+  configureTunnel: Kernel['configureTunnel'] = (tunnel) => configureTunnel(this.#editor, tunnel)
 
   configureWireguard: Kernel['configureWireguard'] = async (wanted) => {
     // Most agents never need this code.
     const { WireguardDevice } = await import('./wireguard/device.ts')
-    this.#wireguard ??= new WireguardDevice(this.#netlink, this.#wireguardKey)
+    this.#wireguard ??= new WireguardDevice(this.#editor, this.#wireguardKey)
     return this.#wireguard.configure(wanted)
-  }
-
-  get #netlink(): Netlink {
-    return { socket: this.#socket, reader: this.#reader, protocol: this.#scope.protocol }
   }
 
   checkForwarding: Kernel['checkForwarding'] = (families, links) => {
@@ -163,18 +161,19 @@ export class NetlinkKernel implements Kernel {
     return checkForwarding({ families, links, uplinks })
   }
 
-  forgetNeighbours: Kernel['forgetNeighbours'] = (addresses) => this.#bridges.forget(addresses)
+  forgetNeighbours: Kernel['forgetNeighbours'] = (addresses) =>
+    forgetNeighbours(this.#socket, this.#ports.bridge, addresses)
 
   async probeNeighbours(questions: readonly NeighbourQuestion[]): Promise<NeighbourAnswers> {
     // Forgets old entries first, because a neighbour may have gone a moment ago.
-    await this.#bridges.forget(questions.map(({ address }) => address))
+    await this.forgetNeighbours(questions.map(({ address }) => address))
     return probeNeighbours(questions, this.#reader)
   }
 
   scanBridge: Kernel['scanBridge'] = (questions) =>
     scanBridge(questions, this.#reader, {
       ifindex: this.#ports.bridge,
-      forget: (addresses) => this.#bridges.forget(addresses),
+      forget: async (addresses) => this.forgetNeighbours(addresses),
     })
 
   async stop(): Promise<void> {

@@ -8,45 +8,29 @@ import type { TunnelState } from '../../core/kernel/resources.ts'
 import type { Link } from '../../core/kernel/route.ts'
 import { tunnelDevice } from '../../core/text/device-names.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import { writeAddress } from './address-message.ts'
-import { writeLinkChange, writeLinkRemoval, writeTunnelDevice } from './link-message.ts'
-import type { Reader } from './reader.ts'
-import { writeBroadcastRemoval } from './route-message.ts'
-import type { RequestSocket } from './socket.ts'
-
-export interface Netlink {
-  readonly socket: RequestSocket
-  readonly reader: Reader
-  readonly protocol: number
-}
+import type { LinkEditor } from './link-editor.ts'
 
 export async function configureTunnel(
-  netlink: Netlink,
+  editor: LinkEditor,
   wanted: TunnelState | undefined,
 ): Promise<string> {
-  const { socket, reader, protocol } = netlink
-  const name = tunnelDevice(protocol)
+  const name = tunnelDevice(editor.protocol)
   try {
-    let links = await reader.links()
+    let links = await editor.links()
     const found = links.find((link) => link.name === name)
     if (found && found.kind !== 'vxlan') return wanted ? `${name} exists and is no tunnel` : ''
     if (found && found.udpPort !== wanted?.port) {
-      const { ifindex } = found
-      await socket.perform(`cannot remove ${name}`, (writer, seq) =>
-        writeLinkRemoval(writer, { ifindex, seq }),
-      )
+      await editor.write(`cannot remove ${name}`, { type: 'remove', ifindex: found.ifindex })
     }
     if (!wanted) return ''
     const { port } = wanted
     if (found?.udpPort !== port) {
-      await socket.perform(`cannot create ${name}`, (writer, seq) =>
-        writeTunnelDevice(writer, { name, port, seq }),
-      )
-      links = await reader.links()
+      await editor.write(`cannot create ${name}`, { type: 'vxlan', name, port })
+      links = await editor.links()
     }
     const device = links.find((link) => link.name === name)
     if (!device) return `${name} vanished`
-    await bringUp(netlink, device, wanted)
+    await bringUp(editor, device, wanted)
     return ''
   } catch (thrown) {
     return reasonOf(thrown)
@@ -54,40 +38,42 @@ export async function configureTunnel(
 }
 
 /** Gives a VXLAN or WireGuard device its MTU and addresses. A taken port shows only here. */
-export async function bringUp(netlink: Netlink, device: Link, wanted: TunnelState): Promise<void> {
+export async function bringUp(
+  editor: LinkEditor,
+  device: Link,
+  wanted: TunnelState,
+): Promise<void> {
   const { name, ifindex } = device
   const { port, mtu } = wanted
   if (!device.up || device.mtu !== mtu) {
-    await netlink.socket.perform(`cannot set ${name} up, for UDP port ${port}`, (writer, seq) =>
-      writeLinkChange(writer, { up: true, mtu }, { ifindex, seq }),
-    )
+    await editor.write(`cannot set ${name} up, for UDP port ${port}`, {
+      type: 'change',
+      ifindex,
+      change: { up: true, mtu },
+    })
   }
-  await readdress(netlink, ifindex, wanted)
+  await readdress(editor, ifindex, wanted)
 }
 
 /** New addresses come first, because a link that loses its last IPv4 address also loses all its routes. */
 async function readdress(
-  { socket, reader, protocol }: Netlink,
+  editor: LinkEditor,
   ifindex: number,
   { gateways, trialAddresses }: TunnelState,
 ): Promise<void> {
-  const held = (await reader.addresses()).flatMap(({ address, ...one }) =>
+  const held = (await editor.addresses()).flatMap(({ address, ...one }) =>
     one.ifindex === ifindex && one.length === bitsOf(address.family) ? address : [],
   )
   const write = (action: 'add' | 'remove', address: Address): Promise<void> => {
-    const { family, value, text } = address
     const role = gateways.includes(address) ? 'source' : 'hidden'
-    return socket.perform(`cannot ${action} address ${text}`, (writer, seq) =>
-      writeAddress(writer, action, {
-        family,
-        value,
-        length: bitsOf(family),
-        ifindex,
-        protocol,
-        seq,
-        role,
-      }),
-    )
+    return editor.write(`cannot ${action} address ${address.text}`, {
+      type: 'address',
+      action,
+      ifindex,
+      address,
+      length: bitsOf(address.family),
+      role,
+    })
   }
   const wanted = [...gateways, ...trialAddresses]
   const lacks = (all: readonly Address[], { text }: Address) =>
@@ -96,11 +82,7 @@ async function readdress(
   // Before 5.14, Linux makes the first address of the bridge's subnet a broadcast address, which nothing can send from.
   // Later versions answer that there is no such route.
   for (const address of trialAddresses.filter(({ family }) => family === 4)) {
-    await socket.ask(
-      1,
-      (writer, seq) => writeBroadcastRemoval(writer, address, seq),
-      () => undefined,
-    )
+    await editor.write('', { type: 'forget-broadcast', address })
   }
   for (const address of held) if (lacks(wanted, address)) await write('remove', address)
 }

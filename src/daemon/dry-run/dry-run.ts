@@ -22,7 +22,7 @@ import { keyPairFromSeed } from '../../wire/signature.ts'
 import { wireguardKeyOf } from '../../wire/wireguard-key.ts'
 import { loadFeatures } from '../load-features.ts'
 import type { CoreParts } from '../wiring.ts'
-import { type Rehearsed, rehearse } from './trial.ts'
+import { runTrial, type TrialResult } from './trial.ts'
 
 /** Resolves with the exit code: 1 if the agent would refuse to start, 2 if a configured file is invalid. */
 export async function dryRun(
@@ -61,7 +61,7 @@ export async function dryRun(
       const seconds = config.timing.joinTimeoutMs / 1_000
       console.error(`starling: asking the cluster, for ${seconds} s at most`)
     }
-    const plan = planOf(parts, await rehearse({ ...parts, isRunning }, options.stop))
+    const plan = planOf(parts, await runTrial({ ...parts, isRunning }, options.stop))
     const result = {
       ...plan,
       /** An agent is running on this host's socket. */
@@ -102,7 +102,7 @@ interface Plan {
   /** Name of the node. */
   readonly name: string
   /** Who described the cluster: `peers`, `nobody`, or `not-asked` (without a certificate nobody answers). */
-  readonly heard: Rehearsed['heard']
+  readonly heard: TrialResult['heard']
   /** Other nodes that it knows. */
   readonly nodes: number
   /** Subnets that this node would have. */
@@ -127,7 +127,7 @@ interface Plan {
   }[]
 }
 
-function planOf({ config, snapshot }: CoreParts, { view, heard, commands }: Rehearsed): Plan {
+function planOf({ config, snapshot }: CoreParts, { view, heard, commands }: TrialResult): Plan {
   const body = snapshot.own.entry?.body
   const held = body?.kind === 'record' ? body.claims.map(({ prefix }) => prefix.text) : []
   return {
@@ -170,7 +170,7 @@ function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
   ]
 }
 
-const heardText: Readonly<Record<Rehearsed['heard'], string>> = {
+const heardText: Readonly<Record<TrialResult['heard'], string>> = {
   peers: 'The cluster answered',
   nobody: 'Nobody answered',
   'not-asked':

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { programFirewall } from '../../adapters/firewall/firewall.ts'
 import { listeningTransport } from '../../adapters/libp2p/listener.ts'
 import { libp2pTransport } from '../../adapters/libp2p/transport.ts'
-import { RehearsedKernel } from '../../adapters/netlink/dry-run-kernel.ts'
+import { DryRunKernel } from '../../adapters/netlink/dry-run-kernel.ts'
 import { Agent } from '../../core/agent.ts'
 import type { Snapshot } from '../../core/effect.ts'
 import type { Event, Neighbour } from '../../core/event.ts'
@@ -25,7 +25,7 @@ import {
   transportOptions,
 } from '../wiring.ts'
 
-export interface Rehearsed {
+export interface TrialResult {
   readonly view: AgentView
   readonly heard: 'peers' | 'nobody' | 'not-asked'
   readonly commands: readonly string[]
@@ -38,10 +38,10 @@ const calmMs = 700
 const patienceMs = 6_000
 
 /** `isRunning`: an agent on this host can be asked too. */
-export async function rehearse(
+export async function runTrial(
   parts: CoreParts & { readonly isRunning: boolean },
   stop: AbortSignal,
-): Promise<Rehearsed> {
+): Promise<TrialResult> {
   const { config, keys, snapshot, admission, isRunning } = parts
   const asks = admission.mode !== 'signed'
   const commands = new Map<string, string>()
@@ -63,7 +63,7 @@ export async function rehearse(
     Math.random,
     systemClock.now(),
   )
-  const kernel: Kernel = new RehearsedKernel(netlinkOptions(config, keys.id), (line, isUndone) =>
+  const kernel: Kernel = new DryRunKernel(netlinkOptions(config, keys.id), (line, isUndone) =>
     isUndone ? void commands.delete(line) : record(line, line),
   )
   const firewall = programFirewall({

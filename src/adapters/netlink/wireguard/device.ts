@@ -5,25 +5,24 @@ import { countersOf, PeerChanges } from '../../../core/paths/encryption/wireguar
 import { wireguardDevice } from '../../../core/text/device-names.ts'
 import { codeOf } from '../../../ports/thrown.ts'
 import { ensure, kernelSettings } from '../forwarding.ts'
+import type { LinkEditor } from '../link-editor.ts'
 import type { LinkFacts } from '../link-message.ts'
-import { writeLinkRemoval, writeWireguardDevice } from '../link-message.ts'
-import type { Netlink } from '../tunnel.ts'
 import { bringUp } from '../tunnel.ts'
 import type { WireguardControl } from './control.ts'
 import { KernelControl } from './kernel-control.ts'
 import { UserspaceControl } from './userspace-control.ts'
 
 export class WireguardDevice {
-  readonly #netlink: Netlink
+  readonly #editor: LinkEditor
   readonly #name: string
   readonly #privateKey: Uint8Array | undefined
   readonly #changes = new PeerChanges()
   readonly #userspace: UserspaceControl
   #kernel: KernelControl | undefined
 
-  constructor(netlink: Netlink, privateKey: Uint8Array | undefined) {
-    this.#netlink = netlink
-    this.#name = wireguardDevice(netlink.protocol)
+  constructor(editor: LinkEditor, privateKey: Uint8Array | undefined) {
+    this.#editor = editor
+    this.#name = wireguardDevice(editor.protocol)
     this.#privateKey = privateKey
     this.#userspace = new UserspaceControl(this.#name)
   }
@@ -35,10 +34,10 @@ export class WireguardDevice {
       return { error: `${this.#name} exists and is no WireGuard device` }
     // wireguard-go ends with its device. One without a socket can never be configured again.
     if (link && (!wanted || (link.kind === 'tun' && !this.#userspace.hasSocket))) {
-      const { ifindex } = link
-      await this.#netlink.socket.perform(`cannot remove ${this.#name}`, (writer, seq) =>
-        writeLinkRemoval(writer, { ifindex, seq }),
-      )
+      await this.#editor.write(`cannot remove ${this.#name}`, {
+        type: 'remove',
+        ifindex: link.ifindex,
+      })
       link = undefined
     }
     if (!wanted || !privateKey) return { error: '' }
@@ -57,7 +56,7 @@ export class WireguardDevice {
       Buffer.compare(found.privateKey.subarray(1, 31), privateKey.subarray(1, 31)) === 0
     if (!hasKey || found.port !== port) await control.writeSettings({ privateKey, port })
     await control.writePeers(this.#changes.take(wanted.peers, found.peers))
-    await bringUp(this.#netlink, link, wanted)
+    await bringUp(this.#editor, link, wanted)
     return {
       error: '',
       isUserspace: link.kind === 'tun',
@@ -79,9 +78,7 @@ export class WireguardDevice {
   async #create(): Promise<boolean> {
     const name = this.#name
     try {
-      await this.#netlink.socket.perform(`cannot create ${name}`, (writer, seq) =>
-        writeWireguardDevice(writer, { name, seq }),
-      )
+      await this.#editor.write(`cannot create ${name}`, { type: 'wireguard', name })
     } catch (thrown) {
       if (codeOf(thrown) !== 'ENOTSUP') throw thrown
       if (!(await this.#userspace.start())) return false
@@ -96,6 +93,6 @@ export class WireguardDevice {
   }
 
   async #find(): Promise<LinkFacts | undefined> {
-    return (await this.#netlink.reader.links()).find(({ name }) => name === this.#name)
+    return (await this.#editor.links()).find(({ name }) => name === this.#name)
   }
 }

@@ -9,13 +9,14 @@ import type {
 } from '../../../adapters/api/proto/starling.ts'
 import { durationText, livenessText } from '../../../messages/status/facts.ts'
 import { answerText, pathStateText, rttText } from '../../../messages/status/path.ts'
+import { peerText } from '../../../messages/status/peer.ts'
 import { routeStateText, wantedText } from '../../../messages/status/route.ts'
 import type { NamedMessage, PlacedClaim } from '../snapshot.ts'
 import { explain } from './explained.ts'
 import { agentNow, claims, excluded, head, leases, names, nodes, routes } from './follow.ts'
 import { tintOf } from './paint.ts'
 import { type Column, Table } from './table.tsx'
-import { counted, grouped, holderText, kernelText, peerText, timeText } from './words.ts'
+import { counted, grouped, holderText, kernelText, timeText } from './words.ts'
 
 /** A link to the explanation of something. */
 export function Ask({ of, children = of }: { readonly of: string; readonly children?: string }) {

@@ -21,14 +21,6 @@ export const counted = (count: number, one: string, many = `${one}s`): string =>
 
 export const grouped = (count: number | string): string => BigInt(count).toLocaleString('en')
 
-export function peerText({ self, connected, digest, draining, liveness }: api.PeerMessage): string {
-  if (self) return draining ? 'this node, leaving' : 'this node'
-  if (liveness !== 'alive') return livenessText(liveness)
-  if (draining) return 'leaving'
-  if (!connected) return 'alive, not connected'
-  return digest === 'equal' ? 'agrees' : digest === 'different' ? 'differs' : 'not compared yet'
-}
-
 export const kernelText = ({ kernel }: api.RouteMessage): string =>
   kernel ? kernelRouteText(kernel) : '–'
 

@@ -1,0 +1,23 @@
+/** Reads what a simulated host has on its disk. */
+
+import type { Lease } from '../../src/core/addresses/lease.ts'
+import { type Entry, isRecord, type NodeRecord } from '../../src/core/records/record.ts'
+import type { Host } from './host.ts'
+
+export function ownEntry(host: Host): Entry<NodeRecord> | undefined {
+  const { entry } = host.store.load().own
+  return entry && isRecord(entry) ? entry : undefined
+}
+
+export const ownRecord = (host: Host): NodeRecord | undefined => ownEntry(host)?.body
+
+/** Returns everything on a host's disk. */
+export function storedBy({ store }: Host): Entry[] {
+  const { known, own } = store.load()
+  return [...known.map(({ entry }) => entry), ...(own.entry ? [own.entry] : [])]
+}
+
+export function leasesOf(host: Host): readonly Lease[] {
+  const { leases } = host.store.load()
+  return typeof leases === 'string' ? [] : leases.leases
+}

@@ -1,0 +1,130 @@
+/** Records changes of links as commands of iproute2, and shows them in later reads as if they were made. */
+
+import { sysctlName } from '../../core/text/sysctl.ts'
+import { unlessAbsent } from '../../ports/thrown.ts'
+import { isSameAddress } from './bridge.ts'
+import { ensure, kernelSettings, type Settings } from './forwarding.ts'
+import type { LinkEdit, LinkEditor } from './link-editor.ts'
+import type { LinkFacts } from './link-message.ts'
+import type { KernelAddress, Reader } from './reader.ts'
+
+/** No real link has this index, or those just below it. */
+const firstIndex = 0x7fff_ffff
+
+export class DryRunEditor implements LinkEditor {
+  readonly protocol: number
+  readonly settings: Settings
+  readonly #reader: Reader
+  readonly #record: (command: string) => void
+  /** The links that were added, changed or removed, by their indexes. */
+  readonly #links = new Map<number, LinkFacts>()
+  #added: KernelAddress[] = []
+  readonly #gone: Placed[] = []
+
+  constructor(reader: Reader, protocol: number, record: (command: string) => void) {
+    this.protocol = protocol
+    this.settings = new RecordedSettings(record)
+    this.#reader = reader
+    this.#record = record
+  }
+
+  async links(): Promise<LinkFacts[]> {
+    const real = (await this.#reader.links()).filter(({ ifindex }) => !this.#links.has(ifindex))
+    return [...real, ...this.#links.values()].filter(({ removed }) => !removed)
+  }
+
+  async addresses(): Promise<KernelAddress[]> {
+    const stays = (one: KernelAddress) =>
+      !this.#links.get(one.ifindex)?.removed && !this.#gone.some((gone) => isSame(gone, one))
+    return [...(await this.#reader.addresses()).filter(stays), ...this.#added]
+  }
+
+  proxied: Reader['proxied'] = () => this.#reader.proxied()
+
+  learned: Reader['learned'] = () => this.#reader.learned()
+
+  async write(_failure: string, edit: LinkEdit): Promise<void> {
+    if ('name' in edit) return this.#add(edit)
+    const link = (await this.links()).find(
+      ({ ifindex }) => 'ifindex' in edit && ifindex === edit.ifindex,
+    )
+    if (!link) return
+    const { name, ifindex } = link
+    switch (edit.type) {
+      case 'remove':
+        this.#links.set(ifindex, { ...link, removed: true })
+        return this.#record(`ip link del ${name}`)
+      case 'change': {
+        const { mtu = link.mtu, up = link.up } = edit.change
+        if (mtu !== link.mtu) this.#record(`ip link set ${name} mtu ${mtu}`)
+        if (up !== link.up) this.#record(`ip link set ${name} up`)
+        return void this.#links.set(ifindex, { ...link, ...edit.change })
+      }
+      case 'address':
+        return this.#readdress(edit, name)
+      case 'proxy':
+        return this.#record(`ip neigh ${verbs[edit.action]} proxy ${edit.address.text} dev ${name}`)
+      case 'proxy-arp':
+        return void (await ensure(
+          this.settings,
+          `net/ipv4/conf/${name}/proxy_arp`,
+          edit.on ? '1' : '0',
+        ))
+    }
+  }
+
+  #add(edit: Extract<LinkEdit, { name: string }>): void {
+    const { name, type: kind } = edit
+    const udpPort = kind === 'vxlan' ? edit.port : 0
+    const ifindex = firstIndex - this.#links.size
+    const isBridge = kind === 'bridge'
+    this.#links.set(ifindex, {
+      ...{ ifindex, name, kind, udpPort, up: false, carrier: !isBridge, mtu: isBridge ? 1_500 : 0 },
+      ...{ removed: false, master: 0, mac: new Uint8Array(), alternativeNames: [] },
+    })
+    this.#record(
+      `ip link add ${name} type ${kind}${udpPort ? ` dstport ${udpPort} external gpe` : ''}`,
+    )
+  }
+
+  /** The agent also gives an address its protocol number, which iproute2 before 6.3 cannot do. */
+  #readdress(edit: Extract<LinkEdit, { type: 'address' }>, link: string): void {
+    const { action, ifindex, address, length, role } = edit
+    const [always, hidden] =
+      address.family === 4 ? ['', ' scope link'] : [' nodad noprefixroute', ' preferred_lft 0']
+    const flags = role && action === 'add' ? `${always}${role === 'hidden' ? hidden : ''}` : ''
+    this.#record(
+      `ip addr ${verbs[action]} ${address.text}${role ? '' : `/${length}`} dev ${link}${flags}`,
+    )
+    this.#added = this.#added.filter((one) => !isSame(one, edit))
+    if (action === 'remove') return void this.#gone.push(edit)
+    const facts = { owned: true, scope: 'global', lasting: true, isLearned: false } as const
+    this.#added.push({ ...facts, ifindex, address, length, protocol: this.protocol })
+  }
+}
+
+const verbs = { add: 'add', remove: 'del' } as const
+
+type Placed = Pick<KernelAddress, 'ifindex' | 'address' | 'length'>
+
+const isSame = (a: Placed, b: Placed): boolean => a.ifindex === b.ifindex && isSameAddress(a, b)
+
+class RecordedSettings implements Settings {
+  readonly #record: (command: string) => void
+  readonly #written = new Map<string, string>()
+
+  constructor(record: (command: string) => void) {
+    this.#record = record
+  }
+
+  async read(path: string): Promise<string> {
+    const is = this.#written.get(path) ?? (await kernelSettings.read(path).catch(unlessAbsent))
+    // A link that does not exist yet will have the defaults.
+    return is ?? kernelSettings.read(path.replace(/(?<=\/conf\/).*(?=\/)/, 'default'))
+  }
+
+  async write(path: string, value: string): Promise<void> {
+    this.#written.set(path, value)
+    this.#record(`sysctl -w ${sysctlName(path)}=${value}`)
+  }
+}

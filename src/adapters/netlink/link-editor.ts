@@ -1,0 +1,98 @@
+/** Reads and changes links and their addresses. A dry run has an editor that only records the changes. */
+
+import type { Address } from '../../core/ip/address.ts'
+import type { HostAddress, Link } from '../../core/kernel/route.ts'
+import { unreachable } from '../../core/step/invariant.ts'
+import { type AddressWrite, writeAddress } from './address-message.ts'
+import { kernelSettings, type Settings } from './forwarding.ts'
+import {
+  type LinkChange,
+  writeBridge,
+  writeLinkChange,
+  writeLinkRemoval,
+  writeTunnelDevice,
+  writeWireguardDevice,
+} from './link-message.ts'
+import { writePromptProxy, writeProxiedNeighbour, writeProxyArp } from './neighbour-message.ts'
+import type { Reader } from './reader.ts'
+import { writeBroadcastRemoval, writeLearnedRemoval } from './route-message.ts'
+import type { RequestSocket } from './socket.ts'
+
+export interface LinkEditor extends Pick<Reader, 'links' | 'addresses' | 'proxied' | 'learned'> {
+  /** The protocol number of the agent's addresses. */
+  readonly protocol: number
+  readonly settings: Settings
+  /** Rejects with a NetlinkError that begins with `failure`. */
+  write(failure: string, edit: LinkEdit): Promise<void>
+}
+
+export type Addressed = Omit<HostAddress, 'ifindex'>
+
+export type LinkEdit =
+  | { readonly type: 'bridge'; readonly name: string; readonly mac: Uint8Array }
+  | { readonly type: 'vxlan'; readonly name: string; readonly port: number }
+  | { readonly type: 'wireguard'; readonly name: string }
+  | (Pick<Link, 'ifindex'> &
+      (
+        | { readonly type: 'remove' }
+        | { readonly type: 'change'; readonly change: LinkChange }
+        | ({ readonly type: 'address'; readonly action: Action } & Addressed &
+            Pick<AddressWrite, 'role'>)
+        | { readonly type: 'proxy'; readonly action: Action; readonly address: Address }
+        | { readonly type: 'proxy-arp'; readonly on: boolean }
+        | { readonly type: 'prompt-proxy'; readonly family: 4 | 6 }
+      ))
+  | { readonly type: 'forget-route'; readonly route: Parameters<typeof writeLearnedRemoval>[1] }
+  /** Never fails: most kernels have no such route. */
+  | { readonly type: 'forget-broadcast'; readonly address: Address }
+
+type Action = 'add' | 'remove'
+
+export const kernelEditor = (
+  socket: RequestSocket,
+  reader: Reader,
+  protocol: number,
+): LinkEditor => ({
+  protocol,
+  settings: kernelSettings,
+  links: () => reader.links(),
+  addresses: () => reader.addresses(),
+  proxied: () => reader.proxied(),
+  learned: () => reader.learned(),
+  async write(failure, edit) {
+    const message = encoder(edit, protocol)
+    if (edit.type === 'forget-broadcast') await socket.ask(1, message, () => undefined)
+    else await socket.perform(failure, message)
+  },
+})
+
+const encoder =
+  (edit: LinkEdit, protocol: number): Parameters<RequestSocket['perform']>[1] =>
+  (writer, seq) => {
+    switch (edit.type) {
+      case 'bridge':
+        return writeBridge(writer, { ...edit, seq })
+      case 'vxlan':
+        return writeTunnelDevice(writer, { ...edit, seq })
+      case 'wireguard':
+        return writeWireguardDevice(writer, { ...edit, seq })
+      case 'remove':
+        return writeLinkRemoval(writer, { ...edit, seq })
+      case 'change':
+        return writeLinkChange(writer, edit.change, { ...edit, seq })
+      case 'address':
+        return writeAddress(writer, edit.action, { ...edit, ...edit.address, protocol, seq })
+      case 'proxy':
+        return writeProxiedNeighbour(writer, edit.action, { ...edit, protocol, seq })
+      case 'proxy-arp':
+        return writeProxyArp(writer, { ...edit, seq })
+      case 'prompt-proxy':
+        return writePromptProxy(writer, { ...edit, seq })
+      case 'forget-route':
+        return writeLearnedRemoval(writer, edit.route, seq)
+      case 'forget-broadcast':
+        return writeBroadcastRemoval(writer, edit.address, seq)
+      default:
+        return unreachable(edit)
+    }
+  }

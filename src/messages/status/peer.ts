@@ -1,0 +1,27 @@
+/** Describes the state of a node. */
+
+import type { PeerMessage } from '../../adapters/api/proto/starling.ts'
+import { durationText, livenessText } from './facts.ts'
+
+export const isMissed = ({ self, liveness }: PeerMessage): boolean => !self && liveness !== 'alive'
+
+/** `this node`, `host down` or `connected, agrees` */
+export function peerText(peer: PeerMessage): string {
+  if (peer.self) return peer.draining ? 'this node, leaving' : 'this node'
+  return isMissed(peer) ? livenessText(peer.liveness) : connectionText(peer)
+}
+
+/** The same, but `host down 12 s (h2, h5)` for a node that is missed. */
+export function fullPeerText(peer: PeerMessage, nowMs: number): string {
+  if (!isMissed(peer)) return peerText(peer)
+  const { since, missedBy } = peer
+  const by = missedBy.slice(0, 2).join(', ') + (missedBy.length > 2 ? ', ...' : '')
+  return `${peerText(peer)} ${durationText(nowMs - Date.parse(since))} (${by})`
+}
+
+export function connectionText({ connected, digest, draining }: PeerMessage): string {
+  if (!connected) return draining ? 'leaving' : 'not connected'
+  const agrees =
+    digest === 'equal' ? 'agrees' : digest === 'different' ? 'differs' : 'not compared yet'
+  return `${draining ? 'leaving' : 'connected'}, ${agrees}`
+}
