@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { lacking, textOf } from '../setup/machine.ts'
 import { installRuntimes } from '../setup/runtimes.ts'
 import { cleanup, interrupted, runCommand } from '../simulations/lab/command.ts'
+import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
 import { type FileResult, runFile } from './file-run.ts'
 import { needOf, project, select, type Tier, testsIn, tierOf } from './tiers.ts'
 
@@ -37,6 +38,7 @@ async function main(args: readonly string[]): Promise<number> {
   for (const line of hindrances) console.error(`cannot test: ${line}`)
   if (hindrances.length > 0) return 1
 
+  keepTemporaryFilesInMemory()
   await build()
   const results = await runAll(files, flags)
   printSummary(results)

@@ -4,6 +4,7 @@ import { createWriteStream, readFileSync, writeFileSync } from 'node:fs'
 import { cleanup, interrupted, runCommand } from '../lab/command.ts'
 import { requireDocker } from '../lab/dockerd.ts'
 import { requireLabMachine } from '../lab/iproute.ts'
+import { keepTemporaryFilesInMemory } from '../lab/memory-directory.ts'
 import { Screen } from '../lab/screen.ts'
 import { shrink } from '../shrink.ts'
 import { judge, type Verdict } from './judge/judge.ts'
@@ -55,6 +56,7 @@ async function perform(request: Play): Promise<number> {
   console.log(scheduleText(request.schedule))
   requireLabMachine()
   await requireDocker()
+  keepTemporaryFilesInMemory()
   const opening = Session.open(screen)
   cleanup(async () => {
     // A session that fails to open has closed itself.

@@ -4,7 +4,6 @@ import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Dockerd, removeDockerd } from '../lab/dockerd.ts'
-import { execute } from '../lab/programs.ts'
 import { removeMounts, removeNamespaces } from '../lab/remains.ts'
 import type { Screen } from '../lab/screen.ts'
 import { clockLibrary } from './clock-library.ts'
@@ -27,7 +26,8 @@ const images = {
   earlier: `${name}:earlier`,
   holder: `${name}-holder:latest`,
 }
-const directory = join(tmpdir(), name)
+/** A function, because a command may change TMPDIR after this file is loaded. */
+const directory = (): string => join(tmpdir(), name)
 
 export class Session {
   readonly #daemon: Dockerd
@@ -82,7 +82,7 @@ export class Session {
         image,
         changes: new Map(),
         holderImage: images.holder,
-        directory,
+        directory: directory(),
         isEncrypted: schedule.isEncrypted === true,
         clockLibrary: faults.some((fault) => kindOf(fault.name).realm === 'clock')
           ? clockLibrary()
@@ -145,8 +145,6 @@ export class Session {
     await provideImage(docker, images.starling)
     const root = join(this.#daemon.place.directory, 'holder')
     await importPrograms(docker, images.holder, { root, programs: ['sleep'] })
-    // The hosts share this disk, and unwritten data of the images would delay everything that they store.
-    await execute(['sync'])
   }
 }
 
@@ -154,6 +152,6 @@ export class Session {
 async function removeAll(): Promise<void> {
   await removeNamespaces(`${name}-w`)
   await removeNamespaces(`${name}-h`)
-  await removeMounts(directory)
-  await rm(directory, { recursive: true, force: true })
+  await removeMounts(directory())
+  await rm(directory(), { recursive: true, force: true })
 }

@@ -1,0 +1,58 @@
+/** Moves temporary files into memory. On a shared disk one fsync can take seconds, which agents report as a problem. */
+
+import { spawnSync } from 'node:child_process'
+import { existsSync, mkdirSync, readdirSync, rmSync, statfsSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+
+const tmpfsMagic = 0x01021994
+/** With less, a full directory is more likely than a slow disk. A container's /dev/shm has 64 MB. */
+const freeBytesMin = 2 ** 30
+/** Short, because the path of a Unix socket has at most 107 bytes. */
+const prefix = 'starling.'
+
+/**
+ * Points TMPDIR of this process and its children to a tmpfs, until it exits. Root mounts one, and other users get a
+ * directory in /dev/shm. If neither works, it prints a warning and the files stay on the disk.
+ */
+export function keepTemporaryFilesInMemory(): void {
+  if (isSuitable(tmpdir())) return
+  const directory = mounted() ?? (isSuitable('/dev/shm') ? ownDirectoryIn('/dev/shm') : undefined)
+  if (directory) process.env.TMPDIR = directory
+  else console.error(`${tmpdir()} is no tmpfs with 1 GB free, so a slow disk can fail tests`)
+}
+
+function mounted(): string | undefined {
+  if (process.getuid?.() !== 0) return undefined
+  const directory = ownDirectoryIn(tmpdir())
+  const { status } = spawnSync('mount', ['-t', 'tmpfs', 'tmpfs', directory])
+  return status === 0 ? directory : undefined
+}
+
+/** Tests run programs from their directories, which `noexec` forbids. */
+function isSuitable(directory: string): boolean {
+  if (!existsSync(directory)) return false
+  const { type, bavail, bsize } = statfsSync(directory)
+  if (type !== tmpfsMagic || bavail * bsize < freeBytesMin) return false
+  const { status, stdout } = spawnSync('findmnt', ['-no', 'OPTIONS', '--target', directory])
+  return status === 0 && !stdout.includes('noexec')
+}
+
+/** Also removes the directories of killed runs, which would hold their memory until the next boot. */
+function ownDirectoryIn(parent: string): string {
+  const ours = `${prefix}${process.getuid?.()}.`
+  for (const name of readdirSync(parent).filter((each) => each.startsWith(ours))) {
+    const pid = Number(name.slice(ours.length))
+    if (pid === process.pid || (pid > 0 && !existsSync(`/proc/${pid}`))) remove(join(parent, name))
+  }
+  const directory = join(parent, `${ours}${process.pid}`)
+  mkdirSync(directory)
+  process.once('exit', () => remove(directory))
+  return directory
+}
+
+function remove(directory: string): void {
+  // This fails harmlessly if nothing is mounted there.
+  spawnSync('umount', ['--lazy', '--no-canonicalize', directory])
+  rmSync(directory, { recursive: true, force: true })
+}
