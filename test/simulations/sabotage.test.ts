@@ -1,0 +1,384 @@
+/** Shows that each checker of the simulator notices a faulty agent, by tampering with its events, effects or view. */
+
+import assert from 'node:assert/strict'
+import { describe, it } from 'node:test'
+import { addressOf, prefixOf } from '../../simulations/literal.ts'
+import { afresh } from '../../simulations/sim/afresh.ts'
+import type { Host } from '../../simulations/sim/host.ts'
+import type { Violation } from '../../simulations/sim/observed.ts'
+import { onlyFirst, ownedBy, wide } from '../../simulations/sim/scenario.ts'
+import { simulate } from '../../simulations/sim/simulate.ts'
+import { forbidPlaintext, spreadOverSites } from '../../simulations/sim/sites.ts'
+import type { Swarm } from '../../simulations/sim/swarm.ts'
+import type { Agent } from '../../src/core/agent.ts'
+import type { Effect } from '../../src/core/effect.ts'
+import type { Event } from '../../src/core/event.ts'
+import type { AgentView } from '../../src/core/view.ts'
+
+interface Sabotage {
+  readonly checker: string
+  /** Must match one of the checker's violations. */
+  readonly says: RegExp
+  readonly story: Story
+  /** Applies to the second of three hosts. */
+  readonly harm: (host: Host, swarm: Swarm) => void
+}
+
+interface Story {
+  /** Without seeds, each host starts as a cluster of its own. */
+  readonly seeds?: () => readonly number[]
+  /** Calls `harm` at the moment from which the agent is faulty. */
+  readonly play: (swarm: Swarm, harm: () => void) => void
+}
+
+const settleMs = 10_000
+const contested = addressOf('172.16.0.9')
+
+const coldStart: Story = {
+  play: (swarm, harm) => {
+    harm()
+    start(swarm)
+  },
+}
+
+/** The cluster settles, the harm is done, `act` runs, and the cluster must settle again. */
+const later = (act: (swarm: Swarm, host: Host) => void): Story => ({
+  play: (swarm, harm) => {
+    start(swarm)
+    harm()
+    act(swarm, swarm.host(1))
+    swarm.settle('after', settleMs)
+  },
+})
+
+const announcement = later((swarm) => {
+  swarm.command(swarm.host(0), { type: 'announce', prefix: prefixOf('10.9.0.0/24') })
+  swarm.command(swarm.host(0), { type: 'withdraw', prefix: prefixOf('10.9.0.0/24') })
+})
+const containers = later((swarm, host) => swarm.allocate(host, 2))
+const quietMinute = later((swarm) => swarm.stayQuiet('idle'))
+const resync = later((swarm, host) => {
+  swarm.keepTraffic(() => {
+    swarm.command(host, { type: 'resync' })
+    swarm.endure('resync', 2_000)
+  })
+})
+const restart = later((swarm, host) => {
+  swarm.crash(host)
+  swarm.start([host], 0)
+})
+const hostDies = later((swarm) => swarm.powerOff(swarm.host(2)))
+const comparison = later((swarm) => swarm.violations.push(...afresh(swarm)))
+
+/** Three clusters of one host have the same subnet, and two of them the same container address. Then they meet. */
+const merger: Story = {
+  seeds: () => [],
+  play: (swarm, harm) => {
+    swarm.start(swarm.hosts, 0)
+    swarm.rest(settleMs)
+    for (const host of swarm.hosts.slice(0, 2)) swarm.allocateAt(host, contested)
+    harm()
+    for (const host of swarm.hosts.slice(1)) host.connectNow(swarm.host(0))
+    swarm.settle('met', 30_000)
+  },
+}
+
+const encrypted: Story = {
+  play: (swarm, harm) => {
+    spreadOverSites(swarm, 3)
+    start(swarm)
+    forbidPlaintext(swarm)
+    harm()
+    swarm.command(swarm.host(1), { type: 'resync' })
+    swarm.rest(2_000)
+    swarm.settle('after', settleMs)
+  },
+}
+
+const sabotages: Readonly<Record<string, Sabotage>> = {
+  'hears no news': {
+    checker: 'agreement',
+    says: /^root /,
+    story: announcement,
+    harm: (host) => ignore(host, 'gossip-received', 'sync-received'),
+  },
+  'keeps a subnet that another node has': {
+    checker: 'uniqueness',
+    says: /172\.16\.0\.0\/22 is also/,
+    story: merger,
+    harm: (_, swarm) => {
+      for (const host of swarm.hosts) ignore(host, 'gossip-received', 'sync-received')
+    },
+  },
+  'keeps an address that a container of another host has': {
+    checker: 'leases-live',
+    says: /172\.16\.0\.9 is also/,
+    story: merger,
+    harm: (_, swarm) => {
+      for (const host of swarm.hosts) ignore(host, 'gossip-received', 'sync-received')
+    },
+  },
+  'never claims a subnet': {
+    checker: 'claiming',
+    says: /has free subnets/,
+    story: coldStart,
+    harm: (host) => ignore(host, 'kernel-dumped'),
+  },
+  'keeps its route to a dead host': {
+    checker: 'convergence',
+    says: /leads elsewhere/,
+    story: hostDies,
+    harm: (host) => onEffect(host, (effect) => (effect.type === 'apply-routes' ? [] : [effect])),
+  },
+  'does not know the name of an address': {
+    checker: 'names',
+    says: /is missing/,
+    story: containers,
+    harm: (host) =>
+      onView(host, ({ names }) => ({
+        names: names && {
+          revision: names.revision,
+          resolve: () => [],
+          hasBelow: () => false,
+          nameOf: () => undefined,
+          ownerOf: () => undefined,
+          all: () => [],
+        },
+      })),
+  },
+  'gives up its subnet for nobody': {
+    checker: 'no-theft',
+    says: /was lost to nobody/,
+    story: resync,
+    harm: giveUpAtResync,
+  },
+  'loses its subnet while it must keep it': {
+    checker: 'theft',
+    says: /^it lost/,
+    story: later((swarm, host) => {
+      host.command({ type: 'resync' })
+      swarm.endure('resync', 2_000)
+    }),
+    harm: giveUpAtResync,
+  },
+  'answers no command': {
+    checker: 'scenario',
+    says: /no answer/,
+    story: resync,
+    harm: (host) => ignore(host, 'command'),
+  },
+  'publishes without news': {
+    checker: 'quiet',
+    says: /^published went/,
+    story: quietMinute,
+    harm: (host, swarm) => {
+      const entry = swarm.wordOf(host) ?? assert.fail('no record')
+      addEffect(host, 'deadline', { type: 'publish', entry })
+    },
+  },
+  'grants addresses without storing them': {
+    checker: 'durable',
+    says: /is not held/,
+    story: containers,
+    harm: (host) =>
+      onEffect(host, (effect) => [
+        effect.type === 'persist-leases' ? { ...effect, changes: [] } : effect,
+      ]),
+  },
+  'grants one address twice': {
+    checker: 'durable',
+    says: /was granted to/,
+    story: containers,
+    harm: (host) =>
+      onEffect(host, (effect) => {
+        if (effect.type !== 'reply' || !effect.result.ok) return [effect]
+        const leases = (effect.result.leases ?? []).map((one) => ({ ...one, address: contested }))
+        return [{ ...effect, result: { ...effect.result, leases } }]
+      }),
+  },
+  'alters the records of others': {
+    checker: 'authentic',
+    says: /never said that/,
+    story: resync,
+    harm: (host) =>
+      onView(host, ({ nodes }) => ({
+        nodes: nodes.map((node) => ({ ...node, record: { ...node.record, name: 'altered' } })),
+      })),
+  },
+  'publishes two records of one version': {
+    checker: 'versions',
+    says: /two records/,
+    story: restart,
+    harm: (host, swarm) => {
+      const entry = swarm.wordOf(host) ?? assert.fail('no record')
+      addEffect(host, 'started', { type: 'publish', entry: { ...entry, hash: 'another' } })
+    },
+  },
+  'removes a route before in-sync': {
+    checker: 'in-sync-gate',
+    says: /removed before in-sync/,
+    story: restart,
+    harm: (host) => addEffect(host, 'started', routeRemoval(host)),
+  },
+  'removes a route for a moment': {
+    checker: 'traffic',
+    says: /no packets pass/,
+    story: resync,
+    harm: (host) => addEffect(host, 'command', routeRemoval(host)),
+  },
+  'removes an encrypted route while the kill switch is gone': {
+    checker: 'no-plaintext',
+    says: /leak/,
+    story: encrypted,
+    harm: (host) => {
+      host.portFaults.set('firewall', 'hung')
+      host.kernel.firewall = {}
+      addEffect(host, 'command', routeRemoval(host))
+    },
+  },
+  "lets decrypted packets follow another program's route": {
+    checker: 'no-plaintext',
+    says: /leak/,
+    story: encrypted,
+    harm: (host, swarm) => {
+      const { kernel } = host
+      const { killSwitch = assert.fail('no kill switch') } = kernel.firewall
+      host.portFaults.set('firewall', 'hung')
+      kernel.firewall = { ...kernel.firewall, killSwitch: { ...killSwitch, deliveries: [] } }
+      const target = { type: 'via', nextHop: addressOf('192.168.9.9'), ifindex: 2 } as const
+      const prefix = prefixOf(swarm.subnetOf(host) ?? '')
+      kernel.putRoute({ prefix, metric: 0, target, otherTable: 52, owned: false })
+      kernel.setRule(52, 'present')
+    },
+  },
+  'has routes into a WireGuard device that delivers nothing': {
+    checker: 'encrypted-delivery',
+    says: /no packets reach/,
+    story: encrypted,
+    harm: ({ wireguard }) => {
+      wireguard.isBlocked = true
+    },
+  },
+  'has more connections than a full mesh': {
+    checker: 'few-connections',
+    says: /34 connections/,
+    story: quietMinute,
+    harm: (host) => onView(host, ({ nodes }) => ({ nodes: Array(17).fill(nodes).flat() })),
+  },
+  'never says that it agrees': {
+    checker: 'truth',
+    says: /does not say/,
+    story: quietMinute,
+    harm: (host) =>
+      onView(host, ({ convergence }) => ({ convergence: { ...convergence, digestsEqual: false } })),
+  },
+  'ends by itself': {
+    checker: 'running',
+    says: /no agent runs/,
+    story: quietMinute,
+    harm: (host) => addEffect(host, 'deadline', { type: 'stop', exitCode: 1 }),
+  },
+  throws: {
+    checker: 'total',
+    says: /too much/,
+    story: coldStart,
+    harm: (host) => onStep(host, () => assert.fail('too much')),
+  },
+  'goes on suspecting nodes that are back': {
+    checker: 'afresh',
+    says: /only here: host-000 is suspect/,
+    story: comparison,
+    harm: (host) =>
+      onView(host, ({ nodes }) => ({
+        nodes: nodes.map((node) => ({ ...node, liveness: 'suspect' })),
+      })),
+  },
+}
+
+describe('an agent that', () => {
+  for (const [fault, { checker, says, story, harm }] of Object.entries(sabotages)) {
+    it(`${fault} is found by the checker ${checker}`, () => {
+      const found = violationsIn(story, harm)
+      assert.ok(
+        found.some((one) => one.checker === checker && says.test(one.what)),
+        JSON.stringify(found, undefined, 1),
+      )
+    })
+  }
+
+  it('nobody tampers with passes all these stories', () => {
+    for (const story of new Set(Object.values(sabotages).map(({ story }) => story)))
+      assert.deepEqual(
+        violationsIn(story, () => undefined),
+        [],
+      )
+  })
+})
+
+function violationsIn({ seeds = onlyFirst, play }: Story, harm: Sabotage['harm']): Violation[] {
+  const scenario = {
+    name: 'sabotage',
+    promise: '',
+    nodesMin: 3,
+    seeds,
+    pool: wide,
+    play: (swarm: Swarm) => play(swarm, () => harm(swarm.host(1), swarm)),
+  }
+  const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
+  return [...simulate({ scenario, nodes: 3, seed: 1, faults }).violations]
+}
+
+function start(swarm: Swarm): void {
+  swarm.start(swarm.hosts, 0)
+  swarm.settle('start', settleMs)
+  swarm.rest(settleMs)
+}
+
+function giveUpAtResync(host: Host, swarm: Swarm): void {
+  const command = { type: 'give-up', prefix: prefixOf(swarm.subnetOf(host) ?? '') } as const
+  onStep(host, (event, step) => step(event.type === 'command' ? { ...event, command } : event))
+}
+
+function routeRemoval(host: Host): Effect {
+  const [key = assert.fail('no route')] = ownedBy(host)
+  return { type: 'apply-routes', changes: [{ type: 'remove', key }] }
+}
+
+function ignore(host: Host, ...types: readonly Event['type'][]): void {
+  onStep(host, (event, step) => (types.includes(event.type) ? [] : step(event)))
+}
+
+function addEffect(host: Host, after: Event['type'], effect: Effect): void {
+  onStep(host, (event, step) => [...step(event), ...(event.type === after ? [effect] : [])])
+}
+
+function onEffect(host: Host, change: (effect: Effect) => Effect[]): void {
+  onStep(host, (event, step) => step(event).flatMap(change))
+}
+
+function onStep(
+  host: Host,
+  around: (event: Event, step: (event: Event) => Effect[]) => Effect[],
+): void {
+  onAgent(host, (agent) => {
+    const step = agent.step.bind(agent)
+    agent.step = (event, now) => around(event, (changed) => step(changed, now))
+  })
+}
+
+function onView(host: Host, change: (view: AgentView) => Partial<AgentView>): void {
+  onAgent(host, (agent) => {
+    const view = agent.view.bind(agent)
+    agent.view = () => ({ ...view(), ...change(view()) })
+  })
+}
+
+/** Tampers with the running agent, and with each later one before its first step. */
+function onAgent(host: Host, tamper: (agent: Agent) => void): void {
+  const start = host.start.bind(host)
+  host.start = () => {
+    start()
+    if (host.agent) tamper(host.agent)
+  }
+  if (host.agent) tamper(host.agent)
+}
