@@ -7,10 +7,9 @@ import { installRuntimes } from '../setup/runtimes.ts'
 import { cleanup, interrupted, runCommand } from '../simulations/lab/command.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
 import { type FileResult, runFile } from './file-run.ts'
-import { needOf, project, select, type Tier, testsIn, tierOf } from './tiers.ts'
+import { runInLanes } from './lanes.ts'
+import { longestFirst, needOf, project, select, type Tier, testsIn, tierOf } from './tiers.ts'
 
-/** Three at a time are hardly faster on two cores, and starve agents that must answer in time. */
-const concurrency = 2
 /** For each file. Several times what the slowest one takes on two cores. */
 const limitsMs: Readonly<Record<Tier, number>> = {
   quick: 5 * 60_000,
@@ -67,19 +66,16 @@ async function build(): Promise<void> {
 
 async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Promise<FileResult[]> {
   const results: FileResult[] = []
-  const queue = files.values()
-  const work = async (): Promise<void> => {
-    for (const file of queue) {
-      const fromMs = performance.now()
-      const result = await runFile(file, limitsMs[tierOf(file)], flags)
-      interrupted.throwIfAborted()
-      results.push(result)
-      const progress = `[${results.length}/${files.size}]`
-      console.log(`\n${progress} ${file} ${result.failure ?? 'passed'} (${secondsSince(fromMs)} s)`)
-      console.log(result.report)
-    }
-  }
-  await Promise.all(Array.from({ length: concurrency }, work))
+  const jobs = longestFirst(files).map((file) => async (): Promise<void> => {
+    const fromMs = performance.now()
+    const result = await runFile(file, limitsMs[tierOf(file)], flags)
+    interrupted.throwIfAborted()
+    results.push(result)
+    const progress = `[${results.length}/${files.size}]`
+    console.log(`\n${progress} ${file} ${result.failure ?? 'passed'} (${secondsSince(fromMs)} s)`)
+    console.log(result.report)
+  })
+  await runInLanes(jobs)
   return results
 }
 

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, it } from 'node:test'
 import { type FileResult, runFile } from './file-run.ts'
-import { project, select, systemTests, testsIn, tierOf } from './tiers.ts'
+import { longestFirst, longTests, project, select, systemTests, testsIn, tierOf } from './tiers.ts'
 
 const tests = join(project, 'test')
 const read = (file: string): string => readFileSync(join(project, file), 'utf8')
@@ -23,9 +23,15 @@ describe('the tiers', () => {
   })
 
   it('have no pattern that matches nothing', () => {
-    for (const glob of [...systemTests.values()].flat()) {
+    for (const glob of [...systemTests.values(), longTests].flat()) {
       assert.notDeepEqual(testsIn(join(project, glob)), [], glob)
     }
+  })
+
+  it('start their long files first, and lose none', () => {
+    const all = testsIn(tests)
+    assert.match(longestFirst(all)[0] ?? '', /underlays/)
+    assert.deepEqual(longestFirst(all).sort(), all)
   })
 
   it('leave namespaces and browsers to the system tier', () => {
