@@ -1,9 +1,9 @@
 /** Bundles src/ with esbuild, and lists the packages in the bundle. */
 
-import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild'
 import { buildPage, buildPageInMemory } from './page.ts'
+import { editing, parsersAlone, plainOrder, quietEnd } from './source-edits.ts'
 
 /** Packages outside the bundle. A native addon must be next to its own files. */
 export const outside: readonly string[] = ['netlink']
@@ -22,57 +22,6 @@ const requiredHttp: Plugin = {
     onLoad({ filter: /./, namespace }, ({ path }) => ({
       contents: `module.exports = process.getBuiltinModule('${path}')`,
     }))
-  },
-}
-
-/**
- * When it is loaded, ip-num creates objects for all special ranges, which takes 10 ms of CPU time. Only its parsers are
- * used here, which do not need them.
- */
-const parsersAlone: Plugin = {
-  name: 'parsers-alone',
-  setup: ({ onLoad }) => {
-    onLoad({ filter: /\/ip-num\/dist\/src\/IPNumber\.js$/ }, async ({ path }) => ({
-      contents: (await readFile(path, 'utf8')).replace(
-        /^IPv[46]\.\w+_RANGES? = (\[[^\]]*\]|[^;]*);$/gm,
-        '',
-      ),
-    }))
-  },
-}
-
-/**
- * The first call of `localeCompare` loads collation rules, which takes 20 ms of CPU time. It is only used to sort
- * addresses and protocols.
- */
-const plainOrder: Plugin = {
-  name: 'plain-order',
-  setup: ({ onLoad }) => {
-    onLoad(
-      { filter: /\/@libp2p\/peer-store\/dist\/src\/utils\/[\w-]+\.js$/ },
-      async ({ path }) => ({
-        contents: (await readFile(path, 'utf8')).replace(
-          /return (\S+)\.localeCompare\((\S+)\);/g,
-          'return $1 < $2 ? -1 : 1;',
-        ),
-      }),
-    )
-  },
-}
-
-/** libp2p learns from an exception that it has read all frames. Its stack trace takes 4 % of a busy agent's CPU time. */
-const quietEnd: Plugin = {
-  name: 'quiet-end',
-  setup: ({ onLoad }) => {
-    onLoad(
-      { filter: /\/@libp2p\/utils\/dist\/src\/length-prefixed-decoder\.js$/ },
-      async ({ path }) => ({
-        contents: (await readFile(path, 'utf8')).replace(
-          'while (true) {',
-          'while (this.buffer.byteLength > 0) {',
-        ),
-      }),
-    )
   },
 }
 
@@ -117,7 +66,7 @@ const common = {
 
 const modules = {
   ...common,
-  plugins: [requiredHttp, parsersAlone, agentApart, leavingOut(/^[.]\/(agent[.]|core\/)/)],
+  plugins: [requiredHttp, editing(parsersAlone), agentApart, leavingOut(/^[.]\/(agent[.]|core\/)/)],
   entryPoints: {
     starling: 'src/starling.ts',
     'monitor-child': 'src/adapters/netlink/monitor-child.ts',
@@ -138,7 +87,7 @@ const modules = {
 
 const script = {
   ...common,
-  plugins: [requiredHttp, parsersAlone, plainOrder, quietEnd, leavingOut(/^[.]\/cli\//)],
+  plugins: [requiredHttp, ...[parsersAlone, plainOrder, quietEnd].map(editing), leavingOut(/^[.]\/cli\//)],
   entryPoints: { agent: 'src/daemon/agent-command.ts' },
   format: 'cjs',
   define: {

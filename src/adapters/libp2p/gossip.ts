@@ -33,7 +33,7 @@ export const gossipService =
 
 /** A method that gossipsub's types hide. */
 interface StreamOpener {
-  createOutboundStream(peer: PeerId, connection: Connection): Promise<void>
+  createOutboundStream?(peer: PeerId, connection: Connection): Promise<void>
 }
 
 /**
@@ -41,6 +41,9 @@ interface StreamOpener {
  * same peer wait for each other.
  */
 function openStreamsAtOnce(router: StreamOpener): void {
+  // The compiler cannot notice an upgrade that changes a private method.
+  if (router.createOutboundStream?.length !== 2)
+    throw new Error('gossipsub has changed createOutboundStream(peer, connection)')
   const open = router.createOutboundStream.bind(router)
   const underWay = new Map<string, Promise<void>>()
   router.createOutboundStream = async (peer, connection) => {
