@@ -87,7 +87,11 @@ const modules = {
 
 const script = {
   ...common,
-  plugins: [requiredHttp, ...[parsersAlone, plainOrder, quietEnd].map(editing), leavingOut(/^[.]\/cli\//)],
+  plugins: [
+    requiredHttp,
+    ...[parsersAlone, plainOrder, quietEnd].map(editing),
+    leavingOut(/^[.]\/cli\//),
+  ],
   entryPoints: { agent: 'src/daemon/agent-command.ts' },
   format: 'cjs',
   define: {
