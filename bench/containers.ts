@@ -12,7 +12,7 @@ import { noObserver, owned } from './cluster.ts'
 import { lackingDocker, withImage } from './container.ts'
 
 const patienceMs = 180_000
-const lookMs = 500
+const pollMs = 500
 
 export const containers: Benchmark = async ({ quick, say }) => {
   const lacking = (await lackingDocker()) ?? (canCompile() ? undefined : noObserver)
@@ -50,7 +50,7 @@ async function startAtOnce(docker: Docker, cluster: Cluster, hosts: number): Pro
   })
   try {
     const look = () => isComplete(cluster, hosts)
-    await until(`${hosts} containers have all routes`, look, patienceMs, { pauseMs: lookMs })
+    await until(`${hosts} containers have all routes`, look, patienceMs, { pauseMs: pollMs })
     const completeMs = changedMs
     await settle(await cluster.hosts())
     return [

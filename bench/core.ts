@@ -4,7 +4,7 @@ import { now } from '../simulations/lab/observer.ts'
 import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { Agent } from '../src/core/agent.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/config.ts'
-import type { Effect, Snapshot } from '../src/core/effect.ts'
+import type { Effect, StoredState } from '../src/core/effect.ts'
 import type { Event } from '../src/core/event.ts'
 import type { NodeId } from '../src/core/records/record.ts'
 import { type Benchmark, figure } from './benchmark.ts'
@@ -112,7 +112,7 @@ class Station {
   }
 }
 
-const nothing: Snapshot = {
+const nothing: StoredState = {
   own: { entry: undefined, incarnation: 0, announced: [], gateways: [] },
   known: [],
   leases: { leases: [], resting: [] },

@@ -130,7 +130,7 @@ function agentOn(kernel: Kernel, entries: ReturnType<typeof entriesOf>) {
       persistKnown: () => Promise.resolve(),
     },
     probes: { send: () => undefined },
-    containers: { look: () => Promise.resolve([]) },
+    containers: { inspect: () => Promise.resolve([]) },
     leases: { commit: () => Promise.resolve(), replace: () => Promise.resolve() },
     firewall: {
       reconcile: () => Promise.resolve({ error: '' }),

@@ -36,7 +36,7 @@ export const page: Benchmark = async ({ quick, say }) => {
     try {
       for (let round = 0; round < rounds; round += 1) {
         cpu.without.push(await cpuOf(host, client, roundMs))
-        const viewer = await look(host)
+        const viewer = await refresh(host)
         cpu.viewed.push(await cpuOf(host, client, roundMs))
         viewer.kill()
         await once(viewer, 'exit')
@@ -80,7 +80,7 @@ async function cpuOf(host: LabHost, client: ApiClient, forMs: number): Promise<n
 }
 
 /** Resolves when the first data has arrived. */
-async function look({ namespace }: LabHost): Promise<ChildProcess> {
+async function refresh({ namespace }: LabHost): Promise<ChildProcess> {
   const script = `require('node:http').get('http://127.0.0.1:${port}/api/watch', (r) => { r.once('data', () => console.log('sees')); r.resume() })`
   const words = ['netns', 'exec', namespace, process.execPath, '-e', script]
   const child = spawn('ip', words, { stdio: ['ignore', 'pipe', 'inherit'] })

@@ -1,4 +1,4 @@
-/** Runs the program that sends and answers echoes in one container, and reports lost ones and TCP's troubles. */
+/** Runs the program that sends and answers echoes in one container, and reports lost ones and TCP's problems. */
 
 import { echoProgram } from '../lab/container.ts'
 import { LineProgram } from '../lab/line-program.ts'

@@ -1,4 +1,4 @@
-/** Plays a schedule. Each round of faults is mended, must settle, and is followed by a period without changes. */
+/** Plays a schedule. Each round of faults is fixed, must settle, and is followed by a period without changes. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { now } from '../lab/observer.ts'
@@ -69,12 +69,12 @@ export class Player {
     }
     try {
       forgetLeases()
-      const mend = await plays[fault.name]({ site: this.#site, fault, hosts: victims, host })
+      const fix = await plays[fault.name]({ site: this.#site, fault, hosts: victims, host })
       tell({ type: 'begun', fault: fault.id, atMs, bittenAtMs: now() })
       this.#screen.event(`#${fault.id}`, `${fault.name} ${whom}: ${kind.what}`)
       await sleep(Math.max(0, fault.forMs - (now() - atMs)))
       const sinceMs = now()
-      const witness = await mend()
+      const witness = await fix()
       forgetLeases()
       tell({ type: 'mended', fault: fault.id, sinceMs, atMs: now(), witness })
       this.#screen.event(`#${fault.id}`, `mended; ${witness.what}: ${witness.count}`)

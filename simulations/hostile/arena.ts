@@ -117,7 +117,7 @@ class Arena implements Aftermath {
       // Comes after the monitors, because a case's own checks may make hosts leave.
       ...(await this.#flaps(monitors, before)),
       ...((await this.#case.look?.(this)) ?? []),
-      ...(isLast && this.#case.mends === 'core' ? await this.#restart(before) : []),
+      ...(isLast && this.#case.fixes === 'core' ? await this.#restart(before) : []),
     ]
     return { faults, attackMs, residentMb }
   }

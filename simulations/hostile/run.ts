@@ -17,7 +17,7 @@ async function main(): Promise<number> {
     },
   })
   if (values.list) {
-    for (const { name, mends, promise } of cases) console.log(`${name} (${mends}): ${promise}`)
+    for (const { name, fixes, promise } of cases) console.log(`${name} (${fixes}): ${promise}`)
     return 0
   }
   const wanted = cases.filter(({ name }) => values.all || values.case.includes(name))

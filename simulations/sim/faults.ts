@@ -9,7 +9,7 @@ import { ownedBy } from './scenario.ts'
 import type { Swarm } from './swarm.ts'
 import { drawConditions } from './underlay.ts'
 
-/** Causes a fault and returns a function that mends it. Skips hosts for which it is impossible. */
+/** Causes a fault and returns a function that fixes it. Skips hosts for which it is impossible. */
 export type Fault = (swarm: Swarm, hosts: readonly Host[]) => () => void
 
 export const nothing = (): void => undefined

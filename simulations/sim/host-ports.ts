@@ -48,6 +48,6 @@ export function hostPorts(
     },
     firewall: { reconcile: (request) => call('firewall', () => kernel.configureFirewall(request)) },
     // Simulated containers have no namespaces, so none is ever missed.
-    containers: { look: () => call('containers', () => []) },
+    containers: { inspect: () => call('containers', () => []) },
   }
 }

@@ -2,7 +2,7 @@
 
 import { Agent } from '../../src/core/agent.ts'
 import type { EncryptionConfig } from '../../src/core/config.ts'
-import type { CommandResult, Effect, Snapshot } from '../../src/core/effect.ts'
+import type { CommandResult, Effect, StoredState } from '../../src/core/effect.ts'
 import type { Command, Event } from '../../src/core/event.ts'
 import { type Address, isPrivate } from '../../src/core/ip/address.ts'
 import type { Note } from '../../src/core/note.ts'
@@ -278,7 +278,7 @@ export class Host {
   /** Installs the certificate now and at each start. */
   certify(certificate: Uint8Array): void {
     this.#certificate = certificate
-    if (this.#process) this.command({ type: 'install', papers: [certificate] })
+    if (this.#process) this.command({ type: 'install', credentials: [certificate] })
   }
 
   command(command: Command): number {
@@ -298,7 +298,7 @@ export class Host {
     return address ? dialable(address, 1) : ''
   }
 
-  #agentFrom(snapshot: Snapshot, clock: HostClock): Agent {
+  #agentFrom(snapshot: StoredState, clock: HostClock): Agent {
     const { seeds, operator } = this.#options
     const { now } = this.#world
     const config: AgentConfig = {

@@ -3,7 +3,7 @@
 import type { AdmissionConfig } from '../../src/core/config.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
-import { paperReader, signCertificate, signRevocation } from '../../src/wire/credential.ts'
+import { credentialReader, signCertificate, signRevocation } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 
 export class Operator {
@@ -23,7 +23,7 @@ export class Operator {
 
   /** Returns the configuration with which an agent accepts this operator. */
   admission(certificate: Uint8Array): AdmissionConfig {
-    const read = paperReader([this.#keys.publicKey])
+    const read = credentialReader([this.#keys.publicKey])
     return { mode: 'signed', read, listen: [], certificate }
   }
 

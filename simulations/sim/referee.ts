@@ -50,14 +50,11 @@ import { World } from './world.ts'
 export class NotSettled extends Error {}
 
 const pollMs = 100
-
 /** Time for pending gossip to end after the last kernel is complete. */
 const drainMs = 10_000
-
 const quietMs = 60_000
-
 /** Interval between checks of permanent conditions. */
-const lookMs = 500
+const checkMs = 500
 
 export interface Watched {
   readonly world: World
@@ -171,7 +168,7 @@ export class Referee implements Watcher {
     }
     const end = this.#swarm.world.now + forMs
     while (this.#swarm.world.now < end) {
-      this.#swarm.world.runFor(lookMs)
+      this.#swarm.world.runFor(checkMs)
       const hosts = this.#swarm.running.map((host) => this.#observe(host))
       const islands = this.islands()
       const found = [

@@ -131,19 +131,19 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
     return () => swarm.network.unmute()
   },
   flap: (victims) => {
-    let mend = cut(victims)
-    if (!mend) return undefined
+    let fix = cut(victims)
+    if (!fix) return undefined
     let isOver = false
     const turn = () => {
       if (isOver) return
-      if (mend) mend()
-      mend = mend ? undefined : cut(victims)
+      if (fix) fix()
+      fix = fix ? undefined : cut(victims)
       victims.swarm.world.after(turnMs, turn)
     }
     victims.swarm.world.after(turnMs, turn)
     return () => {
       isOver = true
-      mend?.()
+      fix?.()
     }
   },
   'carrier-lost': like('link-flap'),
@@ -192,9 +192,9 @@ function playRound(swarm: Swarm, { faults, forMs }: Round, absentees: Set<FaultN
     at: from + fault.atMs,
     act: () => {
       const hosts = fault.hosts.flatMap((number) => swarm.hosts[number] ?? [])
-      const mend = plays[fault.name]?.({ swarm, fault, hosts })
+      const fix = plays[fault.name]?.({ swarm, fault, hosts })
       swarm.mark(fault.name)
-      if (mend) due.push({ at: from + fault.atMs + fault.forMs, act: mend })
+      if (fix) due.push({ at: from + fault.atMs + fault.forMs, act: fix })
       else absentees.add(fault.name)
     },
   }))

@@ -189,8 +189,8 @@ export class Station {
   }
 
   #tellClosed(subject: string, reason: string): void {
-    const trouble = { code: 'not-admitted', subject, reason, active: reason !== '' } as const
-    this.deliver({ type: 'trouble-reported', trouble })
+    const report = { code: 'not-admitted', subject, reason, active: reason !== '' } as const
+    this.deliver({ type: 'problem-reported', report })
   }
 
   dialled(address: string, answer: 'connected' | 'failed' | 'self'): void {

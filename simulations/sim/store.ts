@@ -1,7 +1,7 @@
 /** A simulated disk, which loses everything that was not synced before a crash. */
 
 import type { LeaseChange } from '../../src/core/addresses/lease.ts'
-import type { OwnState, Snapshot } from '../../src/core/effect.ts'
+import type { OwnState, StoredState } from '../../src/core/effect.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { Carried } from '../../src/core/sync-message.ts'
 import type { Answer } from '../../src/ports/answer.ts'
@@ -40,14 +40,14 @@ export class FakeStore {
   }
 
   /** Replaces the content by that of another disk. */
-  copy({ own, known, leases }: Snapshot): void {
+  copy({ own, known, leases }: StoredState): void {
     this.#own = own
     this.#known = known
     if (typeof leases === 'string') return
     this.#leases.apply(leases.leases.map((lease) => ({ type: 'grant', lease })))
   }
 
-  load(): Snapshot {
+  load(): StoredState {
     return { own: this.#own, known: this.#known, leases: this.#leases.stored() }
   }
 

@@ -1,4 +1,4 @@
-/** Storms: random overlapping faults, drawn in advance. Afterwards everything is mended and must be right again. */
+/** Storms: random overlapping faults, drawn in advance. Afterwards everything is fixed and must be right again. */
 
 import type { Millis } from '../../src/core/step/rng.ts'
 import { afresh } from './afresh.ts'
@@ -25,7 +25,7 @@ export interface DrawnFault {
 
 const stormMs = 60_000
 const faultMsMax = 30_000
-/** Time limit after the last fault was mended. */
+/** Time limit after the last fault was fixed. */
 const mendedMs = 60_000
 /** Reports about ended nodes are withdrawn within this time. */
 const endedMs = 180_000
@@ -131,28 +131,28 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[]): void {
 function blow(swarm: Swarm, drawn: readonly DrawnFault[]): void {
   const { world } = swarm
   const from = world.now
-  const mends: { readonly at: Millis; readonly mend: () => void }[] = []
+  const fixes: { readonly at: Millis; readonly mend: () => void }[] = []
   for (const fault of drawn) {
-    mendDue(swarm, mends, from + fault.atMs)
+    mendDue(swarm, fixes, from + fault.atMs)
     world.trace.add(`${world.now} ${faultText(fault)}`)
     swarm.mark(fault.name)
-    const mend = allFaults[fault.name](swarm, hostsOf(swarm, fault))
-    mends.push({ at: world.now + fault.forMs, mend })
+    const fix = allFaults[fault.name](swarm, hostsOf(swarm, fault))
+    fixes.push({ at: world.now + fault.forMs, mend: fix })
   }
-  mendDue(swarm, mends, Number.POSITIVE_INFINITY)
+  mendDue(swarm, fixes, Number.POSITIVE_INFINITY)
 }
 
-/** Runs until then, and mends the faults that are due on the way. */
+/** Runs until then, and fixes the faults that are due on the way. */
 function mendDue(
   { world }: Swarm,
-  mends: { readonly at: Millis; readonly mend: () => void }[],
+  fixes: { readonly at: Millis; readonly mend: () => void }[],
   until: Millis,
 ): void {
   for (;;) {
-    mends.sort((a, b) => a.at - b.at)
-    const [next] = mends
+    fixes.sort((a, b) => a.at - b.at)
+    const [next] = fixes
     if (!next || next.at > until) break
-    mends.shift()
+    fixes.shift()
     world.runFor(Math.max(0, next.at - world.now))
     next.mend()
   }

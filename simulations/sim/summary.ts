@@ -72,7 +72,7 @@ function syncText(message: SyncMessage): string {
     case 'welcome':
       return `${message.type} ${message.subnets.map(({ text }) => text)}`
     case 'papers':
-      return `${message.type} ${message.papers.length}`
+      return `${message.type} ${message.credentials.length}`
     default:
       return `${message.type} ${message.root}`
   }

@@ -2,7 +2,7 @@
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { CoreTiming } from '../../src/core/config.ts'
-import type { Snapshot } from '../../src/core/effect.ts'
+import type { StoredState } from '../../src/core/effect.ts'
 import type { Command } from '../../src/core/event.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
@@ -205,7 +205,7 @@ export class Swarm {
   }
 
   /** Restores an older copy of the state on a stopped host, which may then use a version again. */
-  restore(host: Host, copy: Snapshot): void {
+  restore(host: Host, copy: StoredState): void {
     host.store.copy(copy)
     this.referee.versions.exempt(host.config.self)
   }
@@ -247,8 +247,8 @@ export class Swarm {
     const others = this.running.filter((other) => other !== host)
     if (!this.#operator || others.length === 0) return
     this.mark(`revoke ${host.name}`)
-    const papers = [this.#operator.revoke(host.config.self)]
-    for (const other of others) other.command({ type: 'install', papers })
+    const credentials = [this.#operator.revoke(host.config.self)]
+    for (const other of others) other.command({ type: 'install', credentials })
     this.#admissionChanged()
   }
 

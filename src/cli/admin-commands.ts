@@ -1,4 +1,4 @@
-/** The `starling admin` commands, for the operator's own machine and for installing papers on a host. */
+/** The `starling admin` commands, for the operator's own machine and for installing credentials on a host. */
 
 import { homedir } from 'node:os'
 import { join } from 'node:path'

@@ -1,19 +1,23 @@
-/** Creates, shows and installs the operator's papers. The private key never leaves the operator's machine. */
+/** Creates, shows and installs the operator's credentials. The private key never leaves the operator's machine. */
 
 import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
-import { paperLines } from '../config/files/credentials.ts'
-import { type Certificate, paperLimits, type Revocation } from '../core/admission/credential.ts'
+import { credentialLines } from '../config/files/credentials.ts'
+import {
+  type Certificate,
+  credentialLimits,
+  type Revocation,
+} from '../core/admission/credential.ts'
 import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import { printable } from '../core/text/printable.ts'
 import {
+  credentialReader,
+  credentialsIn,
+  credentialText,
   makeToken,
   operatorText,
-  paperReader,
-  papersIn,
-  paperText,
   parseToken,
   signCertificate,
   signRevocation,
@@ -107,14 +111,18 @@ export async function admit(node: string, options: AdmitOptions): Promise<number
   if (new Set(pinned.map(({ family }) => family)).size < pinned.length) {
     return fail(options, 'usage', 'a node has one subnet per family: give --prefix once for each')
   }
-  if (announce.length > paperLimits.announce) {
-    return fail(options, 'usage', `a certificate holds at most ${paperLimits.announce} prefixes`)
+  if (announce.length > credentialLimits.announce) {
+    return fail(
+      options,
+      'usage',
+      `a certificate holds at most ${credentialLimits.announce} prefixes`,
+    )
   }
   return signing(options, (operator, serial, notAfterMs) => {
     const { cluster, keys } = operator
     const content = { cluster, serial, node, name, pinned, announce, notAfterMs }
     const bytes = signCertificate(content, keys)
-    const lines = [`# certificate of ${name} (${node}), cluster ${cluster}`, paperText(bytes)]
+    const lines = [`# certificate of ${name} (${node}), cluster ${cluster}`, credentialText(bytes)]
     return {
       lines,
       json: {
@@ -127,7 +135,7 @@ export async function admit(node: string, options: AdmitOptions): Promise<number
         /** Rises with everything that the operator signs. */
         serial,
         /** The certificate, for `starling admin install`. */
-        paper: paperText(bytes),
+        paper: credentialText(bytes),
       },
     }
   })
@@ -137,7 +145,7 @@ export async function revoke(id: string, options: Signing): Promise<number> {
   if (!isNodeId(id)) return fail(options, 'usage', `${id} is not the id of a node or a token`)
   return signing(options, ({ cluster, keys }, serial) => {
     const bytes = signRevocation({ cluster, serial, subject: id }, keys)
-    const lines = [`# revocation of ${id}, cluster ${cluster}`, paperText(bytes)]
+    const lines = [`# revocation of ${id}, cluster ${cluster}`, credentialText(bytes)]
     return {
       lines,
       json: {
@@ -148,7 +156,7 @@ export async function revoke(id: string, options: Signing): Promise<number> {
         /** Rises with everything that the operator signs. */
         serial,
         /** The revocation, for `starling admin install`. */
-        paper: paperText(bytes),
+        paper: credentialText(bytes),
       },
     }
   })
@@ -188,16 +196,17 @@ export async function show(file: string, options: Offline): Promise<number> {
   if (lines === undefined) return fail(options, 'unreadable', `cannot read ${file}`)
   if (lines.length === 0) return fail(options, 'malformed', `${file} is empty`)
   const shown: Shown[] = []
-  const read = paperReader([])
+  const read = credentialReader([])
   for (const line of lines) {
     if (line.startsWith('#')) continue
     const made = parseToken(line)
-    const [bytes] = papersIn(line) ?? []
-    const paper = bytes && read(bytes)
+    const [bytes] = credentialsIn(line) ?? []
+    const credential = bytes && read(bytes)
     if (made) shown.push(shownToken(made))
-    else if (typeof paper === 'object') shown.push(shownPaper(paper))
+    else if (typeof credential === 'object') shown.push(shownCredential(credential))
     else {
-      const why = paper === undefined ? 'is neither a certificate, a revocation nor a token' : paper
+      const why =
+        credential === undefined ? 'is neither a certificate, a revocation nor a token' : credential
       return fail(options, 'malformed', `a line of ${file} is refused: ${why}`)
     }
   }
@@ -213,12 +222,12 @@ export async function show(file: string, options: Offline): Promise<number> {
 export async function install(file: string, shared: Shared): Promise<number> {
   const lines = await linesIn(file)
   if (lines === undefined) return fail(shared, 'unreadable', `cannot read ${file}`)
-  const papers = papersIn(lines.join('\n'))
-  if (!papers || papers.length === 0) {
+  const credentials = credentialsIn(lines.join('\n'))
+  if (!credentials || credentials.length === 0) {
     const message = `${file} holds neither a certificate nor a revocation: give it what starling admin admit or revoke printed`
     return fail(shared, 'usage', message)
   }
-  return ask(shared, 'InstallCertificate', { papers }, sentence)
+  return ask(shared, 'InstallCertificate', { papers: credentials }, sentence)
 }
 
 interface Shown {
@@ -244,10 +253,10 @@ interface Shown {
 
 const plain = { name: '', prefixes: [], announce: [], until: '', token: '' } as const
 
-function shownPaper(paper: Certificate | Revocation): Shown {
-  const { kind, cluster, serial } = paper
-  if (kind === 'revocation') return { ...plain, kind, cluster, serial, id: paper.subject }
-  const { node: id, name, pinned, announce, notAfterMs, token: by = '' } = paper
+function shownCredential(credential: Certificate | Revocation): Shown {
+  const { kind, cluster, serial } = credential
+  if (kind === 'revocation') return { ...plain, kind, cluster, serial, id: credential.subject }
+  const { node: id, name, pinned, announce, notAfterMs, token: by = '' } = credential
   return {
     kind,
     cluster,
@@ -332,7 +341,7 @@ function prefixesOf(written: readonly string[] = []): readonly Prefix[] | string
 
 async function linesIn(file: string): Promise<readonly string[] | undefined> {
   try {
-    return paperLines(file === '-' ? await buffer(process.stdin) : await readFile(file))
+    return credentialLines(file === '-' ? await buffer(process.stdin) : await readFile(file))
   } catch {
     // The caller reports the file's name.
     return undefined

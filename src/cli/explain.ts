@@ -211,8 +211,8 @@ function routeText({ route }: api.ExplainResponse, winner: api.ClaimMessage | un
 
 const wholeRoute = (route: api.RouteMessage): string => `${routeFacts(route)}${reasonText(route)}`
 
-const reasonText = ({ reason, mend }: api.RouteMessage): string =>
-  `${reason === '' ? '' : `: ${reason}`}${mend === '' ? '' : ` -> ${mend}`}`
+const reasonText = ({ reason, mend: fix }: api.RouteMessage): string =>
+  `${reason === '' ? '' : `: ${reason}`}${fix === '' ? '' : ` -> ${fix}`}`
 
 function routeFacts(route: api.RouteMessage): string {
   const { prefix, kernel, state } = route
@@ -230,7 +230,14 @@ async function explainPath(
   return answer.verdict === 'ok' ? exitCode.fine : exitCode.failed
 }
 
-function pathText({ from, to, hops, verdict, message, mend }: api.ExplainPathResponse): string[] {
+function pathText({
+  from,
+  to,
+  hops,
+  verdict,
+  message,
+  mend: fix,
+}: api.ExplainPathResponse): string[] {
   const steps = hops.flatMap((hop) => hop.steps)
   const first = steps.find((step) => step.verdict === 'wrong')
   const lines = hops.flatMap((hop, index) => {
@@ -242,7 +249,7 @@ function pathText({ from, to, hops, verdict, message, mend }: api.ExplainPathRes
   const mark = paint(['bold', colours.get(verdict) ?? 'yellow'], verdict.toUpperCase())
   const [head = '', ...rest] = wrap(
     `${verdict.toUpperCase()}  `,
-    `${message}${mend === '' ? '' : ` -> ${mend}`}`,
+    `${message}${fix === '' ? '' : ` -> ${fix}`}`,
   )
   return [...lines, '', `${mark}${head.slice(verdict.length)}`, ...rest]
 }

@@ -65,11 +65,11 @@ function eventText(name: string, message: Message): string[] {
     ...wrap('', plain(message.meaning)),
     '',
     ...message.examples.flatMap((note) => {
-      const { level, message: text, mend } = message.describe(note)
+      const { level, message: text, fix } = message.describe(note)
       const mark = level.padEnd(6)
       return [
         ...wrap(`  ${mark}`, text),
-        ...(mend === '' ? [] : wrap(`  ${' '.repeat(mark.length)}-> `, mend)),
+        ...(fix === '' ? [] : wrap(`  ${' '.repeat(mark.length)}-> `, fix)),
       ]
     }),
     '',

@@ -136,7 +136,7 @@ function reasons(all: readonly RouteMessage[]): string[] {
   if (wrong.length === 0) return []
   const lines = wrong
     .slice(0, reasonsMax)
-    .flatMap(({ reason, mend }) => wrap('  ', mend === '' ? reason : `${reason} -> ${mend}`))
+    .flatMap(({ reason, mend: fix }) => wrap('  ', fix === '' ? reason : `${reason} -> ${fix}`))
   const more = wrong.length - reasonsMax
   if (more > 0) lines.push(`  and ${more} more: starling routes --json shows all`)
   return ['', ...lines]

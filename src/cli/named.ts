@@ -39,11 +39,11 @@ export async function findNamed(agent: ApiClient, written: string): Promise<Name
   const longer = new Set(
     names.map((each) => each.name).filter((each) => each.startsWith(`${name}.`)),
   )
-  const mend =
+  const fix =
     longer.size > 0
       ? `add the project, as in ${listed([...longer])}`
       : 'starling peers and starling names list them'
-  return unknown(`no node or container is named ${written}: ${mend}`)
+  return unknown(`no node or container is named ${written}: ${fix}`)
 }
 
 function relativeName(written: string, { domain }: DnsMessage): string {

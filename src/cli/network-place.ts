@@ -25,8 +25,8 @@ export async function withPlace(
     const { bridge, uplink, claims } = await statusOf(agent)
     const subnets = claims.filter(({ state }) => state === 'confirmed').map(({ prefix }) => prefix)
     if (subnets.length === 0) {
-      const mend = 'starling status says why'
-      return fail(options, 'no-subnet', `this host has no confirmed subnet yet: ${mend}`)
+      const fix = 'starling status says why'
+      return fail(options, 'no-subnet', `this host has no confirmed subnet yet: ${fix}`)
     }
     if (bridge === '') {
       const message =

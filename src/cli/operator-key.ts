@@ -1,4 +1,4 @@
-/** Manages the operator's private key and the serial number of signed papers. */
+/** Manages the operator's private key and the serial number of signed credentials. */
 
 import { readFile, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -12,13 +12,8 @@ import { keptText, useText } from './lease-text.ts'
 import { answerMs, exitCode, print, type Shared, withAgent } from './session.ts'
 
 export function statusText(state: StatusResponse): string[] {
-  const troubles = [...problemLines(state.problems), ...openRoutes(state)]
-  return [
-    ...headline(state),
-    ...(troubles.length > 0 ? ['', ...troubles] : []),
-    '',
-    ...facts(state),
-  ]
+  const reports = [...problemLines(state.problems), ...openRoutes(state)]
+  return [...headline(state), ...(reports.length > 0 ? ['', ...reports] : []), '', ...facts(state)]
 }
 
 function headline(state: StatusResponse): string[] {
@@ -52,14 +47,14 @@ function problemLines(problems: readonly ProblemMessage[]): string[] {
   return lines
 }
 
-function problemText({ level, message, code, mend, depth }: NestedProblem): string[] {
+function problemText({ level, message, code, mend: fix, depth }: NestedProblem): string[] {
   const mark = level === 'error' ? 'error' : level === 'warn' ? 'warning' : 'note'
   const under = depth === 0 ? '' : `${'   '.repeat(depth - 1)}└─ `
   // The code is shown for `starling help CODE`, which explains how to find the cause.
   const [first = '', ...rest] = wrap(`  ${mark.padEnd(8)} ${under}`, `${message} [${code}]`)
   const colour = level === 'error' ? 'red' : 'yellow'
   const lines = [`  ${paint(colour, mark.padEnd(8))}${first.slice(10)}`, ...rest]
-  if (mend !== '' && depth === 0) lines.push(...wrap(`${' '.repeat(11)}-> `, mend))
+  if (fix !== '' && depth === 0) lines.push(...wrap(`${' '.repeat(11)}-> `, fix))
   return lines
 }
 
@@ -133,7 +128,9 @@ function facts(state: StatusResponse): string[] {
     ],
     ['digest', state.digest],
     ['versions', versionsText(state)],
-    ...state.inabilities.map(({ message, mend }) => ['limits', `${message} -> ${mend}`] as const),
+    ...state.inabilities.map(
+      ({ message, mend: fix }) => ['limits', `${message} -> ${fix}`] as const,
+    ),
     [
       'agent',
       `${state.software}, ${state.phase}, up ${durationText(state.uptimeMs)}, incarnation ${state.incarnation}`,

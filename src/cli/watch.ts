@@ -28,7 +28,7 @@ export function eventJson({ fields, ...event }: EventMessage): string {
   return JSON.stringify({ ...event, fields: JSON.parse(fields) as unknown })
 }
 
-export function eventText({ time, level, message, mend, dropped }: EventMessage): string {
+export function eventText({ time, level, message, mend: fix, dropped }: EventMessage): string {
   const clock = localTime(time)
   const word = level.toUpperCase().padEnd(5)
   const margin = ' '.repeat(clock.length + word.length + 2)
@@ -37,7 +37,7 @@ export function eventText({ time, level, message, mend, dropped }: EventMessage)
     `${paint('dim', clock)} ${paint(colours.get(level), word)} ${first.slice(margin.length)}`,
     ...rest,
   ]
-  if (mend !== '') lines.push(...wrap(`${margin}-> `, mend))
+  if (fix !== '') lines.push(...wrap(`${margin}-> `, fix))
   return [...droppedLines(time, dropped), ...lines].join('\n')
 }
 

@@ -120,11 +120,11 @@ function parse(
   const { parse, secret } = fieldOf(key)
   const result = parse(reading.values.map(({ text }) => text))
   if ('value' in result) return { ok: true, value: result.value }
-  const problems = result.map(({ at = -1, message, mend }) => {
+  const problems = result.map(({ at = -1, message, fix }) => {
     const written = reading.values[at]
     const quoted = written === undefined || secret ? '' : ` ${JSON.stringify(written.text)}`
     const where = written?.where || reading.where || `default of ${key}`
-    return { where, message: `${key}${quoted} ${message}`, mend }
+    return { where, message: `${key}${quoted} ${message}`, mend: fix }
   })
   return { ok: false, problems }
 }

@@ -87,8 +87,8 @@ function errorText(thrown: unknown): string {
 function readYaml(text: string, path: string): Source {
   // Settings from a truncated file would start an agent in another cluster. /dev/null is empty on purpose.
   if (text.trim() === '' && path !== '/dev/null') {
-    const mend = 'write settings into it, or do not name it'
-    return empty([{ where: path, message: 'is empty', mend }])
+    const fix = 'write settings into it, or do not name it'
+    return empty([{ where: path, message: 'is empty', mend: fix }])
   }
   if (text.includes('\0')) {
     return empty([{ where: path, message: 'is no text', mend: 'save it as UTF-8' }])

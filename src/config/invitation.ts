@@ -20,10 +20,8 @@ export function printInvitation(values: Values): string {
 /** Also accepts the whole printed line, and breaks that a mail has put into it. Returns a text if it is wrong. */
 export function parseInvitation(written: string): Values | string {
   const text = unquoted(written).replace(/\s/g, '')
-  const refuse = (
-    fault: string,
-    mend = 'copy it whole from starling up on a host of the cluster',
-  ) => `${fault}: ${mend}`
+  const refuse = (fault: string, fix = 'copy it whole from starling up on a host of the cluster') =>
+    `${fault}: ${fix}`
   if (text.startsWith('starling-token:'))
     return refuse(
       'this is a join token of signed admission, not an invitation',

@@ -18,7 +18,7 @@ export type Parsed<T> = { readonly value: T } | Mistake
 
 export interface Mistake {
   readonly message: string
-  readonly mend: string
+  readonly fix: string
 }
 
 export const integer =
@@ -59,9 +59,9 @@ export const trueOrFalse: Parser<boolean> = (written) =>
 
 /** Checks the text, but does not change it. */
 const matching =
-  (pattern: RegExp, message: string, mend: string): Parser<string> =>
+  (pattern: RegExp, message: string, fix: string): Parser<string> =>
   (written) =>
-    pattern.test(written) ? { value: written } : wrong(message, mend)
+    pattern.test(written) ? { value: written } : wrong(message, fix)
 
 /** Accepts names that are safe in logs, tables and file names. */
 export const label = (lengthMax: number): Parser<string> =>
@@ -117,7 +117,7 @@ export const prefixWithin =
   (bounds: Readonly<Record<Family, readonly [number, number]>>): Parser<Prefix> =>
   (written) => {
     const result = prefixOf(written)
-    if ('mend' in result) return result
+    if ('fix' in result) return result
     const [min, max] = bounds[result.value.family]
     const { family, length } = result.value
     if (length >= min && length <= max) return result
@@ -182,7 +182,7 @@ export const seedText: Parser<string> = (written) =>
         'write host, host:port, [v6 address]:port or a multiaddr such as /ip4/10.0.1.70/tcp/7871',
       )
 
-export const wrong = (message: string, mend: string) => ({ message, mend })
+export const wrong = (message: string, fix: string) => ({ message, fix })
 
 function pathOf(written: string, bytesMax: number): Parsed<string> {
   if (!written.startsWith('/')) return wrong('is not absolute', 'write a path that starts with /')

@@ -15,8 +15,8 @@ export type Parsed = Partial<Settings>
 
 export function checkRules(parsed: Parsed, whereOf: (key: string) => string): Problem[] {
   const problems: Problem[] = []
-  const refuse: Refuse = (key, message, mend) => {
-    problems.push({ where: whereOf(key), message, mend })
+  const refuse: Refuse = (key, message, fix) => {
+    problems.push({ where: whereOf(key), message, mend: fix })
   }
   const { settleMs, joinTimeoutMs, tombstoneMs, antiEntropyMs } = parsed
   if (settleMs !== undefined && joinTimeoutMs !== undefined && settleMs >= joinTimeoutMs) {
@@ -94,8 +94,8 @@ export function checkRules(parsed: Parsed, whereOf: (key: string) => string): Pr
   }
   if (parsed.pool?.length === 0) refuse('pool', 'pool is empty', 'name at least one prefix')
   if (parsed.pool && parsed.prefixLength) {
-    checkLengths(parsed.pool, parsed.prefixLength, (message, mend) =>
-      refuse('prefixLength', message, mend),
+    checkLengths(parsed.pool, parsed.prefixLength, (message, fix) =>
+      refuse('prefixLength', message, fix),
     )
   }
   return problems
@@ -148,7 +148,7 @@ function checkWeb(parsed: Parsed, refuse: Refuse): void {
 function checkLengths(
   prefixes: readonly Prefix[],
   lengths: readonly number[],
-  refuse: (message: string, mend: string) => void,
+  refuse: (message: string, fix: string) => void,
 ): void {
   if (lengths.length > prefixes.length) {
     refuse(

@@ -68,5 +68,5 @@ export function printProblems(problems: readonly Problem[]): string {
   return [`starling: ${count} in the configuration`, ...lines].join('\n')
 }
 
-export const problemText = ({ where, message, mend }: Problem): string =>
-  `${where}: ${message}${mend === '' ? '' : `; ${mend}`}`
+export const problemText = ({ where, message, mend: fix }: Problem): string =>
+  `${where}: ${message}${fix === '' ? '' : `; ${fix}`}`

@@ -1,7 +1,7 @@
 /** The agent: turns each event into effects, which the shell performs. */
 
 import { viewOf } from './agent-view.ts'
-import type { Effect, Snapshot } from './effect.ts'
+import type { Effect, StoredState } from './effect.ts'
 import type { Event } from './event.ts'
 import { overlaps } from './ip/prefix.ts'
 import type { Uplink } from './kernel/uplink.ts'
@@ -26,7 +26,7 @@ export class Agent {
   readonly #parts: Parts
   readonly #view: AgentView
 
-  constructor(config: AgentConfig, restored: Snapshot, rng: Rng, now: Millis) {
+  constructor(config: AgentConfig, restored: StoredState, rng: Rng, now: Millis) {
     this.#context = new Context(config, rng, now)
     this.#parts = createParts(this.#context, config, restored, {
       changed: (change) => this.#changed(change),
@@ -80,7 +80,7 @@ export class Agent {
         liveness.starved()
         return finder.prober.overrun()
       case 'peer-probed':
-        if (event.peer === context.config.self) return identity.looked(event.answer)
+        if (event.peer === context.config.self) return identity.probed(event.answer)
         finder.prober.dialled(event.peer, event.answer)
         return liveness.probed(event.peer, event.answer)
       case 'dialled-back':
@@ -98,7 +98,7 @@ export class Agent {
       case 'gossip-received':
         context.from = event.from
         liveness.heard(event.from)
-        return this.#parts.hearing.gossip(event)
+        return this.#parts.receiver.gossip(event)
       case 'sync-received': {
         const { peer, message } = event
         context.from = peer
@@ -133,15 +133,15 @@ export class Agent {
         return this.#ownPersisted(event.error)
       case 'leases-persisted':
         return addresses.ipam.persisted(event.error)
-      case 'containers-looked-for':
-        return addresses.leaks.looked(event.answers)
+      case 'containers-inspected':
+        return addresses.leaks.inspected(event.answers)
       case 'addresses-probed':
         return addresses.leaks.probed(event.silent)
       case 'bridge-scanned':
         return addresses.unleased.scanned(event.scan)
-      case 'trouble-reported':
-        this.#parts.cache.reported(event.trouble)
-        return this.#parts.troubles.reported(event.trouble)
+      case 'problem-reported':
+        this.#parts.cache.reported(event.report)
+        return this.#parts.reports.reported(event.report)
       default:
         // The compiler refuses an event of the base here.
         for (const part of this.#parts.features) part.heard(event)
@@ -152,7 +152,7 @@ export class Agent {
 
   #changed(change: RecordChange): void {
     const { cluster, cache, comparison, liveness, features, sponsor, finder, kernel } = this.#parts
-    const { endings, members, hearing, peers, overlay } = this.#parts
+    const { endings, members, receiver, peers, overlay } = this.#parts
     const { node, before, after } = change
     cluster.changed(change)
     cache.changed(change)
@@ -169,7 +169,7 @@ export class Agent {
     members.changed(change)
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
     if (isRestarted || hasMoved(change)) finder.nat.changed(change)
-    hearing.changed(change)
+    receiver.changed(change)
     if (!recordIn(after)) peers.forget(node)
     else if (!recordIn(before) && peers.has(node)) comparison.tellClocks()
     overlay.changed(change)
@@ -215,10 +215,10 @@ export class Agent {
   }
 
   #peerDisconnected(peer: NodeId): void {
-    const { liveness, comparison, hearing, sponsor, overlay, finder } = this.#parts
+    const { liveness, comparison, receiver, sponsor, overlay, finder } = this.#parts
     liveness.disconnected(peer)
     comparison.disconnected(peer)
-    hearing.disconnected(peer)
+    receiver.disconnected(peer)
     sponsor.disconnected(peer)
     overlay.disconnected(peer)
     finder.nat.disconnected(peer)
@@ -229,7 +229,7 @@ export class Agent {
     const { publisher, kernel, own, identity, admission } = this.#parts
     publisher.relocate(uplink)
     kernel.router.relocate(uplink.ifindex, own.underlay)
-    kernel.look()
+    kernel.wake()
     identity.located(uplink)
     admission.judgeOpenness()
   }
@@ -246,7 +246,7 @@ export class Agent {
     store.persisted(error)
     if (error === '') publisher.stored()
     this.#context.wake('claims', 'subnets')
-    if (this.#context.phase === 'left') kernel.look()
+    if (this.#context.phase === 'left') kernel.wake()
   }
 
   // The order in which parts run
@@ -322,7 +322,7 @@ export class Agent {
   }
 
   /** Restores what an earlier run knew, without publishing it. */
-  #restore(restored: Snapshot): void {
+  #restore(restored: StoredState): void {
     const { cache, admission, cluster, liveness } = this.#parts
     const { witnessed = [], observed = [] } = recordIn(restored.own.entry) ?? {}
     cache.restore(restored, ({ entry, remainMs }) => !!admission.refuses(entry.body, remainMs))

@@ -128,7 +128,7 @@ export class Commands {
         comparison.probeDiffering()
         return this.#reply(id, agree('digests asked for'))
       case 'install': {
-        const result = this.#world.admission.install(command.papers)
+        const result = this.#world.admission.install(command.credentials)
         this.#context.wake('claims', 'record')
         if (result.ok) joining.waitAgain()
         return this.#replyOnceStored(id, result)

@@ -1,7 +1,7 @@
 /** The core's configuration, including facts that identify this agent and host. */
 
 import type { Reserve } from './addresses/reserve.ts'
-import type { AdmissionMode, ReadPaper } from './admission/credential.ts'
+import type { AdmissionMode, ReadCredential } from './admission/credential.ts'
 import type { Address } from './ip/address.ts'
 import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
@@ -61,7 +61,7 @@ export interface CoreConfig {
 export interface AdmissionConfig {
   /** `signed`: nodes need a certificate from the operator. */
   readonly mode: AdmissionMode
-  readonly read: ReadPaper
+  readonly read: ReadCredential
   /** This node's own, from a file or a join token. */
   readonly certificate?: Uint8Array
   /** Addresses at which this node accepts peers. */

@@ -36,10 +36,10 @@ export interface OwnState {
   readonly detours?: readonly Detour[]
   readonly certificate?: Uint8Array
   /** The operator's revocations, and the uses of join tokens. */
-  readonly papers?: readonly Uint8Array[]
+  readonly credentials?: readonly Uint8Array[]
 }
 
-export interface Snapshot {
+export interface StoredState {
   readonly own: OwnState
   readonly known: readonly Carried[]
   /** A text explains why the leases cannot be read and what to do. */
@@ -90,8 +90,8 @@ export type Effect =
       /** The stored leases are unreadable. They are moved aside and replaced by these. */
       readonly anew: boolean
     }
-  /** Answered by `containers-looked-for`. */
-  | { readonly type: 'look-for-containers'; readonly questions: readonly ContainerQuestion[] }
+  /** Answered by `containers-inspected`. */
+  | { readonly type: 'inspect-containers'; readonly questions: readonly ContainerQuestion[] }
   /** Asks whether neighbours on the bridge answer for these addresses. Answered by `addresses-probed`. */
   | { readonly type: 'probe-addresses'; readonly questions: readonly NeighbourQuestion[] }
   /** Finds out which of these addresses are in use on the bridge. Answered by `bridge-scanned`. */

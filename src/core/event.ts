@@ -36,7 +36,7 @@ export type Command =
   | { readonly type: 'purge' }
   | { readonly type: 'resync' }
   /** Installs this node's certificate, or revocations. */
-  | { readonly type: 'install'; readonly papers: readonly Uint8Array[] }
+  | { readonly type: 'install'; readonly credentials: readonly Uint8Array[] }
   /** Compares digests with every connected peer that is not known to have the same. */
   | { readonly type: 'probe' }
   /** Answered with the attachment's leases once they are stored. Repeating the request gives the same answer. */
@@ -136,13 +136,13 @@ export type Event =
   | { readonly type: 'own-persisted'; readonly error: string }
   /** All changes of the last `persist-leases` are stored, or none because of `error`. */
   | { readonly type: 'leases-persisted'; readonly error: string }
-  | { readonly type: 'containers-looked-for'; readonly answers: readonly ContainerAnswer[] }
+  | { readonly type: 'containers-inspected'; readonly answers: readonly ContainerAnswer[] }
   /** The addresses that nobody answered for. */
   | { readonly type: 'addresses-probed'; readonly silent: readonly Address[] }
   /** Without a result if the scan failed. */
   | { readonly type: 'bridge-scanned'; readonly scan?: BridgeScan }
   /** An adapter reports a condition that becomes a problem until it ends. */
-  | { readonly type: 'trouble-reported'; readonly trouble: Trouble }
+  | { readonly type: 'problem-reported'; readonly report: ProblemReport }
 
 export interface ListedHost {
   /** The name of its node. */
@@ -164,7 +164,7 @@ export interface Neighbour {
 }
 
 /** A problem that an adapter found. `active: false` ends the one with the same code and subject. */
-export interface Trouble extends Reported {
+export interface ProblemReport extends Reported {
   readonly code: Extract<Problem, Reported>['code']
   readonly active: boolean
   /** The subject was discovered on the LAN, not configured. */

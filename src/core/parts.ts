@@ -8,7 +8,7 @@ import { Cluster } from './claims/cluster.ts'
 import { MemberReport } from './claims/members.ts'
 import { Commands } from './commands.ts'
 import type { CoreConfig } from './config.ts'
-import type { Snapshot } from './effect.ts'
+import type { StoredState } from './effect.ts'
 import type { CreatePart } from './feature-part.ts'
 import { Comparison } from './gossip/comparison.ts'
 import { Farewell } from './gossip/farewell.ts'
@@ -16,7 +16,7 @@ import { Identity } from './gossip/identity.ts'
 import { Joining } from './gossip/joining.ts'
 import { Overlay } from './gossip/overlay.ts'
 import { Publisher } from './gossip/publisher.ts'
-import { Hearing } from './gossip/receiver.ts'
+import { Receiver } from './gossip/receiver.ts'
 import { Sponsor } from './gossip/sponsor.ts'
 import { HostKernel } from './host/kernel.ts'
 import { isSubnet } from './ip/pool.ts'
@@ -35,7 +35,7 @@ import { RecordCache } from './records/record-cache.ts'
 import type { RecordChange, RecordMapLimits } from './records/record-map.ts'
 import { RecordMap } from './records/record-map.ts'
 import { Context } from './step/context.ts'
-import { Troubles } from './step/reported-problems.ts'
+import { ReportedProblems } from './step/reported-problems.ts'
 
 export interface AgentConfig extends CoreConfig {
   /** The parts of the features that are on. */
@@ -55,7 +55,7 @@ export type Parts = ReturnType<typeof createParts>
 export function createParts(
   context: Context,
   config: AgentConfig,
-  restored: Snapshot,
+  restored: StoredState,
   order: Order,
 ) {
   const former = recordIn(restored.own.entry)
@@ -101,14 +101,14 @@ export function createParts(
     exclusions: claimant.exclusions,
     witnessed: cluster.tenure.witnessed,
     observed: liveness.observed,
-    ...addresses.keeping.said,
+    ...addresses.keeping.contents,
   })
   const spreadSoon = () => comparison.spreadSoon()
   const publisher: Publisher = new Publisher(context, own, {
     ...known,
     spreadSoon,
     tenure: cluster.tenure,
-    said: () => {
+    contents: () => {
       order.settle()
       return contents()
     },
@@ -116,14 +116,14 @@ export function createParts(
     published: () => commands.answer('published'),
   })
   const farewell = new Farewell(context, peers)
-  const troubles = new Troubles(context, (trouble) => !joining.isFormerSeed(trouble))
-  const joining: Joining = new Joining(context, { ...judged, troubles }, order.entered)
+  const reports = new ReportedProblems(context, (report) => !joining.isFormerSeed(report))
+  const joining: Joining = new Joining(context, { ...judged, reports }, order.entered)
   const identity = new Identity(context, { ...known, publisher, joining }, former)
   const sponsor = new Sponsor(context, { ...judged, claimant })
   const overlay = new Overlay(context, { ...judged, joining })
   const gossip = { ...judged, claimant, publisher, farewell, joining, identity, sponsor, overlay }
-  const hearing = new Hearing(context, { ...gossip, spreadSoon })
-  const comparison: Comparison = new Comparison(context, { ...gossip, hearing })
+  const receiver = new Receiver(context, { ...gossip, spreadSoon })
+  const comparison: Comparison = new Comparison(context, { ...gossip, receiver })
 
   const finder: PathFinder = new PathFinder(context, {
     ...judged,
@@ -137,7 +137,7 @@ export function createParts(
 
   const features = (config.parts ?? []).map((create) => create(context, base))
   const commands: Commands = new Commands(context, base)
-  return { ...base, context, troubles, hearing, addresses, features, commands, contents }
+  return { ...base, context, reports, receiver, addresses, features, commands, contents }
 }
 
 const limitsOf = ({ limits: { nodes }, pools }: CoreConfig): RecordMapLimits => ({

@@ -52,9 +52,9 @@ export type SyncMessage =
    * answered in kind.
    */
   | { readonly type: 'clock'; readonly wallMs: number }
-  /** Carries the digest of the sender's operator papers. The answer is `papers` if the receiver's differ. */
+  /** Carries the digest of the sender's credentials. The answer is `papers` if the receiver's differ. */
   | { readonly type: 'trust'; readonly digest: string; readonly asks: boolean }
-  | { readonly type: 'papers'; readonly papers: readonly Uint8Array[] }
+  | { readonly type: 'papers'; readonly credentials: readonly Uint8Array[] }
   /** The result of a dial back, which began with the multiaddr `dialled`. `outside` is absent if it succeeded. */
   | { readonly type: 'nat'; readonly dialled: string; readonly outside: Address | undefined }
   | PathMessage

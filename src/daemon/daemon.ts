@@ -27,7 +27,7 @@ import type { LoadedConfig } from '../config/source.ts'
 import { type EffectiveSetting } from '../config/source.ts'
 import { Agent } from '../core/agent.ts'
 import type { OwnState } from '../core/effect.ts'
-import type { Event, Trouble } from '../core/event.ts'
+import type { Event, ProblemReport } from '../core/event.ts'
 import { firewallName } from '../core/text/device-names.ts'
 import type { Discovery } from '../ports/discovery.ts'
 import { addDuration, noDurations } from '../ports/durations.ts'
@@ -136,7 +136,8 @@ class Daemon {
   readonly #traffic = noTraffic()
   readonly #applied = noDurations([0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500])
   readonly #deliver = (event: Event): void => this.#loop.push(event)
-  readonly #tell = (trouble: Trouble): void => this.#deliver({ type: 'trouble-reported', trouble })
+  readonly #tell = (report: ProblemReport): void =>
+    this.#deliver({ type: 'problem-reported', report })
   #end: (outcome: Outcome) => void = () => undefined
 
   constructor(parts: DaemonParts) {

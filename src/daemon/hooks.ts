@@ -7,14 +7,14 @@ import type { Config } from '../config/derived.ts'
 import type { Fields, ValuesOf } from '../config/field.ts'
 import type { LoadedConfig } from '../config/source.ts'
 import type { CoreConfig } from '../core/config.ts'
-import type { Event, Trouble } from '../core/event.ts'
+import type { Event, ProblemReport } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import type { DnsServer, DockerContainers } from '../ports/dns.ts'
 import type { Durations } from '../ports/durations.ts'
 import type { Kernel } from '../ports/kernel.ts'
-import type { Door } from '../ports/listener.ts'
+import type { Listener } from '../ports/listener.ts'
 import type { Operator } from '../ports/operator.ts'
 import type { Remote } from '../ports/remote.ts'
 import type { Noted } from '../ports/telemetry.ts'
@@ -36,7 +36,7 @@ export interface AgentHooks<Own extends Fields = Record<never, never>> {
 /** An exit code, or the signal that stopped the agent. */
 export type Outcome = number | NodeJS.Signals
 
-export interface Running extends Door {
+export interface Running extends Listener {
   /** Called before `close`, while the agent can still answer. */
   drain?(): Promise<void>
 }
@@ -55,7 +55,7 @@ export interface DaemonContext<Own extends Fields = Record<never, never>> {
   /** Offers of features to those that start later. */
   readonly offers: { docker?: DockerContainers; dns?: DnsServer }
   deliver(event: Event): void
-  tell(trouble: Trouble): void
+  tell(report: ProblemReport): void
   /** The time on the clock that leases use. */
   wallMs(): number
   /** How long the kernel has been working on a request. Undefined once the agent has stopped. */

@@ -5,7 +5,7 @@ import type { Config } from '../config/derived.ts'
 import { version } from '../config/version.ts'
 import type { Agent } from '../core/agent.ts'
 import type { AdmissionConfig } from '../core/config.ts'
-import type { Snapshot } from '../core/effect.ts'
+import type { StoredState } from '../core/effect.ts'
 import { mainTable } from '../core/kernel/route.ts'
 import type { AgentConfig } from '../core/parts.ts'
 import { wireguardDevice } from '../core/text/device-names.ts'
@@ -24,7 +24,7 @@ export interface CoreParts {
   /** Undefined if encryption is off. */
   readonly wireguardKey: WireguardKey | undefined
   readonly admission: AdmissionConfig
-  readonly snapshot: Snapshot
+  readonly snapshot: StoredState
   readonly bootId: string
   readonly features: LoadedFeatures
 }

@@ -34,7 +34,7 @@ export interface Feature<Own extends Fields = Record<never, never>> {
 }
 
 /** Reports a wrong setting. */
-export type Refuse = (key: string, message: string, mend: string) => void
+export type Refuse = (key: string, message: string, fix: string) => void
 
 /** Only the feature itself knows the types of its settings. */
 export const feature = <Own extends Fields>(described: Feature<Own>): Feature =>

@@ -5,5 +5,5 @@ import type { Answer } from './answer.ts'
 
 export interface Containers {
   /** Returns one answer per question, in order: `unknown` if it cannot be determined. Never rejects. */
-  look(questions: readonly ContainerQuestion[]): Answer<readonly ContainerAnswer[]>
+  inspect(questions: readonly ContainerQuestion[]): Answer<readonly ContainerAnswer[]>
 }

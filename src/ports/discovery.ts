@@ -5,7 +5,7 @@ import type { Address } from '../core/ip/address.ts'
 import type { Rng } from '../core/step/rng.ts'
 import type { Clock } from './clock.ts'
 
-export type DiscoveryEvent = Extract<Event, { type: 'neighbours-heard' | 'trouble-reported' }>
+export type DiscoveryEvent = Extract<Event, { type: 'neighbours-heard' | 'problem-reported' }>
 
 export interface DiscoveryOptions {
   readonly cluster: string

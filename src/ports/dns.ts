@@ -2,9 +2,9 @@
 
 import type { Lease } from '../core/addresses/lease.ts'
 import type { Address } from '../core/ip/address.ts'
-import type { Door } from './listener.ts'
+import type { Listener } from './listener.ts'
 
-export interface DnsServer extends Door {
+export interface DnsServer extends Listener {
   /** Returns the resolver settings for the container that has these leases, or undefined if no query would arrive. */
   settingsFor(
     leases: readonly Lease[],

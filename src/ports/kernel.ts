@@ -27,7 +27,7 @@ import type { Answer } from './answer.ts'
 
 export type KernelEvent = Extract<
   Event,
-  { type: 'kernel-changed' | 'kernel-overrun' | 'trouble-reported' }
+  { type: 'kernel-changed' | 'kernel-overrun' | 'problem-reported' }
 >
 
 export interface KernelScope {

@@ -1,6 +1,6 @@
 /** A socket on which the agent serves requests. */
 
-export interface Door {
+export interface Listener {
   /** Finishes running requests within a short time, cancels the rest, and removes the socket. */
   close(): Promise<void>
 }
@@ -10,7 +10,7 @@ export function unusable(
   { code, message }: { readonly code?: string; readonly message: string },
   { host, port }: { readonly host: string; readonly port: number },
   flag: string,
-): readonly [problem: string, mend: string] {
+): readonly [problem: string, fix: string] {
   const place = host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
   return [
     `cannot listen on ${place} (${code ?? message})`,

@@ -1,12 +1,12 @@
 /** Reports a condition when it begins, changes or ends. */
 
-import type { Trouble } from '../core/event.ts'
+import type { ProblemReport } from '../core/event.ts'
 import { reasonOf } from './thrown.ts'
 
 /** The returned function expects what is wrong, or undefined or an empty text if nothing is. */
-export function troubleReporter(
-  tell: (trouble: Trouble) => void,
-  condition: Pick<Trouble, 'code' | 'subject'>,
+export function problemReporter(
+  tell: (report: ProblemReport) => void,
+  condition: Pick<ProblemReport, 'code' | 'subject'>,
 ): (thrown: unknown) => void {
   let told = ''
   return (thrown = '') => {

@@ -1,7 +1,7 @@
 /** Stores what must survive a restart: the cluster's records and the leases. */
 
 import type { LeaseChange } from '../core/addresses/lease.ts'
-import type { OwnState, Snapshot } from '../core/effect.ts'
+import type { OwnState, StoredState } from '../core/effect.ts'
 import type { Carried } from '../core/sync-message.ts'
 import type { Answer } from './answer.ts'
 
@@ -10,7 +10,7 @@ export interface Store {
    * Returns the stored state, or an empty one. Throws a StoreError if a file is damaged, too new, or from another
    * identity, so that nothing is lost silently.
    */
-  load(): Promise<Omit<Snapshot, 'leases'>>
+  load(): Promise<Omit<StoredState, 'leases'>>
   /** Resolves when the state would survive a power cut. A crash leaves either the old or the new state. */
   persistOwn(own: OwnState): Answer<void>
   /** Writes a cache. A crash may lose the latest state, but never leaves half of it. */

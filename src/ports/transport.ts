@@ -21,7 +21,7 @@ export type TransportEvent = Extract<
       | 'gossip-received'
       | 'sync-received'
       | 'digest-heard'
-      | 'trouble-reported'
+      | 'problem-reported'
   }
 >
 

@@ -12,10 +12,10 @@ export class AgentOperator implements Operator {
   #nextId = 1
   #isClosed = false
 
-  constructor(ways: Pick<Operator, 'view' | 'watch'> & { push: (event: Event) => void }) {
-    this.view = ways.view
-    this.watch = ways.watch
-    this.#push = ways.push
+  constructor(ports: Pick<Operator, 'view' | 'watch'> & { push: (event: Event) => void }) {
+    this.view = ports.view
+    this.watch = ports.watch
+    this.#push = ports.push
   }
 
   command(command: Command): Promise<CommandResult> {

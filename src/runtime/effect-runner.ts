@@ -72,12 +72,12 @@ export class EffectRunner {
           'leases-persisted',
         )
       }
-      case 'look-for-containers':
+      case 'inspect-containers':
         return this.#ask(
-          containers.look(effect.questions),
-          (answers) => ({ type: 'containers-looked-for', answers }),
+          containers.inspect(effect.questions),
+          (answers) => ({ type: 'containers-inspected', answers }),
           // Without an answer nothing is freed.
-          () => ({ type: 'containers-looked-for', answers: [] }),
+          () => ({ type: 'containers-inspected', answers: [] }),
         )
       case 'probe-addresses':
         // Takes seconds, so other kernel requests do not wait for it.
@@ -259,8 +259,8 @@ export class EffectRunner {
 const unreadable = (reason: string): Event => ({ type: 'kernel-unreadable', reason })
 
 const unwritable = (reason: string): Event => ({
-  type: 'trouble-reported',
-  trouble: { code: 'store-unwritable', subject: 'known nodes', reason, active: reason !== '' },
+  type: 'problem-reported',
+  report: { code: 'store-unwritable', subject: 'known nodes', reason, active: reason !== '' },
 })
 
 /** An end must be announced before it happens. */

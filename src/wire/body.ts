@@ -3,7 +3,7 @@
  * on.
  */
 
-import { paperLimits } from '../core/admission/credential.ts'
+import { credentialLimits } from '../core/admission/credential.ts'
 import { bitsOf } from '../core/ip/address.ts'
 import { type AddressList, isWellFormed } from '../core/ip/address-list.ts'
 import type { Pool } from '../core/ip/pool.ts'
@@ -229,7 +229,7 @@ function tombstoneFrom(
 const certificateFrom = ({ certificate }: Record<string, unknown>): { certificate?: Uint8Array } =>
   certificate === undefined
     ? {}
-    : { certificate: bytes(certificate, paperLimits.bytes, 'the certificate') }
+    : { certificate: bytes(certificate, credentialLimits.bytes, 'the certificate') }
 
 function versionFrom(value: unknown): Version {
   const [incarnation, seqno] = list(value, 2, 'version', (part) =>

@@ -1,6 +1,6 @@
 /** Converts between bytes and typed values. Decoding never throws and keeps no reference to its input. */
 
-import { paperLimits } from '../core/admission/credential.ts'
+import { credentialLimits } from '../core/admission/credential.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { PathMessage } from '../core/paths/probe.ts'
 import { pathSteps } from '../core/paths/probe.ts'
@@ -134,7 +134,7 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
     case 'trust':
       return pack([message.type, message.digest, message.asks])
     case 'papers':
-      return pack([message.type, message.papers])
+      return pack([message.type, message.credentials])
     case 'clock':
       return pack([message.type, message.wallMs])
     case 'nat':
@@ -212,10 +212,10 @@ function messageFrom(
     case 'trust':
       return { type, digest: digest(fields[1]), asks: flag(fields[2], 'asks') }
     case 'papers': {
-      const papers = list(fields[1], paperLimits.sent, 'papers', (value) =>
-        bytes(value, paperLimits.bytes, 'a paper'),
+      const credentials = list(fields[1], credentialLimits.sent, 'papers', (value) =>
+        bytes(value, credentialLimits.bytes, 'a credential'),
       )
-      return { type, papers }
+      return { type, credentials }
     }
     case 'nat':
       return { type, dialled: text(fields[1], 128, 'a multiaddr'), outside: addressFrom(fields[2]) }

@@ -1,12 +1,12 @@
-/** Encodes the operator's papers as bytes and text: certificates, revocations and join tokens. Reading never throws. */
+/** Encodes the operator's credentials as bytes and text: certificates, revocations and join tokens. Reading never throws. */
 
 import { sign } from 'node:crypto'
 import {
   type Certificate,
-  type Paper,
-  type PaperFault,
-  paperLimits,
-  type ReadPaper,
+  type Credential,
+  type CredentialFault,
+  credentialLimits,
+  type ReadCredential,
   type Revocation,
 } from '../core/admission/credential.ts'
 import { type NodeId, recordLimits } from '../core/records/record.ts'
@@ -53,36 +53,36 @@ export function certifyBy(token: Token, node: NodeId, name: string): Uint8Array 
   return signed(certificatePayload(content, token.bytes), token.keys)
 }
 
-/** Accepts papers of these operators, given as 32-byte keys, or of any operator if the list is empty. */
-export function paperReader(operators: readonly Uint8Array[]): ReadPaper {
+/** Accepts credentials of these operators, given as 32-byte keys, or of any operator if the list is empty. */
+export function credentialReader(operators: readonly Uint8Array[]): ReadCredential {
   const isOperator = (key: Uint8Array): boolean =>
     operators.length === 0 || operators.some((each) => Buffer.compare(each, key) === 0)
-  const known = new Map<string, Paper | PaperFault>()
+  const known = new Map<string, Credential | CredentialFault>()
   return (packed) => {
-    if (packed.length > paperLimits.bytes) return 'malformed'
+    if (packed.length > credentialLimits.bytes) return 'malformed'
     const hash = hashOf(packed)
     const before = known.get(hash)
     if (before !== undefined) return before
-    const paper = read(new Uint8Array(packed), hash, isOperator)
-    // Only valid papers are cached, so that strangers cannot displace them.
-    if (typeof paper === 'object') {
+    const credential = read(new Uint8Array(packed), hash, isOperator)
+    // Only valid credentials are cached, so that strangers cannot displace them.
+    if (typeof credential === 'object') {
       if (known.size >= rememberedMax) known.clear()
-      known.set(hash, paper)
+      known.set(hash, credential)
     }
-    return paper
+    return credential
   }
 }
 
-const rememberedMax = 4 * paperLimits.kept
+const rememberedMax = 4 * credentialLimits.kept
 
 function read(
   packed: Uint8Array,
   hash: string,
   isOperator: (key: Uint8Array) => boolean,
-): Paper | PaperFault {
+): Credential | CredentialFault {
   try {
     const { payload, publicKey } = opened(packed)
-    const fields = row(unpack(payload), 10, 'a paper')
+    const fields = row(unpack(payload), 10, 'a credential')
     if (fields[0] === 'revocation') {
       const content = revocationFrom(fields)
       if (!isSame(payload, revocationPayload(content))) return 'malformed'
@@ -93,7 +93,7 @@ function read(
     if (fields[0] !== 'certificate') return 'malformed'
     const content = certificateFrom(fields)
     const tokenBytes =
-      fields[9] === null ? undefined : bytes(fields[9], paperLimits.bytes, 'a token')
+      fields[9] === null ? undefined : bytes(fields[9], credentialLimits.bytes, 'a token')
     if (!isSame(payload, certificatePayload(content, tokenBytes))) return 'malformed'
     if (!tokenBytes) {
       return isOperator(publicKey)
@@ -187,7 +187,7 @@ const tokenPayload = (grant: Grant, publicKey: Uint8Array): Uint8Array =>
 
 function certificateFrom(fields: readonly unknown[]): Omit<Certificate, 'kind' | 'token'> {
   const [, , cluster, serial, node, name, pinned, announce, notAfterMs] = fields
-  const prefixes = list(pinned, paperLimits.pinned, 'pinned', (each) =>
+  const prefixes = list(pinned, credentialLimits.pinned, 'pinned', (each) =>
     canonicalPrefix(each, 'a pinned prefix'),
   )
   if (prefixes.length === 2 && prefixes[0]?.family === prefixes[1]?.family)
@@ -198,7 +198,7 @@ function certificateFrom(fields: readonly unknown[]): Omit<Certificate, 'kind' |
     node: text(node, 64, 'node') as NodeId,
     name: printable(name, recordLimits.nameLength, 'name'),
     pinned: prefixes,
-    announce: list(announce, paperLimits.announce, 'announce', (each) =>
+    announce: list(announce, credentialLimits.announce, 'announce', (each) =>
       canonicalPrefix(each, 'an announced prefix'),
     ),
     notAfterMs: timeFrom(notAfterMs),
@@ -239,20 +239,20 @@ const timeFrom = (value: unknown): number | undefined =>
 const isSame = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0
 
 const marks = {
-  paper: 'starling-paper:',
+  credential: 'starling-paper:',
   token: 'starling-token:',
   operator: 'starling-operator:',
 } as const
 
-export const paperText = (packed: Uint8Array): string => `${marks.paper}${base64(packed)}`
+export const credentialText = (packed: Uint8Array): string => `${marks.credential}${base64(packed)}`
 
-/** Returns all papers in a text, one per line. Ignores lines for people. Returns undefined if a paper is invalid. */
-export function papersIn(written: string): Uint8Array[] | undefined {
+/** Returns all credentials in a text, one per line. Ignores lines for people. Returns undefined if a credential is invalid. */
+export function credentialsIn(written: string): Uint8Array[] | undefined {
   const found: Uint8Array[] = []
   for (const line of written.split('\n').map((each) => each.trim())) {
     if (line === '' || line.startsWith('#')) continue
-    const packed = marked(line, marks.paper)
-    if (!packed || packed.length > paperLimits.bytes) return undefined
+    const packed = marked(line, marks.credential)
+    if (!packed || packed.length > credentialLimits.bytes) return undefined
     found.push(packed)
   }
   return found
@@ -264,10 +264,10 @@ export const tokenText = ({ keys, bytes: packed }: Token): string =>
 /** Returns undefined if the text is not a token. The cluster checks who signed it. */
 export function parseToken(written: string): Token | undefined {
   const packed = marked(written.trim(), marks.token)
-  if (!packed || packed.length > paperLimits.bytes) return undefined
+  if (!packed || packed.length > credentialLimits.bytes) return undefined
   try {
     const [seed, of] = list(unpack(packed), 2, 'a token', (part) =>
-      bytes(part, paperLimits.bytes, 'a token'),
+      bytes(part, credentialLimits.bytes, 'a token'),
     )
     if (seed?.length !== 32 || !of) return undefined
     const keys = keyPairFromSeed(seed)

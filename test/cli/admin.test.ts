@@ -6,7 +6,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, it } from 'node:test'
 import { openOperator } from '../../src/cli/operator-key.ts'
-import { paperReader, papersIn, parseOperator, parseToken } from '../../src/wire/credential.ts'
+import {
+  credentialReader,
+  credentialsIn,
+  parseOperator,
+  parseToken,
+} from '../../src/wire/credential.ts'
 import { savings } from '../config/files/savings.ts'
 import { nodeOf } from '../core/specimens.ts'
 import { type FakeAgent, startFakeAgent } from './fake-agent.ts'
@@ -33,11 +38,11 @@ async function sign(...words: readonly string[]): Promise<string> {
 }
 
 function readOne(written: string) {
-  const [bytes] = papersIn(written) ?? []
+  const [bytes] = credentialsIn(written) ?? []
   assert.ok(bytes)
-  const paper = paperReader([operatorKey])(bytes)
-  assert.ok(typeof paper === 'object', String(paper))
-  return paper
+  const credential = credentialReader([operatorKey])(bytes)
+  assert.ok(typeof credential === 'object', String(credential))
+  return credential
 }
 
 describe('starling admin', () => {
@@ -55,20 +60,20 @@ describe('starling admin', () => {
   it('signs what it is told about a node', async () => {
     const prefixes = ['--prefix', '172.16.4.0/22', 'fd00:1::/64']
     const announce = ['--announce', '10.9.0.0/16,10.8.0.0/16']
-    const paper = readOne(
+    const credential = readOne(
       await sign('admit', node, '--name', 'h7', ...prefixes, ...announce, '--until', '2999-01-31'),
     )
-    assert.ok(paper.kind === 'certificate')
+    assert.ok(credential.kind === 'certificate')
     assert.deepEqual(
-      [paper.node, paper.name, paper.cluster, paper.notAfterMs],
+      [credential.node, credential.name, credential.cluster, credential.notAfterMs],
       [node, 'h7', 'blue', Date.UTC(2999, 0, 31)],
     )
     assert.deepEqual(
-      paper.pinned.map(({ text }) => text),
+      credential.pinned.map(({ text }) => text),
       ['172.16.4.0/22', 'fd00:1::/64'],
     )
     assert.deepEqual(
-      paper.announce.map(({ text }) => text),
+      credential.announce.map(({ text }) => text),
       ['10.9.0.0/16', '10.8.0.0/16'],
     )
   })
@@ -121,10 +126,10 @@ describe('starling admin', () => {
     ] as const) {
       const file = join(directory, `${kind}.json`)
       await sign(...words, '--json', '--out', file)
-      const { papers } = JSON.parse((await run(['admin', 'show', file, '--json'])).out)
+      const { papers: credentials } = JSON.parse((await run(['admin', 'show', file, '--json'])).out)
       const count = kind === 'token' ? 2 : 1
       assert.deepEqual(
-        papers.map((paper: { kind: string }) => paper.kind),
+        credentials.map((credential: { kind: string }) => credential.kind),
         Array(count).fill(kind),
       )
     }
@@ -139,8 +144,8 @@ describe('starling admin', () => {
       assert.ok(typeof operator === 'object', `${way}: ${operator}`)
     }
     const file = join(directory, 'saved')
-    const { paper } = JSON.parse(await sign('revoke', node, '--json'))
-    for (const text of [`\uFEFF# by Windows\r\n${paper}\r\n`, `"${paper}"\n`]) {
+    const { paper: credential } = JSON.parse(await sign('revoke', node, '--json'))
+    for (const text of [`\uFEFF# by Windows\r\n${credential}\r\n`, `"${credential}"\n`]) {
       writeFileSync(file, text, 'utf16le')
       assert.match((await run(['admin', 'show', file])).out, /revocation +12D3/)
     }
@@ -194,15 +199,15 @@ describe('starling admin install', () => {
 
   it("gives the file's contents to the agent, and prints its answer", async () => {
     const file = join(directory, 'paper')
-    const { paper } = JSON.parse(await sign('admit', node, '--name', 'h7', '--json'))
-    for (const written of [`${paper}\n`, JSON.stringify({ paper })]) {
+    const { paper: credential } = JSON.parse(await sign('admit', node, '--name', 'h7', '--json'))
+    for (const written of [`${credential}\n`, JSON.stringify({ paper: credential })]) {
       writeFileSync(file, written)
       const { code, out } = await run(['admin', 'install', file, '--socket', agent.socket])
       assert.equal(code, 0)
       assert.match(out, /did install/)
       const command = agent.commands.at(-1)
       assert.ok(command?.type === 'install')
-      assert.deepEqual(command.papers, papersIn(paper))
+      assert.deepEqual(command.credentials, credentialsIn(credential))
     }
   })
 

@@ -54,7 +54,7 @@ test('every command has a section, and every section is a command', async () => 
 /** This id belongs to no other node of the tests. */
 const nodeId = nodeOf(1).id
 const operator = ['--dir', join(directory, 'operator')]
-const paper = join(directory, 'paper')
+const credential = join(directory, 'paper')
 const places = ['--bin-dir', directory, '--conf-dir', directory]
 /** Hangs up, so that the dry run has a problem to print. */
 const seed = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
@@ -99,8 +99,8 @@ const lines: Readonly<Record<Exclude<Answered, 'watch'>, readonly string[]>> = {
   'admin admit': ['admin', 'admit', nodeId, '--name', 'b', ...operator],
   'admin revoke': ['admin', 'revoke', nodeId, ...operator],
   'admin token': ['admin', 'token', ...operator],
-  'admin show': ['admin', 'show', paper],
-  'admin install': ['admin', 'install', paper],
+  'admin show': ['admin', 'show', credential],
+  'admin install': ['admin', 'install', credential],
 }
 
 const seen = new Set<Field>()
@@ -160,5 +160,5 @@ async function json(words: readonly string[]): Promise<unknown> {
 
 async function writePaper(): Promise<void> {
   const words = ['--name', 'b', '--prefix', '172.16.4.0/22', '--announce', '10.9.0.0/16']
-  await run(['admin', 'admit', nodeId, ...words, ...operator, '--out', paper])
+  await run(['admin', 'admit', nodeId, ...words, ...operator, '--out', credential])
 }

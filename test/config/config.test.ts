@@ -28,11 +28,11 @@ function configured(args: readonly string[], env: Record<string, string> = {}): 
   return result.config
 }
 
-/** Returns the problems as `where: message; mend`. */
+/** Returns the problems as `where: message; fix`. */
 function refused(args: readonly string[], env: Record<string, string> = {}): string[] {
   const result = load(args, env)
   assert.ok(!result.ok, 'it was accepted')
-  return result.problems.map(({ where, message, mend }) => `${where}: ${message}; ${mend}`)
+  return result.problems.map(({ where, message, mend: fix }) => `${where}: ${message}; ${fix}`)
 }
 
 let files = 0
@@ -292,14 +292,14 @@ describe('a file that a person wrote', () => {
 
   test('that was cut off starts no agent', () => {
     const empty = file(' \n')
-    for (const [flag, mend] of [
+    for (const [flag, fix] of [
       ['--config', /write settings/],
       ['--cluster-key-file', /write the cluster's key/],
     ] as const) {
       const problems = refused([flag, empty])
       assert.equal(problems.length, 1, `${problems}`)
       assert.ok(problems[0]?.startsWith(`${empty}: is empty; `), problems[0])
-      assert.match(problems[0] ?? '', mend)
+      assert.match(problems[0] ?? '', fix)
     }
     // This is how a change of keys ends.
     const { clusterKeysAccepted } = configured([

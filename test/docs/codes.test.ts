@@ -40,17 +40,17 @@ const problem = (code: string, message: ProblemMessage): string =>
       // Only errors are marked, because most are warnings.
       ...(levelsOf(message).includes('error') ? ['- Level: error'] : []),
       `- Check: ${message.check}`,
-      `- Fix: ${message.fix ?? mendOf(message)}`,
+      `- Fix: ${message.fix ?? fixOf(message)}`,
       ...(factsOf(message).length > 0 ? [`- Facts: ${factsIn(message)}`] : []),
     ].join('\n'),
   ].join('\n\n')
 
 /** Returns the message's own advice, as a sentence about any node. */
-function mendOf(message: ProblemMessage): string {
-  const mends = new Set(message.examples.map((note) => message.describe(note).mend))
-  const [mend = ''] = mends
-  assert.equal(mends.size, 1, `${mend}: one of several, so the problem needs a fix of its own`)
-  const text = mend.replace(/\b12D3KooW\w+/g, 'NODE-ID')
+function fixOf(message: ProblemMessage): string {
+  const fixes = new Set(message.examples.map((note) => message.describe(note).fix))
+  const [fix = ''] = fixes
+  assert.equal(fixes.size, 1, `${fix}: one of several, so the problem needs a fix of its own`)
+  const text = fix.replace(/\b12D3KooW\w+/g, 'NODE-ID')
   const isCommand = /^(starling|ip) /.test(text)
   return `${isCommand ? text : text.charAt(0).toUpperCase() + text.slice(1)}.`
 }

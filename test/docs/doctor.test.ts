@@ -15,10 +15,10 @@ function tables(): string {
     .map((group) => {
       const rows = checks
         .filter((check) => check.group === group)
-        .map(({ code, wrong, mend }) => `| \`${code}\` | ${wrong} | ${mend} |`)
+        .map(({ code, wrong, fix }) => `| \`${code}\` | ${wrong} | ${fix} |`)
       return [
         `\n### ${group}\n`,
-        '| code | warns or fails | mend |',
+        '| code | warns or fails | fix |',
         '| --- | --- | --- |',
         ...rows,
         '',

@@ -51,9 +51,9 @@ async function idOf(host: LabHost): Promise<string> {
   return until(`${host.name} answers`, async () => (await statusOf(host))?.node)
 }
 
-async function install(host: LabHost, paper: string): Promise<string> {
+async function install(host: LabHost, credential: string): Promise<string> {
   const file = join(host.directory, 'paper')
-  await writeFile(file, paper)
+  await writeFile(file, credential)
   const { exitCode, stdout, stderr } = await host.cli('admin', 'install', file)
   assert.equal(exitCode, 0, stderr)
   return stdout

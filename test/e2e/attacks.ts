@@ -7,11 +7,11 @@ import { byArena, type Case, cases } from '../../simulations/hostile/cases.ts'
 import { requireLabMachine } from '../../simulations/lab/iproute.ts'
 
 /** Tests all attacks that this part of an agent defends against, and those that share agents with them. */
-export function testAttacks(mends: Case['mends']): void {
-  suite(`an attacker, and the ${mends}`, () => {
+export function testAttacks(fixes: Case['fixes']): void {
+  suite(`an attacker, and the ${fixes}`, () => {
     requireLabMachine()
 
-    for (const together of byArena(cases).filter(([first]) => first.mends === mends)) {
+    for (const together of byArena(cases).filter(([first]) => first.fixes === fixes)) {
       // The first test plays all attacks of its arena. Each test reports one result.
       let outcomes: ReturnType<typeof attackAgents> | undefined
       for (const [index, one] of together.entries()) {

@@ -167,7 +167,7 @@ test('containers of two hosts get addresses and reach each other, even after res
     assert.equal((await there.ping(again)).received, 3)
   }))
 
-test("dockerd's FORWARD DROP is reported, and --open-forward mends it, also through the tunnel", () =>
+test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also through the tunnel", () =>
   withDockerds(
     'docker-open',
     2,

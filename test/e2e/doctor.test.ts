@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import type { Line, Verdict, Way } from '../../src/cli/doctor/check.ts'
+import type { GatewayProbe, Line, Verdict } from '../../src/cli/doctor/check.ts'
 import { checks } from '../../src/cli/doctor/checks.ts'
 import { firewalldTable } from './firewalld.ts'
 import { converged, programOfVersion, shell, subnetOf, withLab } from './lab.ts'
@@ -16,7 +16,7 @@ import { converged, programOfVersion, shell, subnetOf, withLab } from './lab.ts'
 interface Report {
   readonly verdict: Verdict
   readonly lines: readonly Line[]
-  readonly reachability: readonly Way[]
+  readonly reachability: readonly GatewayProbe[]
 }
 
 interface Run {
@@ -182,9 +182,9 @@ test('without an agent, each line describes the real host, whatever is wrong wit
     })
 
     // The advice in these lines fixes the problem.
-    for (const { code, mend } of everything.lines) {
+    for (const { code, mend: fix } of everything.lines) {
       if (code === 'forward-chain')
-        await shell(host, mend.replace('start the agent with --open-forward; or ', ''))
+        await shell(host, fix.replace('start the agent with --open-forward; or ', ''))
     }
     // This is firewalld's table after the advised fix.
     await shell(host, 'nft delete table inet firewalld')

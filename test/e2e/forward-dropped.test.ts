@@ -13,7 +13,7 @@ async function reported({ host }: Side): Promise<string> {
 const chain = (rules: string) =>
   `nft 'table inet own { chain c { type filter hook forward priority 0; ${rules}; }; }'`
 
-test('a policy that drops is a problem until it is mended, and --open-forward mends it', () =>
+test('a policy that drops is a problem until it is fixed, and --open-forward fixes it', () =>
   withLab('dropped', async (lab) => {
     const [near, far] = await startPair(lab, { lan: 1 })
     const { host } = near

@@ -29,12 +29,12 @@ const seenBy = async (viewer: LabHost, { name }: LabHost) =>
   (await viewer.ask('Peers')).peers.find((peer) => peer.name === name)
 
 /** The first advice may be another one, because a host needs some connections to learn that it is hidden. */
-const advises = (host: LabHost, code: string, mend: RegExp) =>
+const advises = (host: LabHost, code: string, fix: RegExp) =>
   until(
-    `${host.name} reports ${code}, always with the advice ${mend}`,
+    `${host.name} reports ${code}, always with the advice ${fix}`,
     async () => {
       const problems = (await statusOf(host))?.problems.filter((one) => one.code === code) ?? []
-      return problems.length > 0 && problems.every((one) => mend.test(one.mend))
+      return problems.length > 0 && problems.every((one) => fix.test(one.mend))
     },
     60_000,
   )

@@ -20,7 +20,7 @@ import type { Lab } from '../../simulations/lab/topology.ts'
 import { prefixOf } from '../../simulations/literal.ts'
 import type { ProblemCode } from '../../src/core/note.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
-import { operatorText, paperText, signCertificate } from '../../src/wire/credential.ts'
+import { credentialText, operatorText, signCertificate } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import { inNamespace } from '../adapters/netlink/in-namespace.ts'
 import type { Line, Place } from './insider.ts'
@@ -64,7 +64,7 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
   ])
   await host.startAgent([...options, '--masquerade', '--open-forward'], hidden)
   await host.note('claim-confirmed')
-  const mend = (...words: string[]) =>
+  const fix = (...words: string[]) =>
     run('nsenter', [`--mount=/proc/${host.agentPid}/ns/mnt`, ...words])
 
   await t.test("a veth has the bridge's name", async () => {
@@ -83,7 +83,7 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
   })
   await t.test('the firewall programs are missing', async () => {
     assert.match(await shows(host, 'firewall-failed'), /the program (nft|iptables) is not there/)
-    await mend('umount', '/usr/sbin')
+    await fix('umount', '/usr/sbin')
     await ends(host, 'firewall-failed')
   })
   await t.test('anybody who reaches its public address may join', async () => {
@@ -114,7 +114,7 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
         operator,
       )
     const file = join(host.directory, 'paper')
-    await writeFile(file, paperText(sign(1, [], Date.now() + 100 * 3_600_000)))
+    await writeFile(file, credentialText(sign(1, [], Date.now() + 100 * 3_600_000)))
     await host.stopAgent()
     const signed = ['--operator-key', operatorText(operator.publicKey), '--certificate-file', file]
     await host.startAgent([...options, ...signed, '--announce', '10.70.0.0/24'])

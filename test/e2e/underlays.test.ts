@@ -79,7 +79,7 @@ async function judge(lab: Lab, underlay: Underlay): Promise<void> {
 /** Flags and commands are taken as printed, and must be accepted. */
 async function followAdvice(
   lab: Lab,
-  { advice, advisers, mend = {}, options = [] }: Underlay,
+  { advice, advisers, mend: fix = {}, options = [] }: Underlay,
   start: (host: LabHost, flags: readonly string[]) => Promise<void>,
 ): Promise<void> {
   if (!advice) return
@@ -95,7 +95,7 @@ async function followAdvice(
     )
     assert.match((await lab.hosts[0]?.cli('explain', ...gateways))?.stdout ?? '', /get no answer/)
   }
-  await run(lab, mend)
+  await run(lab, fix)
   for (const [at, host] of hosts.entries()) {
     for (const printed of advised[at] ?? []) {
       const [first, ...words] = printed.split(' ')
@@ -208,7 +208,7 @@ const adviceOf = (host: LabHost, advice: RegExp): Promise<string[]> =>
   until(`${host.name} advises ${advice}`, async () => {
     const { problems = [] } = (await statusOf(host)) ?? {}
     const found = problems
-      .map(({ code, message, mend }) => advice.exec(`[${code}] ${message} ${mend}`))
+      .map(({ code, message, mend: fix }) => advice.exec(`[${code}] ${message} ${fix}`))
       .filter((match) => match !== null)
     return found.length > 0
       ? [...new Set(found.flatMap(([, printed]) => printed ?? []))]

@@ -14,7 +14,7 @@ import { leaseOf } from '../../src/adapters/store/lease-database.ts'
 import { type Body, isRecord } from '../../src/core/records/record.ts'
 import { type BodyReader, decodeBody, encodeBody } from '../../src/wire/body.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
-import { papersIn, paperText, parseToken, tokenText } from '../../src/wire/credential.ts'
+import { credentialsIn, credentialText, parseToken, tokenText } from '../../src/wire/credential.ts'
 import { pack, unpack } from '../../src/wire/packing.ts'
 import { MalformedError, Parsed } from '../../src/wire/shape.ts'
 import { wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
@@ -86,7 +86,7 @@ const messages = [
     relayed: { from: author.id, to: nodeOf(2).id },
   }),
   encodeMessage({ type: 'trust', digest: root, asks: true }),
-  encodeMessage({ type: 'papers', papers: [certificateFor(author)] }),
+  encodeMessage({ type: 'papers', credentials: [certificateFor(author)] }),
 ]
 const own = {
   entry: entries[0],
@@ -94,7 +94,7 @@ const own = {
   announced: [prefixOf('10.9.0.0/16')],
   gateways: [{ link: 'starling0', address: addressOf('172.16.4.1'), length: 22 }],
   certificate: certificateFor(author),
-  papers: [revocationOf(author)],
+  credentials: [revocationOf(author)],
 }
 const row = {
   ...{ address: '172.16.4.2', subnet: '172.16.4.0/22', door: 'cni', network: 'n', id: 'c1' },
@@ -111,8 +111,10 @@ const reader: BodyReader = {
   },
 }
 
-const papers = [certificateFor(author), revocationOf(author), byToken(tokenOf(1), author)]
-const papersText = Buffer.from(`${paperText(certificateFor(author))}\n${tokenText(tokenOf(1))}`)
+const credentials = [certificateFor(author), revocationOf(author), byToken(tokenOf(1), author)]
+const credentialsText = Buffer.from(
+  `${credentialText(certificateFor(author))}\n${tokenText(tokenOf(1))}`,
+)
 
 /** Half of the inputs are changed values, packed. The other half are packed values with changed bytes. */
 const packedChange = (value: unknown, chance: Chance): Uint8Array =>
@@ -154,16 +156,16 @@ fuzz({
     const read = allowing([MalformedError], () => knownFrom(mutateValue(packKnown(one), chance)))
     if (read) assert.deepEqual(knownFrom(packKnown(read)), read)
   },
-  paper(chance) {
-    const bytes = mutateBytes(chance.of(papers), chance)
-    const paper = read(bytes)
-    if (typeof paper === 'object')
-      assert.ok(papers.some((each) => Buffer.compare(each, bytes) === 0))
+  credential(chance) {
+    const bytes = mutateBytes(chance.of(credentials), chance)
+    const credential = read(bytes)
+    if (typeof credential === 'object')
+      assert.ok(credentials.some((each) => Buffer.compare(each, bytes) === 0))
   },
   'papers as text'(chance) {
-    const changed = Buffer.from(mutateBytes(papersText, chance)).toString('latin1')
+    const changed = Buffer.from(mutateBytes(credentialsText, chance)).toString('latin1')
     for (const line of changed.split('\n')) {
-      papersIn(line)
+      credentialsIn(line)
       parseToken(line)
     }
   },

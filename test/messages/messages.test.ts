@@ -22,7 +22,7 @@ test('each problem says how to check it, and what to do', () => {
   for (const [code, message] of messages) {
     if (!isProblem(message)) continue
     assert.match(message.check, /`[^`]+`/, `${code}: a command that checks`)
-    for (const note of message.examples) assert.notEqual(message.describe(note).mend, '', code)
+    for (const note of message.examples) assert.notEqual(message.describe(note).fix, '', code)
   }
 })
 
@@ -30,8 +30,8 @@ test('meanings are sentences, and messages and advice are lines without a full s
   for (const [code, message] of messages) {
     assert.match(message.meaning, sentences, code)
     for (const note of message.examples) {
-      const { message: text, mend } = message.describe(note)
-      for (const line of [text, mend]) assert.doesNotMatch(line, /\.$|\n/, code)
+      const { message: text, fix } = message.describe(note)
+      for (const line of [text, fix]) assert.doesNotMatch(line, /\.$|\n/, code)
       assert.notEqual(text, '', code)
     }
   }
@@ -44,8 +44,8 @@ test('meanings are sentences, and messages and advice are lines without a full s
 test('advice to evict gives the id, because nodes can share both name and address', () => {
   const advised = [...messages].flatMap(([code, message]) => {
     return message.examples.flatMap((note) => {
-      const { message: text, mend } = message.describe(note)
-      const nodes = `${text} ${mend}`.match(/(?<=starling (evict|admin (admit|revoke)) )[^\s,)]+/g)
+      const { message: text, fix } = message.describe(note)
+      const nodes = `${text} ${fix}`.match(/(?<=starling (evict|admin (admit|revoke)) )[^\s,)]+/g)
       return (nodes ?? []).map((node) => ({ code, node }))
     })
   })

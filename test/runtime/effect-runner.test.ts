@@ -115,7 +115,7 @@ class Ports {
       kernel,
       store,
       leases,
-      containers: { look: () => this.#asked('containers', []) },
+      containers: { inspect: () => this.#asked('containers', []) },
       probes: { send: () => undefined },
       firewall,
       transport,
@@ -308,7 +308,7 @@ describe('the known nodes', () => {
     ports.runner.perform([remember])
     await quiet()
     assert.deepEqual(
-      ports.events.map((event) => event.type === 'trouble-reported' && event.trouble),
+      ports.events.map((event) => event.type === 'problem-reported' && event.report),
       [
         { code: 'store-unwritable', subject: 'known nodes', reason: 'read-only', active: true },
         { code: 'store-unwritable', subject: 'known nodes', reason: '', active: false },

@@ -117,7 +117,7 @@ test('starling is a guest', (t) =>
     const inWeb = 'docker exec shop-web-1'
     const idOf = (host: DockerHost, name: string) => host.sh(`docker ps -qf name=${name}`)
     /** Runs the advice that `status` gives for a problem, after which all must be well. */
-    const mend = async (host: DockerHost, code: string): Promise<string> => {
+    const fix = async (host: DockerHost, code: string): Promise<string> => {
       const status = await eventually(host, 'starling status --json || true', new RegExp(code))
       const advice = JSON.parse(status).problems.find((one: { code: string }) => one.code === code)
       await host.sh(advice.mend)
@@ -132,7 +132,7 @@ test('starling is a guest', (t) =>
     await t.test('the guide connects web to db', async () => {
       await follow('Join the hosts')
       await h2.sh('docker system prune -f')
-      assert.equal(await mend(h2, 'docker-network-missing'), 'starling docker network starling')
+      assert.equal(await fix(h2, 'docker-network-missing'), 'starling docker network starling')
       assert.equal(await follow('Start the application'), 'web reaches db')
       assert.equal(await idOf(h1, 'shop-db'), '')
       await h2.sh(`docker run -d --name cache --network starling nginx
@@ -205,7 +205,7 @@ test('starling is a guest', (t) =>
       const dockerFirst = async () => {
         await h2.sh(`docker rm -f cache app; systemctl stop docker; systemctl stop starling
           systemctl start docker; systemctl start starling`)
-        assert.equal(await mend(h2, 'docker-containers-down'), 'docker start shop-db-1')
+        assert.equal(await fix(h2, 'docker-containers-down'), 'docker start shop-db-1')
       }
       await Promise.all([withoutAgent(), dockerFirst()])
       await eventually(h1, `${inWeb} ${whoIs('db:6379')}`, new RegExp(await idOf(h2, 'shop-db')))

@@ -37,10 +37,10 @@ story(
   { nodes: 3, open: 2 },
   (swarm) => {
     const server = swarm.host(1)
-    const mend = travelFaults['lost-dial-backs'](swarm, [server])
+    const fix = travelFaults['lost-dial-backs'](swarm, [server])
     swarm.referee.rest(10_000)
     assert.equal(natOf(server)?.outside.family, 6)
-    mend()
+    fix()
     swarm.onNote = ({ code }) => swarm.expect(code !== 'peer-disconnected', code)
     swarm.referee.rest(90_000)
     assert.equal(natOf(server), undefined)

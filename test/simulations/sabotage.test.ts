@@ -56,11 +56,11 @@ const announcement = later((swarm) => {
   swarm.command(swarm.host(0), { type: 'withdraw', prefix: prefixOf('10.9.0.0/24') })
 })
 const containers = later((swarm, host) => swarm.allocate(host, 2))
-const quietMinute = later((swarm) => swarm.stayQuiet('idle'))
+const quietMinute = later((swarm) => swarm.referee.stayQuiet('idle'))
 const resync = later((swarm, host) => {
-  swarm.keepTraffic(() => {
+  swarm.referee.keepTraffic(() => {
     swarm.command(host, { type: 'resync' })
-    swarm.endure('resync', 2_000)
+    swarm.referee.endure('resync', 2_000)
   })
 })
 const restart = later((swarm, host) => {
@@ -75,7 +75,7 @@ const merger: Story = {
   seeds: () => [],
   play: (swarm, harm) => {
     swarm.start(swarm.hosts, 0)
-    swarm.rest(settleMs)
+    swarm.referee.rest(settleMs)
     for (const host of swarm.hosts.slice(0, 2)) swarm.allocateAt(host, contested)
     harm()
     for (const host of swarm.hosts.slice(1)) host.connectNow(swarm.host(0))
@@ -90,7 +90,7 @@ const encrypted: Story = {
     forbidPlaintext(swarm)
     harm()
     swarm.command(swarm.host(1), { type: 'resync' })
-    swarm.rest(2_000)
+    swarm.referee.rest(2_000)
     swarm.settle('after', settleMs)
   },
 }
@@ -138,6 +138,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
       onView(host, ({ names }) => ({
         names: names && {
           revision: names.revision,
+          lacksRedirect: false,
           resolve: () => [],
           hasBelow: () => false,
           nameOf: () => undefined,
@@ -157,7 +158,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     says: /^it lost/,
     story: later((swarm, host) => {
       host.command({ type: 'resync' })
-      swarm.endure('resync', 2_000)
+      swarm.referee.endure('resync', 2_000)
     }),
     harm: giveUpAtResync,
   },
@@ -331,7 +332,7 @@ function violationsIn({ seeds = onlyFirst, play }: Story, harm: Sabotage['harm']
 function start(swarm: Swarm): void {
   swarm.start(swarm.hosts, 0)
   swarm.settle('start', settleMs)
-  swarm.rest(settleMs)
+  swarm.referee.rest(settleMs)
 }
 
 function giveUpAtResync(host: Host, swarm: Swarm): void {

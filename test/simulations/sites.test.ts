@@ -59,14 +59,14 @@ for (const [fault, harm] of [
     (swarm) => {
       const [a, b] = [swarm.host(2), swarm.host(3)]
       const first = nodeOf(a, b)?.paths[0]?.relay
-      const mend = harm(
+      const fix = harm(
         swarm,
         swarm.hosts.filter(({ name }) => name === first),
       )
       assert.ok(!reach(swarm, a, b))
       swarm.referee.rest(15_000)
       for (const other of swarm.hosts.slice(3)) assert.ok(reach(swarm, a, other), other.name)
-      mend()
+      fix()
       swarm.settle('mended')
       swarm.referee.rest(60_000)
       assert.notEqual(nodeOf(a, b)?.paths[0]?.relay, first)
@@ -93,7 +93,7 @@ story(
     const anew = swarm.setUpAnew(former)
     swarm.referee.rest(30_000)
     const down = open.agent?.view().problems.find(({ code }) => code === 'node-down')
-    const advice = down && messages.get(down.code)?.describe(down).mend
+    const advice = down && messages.get(down.code)?.describe(down).fix
     const [node = ''] = advice?.match(/(?<=starling evict )\S+/) ?? []
     swarm.command(open, { type: 'evict', node })
     swarm.referee.rest(90_000)

@@ -1,7 +1,7 @@
 /** Generates whole records and messages within the limits of the wire format. */
 
 import fc from 'fast-check'
-import { paperLimits } from '../../src/core/admission/credential.ts'
+import { credentialLimits } from '../../src/core/admission/credential.ts'
 import { type Address, address, bitsOf, type Family } from '../../src/core/ip/address.ts'
 import { type AddressList, packAddresses } from '../../src/core/ip/address-list.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
@@ -43,7 +43,7 @@ const certificate = fc.uint8Array({ maxLength: 200 })
 const certified = <B extends object>(body: fc.Arbitrary<B>): fc.Arbitrary<B> =>
   fc
     .tuple(body, fc.option(certificate, { nil: undefined }))
-    .map(([plain, paper]) => (paper ? { ...plain, certificate: paper } : plain))
+    .map(([plain, credential]) => (credential ? { ...plain, certificate: credential } : plain))
 
 const dialable: fc.Arbitrary<string> = fc
   .tuple(anyAddress, fc.integer({ min: 1, max: 65_535 }))
@@ -240,6 +240,6 @@ export const message: fc.Arbitrary<SyncMessage> = fc.oneof(
   plainRecord({ type: fc.constant('clock' as const), wallMs: natural }),
   plainRecord({
     type: fc.constant('papers' as const),
-    papers: fc.array(certificate, { maxLength: paperLimits.sent }),
+    credentials: fc.array(certificate, { maxLength: credentialLimits.sent }),
   }),
 )

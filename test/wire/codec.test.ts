@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import fc from 'fast-check'
 import { Packr } from 'msgpackr'
-import { paperLimits } from '../../src/core/admission/credential.ts'
+import { credentialLimits } from '../../src/core/admission/credential.ts'
 import { type Body, recordLimits, versionLimits } from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/sync-message.ts'
 import { decodeEnvelope, encodeBody, encodeEnvelope } from '../../src/wire/body.ts'
@@ -92,7 +92,7 @@ describe('an entry', () => {
         observer: most,
         state: 'host-down',
       })),
-      certificate: new Uint8Array(paperLimits.bytes),
+      certificate: new Uint8Array(credentialLimits.bytes),
       nat: { outside: addressOf('2001:db8:aaaa:bbbb::'), site: most },
       wireguard: {
         ...wireguardKeyOf(new Uint8Array(32), author.id).proven,

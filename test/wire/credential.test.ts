@@ -6,12 +6,12 @@ import fc from 'fast-check'
 import type { Certificate } from '../../src/core/admission/credential.ts'
 import {
   certifyBy,
+  credentialReader,
+  credentialsIn,
+  credentialText,
   makeToken,
   matches,
   operatorText,
-  paperReader,
-  papersIn,
-  paperText,
   parseOperator,
   parseToken,
   signCertificate,
@@ -37,9 +37,9 @@ import { signed } from './signed.ts'
 const a = nodeOf(1)
 
 function certificateIn(bytes: Uint8Array): Certificate {
-  const paper = read(bytes)
-  assert.ok(typeof paper === 'object' && paper.kind === 'certificate', String(paper))
-  return paper
+  const credential = read(bytes)
+  assert.ok(typeof credential === 'object' && credential.kind === 'certificate', String(credential))
+  return credential
 }
 
 const word = fc.string({ unit: 'grapheme', maxLength: 20 }).filter(isPrintable)
@@ -90,7 +90,7 @@ describe('a certificate', () => {
   it('of another operator, or signed by a node, is invalid in this cluster', () => {
     assert.equal(read(certificateFor(a, {}, stranger)), 'foreign-operator')
     assert.equal(read(certificateFor(a, {}, a.keys)), 'foreign-operator')
-    const both = paperReader([operator.publicKey, stranger.publicKey])
+    const both = credentialReader([operator.publicKey, stranger.publicKey])
     assert.equal(typeof both(certificateFor(a, {}, stranger)), 'object', 'one of several')
   })
 
@@ -112,7 +112,7 @@ describe('the reader of certificates, revocations and tokens', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 4_000 }), (bytes) => {
         assert.equal(typeof read(bytes), 'string')
-        papersIn(Buffer.from(bytes).toString('latin1'))
+        credentialsIn(Buffer.from(bytes).toString('latin1'))
         parseToken(Buffer.from(bytes).toString('latin1'))
         parseOperator(Buffer.from(bytes).toString('latin1'))
       }),
@@ -135,9 +135,12 @@ describe('the reader of certificates, revocations and tokens', () => {
   })
 
   it('distinguishes a revocation from a certificate', () => {
-    const paper = read(revocationOf(a, 7))
-    assert.ok(typeof paper === 'object' && paper.kind === 'revocation')
-    assert.deepEqual([paper.subject, paper.serial, paper.cluster], [a.id, 7, cluster])
+    const credential = read(revocationOf(a, 7))
+    assert.ok(typeof credential === 'object' && credential.kind === 'revocation')
+    assert.deepEqual(
+      [credential.subject, credential.serial, credential.cluster],
+      [a.id, 7, cluster],
+    )
     assert.equal(read(revocationOf(a, 7, stranger)), 'foreign-operator')
   })
 })
@@ -198,10 +201,10 @@ describe('a join token', () => {
 
 describe('the text form', () => {
   it('of certificates, tokens and keys is read as it was written', () => {
-    const papers = [certificateFor(a), revocationOf(a)]
-    const written = ['# for people', ...papers.map(paperText), ''].join('\n')
-    assert.deepEqual(papersIn(written), papers)
-    assert.equal(papersIn(`${written}\nsomething else`), undefined)
+    const credentials = [certificateFor(a), revocationOf(a)]
+    const written = ['# for people', ...credentials.map(credentialText), ''].join('\n')
+    assert.deepEqual(credentialsIn(written), credentials)
+    assert.equal(credentialsIn(`${written}\nsomething else`), undefined)
     const token = tokenOf(3)
     const parsed = parseToken(`${tokenText(token)}\n`)
     assert.deepEqual(parsed?.grant, token.grant)

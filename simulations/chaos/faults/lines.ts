@@ -40,17 +40,17 @@ export const cutRing: Play = async ({ site, fault, hosts }) => {
 /** Switches the links off one after the other and on again in reverse order. */
 export const swizzle: Play = async ({ site, fault, hosts }) => {
   const each = Math.max(stepMs, fault.forMs / (2 * hosts.length))
-  const mends: Mend[] = []
+  const fixes: Mend[] = []
   let isOver = false
   let count = 0
   const swizzling = (async () => {
     for (const [at, host] of hosts.entries()) {
-      mends.push(await cut(site, `${fault.id}_${at}`, isolating(site, [host])))
+      fixes.push(await cut(site, `${fault.id}_${at}`, isolating(site, [host])))
       if (isOver) break
       await sleep(each)
     }
-    while (mends.length > 0) {
-      count += (await mends.pop()?.())?.count ?? 0
+    while (fixes.length > 0) {
+      count += (await fixes.pop()?.())?.count ?? 0
       if (!isOver) await sleep(each)
     }
   })()
@@ -153,13 +153,13 @@ export const oneWay: Play = async ({ site, fault, host }) => {
   return cut(site, fault.id, [`ether saddr ${host.mac} counter drop`])
 }
 
-/** Repeats as often as time allows, and ends in the mended state. */
+/** Repeats as often as time allows, and ends in the fixed state. */
 export const flap: Play = async (victims) => {
   let count = 0
   const stop = repeat(async () => {
-    const mend = await cutAcross(victims)
+    const fix = await cutAcross(victims)
     await sleep(flapMs)
-    count += (await mend()).count
+    count += (await fix()).count
   }, flapMs)
   return () => stop().then(() => ({ what: frames, count }))
 }

@@ -12,7 +12,7 @@ export interface Played {
   readonly bittenAtMs: Millis
   /** When mending started. */
   readonly mendingAtMs: Millis | undefined
-  /** Undefined if it was never mended. */
+  /** Undefined if it was never fixed. */
   readonly mendedAtMs: Millis | undefined
   /** When everything needed for recovery was available again, including the host's agent. Undefined if never. */
   readonly healedAtMs: Millis | undefined
@@ -24,7 +24,7 @@ export interface Span {
 }
 
 /** The direction between two containers, and whether the echo fills a frame. */
-export interface Way {
+export interface GatewayProbe {
   readonly from: number
   readonly to: number
   readonly isFull: boolean
@@ -42,7 +42,7 @@ export interface Excuse extends Span {
 }
 
 /** Returns the periods in which faults excuse such echoes. */
-export function excuses(played: readonly Played[], way: Way): Excuse[] {
+export function excuses(played: readonly Played[], way: GatewayProbe): Excuse[] {
   const slow = played.filter(
     ({ fault: { name, hosts } }) =>
       kindOf(name).costs === 'edges' && isHit('edges', hosts, way.from, way.to),
@@ -65,13 +65,13 @@ function excusesOf(
     mendingAtMs = Number.POSITIVE_INFINITY,
     healedAtMs: mendedAtMs = Number.POSITIVE_INFINITY,
   }: Played,
-  { from, to, isFull }: Way,
-  underWay: Millis,
+  { from, to, isFull }: GatewayProbe,
+  pending: Millis,
 ): readonly Span[] {
   const { costs, rightWithinMs } = kindOf(fault.name)
   if (costs === 'full' && !isFull) return []
   if (!isHit(costs, fault.hosts, from, to)) return []
-  const fromMs = begunAtMs - underWay
+  const fromMs = begunAtMs - pending
   if (costs !== 'edges') return [{ fromMs, toMs: mendedAtMs + rightWithinMs }]
   return [
     { fromMs, toMs: bittenAtMs + edgeMs },

@@ -70,13 +70,13 @@ export function judge(lines: readonly Line[]): Verdict {
 export function playedOf(lines: readonly Line[], schedule: Schedule): Played[] {
   const { rounds } = schedule
   const faults = new Map(rounds.flatMap((round) => round.faults.map((each) => [each.id, each])))
-  const mends = new Map(
+  const fixes = new Map(
     lines.flatMap((line) => (line.type === 'mended' ? [[line.fault, line] as const] : [])),
   )
   const played = lines.flatMap((line) => {
     const fault = line.type === 'begun' ? faults.get(line.fault) : undefined
     if (line.type !== 'begun' || !fault) return []
-    const mended = mends.get(fault.id)
+    const mended = fixes.get(fault.id)
     const [mendingAtMs, mendedAtMs] = [mended?.sinceMs, mended?.atMs]
     const { atMs: begunAtMs, bittenAtMs } = line
     return [{ fault, begunAtMs, bittenAtMs, mendingAtMs, mendedAtMs }]
@@ -97,16 +97,16 @@ function healedAtMs(
   if (mendedAtMs === undefined || !(realm === 'kernel' || takesContainer)) return mendedAtMs
   const inRound = rounds.find(({ faults }) => faults.some(({ id }) => id === fault.id))
   const others = played.filter((other) => inRound?.faults.some(({ id }) => id === other.fault.id))
-  const mends = others.map((other) => other.mendedAtMs ?? Number.POSITIVE_INFINITY)
+  const fixes = others.map((other) => other.mendedAtMs ?? Number.POSITIVE_INFINITY)
   const hindering = others.filter(
     (other) =>
       other.fault !== fault &&
       kindOf(other.fault.name).isAlone &&
       other.fault.hosts.some((host) => fault.hosts.includes(host)),
   )
-  if (hindering.length === 0) return takesContainer ? Math.max(...mends) : mendedAtMs
+  if (hindering.length === 0) return takesContainer ? Math.max(...fixes) : mendedAtMs
   const bounds = hindering.map((other) => kindOf(other.fault.name).rightWithinMs)
-  return Math.max(...mends) + Math.max(...bounds) - rightMs
+  return Math.max(...fixes) + Math.max(...bounds) - rightMs
 }
 
 function settling(lines: readonly Line[], schedule: Schedule): Violation[] {

@@ -21,7 +21,7 @@ const eventsMax = 1_000
 const minuteMs = 60_000
 /** The prefix used by storms of announcements. */
 const stormPrefix = '10.200.'
-/** An agent may report an error this long after it was mended. */
+/** An agent may report an error this long after it was fixed. */
 const errorMs = 30_000
 
 export function safety(lines: readonly Line[], played: readonly Played[]): Violation[] {

@@ -22,7 +22,7 @@ export interface FaultKind {
   readonly isDeath: boolean
   /** The effect on the hosts' agents. */
   readonly agents: AgentHarm
-  /** How long recovery may take after the fault was mended. */
+  /** How long recovery may take after the fault was fixed. */
   readonly rightWithinMs: Millis
   /** Additional time per affected host, because all agents start on one machine. */
   readonly rightPerHostMs: Millis

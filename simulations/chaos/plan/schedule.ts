@@ -19,7 +19,7 @@ export interface Fault {
   readonly share: number
 }
 
-/** Overlapping faults. Afterwards all are mended, everything must be right again, and nothing may change any more. */
+/** Overlapping faults. Afterwards all are fixed, everything must be right again, and nothing may change any more. */
 export interface Round {
   /** From 1. */
   readonly number: number

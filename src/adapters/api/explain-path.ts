@@ -33,7 +33,7 @@ export async function explainPath(
     toldBy(near, from, (node) => ask(node, ends)),
     ...(isOne ? [] : [toldBy(far, to, (node) => ask(node, ends))]),
   ])
-  const hops = [...wayOf(told, 'there'), ...wayOf(told.toReversed(), 'back')]
+  const hops = [...hopsOf(told, 'there'), ...hopsOf(told.toReversed(), 'back')]
   return { from: from.text, to: to.text, hops, ...conclude(hops) }
 }
 
@@ -70,7 +70,7 @@ async function toldBy(
  * A container with a route to the pool answers the sender's host, but perhaps not the address from which its own host
  * asks. Only the first matters.
  */
-function wayOf(hosts: readonly Told[], direction: 'there' | 'back') {
+function hopsOf(hosts: readonly Told[], direction: 'there' | 'back') {
   const all = hosts.flatMap((host) => host[direction])
   const answered = all.find(({ code, verdict }) => code === 'reply' && verdict === 'ok')
   const counts = (step: StepMessage) => step.code !== 'reply' || !answered || step === answered

@@ -95,10 +95,10 @@ export function operatorHandlers(
     Withdraw: async (request) => command({ type: 'withdraw', prefix: prefixOf(request) }),
     Leave: ({ force }) => command({ type: 'leave', force }),
     Evict: ({ node }) => command({ type: 'evict', node }),
-    InstallCertificate: ({ papers }) =>
+    InstallCertificate: ({ papers: credentials }) =>
       command({
         type: 'install',
-        papers: papers.slice(0, papersMax).map((bytes) => new Uint8Array(bytes)),
+        credentials: credentials.slice(0, credentialsMax).map((bytes) => new Uint8Array(bytes)),
       }),
     Purge: () => command({ type: 'purge' }),
     Resync: () => command({ type: 'resync' }),
@@ -113,7 +113,7 @@ export function operatorHandlers(
 }
 
 /** Limit per call, because each one requires a signature check. */
-const papersMax = 64
+const credentialsMax = 64
 
 /** Limits questions from people and scripts, which may start programs and wait for neighbours. */
 const explaining = { burst: 8, perSecond: 4, waiting: 8 } as const

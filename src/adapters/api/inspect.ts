@@ -37,8 +37,8 @@ export async function inspectHost(
   }
   const source = arrivingSource(view, { from, to })
   const [there, back] = await Promise.all([
-    inspectWay(view, inspection, { from: source, to, isReply: false }),
-    inspectWay(view, inspection, { from: to, to: source, isReply: true }),
+    inspectDirection(view, inspection, { from: source, to, isReply: false }),
+    inspectDirection(view, inspection, { from: to, to: source, isReply: true }),
   ])
   return { there, back }
 }
@@ -56,7 +56,7 @@ function arrivingSource(view: AgentView, { from, to }: Ends): Address {
   return hops.some(({ text }) => text === from.text) ? gatewayOf(subnet) : from
 }
 
-async function inspectWay(
+async function inspectDirection(
   view: AgentView,
   inspection: Inspection,
   { from, to, isReply }: Ends & { readonly isReply: boolean },
@@ -153,11 +153,11 @@ async function routingOf(view: AgentView, to: Address): Promise<HostFacts['routi
     route.wanted?.type === 'unreachable' &&
     view.problems.find((problem) => bars(problem, route.origin))
   if (cause) {
-    const { message: reason, mend } = describe(cause)
-    return { reason, mend }
+    const { message: reason, fix } = describe(cause)
+    return { reason, mend: fix }
   }
-  const { reason, mend } = routeMessage(route, view.phase, await readLinkNames())
-  return { reason, mend }
+  const { reason, mend: fix } = routeMessage(route, view.phase, await readLinkNames())
+  return { reason, mend: fix }
 }
 
 function bars(problem: Problem, node: NodeId | undefined): boolean {

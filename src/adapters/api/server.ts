@@ -1,11 +1,11 @@
 /** Serves all services on the unix socket. A feature's service may also listen on TCP. */
 
-import { createServer, type Server as Listener, type Socket } from 'node:net'
+import { createServer, type Server, type Socket } from 'node:net'
 import grpc from '@grpc/grpc-js'
 import type { Address } from '../../core/ip/address.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Inspection } from '../../ports/inspection.ts'
-import type { Door } from '../../ports/listener.ts'
+import type { Listener } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { Remote } from '../../ports/remote.ts'
 import { answer } from './answer.ts'
@@ -24,7 +24,7 @@ import { giveToGroup, groupId, listenOnSocket } from './socket.ts'
 
 export { SocketError } from './socket.ts'
 
-export interface ApiServer extends Door {
+export interface ApiServer extends Listener {
   explain(address: Address): Promise<ExplainResponse>
 }
 
@@ -57,15 +57,11 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
     operatorHandlers({ ...options, askLease, askHost }, calls)
   const group = groupId(options.group, '--socket-group')
   const readGroup = groupId(options.readGroup, '--socket-read-group')
-  const doors: DoorToServer[] = []
-  const open = (
-    offers: readonly Offer[],
-    calls: LastingCalls,
-    credentials = insecure,
-  ): Listener => {
-    const door = new DoorToServer(serverOf(offers, calls), credentials, clock)
-    doors.push(door)
-    return door.listener
+  const listeners: GrpcListener[] = []
+  const open = (offers: readonly Offer[], calls: LastingCalls, credentials = insecure): Server => {
+    const listener = new GrpcListener(serverOf(offers, calls), credentials, clock)
+    listeners.push(listener)
+    return listener.server
   }
   try {
     const offer: Offer = [serviceNames.operator, services.operator, operatorCalls(lasting)]
@@ -82,7 +78,7 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
       await tcp?.listen(open([offerOf(service)], lasting, tcp.credentials))
     }
   } catch (thrown) {
-    await Promise.all(doors.map((door) => door.close()))
+    await Promise.all(listeners.map((listener) => listener.close()))
     throw thrown
   }
   return {
@@ -90,7 +86,7 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
     close: async () => {
       lasting.release()
       readersLasting.release()
-      await Promise.all(doors.map((door) => door.close()))
+      await Promise.all(listeners.map((listener) => listener.close()))
     },
   }
 }
@@ -131,36 +127,36 @@ function offerOf(service: FeatureService): Offer {
 }
 
 /** Listens itself, because grpc would create the socket with another mode and without a limit on connections. */
-class DoorToServer {
-  readonly listener: Listener
-  readonly #server: grpc.Server
+class GrpcListener {
+  readonly server: Server
+  readonly #grpc: grpc.Server
   readonly #drain: () => void
   readonly #connections = new Set<Socket>()
   readonly #clock: Clock
 
   constructor(server: grpc.Server, credentials: grpc.ServerCredentials, clock: Clock) {
     const injector = server.createConnectionInjector(credentials)
-    this.#server = server
+    this.#grpc = server
     this.#clock = clock
     this.#drain = () => injector.drain(graceMs)
-    this.listener = createServer((connection) => {
+    this.server = createServer((connection) => {
       this.#connections.add(connection)
       connection.once('close', () => this.#connections.delete(connection))
       injector.injectConnection(connection)
     })
     // Further connections wait in the kernel's backlog, which is limited.
-    this.listener.maxConnections = connectionsMax
+    this.server.maxConnections = connectionsMax
   }
 
   async close(): Promise<void> {
-    const closed = new Promise<void>((resolve) => this.listener.close(() => resolve()))
+    const closed = new Promise<void>((resolve) => this.server.close(() => resolve()))
     this.#drain()
     const cancel = this.#clock.schedule(this.#clock.now() + graceMs, () => {
       for (const connection of this.#connections) connection.destroy()
     })
     await closed
     cancel()
-    this.#server.forceShutdown()
+    this.#grpc.forceShutdown()
   }
 }
 

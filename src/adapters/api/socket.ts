@@ -10,8 +10,8 @@ import { CodedError, codeOf, reasonOf, unlessAbsent } from '../../ports/thrown.t
 export class SocketError extends CodedError<
   'already-running' | 'not-a-socket' | 'socket-unusable'
 > {
-  constructor(code: SocketError['code'], problem: string, mend: string) {
-    super(code, `${problem}: ${mend}`)
+  constructor(code: SocketError['code'], problem: string, fix: string) {
+    super(code, `${problem}: ${fix}`)
   }
 }
 

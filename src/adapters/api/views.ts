@@ -156,7 +156,7 @@ export function routeMessage(
   phase: AgentView['phase'],
   links: LinkNames,
 ): api.RouteMessage {
-  const { message, mend } = explain(route, phase)
+  const { message, fix } = explain(route, phase)
   return {
     prefix: route.prefix.text,
     name: route.name,
@@ -164,7 +164,7 @@ export function routeMessage(
     kind: route.kind,
     state: route.state,
     reason: message,
-    mend,
+    mend: fix,
     wanted: route.wanted ? targetMessage(route.wanted, links) : null,
     kernel: route.kernel ? kernelMessage(route.kernel, links) : null,
     wrapped: route.wrapped ?? '',
@@ -217,13 +217,13 @@ export const peerMessage = ({ record, self, liveness, ...view }: NodeView): api.
 
 export function eventMessage(note: Note, timeMs: number, dropped: number): api.EventMessage {
   const { code, ...facts } = note
-  const { level, message, mend } = describe(note)
+  const { level, message, fix } = describe(note)
   return {
     time: timeText(timeMs),
     code,
     level,
     message,
-    mend,
+    mend: fix,
     fields: JSON.stringify(facts),
     dropped,
   }
@@ -242,9 +242,9 @@ function problemMessages({
     problems.map(({ problem }) => problem),
     (node) => addresses.get(node) ?? [],
   )
-  return problems.map(({ problem: { code }, text: { level, message, mend } }, index) => {
+  return problems.map(({ problem: { code }, text: { level, message, fix } }, index) => {
     const cause = causes[index]
-    return { code, level, message, mend, cause: cause === undefined ? 0 : cause + 1 }
+    return { code, level, message, mend: fix, cause: cause === undefined ? 0 : cause + 1 }
   })
 }
 
@@ -268,9 +268,9 @@ function routeCounts(routes: readonly RouteView[]): api.RouteCountsMessage {
   }
 }
 
-type Explanation = Pick<Description, 'message' | 'mend'>
+type Explanation = Pick<Description, 'message' | 'fix'>
 
-const nothingWrong: Explanation = { message: '', mend: '' }
+const nothingWrong: Explanation = { message: '', fix: '' }
 
 /** Explains why a route is not installed, with the same text as its note. */
 function explain(route: RouteView, phase: AgentView['phase']): Explanation {
@@ -281,10 +281,10 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
       return nothingWrong
     case 'missing':
       return phase === 'purged'
-        ? { message: 'nothing is written since the purge', mend: 'starling resync' }
-        : { message: `route ${prefix} is not in the kernel yet`, mend: '' }
+        ? { message: 'nothing is written since the purge', fix: 'starling resync' }
+        : { message: `route ${prefix} is not in the kernel yet`, fix: '' }
     case 'leftover':
-      return { message: `route ${prefix} is of a former run and is removed once in sync`, mend: '' }
+      return { message: `route ${prefix} is of a former run and is removed once in sync`, fix: '' }
     case 'alien':
       return origin ? describe({ code: 'route-alien', prefix, origin }) : nothingWrong
     case 'not-on-link': {

@@ -10,12 +10,12 @@ export type Fact<T> =
   | {
       readonly isKnown: false
       readonly why: string
-      readonly mend: string
+      readonly fix: string
     }
 
 export const known = <T>(value: T): Fact<T> => ({ isKnown: true, value })
 
-export const unknown = (why: string, mend: string): Fact<never> => ({ isKnown: false, why, mend })
+export const unknown = (why: string, fix: string): Fact<never> => ({ isKnown: false, why, fix })
 
 /** Returns the trimmed text of a file, or undefined if the file does not exist. */
 export async function readText(path: string): Promise<Fact<string | undefined>> {

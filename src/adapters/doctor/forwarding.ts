@@ -18,7 +18,7 @@ export interface ForwardingChain {
   readonly policy: 'accept' | 'drop'
   /** All chains of its table. */
   readonly others: NftBaseChain['others']
-  readonly verdicts: readonly (FirewallVerdict & { readonly way: 'from' | 'to' })[]
+  readonly verdicts: readonly (FirewallVerdict & { readonly direction: 'from' | 'to' })[]
 }
 
 export interface ForwardingPath {
@@ -38,7 +38,10 @@ export async function readForwarding(
     return known(
       chains.map((chain) => {
         const { family, table, name, hook } = chain.base
-        const verdicts = packets.map(({ way, ...packet }) => ({ way, ...judgeIn(chain, packet) }))
+        const verdicts = packets.map(({ direction, ...packet }) => ({
+          direction,
+          ...judgeIn(chain, packet),
+        }))
         return { family, table, name, hook, policy: chain.policy, others: chain.others, verdicts }
       }),
     )
@@ -51,11 +54,11 @@ export async function readForwarding(
 export function packetsIn(
   { family, first, last }: Prefix,
   { bridge, uplink }: ForwardingPath,
-): (Packet & { readonly way: 'from' | 'to' })[] {
+): (Packet & { readonly direction: 'from' | 'to' })[] {
   const [here, there] = [address(family, first + 9n), address(family, last - 9n)]
   const isReply = false
   return [
-    { way: 'from', family, from: here, to: there, iif: bridge, oif: uplink, isReply },
-    { way: 'to', family, from: there, to: here, iif: uplink, oif: bridge, isReply },
+    { direction: 'from', family, from: here, to: there, iif: bridge, oif: uplink, isReply },
+    { direction: 'to', family, from: there, to: here, iif: uplink, oif: bridge, isReply },
   ]
 }

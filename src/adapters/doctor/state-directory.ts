@@ -50,9 +50,9 @@ export function writeOnce(directory: string): Promise<Write> {
       child.stdout.destroy()
       resolve({ error: 'ETIMEDOUT' })
     }, patienceMs)
-    let said = ''
+    let output = ''
     child.stdout.setEncoding('utf8').on('data', (text: string) => {
-      said += text
+      output += text
     })
     child.on('error', (error) => {
       clearTimeout(timer)
@@ -60,8 +60,8 @@ export function writeOnce(directory: string): Promise<Write> {
     })
     child.on('close', () => {
       clearTimeout(timer)
-      const ms = Number(said)
-      resolve(said !== '' && Number.isFinite(ms) ? { ms } : { error: said.trim() || 'EIO' })
+      const ms = Number(output)
+      resolve(output !== '' && Number.isFinite(ms) ? { ms } : { error: output.trim() || 'EIO' })
     })
   })
 }

@@ -31,11 +31,11 @@ export function attempt(
   return new Promise((resolve, reject) => {
     const signal = AbortSignal.timeout(endsWithinMs)
     const child = spawn(program, args, { env, signal, killSignal: 'SIGKILL' })
-    const said = { stdout: '', stderr: '' }
+    const output = { stdout: '', stderr: '' }
     for (const name of ['stdout', 'stderr'] as const) {
       child[name].setEncoding('utf8').on('data', (text: string) => {
-        said[name] += text
-        if (said[name].length <= charactersMax) return
+        output[name] += text
+        if (output[name].length <= charactersMax) return
         child.kill('SIGKILL')
         reject(new ProgramError(`${words.join(' ')} prints more than is read`, false))
       })
@@ -45,7 +45,7 @@ export function attempt(
       reject(new ProgramError(`the program ${program} ${failureText(error)}`, isAbsent))
     })
     child.on('close', (exitCode, ending) => {
-      if (exitCode !== null) return resolve({ exitCode, ...said })
+      if (exitCode !== null) return resolve({ exitCode, ...output })
       reject(new ProgramError(`the program ${program} was ended by ${ending}`, false))
     })
     // The program may end without reading everything.

@@ -66,7 +66,7 @@ interface Outcome {
 
 /** Every base chain applies. A packet accepted by one may be dropped by the next. */
 export function judge(chains: readonly BaseChain[], packet: Flow): FirewallVerdict {
-  let doubt: FirewallVerdict | undefined
+  let uncertain: FirewallVerdict | undefined
   let pass = 'it has no rules for what is forwarded'
   for (const chain of chains) {
     const asked: Asked = { others: chain.others, packet, known: new Map() }
@@ -76,10 +76,10 @@ export function judge(chains: readonly BaseChain[], packet: Flow): FirewallVerdi
     const drop = outcomes.find(({ type }) => type === 'drop')
     const accept = outcomes.find(({ type }) => type === 'accept')
     if (drop && !accept) return { verdict: 'drop', by: drop.by, isOpenable: chain.isOpenable }
-    if (drop) doubt ??= { verdict: 'unknown', by: `it depends on ${outcomes[0]?.by}` }
+    if (drop) uncertain ??= { verdict: 'unknown', by: `it depends on ${outcomes[0]?.by}` }
     else if (accept && chain.hook === 'forward') pass = accept.by
   }
-  return doubt ?? { verdict: 'pass', by: pass }
+  return uncertain ?? { verdict: 'pass', by: pass }
 }
 
 /** Leaves out the rules that may concern only some packets of a flow, or do something unknown. */

@@ -8,11 +8,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 /** Limits the wait, for example if a shell is open. */
 const waitMsMax = 2_000
-const lookMs = 20
+const pollMs = 20
 
 export async function callersEnded(): Promise<void> {
   const until = performance.now() + waitMsMax
-  while (performance.now() < until && (await anyCaller())) await sleep(lookMs)
+  while (performance.now() < until && (await anyCaller())) await sleep(pollMs)
 }
 
 async function anyCaller(): Promise<boolean> {

@@ -10,7 +10,7 @@ import { codeOf } from '../../ports/thrown.ts'
 export const isOfProcess = (path: string): boolean => /^\/proc\/[0-9]+\/ns\/net$/.test(path)
 
 export const hostContainers: Containers = {
-  async look(questions) {
+  async inspect(questions) {
     const sight = new Sight()
     return Promise.all(questions.map((question) => answer(question, sight)))
   },

@@ -1,7 +1,7 @@
 /** Limits what each peer may cost. Known nodes have an account each. Unknown ones share one per address. */
 
 import QuickLRU from 'quick-lru'
-import type { Trouble } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/event.ts'
 import type { Body, NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -9,7 +9,7 @@ import type { SignatureLimit } from '../../wire/verified.ts'
 import { Bucket, type Rate } from './bucket.ts'
 
 export interface Allowances {
-  /** Checks of signatures on entries and papers. Each takes 75 us. */
+  /** Checks of signatures on entries and credentials. Each takes 75 us. */
   readonly checks: Rate
   readonly identities: Rate
   /** Entries with an invalid signature. No agent passes those on. */
@@ -75,7 +75,7 @@ export class Account implements SignatureLimit {
     return this.#mayCheck(signatures, now)
   }
 
-  /** Asks to check papers of the operator. Returns false if the peer has exceeded its limit. */
+  /** Asks to check credentials of the operator. Returns false if the peer has exceeded its limit. */
   mayBringSigned(count: number): boolean {
     return !this.isDisgraced && this.#mayCheck(count, this.#host.clock.now())
   }
@@ -99,7 +99,7 @@ export interface AccountsHost {
   readonly knows: (node: NodeId) => boolean
   readonly joins: () => boolean
   readonly nodesMax: number
-  readonly report: (trouble: Trouble) => void
+  readonly report: (report: ProblemReport) => void
 }
 
 /** Limit on simultaneous problems, since strangers may use many addresses. */

@@ -2,7 +2,7 @@
 
 import type { MultiaddrConnection, SecuredConnection } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
-import { paperLimits } from '../../core/admission/credential.ts'
+import { credentialLimits } from '../../core/admission/credential.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Encrypter } from './own-identity.ts'
 import { remoteAddress } from './remote-address.ts'
@@ -62,7 +62,7 @@ function prover({ own, refusal }: Credentials, refused: (refused: Refused) => vo
   ): Promise<SecuredConnection> => {
     const peer = secured.remotePeer.toString() as NodeId
     const options = signal ? { signal } : {}
-    const frames = lpStream(secured.connection, { maxDataLength: paperLimits.bytes })
+    const frames = lpStream(secured.connection, { maxDataLength: credentialLimits.bytes })
     await frames.write(own() ?? new Uint8Array(), options)
     const certificate = new Uint8Array((await frames.read(options)).subarray())
     const why = refusal(peer, certificate)

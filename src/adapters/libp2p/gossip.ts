@@ -45,13 +45,13 @@ function openStreamsAtOnce(router: StreamOpener): void {
   if (router.createOutboundStream?.length !== 2)
     throw new Error('gossipsub has changed createOutboundStream(peer, connection)')
   const open = router.createOutboundStream.bind(router)
-  const underWay = new Map<string, Promise<void>>()
+  const pending = new Map<string, Promise<void>>()
   router.createOutboundStream = async (peer, connection) => {
     const key = peer.toString()
-    const opened = (underWay.get(key) ?? Promise.resolve()).then(() => open(peer, connection))
-    underWay.set(key, opened)
+    const opened = (pending.get(key) ?? Promise.resolve()).then(() => open(peer, connection))
+    pending.set(key, opened)
     // Never rejects, because gossipsub logs errors.
-    void opened.then(() => underWay.get(key) === opened && underWay.delete(key))
+    void opened.then(() => pending.get(key) === opened && pending.delete(key))
   }
 }
 

@@ -87,7 +87,7 @@ const starvedMs = 500
 /** How long gossipsub may take to attach to a connection, even on an overloaded host. */
 const gossipMsMax = 30_000
 /** Interval between checks that gossip reaches all peers. Each costs as much as a heartbeat. */
-const gossipLookMs = 10_000
+const gossipCheckMs = 10_000
 
 const emptyRoot = '0'.repeat(16)
 
@@ -99,7 +99,7 @@ export class Links {
   #calmUntil: Millis = 0
   #wakeAt: Millis = Number.POSITIVE_INFINITY
   #cancelWaking: (() => void) | undefined
-  #gossipLookAt: Millis = 0
+  #gossipCheckAt: Millis = 0
   #stopped = false
   #root = emptyRoot
 
@@ -268,8 +268,8 @@ export class Links {
     if (account.isDisgraced) return this.#drop(link, 'the peer forges')
     if (!decoded.ok) return
     const message = decoded.value
-    // The core checks the signatures. Dropped papers are offered again at the next comparison.
-    if (message.type === 'papers' && !account.mayBringSigned(message.papers.length)) return
+    // The core checks the signatures. Dropped credentials are offered again at the next comparison.
+    if (message.type === 'papers' && !account.mayBringSigned(message.credentials.length)) return
     this.#host.deliver({ type: 'sync-received', peer, message })
   }
 
@@ -304,7 +304,7 @@ export class Links {
   }
 
   #nextDue(now: Millis): Millis {
-    let next = this.#gossipLookAt
+    let next = this.#gossipCheckAt
     for (const link of this.#links.values()) {
       for (const lane of link.lanes.values()) {
         const { askAt, overdueAt, endAt } = this.#timesOf(link, lane, now)
@@ -331,8 +331,8 @@ export class Links {
 
   #attendAll(stalled: boolean): void {
     const now = this.#host.clock.now()
-    const looks = now >= this.#gossipLookAt
-    if (looks) this.#gossipLookAt = now + gossipLookMs
+    const isCheckDue = now >= this.#gossipCheckAt
+    if (isCheckDue) this.#gossipCheckAt = now + gossipCheckMs
     for (const link of this.#links.values()) {
       for (const lane of link.lanes.values()) {
         if (stalled) this.#hear(lane, now)
@@ -340,7 +340,7 @@ export class Links {
       }
       // If its stream breaks, gossipsub drops the peer, but neither closes the connection nor tries again.
       if (
-        looks &&
+        isCheckDue &&
         now - link.openedAt > gossipMsMax &&
         !this.#host.gossips(link.peer, link.lanes.keys())
       )

@@ -25,8 +25,8 @@ export function listeningTransport(transport: Transport, self: NodeId): Transpor
       void transport.stop()
     },
     send(peer, message) {
-      const said = isMute ? undefined : sayable(message)
-      if (said) transport.send(peer, said)
+      const allowed = isMute ? undefined : allowedPart(message)
+      if (allowed) transport.send(peer, allowed)
     },
     digest(latest) {
       root = latest
@@ -44,7 +44,7 @@ export function listeningTransport(transport: Transport, self: NodeId): Transpor
 const nobodysRoot = 'f'.repeat(16)
 
 /** Only questions may be sent. */
-function sayable(message: SyncMessage): SyncMessage | undefined {
+function allowedPart(message: SyncMessage): SyncMessage | undefined {
   if (message.type === 'summary') return message
   return message.type === 'probe' ? { type: 'probe', root: nobodysRoot } : undefined
 }

@@ -1,7 +1,7 @@
 /** Dials all addresses of one seed until each is connected, and reports problems once. */
 
 import { networkInterfaces } from 'node:os'
-import type { Trouble } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/event.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -20,11 +20,11 @@ export interface SeekerHost {
   /** True if this node may dial the address. Seeds of the operator need no permission. */
   readonly mayDial: (ip: string) => boolean
   readonly isOwn: (ip: string, port: number) => boolean
-  readonly report: (trouble: Trouble) => void
+  readonly report: (report: ProblemReport) => void
   readonly isSelf: () => void
 }
 
-type Fault = Pick<Trouble, 'code' | 'reason' | 'keysDiffer'>
+type Fault = Pick<ProblemReport, 'code' | 'reason' | 'keysDiffer'>
 
 /** Shorter problems are not reported, because hosts that start together need some time to find each other. */
 const toleranceMs = 1_000

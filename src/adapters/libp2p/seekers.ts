@@ -36,7 +36,7 @@ export function seekerMaker(
       // The watchers of a member dial it. The seed of a large cluster must not be connected to every node.
       needs: (peer) => !links.has(peer) && !(hasMember(peer) && links.any),
       isOwn: (ip, at) => at === port && (publicAddresses.includes(ip) || isListening(ip, listen)),
-      report: (trouble) => deliver({ type: 'trouble-reported', trouble }),
+      report: (report) => deliver({ type: 'problem-reported', report }),
       ...special,
     })
 }
@@ -52,8 +52,8 @@ export function seedSeekers(
     const seed = parseSeed(text, defaultPort)
     if (!seed) {
       const reason = 'it is neither a host, host:port nor a multiaddr over TCP'
-      const trouble = { code: 'seed-unresolvable', subject: text, reason, active: true } as const
-      deliver({ type: 'trouble-reported', trouble })
+      const report = { code: 'seed-unresolvable', subject: text, reason, active: true } as const
+      deliver({ type: 'problem-reported', report })
       // Cannot be recognized as this node itself, because the name may stand for other hosts too.
       told = true
       continue
@@ -87,10 +87,10 @@ export function neighbourSeeker(
     resolved: () => undefined,
     mayDial: () => networks.allows(plain),
     isSelf: () => undefined,
-    report: (trouble) =>
+    report: (report) =>
       deliver({
-        type: 'trouble-reported',
-        trouble: isListed ? trouble : { ...trouble, heard: true },
+        type: 'problem-reported',
+        report: isListed ? report : { ...report, heard: true },
       }),
   })
 }

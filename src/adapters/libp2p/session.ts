@@ -74,7 +74,7 @@ export async function openSession(
   const verified = new Verified()
   const accounts = new Accounts({
     ...setting,
-    report: (trouble) => deliver({ type: 'trouble-reported', trouble }),
+    report: (report) => deliver({ type: 'problem-reported', report }),
   })
   const accountOf = ({ remotePeer, remoteAddr }: Connection) =>
     accounts.of(remotePeer.toString() as NodeId, addressKey(remoteAddr))

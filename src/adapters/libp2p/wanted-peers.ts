@@ -17,8 +17,8 @@ export function wanting(parts: SeekerParts & { readonly self: NodeId; readonly r
     if (address === forbidden) return
     const report = (subject: string, active: boolean) => {
       const reason = 'it lies on no network that records may name'
-      const trouble = { code: 'dial-forbidden', subject, reason, active } as const
-      deliver({ type: 'trouble-reported', trouble })
+      const report = { code: 'dial-forbidden', subject, reason, active } as const
+      deliver({ type: 'problem-reported', report })
     }
     if (forbidden !== undefined) report(forbidden, false)
     if (address !== undefined) report(address, true)

@@ -102,7 +102,7 @@ export class NetlinkKernel implements Kernel {
       }),
       news: (take) => this.#turns.deliver(() => this.#takeIn(take())),
       ready: (seq, missed) => this.#turns.deliver(() => this.#trust(seq, missed)),
-      trouble: (trouble) => this.#deliver?.({ type: 'trouble-reported', trouble }),
+      report: (report) => this.#deliver?.({ type: 'problem-reported', report }),
     })
   }
 

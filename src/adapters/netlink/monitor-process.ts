@@ -22,7 +22,7 @@ export interface End {
   readonly code: number | null
   readonly signal: string | null
   /** The end of its standard error, which may explain an abort. */
-  readonly lastWords: string
+  readonly stderr: string
 }
 
 type Obeyed = PromiseWithResolvers<number | undefined>
@@ -36,7 +36,7 @@ const childFlags = [
   '--no-warnings',
 ]
 
-const lastWordsMax = 2_048
+const stderrMax = 2_048
 
 export class MonitorProcess {
   readonly #handlers: ProcessHandlers
@@ -44,7 +44,7 @@ export class MonitorProcess {
   /** The start of an incomplete message. */
   #part: Buffer = Buffer.alloc(0)
   /** The order in progress and the one to send next. */
-  #underWay: Obeyed | undefined
+  #pending: Obeyed | undefined
   #next: Obeyed | undefined
 
   /** `program`: the native monitor. Empty to use Node instead. */
@@ -62,7 +62,7 @@ export class MonitorProcess {
   order(): Promise<number | undefined> {
     this.#next ??= Promise.withResolvers()
     const { promise } = this.#next
-    if (!this.#underWay) this.#tell()
+    if (!this.#pending) this.#tell()
     return promise
   }
 
@@ -73,26 +73,26 @@ export class MonitorProcess {
 
   #listen(): void {
     const { stdin, stdout, stderr } = this.#process
-    let lastWords = ''
+    let tail = ''
     // The process is ending. `close` follows, and the next monitor gets everything again.
     stdin?.on('error', () => undefined)
     stdout?.on('data', (bytes: Buffer) => this.#receive(bytes))
     stderr?.setEncoding('utf8').on('data', (text: string) => {
-      lastWords = `${lastWords}${text}`.slice(-lastWordsMax)
+      tail = `${tail}${text}`.slice(-stderrMax)
     })
     // `close` follows every end, including a failed start, but only `error` has the reason.
     this.#process.on('error', (error) => {
-      lastWords = error.message
+      tail = error.message
     })
     this.#process.on('close', (code, signal) => {
-      this.#handlers.ended({ code, signal, lastWords })
-      this.#underWay?.resolve(undefined)
+      this.#handlers.ended({ code, signal, stderr: tail })
+      this.#pending?.resolve(undefined)
       this.#next?.resolve(undefined)
     })
   }
 
   #tell(): void {
-    this.#underWay = this.#next
+    this.#pending = this.#next
     this.#next = undefined
     this.#process.stdin?.write(encodeOrder(this.#handlers.order()))
   }
@@ -110,8 +110,8 @@ export class MonitorProcess {
   }
 
   #obeyed(receiveBytes: number): void {
-    this.#underWay?.resolve(receiveBytes)
-    this.#underWay = undefined
+    this.#pending?.resolve(receiveBytes)
+    this.#pending = undefined
     if (this.#next) this.#tell()
   }
 }

@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { extname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Trouble } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/event.ts'
 import type { Backoff } from '../../core/step/backoff.ts'
 import { backoffMs } from '../../core/step/backoff.ts'
 import { reasonOf } from '../../ports/thrown.ts'
@@ -18,7 +18,7 @@ export interface MonitorHandlers {
   readonly news: (take: () => News) => void
   /** The monitor works for everything after our write `seq`. `missed`: why earlier notifications may be missing. */
   readonly ready: (seq: number, missed: string | undefined) => void
-  readonly trouble: (trouble: Trouble) => void
+  readonly report: (report: ProblemReport) => void
 }
 
 /** Returns the path of the native monitor next to the code, or an empty text if there is none for this machine. */
@@ -57,7 +57,7 @@ export class Monitor {
   /** How many notifications fit into the receive buffer. 0 until the monitor is ready. */
   #capacity = 0
   #deaths = 0
-  #troubled = false
+  #reported = false
   #timer: NodeJS.Timeout | undefined
   #buried: (() => void) | undefined
 
@@ -121,13 +121,13 @@ export class Monitor {
         this.#queue.clear()
         void this.#begin('receive overrun')
       },
-      ended: (end) => this.#bury(end),
+      ended: (end) => this.#readerEnded(end),
     }
     try {
       this.#reader = new MonitorProcess(this.#program, handlers)
     } catch (thrown) {
       // Node throws some errors of a failed start and reports others later.
-      this.#bury({ code: null, signal: null, lastWords: reasonOf(thrown) })
+      this.#readerEnded({ code: null, signal: null, stderr: reasonOf(thrown) })
     }
     return this.#begin(missed)
   }
@@ -145,12 +145,12 @@ export class Monitor {
     this.#queue.skipOwn(seq)
     this.#capacity = Math.floor(receiveBytes / bytesPerNotification)
     this.#handlers.ready(seq, missed)
-    if (this.#deaths <= deathsTolerated) this.#endTrouble()
+    if (this.#deaths <= deathsTolerated) this.#endProblem()
     clearTimeout(this.#timer)
     if (this.#deaths === 0) return
     this.#timer = setTimeout(() => {
       this.#deaths = 0
-      this.#endTrouble()
+      this.#endProblem()
     }, lastingMs).unref()
   }
 
@@ -163,7 +163,7 @@ export class Monitor {
     })
   }
 
-  #bury(end: End): void {
+  #readerEnded(end: End): void {
     this.#reader = undefined
     this.#capacity = 0
     clearTimeout(this.#timer)
@@ -179,21 +179,21 @@ export class Monitor {
     const isOverrun = end.signal === 'SIGABRT'
     const missed = isOverrun ? 'receive overrun' : `the monitor ended: ${causeOf(end)}`
     if (!isOverrun || this.#deaths > deathsTolerated) {
-      this.#troubled = true
-      this.#tellTrouble(isOverrun ? 'receive overruns, one after the other' : causeOf(end))
+      this.#reported = true
+      this.#tellProblem(isOverrun ? 'receive overruns, one after the other' : causeOf(end))
     }
     this.#timer = setTimeout(() => this.#spawn(missed), restartDelayMs(this.#deaths))
   }
 
-  #endTrouble(): void {
-    if (!this.#troubled) return
-    this.#troubled = false
-    this.#tellTrouble('')
+  #endProblem(): void {
+    if (!this.#reported) return
+    this.#reported = false
+    this.#tellProblem('')
   }
 
-  #tellTrouble(reason: string): void {
-    const active = this.#troubled
-    this.#handlers.trouble({ code: 'monitor-died', subject: 'kernel monitor', reason, active })
+  #tellProblem(reason: string): void {
+    const active = this.#reported
+    this.#handlers.report({ code: 'monitor-died', subject: 'kernel monitor', reason, active })
   }
 }
 
@@ -201,8 +201,8 @@ export class Monitor {
 const restartDelayMs = (deaths: number): number =>
   deaths === 1 ? 0 : backoffMs(restartBackoff, deaths - 1)
 
-function causeOf({ code, signal, lastWords }: End): string {
+function causeOf({ code, signal, stderr }: End): string {
   const how = signal === null ? `exit code ${code}` : signal
-  const words = lastWords.trim().split('\n')[0]
+  const words = stderr.trim().split('\n')[0]
   return words ? `${how} (${words})` : how
 }

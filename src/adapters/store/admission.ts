@@ -1,16 +1,16 @@
 /** Collects what admission needs from keys, files and a join token. */
 
 import { readFile } from 'node:fs/promises'
-import { paperLines } from '../../config/files/credentials.ts'
+import { credentialLines } from '../../config/files/credentials.ts'
 import type { AdmissionConfig } from '../../core/config.ts'
 import type { OwnState } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { unlessAbsent } from '../../ports/thrown.ts'
 import {
   certifyBy,
+  credentialReader,
+  credentialsIn,
   matches,
-  paperReader,
-  papersIn,
   parseOperator,
   parseToken,
 } from '../../wire/credential.ts'
@@ -38,7 +38,7 @@ export async function openAdmission({
   stored: OwnState
 }): Promise<AdmissionConfig | string> {
   const { operatorKeys, clusterKey, listen } = config
-  const read = paperReader(operatorKeys.flatMap((text) => parseOperator(text) ?? []))
+  const read = credentialReader(operatorKeys.flatMap((text) => parseOperator(text) ?? []))
   const mode = operatorKeys.length > 0 ? 'signed' : clusterKey !== undefined ? 'key' : 'open'
   const certificate = (await certificateIn(config)) ?? (await selfCertified(config, keys, stored))
   if (typeof certificate === 'string') return certificate
@@ -50,7 +50,7 @@ async function certificateIn({
 }: Settings): Promise<Uint8Array | string | undefined> {
   const text = await contentsOf(path)
   if (text === undefined) return undefined
-  const [certificate] = papersIn(text) ?? []
+  const [certificate] = credentialsIn(text) ?? []
   return (
     certificate ?? `${path} holds no certificate: write what starling admin admit printed into it`
   )
@@ -81,5 +81,5 @@ async function selfCertified(
 /** Returns undefined if the file does not exist, which may be intended. Rejects on other errors. */
 async function contentsOf(path: string | undefined): Promise<string | undefined> {
   const bytes = path === undefined ? undefined : await readFile(path).catch(unlessAbsent)
-  return bytes && paperLines(bytes).join('\n')
+  return bytes && credentialLines(bytes).join('\n')
 }

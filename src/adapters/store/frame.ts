@@ -1,7 +1,7 @@
 /** Reads and writes state files: a frame with owner, format version and checksum around the contents. */
 
 import { crc32 } from 'node:zlib'
-import { paperLimits } from '../../core/admission/credential.ts'
+import { credentialLimits } from '../../core/admission/credential.ts'
 import type { OwnState } from '../../core/effect.ts'
 import type { LinkAddress } from '../../core/kernel/route.ts'
 import type { Detour } from '../../core/paths/path.ts'
@@ -113,7 +113,7 @@ export const packOwn = (own: OwnState): unknown => ({
   announced: own.announced.map((prefix) => prefix.text),
   gateways: own.gateways.map(({ link, address, length }) => [link, address.text, length]),
   certificate: own.certificate ?? null,
-  papers: own.papers ?? [],
+  papers: own.credentials ?? [],
   ...(own.detours && {
     detours: own.detours.slice(0, knownMax).map(({ node, family, relay }) => [node, family, relay]),
   }),
@@ -128,7 +128,7 @@ export function ownFrom(contents: unknown): OwnState {
       canonicalPrefix(text, 'an announced prefix'),
     ),
     gateways: list(fields.gateways ?? [], gatewaysMax, 'gateways', gatewayFrom),
-    ...papersFrom(fields),
+    ...credentialsFrom(fields),
     ...(fields.detours !== undefined && {
       detours: list(fields.detours, knownMax, 'detours', detourFrom),
     }),
@@ -136,18 +136,18 @@ export function ownFrom(contents: unknown): OwnState {
 }
 
 /** Versions without certificates wrote neither field. */
-function papersFrom({ certificate = null, papers = [] }: Record<string, unknown>): {
+function credentialsFrom({ certificate = null, papers = [] }: Record<string, unknown>): {
   certificate?: Uint8Array
-  papers?: readonly Uint8Array[]
+  credentials?: readonly Uint8Array[]
 } {
-  const kept = list(papers, 2 * paperLimits.kept, 'papers', (each) =>
-    bytes(each, paperLimits.bytes, 'a paper'),
+  const kept = list(papers, 2 * credentialLimits.kept, 'papers', (each) =>
+    bytes(each, credentialLimits.bytes, 'a credential'),
   )
   return {
     ...(certificate === null
       ? {}
-      : { certificate: bytes(certificate, paperLimits.bytes, 'the certificate') }),
-    ...(kept.length > 0 ? { papers: kept } : {}),
+      : { certificate: bytes(certificate, credentialLimits.bytes, 'the certificate') }),
+    ...(kept.length > 0 ? { credentials: kept } : {}),
   }
 }
 

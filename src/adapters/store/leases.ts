@@ -6,7 +6,7 @@ import { extname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import type { StoredLeases } from '../../core/addresses/lease.ts'
-import type { Trouble } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/event.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { LeaseStore } from '../../ports/store.ts'
 import type { FromLeaseWorker, LeaseSetup, ToLeaseWorker } from './lease-database.ts'
@@ -24,7 +24,7 @@ export interface OpenedLeases {
   readonly stored: StoredLeases | string
   readonly store: LeaseStore
   /** Troubles are delivered from now on. */
-  report(deliver: (trouble: Trouble) => void): void
+  report(deliver: (report: ProblemReport) => void): void
   close(): Promise<void>
 }
 
@@ -52,7 +52,7 @@ export async function openLeases(
 }
 
 class LeaseThread {
-  deliver: (trouble: Trouble) => void = () => undefined
+  deliver: (report: ProblemReport) => void = () => undefined
   readonly #setup: LeaseSetup
   #worker: Worker | undefined
   #waiting: { resolve(): void; reject(error: Error): void } | undefined
@@ -75,9 +75,9 @@ class LeaseThread {
       worker.on('message', (message: FromLeaseWorker) => {
         if (message.type === 'opened') resolve(message.stored)
         else if (message.type === 'unreadable') resolve(message.reason)
-        else if (message.type === 'stuck') this.deliver(trouble(message.reason, true))
+        else if (message.type === 'stuck') this.deliver(report(message.reason, true))
         else {
-          this.deliver(trouble('', false))
+          this.deliver(report('', false))
           this.#settle(message.error)
         }
       })
@@ -113,7 +113,7 @@ class LeaseThread {
   }
 }
 
-const trouble = (reason: string, active: boolean): Trouble => ({
+const report = (reason: string, active: boolean): ProblemReport => ({
   code: 'store-unwritable',
   subject: 'leases',
   reason,

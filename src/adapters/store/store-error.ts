@@ -57,7 +57,7 @@ export const unwritable = (file: string, thrown: unknown): StoreError =>
 
 /** Describes a problem with the lease file. No address is granted then, so that none is granted twice. */
 export function leaseFileError(code: LeaseFileCode, file: string, fact: string): LeaseFileError {
-  return new LeaseFileError(`${file} ${leaseProblems[code](fact)}: ${leaseMends[code]}`)
+  return new LeaseFileError(`${file} ${leaseProblems[code](fact)}: ${leaseFixes[code]}`)
 }
 
 export type LeaseFileCode = 'damaged' | 'newer-version' | 'foreign-key' | 'missing' | 'unreadable'
@@ -74,7 +74,7 @@ const leaseProblems: Readonly<Record<LeaseFileCode, (fact: string) => string>> =
 
 const rebuild = 'restore it from a backup, or rebuild it from what runs: starling ip adopt'
 
-const leaseMends: Readonly<Record<LeaseFileCode, string>> = {
+const leaseFixes: Readonly<Record<LeaseFileCode, string>> = {
   damaged: rebuild,
   'newer-version': 'run that version',
   'foreign-key': `it came with a copied state directory: ${rebuild}`,
@@ -93,7 +93,7 @@ function systemError(code: 'unreadable' | 'unwritable', file: string, thrown: un
   const what = `cannot be ${code === 'unreadable' ? 'read' : 'written'} (${name})`
   return new StoreError(
     code,
-    { file, what, mend: mends.get(name) ?? 'check the disk' },
+    { file, what, mend: fixes.get(name) ?? 'check the disk' },
     { cause: thrown },
   )
 }
@@ -101,7 +101,7 @@ function systemError(code: 'unreadable' | 'unwritable', file: string, thrown: un
 const permissions = 'give the user that the agent runs as permission, or run it as root'
 const space = 'free space on its filesystem'
 
-const mends = new Map([
+const fixes = new Map([
   ['EACCES', permissions],
   ['EPERM', permissions],
   ['EROFS', 'mount its filesystem writable, or choose another state directory'],

@@ -3,7 +3,7 @@
  * version.
  */
 
-import type { OwnState, Snapshot } from '../../core/effect.ts'
+import type { OwnState, StoredState } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Carried } from '../../core/sync-message.ts'
 import type { Store } from '../../ports/store.ts'
@@ -41,7 +41,7 @@ class DirectoryStore implements Store {
     this.#known = new DurableFile(this.#place('known'))
   }
 
-  async load(): Promise<Omit<Snapshot, 'leases'>> {
+  async load(): Promise<Omit<StoredState, 'leases'>> {
     const own = await this.#read('own', ownFrom)
     if (own?.entry && own.entry.body.origin !== this.#self) {
       throw contentError('foreign-key', pathOf(this.#place('own')), own.entry.body.origin)

@@ -62,10 +62,10 @@ export function logTelemetry({ level, format, clock, fd = 2 }: LogOptions): Log 
   )
   return {
     note: (note: Note) => {
-      const { level: at, message, mend } = describe(note)
+      const { level: at, message, fix } = describe(note)
       if (!logger.isLevelEnabled(at) || !bursts.admit(note, at)) return
-      if (forPeople) write(at, sentence(message, mend))
-      else write(at, message, mend === '' ? { ...note } : { ...note, mend })
+      if (forPeople) write(at, sentence(message, fix))
+      else write(at, message, fix === '' ? { ...note } : { ...note, mend: fix })
     },
     debug: (message, fields) => write('debug', message, fields),
     info: (message, fields) => write('info', message, fields),
@@ -92,5 +92,5 @@ const prettyLines = (outlet: LogOutput, fd: number): DestinationStream =>
   })
 
 /** Formats a note for people on one line, without control characters. */
-const sentence = (message: string, mend: string): string =>
-  printable(`${message}${mend === '' ? '' : ` -> ${mend}`}`)
+const sentence = (message: string, fix: string): string =>
+  printable(`${message}${fix === '' ? '' : ` -> ${fix}`}`)

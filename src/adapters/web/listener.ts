@@ -9,7 +9,7 @@ import { createServer, type IncomingMessage, type RequestListener, type Server }
 import { createServer as createTlsServer } from 'node:https'
 import { isIP, type Socket } from 'node:net'
 import { writtenText } from '../../config/files/text.ts'
-import { type Door, unusable } from '../../ports/listener.ts'
+import { type Listener, unusable } from '../../ports/listener.ts'
 import { CodedError, reasonOf } from '../../ports/thrown.ts'
 
 export interface WebEndpoint {
@@ -28,8 +28,8 @@ export interface WebTls {
 }
 
 export class WebError extends CodedError<'listener-unusable'> {
-  constructor(problem: string, mend: string) {
-    super('listener-unusable', `${problem}: ${mend}`)
+  constructor(problem: string, fix: string) {
+    super('listener-unusable', `${problem}: ${fix}`)
   }
 }
 
@@ -41,7 +41,7 @@ export async function listenOnWeb(
   { host, port, names, tls }: WebEndpoint,
   flag: '--metrics-listen' | '--ui-listen',
   answer: RequestListener,
-): Promise<Door> {
+): Promise<Listener> {
   const server = tls ? tlsServer(tls, flag) : createServer({ maxHeaderSize: headerBytesMax })
   server.maxConnections = connectionsMax
   server.headersTimeout = requestMsMax

@@ -115,14 +115,14 @@ function prefixPreserving(key: Uint8Array): (text: string, length: string | unde
   const isFlipped = (before: string, family: Family): bigint => {
     const known = flips.get(`${family}${before}`)
     if (known !== undefined) return known
-    const isOnWay = starts.some(
+    const isOnPath = starts.some(
       (start) =>
         start.family === family &&
         before.length < start.length &&
         bitsText(start.first, family).startsWith(before),
     )
     const hash = createHmac('sha256', key).update(`${family}${before}`).digest()
-    const flip = isOnWay ? 0n : BigInt((hash[0] ?? 0) & 1)
+    const flip = isOnPath ? 0n : BigInt((hash[0] ?? 0) & 1)
     flips.set(`${family}${before}`, flip)
     return flip
   }

@@ -14,14 +14,14 @@ import { codeOf } from '../../ports/thrown.ts'
 import { answerMs } from '../session.ts'
 import { eventJson } from '../watch.ts'
 import { type Anonymize, anonymizer } from './anonymize.ts'
-import type { Facts, Line, Verdict, Way } from './check.ts'
+import type { Facts, GatewayProbe, Line, Verdict } from './check.ts'
 import { namesIn } from './names.ts'
 import { reportText } from './report.ts'
 
 export interface Report {
   readonly verdict: Verdict
   readonly lines: readonly Line[]
-  readonly reachability: readonly Way[]
+  readonly reachability: readonly GatewayProbe[]
 }
 
 export interface BundleOptions {
@@ -62,7 +62,7 @@ export async function packBundle(options: BundleOptions): Promise<string> {
     },
     texts: {
       'doctor.txt': stripVTControlCharacters(
-        reportText(options.report.lines, facts.ways).join('\n'),
+        reportText(options.report.lines, facts.reachability).join('\n'),
       ),
     },
     lines: { 'events.jsonl': told.events.map((event) => JSON.parse(eventJson(event))) },
@@ -166,20 +166,20 @@ async function addHost(contents: Contents, facts: Facts, missing: string[]): Pro
   for (const { name, words } of shows) {
     const shown = await ask('ip', '-j', ...words)
     if (shown.isKnown) contents.objects[name] = JSON.parse(shown.value.trim() || '[]')
-    else missing.push(`${name}: ${shown.why}; ${shown.mend}`)
+    else missing.push(`${name}: ${shown.why}; ${shown.fix}`)
   }
   const ruleset = await ask('nft', 'list', 'ruleset')
   if (ruleset.isKnown) contents.texts['nft.txt'] = ruleset.value
-  else missing.push(`nft.txt: ${ruleset.why}; ${ruleset.mend}`)
+  else missing.push(`nft.txt: ${ruleset.why}; ${ruleset.fix}`)
   if (facts.iptables.isKnown) {
     for (const { program, saved: text } of facts.iptables.value) {
       contents.texts[`${program}-save.txt`] = text
     }
-  } else missing.push(`iptables: ${facts.iptables.why}; ${facts.iptables.mend}`)
+  } else missing.push(`iptables: ${facts.iptables.why}; ${facts.iptables.fix}`)
 }
 
 async function versions(facts: Facts): Promise<object> {
-  const said = await Promise.all(
+  const output = await Promise.all(
     [['ip', '-V'] as const, ['nft', '-v'] as const, ['iptables', '-V'] as const].map(
       async ([program, flag]) => {
         const answer = await ask(program, flag)
@@ -193,7 +193,7 @@ async function versions(facts: Facts): Promise<object> {
     node: process.version,
     architecture: process.arch,
     kernel: release(),
-    ...Object.fromEntries(said),
+    ...Object.fromEntries(output),
   }
 }
 

@@ -40,7 +40,7 @@ export interface Check<Known extends Facts = Facts> {
   /** When the check warns or fails, and why that matters. */
   readonly wrong: string
   /** How to fix it on any host. */
-  readonly mend: string
+  readonly fix: string
   /** Returns an empty list if the check does not apply to this host. */
   judge(facts: Known): Findings
 }
@@ -72,7 +72,7 @@ export interface Facts {
   readonly forwarding: Fact<readonly ForwardingChain[]>
   readonly seeds: readonly SeedFacts[]
   /** Undefined if nothing was probed. `unprobed` explains why. */
-  readonly ways: Ways | undefined
+  readonly reachability: Reachability | undefined
   readonly unprobed: string
 }
 
@@ -94,14 +94,14 @@ export interface SeedFacts {
   readonly answer: Answer | undefined
 }
 
-export interface Ways {
+export interface Reachability {
   readonly from: readonly string[]
-  readonly probed: readonly Way[]
+  readonly probed: readonly GatewayProbe[]
   /** The number of nodes that were not probed. */
   readonly left: number
 }
 
-export interface Way {
+export interface GatewayProbe {
   /** Name of the node. */
   readonly name: string
   /** Address of its gateway. */
@@ -113,17 +113,25 @@ export interface Way {
 }
 
 export const ok = (message: string): Finding => ({ verdict: 'ok', message, mend: '' })
-export const warn = (message: string, mend: string): Finding => ({ verdict: 'warn', message, mend })
-export const fail = (message: string, mend: string): Finding => ({ verdict: 'fail', message, mend })
-export const unknown = (message: string, mend: string): Finding => ({
+export const warn = (message: string, fix: string): Finding => ({
+  verdict: 'warn',
+  message,
+  mend: fix,
+})
+export const fail = (message: string, fix: string): Finding => ({
+  verdict: 'fail',
+  message,
+  mend: fix,
+})
+export const unknown = (message: string, fix: string): Finding => ({
   verdict: 'unknown',
   message,
-  mend,
+  mend: fix,
 })
 
 /** Judges a known fact. Reports an unknown one as unknown. */
 export function judged<T>(fact: Fact<T>, what: string, judge: (value: T) => Findings): Findings {
-  return fact.isKnown ? judge(fact.value) : unknown(`${what}: ${fact.why}`, fact.mend)
+  return fact.isKnown ? judge(fact.value) : unknown(`${what}: ${fact.why}`, fact.fix)
 }
 
 /** Texts are empty for unset settings and for `none`. */

@@ -9,10 +9,10 @@ import {
   type Finding,
   type Findings,
   fail,
+  type GatewayProbe,
   ok,
   type SeedFacts,
   unknown,
-  type Way,
   warn,
 } from './check.ts'
 
@@ -20,7 +20,7 @@ export const clusterChecks: readonly Check[] = [
   {
     code: 'agent',
     wrong: 'No agent answers, so many checks are unknown. Before the first start that is normal.',
-    mend: 'Start it, or run the command as root with the right --socket.',
+    fix: 'Start it, or run the command as root with the right --socket.',
     judge: ({ agent, absence }) =>
       agent
         ? ok(`starling ${agent.status.software} runs as ${agent.status.name}`)
@@ -33,7 +33,7 @@ export const clusterChecks: readonly Check[] = [
     code: 'agent-here',
     wrong:
       'The agent may run in another network namespace; then the lines on network and firewall are not about its host, and no seed or gateway is asked.',
-    mend: 'Run it where the agent runs: docker exec CONTAINER starling doctor.',
+    fix: 'Run it where the agent runs: docker exec CONTAINER starling doctor.',
     judge: whereAgentIs(({ isHere }) =>
       isHere
         ? ok('the agent is in this network namespace')
@@ -47,7 +47,7 @@ export const clusterChecks: readonly Check[] = [
     code: 'convergence',
     wrong:
       'The node has no subnet yet, its records differ from those of its peers, or routes are missing.',
-    mend: '`starling status` says what it waits for.',
+    fix: '`starling status` says what it waits for.',
     judge: whereAgentIs(({ status }) =>
       status.convergence.converged
         ? ok(`converged, with ${counted(status.peersConnected, 'peer')} connected`)
@@ -57,20 +57,20 @@ export const clusterChecks: readonly Check[] = [
   {
     code: 'problem',
     wrong: '[codes.md](codes.md) explains each.',
-    mend: 'As the line says.',
+    fix: 'As the line says.',
     judge: ({ agent }) => (agent ? judgeProblems(agent) : []),
   },
   {
     code: 'seed',
     wrong:
       'This host is alone, and has neither seeds nor a cluster key to find others. Or a seed does not resolve, or does not answer within 2 s. A seed that has left the cluster need not answer.',
-    mend: 'Start the agent there, open the port, or correct --seed.',
+    fix: 'Start the agent there, open the port, or correct --seed.',
     judge: judgeSeeds,
   },
   {
     code: 'clock',
     wrong: 'The clock of this or another host is wrong.',
-    mend: 'Synchronise the clocks (NTP), then restart the agent of the one that was wrong.',
+    fix: 'Synchronise the clocks (NTP), then restart the agent of the one that was wrong.',
     judge: whereAgentIs(({ status }) => {
       const wrong = status.problems.filter(({ code }) => clockCodes.includes(code))
       if (wrong.length > 0) {
@@ -85,15 +85,15 @@ export const clusterChecks: readonly Check[] = [
     code: 'version',
     wrong:
       'Nodes run different versions, for example during an upgrade; or this command and the agent do.',
-    mend: 'Upgrade all nodes to the newest: [operations.md](operations.md#upgrade).',
+    fix: 'Upgrade all nodes to the newest: [operations.md](operations.md#upgrade).',
     judge: ({ agent, ownSoftware }) => (agent ? judgeVersions(agent, ownSoftware) : []),
   },
   {
     code: 'reachability',
     wrong:
       "A gateway does not answer within a second. Something on the way drops packets of the pool, as clouds and switches do that only know the hosts' own addresses.",
-    mend: 'Switch source and destination checks off, allow the pool there, and run `starling doctor` on that host.',
-    judge: judgeWays,
+    fix: 'Switch source and destination checks off, allow the pool there, and run `starling doctor` on that host.',
+    judge: judgeReachability,
   },
 ]
 
@@ -106,13 +106,13 @@ function whereAgentIs(judge: (agent: AgentFacts) => Finding): Check['judge'] {
 function judgeProblems({ status }: AgentFacts): Findings {
   const nested = nestedProblems(status.problems, problemsMax)
   const shown = nested.filter(({ code }) => !clockCodes.includes(code))
-  const findings = shown.map(({ code, level, message, mend, depth }): Finding => {
+  const findings = shown.map(({ code, level, message, mend: fix, depth }): Finding => {
     const text = `${message} [${code}]`
     if (level === 'info') return ok(text)
     return {
       verdict: level === 'error' ? 'fail' : 'warn',
       message: text,
-      mend: depth === 0 ? mend : 'fix the problem above, which causes it',
+      mend: depth === 0 ? fix : 'fix the problem above, which causes it',
     }
   })
   const more = status.problems.length - nested.length
@@ -138,22 +138,22 @@ function judgeSeeds({ agent, seeds, setup }: Facts): Findings {
   if (agent?.isHere === false && setup.seeds.length > 0) return notFromHere('seeds')
   if (seeds.length === 0) {
     const isAlone = agent?.status.nodes === 1 && agent.status.looksForNobody
-    const mend =
+    const fix =
       'name other hosts with --seed, or give all hosts one cluster key (--cluster-key-file)'
     return isAlone
-      ? warn('this host looks for no other host: it has neither seeds nor a cluster key', mend)
+      ? warn('this host looks for no other host: it has neither seeds nor a cluster key', fix)
       : []
   }
   const answering = seeds.filter(({ answer }) => answer?.outcome === 'answered')
   const others = seeds.filter((seed) => !answering.includes(seed))
   const answerText = `${answering.length} of ${counted(seeds.length, 'seed')} ${answering.length === 1 ? 'answers' : 'answer'}`
   if (others.length === 0) return ok(answerText)
-  const mend = 'start an agent there, open its port, or correct --seed'
+  const fix = 'start an agent there, open its port, or correct --seed'
   const text = `${answerText}: ${listed(others.map(seedText))}`
   if (agent && others.every((seed) => isFormerSeed(seed, agent)))
     return ok(`${text}; no node of the cluster is there`)
   const isAlone = answering.length === 0 && (agent?.status.peersConnected ?? 0) === 0
-  return [isAlone ? fail(text, mend) : warn(text, mend)]
+  return [isAlone ? fail(text, fix) : warn(text, fix)]
 }
 
 /** True if the agent has found its cluster, and no node has the seed's address, as after that host has left. */
@@ -196,12 +196,12 @@ function judgeVersions({ peers, status }: AgentFacts, ownSoftware: string): Find
   return ok(`all nodes run ${status.software}`)
 }
 
-function judgeWays({ agent, ways, unprobed }: Facts): Findings {
+function judgeReachability({ agent, reachability, unprobed }: Facts): Findings {
   if (!agent) return []
   if (!agent.isHere) return notFromHere('reachability')
-  if (!ways) return unknown(`reachability: ${unprobed}`, 'starling status')
-  const of = (...outcomes: Way['outcome'][]): Way[] =>
-    ways.probed.filter(({ outcome }) => outcomes.includes(outcome))
+  if (!reachability) return unknown(`reachability: ${unprobed}`, 'starling status')
+  const of = (...outcomes: GatewayProbe['outcome'][]): GatewayProbe[] =>
+    reachability.probed.filter(({ outcome }) => outcomes.includes(outcome))
   const [there, refused] = [of('answered', 'refused'), of('unreachable')]
   const offLink = agent.routes.filter(
     ({ state, wrapped, path }) =>
@@ -210,7 +210,7 @@ function judgeWays({ agent, ways, unprobed }: Facts): Findings {
   const nodes = new Set(offLink.map(({ name }) => name))
   const silent = of('silent').filter(({ name }) => !nodes.has(name))
   const unrouted = of('silent').filter(({ name }) => nodes.has(name))
-  const from = ways.from.join(' and ')
+  const from = reachability.from.join(' and ')
   if (of('no-source').length > 0) {
     return unknown(
       `reachability: this network namespace does not have ${from}`,
@@ -242,8 +242,8 @@ function judgeWays({ agent, ways, unprobed }: Facts): Findings {
       ),
     )
   }
-  const left = ways.left > 0 ? `${ways.left} were not asked (--all asks all)` : ''
-  if (ways.probed.length === 0) {
+  const left = reachability.left > 0 ? `${reachability.left} were not asked (--all asks all)` : ''
+  if (reachability.probed.length === 0) {
     return [
       left === ''
         ? ok('there is no other gateway to ask')
@@ -252,8 +252,8 @@ function judgeWays({ agent, ways, unprobed }: Facts): Findings {
   }
   if (findings.length > 0)
     return left === '' ? findings : [...findings, ok(`reachability: ${left}`)]
-  const text = `${there.length} of ${ways.probed.length} gateways answer to ${from}`
+  const text = `${there.length} of ${reachability.probed.length} gateways answer to ${from}`
   return ok(left === '' ? text : `${text}; ${left}`)
 }
 
-const wayText = ({ name, gateway }: Way): string => `${gateway} of ${name}`
+const wayText = ({ name, gateway }: GatewayProbe): string => `${gateway} of ${name}`

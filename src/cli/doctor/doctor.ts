@@ -35,15 +35,15 @@ export async function doctor(args: readonly string[]): Promise<number> {
   const facts = await gatherFacts(loaded.config.socket, setupOf(settings), all === true)
   const lines = diagnose(facts)
   const verdict = verdictOf(lines)
-  const { ways } = facts
-  const text = reportText(lines, ways)
+  const { reachability } = facts
+  const text = reportText(lines, reachability)
   if (json)
     printJson({
       /** The most severe verdict of all lines: `fail`, `warn`, `unknown` or `ok`. */
       verdict,
       lines,
       /** Answers of other nodes' gateways. */
-      reachability: ways?.probed ?? [],
+      reachability: reachability?.probed ?? [],
     })
   else console.log(text.join('\n'))
   if (bundle !== undefined && packer) {
@@ -58,7 +58,7 @@ export async function doctor(args: readonly string[]): Promise<number> {
       ].flat(),
       facts,
       settings,
-      report: { verdict, lines, reachability: ways?.probed ?? [] },
+      report: { verdict, lines, reachability: reachability?.probed ?? [] },
     })
     if (failure !== '') return fail(wanted, 'bundle-unwritable', failure)
     console.error(`wrote ${bundle}`)

@@ -21,13 +21,13 @@ export const firewallChecks = ofFirewall([
   {
     code: 'forward-policy',
     wrong: 'iptables drops forwarded packets, and no rule accepts those to and from the bridge.',
-    mend: 'Start the agent with --open-forward.',
+    fix: 'Start the agent with --open-forward.',
     judge: (facts) => judged(facts.iptables, 'iptables', (all) => judgePolicies(all, facts)),
   },
   {
     code: 'forward-chain',
     wrong: 'A chain of nftables drops packets between containers of different hosts.',
-    mend: 'Start the agent with --open-forward, or accept iifname "starling0" and oifname "starling0" in that chain.',
+    fix: 'Start the agent with --open-forward, or accept iifname "starling0" and oifname "starling0" in that chain.',
     judge: (facts) =>
       judged(facts.forwarding, 'nftables', (chains) => {
         const findings = chains
@@ -39,51 +39,54 @@ export const firewallChecks = ofFirewall([
   {
     code: 'firewalld',
     wrong: 'firewalld rejects packets from or to containers.',
-    mend: 'Make the pool a source of the zone trusted, and open the ports of the agents and the tunnel.',
+    fix: 'Make the pool a source of the zone trusted, and open the ports of the agents and the tunnel.',
     judge: (facts) =>
       judged(facts.forwarding, 'firewalld', (chains) => {
         const own = chains.filter(({ table }) => table === 'firewalld')
         if (own.length === 0) return ok('firewalld does not run')
         const verdicts = own.flatMap((chain) => chain.verdicts)
-        const ways = (['from', 'to'] as const).filter((way) =>
-          verdicts.some((each) => each.way === way && each.verdict === 'drop'),
+        const directions = (['from', 'to'] as const).filter((direction) =>
+          verdicts.some((each) => each.direction === direction && each.verdict === 'drop'),
         )
-        if (ways.length === 0) return ok("firewalld lets containers' packets through")
-        return fail(`firewalld rejects packets ${ways.join(' and ')} containers`, zoneMend(facts))
+        if (directions.length === 0) return ok("firewalld lets containers' packets through")
+        return fail(
+          `firewalld rejects packets ${directions.join(' and ')} containers`,
+          zoneFix(facts),
+        )
       }),
   },
   {
     code: 'bridge-filter',
     wrong:
       'Bridged packets pass iptables, which drops them: not even containers of one host reach each other.',
-    mend: 'Start the agent with --open-forward, or switch the setting off unless Kubernetes needs it.',
+    fix: 'Start the agent with --open-forward, or switch the setting off unless Kubernetes needs it.',
     judge: judgeBridgeFilter,
   },
 ])
 
 /** A running agent with the setting has already done what it can. */
-const openMend = ({ setup, agent }: Pick<Facts, 'setup' | 'agent'>, commands: string): string =>
+const openFix = ({ setup, agent }: Pick<Facts, 'setup' | 'agent'>, commands: string): string =>
   setup.opens && agent ? commands : `start the agent with --open-forward; or ${commands}`
 
 function judgeChain(chain: ForwardingChain, facts: Facts): Findings {
   const { family, table, name, policy, verdicts } = chain
   const which = `chain ${name} of table ${family} ${table}`
   if (verdicts.some(({ verdict }) => verdict === 'drop'))
-    return fail(`${which} drops forwarded packets`, chainMend(chain, facts))
-  const doubt = verdicts.find(({ verdict }) => verdict === 'unknown')
-  if (!doubt || policy !== 'drop') return []
+    return fail(`${which} drops forwarded packets`, chainFix(chain, facts))
+  const uncertain = verdicts.find(({ verdict }) => verdict === 'unknown')
+  if (!uncertain || policy !== 'drop') return []
   return unknown(
-    `${which} drops what it does not accept, and ${doubt.by}`,
+    `${which} drops what it does not accept, and ${uncertain.by}`,
     'starling explain FROM TO',
   )
 }
 
-function chainMend({ family, table, name, hook }: ForwardingChain, facts: Facts): string {
+function chainFix({ family, table, name, hook }: ForwardingChain, facts: Facts): string {
   const { bridge, pools } = facts.setup
   const inserted = (conditions: readonly string[]): string =>
     conditions.map((each) => `nft insert rule ${family} ${table} ${name} ${each} accept`).join('; ')
   if (hook === 'forward')
-    return openMend(facts, inserted([`iifname ${bridge}`, `oifname ${bridge}`]))
+    return openFix(facts, inserted([`iifname ${bridge}`, `oifname ${bridge}`]))
   // The packets' interfaces are not known in these chains.
   return inserted(
     pools.flatMap((pool) =>
@@ -96,7 +99,7 @@ function chainMend({ family, table, name, hook }: ForwardingChain, facts: Facts)
  * With the pool as a source in `trusted`, a LAN inside the pool could reach everything on this host. Only the bridge is
  * opened then.
  */
-function zoneMend({ setup, routes, uplink }: Facts): string {
+function zoneFix({ setup, routes, uplink }: Facts): string {
   const isLanInside = routes.routes.some(
     ({ link, isOnLink, prefix }) =>
       link === uplink && isOnLink && setup.pools.some((pool) => overlaps(pool, prefix)),
@@ -129,11 +132,11 @@ function judgePolicies(all: readonly Flavour[], facts: Facts): Findings {
   if (closed.length > 0) {
     const programs = closed.map(({ program }) => program)
     const accepts = ['-i', '-o'].map(
-      (way) => `iptables -I FORWARD ${way} ${setup.bridge} -j ACCEPT`,
+      (direction) => `iptables -I FORWARD ${direction} ${setup.bridge} -j ACCEPT`,
     )
     return fail(
       `FORWARD drops packets that no rule accepts (${listed(programs)})`,
-      openMend(facts, accepts.join('; ')),
+      openFix(facts, accepts.join('; ')),
     )
   }
   const policies = all.map(({ program, saved }) => `${program} ${policyOf(saved)}`)
@@ -163,7 +166,7 @@ function judgeBridgeFilter(facts: Facts): Findings {
   if (!iptables.isKnown) {
     return unknown(
       `frames on bridges pass iptables, whose rules are not known: ${iptables.why}`,
-      iptables.mend,
+      iptables.fix,
     )
   }
   const closed = closedFlavours(iptables.value, facts).filter(({ family }) => on.includes(family))

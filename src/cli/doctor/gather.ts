@@ -17,7 +17,7 @@ import { holds } from '../../core/ip/prefix.ts'
 import { answerMs, statusOf } from '../session.ts'
 import { type AgentFacts, type Facts, type SeedFacts, type Setup, setupOf } from './check.ts'
 import { featureChecks } from './checks.ts'
-import { probeWays, withAgentsProbes } from './ways.ts'
+import { probeGateways, withAgentsProbes } from './reachability.ts'
 
 /** `given`: the settings that an agent started here would have. Used when no agent answers. */
 export async function gatherFacts(socket: string, given: Setup, all: boolean): Promise<Facts> {
@@ -35,15 +35,15 @@ export async function gatherFacts(socket: string, given: Setup, all: boolean): P
   const uplink =
     answering?.status.uplink || setup.interface || uplinkBy(routes.routes, places, setup.bridge)
   const state = await readStateDirectory(setup.stateDir)
-  const looked = [uplink, setup.bridge].filter((link) => links.has(link))
-  const ways = answering?.isHere
-    ? await probeWays(answering, setup.port, all)
+  const present = [uplink, setup.bridge].filter((link) => links.has(link))
+  const reachability = answering?.isHere
+    ? await probeGateways(answering, setup.port, all)
     : 'no agent answers here'
   const [netAdmin, kernel, write, sysctls, canWriteSysctls] = await Promise.all([
     readNetAdmin(),
     readKernel(),
     writeOnce(state.isKnown ? state.value.path : setup.stateDir),
-    readSysctls(looked),
+    readSysctls(present),
     canWrite('/proc/sys/net/ipv4/ip_forward'),
   ])
   const [networkd, networkManager, docker, iptables] = await Promise.all([
@@ -60,11 +60,11 @@ export async function gatherFacts(socket: string, given: Setup, all: boolean): P
     ownSoftware: version,
     ...{ netAdmin, kernel, state, write, links, sysctls, canWriteSysctls, routes, uplink },
     ...{ networkd, networkManager, docker, iptables, forwarding, seeds },
-    ways:
-      answering && typeof ways === 'object'
-        ? await withAgentsProbes(ways, answering, () => askAgent(socket))
+    reachability:
+      answering && typeof reachability === 'object'
+        ? await withAgentsProbes(reachability, answering, () => askAgent(socket))
         : undefined,
-    unprobed: typeof ways === 'string' ? ways : '',
+    unprobed: typeof reachability === 'string' ? reachability : '',
   }
   for (const { gather } of featureChecks) Object.assign(facts, await gather?.(facts))
   return facts

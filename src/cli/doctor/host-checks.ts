@@ -7,7 +7,7 @@ export const hostChecks: readonly Check[] = [
   {
     code: 'capability',
     wrong: 'Without CAP_NET_ADMIN the agent cannot write routes, and does not start.',
-    mend: 'Run it as root, or give its container the capability NET_ADMIN.',
+    fix: 'Run it as root, or give its container the capability NET_ADMIN.',
     judge: ({ agent, netAdmin }) => {
       if (agent) return ok('the agent has CAP_NET_ADMIN')
       return judged(netAdmin, 'whether this process has CAP_NET_ADMIN', (has) => [
@@ -24,28 +24,28 @@ export const hostChecks: readonly Check[] = [
     code: 'kernel',
     wrong:
       'The kernel lacks bridges, veth pairs, nftables (`masquerade`) or iptables (`openForward`).',
-    mend: 'Load or install the module, or boot another kernel.',
+    fix: 'Load or install the module, or boot another kernel.',
     judge: judgeKernel,
   },
   {
     code: 'state-space',
     wrong:
       'Less than 32 MiB free is a warning; with less than 1 MiB the agent cannot store claims and leases.',
-    mend: 'Free space on that file system, or name another directory with --state-dir.',
+    fix: 'Free space on that file system, or name another directory with --state-dir.',
     judge: ({ state }) =>
       judged(state, 'room for state', ({ path, freeBytes, freeFiles }) => {
-        const mend = `free space there (df -h ${path}; df -i ${path}), or name another directory with --state-dir`
-        if (freeFiles === 0) return fail(`no more files can be created in ${path}`, mend)
+        const fix = `free space there (df -h ${path}; df -i ${path}), or name another directory with --state-dir`
+        if (freeFiles === 0) return fail(`no more files can be created in ${path}`, fix)
         const text = `${size(freeBytes)} are free in ${path}`
-        if (freeBytes < mebibyte) return fail(text, mend)
-        return [freeBytes < 32 * mebibyte ? warn(text, mend) : ok(text)]
+        if (freeBytes < mebibyte) return fail(text, fix)
+        return [freeBytes < 32 * mebibyte ? warn(text, fix) : ok(text)]
       }),
   },
   {
     code: 'state-write',
     wrong:
       'The agent grants an address once it is on the disk. A write of 100 ms is a warning, one of 2 s a failure.',
-    mend: 'Check the disk, or name a faster one with --state-dir.',
+    fix: 'Check the disk, or name a faster one with --state-dir.',
     judge: judgeWrite,
   },
 ]
@@ -95,13 +95,13 @@ const names: Readonly<Record<KernelPart, string>> = {
 
 function judgeWrite({ setup, state, write }: Facts) {
   const path = state.isKnown ? state.value.path : setup.stateDir
-  const look = `check the disk (dmesg; findmnt -T ${path}), or name another directory with --state-dir`
+  const advice = `check the disk (dmesg; findmnt -T ${path}), or name another directory with --state-dir`
   if ('ms' in write) {
     const text = `a write to ${path} is durable after ${Math.max(0.1, write.ms).toFixed(1)} ms`
-    if (write.ms >= 2_000) return fail(`${text}: no address is granted`, look)
+    if (write.ms >= 2_000) return fail(`${text}: no address is granted`, advice)
     return [
       write.ms >= 100
-        ? warn(`${text}: new containers wait that long for an address`, look)
+        ? warn(`${text}: new containers wait that long for an address`, advice)
         : ok(text),
     ]
   }
@@ -110,13 +110,13 @@ function judgeWrite({ setup, state, write }: Facts) {
     case 'EPERM':
       return unknown(`whether the agent can write ${path}: this user cannot`, 'run it as root')
     case 'ETIMEDOUT':
-      return fail(`a write to ${path} is not durable after 5 s: the disk hangs`, look)
+      return fail(`a write to ${path} is not durable after 5 s: the disk hangs`, advice)
     case 'EROFS':
       return fail(`${path} is read-only`, `mount it writable: mount -o remount,rw ${path}`)
     case 'ENOSPC':
     case 'EDQUOT':
       return fail(`${path} is full`, `free space there: df -h ${path}`)
     default:
-      return fail(`${path} cannot be written (${write.error})`, look)
+      return fail(`${path} cannot be written (${write.error})`, advice)
   }
 }

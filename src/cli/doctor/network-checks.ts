@@ -21,13 +21,13 @@ export const networkChecks: readonly Check[] = [
   {
     code: 'forwarding',
     wrong: 'Forwarding is off, and the agent cannot switch it on: containers reach no other host.',
-    mend: 'sysctl -w net.ipv4.ip_forward=1',
+    fix: 'sysctl -w net.ipv4.ip_forward=1',
     judge: (facts) => judgeForwarding(facts, families(facts).map(wholeForwarding)),
   },
   {
     code: 'interface-forwarding',
     wrong: 'Forwarding is off for an interface, so its packets end on this host.',
-    mend: 'sysctl -w net.ipv4.conf.eth0.forwarding=1',
+    fix: 'sysctl -w net.ipv4.conf.eth0.forwarding=1',
     judge: (facts) => {
       const links = [facts.uplink, facts.setup.bridge].filter((link) => facts.links.has(link))
       const settings = families(facts).flatMap((family) =>
@@ -44,21 +44,21 @@ export const networkChecks: readonly Check[] = [
     code: 'router-advertisements',
     wrong:
       'The host accepts router advertisements on the bridge, so a container can become its default route and read its traffic. The agent switches this off, unless /proc/sys is read-only or the bridge carries the LAN.',
-    mend: 'sysctl -w net.ipv6.conf.starling0.accept_ra=0',
+    fix: 'sysctl -w net.ipv6.conf.starling0.accept_ra=0',
     judge: judgeAdvertisements,
   },
   {
     code: 'rp-filter',
     wrong:
       'The filter is strict (1), and answers may leave by another interface: the kernel silently drops such packets.',
-    mend: 'sysctl -w net.ipv4.conf.eth0.rp_filter=2',
+    fix: 'sysctl -w net.ipv4.conf.eth0.rp_filter=2',
     judge: judgeReversePath,
   },
   {
     code: 'neighbours',
     wrong:
       "The kernel's neighbour table (1024 entries by default) is three quarters full with nodes and containers. Once it is full, packets are lost at random.",
-    mend: 'sysctl -w net.ipv4.neigh.default.gc_thresh2=8192 net.ipv4.neigh.default.gc_thresh3=16384',
+    fix: 'sysctl -w net.ipv4.neigh.default.gc_thresh2=8192 net.ipv4.neigh.default.gc_thresh3=16384',
     judge: (facts) =>
       facts.agent ? families(facts).flatMap(judgeNeighbours(facts, facts.agent)) : [],
   },
@@ -66,7 +66,7 @@ export const networkChecks: readonly Check[] = [
     code: 'networkd',
     wrong:
       'systemd-networkd removes foreign routes when it restarts. The agent puts them back, but packets are lost meanwhile.',
-    mend: 'Set ManageForeignRoutes=no in /etc/systemd/networkd.conf.d/starling.conf.',
+    fix: 'Set ManageForeignRoutes=no in /etc/systemd/networkd.conf.d/starling.conf.',
     judge: ({ networkd }) =>
       judged(networkd, 'systemd-networkd', ({ isRunning, managesForeignRoutes }) => {
         if (!isRunning) return ok('systemd-networkd does not run')
@@ -81,7 +81,7 @@ export const networkChecks: readonly Check[] = [
     code: 'networkd-bridge',
     wrong:
       'systemd-networkd configures the bridge, because a file matches all interfaces. It takes containers off the bridge, and delays the boot.',
-    mend: 'Copy deploy/systemd/00-starling.network to /etc/systemd/network. The Debian package does so.',
+    fix: 'Copy deploy/systemd/00-starling.network to /etc/systemd/network. The Debian package does so.',
     judge: ({ networkd, setup: { bridge } }) => {
       if (!networkd.isKnown || !networkd.value.isRunning || bridge === '') return []
       const { bridgeFile } = networkd.value
@@ -95,7 +95,7 @@ export const networkChecks: readonly Check[] = [
   {
     code: 'network-manager',
     wrong: 'NetworkManager runs and may take over the bridge.',
-    mend: 'Name the bridge in unmanaged-devices.',
+    fix: 'Name the bridge in unmanaged-devices.',
     judge: ({ networkManager, setup: { bridge } }) =>
       bridge === ''
         ? []
@@ -113,20 +113,20 @@ export const networkChecks: readonly Check[] = [
   {
     code: 'uplink',
     wrong: 'No interface leads to other hosts, or the named one does not exist.',
-    mend: 'Give an interface an address, or name it with --interface.',
+    fix: 'Give an interface an address, or name it with --interface.',
     judge: judgeUplink,
   },
   {
     code: 'mtu',
     wrong:
       'The bridge takes larger packets than the uplink, and large ones may get lost. IPv6 needs at least 1280.',
-    mend: 'Give the bridge the MTU of the uplink, and run `starling cni install` for the containers.',
+    fix: 'Give the bridge the MTU of the uplink, and run `starling cni install` for the containers.',
     judge: judgeMtu,
   },
   {
     code: 'next-hop',
     wrong: 'A next hop is on no network of this host, and tunnels are off.',
-    mend: 'Set `tunnel` to `cross-subnet` on all hosts, or `--next-hop` on that node to an address on a common link.',
+    fix: 'Set `tunnel` to `cross-subnet` on all hosts, or `--next-hop` on that node to an address on a common link.',
     judge: judgeNextHops,
   },
 ]
@@ -143,11 +143,11 @@ function judgeForwarding(facts: Facts, settings: readonly string[]): Findings {
   const names = (value: string | undefined): string[] =>
     settings.filter((setting) => facts.sysctls.get(setting) === value).map(nameOf)
   const [off, unread] = [names('0'), names(undefined)]
-  const mend = off.map((name) => `sysctl -w ${name}=1`).join('; ')
+  const fix = off.map((name) => `sysctl -w ${name}=1`).join('; ')
   if (off.length > 0 && !facts.agent && facts.canWriteSysctls) {
     return ok(`off, and switched on when the agent starts: ${listed(off)}`)
   }
-  if (off.length > 0) return fail(`off: ${listed(off)}`, `${mend} (on the host)`)
+  if (off.length > 0) return fail(`off: ${listed(off)}`, `${fix} (on the host)`)
   if (unread.length > 0) {
     return unknown(`cannot read ${listed(unread)}`, 'run starling doctor on the host itself')
   }

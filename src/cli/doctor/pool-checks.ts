@@ -11,13 +11,13 @@ export const poolChecks: readonly Check[] = [
     code: 'pool-overlap',
     wrong:
       'Networks of this host lie inside the pool, so no node claims those subnets. If they cover all of it, this host gets no subnet.',
-    mend: 'Choose a pool outside the networks of your hosts (--pool), or renumber that network.',
+    fix: 'Choose a pool outside the networks of your hosts (--pool), or renumber that network.',
     judge: judgeOverlap,
   },
   {
     code: 'docker-pools',
     wrong: 'Docker may give a new network the subnet of another host.',
-    mend: 'In /etc/docker/daemon.json, set default-address-pools outside the pool, and restart dockerd.',
+    fix: 'In /etc/docker/daemon.json, set default-address-pools outside the pool, and restart dockerd.',
     judge: judgeDockerPools,
   },
 ]
@@ -30,7 +30,7 @@ function judgeOverlap({ setup, routes, agent }: Facts): Findings {
     const isContainers = link !== '' && (link === setup.bridge || isTunnel(link, setup.protocol))
     return !isOurs && !isContainers && !own.has(prefix.text) && isInPools(prefix, setup.pools)
   })
-  const mend = (found: readonly HostRoute[]): string =>
+  const fix = (found: readonly HostRoute[]): string =>
     found.some(({ link }) => isDockers(link))
       ? 'nothing, if the remaining subnets are enough; otherwise set default-address-pools in /etc/docker/daemon.json, or --pool, to another network'
       : 'nothing, if the remaining subnets are enough; otherwise renumber that network, or choose another --pool on all nodes'
@@ -47,7 +47,7 @@ function judgeOverlap({ setup, routes, agent }: Facts): Findings {
       )
     }
     const share = Number((taken * 1_000n) / whole) / 10 || 'less than 0.1'
-    return warn(`${text}: ${share} % of it stays unclaimed`, mend(inside))
+    return warn(`${text}: ${share} % of it stays unclaimed`, fix(inside))
   })
   if (findings.length > 0) return findings
   if (!routes.isWhole) {

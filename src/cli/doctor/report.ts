@@ -1,15 +1,18 @@
 /** Formats the doctor's findings by group. The verdict comes last, where it stays on the screen. */
 
 import { type Column, paint, table, wrap } from '../layout.ts'
-import type { Line, Verdict, Way, Ways } from './check.ts'
+import type { GatewayProbe, Line, Reachability, Verdict } from './check.ts'
 import { groups, verdictOf } from './checks.ts'
 
-export function reportText(lines: readonly Line[], ways: Ways | undefined): string[] {
+export function reportText(
+  lines: readonly Line[],
+  reachability: Reachability | undefined,
+): string[] {
   const printed = groups.flatMap((group) => {
     const own = lines.filter((line) => line.group === group)
     return own.length === 0 ? [] : [paint('bold', group), ...own.flatMap(lineText), '']
   })
-  return [...printed, ...waysText(ways), ...verdictText(lines)]
+  return [...printed, ...reachabilityText(reachability), ...verdictText(lines)]
 }
 
 const colours: Readonly<Record<Verdict, 'green' | 'yellow' | 'red' | 'cyan'>> = {
@@ -22,23 +25,23 @@ const colours: Readonly<Record<Verdict, 'green' | 'yellow' | 'red' | 'cyan'>> = 
 const codeWidth = 20
 const margin = ' '.repeat(2 + 8 + 1 + codeWidth + 1)
 
-function lineText({ verdict, code, message, mend }: Line): string[] {
+function lineText({ verdict, code, message, mend: fix }: Line): string[] {
   const [first = '', ...rest] = wrap(margin, message)
   const head = `  ${paint(colours[verdict], verdict.padEnd(8))} ${paint('dim', code.padEnd(codeWidth))} `
   return [
     `${head}${first.slice(margin.length)}`,
     ...rest,
-    ...(mend === '' ? [] : wrap(`${margin}-> `, mend)),
+    ...(fix === '' ? [] : wrap(`${margin}-> `, fix)),
   ]
 }
 
-function waysText(ways: Ways | undefined): string[] {
-  if (!ways || ways.probed.length === 0) return []
-  const worst = [...ways.probed].sort((a, b) => gravity(b) - gravity(a))
+function reachabilityText(reachability: Reachability | undefined): string[] {
+  if (!reachability || reachability.probed.length === 0) return []
+  const worst = [...reachability.probed].sort((a, b) => gravity(b) - gravity(a))
   const more = worst.length - shownMax
   return [
-    paint('bold', `from ${ways.from.join(' and ')} to other gateways`),
-    ...table(worst.slice(0, shownMax), wayColumns).map((line) => `  ${line}`),
+    paint('bold', `from ${reachability.from.join(' and ')} to other gateways`),
+    ...table(worst.slice(0, shownMax), probeColumns).map((line) => `  ${line}`),
     ...(more > 0 ? [`  and ${more} more: starling doctor --json shows all`] : []),
     '',
   ]
@@ -47,10 +50,10 @@ function waysText(ways: Ways | undefined): string[] {
 const shownMax = 16
 
 /** Sorts silent hosts first, then by time. */
-const gravity = ({ outcome, ms }: Way): number =>
+const gravity = ({ outcome, ms }: GatewayProbe): number =>
   outcome === 'answered' || outcome === 'refused' ? ms : 1_000_000
 
-const wayColumns: readonly Column<Way>[] = [
+const probeColumns: readonly Column<GatewayProbe>[] = [
   { title: 'NODE', text: ({ name }) => name, shorten: { to: 12, keep: 'start' } },
   { title: 'GATEWAY', text: ({ gateway }) => gateway },
   { title: 'ANSWER', text: ({ outcome }) => outcome },

@@ -51,6 +51,6 @@ const links = async (): Promise<readonly { ifname: string; master?: string }[]> 
 async function ip(...words: readonly string[]): Promise<string> {
   const output = await ask('ip', ...words)
   if (output.isKnown) return output.value
-  const mend = output.mend.startsWith('apt-get') ? output.mend : 'run starling down again'
-  throw new UpError('not-removed', `${output.why}: ${mend}`)
+  const fix = output.fix.startsWith('apt-get') ? output.fix : 'run starling down again'
+  throw new UpError('not-removed', `${output.why}: ${fix}`)
 }

@@ -106,10 +106,10 @@ function newSettings(
   const hasPool = isGiven(wished, 'pool')
   const hasRun = exists(join(stateDir, 'own'))
   if (hasRun && !hasPool && seeds.length === 0) {
-    const mend = `give its flags to starling up, with --pool, or remove ${stateDir} for a new cluster`
+    const fix = `give its flags to starling up, with --pool, or remove ${stateDir} for a new cluster`
     throw new UpError(
       'settings-differ',
-      `an agent with unknown settings has run on this host: ${mend}`,
+      `an agent with unknown settings has run on this host: ${fix}`,
     )
   }
   const keyPath = join(dirname(path), 'cluster.key')
@@ -173,12 +173,12 @@ function refuseChanges(
     return wish && effectOf(has, key, wish).join() !== valuesOf(has, key).join()
   })
   if (differing.length === 0) return
-  const mend = differing.includes('clusterKey')
+  const fix = differing.includes('clusterKey')
     ? 'see "Move a host to another cluster" in docs/operations.md'
     : 'leave the setting out, or write it there and restart the agent'
   throw new UpError(
     'settings-differ',
-    `${place} differs in ${differing.join(' and ')}, so nothing was changed: ${mend}`,
+    `${place} differs in ${differing.join(' and ')}, so nothing was changed: ${fix}`,
   )
 }
 

@@ -221,8 +221,8 @@ async function create(path: string, text: string): Promise<void> {
 
 const writing = (path: string, write: () => Promise<void>): Promise<void> =>
   write().catch((thrown) => {
-    const mend = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
-    throw new UpError('unwritable', `cannot write ${path} (${codeOf(thrown)}): ${mend}`)
+    const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
+    throw new UpError('unwritable', `cannot write ${path} (${codeOf(thrown)}): ${fix}`)
   })
 
 async function awaitPath(
@@ -232,24 +232,24 @@ async function awaitPath(
 ): Promise<StatusResponse> {
   const status = await statusOnceUp(plan.config.socket, timeoutMs)
   say('network', isUp(status) ? reachText(status) : verdictOf(status).text)
-  for (const { message, code, mend } of status.problems.slice(0, 3))
-    say('warning', `${message} [${code}] -> ${mend}`)
+  for (const { message, code, mend: fix } of status.problems.slice(0, 3))
+    say('warning', `${message} [${code}] -> ${fix}`)
   if (isKeyNewer(plan, status))
     say(
       'warning',
       'the key file is newer than the agent: restart the agent before you invite a host',
     )
   if (isUp(status)) return status
-  const mend = 'mend what starling status names, and run starling up again'
+  const fix = 'fix what starling status names, and run starling up again'
   if (isRefusedByAll(status)) {
-    if (status.encryption) throw new UpError('not-up', `no other host encrypts: ${mend}`)
+    if (status.encryption) throw new UpError('not-up', `no other host encrypts: ${fix}`)
     const set = commandToSet(plan, 'encrypt', 'required')
     const steps = hasService
       ? `run: ${set} && systemctl restart starling && starling up`
       : `run this, restart the agent, and run starling up again: ${set}`
     throw new UpError('not-up', `the cluster requires encryption, which is off here; ${steps}`)
   }
-  throw new UpError('not-up', `the network does not work after ${timeoutMs / 1_000} s: ${mend}`)
+  throw new UpError('not-up', `the network does not work after ${timeoutMs / 1_000} s: ${fix}`)
 }
 
 async function connectRuntimes(

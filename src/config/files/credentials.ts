@@ -1,14 +1,14 @@
-/** Reads files with an operator's papers. */
+/** Reads files with an operator's credentials. */
 
 import { writtenLines, writtenText } from './text.ts'
 
 /** Accepts the output of `starling admin` with or without `--json`. */
-export function paperLines(bytes: Uint8Array): readonly string[] {
+export function credentialLines(bytes: Uint8Array): readonly string[] {
   const lines = writtenLines(bytes)
   if (!lines[0]?.startsWith('{')) return lines
   try {
-    const { paper, tokens = [] } = JSON.parse(writtenText(bytes)) as Signed
-    const signed = [paper, ...tokens.map(({ token }) => token)]
+    const { credential, tokens = [] } = JSON.parse(writtenText(bytes)) as Signed
+    const signed = [credential, ...tokens.map(({ token }) => token)]
     return signed.filter((each) => typeof each === 'string')
   } catch {
     // The caller reports what is wrong with them.
@@ -17,6 +17,6 @@ export function paperLines(bytes: Uint8Array): readonly string[] {
 }
 
 interface Signed {
-  readonly paper?: unknown
+  readonly credential?: unknown
   readonly tokens?: readonly { readonly token: unknown }[]
 }

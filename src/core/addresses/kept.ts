@@ -81,7 +81,7 @@ export class KeptAddresses {
     return this.#kept.leases
   }
 
-  get said(): Pick<NodeRecord, 'kept' | 'awarded'> {
+  get contents(): Pick<NodeRecord, 'kept' | 'awarded'> {
     return { kept: this.#kept.lists, awarded: this.#awarded }
   }
 
@@ -126,18 +126,18 @@ export class KeptAddresses {
     // Usually only leases in this node's present subnet have changed.
     if (!isDue && isSame(strays, before.leases)) return
     const lists = listsOf(strays)
-    const said = new Set(lists.flatMap((list) => [...addressesIn(list)]).map(({ text }) => text))
-    const leases = strays.map((lease) => ({ lease, lostTo: this.#lostTo(lease, said) }))
+    const listed = new Set(lists.flatMap((list) => [...addressesIn(list)]).map(({ text }) => text))
+    const leases = strays.map((lease) => ({ lease, lostTo: this.#lostTo(lease, listed) }))
     this.#kept = { leases, lists: sameLists(lists, before.lists) ? before.lists : lists }
     if (this.#kept.lists !== before.lists) this.#context.wake('record')
     this.#tell(before)
   }
 
   /**
-   * Returns the owner of an address that two containers have, as decided by the subnet's holder. `said`: the addresses
+   * Returns the owner of an address that two containers have, as decided by the subnet's holder. `contents`: the addresses
    * that this node has published.
    */
-  #lostTo({ address }: Lease, said: ReadonlySet<string>): NodeId | undefined {
+  #lostTo({ address }: Lease, contents: ReadonlySet<string>): NodeId | undefined {
     const { cluster } = this.#world
     const { self } = this.#context.config
     const holder = cluster.holder(hostPrefix(address))?.origin
@@ -145,7 +145,7 @@ export class KeptAddresses {
       holder === undefined
         ? cluster.keepers.keeper(hostPrefix(address), holder, self)
         : (cluster.keepers.awardee(address, holder) ??
-          (said.has(address.text) ? undefined : holder))
+          (contents.has(address.text) ? undefined : holder))
     return keeper === self ? undefined : keeper
   }
 
@@ -190,11 +190,11 @@ export class KeptAddresses {
     }
     const left = contested.filter(({ owner }) => owner !== config.self)
     ipam.allocator.withhold(left.map(({ address }) => address))
-    const said = awards.slice(0, recordLimits.awarded)
-    if (sameAwards(said, this.#awarded)) return
+    const contents = awards.slice(0, recordLimits.awarded)
+    if (sameAwards(contents, this.#awarded)) return
     this.#tellLeft(left)
     const isUrgent = contested.some(({ address, owner }) => before.get(address.text) !== owner)
-    this.#awarded = said
+    this.#awarded = contents
     // A container that may lose its address needs the award at once. Containers that only look for neighbours can wait.
     if (isUrgent) this.#context.wake('record')
     else this.#world.publisher.retractIn(calmMs)

@@ -15,7 +15,7 @@ import { isFound } from './lease.ts'
 /** This many leases may always be freed without an operator, however large their share. */
 const fewLeases = 8
 
-type Look =
+type Check =
   /** Looks for the containers of new leases, so that they can be missed later. */
   | { readonly type: 'meet' }
   | { readonly type: 'judge' }
@@ -29,7 +29,7 @@ export class Leaks {
   readonly #leakMs: Millis
   readonly #wireCheck: WireCheck
   readonly #timer: Timer
-  #look: Look | undefined
+  #check: Check | undefined
   #unseen: readonly Lease[] = []
   /** A neighbour check is in progress. */
   #isAsking = false
@@ -37,7 +37,7 @@ export class Leaks {
   #probing: readonly Lease[] = []
   /** The leases that nobody answered for. */
   #silent: readonly Lease[] = []
-  #lookAt: Millis
+  #checkAt: Millis
   /** Since when each container has been missing, by address. */
   #missedSince = new Map<string, Millis>()
   /** Leases that were not freed because there were too many at once, which suggests another cause. */
@@ -50,7 +50,7 @@ export class Leaks {
     this.#leakMs = leakMs
     this.#wireCheck = new WireCheck(leakMs, context.now)
     // The agent first has to observe the host for a while.
-    this.#lookAt = context.now + leakMs
+    this.#checkAt = context.now + leakMs
     this.#timer = context.timer('leaks', () => context.wake('leases'))
   }
 
@@ -58,23 +58,23 @@ export class Leaks {
     const granted = this.#ipam.takeGranted()
     for (const { address } of granted) this.#missedSince.delete(address.text)
     this.#unseen = [...this.#unseen, ...granted.filter(isWitnessed)]
-    if (!this.#look) this.#lookWhereDue()
-    const isBusy = this.#look !== undefined || this.#isJudging
-    this.#timer.dueAt(isBusy ? Number.POSITIVE_INFINITY : this.#lookAt)
+    if (!this.#check) this.#checkWhereDue()
+    const isBusy = this.#check !== undefined || this.#isJudging
+    this.#timer.dueAt(isBusy ? Number.POSITIVE_INFINITY : this.#checkAt)
   }
 
-  looked(answers: readonly ContainerAnswer[]): void {
-    const look = this.#look
-    if (!look) return
-    this.#look = undefined
+  inspected(answers: readonly ContainerAnswer[]): void {
+    const check = this.#check
+    if (!check) return
+    this.#check = undefined
     this.#context.wake('leases')
     for (const { address, life, by } of answers) {
       if (life === 'alive') this.#ipam.seen(address, by)
     }
-    if (look.type === 'meet') return
+    if (check.type === 'meet') return
     const missed = this.#missedOf(answers)
-    if (look.type === 'judge') this.#judge(missed)
-    else this.#free(look.candidates, missed)
+    if (check.type === 'judge') this.#judge(missed)
+    else this.#free(check.candidates, missed)
   }
 
   /** A container that answers on the link is alive, whatever the other checks say. */
@@ -107,31 +107,31 @@ export class Leaks {
     return this.#isAsking || this.#silent.length > 0
   }
 
-  #lookWhereDue(): void {
+  #checkWhereDue(): void {
     const { now } = this.#context
     if (this.#silent.length > 0) {
-      this.#lookForAll({ type: 'confirm', candidates: this.#silent })
+      this.#checkAll({ type: 'confirm', candidates: this.#silent })
       this.#silent = []
-    } else if (this.#lookAt <= now && !this.#isJudging) {
-      this.#lookAt = now + this.#leakMs
-      this.#lookForAll({ type: 'judge' })
+    } else if (this.#checkAt <= now && !this.#isJudging) {
+      this.#checkAt = now + this.#leakMs
+      this.#checkAll({ type: 'judge' })
       // Checked at once, because a container may end soon.
-    } else this.#lookFor(this.#unseen, { type: 'meet' })
+    } else this.#checkOn(this.#unseen, { type: 'meet' })
   }
 
-  #lookForAll(look: Look): void {
-    this.#lookFor(this.#ipam.view().leases().filter(isWitnessed), look)
+  #checkAll(check: Check): void {
+    this.#checkOn(this.#ipam.view().leases().filter(isWitnessed), check)
   }
 
-  #lookFor(leases: readonly Lease[], look: Look): void {
+  #checkOn(leases: readonly Lease[], check: Check): void {
     this.#unseen = []
-    if (leases.length === 0) return look.type === 'judge' ? this.#ask([]) : undefined
-    this.#look = look
+    if (leases.length === 0) return check.type === 'judge' ? this.#ask([]) : undefined
+    this.#check = check
     const questions = leases.map(({ address, witness }) => {
       const { path, inode } = witness
       return { address, path, inode }
     })
-    this.#context.emit({ type: 'look-for-containers', questions })
+    this.#context.emit({ type: 'inspect-containers', questions })
   }
 
   #missedOf(answers: readonly ContainerAnswer[]): readonly Address[] {
@@ -207,7 +207,7 @@ const interfaceOf = ({ attachment, witness }: Lease): string =>
  * How many checks pass between two questions on the link, each of which costs one packet per lease. A lost address is
  * unavailable for that long.
  */
-const everyLooks = 10
+const everyChecks = 10
 
 export class WireCheck {
   readonly #everyMs: Millis
@@ -215,9 +215,9 @@ export class WireCheck {
   #asked: readonly Lease[] = []
   #silent: readonly Lease[] = []
 
-  constructor(lookMs: Millis, now: Millis) {
-    this.#everyMs = everyLooks * lookMs
-    this.#dueAt = now + lookMs
+  constructor(pollMs: Millis, now: Millis) {
+    this.#everyMs = everyChecks * pollMs
+    this.#dueAt = now + pollMs
   }
 
   /** Returns the leases to ask for on the link at this check. */

@@ -37,7 +37,7 @@ export class LeaseWrites {
   readonly #context: Context
   readonly #timer: Timer
   #next: Write[] = []
-  #underWay: readonly Write[] = []
+  #pending: readonly Write[] = []
   /** The newest pending write of each attachment, by its key. */
   readonly #last = new Map<string, Write>()
   /** A caller has waited too long, and the store has not answered since. */
@@ -49,7 +49,7 @@ export class LeaseWrites {
   }
 
   get isBusy(): boolean {
-    return this.#next.length + this.#underWay.length > 0
+    return this.#next.length + this.#pending.length > 0
   }
 
   add(changes: readonly LeaseChange[], work: Work = {}): void {
@@ -82,8 +82,8 @@ export class LeaseWrites {
    */
   written(error: string): readonly Write[] {
     const context = this.#context
-    const writes = this.#underWay
-    this.#underWay = []
+    const writes = this.#pending
+    this.#pending = []
     this.#forget(writes)
     this.isSlow = false
     context.report('slow')
@@ -99,17 +99,17 @@ export class LeaseWrites {
     const context = this.#context
     this.isSlow = true
     context.report('slow', { code: 'leases-slow' })
-    const all = [...this.#underWay, ...this.#next]
+    const all = [...this.#pending, ...this.#next]
     for (const write of all) if (write.dueAt <= context.now) this.#reply(write, slow)
     this.#timer.dueAt(firstDue(all))
   }
 
   /** `anew`: moves the stored leases aside first. */
   flush(anew: boolean): void {
-    if (this.#underWay.length > 0 || this.#next.length === 0) return
-    this.#underWay = this.#next
+    if (this.#pending.length > 0 || this.#next.length === 0) return
+    this.#pending = this.#next
     this.#next = []
-    const changes = this.#underWay.flatMap((write) => write.changes)
+    const changes = this.#pending.flatMap((write) => write.changes)
     this.#context.emit({ type: 'persist-leases', changes, anew })
   }
 

@@ -1,4 +1,4 @@
-/** Applies the operator's papers: installs them, passes them on, and enforces them on all known nodes. */
+/** Applies the operator's credentials: installs them, passes them on, and enforces them on all known nodes. */
 
 import type { CommandResult } from '../effect.ts'
 import { agree, refuse } from '../effect.ts'
@@ -18,8 +18,8 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { SyncMessage } from '../sync-message.ts'
 import { syncLimits } from '../sync-message.ts'
-import type { Certificate, Paper, Revocation, TrustFault } from './credential.ts'
-import { faultText, paperLimits } from './credential.ts'
+import type { Certificate, Credential, Revocation, TrustFault } from './credential.ts'
+import { credentialLimits, faultText } from './credential.ts'
 import type { Trust } from './trust.ts'
 
 const sweepMs = 60_000
@@ -78,9 +78,9 @@ export class Admission {
     return this.trust.refuses(body, remainMs, this.#context.wallMs)
   }
 
-  /** Installs papers from the operator. They are on the disk before the command is answered. */
-  install(papers: readonly Uint8Array[]): CommandResult {
-    const results = papers.map((bytes) => this.#installOne(bytes))
+  /** Installs credentials from the operator. They are on the disk before the command is answered. */
+  install(credentials: readonly Uint8Array[]): CommandResult {
+    const results = credentials.map((bytes) => this.#installOne(bytes))
     if (results.some(({ ok }) => ok)) {
       this.#world.store.changed()
       this.#judgeSelf()
@@ -95,17 +95,18 @@ export class Admission {
 
   /** Called when a record is admitted. If a join token admitted its node, other nodes are told. */
   tokenUsed({ origin, certificate }: NodeRecord): void {
-    const paper = this.trust.certificateOf(origin, certificate)
-    if (typeof paper === 'object' && paper.token) this.learn([paper.bytes], undefined)
+    const credential = this.trust.certificateOf(origin, certificate)
+    if (typeof credential === 'object' && credential.token)
+      this.learn([credential.bytes], undefined)
   }
 
   /** Called when a certificate is refused because its token already admits another node. */
   tellTokenUsed(node: NodeId, certificate: Uint8Array | undefined): void {
-    const paper = this.trust.certificateOf(node, certificate)
-    if (typeof paper === 'object') this.#tellTokenTwice(paper)
+    const credential = this.trust.certificateOf(node, certificate)
+    if (typeof credential === 'object') this.#tellTokenTwice(credential)
   }
 
-  /** Compares papers with a peer. This belongs to every comparison of records. */
+  /** Compares credentials with a peer. This belongs to every comparison of records. */
   compare(peer: NodeId): void {
     if (this.trust.mode !== 'signed') return
     this.#context.send(peer, { type: 'trust', digest: this.trust.digest, asks: true })
@@ -114,15 +115,15 @@ export class Admission {
   digestHeard(peer: NodeId, { digest, asks }: Extract<SyncMessage, { type: 'trust' }>): void {
     const { trust } = this
     if (trust.mode !== 'signed' || digest === trust.digest) return
-    this.#sendPapers(peer, trust.papers)
-    // Lets the peer see whether this node lacks papers too.
+    this.#sendCredentials(peer, trust.credentials)
+    // Lets the peer see whether this node lacks credentials too.
     if (asks) this.#context.send(peer, { type: 'trust', digest: trust.digest, asks: false })
   }
 
-  /** Takes papers from a peer or from a record, and passes on new ones. */
-  learn(papers: readonly Uint8Array[], from: NodeId | undefined): void {
+  /** Takes credentials from a peer or from a record, and passes on new ones. */
+  learn(credentials: readonly Uint8Array[], from: NodeId | undefined): void {
     if (this.trust.mode !== 'signed') return
-    const news = papers.filter((bytes) => {
+    const news = credentials.filter((bytes) => {
       const learned = this.trust.learn(bytes)
       if (learned.rival) this.#tellTokenTwice(learned.rival)
       if (learned.revoked) this.#revoked(learned.revoked)
@@ -145,8 +146,8 @@ export class Admission {
     this.#refusedAt.set(host, { peer, at: this.#context.now })
     // A peer that keeps changing its name is reported once per address.
     if (isKnown) return
-    const paper = this.trust.certificateOf(peer, shown)
-    const name = typeof paper === 'object' ? paper.name : ''
+    const credential = this.trust.certificateOf(peer, shown)
+    const name = typeof credential === 'object' ? credential.name : ''
     const problem = { code: 'peer-refused', node: peer, name, address, why } as const
     this.#context.report(`refused/${host}`, problem)
   }
@@ -203,26 +204,27 @@ export class Admission {
   #installOne(bytes: Uint8Array): CommandResult {
     const { trust } = this
     const { config, wallMs } = this.#context
-    const paper = config.admission?.read(bytes) ?? 'foreign-operator'
-    if (typeof paper === 'string') return refuse(paper, `it is refused: ${faultText(paper)}`)
-    if (paper.kind === 'revocation') return this.#installRevocation(paper)
+    const credential = config.admission?.read(bytes) ?? 'foreign-operator'
+    if (typeof credential === 'string')
+      return refuse(credential, `it is refused: ${faultText(credential)}`)
+    if (credential.kind === 'revocation') return this.#installRevocation(credential)
     const fault = trust.standing(config.self, bytes, wallMs)
     if (fault) return refuse(fault, `it is refused: ${faultText(fault)}`)
-    if (paper.name !== config.name) {
+    if (credential.name !== config.name) {
       return refuse(
         'wrong-name',
-        `it is for the name ${paper.name}, and this node is ${config.name}: start the agent with --name ${paper.name}, or sign another certificate`,
+        `it is for the name ${credential.name}, and this node is ${config.name}: start the agent with --name ${credential.name}, or sign another certificate`,
       )
     }
     const isCertified = trust.mode === 'signed' && this.#context.isMet('admission')
-    if (isCertified && (trust.own?.serial ?? -1) > paper.serial) {
+    if (isCertified && (trust.own?.serial ?? -1) > credential.serial) {
       return refuse('older-certificate', 'this node has a certificate that was signed later')
     }
     trust.carry(bytes)
-    return agree(`installed the certificate of ${paper.name}`)
+    return agree(`installed the certificate of ${credential.name}`)
   }
 
-  #installRevocation({ bytes, cluster, subject }: Paper<Revocation>): CommandResult {
+  #installRevocation({ bytes, cluster, subject }: Credential<Revocation>): CommandResult {
     const { trust } = this
     if (trust.mode !== 'signed') {
       return refuse('not-signed', 'this agent has no operatorKey, and ignores revocations')
@@ -230,10 +232,10 @@ export class Admission {
     if (cluster !== this.#context.config.cluster) {
       return refuse('foreign-cluster', `it is refused: ${faultText('foreign-cluster')}`)
     }
-    if (trust.revocations >= paperLimits.kept) {
+    if (trust.revocations >= credentialLimits.kept) {
       return refuse(
         'too-many-revocations',
-        `${paperLimits.kept} revocations are kept: make a new operator key and certify the nodes anew`,
+        `${credentialLimits.kept} revocations are kept: make a new operator key and certify the nodes anew`,
       )
     }
     if (!trust.learn(bytes).news) return agree(`${subject} was revoked before`)
@@ -242,22 +244,23 @@ export class Admission {
     return agree(`revoked ${subject}; the cluster is told`)
   }
 
-  #tell(papers: readonly Uint8Array[], except: NodeId | undefined): void {
+  #tell(credentials: readonly Uint8Array[], except: NodeId | undefined): void {
     for (const peer of this.#world.peers.ids()) {
-      if (peer !== except) this.#sendPapers(peer, papers)
+      if (peer !== except) this.#sendCredentials(peer, credentials)
     }
   }
 
-  #sendPapers(peer: NodeId, papers: readonly Uint8Array[]): void {
+  #sendCredentials(peer: NodeId, credentials: readonly Uint8Array[]): void {
     let part: Uint8Array[] = []
     let weight = 0
     const flush = (): void => {
-      if (part.length > 0) this.#context.send(peer, { type: 'papers', papers: part })
+      if (part.length > 0) this.#context.send(peer, { type: 'papers', credentials: part })
       part = []
       weight = 0
     }
-    for (const bytes of papers) {
-      if (weight + bytes.length > syncLimits.targetBytes || part.length >= paperLimits.sent) flush()
+    for (const bytes of credentials) {
+      if (weight + bytes.length > syncLimits.targetBytes || part.length >= credentialLimits.sent)
+        flush()
       part.push(bytes)
       weight += bytes.length + 8
     }

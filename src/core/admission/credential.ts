@@ -8,7 +8,7 @@ import { unreachable } from '../step/invariant.ts'
 export interface Certificate {
   readonly kind: 'certificate'
   readonly cluster: string
-  /** Increases with every paper that the operator signs. */
+  /** Increases with every credential that the operator signs. */
   readonly serial: number
   readonly node: NodeId
   readonly name: string
@@ -30,20 +30,20 @@ export interface Revocation {
   readonly subject: NodeId
 }
 
-/** A paper in transit. `bytes` contains the signed bytes and the signature. */
-export type Paper<P extends Certificate | Revocation = Certificate | Revocation> = P & {
+/** A credential in transit. `bytes` contains the signed bytes and the signature. */
+export type Credential<P extends Certificate | Revocation = Certificate | Revocation> = P & {
   readonly bytes: Uint8Array
   readonly hash: string
 }
 
-export type PaperFault = 'malformed' | 'forged' | 'foreign-operator'
+export type CredentialFault = 'malformed' | 'forged' | 'foreign-operator'
 
-/** Decodes and verifies a paper. Pure, and never throws. */
-export type ReadPaper = (bytes: Uint8Array) => Paper | PaperFault
+/** Decodes and verifies a credential. Pure, and never throws. */
+export type ReadCredential = (bytes: Uint8Array) => Credential | CredentialFault
 
 export type AdmissionMode = 'open' | 'key' | 'signed'
 
-export const paperLimits = {
+export const credentialLimits = {
   bytes: 3_072,
   pinned: 2,
   announce: 32,
@@ -55,7 +55,7 @@ export const paperLimits = {
 
 export type TrustFault =
   | 'no-certificate'
-  | PaperFault
+  | CredentialFault
   | 'foreign-cluster'
   | 'other-node'
   | 'revoked'

@@ -10,16 +10,16 @@ import type { Millis } from '../step/rng.ts'
 import type { AdmissionMode, TrustFault } from './credential.ts'
 import {
   type Certificate,
-  type Paper,
-  type PaperFault,
-  paperLimits,
+  type Credential,
+  type CredentialFault,
+  credentialLimits,
   type Revocation,
 } from './credential.ts'
 
 export interface Learned {
   readonly news: boolean
   /** The node that had used the token before and is no longer admitted. */
-  readonly rival?: Paper<Certificate> | undefined
+  readonly rival?: Credential<Certificate> | undefined
   readonly revoked?: NodeId
 }
 
@@ -30,20 +30,20 @@ const setSinceMs = 1_577_836_800_000
 
 export class Trust {
   readonly #config: CoreConfig
-  readonly #revocations = new Map<NodeId, Paper<Revocation>>()
+  readonly #revocations = new Map<NodeId, Credential<Revocation>>()
   /** By token, the certificate of the node that it admits. */
-  readonly #uses = new Map<NodeId, Paper<Certificate>>()
+  readonly #uses = new Map<NodeId, Credential<Certificate>>()
   readonly #digest = new Digest()
   /** The certificates of nodes with a pinned subnet. */
-  readonly #pinning = new Map<NodeId, Paper<Certificate>>()
+  readonly #pinning = new Map<NodeId, Credential<Certificate>>()
   /** The same certificates by subnet. */
-  readonly #pins = new Map<string, Map<NodeId, Paper<Certificate>>>()
+  readonly #pins = new Map<string, Map<NodeId, Credential<Certificate>>>()
   #certificate: Uint8Array | undefined
 
-  constructor(config: CoreConfig, { certificate, papers = [] }: OwnState) {
+  constructor(config: CoreConfig, { certificate, credentials = [] }: OwnState) {
     this.#config = config
     this.#certificate = this.#newer(certificate, config.admission?.certificate)
-    for (const bytes of papers) this.learn(bytes)
+    for (const bytes of credentials) this.learn(bytes)
   }
 
   get mode(): AdmissionMode {
@@ -67,8 +67,8 @@ export class Trust {
     return this.#revocations.size
   }
 
-  /** All kept papers, in the same order on every node. */
-  get papers(): Uint8Array[] {
+  /** All kept credentials, in the same order on every node. */
+  get credentials(): Uint8Array[] {
     return [...this.#revocations.values(), ...this.#uses.values()]
       .sort((a, b) => (a.hash < b.hash ? -1 : 1))
       .map(({ bytes }) => bytes)
@@ -82,17 +82,18 @@ export class Trust {
   shows(node: NodeId, bytes: Uint8Array | undefined): readonly Prefix[] {
     if (this.mode !== 'signed') return []
     const before = this.#pinning.get(node)
-    const paper = this.certificateOf(node, bytes)
-    const after = typeof paper === 'object' && paper.pinned.length > 0 ? paper : undefined
+    const credential = this.certificateOf(node, bytes)
+    const after =
+      typeof credential === 'object' && credential.pinned.length > 0 ? credential : undefined
     if (before?.hash === after?.hash) return []
     for (const { text } of before?.pinned ?? []) {
-      const papers = this.#pins.get(text)
-      papers?.delete(node)
-      if (papers?.size === 0) this.#pins.delete(text)
+      const credentials = this.#pins.get(text)
+      credentials?.delete(node)
+      if (credentials?.size === 0) this.#pins.delete(text)
     }
     for (const { text } of after?.pinned ?? []) {
-      const papers = this.#pins.get(text) ?? new Map<NodeId, Paper<Certificate>>()
-      if (after) this.#pins.set(text, papers.set(node, after))
+      const credentials = this.#pins.get(text) ?? new Map<NodeId, Credential<Certificate>>()
+      if (after) this.#pins.set(text, credentials.set(node, after))
     }
     if (after) this.#pinning.set(node, after)
     else this.#pinning.delete(node)
@@ -101,9 +102,10 @@ export class Trust {
 
   /** Returns the node that the operator assigned the subnet to, by the newest certificate in any record. */
   pinnedTo({ text }: Prefix): NodeId | undefined {
-    let newest: Paper<Certificate> | undefined
-    for (const paper of this.#pins.get(text)?.values() ?? []) {
-      if (!this.isRevoked(paper) && (!newest || isNewer(paper, newest))) newest = paper
+    let newest: Credential<Certificate> | undefined
+    for (const credential of this.#pins.get(text)?.values() ?? []) {
+      if (!this.isRevoked(credential) && (!newest || isNewer(credential, newest)))
+        newest = credential
     }
     return newest?.node
   }
@@ -113,8 +115,10 @@ export class Trust {
   }
 
   get own(): Certificate | undefined {
-    const paper = this.#certificate && this.#read(this.#certificate)
-    return typeof paper === 'object' && paper.kind === 'certificate' ? paper : undefined
+    const credential = this.#certificate && this.#read(this.#certificate)
+    return typeof credential === 'object' && credential.kind === 'certificate'
+      ? credential
+      : undefined
   }
 
   ownFault(wallMs: Millis): TrustFault | undefined {
@@ -133,13 +137,13 @@ export class Trust {
   }
 
   /** Returns the certificate in `bytes` if this cluster's operator issued it for `node`, otherwise the fault. */
-  certificateOf(node: NodeId, bytes: Uint8Array | undefined): Paper<Certificate> | TrustFault {
+  certificateOf(node: NodeId, bytes: Uint8Array | undefined): Credential<Certificate> | TrustFault {
     if (!bytes) return 'no-certificate'
-    const paper = this.#read(bytes)
-    if (typeof paper === 'string') return paper
-    if (paper.kind !== 'certificate') return 'malformed'
-    if (paper.cluster !== this.#config.cluster) return 'foreign-cluster'
-    return paper.node === node ? paper : 'other-node'
+    const credential = this.#read(bytes)
+    if (typeof credential === 'string') return credential
+    if (credential.kind !== 'certificate') return 'malformed'
+    if (credential.cluster !== this.#config.cluster) return 'foreign-cluster'
+    return credential.node === node ? credential : 'other-node'
   }
 
   standing(node: NodeId, bytes: Uint8Array | undefined, wallMs: Millis): TrustFault | undefined {
@@ -153,7 +157,10 @@ export class Trust {
   }
 
   /** Returns the certificate of another node that already used the same token. */
-  holderOf({ token, node }: Pick<Certificate, 'token' | 'node'>): Paper<Certificate> | undefined {
+  holderOf({
+    token,
+    node,
+  }: Pick<Certificate, 'token' | 'node'>): Credential<Certificate> | undefined {
     const use = token && this.#uses.get(token)
     return use && use.node !== node ? use : undefined
   }
@@ -172,17 +179,18 @@ export class Trust {
 
   /** Takes a revocation, or a certificate that proves the use of a token. */
   learn(bytes: Uint8Array): Learned {
-    const paper = this.#read(bytes)
-    if (typeof paper === 'string' || paper.cluster !== this.#config.cluster) return nothing
-    if (paper.kind === 'revocation') {
-      const news = this.#keep(this.#revocations, paper.subject, paper, isNewer)
-      return news ? { news, revoked: paper.subject } : nothing
+    const credential = this.#read(bytes)
+    if (typeof credential === 'string' || credential.cluster !== this.#config.cluster)
+      return nothing
+    if (credential.kind === 'revocation') {
+      const news = this.#keep(this.#revocations, credential.subject, credential, isNewer)
+      return news ? { news, revoked: credential.subject } : nothing
     }
-    const { token } = paper
+    const { token } = credential
     if (!token) return nothing
     const before = this.#uses.get(token)
-    const news = this.#keep(this.#uses, token, paper, precedes)
-    return { news, rival: news && before?.node !== paper.node ? before : undefined }
+    const news = this.#keep(this.#uses, token, credential, precedes)
+    return { news, rival: news && before?.node !== credential.node ? before : undefined }
   }
 
   #refusesRecord(record: NodeRecord, wallMs: Millis): TrustFault | undefined {
@@ -206,19 +214,20 @@ export class Trust {
     return covers(node) || (token !== undefined && covers(token))
   }
 
-  /** Keeps the paper with precedence for a key. The result does not depend on the order of arrival. */
-  #keep<P extends Paper>(
+  /** Keeps the credential with precedence for a key. The result does not depend on the order of arrival. */
+  #keep<P extends Credential>(
     kept: Map<NodeId, P>,
     key: NodeId,
-    paper: P,
+    credential: P,
     goesBefore: (a: P, b: P) => boolean,
   ): boolean {
     const before = kept.get(key)
-    if (before ? before.hash === paper.hash || !goesBefore(paper, before) : false) return false
-    if (!before && kept.size >= paperLimits.kept) return false
+    if (before ? before.hash === credential.hash || !goesBefore(credential, before) : false)
+      return false
+    if (!before && kept.size >= credentialLimits.kept) return false
     if (before) this.#digest.toggle(before.hash, before.hash)
-    this.#digest.toggle(paper.hash, paper.hash)
-    kept.set(key, paper)
+    this.#digest.toggle(credential.hash, credential.hash)
+    kept.set(key, credential)
     return true
   }
 
@@ -230,7 +239,7 @@ export class Trust {
     return typeof second === 'string' || first.serial >= second.serial ? a : b
   }
 
-  #read(bytes: Uint8Array): Paper | PaperFault {
+  #read(bytes: Uint8Array): Credential | CredentialFault {
     return this.#config.admission?.read(bytes) ?? 'foreign-operator'
   }
 }
@@ -245,14 +254,14 @@ const isAllowed = (prefix: Prefix, { announce, pinned }: Certificate): boolean =
   [...announce, ...pinned].some((allowed) => contains(allowed, prefix))
 
 /** A total order, so that all nodes agree. */
-const isNewer = (a: Paper, b: Paper): boolean =>
+const isNewer = (a: Credential, b: Credential): boolean =>
   a.serial !== b.serial ? a.serial > b.serial : a.hash < b.hash
 
 /**
  * Decides which of two nodes a token admits. Nobody can know which one came first, since each may have been met first
  * somewhere. The order only has to be the same everywhere.
  */
-function precedes(a: Paper<Certificate>, b: Paper<Certificate>): boolean {
+function precedes(a: Credential<Certificate>, b: Credential<Certificate>): boolean {
   const [first, second] = [rank(a), rank(b)]
   return first !== second ? first < second : a.hash < b.hash
 }

@@ -20,7 +20,7 @@ import type { Contest } from './tenure.ts'
 import { Tenure, Witnesses } from './tenure.ts'
 
 /** Minimum time between two checks of contested prefixes when only time has passed. */
-const lookMs = 1_000
+const pollMs = 1_000
 
 /** Everything that other nodes say about one prefix. */
 export interface Announcements {
@@ -51,7 +51,7 @@ export class Cluster implements ExtraWorld {
   /** Prefixes whose announcer or keeper may have changed since `flush`. */
   readonly #touched = new Map<string, Prefix>()
   /** When contested prefixes were last checked because of time alone. */
-  #lookedAt = Number.NEGATIVE_INFINITY
+  #checkedAt = Number.NEGATIVE_INFINITY
 
   constructor(
     context: Context,
@@ -96,9 +96,9 @@ export class Cluster implements ExtraWorld {
     if (this.#context.isSigned) this.judge(this.#trust.shows(node, certificateIn(after)))
     if (!is) this.tenure.forget(node)
     else if (!was && node !== config.self) this.tenure.met(node, now)
-    const said = { before: was?.witnessed ?? [], after: is?.witnessed ?? [] }
-    if (said.before.length + said.after.length > 0) {
-      const witnessed = this.#witnesses.update(node, said)
+    const published = { before: was?.witnessed ?? [], after: is?.witnessed ?? [] }
+    if (published.before.length + published.after.length > 0) {
+      const witnessed = this.#witnesses.update(node, published)
       this.judge(witnessed.filter((each) => this.ownership.isClaimed(each)))
     }
     // An extra prefix that is announced again needs no check, unless its route changes.
@@ -117,7 +117,7 @@ export class Cluster implements ExtraWorld {
     if (isMoved) this.touch(keptBy(is))
   }
 
-  /** Checks prefixes whose holder may change without a change of records: by time or by an operator's paper. */
+  /** Checks prefixes whose holder may change without a change of records: by time or by an operator's credential. */
   judge(prefixes: Iterable<Prefix>): void {
     this.#judgeLater(this.ownership.judge(prefixes))
   }
@@ -129,8 +129,8 @@ export class Cluster implements ExtraWorld {
   timePassed(): void {
     const { now } = this.#context
     const { contested } = this.tenure
-    if (contested.length === 0 || now < this.#lookedAt + lookMs) return
-    this.#lookedAt = now
+    if (contested.length === 0 || now < this.#checkedAt + pollMs) return
+    this.#checkedAt = now
     this.judge(contested)
   }
 

@@ -25,7 +25,7 @@ const nothing: Assignments = { kept: [], awarded: [] }
 export class Keepers {
   readonly #isOurs: (prefix: Prefix) => boolean
   /** By node. Contains only nodes that keep or award addresses. */
-  readonly #said = new Map<NodeId, Assignments>()
+  readonly #assignments = new Map<NodeId, Assignments>()
   /** The nodes in `#kept`. */
   #counted: ReadonlySet<NodeId> = new Set()
   /** By address. */
@@ -41,7 +41,7 @@ export class Keepers {
   }
 
   get isEmpty(): boolean {
-    return this.#said.size === 0
+    return this.#assignments.size === 0
   }
 
   /**
@@ -49,26 +49,28 @@ export class Keepers {
    * changed hands.
    */
   update(origin: NodeId, body: Body | undefined): Address[] {
-    const before = this.#said.get(origin) ?? nothing
-    const said = body ? this.#heededOf(body) : nothing
+    const before = this.#assignments.get(origin) ?? nothing
+    const assigned = body ? this.#heededOf(body) : nothing
     const wasEnded = this.#ended.has(origin)
-    const isEnded = body?.kind === 'tombstone' && said.awarded.length > 0
+    const isEnded = body?.kind === 'tombstone' && assigned.awarded.length > 0
     if (isEnded) this.#ended.add(origin)
     else this.#ended.delete(origin)
-    if (sameSaid(before, said)) {
-      return wasEnded === isEnded ? [] : said.awarded.flatMap((award) => [...addressesIn(award)])
+    if (sameWitnessed(before, assigned)) {
+      return wasEnded === isEnded
+        ? []
+        : assigned.awarded.flatMap((award) => [...addressesIn(award)])
     }
     const touched = new Map<string, Address>()
-    if (said.kept.length + said.awarded.length === 0) this.#said.delete(origin)
-    else this.#said.set(origin, said)
-    this.#award(origin, before.awarded, said.awarded, touched)
+    if (assigned.kept.length + assigned.awarded.length === 0) this.#assignments.delete(origin)
+    else this.#assignments.set(origin, assigned)
+    this.#award(origin, before.awarded, assigned.awarded, touched)
     this.#heed(origin, before, touched)
     return [...touched.values()]
   }
 
   *keptIn(subnet: Prefix): Generator<{ readonly address: Address; readonly node: NodeId }> {
     for (const node of this.#counted) {
-      for (const list of this.#said.get(node)?.kept ?? []) {
+      for (const list of this.#assignments.get(node)?.kept ?? []) {
         if (list.prefix.text !== subnet.text) continue
         for (const each of addressesIn(list)) yield { address: each, node }
       }
@@ -79,7 +81,7 @@ export class Keepers {
     subnet: Prefix,
     author: NodeId,
   ): Generator<{ readonly address: Address; readonly node: NodeId }> {
-    for (const award of this.#said.get(author)?.awarded ?? []) {
+    for (const award of this.#assignments.get(author)?.awarded ?? []) {
       if (award.prefix.text !== subnet.text) continue
       for (const each of addressesIn(award)) yield { address: each, node: award.node }
     }
@@ -153,7 +155,7 @@ export class Keepers {
 
   /** The chosen nodes must depend only on who keeps addresses, not on the order in which that became known. */
   #heed(origin: NodeId, before: Assignments, touched: Map<string, Address>): void {
-    const keeping = [...this.#said].filter(([, { kept }]) => kept.length > 0)
+    const keeping = [...this.#assignments].filter(([, { kept }]) => kept.length > 0)
     const nodes = keeping.map(([node]) => node).sort()
     const counted = new Set(nodes.slice(0, keepersMax))
     for (const node of this.#counted) {
@@ -161,13 +163,13 @@ export class Keepers {
       this.#keep(
         'drop',
         node,
-        node === origin ? before.kept : (this.#said.get(node)?.kept ?? []),
+        node === origin ? before.kept : (this.#assignments.get(node)?.kept ?? []),
         touched,
       )
     }
     for (const node of counted) {
       if (this.#counted.has(node) && node !== origin) continue
-      this.#keep('put', node, this.#said.get(node)?.kept ?? [], touched)
+      this.#keep('put', node, this.#assignments.get(node)?.kept ?? [], touched)
     }
     this.#counted = counted
   }
@@ -187,7 +189,7 @@ export class Keepers {
   }
 }
 
-const sameSaid = (a: Assignments, b: Assignments): boolean =>
+const sameWitnessed = (a: Assignments, b: Assignments): boolean =>
   sameLists(a.kept, b.kept) && sameAwards(a.awarded, b.awarded)
 
 export const sameAwards = (a: readonly Award[], b: readonly Award[]): boolean =>

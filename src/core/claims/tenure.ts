@@ -19,7 +19,7 @@ interface Seat {
 
 interface Testimony extends Witnessed {
   /** When the report was published, or undefined if it is still pending. */
-  readonly saidAt: Millis | undefined
+  readonly publishedAt: Millis | undefined
 }
 
 /** A holder that would lose its prefix to a rival because of the rival's timestamp alone. */
@@ -74,11 +74,11 @@ export class Tenure {
   }
 
   /** Restores the reports of the last run, in which everything known so far was stored. */
-  restored(said: readonly Witnessed[], now: Millis): void {
+  restored(published: readonly Witnessed[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY
     for (const node of this.#metAt.keys()) this.#metAt.set(node, since)
-    for (const each of said) {
-      this.#testimonies.set(each.prefix.text, { ...each, saidAt: now })
+    for (const each of published) {
+      this.#testimonies.set(each.prefix.text, { ...each, publishedAt: now })
       this.#seats.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
     }
     for (const [text, { holder }] of this.#seats) {
@@ -95,8 +95,8 @@ export class Tenure {
     const seat = this.#seats.get(prefix.text)
     if (seat?.holder !== origin || now - seat.since < this.#tenureMs) return false
     if (seat.isRestored && this.#world.isEnded(owned)) return false
-    const { saidAt = now } = this.#testimonies.get(prefix.text) ?? {}
-    const isOpen = now - saidAt < this.#tenureMs || this.#areEnding(prefix, origin)
+    const { publishedAt = now } = this.#testimonies.get(prefix.text) ?? {}
+    const isOpen = now - publishedAt < this.#tenureMs || this.#areEnding(prefix, origin)
     return isOpen && !this.#isOverruled(prefix, origin, now)
   }
 
@@ -113,24 +113,28 @@ export class Tenure {
       } else if (!testimony) {
         const contest = this.#contest(prefix, now)
         if (!contest) continue
-        this.#testimonies.set(prefix.text, { prefix, holder: contest.holder, saidAt: undefined })
+        this.#testimonies.set(prefix.text, {
+          prefix,
+          holder: contest.holder,
+          publishedAt: undefined,
+        })
         begun.push(contest)
       }
     }
     return { changed: begun.length + over.length > 0, begun, over }
   }
 
-  said(now: Millis): void {
+  published(now: Millis): void {
     for (const [text, testimony] of this.#testimonies) {
-      this.#testimonies.set(text, { ...testimony, saidAt: testimony.saidAt ?? now })
+      this.#testimonies.set(text, { ...testimony, publishedAt: testimony.publishedAt ?? now })
     }
   }
 
   /** When all nodes have had time to report, so that contested prefixes must be judged again. */
   nextDeadline(now: Millis): Millis {
     let next = Number.POSITIVE_INFINITY
-    for (const { saidAt = Number.POSITIVE_INFINITY } of this.#testimonies.values()) {
-      const at = saidAt + this.#tenureMs
+    for (const { publishedAt = Number.POSITIVE_INFINITY } of this.#testimonies.values()) {
+      const at = publishedAt + this.#tenureMs
       if (at > now) next = Math.min(next, at)
     }
     return next
@@ -163,8 +167,8 @@ export class Tenure {
       ...this.#world.rules,
       isHeld: () => false,
       support: ({ origin }) => {
-        const said = this.#world.witnesses.count(prefix, origin)
-        return said - Number(this.#world.witnesses.says(this.#self, prefix, origin))
+        const published = this.#world.witnesses.count(prefix, origin)
+        return published - Number(this.#world.witnesses.says(this.#self, prefix, origin))
       },
     })
     const { origin: holder } = held
@@ -188,9 +192,9 @@ export class Tenure {
 
   /** True if most nodes that this one has long known saw another holder. There is nothing left to wait for then. */
   #isOverruled(prefix: Prefix, holder: NodeId, now: Millis): boolean {
-    for (const [other, said] of this.#world.witnesses.holders(prefix)) {
+    for (const [other, published] of this.#world.witnesses.holders(prefix)) {
       if (other === holder) continue
-      const others = [...said].filter((node) => node !== other)
+      const others = [...published].filter((node) => node !== other)
       const known = others.filter((node) => this.#isLongKnown(node, now)).length
       if (known > 0 && known * 2 > this.#longKnown(now)) return true
     }
@@ -220,9 +224,9 @@ export class Witnesses {
   ): Prefix[] {
     for (const { prefix, holder } of change.before) {
       const holders = this.#said.get(prefix.text)
-      const said = holders?.get(holder)
-      said?.delete(witness)
-      if (said?.size === 0) holders?.delete(holder)
+      const published = holders?.get(holder)
+      published?.delete(witness)
+      if (published?.size === 0) holders?.delete(holder)
       if (holders?.size === 0) this.#said.delete(prefix.text)
     }
     for (const { prefix, holder } of change.after) {
@@ -235,8 +239,8 @@ export class Witnesses {
 
   /** A node's report about itself does not count. */
   count(prefix: Prefix, holder: NodeId): number {
-    const said = this.#said.get(prefix.text)?.get(holder)
-    return said ? said.size - Number(said.has(holder)) : 0
+    const published = this.#said.get(prefix.text)?.get(holder)
+    return published ? published.size - Number(published.has(holder)) : 0
   }
 
   /** True if the witness supports the holder and is not the holder itself. */

@@ -92,7 +92,7 @@ export const admissionCodes = {
     describe: ({ node, name, address, why }) =>
       warn(
         `refused ${called(name, node)} at ${address}: ${faultText(why)}`,
-        mendOf(why, node, name),
+        fixOf(why, node, name),
       ),
     check: '`starling status` there shows its id',
   }),
@@ -110,7 +110,7 @@ export const admissionCodes = {
     describe: ({ node, name, why, from, via }) =>
       warn(
         `refused the record of ${called(name, node)}, heard from ${from}${via === '' ? '' : ` at ${via}`}: ${faultText(why)}`,
-        mendOf(why, node, name),
+        fixOf(why, node, name),
       ),
     check: '`starling config` and `starling admin show FILE` there',
   }),
@@ -118,7 +118,7 @@ export const admissionCodes = {
     meaning: 'A node is no longer admitted. Its routes and connections are gone.',
     examples: [{ node, name, why: 'revoked' }],
     describe: ({ node, name, why }) =>
-      warn(`expelled ${called(name, node)}: ${faultText(why)}`, mendOf(why, node, name)),
+      warn(`expelled ${called(name, node)}: ${faultText(why)}`, fixOf(why, node, name)),
   }),
   'token-used-twice': problem<{
     token: NodeId
@@ -156,7 +156,7 @@ function notAdmitted({ node, name, why, certified }: NotAdmitted): Description {
   )
 }
 
-function mendOf(why: TrustFault, node: string, name: string): string {
+function fixOf(why: TrustFault, node: string, name: string): string {
   switch (why) {
     case 'no-certificate':
     case 'malformed':

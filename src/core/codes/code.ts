@@ -4,11 +4,11 @@ import type { NodeId } from '../records/record.ts'
 
 export type Level = 'debug' | 'info' | 'warn' | 'error'
 
-/** Describes one event. `mend` is empty if nothing is wrong. */
+/** Describes one event. `fix` is empty if nothing is wrong. */
 export interface Description {
   readonly level: Level
   readonly message: string
-  readonly mend: string
+  readonly fix: string
 }
 
 export interface Message<Facts = object> {
@@ -49,17 +49,17 @@ export const problem = <Facts = object>(
   message: ProblemMessage<Readonly<NoInfer<Facts>>>,
 ): ProblemMessage<Readonly<Facts>> => message
 
-export const debug = (message: string): Description => ({ level: 'debug', message, mend: '' })
-export const info = (message: string): Description => ({ level: 'info', message, mend: '' })
-export const warn = (message: string, mend: string): Description => ({
+export const debug = (message: string): Description => ({ level: 'debug', message, fix: '' })
+export const info = (message: string): Description => ({ level: 'info', message, fix: '' })
+export const warn = (message: string, fix: string): Description => ({
   level: 'warn',
   message,
-  mend,
+  fix,
 })
-export const error = (message: string, mend: string): Description => ({
+export const error = (message: string, fix: string): Description => ({
   level: 'error',
   message,
-  mend,
+  fix,
 })
 
 /** Values shared by the examples. */

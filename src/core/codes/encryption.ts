@@ -47,7 +47,7 @@ export const encryptionCodes = {
       { error: 'cannot give starling-w UDP port 7873: EADDRINUSE' },
     ],
     describe: (note) =>
-      warn(`cannot encrypt: ${note.error}`, `${deviceMend(note)}; the agent tries again`),
+      warn(`cannot encrypt: ${note.error}`, `${deviceFix(note)}; the agent tries again`),
     check: '`modprobe wireguard`; `ss -ulpn`',
     fix: 'Install WireGuard, or free the port. The agent tries again by itself.',
   }),
@@ -74,7 +74,7 @@ export const encryptionCodes = {
       why,
     })),
     describe: ({ name, why }) => {
-      const [cause, mend] = (
+      const [cause, fix] = (
         {
           'required-here': [
             'this host requires encryption, and that one offers none',
@@ -90,7 +90,7 @@ export const encryptionCodes = {
           ],
         } as const
       )[why]
-      return warn(`no packets pass to ${name}: ${cause}`, mend)
+      return warn(`no packets pass to ${name}: ${cause}`, fix)
     },
     check: '`starling status` lists the hosts that do not encrypt',
     fix: 'Set `encrypt: on` on all hosts before `required` on any.',
@@ -107,7 +107,7 @@ export const encryptionCodes = {
     describe: (note) =>
       warn(
         `no encrypted packets pass to ${note.prefix} of ${note.name}${note.relay && ` through ${note.relay}`}${note.endpoints.length > 0 ? `: nothing answers at ${note.endpoints.join(' or ')}` : ''}`,
-        silenceMend(note),
+        silenceFix(note),
       ),
     check: '`wg show starling-w` shows the last handshake',
     fix: 'Open UDP port 7873 of each host that is not behind NAT.',
@@ -146,7 +146,7 @@ export const encryptionCodes = {
   }),
 }
 
-function deviceMend({ error, isProgramMissing }: DeviceFailure): string {
+function deviceFix({ error, isProgramMissing }: DeviceFailure): string {
   if (isProgramMissing) return 'use Linux 5.6 or later, or apt-get install wireguard-go'
   if (error.includes('EADDRINUSE')) return 'free the port, or set another wireguardPort'
   return error.includes('wireguard-go')
@@ -154,7 +154,7 @@ function deviceMend({ error, isProgramMissing }: DeviceFailure): string {
     : 'dmesg may say more'
 }
 
-function silenceMend({ silence, name, relay, port, ownPort, seenAt }: EncryptedSilence): string {
+function silenceFix({ silence, name, relay, port, ownPort, seenAt }: EncryptedSilence): string {
   if (silence === 'unrouted') return `run starling status on ${name}, which has no route back`
   if (relay) return `run starling status on ${relay}`
   const ports = [

@@ -208,7 +208,7 @@ export const failures = {
   },
   'not-up': {
     meaning: 'starling up found no working path in time. The agent keeps trying.',
-    fix: 'Mend what starling status names, and run starling up again.',
+    fix: 'Fix what starling status names, and run starling up again.',
   },
   'older-certificate': {
     meaning: 'This node already has a newer certificate.',

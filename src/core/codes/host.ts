@@ -144,7 +144,7 @@ export const hostCodes = {
       warn(
         `cannot update ${rulesOf(part)}: ${error}`,
         isProgramMissing
-          ? (firewallMends[part] ?? installNft)
+          ? (firewallFixes[part] ?? installNft)
           : 'the agent tries again; nft list ruleset shows which rules are in force',
       ),
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
@@ -229,7 +229,7 @@ const rulesOf = (part: string): string => rules[part] ?? `the rules for ${part}`
 
 const installNft = 'apt-get install nftables brings nft, and the agent tries again'
 
-const firewallMends: Readonly<Record<string, string>> = {
+const firewallFixes: Readonly<Record<string, string>> = {
   masquerade: `${installNft}; or start without --masquerade`,
   opening:
     'apt-get install iptables brings iptables, and the agent tries again; or start without --open-forward',

@@ -22,7 +22,7 @@ import {
 /** `nobody-heard`: no other node was discovered on the LAN. */
 export type InSyncBy = 'peer' | 'no-seeds' | 'seeds-are-self' | 'nobody-heard' | 'timeout'
 
-const copyMend = (where: string): string =>
+const copyFix = (where: string): string =>
   `on ${where}, stop the agent, remove its whole state directory and start it again`
 
 /** `by`: names of the nodes that reported it. `successor`: the node that now answers at its address `at`, if known. */
@@ -246,9 +246,9 @@ export const nodeCodes = {
       yielding
         ? error(
             `${at} runs with the identity of this host (${here}), which takes no part in the cluster`,
-            copyMend('this host'),
+            copyFix('this host'),
           )
-        : warn(`${at} has a copy of the identity of this host (${here})`, copyMend(at)),
+        : warn(`${at} has a copy of the identity of this host (${here})`, copyFix(at)),
     check: '`starling status` on both hosts',
     fix: 'On the host that takes no part, stop the agent, remove its whole state directory and start it again.',
   }),
@@ -260,7 +260,7 @@ export const nodeCodes = {
     describe: ({ name, at }) =>
       warn(
         `node ${name} runs twice with one identity, at ${at}: a copied state directory`,
-        copyMend('the host whose status says that it takes no part'),
+        copyFix('the host whose status says that it takes no part'),
       ),
     check: '`starling status` on both hosts',
   }),
@@ -390,7 +390,7 @@ const down: Readonly<
 function displaced({ name, successorName = '', at = '' }: NodeDown, found: string): Description {
   if (successorName === name) {
     const message = `${name} (${at}) was set up anew, and its former subnet is about to be freed (${found})`
-    return { ...info(message), mend: 'wait: this ends within seconds' }
+    return { ...info(message), fix: 'wait: this ends within seconds' }
   }
   return successorName === ''
     ? warn(

@@ -48,8 +48,8 @@ export const pathCodes = {
       { ...subject, silence: 'unreached', port: 4790 },
     ],
     describe: (note) => {
-      const [cause, mend] = silenceTexts(note)
-      return warn(`no packets pass to ${note.prefix} of ${note.name}: ${cause}`, mend)
+      const [cause, fix] = silenceTexts(note)
+      return warn(`no packets pass to ${note.prefix} of ${note.name}: ${cause}`, fix)
     },
     check: '`starling peers` on both hosts',
     fix: 'Let the pool or the tunnel pass: see [networks.md](networks.md).',
@@ -105,11 +105,11 @@ export const pathCodes = {
     ],
     describe: (note) => {
       const { prefix, nextHop, lack } = note
-      const [cause, mend] = lackTexts(note)
+      const [cause, fix] = lackTexts(note)
       const what = lack === 'silent' || lack === 'behind-nat' ? 'does not work' : 'is not installed'
       return warn(
         `route ${prefix} ${what}: next hop ${nextHop} is not on-link${cause && `, and ${cause}`}`,
-        mend,
+        fix,
       )
     },
     check: '`ip route get 192.0.2.9` names a gateway',
@@ -117,7 +117,7 @@ export const pathCodes = {
   }),
 }
 
-type Texts = readonly [cause: string, mend: string]
+type Texts = readonly [cause: string, fix: string]
 
 function silenceTexts(note: PathSilence): Texts {
   const { silence, port, name } = note
@@ -126,12 +126,12 @@ function silenceTexts(note: PathSilence): Texts {
   if (silence === 'unreached') return ['its agent cannot be reached from here either', reachAgent]
   const allow =
     "let the network pass the pool's addresses (in a cloud, switch off the source check)"
-  const [noTunnel, mend] = fallbackTexts(note)
+  const [noTunnel, fix] = fallbackTexts(note)
   return note.nat && port !== 0
     ? natTexts(note)
     : [
         `test packets get no answer, perhaps because a filter drops them, and ${noTunnel}`,
-        `${mend}, or ${allow}`,
+        `${fix}, or ${allow}`,
       ]
 }
 
@@ -174,7 +174,7 @@ function lackTexts(offLink: Omit<OffLink, 'nextHop'> & { readonly prefix: string
       ]
     }
     case 'silent':
-      return [`nothing that is sent to its UDP port ${port} is answered`, silentMend(offLink)]
+      return [`nothing that is sent to its UDP port ${port} is answered`, silentFix(offLink)]
     case 'behind-nat':
       return natTexts(offLink)
     default:
@@ -182,7 +182,7 @@ function lackTexts(offLink: Omit<OffLink, 'nextHop'> & { readonly prefix: string
   }
 }
 
-function silentMend({ silence, port }: Omit<OffLink, 'nextHop'>): string {
+function silentFix({ silence, port }: Omit<OffLink, 'nextHop'>): string {
   if (silence === 'unrouted') return 'run starling status on that host, which has no route back'
   const open = silence === 'unreached' ? `${reachAgent}, and ${openPort(port)}` : openPort(port)
   return `a firewall may drop the packets: ${open}`

@@ -105,7 +105,7 @@ export const routeCodes = {
     describe: (note) =>
       warn(
         `route ${note.prefix} of ${note.name ? `${note.name} (${note.origin})` : note.origin}${note.via ? ` at ${note.via}` : ''} is refused: ${refusalText(note.why, note.by)}`,
-        dockerMend(note.by) ?? refusalMend(note),
+        dockerFix(note.by) ?? refusalFix(note),
       ),
     check: '`starling routes` gives the reason',
     fix: 'Accept the prefix, or run `starling withdraw PREFIX` on its node. If a subnet overlaps a network of this host, renumber that, or run `starling leave` on its node and start it again.',
@@ -128,7 +128,7 @@ export const routeCodes = {
         note.part === 'all'
           ? `route ${note.prefix} is in the kernel, which uses another one: ${note.by}`
           : `a more specific route takes part of ${note.prefix}${note.name ? ` of ${note.name}` : ''}: ${note.by}`,
-        dockerMend(note.by) ?? shadowMend(note),
+        dockerFix(note.by) ?? shadowFix(note),
       ),
     check: '`ip route get 172.16.9.1` and `ip rule`',
     fix: 'Remove that route or the rule, unless it is meant to have these packets, as a VPN may be.',
@@ -179,7 +179,7 @@ export const routeCodes = {
 }
 
 /** Docker names the bridge of a network after its id, which its commands accept. */
-function dockerMend(route = ''): string | undefined {
+function dockerFix(route = ''): string | undefined {
   const [, link, id] = / dev (docker0|br-([0-9a-f]{12}))$/.exec(route) ?? []
   if (!link) return undefined
   return id
@@ -188,7 +188,7 @@ function dockerMend(route = ''): string | undefined {
 }
 
 /** Only a route inside a pool may safely be removed. Others may lead to half of the world. */
-function shadowMend(note: Shadowing): string {
+function shadowFix(note: Shadowing): string {
   const { prefix, pool, table = 'main', by, isInPool } = note
   // Without a priority, the rule comes before all others. It leaves them the addresses that only a default route has.
   const rule = `ip${prefix.includes(':') ? ' -6' : ''} rule add to ${pool ?? prefix} lookup ${table} suppress_prefixlength 0`
@@ -202,7 +202,7 @@ function shadowMend(note: Shadowing): string {
     : `if you do not want that, find out what made it: ip route show ${by.split(' ')[0]}`
 }
 
-function refusalMend({ kind, prefix, why }: RefusedRoute): string {
+function refusalFix({ kind, prefix, why }: RefusedRoute): string {
   const isClaim = kind === 'claim'
   switch (why) {
     case 'accept-list':

@@ -16,7 +16,7 @@ interface Word {
   /** A clock that seems to be behind may be due to a delayed message. It counts only after a second reading. */
   readonly counts: boolean
   /** How many times this node has sent its clock again. */
-  readonly said: number
+  readonly sent: number
 }
 
 export class Clocks {
@@ -32,15 +32,15 @@ export class Clocks {
     const before = this.#words.get(peer)
     const counts = before !== undefined || aheadMs >= -skewMsMax
     const isQuestion = before?.counts === true
-    const says = isQuestion ? before.said < answersMax : !counts
+    const sends = isQuestion ? before.sent < answersMax : !counts
     this.#words.set(peer, {
       // A delayed message makes a clock look behind, never ahead.
       aheadMs: Math.max(aheadMs, before?.aheadMs ?? aheadMs),
       counts,
-      said: (before?.said ?? 0) + (says ? 1 : 0),
+      sent: (before?.sent ?? 0) + (sends ? 1 : 0),
     })
     this.#middle = undefined
-    return says
+    return sends
   }
 
   disconnected(peer: NodeId): void {

@@ -15,7 +15,7 @@ import { answerBuckets, answerProbe, answerSummary, answerWant, probe } from './
 import { Clocks } from './clocks.ts'
 import type { Joining } from './joining.ts'
 import type { Overlay } from './overlay.ts'
-import type { Hearing } from './receiver.ts'
+import type { Receiver } from './receiver.ts'
 import type { Sponsor } from './sponsor.ts'
 
 /** Digests often differ briefly while messages are in flight. Peers are asked only about lasting differences. */
@@ -31,7 +31,7 @@ export interface ComparisonWorld {
   readonly records: RecordMap
   readonly peers: Peers
   readonly admission: Admission
-  readonly hearing: Hearing
+  readonly receiver: Receiver
   readonly joining: Joining
   readonly claimant: Claimant
   readonly sponsor: Sponsor
@@ -204,7 +204,7 @@ export class Comparison {
       case 'trust':
         return admission.digestHeard(peer, message)
       case 'papers':
-        return admission.learn(message.papers, peer)
+        return admission.learn(message.credentials, peer)
       case 'delta':
         return this.#deltaHeard(peer, message)
       default:
@@ -230,7 +230,7 @@ export class Comparison {
   }
 
   #rootHeard(peer: NodeId, root: string): void {
-    this.#world.peers.said(peer, root)
+    this.#world.peers.digestHeard(peer, root)
     this.#world.sponsor.answered(peer)
     this.#noteAgreement(peer, this.#world.records.root)
   }
@@ -249,13 +249,13 @@ export class Comparison {
   }
 
   #deltaHeard(peer: NodeId, { carried, want, last, isSponsored }: Delta): void {
-    const { records, hearing, joining, overlay } = this.#world
+    const { records, receiver, joining, overlay } = this.#world
     if (isSponsored) overlay.sponsored(peer)
     let isNews = false
     for (const item of carried) {
-      const heard = hearing.hear(item, peer)
+      const heard = receiver.hear(item, peer)
       isNews = heard.isNews || isNews
-      if (heard.isUrgent && !hearing.isBurst()) {
+      if (heard.isUrgent && !receiver.isBurst()) {
         this.#context.emit({ type: 'publish', entry: item.entry })
       }
     }

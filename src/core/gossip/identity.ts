@@ -21,9 +21,9 @@ import type { Publisher } from './publisher.ts'
 const soonMs = 1_000
 const laterMs = 10_000
 /** How many failed attempts prove that nobody is there. A restarting agent is back within seconds. */
-const looksMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
+const probesMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
 /** The same after the other host was found, because it may be rebooting. */
-const looksAfterwards = 6
+const probesAfterwards = 6
 /** A copy keeps asking. One that has been silent for this long is gone. */
 const metMs = 3 * laterMs
 /** How many tenures a host must be the node at new addresses before it outranks a host at the old ones. */
@@ -48,7 +48,7 @@ export class Identity {
   #rival: NodeRecord | undefined
   /** The host's last known addresses in this run. */
   #place: readonly Address[] = []
-  #looks = 0
+  #probes = 0
   /** True while this host leaves the identity to the other one. */
   isYielding = false
   /** Undefined until the transport has been told. */
@@ -60,7 +60,7 @@ export class Identity {
     this.#context = context
     this.#world = world
     this.#former = former?.nextHops.length ? former : undefined
-    this.#probeTimer = context.timer('identity', () => this.#lookAgain())
+    this.#probeTimer = context.timer('identity', () => this.#probeAgain())
     this.#copyTimer = context.timer('copies', () => this.#forgetCopies())
     this.#moveTimer = context.timer('move', () => this.#completeMove())
   }
@@ -76,7 +76,7 @@ export class Identity {
     if (former && nextHops.length > 0) this.#former = undefined
     if (former && areApart(former.nextHops, nextHops)) {
       own.formerly = former.nextHops
-      this.#lookFor(former)
+      this.#probeFor(former)
     } else if (former) this.#goOnline()
     if (areApart(this.#place, nextHops)) this.#beginMove()
     if (nextHops.length > 0) this.#place = nextHops
@@ -94,7 +94,7 @@ export class Identity {
     if (areApart(foreign.nextHops, nextHops)) {
       // That host is a copy of this one, and gives way once it hears from this node.
       if (this.#isCopyOf(foreign) === false) return publisher.refute(foreign, 'twin')
-      return this.#lookFor(foreign)
+      return this.#probeFor(foreign)
     }
     // Two agents run on one host.
     if (!own.isOutbidBy(foreign)) {
@@ -106,21 +106,21 @@ export class Identity {
   }
 
   /** Handles the result of a check of the other host's addresses. */
-  looked({ type }: ProbeAnswer): void {
+  probed({ type }: ProbeAnswer): void {
     const rival = this.#rival
     if (!rival) return
     const { own, publisher } = this.#world
     const isKnown = this.isYielding
     if (type === 'connected') {
-      this.#looks = 0
+      this.#probes = 0
       if (this.#isCopyOf(rival) ?? own.isYoungerThan(rival)) return this.#giveWay(rival)
       this.#goOn()
       for (const hop of rival.nextHops) this.met(hop)
       return publisher.refute(rival, 'twin')
     }
-    this.#looks += 1
-    const most = isKnown && type !== 'displaced' ? looksAfterwards : looksMin[type]
-    if (this.#looks < most) return this.#probeTimer.dueIn(isKnown ? laterMs : soonMs)
+    this.#probes += 1
+    const most = isKnown && type !== 'displaced' ? probesAfterwards : probesMin[type]
+    if (this.#probes < most) return this.#probeTimer.dueIn(isKnown ? laterMs : soonMs)
     this.#goOn()
     this.#succeed(rival)
     if (rival.version.incarnation >= own.incarnation) publisher.refute(rival, 'older-self')
@@ -140,7 +140,7 @@ export class Identity {
     this.#context.wake('record')
   }
 
-  #lookAgain(): void {
+  #probeAgain(): void {
     const { self: peer } = this.#context.config
     const { addresses = [] } = this.#rival ?? {}
     if (this.#rival) this.#context.emit({ type: 'probe-peer', peer, addresses })
@@ -207,13 +207,13 @@ export class Identity {
     return wasThere === wasHere ? undefined : wasThere
   }
 
-  #lookFor(rival: NodeRecord): void {
+  #probeFor(rival: NodeRecord): void {
     const isNew = this.#rival === undefined
     this.#rival = rival
     this.#context.markUnmet('identity')
     if (!isNew) return
-    this.#looks = 0
-    this.#lookAgain()
+    this.#probes = 0
+    this.#probeAgain()
   }
 
   #giveWay(rival: NodeRecord): void {

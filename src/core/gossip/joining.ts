@@ -2,13 +2,13 @@
 
 import { isDialledBy } from '../codes/causes.ts'
 import type { InSyncBy } from '../codes/nodes.ts'
-import type { ListedHost, Neighbour, Trouble } from '../event.ts'
+import type { ListedHost, Neighbour, ProblemReport } from '../event.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import type { Inventory } from '../liveness/inventory.ts'
 import type { Peers } from '../records/peers.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
-import type { Troubles } from '../step/reported-problems.ts'
+import type { ReportedProblems } from '../step/reported-problems.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
@@ -18,12 +18,12 @@ import type { Timer } from '../step/timer.ts'
  */
 const seekAfterMs = 5_000
 /** Applies while somebody may still answer. */
-const lookAgainMs = 500
+const recheckMs = 500
 
 export interface JoiningWorld {
   readonly records: RecordMap
   readonly peers: Peers
-  readonly troubles: Troubles
+  readonly reports: ReportedProblems
   readonly inventory: Inventory
 }
 
@@ -31,7 +31,7 @@ export class Joining {
   readonly #context: Context
   readonly #records: RecordMap
   readonly #peers: Peers
-  readonly #troubles: Troubles
+  readonly #reports: ReportedProblems
   readonly #inventory: Inventory
   readonly #joinTimer: Timer
   readonly #seekTimer: Timer
@@ -51,13 +51,13 @@ export class Joining {
   /** `entered` is called once enough is known to claim, to publish and to remove routes that nobody announces. */
   constructor(
     context: Context,
-    { records, peers, troubles, inventory }: JoiningWorld,
+    { records, peers, reports, inventory }: JoiningWorld,
     entered: () => void,
   ) {
     this.#context = context
     this.#records = records
     this.#peers = peers
-    this.#troubles = troubles
+    this.#reports = reports
     this.#inventory = inventory
     this.#entered = entered
     this.#joinTimer = context.timer('join', () => this.#timeout())
@@ -94,7 +94,7 @@ export class Joining {
    * True for a seed that does not answer and is not missed: this node has found its cluster, and no node of it has that
    * address. A seed that has left looks like that for good.
    */
-  isFormerSeed({ code, subject, heard }: Trouble): boolean {
+  isFormerSeed({ code, subject, heard }: ProblemReport): boolean {
     if (code !== 'seed-unreachable' && code !== 'seed-unresolvable') return false
     // Discovery and the inventory name only hosts that are there.
     if (heard || this.#inventory.hasAddress(subject)) return false
@@ -109,7 +109,7 @@ export class Joining {
 
   /** Called when nodes have come, gone or moved. */
   membersChanged(): void {
-    this.#troubles.review()
+    this.#reports.review()
     if (this.#isLast) this.#context.report('alone')
   }
 
@@ -139,7 +139,7 @@ export class Joining {
     // Other nodes do not answer a node that is not admitted.
     if (!this.#context.isMet('admission')) return this.#joinTimer.dueIn(joinTimeoutMs)
     const isBlind = this.#asksInventory && this.#inventory.isAwaited
-    if (isBlind || this.#maySomebodyAnswer()) return this.#joinTimer.dueIn(lookAgainMs)
+    if (isBlind || this.#maySomebodyAnswer()) return this.#joinTimer.dueIn(recheckMs)
     if (this.#peers.size === 0 || this.#hasWaitedForPeer) return this.#enterAlone()
     this.#hasWaitedForPeer = true
     this.#joinTimer.dueIn(joinTimeoutMs)
@@ -222,7 +222,7 @@ export class Joining {
     const { joinTimeoutMs, discoveryMs } = config.timing
     if (config.seeded || now - startedAt >= joinTimeoutMs) return false
     if (this.#discoversAt === undefined || now - this.#discoversAt < discoveryMs) return true
-    const failing = this.#troubles.of('handshake-failed').filter(({ heard }) => heard)
+    const failing = this.#reports.of('handshake-failed').filter(({ heard }) => heard)
     return this.#neighbours.length > failing.length
   }
 
@@ -233,7 +233,7 @@ export class Joining {
   #enterAlone(): void {
     const { config } = this.#context
     // Anybody on the LAN can answer discovery, so that alone must not delay the start beyond the normal waiting time.
-    const failing = this.#troubles.of('handshake-failed', 'not-admitted')
+    const failing = this.#reports.of('handshake-failed', 'not-admitted')
     const answering = failing.flatMap(({ heard, subject }) => (heard ? [] : [subject]))
     const serving = this.#asksInventory
       ? this.#inventory.serving().map(({ address }) => address)

@@ -29,7 +29,7 @@ export interface PublisherWorld {
   readonly store: OwnStore
   readonly tenure: Tenure
   /** Collects what other parts want in the record. They complete pending changes first. */
-  said(): RecordContents
+  contents(): RecordContents
   /** The features' fields. */
   optional(): Partial<NodeRecord>
   published(): void
@@ -148,7 +148,7 @@ export class Publisher {
   leave(): Entry {
     const { trust } = this.#world
     const { config } = this.#context
-    const last = config.seal(this.own.record(this.#world.said()))
+    const last = config.seal(this.own.record(this.#world.contents()))
     const entry = config.seal(
       tombstoneOf(last, { reason: 'left', author: config.self, ...trust.shown }),
     )
@@ -172,7 +172,7 @@ export class Publisher {
     this.#take(entry)
     if (by === 'gossip') this.#context.emit({ type: 'publish', entry })
     else this.#world.spreadSoon()
-    tenure.said(this.#context.now)
+    tenure.published(this.#context.now)
     this.#context.wake('claims')
     return true
   }
@@ -180,7 +180,7 @@ export class Publisher {
   /** The features' fields give way if the record would be too long, because other nodes would refuse all of it. */
   #seal(): Entry {
     const { seal } = this.#context.config
-    const record = this.own.record(this.#world.said())
+    const record = this.own.record(this.#world.contents())
     const optional = this.#world.optional()
     const full = Object.keys(optional).length > 0 && seal({ ...record, ...optional })
     return full && full.envelope.length <= recordLimits.recordBytes ? full : seal(record)

@@ -31,7 +31,7 @@ const newsForRoutes = 8
 /** Limit on remembered untrusted nodes, so that strangers cannot fill the list. */
 const distrustedMax = 64
 
-export interface HearingWorld {
+export interface ReceiverWorld {
   readonly records: RecordMap
   readonly peers: Peers
   readonly admission: Admission
@@ -52,9 +52,9 @@ interface Heard {
   readonly isUrgent?: boolean
 }
 
-export class Hearing {
+export class Receiver {
   readonly #context: Context
-  readonly #world: HearingWorld
+  readonly #world: ReceiverWorld
   /** How many more entries may be passed on, and when that was calculated. */
   #credit = { news: 0, at: 0 }
   /** The last eviction that each connected node was told about. */
@@ -63,7 +63,7 @@ export class Hearing {
   /** An entry was ignored for lack of room, and there is still none. */
   #isFull = false
 
-  constructor(context: Context, world: HearingWorld) {
+  constructor(context: Context, world: ReceiverWorld) {
     this.#context = context
     this.#world = world
   }

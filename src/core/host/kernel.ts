@@ -1,4 +1,4 @@
-/** Reads this host's kernel, checks it when something makes it doubtful, and keeps it as the cluster requires. */
+/** Reads this host's kernel, checks it when something makes it stale, and keeps it as the cluster requires. */
 
 import type { Claimant } from '../claims/claimant.ts'
 import type { Event } from '../event.ts'
@@ -34,7 +34,7 @@ import { passesProbes } from './probe-readiness.ts'
 import type { Resource } from './reconciler.ts'
 import { Reconciler } from './reconciler.ts'
 import { Router, type RouterWorld } from './router.ts'
-import { Doubts } from './staleness.ts'
+import { Staleness } from './staleness.ts'
 import { tunnelResource } from './tunnel-device.ts'
 import { wireguardResource } from './wireguard-device.ts'
 
@@ -53,7 +53,7 @@ export class HostKernel {
   readonly survey: FirewallSurvey
   readonly #context: Context
   readonly #world: HostWorld
-  readonly #doubts: Doubts
+  readonly #staleness: Staleness
   readonly #bridge: Bridge
   readonly #forwarding: ForwardingSwitch
   readonly #reconciler: Reconciler
@@ -72,13 +72,13 @@ export class HostKernel {
   constructor(context: Context, world: HostWorld) {
     this.#context = context
     this.#world = world
-    this.#doubts = new Doubts(context)
-    this.router = new Router(context, world, this.#doubts, () => [
+    this.#staleness = new Staleness(context)
+    this.router = new Router(context, world, this.#staleness, () => [
       ...this.#subnets,
       ...world.own.extras,
     ])
     const { router } = this
-    const recheck = context.timer('resources', () => this.look())
+    const recheck = context.timer('resources', () => this.wake())
     const isHeld = () => this.withholdsAddresses
     this.#resyncTimer = context.timer('kernel', () => this.resync())
     this.#exclusionTimer = context.timer('exclusions', () => this.#exclude())
@@ -155,14 +155,14 @@ export class HostKernel {
     this.router.wantDump()
     this.locateUplink()
     this.#resyncTimer.dueIn(this.#context.config.timing.resyncMs)
-    this.look()
+    this.wake()
   }
 
   /** Called for a periodic full check and to retry failed writes. */
   resync(): void {
     this.router.wantDump()
-    this.#doubtAll(1)
-    this.#doubts.settle('fib')
+    this.#markAllStale(1)
+    this.#staleness.settle('fib')
     this.#resyncTimer.dueIn(this.#context.config.timing.resyncMs)
   }
 
@@ -173,12 +173,12 @@ export class HostKernel {
     this.router.mode = 'active'
     const routes = this.#isKnown ? this.router.leftovers : 0
     if (routes > 0) this.#context.note({ code: 'pruned', routes })
-    this.look()
+    this.wake()
   }
 
   removeRoutes(): void {
     this.router.mode = 'purged'
-    this.look()
+    this.wake()
   }
 
   /** `leases`: how many containers still have an address. */
@@ -189,7 +189,7 @@ export class HostKernel {
 
   holdRemovals(): void {
     this.router.mode = 'held'
-    this.look()
+    this.wake()
   }
 
   reselect(prefixes: Iterable<Prefix>): void {
@@ -223,7 +223,7 @@ export class HostKernel {
     this.router.checks.ownPrefixesChanged()
     this.#bridge.searched = searched
     this.#bridge.serve({ subnets, kept: this.#kept })
-    this.look()
+    this.wake()
   }
 
   /**
@@ -234,7 +234,7 @@ export class HostKernel {
     this.#kept = subnets
     this.#bridge.serve({ subnets: this.#subnets, kept: subnets })
     this.#bridge.answerFor(answers)
-    this.look()
+    this.wake()
   }
 
   #exclude(): void {
@@ -257,7 +257,7 @@ export class HostKernel {
     const { claimant, own } = this.#world
     if (this.withholdsAddresses || (claimant.confirmed.length === 0 && own.extras.length === 0))
       return
-    this.#doubts.settle('forwarding')
+    this.#staleness.settle('forwarding')
     this.#forwarding.links = this.router.passages
     this.#reconciler.markDirty('forwarding')
   }
@@ -265,7 +265,7 @@ export class HostKernel {
   // Handles notifications and answers of the kernel and the firewall.
 
   heard(event: KernelReport): void {
-    this.look()
+    this.wake()
     switch (event.type) {
       case 'kernel-dumped':
         return this.#dumped(event.dump)
@@ -277,7 +277,7 @@ export class HostKernel {
         return this.#changedByOthers(event.changes)
       case 'kernel-overrun':
         this.#context.note({ code: 'kernel-resync', reason: event.reason })
-        return this.#doubtAll(lostChanges)
+        return this.#markAllStale(lostChanges)
       case 'routes-applied':
         return this.#applied(event.results)
       case 'next-hops-looked-up':
@@ -305,15 +305,15 @@ export class HostKernel {
     this.#context.wake('host')
   }
 
-  /** Keeps the bridge and the firewall up to date, and checks doubtful assumptions. */
+  /** Keeps the bridge and the firewall up to date, and checks stale assumptions. */
   flushHost(): void {
     if (!this.#isKnown) return
-    this.#askDoubted()
+    this.#checkStale()
     this.#reconciler.flush()
   }
 
-  /** Wakes up all parts that depend on the kernel. */
-  look(): void {
+  /** Wakes all parts that depend on the kernel. */
+  wake(): void {
     this.#context.wake('kernel', 'host', 'paths')
   }
 
@@ -329,8 +329,8 @@ export class HostKernel {
     const isFirst = !this.#isKnown
     this.#context.markMet('kernel')
     this.router.dumped(dump)
-    this.#doubts.settle('fib')
-    this.#doubts.raise('dumped')
+    this.#staleness.settle('fib')
+    this.#staleness.raise('dumped')
     this.#bridge.dumped()
     this.#reconciler.dumped()
     this.#context.report('kernel')
@@ -368,10 +368,10 @@ export class HostKernel {
     )
   }
 
-  #askDoubted(): void {
-    const doubted = this.#doubts.take()
-    if (doubted.length > 0) this.#context.wake('kernel')
-    for (const belief of doubted) {
+  #checkStale(): void {
+    const stale = this.#staleness.take()
+    if (stale.length > 0) this.#context.wake('kernel')
+    for (const belief of stale) {
       if (belief === 'uplink') this.locateUplink()
       else if (belief === 'forwarding') this.#checkForwarding()
       else this.router.ask(belief)
@@ -379,9 +379,9 @@ export class HostKernel {
     }
   }
 
-  #doubtAll(changes: number): void {
-    this.#doubts.raise('unknown', changes)
-    this.look()
+  #markAllStale(changes: number): void {
+    this.#staleness.raise('unknown', changes)
+    this.wake()
   }
 }
 

@@ -11,7 +11,7 @@ import { areApart } from '../records/sites.ts'
 import type { Context } from '../step/context.ts'
 import { type FirewallWorld, follower, tableResource } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
-import { isLetIn } from './rib.ts'
+import { isPermitted } from './rib.ts'
 
 interface KillSwitchWorld extends FirewallWorld {
   readonly records: RecordMap
@@ -64,7 +64,12 @@ export function killSwitchResource(
       const secret = router.announced.all().flatMap((selected) => {
         const { prefix, origin, outcome } = selected
         const record = records.record(origin)
-        if (!record || !isLetIn(selected) || 'onBridge' in outcome || holdsEndpoint(prefix, record))
+        if (
+          !record ||
+          !isPermitted(selected) ||
+          'onBridge' in outcome ||
+          holdsEndpoint(prefix, record)
+        )
           return []
         return encryption.offer.isRequired || record.wireguard ? { prefix, record } : []
       })

@@ -115,7 +115,7 @@ export const isLeftOut = ({ outcome }: Selected): boolean =>
   'refusal' in outcome && outcome.refusal === 'no-room'
 
 /** A node without a usable next hop is still permitted. */
-export const isLetIn = (selected: Selected | undefined): boolean =>
+export const isPermitted = (selected: Selected | undefined): boolean =>
   selected !== undefined &&
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
 

@@ -31,10 +31,10 @@ import type { Underlay } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { RouteView } from '../view.ts'
-import { isLetIn, Rib, type RouterMode, WantedFib } from './rib.ts'
+import { isPermitted, Rib, type RouterMode, WantedFib } from './rib.ts'
 import { leftoverView, RouteStates } from './route-states.ts'
 import { type Drift, RouteWriter } from './route-writer.ts'
-import { type Belief, causesOf, concerns, type Doubts, type Situation } from './staleness.ts'
+import { type Belief, causesOf, concerns, type Situation, type Staleness } from './staleness.ts'
 import { UsageChecks } from './usage-checks.ts'
 
 export interface RouterWorld {
@@ -54,7 +54,7 @@ export class Router {
   selections = 0
   readonly #context: Context
   readonly #config: CoreConfig
-  readonly #doubts: Doubts
+  readonly #staleness: Staleness
   readonly #rib: Rib
   readonly #kernel = new KernelRoutes()
   readonly #nextHops: NextHops
@@ -77,13 +77,13 @@ export class Router {
   constructor(
     context: Context,
     { cluster, liveness, peers, host, finder }: RouterWorld,
-    doubts: Doubts,
+    staleness: Staleness,
     ownPrefixes: () => readonly Prefix[],
   ) {
     const { config } = context
     this.#context = context
     this.#config = config
-    this.#doubts = doubts
+    this.#staleness = staleness
     this.host = host
     this.paths = finder.paths
     this.#nextHops = finder.nextHops
@@ -103,7 +103,7 @@ export class Router {
     const changed = ({ text }: Prefix) => void this.#unreported.add(text)
     this.#writer = new RouteWriter(this.#kernel, this.#wanted, changed)
     this.checks = new UsageChecks(context, {
-      ...{ host, doubts, ownPrefixes, changed, locals: this.locals, paths: this.paths },
+      ...{ host, staleness, ownPrefixes, changed, locals: this.locals, paths: this.paths },
       ...{ rib: this.#rib, wanted: this.#wanted, kernel: this.#kernel },
     })
     this.#states = new RouteStates({
@@ -145,7 +145,7 @@ export class Router {
   get reachable(): Prefix[] {
     return this.#rib
       .all()
-      .filter(isLetIn)
+      .filter(isPermitted)
       .map(({ prefix }) => prefix)
   }
 
@@ -220,15 +220,15 @@ export class Router {
     this.#kernel.needDump()
   }
 
-  /** Marks one of this part's assumptions as doubtful. Those of other parts are ignored. */
+  /** Marks one of this part's assumptions as stale. Those of other parts are ignored. */
   ask(belief: Belief): void {
     if (belief === 'fib') this.#kernel.needDump()
     if (belief === 'next-hops') {
-      this.#nextHops.doubt()
+      this.#nextHops.markStale()
       this.#kernel.retryAll(({ outcome }) => outcome !== 'alien')
       this.#touchAll()
     }
-    if (belief === 'usage') this.checks.doubtAll()
+    if (belief === 'usage') this.checks.markAllStale()
   }
 
   dumped(dump: KernelDump): void {
@@ -272,13 +272,13 @@ export class Router {
       if (outcome === 'done' && !this.#isForTests(change.key.prefix)) {
         if (change.type === 'add') added += 1
         else removed += 1
-        this.checks.doubtAround(change.key.prefix)
+        this.checks.markStaleAround(change.key.prefix)
       }
       // Compares again, since things may have changed. Failed writes wait for news.
       this.#writer.mark(change.key)
     }
     if (added + removed > 0) {
-      this.#doubts.raise('written')
+      this.#staleness.raise('written')
       this.#context.note({ code: 'routes-written', added, removed })
     }
     if (results.some(({ outcome }) => outcome === 'forbidden')) {
@@ -303,7 +303,7 @@ export class Router {
     })
     this.#touchUsersOf(moved)
     for (const address of moved) this.reselect(this.#rib.covering(address))
-    if (!isEqual(links, this.#nextHops.links())) this.#doubts.raise('next-hop-moved')
+    if (!isEqual(links, this.#nextHops.links())) this.#staleness.raise('next-hop-moved')
   }
 
   /** Requests all due writes, reads and lookups, and reports problems. */
@@ -388,13 +388,13 @@ export class Router {
   #reselect(prefix: Prefix): void {
     const key = this.#wanted.keyOf(prefix)
     this.selections += 1
-    const wasLetIn = isLetIn(this.#rib.get(prefix))
+    const wasPermitted = isPermitted(this.#rib.get(prefix))
     if (this.#rib.select(prefix)) this.checks.selected(key)
     else {
       this.#states.forget(prefix)
       this.checks.forget(key)
     }
-    if (isLetIn(this.#rib.get(prefix)) !== wasLetIn) this.#reachableRevision += 1
+    if (isPermitted(this.#rib.get(prefix)) !== wasPermitted) this.#reachableRevision += 1
     this.#kernel.retry(key)
     this.#touch(prefix)
   }
@@ -441,7 +441,7 @@ export class Router {
 
   #change(change: KernelChange, drifted: Drift[]): void {
     const count = change.type === 'foreign-routes-changed' ? change.count : 1
-    for (const cause of causesOf(change, this.#situation)) this.#doubts.raise(cause, count)
+    for (const cause of causesOf(change, this.#situation)) this.#staleness.raise(cause, count)
     switch (change.type) {
       case 'route-added':
       case 'route-removed':

@@ -1,4 +1,4 @@
-/** Decides which assumptions about the kernel a change makes doubtful, and when to check them. */
+/** Decides which assumptions about the kernel a change makes stale, and when to check them. */
 
 import { isLinkLocal } from '../ip/address.ts'
 import type { HostAddress, KernelChange, Link } from '../kernel/route.ts'
@@ -50,7 +50,7 @@ export type Cause =
  * interface loses its last address, and the routes that use a nexthop object. `causes.ts` assigns changes to causes.
  * The monitor subscribes to everything listed here.
  */
-export const doubtedBeliefs: Readonly<Record<Cause, readonly Belief[]>> = {
+export const staleBeliefs: Readonly<Record<Cause, readonly Belief[]>> = {
   'owned-route': ['usage'],
   'alien-route': ['next-hops', 'usage'],
   'port-left': [],
@@ -79,15 +79,15 @@ const coalesceMs = 50
 const spacingMs = { calm: 400, churn: 1_000 }
 const calmChangesMax = 16
 
-interface Doubt {
+interface StaleBelief {
   changes: number
   since: Millis
 }
 
-export class Doubts {
+export class Staleness {
   readonly #context: Context
   readonly #timer: Timer
-  readonly #standing = new Map<Belief, Doubt>()
+  readonly #standing = new Map<Belief, StaleBelief>()
   readonly #askedAt = new Map<Belief, Millis>()
 
   constructor(context: Context) {
@@ -95,11 +95,11 @@ export class Doubts {
     this.#timer = context.timer('staleness', () => context.wake('kernel', 'host', 'paths'))
   }
 
-  /** Marks everything that depends on this cause as doubtful. `changes`: how many changes of this kind there were. */
+  /** Marks everything that depends on this cause as stale. `changes`: how many changes of this kind there were. */
   raise(cause: Cause, changes = 1): void {
-    for (const belief of doubtedBeliefs[cause]) {
-      const doubt = this.#standing.get(belief)
-      if (doubt) doubt.changes += changes
+    for (const belief of staleBeliefs[cause]) {
+      const stale = this.#standing.get(belief)
+      if (stale) stale.changes += changes
       else this.#standing.set(belief, { changes, since: this.#context.now })
     }
     this.#schedule()
@@ -127,11 +127,11 @@ export class Doubts {
   }
 
   #dueAt(belief: Belief): Millis {
-    const doubt = this.#standing.get(belief)
-    if (!doubt) return Number.POSITIVE_INFINITY
-    const spacing = doubt.changes > calmChangesMax ? spacingMs.churn : spacingMs.calm
+    const stale = this.#standing.get(belief)
+    if (!stale) return Number.POSITIVE_INFINITY
+    const spacing = stale.changes > calmChangesMax ? spacingMs.churn : spacingMs.calm
     const askedAt = this.#askedAt.get(belief) ?? Number.NEGATIVE_INFINITY
-    return Math.max(doubt.since + coalesceMs, askedAt + spacing)
+    return Math.max(stale.since + coalesceMs, askedAt + spacing)
   }
 }
 

@@ -11,7 +11,7 @@ import { Paths } from '../paths/paths.ts'
 import type { Context } from '../step/context.ts'
 import { OwnRoutes } from './own-routes.ts'
 import { Rib, WantedFib } from './rib.ts'
-import { type Doubts } from './staleness.ts'
+import { type Staleness } from './staleness.ts'
 import { isMissing, Usage } from './usage.ts'
 
 interface UsageWorld {
@@ -21,7 +21,7 @@ interface UsageWorld {
   readonly rib: Rib
   readonly wanted: WantedFib
   readonly kernel: KernelRoutes
-  readonly doubts: Doubts
+  readonly staleness: Staleness
   /** This host's subnets and announced prefixes. */
   ownPrefixes(): readonly Prefix[]
   /** Called when the kernel's use of a route has changed. */
@@ -61,17 +61,17 @@ export class UsageChecks {
     })
   }
 
-  doubtAll(): void {
+  markAllStale(): void {
     const { kernel, wanted } = this.#world
     this.#ownRoutes.isStale = true
-    for (const key of kernel.fib.allOwned()) if (!wanted.isRefusal(key)) this.usage.doubt(key)
+    for (const key of kernel.fib.allOwned()) if (!wanted.isRefusal(key)) this.usage.markStale(key)
   }
 
   /** Called for an announced route. One from an earlier run needs no write, and so would go unchecked. */
   selected(key: RouteKey): void {
     if (!this.#world.kernel.fib.owned(key) || this.usage.isKnown(key)) return
-    this.usage.doubt(key)
-    this.#world.doubts.raise('route-found')
+    this.usage.markStale(key)
+    this.#world.staleness.raise('route-found')
   }
 
   forget(key: RouteKey): void {
@@ -80,16 +80,16 @@ export class UsageChecks {
 
   ownPrefixesChanged(): void {
     this.#ownRoutes.isStale = true
-    this.#world.doubts.raise('route-found')
+    this.#world.staleness.raise('route-found')
   }
 
   /** A route affects only those around it, and that of its own prefix, which it may hide by an earlier metric. */
-  doubtAround(prefix: Prefix): void {
+  markStaleAround(prefix: Prefix): void {
     for (const around of [
       prefix,
       ...this.#world.rib.covering(address(prefix.family, prefix.first)),
     ])
-      this.usage.doubt(this.#world.wanted.keyOf(around))
+      this.usage.markStale(this.#world.wanted.keyOf(around))
   }
 
   /** Asks how the kernel uses the present routes, once no writes are pending. */
@@ -104,15 +104,15 @@ export class UsageChecks {
 
   answered(answers: readonly UsageAnswer[]): void {
     const asked = new Set(this.#missed)
-    for (const said of answers) {
-      if (this.#ownRoutes.take(said)) continue
-      const answer = this.#asWanted(said)
+    for (const given of answers) {
+      if (this.#ownRoutes.take(given)) continue
+      const answer = this.#asWanted(given)
       const key = keyText(answer.question.key)
       // The kernel may have silently removed our route. A dump checks that, and then the question is asked again.
       if (!isMissing(answer)) this.#missed.delete(key)
       else if (!asked.has(key)) {
         this.#missed.add(key)
-        this.#world.doubts.raise('route-missing')
+        this.#world.staleness.raise('route-missing')
         continue
       }
       if (this.usage.answer(answer)) this.#world.changed(answer.question.key.prefix)

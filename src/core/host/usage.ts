@@ -50,7 +50,7 @@ export class Usage {
   }
 
   /** Marks the route to be checked again. The old answer counts until then. */
-  doubt(key: RouteKey): void {
+  markStale(key: RouteKey): void {
     this.#due.set(keyText(key), key)
   }
 

@@ -41,7 +41,7 @@ export interface ResourceOutcome {
   readonly findings?: SurveyFindings
   /** The WireGuard device belongs to wireguard-go. */
   readonly isUserspace?: boolean
-  /** Those of the WireGuard peers that have a keepalive. */
+  /** Counters for the WireGuard peers that have a keepalive. */
   readonly counters?: readonly PeerCounter[]
 }
 

@@ -33,7 +33,7 @@ const freshShare = 2
  */
 const rememberMs = 100
 /** Withdrawing a report is not urgent, because no route depends on it. */
-const unsayMs = 4_000
+const retractMs = 4_000
 /** The hosts of a site change their records together. */
 const redrawMs = 100
 /** Minimum time between two answers to nodes that miss this one: initially, and after repeated reports. */
@@ -76,7 +76,7 @@ export class LivenessJudge {
   readonly #refuteTimer: Timer
   readonly #missed = new Map<NodeId, Missed>()
   /** Nodes that others miss although this one has heard them recently. */
-  readonly #doubted = new Set<NodeId>()
+  readonly #suspects = new Set<NodeId>()
   /** When this node last answered reports about itself. */
   #answeredAt: Millis = Number.NEGATIVE_INFINITY
   /** Answers since the last calm minute. */
@@ -108,7 +108,7 @@ export class LivenessJudge {
       context.rng,
     )
     this.#watchTimer = context.timer('watch', () => context.wake('liveness'))
-    this.#suspectTimer = context.timer('suspects', () => this.#judgeDoubted())
+    this.#suspectTimer = context.timer('suspects', () => this.#judgeSuspects())
     this.#refuteTimer = context.timer('refute', () => this.#refute())
   }
 
@@ -141,8 +141,8 @@ export class LivenessJudge {
       .sort()
   }
 
-  restored(said: readonly Observed[]): void {
-    this.#watch.restored(said)
+  restored(observed: readonly Observed[]): void {
+    this.#watch.restored(observed)
   }
 
   /** Stored reports may be long outdated, so the time that a node has been missing starts here. */
@@ -156,13 +156,13 @@ export class LivenessJudge {
   changed(change: RecordChange): void {
     const { node, before, after } = change
     const isMoved = hasMoved(change) && this.sites.moved(node)
-    const { observed: said = [] } = recordIn(after) ?? {}
-    const { observed: saidBefore = [] } = recordIn(before) ?? {}
+    const { observed: observed = [] } = recordIn(after) ?? {}
+    const { observed: publishedBefore = [] } = recordIn(before) ?? {}
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
-    const isSilent = said.length + saidBefore.length === 0
+    const isSilent = observed.length + publishedBefore.length === 0
     if (isSilent && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return
     if (isRestarted && this.#missed.has(node)) this.#watch.refuted(this.#context.now)
-    this.#judgeAll(this.#observations.update(node, said))
+    this.#judgeAll(this.#observations.update(node, observed))
     if (isMoved) {
       this.#judgeAll(this.#observations.subjects)
       this.#world.redrawIn(redrawMs)
@@ -229,10 +229,10 @@ export class LivenessJudge {
       context.emit({ type: 'probe-peer', peer, addresses: record ? this.#addressesOf(record) : [] })
     }
     const news = this.#watch.takeNews()
-    if (news === 'said') {
+    if (news === 'reported') {
       context.wake('record')
       this.#world.redrawIn(0)
-    } else if (news === 'unsaid') this.#world.retractIn(unsayMs * (1 + context.rng()))
+    } else if (news === 'retracted') this.#world.retractIn(retractMs * (1 + context.rng()))
     this.#watchTimer.dueAt(this.#watch.nextDeadline())
   }
 
@@ -242,9 +242,9 @@ export class LivenessJudge {
   }
 
   /** Judges again the nodes that were kept alive only because this node had just heard them. */
-  #judgeDoubted(): void {
-    const nodes = [...this.#doubted]
-    this.#doubted.clear()
+  #judgeSuspects(): void {
+    const nodes = [...this.#suspects]
+    this.#suspects.clear()
     this.#judgeAll(nodes)
   }
 
@@ -279,7 +279,7 @@ export class LivenessJudge {
     const isCalm = now - this.#answeredAt > refuteBackoff.maxMs
     this.#answers = isCalm ? 1 : this.#answers + 1
     this.#answeredAt = now
-    this.#watch.lookAgain(now)
+    this.#watch.probeAgain(now)
     this.#context.wake('liveness')
     this.#world.refuteAbsence(this.missersOf(config.self))
   }
@@ -324,7 +324,7 @@ export class LivenessJudge {
     const { config, now } = this.#context
     const untilMs = peers.heardAt(node) + freshShare * config.timing.watchMs
     if (!peers.isHeard(node) || untilMs <= now) return false
-    this.#doubted.add(node)
+    this.#suspects.add(node)
     this.#suspectTimer.dueIn(untilMs - now)
     return true
   }

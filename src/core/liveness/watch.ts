@@ -97,10 +97,10 @@ export class Watch {
   readonly #world: WatchWorld
   readonly #rng: Rng
   readonly #targets = new Map<NodeId, Target>()
-  readonly #said = new Map<NodeId, Observed>()
+  readonly #observed = new Map<NodeId, Observed>()
   readonly #detours = new Map<NodeId, Detour>()
   /** When to withdraw reports about nodes that have returned or were ended. */
-  readonly #unsayAt = new Map<NodeId, Millis>()
+  readonly #retractAt = new Map<NodeId, Millis>()
   #span: ReadonlySet<NodeId> = new Set()
   #nearest: ReadonlySet<NodeId> = new Set()
   /** How many early attempts are allowed, and when that was calculated. */
@@ -108,7 +108,7 @@ export class Watch {
   /** Nothing has been heard since the process started or was suspended. Silence may then be this node's own fault. */
   #isDeaf = true
   #unrestUntil: Millis = 0
-  #news: 'said' | 'unsaid' | undefined
+  #news: 'reported' | 'retracted' | undefined
   #spanChanged = false
 
   constructor(world: WatchWorld, rng: Rng) {
@@ -117,7 +117,7 @@ export class Watch {
   }
 
   get observed(): Observed[] {
-    return [...this.#said.values()].sort((a, b) => (a.node < b.node ? -1 : 1))
+    return [...this.#observed.values()].sort((a, b) => (a.node < b.node ? -1 : 1))
   }
 
   /** The watched nodes: the nearest living ones on the ring and all missing ones between them. */
@@ -141,17 +141,17 @@ export class Watch {
   }
 
   /**
-   * Returns whether a report must be published since the last call. `unsaid`: one is only withdrawn, which is not
+   * Returns whether a report must be published since the last call. `retracted`: one is only withdrawn, which is not
    * urgent.
    */
-  takeNews(): 'said' | 'unsaid' | undefined {
+  takeNews(): 'reported' | 'retracted' | undefined {
     const news = this.#news
     this.#news = undefined
     return news
   }
 
-  restored(said: readonly Observed[]): void {
-    for (const each of said) this.#said.set(each.node, each)
+  restored(observed: readonly Observed[]): void {
+    for (const each of observed) this.#observed.set(each.node, each)
   }
 
   heard(): void {
@@ -182,7 +182,7 @@ export class Watch {
   }
 
   /** Called after this node refuted reports about itself. Its own reports count again only after a new check. */
-  lookAgain(now: Millis): void {
+  probeAgain(now: Millis): void {
     for (const [node, target] of this.#targets) {
       target.evidence = 0
       target.failing = undefined
@@ -191,7 +191,7 @@ export class Watch {
   }
 
   misses(node: NodeId): boolean {
-    return this.#said.has(node) || (this.#targets.get(node)?.evidence ?? 0) >= evidenceMin
+    return this.#observed.has(node) || (this.#targets.get(node)?.evidence ?? 0) >= evidenceMin
   }
 
   /** Must be called when members, connections or other nodes' reports changed. */
@@ -200,7 +200,7 @@ export class Watch {
       const isGone = this.#world.incarnationOf(node) === undefined
       if (isGone || this.#world.isHeard(node)) this.#detours.delete(node)
     }
-    for (const { node, incarnation } of this.#said.values())
+    for (const { node, incarnation } of this.#observed.values())
       this.#reconsider(node, incarnation, now)
     const { sites } = this.#world
     const stands = (node: NodeId) => this.#stands(node)
@@ -326,7 +326,7 @@ export class Watch {
   /** When `review` must be called even if nothing changed. */
   reviewAt(): Millis {
     let next = Number.POSITIVE_INFINITY
-    for (const at of this.#unsayAt.values()) next = Math.min(next, at)
+    for (const at of this.#retractAt.values()) next = Math.min(next, at)
     return next
   }
 
@@ -337,24 +337,24 @@ export class Watch {
     if (this.#world.isOverdue(node)) return false
     const failing = this.#targets.get(node)?.failing
     return (
-      failing === undefined && !this.#said.has(node) && this.#world.missedBy(node) < evidenceMin
+      failing === undefined && !this.#observed.has(node) && this.#world.missedBy(node) < evidenceMin
     )
   }
 
   #say(node: NodeId, state: Failing, now: Millis): void {
     const incarnation = this.#world.incarnationOf(node)
-    const before = this.#said.get(node)
+    const before = this.#observed.get(node)
     if (incarnation === undefined) return
     const observer = this.#world.incarnation()
     const isSame = before?.state === state && before.incarnation === incarnation
     if (isSame && before.observer === observer) return
     // Enough of the nodes that watch it already report it. This node is not one of them any more.
     if (!before && !this.#span.has(node) && this.#world.missedBy(node) >= successors) return
-    if (!before && this.#said.size >= recordLimits.observed) return
+    if (!before && this.#observed.size >= recordLimits.observed) return
     const detour = this.#detours.get(node)
     if (detour && detour.until > now && this.#world.missedBy(node) === 0) return
-    this.#said.set(node, { node, incarnation, observer, state })
-    this.#news = 'said'
+    this.#observed.set(node, { node, incarnation, observer, state })
+    this.#news = 'reported'
   }
 
   /** Withdraws the report about a node that has returned or was ended. */
@@ -370,18 +370,18 @@ export class Watch {
       if (!isRefuted && this.#isTooSoon(node, now, refutationMs)) return
     } else if (isRefuted) this.#detour(node, now)
     else if (!isHandedOver) {
-      this.#unsayAt.delete(node)
+      this.#retractAt.delete(node)
       return
     }
-    this.#said.delete(node)
-    this.#unsayAt.delete(node)
-    this.#news ??= 'unsaid'
+    this.#observed.delete(node)
+    this.#retractAt.delete(node)
+    this.#news ??= 'retracted'
   }
 
   /** The node may still refute the report. Until then its own reports must not outweigh this one. */
   #isTooSoon(node: NodeId, now: Millis, delayMs: Millis): boolean {
-    const at = this.#unsayAt.get(node) ?? now + delayMs
-    this.#unsayAt.set(node, at)
+    const at = this.#retractAt.get(node) ?? now + delayMs
+    this.#retractAt.set(node, at)
     return at > now
   }
 

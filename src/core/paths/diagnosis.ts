@@ -93,8 +93,8 @@ export function natOf(
   seen: Record<Nat['nat'], Address | undefined>,
 ): Nat | undefined {
   // A private address may be that of another interface, which only its own host can tell.
-  const isInDoubt = !!seen.there && isPrivate(seen.there) && !hosts.there?.nat
-  for (const nat of isInDoubt ? (['here'] as const) : (['here', 'there'] as const)) {
+  const isUncertain = !!seen.there && isPrivate(seen.there) && !hosts.there?.nat
+  for (const nat of isUncertain ? (['here'] as const) : (['here', 'there'] as const)) {
     const [host, seenAt] = [hosts[nat], seen[nat]?.text]
     if (host && seenAt && !endpointsOf(host).some(({ text }) => text === seenAt))
       return { nat, seenAt }

@@ -117,7 +117,7 @@ export class NextHops {
   }
 
   /** Makes all next hops be looked up again. The old answers count until then. */
-  doubt(): void {
+  markStale(): void {
     for (const text of this.#hops.keys()) this.#due.add(text)
   }
 

@@ -33,7 +33,7 @@ export type RecordContents = Pick<
 >
 
 interface Credentials {
-  readonly papers: readonly Uint8Array[]
+  readonly credentials: readonly Uint8Array[]
   readonly shown: { certificate?: Uint8Array }
   mayAnnounce(prefix: Prefix): boolean
 }
@@ -111,13 +111,13 @@ export class OwnRecord {
 
   /** The part that must survive a restart. */
   get state(): Omit<OwnState, 'gateways'> {
-    const { papers } = this.#trust
+    const { credentials } = this.#trust
     return {
       entry: this.#entry,
       incarnation: this.#incarnationsUntil,
       announced: [...this.#announced.values()],
       ...this.#trust.shown,
-      ...(papers.length > 0 ? { papers } : {}),
+      ...(credentials.length > 0 ? { credentials } : {}),
     }
   }
 
@@ -149,9 +149,9 @@ export class OwnRecord {
   }
 
   /** Returns the record with its next version. */
-  record(said: RecordContents): NodeRecord {
+  record(contents: RecordContents): NodeRecord {
     this.#seqno += 1
-    return { ...this.preview(said) }
+    return { ...this.preview(contents) }
   }
 
   /** Returns the record with its present version. */

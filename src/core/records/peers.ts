@@ -77,7 +77,7 @@ export class Peers {
     return this.#peers.get(id)?.overdue === false
   }
 
-  said(id: NodeId, root: string): void {
+  digestHeard(id: NodeId, root: string): void {
     const peer = this.#peers.get(id)
     if (!peer) return
     peer.root = root

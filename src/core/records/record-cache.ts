@@ -1,7 +1,7 @@
 /** Stores the records of other nodes, so that a restart begins with what this run knew. */
 
-import type { Snapshot } from '../effect.ts'
-import type { Trouble } from '../event.ts'
+import type { StoredState } from '../effect.ts'
+import type { ProblemReport } from '../event.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
@@ -29,7 +29,7 @@ export class RecordCache {
     this.#tombstoneTimer = context.timer('tombstone', () => records.collect(context.now))
   }
 
-  restore({ own, known }: Snapshot, isRefused: (carried: Carried) => boolean): void {
+  restore({ own, known }: StoredState, isRefused: (carried: Carried) => boolean): void {
     const { config, now } = this.#context
     const records = this.#records
     const ownEntries = own.entry ? [{ entry: own.entry, remainMs: Number.POSITIVE_INFINITY }] : []
@@ -53,7 +53,7 @@ export class RecordCache {
     this.storeIn(isRenamed(change) ? namesStoreMs : timing.rememberMs * share)
   }
 
-  reported({ code, active }: Trouble): void {
+  reported({ code, active }: ProblemReport): void {
     if (active && code === 'store-unwritable') this.storeIn(retryMs)
   }
 

@@ -1,39 +1,39 @@
 /** Keeps the lasting conditions that adapters report. */
 
-import type { Trouble } from '../event.ts'
+import type { ProblemReport } from '../event.ts'
 import type { Context } from './context.ts'
 
-export class Troubles {
+export class ReportedProblems {
   readonly #context: Context
-  readonly #matters: (trouble: Trouble) => boolean
-  readonly #active = new Map<string, Trouble>()
+  readonly #matters: (report: ProblemReport) => boolean
+  readonly #active = new Map<string, ProblemReport>()
 
   /** `matters` is false for a condition that does no harm at present. */
-  constructor(context: Context, matters: (trouble: Trouble) => boolean) {
+  constructor(context: Context, matters: (report: ProblemReport) => boolean) {
     this.#context = context
     this.#matters = matters
   }
 
-  of(...codes: readonly Trouble['code'][]): Trouble[] {
+  of(...codes: readonly ProblemReport['code'][]): ProblemReport[] {
     return [...this.#active.values()].filter(({ code }) => codes.includes(code))
   }
 
-  reported(trouble: Trouble): void {
-    const { active, code, subject } = trouble
+  reported(report: ProblemReport): void {
+    const { active, code, subject } = report
     const topic = `${code}/${subject}`
-    this.#report(topic, trouble)
-    if (active) this.#active.set(topic, trouble)
+    this.#report(topic, report)
+    if (active) this.#active.set(topic, report)
     else if (this.#active.delete(topic))
       this.#context.note({ code: 'trouble-over', was: code, subject })
   }
 
   /** Called when other conditions may matter than before. */
   review(): void {
-    for (const [topic, trouble] of this.#active) this.#report(topic, trouble)
+    for (const [topic, report] of this.#active) this.#report(topic, report)
   }
 
-  #report(topic: string, trouble: Trouble): void {
-    const { active, ...problem } = trouble
-    this.#context.report(topic, active && this.#matters(trouble) && problem)
+  #report(topic: string, report: ProblemReport): void {
+    const { active, ...problem } = report
+    this.#context.report(topic, active && this.#matters(report) && problem)
   }
 }

@@ -141,8 +141,8 @@ function planOf({ config, snapshot }: CoreParts, { view, heard, commands }: Tria
     })),
     commands,
     problems: view.problems.map((problem) => {
-      const { message, mend } = describe(problem)
-      return { code: problem.code, message, mend }
+      const { message, fix } = describe(problem)
+      return { code: problem.code, message, mend: fix }
     }),
   }
 }
@@ -163,8 +163,8 @@ function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
       : []),
     `# ${heardText[plan.heard]}; ${others} known.`,
     ...(subnetLines.length > 0 ? subnetLines : ['# It would claim nothing.']),
-    ...problems.map(({ code, message, mend }) =>
-      printable(`# Problem: ${message} [${code}]${mend === '' ? '' : ` -> ${mend}`}`),
+    ...problems.map(({ code, message, mend: fix }) =>
+      printable(`# Problem: ${message} [${code}]${fix === '' ? '' : ` -> ${fix}`}`),
     ),
     ...(commands.length > 0 ? commands : ['# Nothing would change.']),
   ]

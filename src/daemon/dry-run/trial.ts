@@ -7,7 +7,7 @@ import { listeningTransport } from '../../adapters/libp2p/listener.ts'
 import { libp2pTransport } from '../../adapters/libp2p/transport.ts'
 import { DryRunKernel } from '../../adapters/netlink/dry-run-kernel.ts'
 import { Agent } from '../../core/agent.ts'
-import type { Snapshot } from '../../core/effect.ts'
+import type { StoredState } from '../../core/effect.ts'
 import type { Event, Neighbour } from '../../core/event.ts'
 import { firewallName } from '../../core/text/device-names.ts'
 import type { AgentView } from '../../core/view.ts'
@@ -32,7 +32,7 @@ export interface TrialResult {
 }
 
 /** How often to check whether the core has finished, and how long it must have been quiet. */
-const lookMs = 50
+const pollMs = 50
 const calmMs = 700
 /** A node that has no subnet this long after joining will not get one. */
 const patienceMs = 6_000
@@ -96,7 +96,7 @@ export async function runTrial(
     ...(discovery && { discovery }),
     store: { persistOwn: async () => {}, persistKnown: async () => {} },
     leases: { commit: async () => {}, replace: async () => {} },
-    containers: { look: async () => [] },
+    containers: { inspect: async () => [] },
     probes: { send: (probes) => deliver({ type: 'probes-blocked', probes, error: '' }) },
     telemetry: {
       note: (note) => {
@@ -135,7 +135,7 @@ export async function runTrial(
     if (asks && config.seeds.length === 0) transport.seek(remembered(snapshot))
     discovery?.start(deliver)
     deliver({ type: 'started' })
-    while (!isOver()) await sleep(lookMs)
+    while (!isOver()) await sleep(pollMs)
   } finally {
     loop.close()
     await Promise.allSettled([discovery?.stop(), transport.stop(), kernel.stop()])
@@ -152,7 +152,7 @@ const commandText = (words: readonly string[], input: string): string =>
 const rememberedMax = 16
 
 /** An agent without seeds dials the nodes that it knew before, limited to `dialNetworks`. */
-function remembered({ known }: Snapshot): Neighbour[] {
+function remembered({ known }: StoredState): Neighbour[] {
   const addresses = known.flatMap(({ entry: { body } }) =>
     body.kind === 'record' ? body.addresses : [],
   )

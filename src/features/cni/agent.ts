@@ -6,12 +6,12 @@ import { hostContainers } from '../../adapters/host/containers.ts'
 import type { DaemonContext, Running } from '../../daemon/hooks.ts'
 import type { Own } from './feature.ts'
 import { keepNetwork } from './kept-network.ts'
-import { openCniDoor } from './listener.ts'
+import { listenForCni } from './listener.ts'
 import { cniSocketBeside, unusualCniSocket } from './socket-path.ts'
 
 export async function start(context: DaemonContext<Own>): Promise<Running> {
   const { socket, cniConfDir: confDir, cniBinDir: binDir } = context.config
-  const listener = await openCniDoor({
+  const listener = await listenForCni({
     ...context,
     listen: (server) => listenOnSocket(server, cniSocketBeside(socket), '--socket', 0o600),
     queue: join(dirname(socket), 'del'),

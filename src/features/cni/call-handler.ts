@@ -234,7 +234,7 @@ export class CallHandler {
   async #gc(request: GcRequest, call: CallTime): Promise<void> {
     const now = this.#host.now()
     const leases = unusedLeases(request, this.#host.operator.view().ipam.leases(), call, now)
-    const answers = await this.#host.containers.look(
+    const answers = await this.#host.containers.inspect(
       leases.map(({ address, witness: { path, inode } }) => ({ address, path, inode })),
     )
     await Promise.all(

@@ -3,11 +3,11 @@
 import { existsSync } from 'node:fs'
 import { access, readFile } from 'node:fs/promises'
 import { servesAll } from '../../core/addresses/readiness.ts'
-import type { Trouble } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
-import type { Door } from '../../ports/listener.ts'
+import type { Listener } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
-import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
 import { type Installed, install, precedingNetworks, type Wanted } from './installation.ts'
 
 /**
@@ -19,15 +19,15 @@ export function keepNetwork(options: {
   readonly places: Pick<Wanted, 'binDir' | 'confDir' | 'cniSocket'>
   readonly operator: Pick<Operator, 'view'>
   readonly clock: Clock
-  readonly tell: (trouble: Trouble) => void
-}): Door {
+  readonly tell: (report: ProblemReport) => void
+}): Listener {
   const { network, places, operator, clock } = options
   const subject = places.confDir
-  const unwritten = troubleReporter(options.tell, { code: 'network-unwritten', subject })
-  const preceded = troubleReporter(options.tell, { code: 'network-preceded', subject })
+  const unwritten = problemReporter(options.tell, { code: 'network-unwritten', subject })
+  const preceded = problemReporter(options.tell, { code: 'network-preceded', subject })
   let written: Written | undefined
 
-  const look = async (): Promise<void> => {
+  const check = async (): Promise<void> => {
     const view = operator.view()
     if (view.phase === 'left') return
     // Kubernetes cannot stop the agent before `cni uninstall`, so that lasts after a purge.
@@ -45,7 +45,7 @@ export function keepNetwork(options: {
     }
   }
   const { stop } = repeat(clock, async () => {
-    await look()
+    await check()
     return written === undefined && !servesAll(operator.view()) ? awaitMs : attendMs
   })
   return { close: stop }

@@ -4,19 +4,19 @@ import { rm } from 'node:fs/promises'
 import { createServer, type Server, type Socket } from 'node:net'
 import { uptime } from 'node:os'
 import { dirname, join } from 'node:path'
-import type { Trouble } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
 import type { DnsServer } from '../../ports/dns.ts'
-import type { Door } from '../../ports/listener.ts'
+import type { Listener } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
-import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
 import { CallHandler } from './call-handler.ts'
 import { Caller } from './caller.ts'
 import type { HostTime } from './wire/call-time.ts'
 
 /** Resolves after the first attempt. `listen`: binds the server to the socket, which only root may use. */
-export async function openCniDoor(options: {
+export async function listenForCni(options: {
   readonly listen: (server: Server) => Promise<void>
   /** The directory in which the plugin stores DELs that no agent answered. */
   readonly queue: string
@@ -26,20 +26,20 @@ export async function openCniDoor(options: {
   readonly clock: Clock
   readonly bootId: string
   readonly wallMs: () => number
-  readonly tell: (trouble: Trouble) => void
-}): Promise<Door> {
+  readonly tell: (report: ProblemReport) => void
+}): Promise<Listener> {
   const { listen, queue, operator, containers, dns, clock, tell } = options
   const now = hostClock(options.bootId, options.wallMs)
   const handler = new CallHandler({ operator, containers, dns, clock, now, directory: queue })
   const callers = new Set<Caller>()
-  const trouble = troubleReporter(tell, { code: 'door-shut', subject: 'CNI' })
+  const report = problemReporter(tell, { code: 'door-shut', subject: 'CNI' })
 
   const serve = async (caller: Caller): Promise<void> => {
     try {
       const body = await caller.call(clock)
       if (body) await handler.serve(body, caller)
     } catch (thrown) {
-      trouble(thrown)
+      report(thrown)
     }
     caller.end()
   }
@@ -61,9 +61,9 @@ export async function openCniDoor(options: {
       if (!server.listening) await listen(server)
       // Plugins use this file to measure how long there has been no agent.
       await rm(join(dirname(queue), 'unanswered'), { force: true })
-      trouble(undefined)
+      report(undefined)
     } catch (thrown) {
-      trouble(thrown)
+      report(thrown)
     }
     return attendMs
   })

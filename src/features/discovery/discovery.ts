@@ -46,7 +46,7 @@ export class MdnsDiscovery implements Discovery {
   /** How often to announce this node. A new one does it twice. */
   #announces = 0
   #cancel: (() => void) | undefined
-  #trouble: { readonly link: string; readonly reason: string } | undefined
+  #failure: { readonly link: string; readonly reason: string } | undefined
 
   constructor(options: MdnsOptions) {
     this.#options = options
@@ -79,7 +79,7 @@ export class MdnsDiscovery implements Discovery {
     void this.#close()
     if (this.#place?.link !== place?.link) this.#forgetAll()
     this.#place = place
-    if (!place) return this.#told(undefined)
+    if (!place) return this.#reportFailure(undefined)
     this.#open(place)
     this.#questions = 0
     this.#askAt = this.#soon(clock.now())
@@ -95,7 +95,7 @@ export class MdnsDiscovery implements Discovery {
       },
       failed: (reason) => {
         if (this.#socket !== socket) return
-        this.#told({ link: place.link, reason })
+        this.#reportFailure({ link: place.link, reason })
         this.#pause(clock.now() + retryMs)
       },
     })
@@ -151,7 +151,7 @@ export class MdnsDiscovery implements Discovery {
     this.#packets.count += 1
     if (this.#packets.count <= packetsMax) return false
     const link = this.#uplink.link
-    this.#told({ link, reason: `more than ${packetsMax} packets came in a second` })
+    this.#reportFailure({ link, reason: `more than ${packetsMax} packets came in a second` })
     this.#pause(now + floodedMs)
     return true
   }
@@ -176,7 +176,7 @@ export class MdnsDiscovery implements Discovery {
   #ask(now: Millis): void {
     void this.#socket?.send(question(this.#names))
     // The second question shows that the socket works, which ends an earlier problem.
-    if (this.#questions > 0) this.#told(undefined)
+    if (this.#questions > 0) this.#reportFailure(undefined)
     this.#askAt = now + this.#spread(this.#pauseMs)
     this.#questions += 1
   }
@@ -218,17 +218,17 @@ export class MdnsDiscovery implements Discovery {
     this.#deliver?.({ type: 'neighbours-heard', neighbours: this.#neighbours.all })
   }
 
-  #told(trouble: { readonly link: string; readonly reason: string } | undefined): void {
-    const before = this.#trouble
-    if (before?.link === trouble?.link && before?.reason === trouble?.reason) return
-    this.#trouble = trouble
-    const report = ({ link, reason }: NonNullable<typeof trouble>, active: boolean) =>
+  #reportFailure(failure: { readonly link: string; readonly reason: string } | undefined): void {
+    const before = this.#failure
+    if (before?.link === failure?.link && before?.reason === failure?.reason) return
+    this.#failure = failure
+    const report = ({ link, reason }: NonNullable<typeof failure>, active: boolean) =>
       this.#deliver?.({
-        type: 'trouble-reported',
-        trouble: { code: 'discovery-failed', subject: link, reason, active },
+        type: 'problem-reported',
+        report: { code: 'discovery-failed', subject: link, reason, active },
       })
-    if (before && before.link !== trouble?.link) report(before, false)
-    if (trouble) report(trouble, true)
+    if (before && before.link !== failure?.link) report(before, false)
+    if (failure) report(failure, true)
   }
 }
 

@@ -7,7 +7,7 @@ import { dockerdInstance } from './dockerd.ts'
 import type { FindSilent } from './driver.ts'
 import { engineAt } from './engine.ts'
 import type { Own } from './feature.ts'
-import { openDockerDoor } from './listener.ts'
+import { listenForDocker } from './listener.ts'
 import { DockerWatch } from './watch.ts'
 
 export async function start(context: DaemonContext<Own>): Promise<Running> {
@@ -24,7 +24,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
         })
   if (watch) context.offers.docker = watch
   // The agent runs even if this socket is unavailable.
-  const listener = await openDockerDoor({
+  const listener = await listenForDocker({
     ...{ ...context, silent },
     listen: (server) => listenOnSocket(server, dockerPlugin, '--docker-plugin'),
   })

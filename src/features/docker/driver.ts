@@ -62,7 +62,7 @@ const instead = 'create the network with: starling docker network NAME'
 
 /** How long a request waits for a subnet after the agent has started. */
 const claimMsMax = 10_000
-const lookMs = 100
+const pollMs = 100
 
 class Driver {
   readonly #parts: DriverParts
@@ -204,7 +204,7 @@ class Driver {
     while (!isClaimed() && clock.now() < endsAt) {
       if (closing.aborted) throw new Refused(again)
       await new Promise<void>((resolve) => {
-        clock.schedule(clock.now() + lookMs, resolve)
+        clock.schedule(clock.now() + pollMs, resolve)
       })
     }
   }

@@ -11,7 +11,7 @@ const socketOrNone =
   (written) => {
     if (written === 'none') return { value: undefined }
     const path = absolutePath(107)(written)
-    if ('mend' in path || /[^/]\.sock$/.test(path.value)) return path
+    if ('fix' in path || /[^/]\.sock$/.test(path.value)) return path
     return wrong('does not end in .sock', `write ${usual}`)
   }
 

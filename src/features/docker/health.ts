@@ -1,9 +1,9 @@
 /** Reports what keeps Docker's containers from starting or from finding each other. */
 
 import { readFile, writeFile } from 'node:fs/promises'
-import type { Trouble } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/event.ts'
 import type { Operator } from '../../ports/operator.ts'
-import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
 import { daemonJson, globalDns, networkMemo } from './dockerd.ts'
 import { type Engine, type Network, unlessGone } from './engine.ts'
 
@@ -12,10 +12,10 @@ export interface HealthParts {
   readonly driver: string
   readonly stateDir: string
   readonly operator: Pick<Operator, 'view'>
-  readonly tell: (trouble: Trouble) => void
+  readonly tell: (report: ProblemReport) => void
 }
 
-type Reporter = ReturnType<typeof troubleReporter>
+type Reporter = ReturnType<typeof problemReporter>
 
 export class DockerHealth {
   readonly #parts: HealthParts
@@ -32,8 +32,8 @@ export class DockerHealth {
   constructor(parts: HealthParts) {
     const { tell } = parts
     this.#parts = parts
-    this.#reportDown = troubleReporter(tell, { code: 'docker-containers-down', subject: 'Docker' })
-    this.#reportDns = troubleReporter(tell, { code: 'docker-dns-global', subject: daemonJson })
+    this.#reportDown = problemReporter(tell, { code: 'docker-containers-down', subject: 'Docker' })
+    this.#reportDns = problemReporter(tell, { code: 'docker-dns-global', subject: daemonJson })
   }
 
   /** dockerd reads its settings, and gives up on containers, before it answers. */
@@ -88,7 +88,7 @@ export class DockerHealth {
     this.#name = name
     this.#reportNetwork(undefined)
     const condition = { code: 'docker-network-missing', subject: name } as const
-    this.#reportNetwork = troubleReporter(this.#parts.tell, condition)
+    this.#reportNetwork = problemReporter(this.#parts.tell, condition)
   }
 
   #tellDown(): void {

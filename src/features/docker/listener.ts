@@ -1,33 +1,33 @@
 /** Opens the socket for Docker's IPAM plugin (JSON over HTTP), and reports and retries failures. */
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
-import type { Trouble } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
-import type { Door } from '../../ports/listener.ts'
+import type { Listener } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { type Call, createCalls, type FindSilent, parseBody, Refused } from './driver.ts'
 
 /** Resolves after the first attempt. `listen`: binds the server to the socket. */
-export async function openDockerDoor(options: {
+export async function listenForDocker(options: {
   readonly listen: (server: Server) => Promise<void>
   readonly operator: Operator
   readonly silent: FindSilent
   readonly clock: Clock
-  readonly tell: (trouble: Trouble) => void
-}): Promise<Door> {
+  readonly tell: (report: ProblemReport) => void
+}): Promise<Listener> {
   const { listen, clock, tell } = options
   const closing = new AbortController()
   const calls = createCalls({ ...options, closing: closing.signal })
-  const trouble = { code: 'door-shut', subject: 'Docker' } as const
-  let server: Door | undefined
+  const report = { code: 'door-shut', subject: 'Docker' } as const
+  let server: Listener | undefined
   const opening = repeat(clock, async () => {
     try {
       server = await servePlugin({ calls, listen, clock })
-      tell({ ...trouble, reason: '', active: false })
+      tell({ ...report, reason: '', active: false })
       return undefined
     } catch (thrown) {
-      tell({ ...trouble, reason: reasonOf(thrown), active: true })
+      tell({ ...report, reason: reasonOf(thrown), active: true })
       return retryMs
     }
   })
@@ -48,7 +48,7 @@ export async function servePlugin(options: {
   readonly calls: ReadonlyMap<string, Call>
   readonly listen: (server: Server) => Promise<void>
   readonly clock: Clock
-}): Promise<Door> {
+}): Promise<Listener> {
   const { calls, listen, clock } = options
   const server = createServer(
     // Disconnects clients that send nothing.

@@ -2,15 +2,15 @@
 
 import { isFound, type Lease } from '../../core/addresses/lease.ts'
 import { containerNaming } from '../../core/addresses/naming.ts'
-import type { Trouble } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/event.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
 import type { DockerContainer, DockerContainers } from '../../ports/dns.ts'
-import type { Door } from '../../ports/listener.ts'
+import type { Listener } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
-import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
 import { ContainerIndex } from './container-index.ts'
 import type { FindSilent } from './driver.ts'
 import { type Change, type Endpoint, type Engine, unlessGone } from './engine.ts'
@@ -27,11 +27,11 @@ export interface DockerWatchParts {
   readonly operator: Operator
   readonly silent: FindSilent
   readonly clock: Clock
-  readonly tell: (trouble: Trouble) => void
+  readonly tell: (report: ProblemReport) => void
 }
 
 const backoff: Backoff = { minMs: 250, maxMs: 10_000 }
-const lookMs = 2_000
+const pollMs = 2_000
 /** A dockerd that ends its connections is probably stopping, which can take this long. */
 const stoppingMs = 30_000
 /** How long a container's lookups wait until Docker has told about it. */
@@ -41,13 +41,13 @@ const patienceMs = 10_000
  * A new connection makes systemd start a dockerd that the operator has stopped. So this connects only to one that is
  * known to run, and asks nothing when containers end.
  */
-export class DockerWatch implements Door, DockerContainers {
+export class DockerWatch implements Listener, DockerContainers {
   readonly #parts: DockerWatchParts
   readonly #index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
   readonly #health: DockerHealth
-  readonly #trouble: (thrown: unknown) => void
+  readonly #reportProblem: (thrown: unknown) => void
   readonly #stopWatching: () => void
-  readonly #looking: ReturnType<typeof repeat>
+  readonly #checking: ReturnType<typeof repeat>
   /** The leases that Docker has not told about, by address: until when their lookups wait. */
   readonly #unnamed = new Map<string, Millis>()
   /** The same for the questions that Docker has not answered yet. */
@@ -66,7 +66,7 @@ export class DockerWatch implements Door, DockerContainers {
     this.#parts = parts
     this.#health = new DockerHealth(parts)
     // Without DNS the names are only shown.
-    this.#trouble = troubleReporter(operator.view().names ? tell : () => undefined, {
+    this.#reportProblem = problemReporter(operator.view().names ? tell : () => undefined, {
       code: 'docker-names-missing',
       subject: 'Docker',
     })
@@ -77,7 +77,7 @@ export class DockerWatch implements Door, DockerContainers {
     })
     const leases = operator.view().ipam.leases().filter(mayBeDockers)
     for (const lease of leases) if (!lease.naming) this.#expect(lease)
-    this.#looking = repeat(clock, () => this.#look().then(() => lookMs))
+    this.#checking = repeat(clock, () => this.#check().then(() => pollMs))
   }
 
   get revision(): number {
@@ -107,7 +107,7 @@ export class DockerWatch implements Door, DockerContainers {
     this.#isClosed = true
     this.#stopWatching()
     this.#connection?.abort()
-    await this.#looking.stop()
+    await this.#checking.stop()
   }
 
   #granted({ address: text, door }: Record<'address' | 'door', string>): void {
@@ -118,7 +118,7 @@ export class DockerWatch implements Door, DockerContainers {
     // No event tells of a container that the agent has found on its bridge.
     else if (this.#isConnected) this.#connection?.abort()
     this.#tried.againAt = 0
-    void this.#look()
+    void this.#check()
   }
 
   /** Without a hardware address, the lease may belong to no container. */
@@ -130,12 +130,12 @@ export class DockerWatch implements Door, DockerContainers {
     return this.#connection?.signal.aborted === false
   }
 
-  async #look(): Promise<void> {
+  async #check(): Promise<void> {
     if (this.#isConnected) return
     const instance = await this.#parts.instance()
     if (this.#unnamed.size === 0) {
       this.#isExpected = false
-      this.#trouble(undefined)
+      this.#reportProblem(undefined)
     }
     if (this.#isConnected || this.#isClosed || (instance === '' && !this.#isExpected)) return
     if (instance === this.#tried.instance && this.#parts.clock.now() < this.#tried.againAt) return
@@ -153,7 +153,7 @@ export class DockerWatch implements Door, DockerContainers {
     this.#hasListed = true
     this.#isExpected = false
     this.#failures = 0
-    this.#trouble(undefined)
+    this.#reportProblem(undefined)
     await this.#health.connected()
     releaseStale({ ...this.#parts, signal }).catch(failed)
     // Docker answers about a container only once it has started, which must not hold up the others.
@@ -204,7 +204,7 @@ export class DockerWatch implements Door, DockerContainers {
     const waitMs = this.#hasListed ? stoppingMs : backoffMs(backoff, this.#failures)
     this.#tried.againAt = this.#parts.clock.now() + waitMs
     this.#health.disconnected()
-    if (this.#failures > 1 && this.#unnamed.size > 0) this.#trouble(thrown)
+    if (this.#failures > 1 && this.#unnamed.size > 0) this.#reportProblem(thrown)
   }
 
   async #inspect(id: string): Promise<void> {

@@ -1,10 +1,10 @@
 /** Does a running agent's work in Kubernetes: passes on the Nodes, marks its own, and checks what Services need. */
 
 import { readFile } from 'node:fs/promises'
-import type { ListedHost, Trouble } from '../../core/event.ts'
+import type { ListedHost, ProblemReport } from '../../core/event.ts'
 import type { Family } from '../../core/ip/address.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
-import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { ApiServer } from './api-server.ts'
 import { Nodes } from './nodes.ts'
@@ -17,7 +17,7 @@ export interface NodeAgentOptions {
   /** True once Pods can get addresses. */
   readonly serves: () => boolean
   readonly listed: (hosts: readonly ListedHost[]) => void
-  readonly tell: (trouble: Trouble) => void
+  readonly tell: (report: ProblemReport) => void
 }
 
 /** Does one round, and returns the pause before the next, in ms. */
@@ -68,7 +68,7 @@ function markNode(nodes: Nodes, { name, serves, tell }: NodeAgentOptions): Task 
 
 function checkBridgeNetfilter(family: Family, tell: NodeAgentOptions['tell']): Task {
   const subject = `net.bridge.bridge-nf-call-${family === 4 ? 'iptables' : 'ip6tables'}`
-  const report = troubleReporter(tell, { code: 'bridge-netfilter-off', subject })
+  const report = problemReporter(tell, { code: 'bridge-netfilter-off', subject })
   return async () => {
     const value = await readFile(`/proc/sys/${subject.replaceAll('.', '/')}`, 'utf8').catch(codeOf)
     if (value === 'ENOENT') report('br_netfilter is not loaded')

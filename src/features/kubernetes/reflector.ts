@@ -1,7 +1,7 @@
 /** Keeps a copy of all objects of one kind, by list and watch, as client-go's reflector does. */
 
 import type { ObjectMeta } from 'kubernetes-types/meta/v1.d.ts'
-import type { Trouble } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/event.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { Millis, Rng } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -30,7 +30,7 @@ export interface Reflected<Facts> {
 export interface ReflectorOptions<Facts> {
   readonly clock: Clock
   readonly rng: Rng
-  readonly tell: (trouble: Trouble) => void
+  readonly tell: (report: ProblemReport) => void
   /** Called after each list, and when facts change. */
   readonly changed: () => void
   /** Called before `changed`, for objects that a restore of etcd took away. Nobody deleted them. */

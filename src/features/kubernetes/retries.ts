@@ -1,9 +1,9 @@
 /** Spaces the attempts of one task at the API server, and reports when they keep failing. */
 
-import type { Trouble } from '../../core/event.ts'
+import type { ProblemReport } from '../../core/event.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Rng } from '../../core/step/rng.ts'
-import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
 import { StatusError } from './api-server.ts'
 
 /** A thousand agents must not overrun a server that has just returned. */
@@ -19,8 +19,8 @@ export class Retries {
   #failures = 0
 
   /** `subject` completes "cannot ... in Kubernetes". */
-  constructor(subject: string, tell: (trouble: Trouble) => void, rng: Rng) {
-    this.#report = troubleReporter(tell, { code: 'kubernetes-failed', subject })
+  constructor(subject: string, tell: (report: ProblemReport) => void, rng: Rng) {
+    this.#report = problemReporter(tell, { code: 'kubernetes-failed', subject })
     this.#rng = rng
   }
 

@@ -6,7 +6,7 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Durations } from '../../ports/durations.ts'
-import type { Door } from '../../ports/listener.ts'
+import type { Listener } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { Traffic } from '../../ports/traffic.ts'
 import { clusterMetrics } from './cluster.ts'
@@ -29,7 +29,7 @@ export interface MetricsOptions {
 }
 
 /** Rejects with a WebError if it cannot listen. */
-export async function serveMetrics(options: MetricsOptions): Promise<Door> {
+export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
   const { endpoint, operator, kernelWaitMs } = options
   const { counts, stop } = countNotes(operator.watch)
   const isReady = readiness(operator.view)

@@ -5,7 +5,7 @@ import { isIP } from 'node:net'
 import { writtenText } from '../../config/files/text.ts'
 import type { Event } from '../../core/event.ts'
 import { type Address, isLoopback, parseAddress } from '../../core/ip/address.ts'
-import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
 import type { Forwarder } from './forwarder.ts'
 import { parseResolvConf, type ResolvConf, resolvConfPath } from './resolv-conf.ts'
 
@@ -21,7 +21,7 @@ export class Resolvers {
   readonly #setting: readonly string[] | undefined
   readonly #deliver: (event: Event) => void
   readonly #read: Read
-  readonly #trouble: (reason: string | undefined) => void
+  readonly #reportProblem: (reason: string | undefined) => void
   #file: ResolvConf = { nameservers: [], search: [] }
   #fallbacks = ''
 
@@ -36,10 +36,13 @@ export class Resolvers {
     this.#forwarder = forwarder
     this.#setting = setting?.map(({ text }) => text)
     this.#deliver = deliver
-    this.#trouble = troubleReporter((trouble) => deliver({ type: 'trouble-reported', trouble }), {
-      code: 'dns-no-resolver',
-      subject: setting ? 'dnsResolver' : resolvConfPath,
-    })
+    this.#reportProblem = problemReporter(
+      (report) => deliver({ type: 'problem-reported', report }),
+      {
+        code: 'dns-no-resolver',
+        subject: setting ? 'dnsResolver' : resolvConfPath,
+      },
+    )
   }
 
   get search(): readonly string[] {
@@ -55,10 +58,10 @@ export class Resolvers {
     const others = listed.filter((text) => !addressesIn([text]).some(isOwn))
     this.#forwarder.follow(others)
     const { usable } = this.#forwarder
-    if (usable.length > 0 || listed.length === 0) this.#trouble(undefined)
-    else if (others.length === 0) this.#trouble('lists only the agent itself')
-    else if (!this.#setting && written.length === 0) this.#trouble('lists no resolver')
-    else this.#trouble(`lists only resolvers that do not answer (${others.join(', ')})`)
+    if (usable.length > 0 || listed.length === 0) this.#reportProblem(undefined)
+    else if (others.length === 0) this.#reportProblem('lists only the agent itself')
+    else if (!this.#setting && written.length === 0) this.#reportProblem('lists no resolver')
+    else this.#reportProblem(`lists only resolvers that do not answer (${others.join(', ')})`)
     const ranked = await Promise.all(
       addressesIn([...usable, ...others]).map((each) => pastLoopback(each, this.#read)),
     )

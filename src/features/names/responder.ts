@@ -42,7 +42,7 @@ const projectless: Client = { project: '', isOfCompose: false, container: undefi
 
 /** How long after a start lookups wait for other nodes, rather than get what the last run stored. */
 const joiningMs = 3_000
-const lookAgainMs = 20
+const recheckMs = 20
 const cachedMax = 4_096
 /** How long a full cache stays as it is. */
 const fullMs = 5_000
@@ -159,7 +159,7 @@ export class NameResponder implements Responder {
   async #until(isOver: () => boolean): Promise<void> {
     const { clock } = this.#parts
     while (!isOver())
-      await new Promise<void>((resolve) => clock.schedule(clock.now() + lookAgainMs, resolve))
+      await new Promise<void>((resolve) => clock.schedule(clock.now() + recheckMs, resolve))
   }
 
   async #respondLater(

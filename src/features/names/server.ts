@@ -7,7 +7,7 @@ import { gatewayOf } from '../../core/ip/pool.ts'
 import { repeat } from '../../ports/clock.ts'
 import type { DnsServer } from '../../ports/dns.ts'
 import type { Operator } from '../../ports/operator.ts'
-import { troubleReporter } from '../../ports/problem-reporter.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { dnsListenPort } from './core/table.ts'
 import { Forwarder } from './forwarder.ts'
@@ -31,7 +31,7 @@ export async function serveDns(options: DnsOptions): Promise<DnsServer> {
   const forwarder = new Forwarder(clock, 53)
   const resolvers = new Resolvers(forwarder, options.resolvers, deliver)
   const responder = new NameResponder({ ...options, view, forwarder })
-  const trouble = troubleReporter((trouble) => deliver({ type: 'trouble-reported', trouble }), {
+  const report = problemReporter((report) => deliver({ type: 'problem-reported', report }), {
     code: 'dns-failed',
     subject: `port ${dnsListenPort}`,
   })
@@ -57,7 +57,7 @@ export async function serveDns(options: DnsOptions): Promise<DnsServer> {
     }
     for (const listener of listeners.values()) if (typeof listener === 'object') listener.beat()
     const [failed] = [...listeners].filter(([, state]) => isFailure(state))
-    trouble(failed && `cannot listen on ${failed[0]} (${failed[1]})`)
+    report(failed && `cannot listen on ${failed[0]} (${failed[1]})`)
   }
   let listening = Promise.resolve()
   const follow = (wanted = gateways): Promise<void> => {

@@ -3,14 +3,14 @@
 import type { DaemonContext, Running } from '../../daemon/hooks.ts'
 import type { Own } from './feature.ts'
 import { openPage } from './server.ts'
-import { followBoard } from './snapshot.ts'
+import { followSnapshots } from './snapshot.ts'
 
 export async function listen(context: DaemonContext<Own>): Promise<Running | undefined> {
   const { config, operator, clock, log, recent, explain } = context
   const { uiListen: at, web } = config
   if (!at) return undefined
   const page = await openPage({
-    ...(await followBoard(context)),
+    ...(await followSnapshots(context)),
     ...{ clock, recent, watch: operator.watch, explainAddress: explain, wallMs: Date.now },
     endpoint: { host: at.host.text, port: at.port, ...web },
     failed: (thrown) => log.warn(`the page failed: ${String(thrown)}`),

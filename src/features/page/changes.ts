@@ -1,20 +1,20 @@
-/** Finds the differences between two states of the board, so that viewers get only changes. */
+/** Finds the differences between two states of the snapshot, so that viewers get only changes. */
 
 import { printable } from '../../core/text/printable.ts'
 
 /** A head, and lists of rows with keys. */
-export interface Board {
+export interface Snapshot {
   readonly head: object
   readonly lists: Readonly<Record<string, ReadonlyMap<string, object>>>
 }
 
 /** The rows as text, which makes them easy to compare. */
-export interface BoardText {
+export interface SnapshotText {
   readonly head: string
   readonly lists: ReadonlyMap<string, ReadonlyMap<string, string>>
 }
 
-export function boardText({ head, lists }: Board): BoardText {
+export function snapshotText({ head, lists }: Snapshot): SnapshotText {
   return {
     head: JSON.stringify(head),
     lists: new Map(
@@ -38,7 +38,7 @@ function textOf(row: object): string {
 const texts = new WeakMap<object, string>()
 
 /** Returns everything, in the format of `changes`. */
-export function wholeBoard({ head, lists }: BoardText): string {
+export function wholeSnapshot({ head, lists }: SnapshotText): string {
   const parts = [...lists].map(([name, rows]) => part(name, [...rows], []))
   return `{"head":${printableJson(head)},"lists":{${parts.join(',')}}}`
 }
@@ -47,7 +47,7 @@ export function wholeBoard({ head, lists }: BoardText): string {
  * Returns JSON of the form `{ head?, lists: { NAME: { set: [[key, row]...], gone: [key...] } } }`, or undefined if
  * nothing changed.
  */
-export function changes(before: BoardText, after: BoardText): string | undefined {
+export function changes(before: SnapshotText, after: SnapshotText): string | undefined {
   const parts: string[] = []
   for (const [name, rows] of after.lists) {
     const old = before.lists.get(name) ?? new Map<string, string>()

@@ -6,7 +6,7 @@ import { extname, join } from 'node:path'
 import { listenOnWeb, type WebEndpoint, WebError } from '../../adapters/web/listener.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
-import type { Door } from '../../ports/listener.ts'
+import type { Listener } from '../../ports/listener.ts'
 import { printableText } from './changes.ts'
 import { type PageSource, PageStream } from './stream.ts'
 import { viewersMax } from './viewers.ts'
@@ -20,7 +20,7 @@ export interface PageOptions extends PageSource {
 }
 
 /** Rejects with a WebError if it cannot listen or the page is not built. */
-export async function openPage(options: PageOptions): Promise<Door> {
+export async function openPage(options: PageOptions): Promise<Listener> {
   const files = readPageFiles(options.directory)
   const stream = new PageStream(options)
   const explain = explainer(options)
@@ -99,14 +99,14 @@ function explainer({
   explainPrefix,
   failed,
 }: PageOptions): (of: string, response: ServerResponse) => Promise<void> {
-  let underWay = 0
+  let pending = 0
   return async (of, response) => {
     const address = parseAddress(of)
     const prefix = address ? undefined : parsePrefix(of)
     // Status 200, because a typing error is not a failure.
     if (!address && !prefix) return answer(response, 200, { problem: notUnderstood })
-    if (underWay >= explainsMax) return answer(response, 503, { problem: busy })
-    underWay += 1
+    if (pending >= explainsMax) return answer(response, 503, { problem: busy })
+    pending += 1
     try {
       const explained = address ? await explainAddress(address) : prefix && explainPrefix(prefix)
       answer(response, 200, explained ?? {})
@@ -114,7 +114,7 @@ function explainer({
       failed(thrown)
       answer(response, 500, { problem: 'The agent could not answer.' })
     } finally {
-      underWay -= 1
+      pending -= 1
     }
   }
 }

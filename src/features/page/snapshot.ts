@@ -26,7 +26,7 @@ export interface HeadMessage extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly bootedAtMs: number
   readonly pools: readonly PoolMessage[]
   /** The full length of each list, which may be longer than what is sent. */
-  readonly totals: Readonly<Record<Exclude<keyof BoardLists, 'names'>, number>>
+  readonly totals: Readonly<Record<Exclude<keyof SnapshotLists, 'names'>, number>>
   readonly problemsTotal: number
   /** More containers have names than are sent. Counting them would mean reading them all. */
   readonly hasMoreNames: boolean
@@ -49,7 +49,7 @@ export interface NamedMessage {
   readonly node: string
 }
 
-export type BoardLists = {
+export type SnapshotLists = {
   readonly nodes: ReadonlyMap<string, api.PeerMessage>
   readonly claims: ReadonlyMap<string, PlacedClaim>
   readonly excluded: ReadonlyMap<string, ExcludedMessage>
@@ -58,9 +58,9 @@ export type BoardLists = {
   readonly names: ReadonlyMap<string, NamedMessage>
 }
 
-export interface Board {
+export interface Snapshot {
   readonly head: HeadMessage
-  readonly lists: BoardLists
+  readonly lists: SnapshotLists
 }
 
 interface HostSide {
@@ -68,8 +68,8 @@ interface HostSide {
   readonly inabilities: readonly api.InabilityMessage[]
 }
 
-/** Creates boards for a running agent, and answers questions about prefixes and events. */
-export async function followBoard({
+/** Creates snapshots for a running agent, and answers questions about prefixes and events. */
+export async function followSnapshots({
   operator: { view },
   inabilities,
   clock,
@@ -78,9 +78,9 @@ export async function followBoard({
   readonly inabilities: () => Promise<readonly api.InabilityMessage[]>
   readonly clock: Clock
 }): Promise<{
-  /** Starts to follow the agent. The returned function gives the present board. */
-  follow(): () => Board
-  event(noted: Noted): BoardEvent | undefined
+  /** Starts to follow the agent. The returned function gives the present snapshot. */
+  follow(): () => Snapshot
+  event(noted: Noted): SnapshotEvent | undefined
   explainPrefix(prefix: Prefix): api.ExplainPrefixResponse
 }> {
   const read = async (): Promise<HostSide> => {
@@ -95,10 +95,10 @@ export async function followBoard({
   }
   return {
     follow: () => {
-      const board = boardMaker()
+      const snapshot = snapshotMaker()
       return () => {
         if (clock.now() >= readAt + hostMs) void refresh()
-        return board(view(), host)
+        return snapshot(view(), host)
       }
     },
     event: ({ note, timeMs }) => {
@@ -109,12 +109,12 @@ export async function followBoard({
   }
 }
 
-export type BoardEvent = Omit<api.EventMessage, 'fields' | 'dropped'>
+export type SnapshotEvent = Omit<api.EventMessage, 'fields' | 'dropped'>
 
-export const boardOf = (view: AgentView, host: HostSide): Board => boardMaker()(view, host)
+export const snapshotOf = (view: AgentView, host: HostSide): Snapshot => snapshotMaker()(view, host)
 
-/** Creates successive boards of one agent. Unchanged rows are the same objects as before. */
-function boardMaker(): (live: AgentView, host: HostSide) => Board {
+/** Creates successive snapshots of one agent. Unchanged rows are the same objects as before. */
+function snapshotMaker(): (live: AgentView, host: HostSide) => Snapshot {
   const nodes = new Rows<NodeView, api.PeerMessage>()
   const claims = new Rows<ClaimView, PlacedClaim>()
   const routes = new Rows<RouteView, api.RouteMessage>()

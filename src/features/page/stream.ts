@@ -1,5 +1,5 @@
 /**
- * Sends viewers the agent's board and its changes, at most once per second. Each change is computed once for all
+ * Sends viewers the agent's snapshot and its changes, at most once per second. Each change is computed once for all
  * viewers.
  */
 
@@ -7,17 +7,17 @@ import type { Note } from '../../core/note.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Noted } from '../../ports/telemetry.ts'
 import {
-  type Board,
-  type BoardText,
-  boardText,
   changes,
   printableText,
-  wholeBoard,
+  type Snapshot,
+  type SnapshotText,
+  snapshotText,
+  wholeSnapshot,
 } from './changes.ts'
 import { type Stream, Viewers } from './viewers.ts'
 
 export interface PageSource {
-  follow(): () => Board
+  follow(): () => Snapshot
   /** Returns undefined if the event is not shown. */
   event(noted: Noted): object | undefined
   /** Returns up to `count` recent notes, oldest first. Listeners are called after a note was added here. */
@@ -30,7 +30,7 @@ export interface PageSource {
 }
 
 /**
- * Uses server-sent events: `board` has everything, `change` only differences, `events` a list, and `beat` shows that
+ * Uses server-sent events: `snapshot` has everything, `change` only differences, `events` a list, and `beat` shows that
  * the connection works.
  */
 export class PageStream {
@@ -39,8 +39,8 @@ export class PageStream {
   readonly #unwatch: () => void
   #news: object[] = []
   #missed = 0
-  #board: (() => Board) | undefined
-  #written: BoardText | undefined
+  #snapshot: (() => Snapshot) | undefined
+  #written: SnapshotText | undefined
   #whole: Buffer | undefined
   #beatAt = 0
   #cancel: () => void = () => undefined
@@ -59,15 +59,15 @@ export class PageStream {
   join(stream: Stream): void {
     const { clock } = this.#source
     if (!this.#written) {
-      this.#board = this.#source.follow()
-      this.#written = boardText(this.#board())
+      this.#snapshot = this.#source.follow()
+      this.#written = snapshotText(this.#snapshot())
       this.#news = []
       this.#missed = 0
       this.#beatAt = clock.now() + beatMs
       this.#arm()
     }
     // Later changes refer to this state.
-    this.#whole ??= message('board', wholeBoard(this.#written))
+    this.#whole ??= message('snapshot', wholeSnapshot(this.#written))
     const recent = this.#source
       .recent(recentMax)
       .flatMap((noted) => this.#source.event(noted) ?? [])
@@ -116,9 +116,9 @@ export class PageStream {
 
   #tell(): void {
     const before = this.#written
-    if (!before || !this.#board) return
+    if (!before || !this.#snapshot) return
     const messages: Buffer[] = []
-    const after = boardText(this.#board())
+    const after = snapshotText(this.#snapshot())
     const changed = changes(before, after)
     if (changed !== undefined) {
       this.#written = after
@@ -143,10 +143,10 @@ export class PageStream {
     return JSON.stringify({ nowMs: this.#source.wallMs() })
   }
 
-  /** Frees the board, because nobody is watching. */
+  /** Frees the snapshot, because nobody is watching. */
   #rest(): void {
     this.#cancel()
-    this.#board = undefined
+    this.#snapshot = undefined
     this.#written = undefined
     this.#whole = undefined
     this.#news = []

@@ -403,7 +403,7 @@ function rule(): void {
 
   test('disappears along with a saved and restored copy, whichever program restored it', async () => {
     sh('iptables-nft -P FORWARD DROP; iptables-nft -N THEIRS; iptables-nft -A THEIRS -j ACCEPT')
-    // Afterwards the rules of others are there twice, which is not ours to mend.
+    // Afterwards the rules of others are there twice, which is not ours to fix.
     const rules = () => [...new Set(sh('iptables-nft -S').split('\n'))]
     const before = rules()
     const restoring = [

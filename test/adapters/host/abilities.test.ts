@@ -21,8 +21,8 @@ function suite(): void {
   })
 
   it('is noticing that unnamed containers are gone, if it cannot see processes', () => {
-    const mend = blindness('setpriv', '--bounding-set=-sys_ptrace,-sys_admin')?.mend
-    assert.match(mend ?? '', isFirst() ? /give the agent CAP_SYS_PTRACE/ : /--pid host/)
+    const fix = blindness('setpriv', '--bounding-set=-sys_ptrace,-sys_admin')?.mend
+    assert.match(fix ?? '', isFirst() ? /give the agent CAP_SYS_PTRACE/ : /--pid host/)
   })
 
   it("is the same if other users' processes are hidden, as in the systemd unit", () => {
@@ -35,15 +35,15 @@ function suite(): void {
   })
 
   it('is the same in its own process namespace, as in a container', () => {
-    const mend = blindness(...contained)?.mend
-    assert.match(mend ?? '', /--pid host/)
+    const fix = blindness(...contained)?.mend
+    assert.match(fix ?? '', /--pid host/)
   })
 
   it('comes with advice for the unit under systemd, also if the host is itself a container', () => {
     const service = [...contained, 'env', 'INVOCATION_ID=1']
     assert.equal(blindness(...service), undefined)
     const hidden = 'mount -t proc -o hidepid=2 proc /proc; setpriv --bounding-set=-all "$@"; true'
-    const mend = blindness(
+    const fix = blindness(
       ...service,
       'setpriv',
       '--regid=1',
@@ -53,7 +53,7 @@ function suite(): void {
       hidden,
       'sh',
     )?.mend
-    assert.match(mend ?? '', /CAP_SYS_PTRACE and ProtectProc=default .*systemctl edit/)
+    assert.match(fix ?? '', /CAP_SYS_PTRACE and ProtectProc=default .*systemctl edit/)
   })
 
   it('is told only if it affects a container', () => {

@@ -229,7 +229,7 @@ function questionOf(path: string): ContainerQuestion {
 }
 
 async function look(question: ContainerQuestion): Promise<ContainerAnswer> {
-  const [answer] = await hostContainers.look([question])
+  const [answer] = await hostContainers.inspect([question])
   assert.ok(answer)
   return answer
 }

@@ -57,8 +57,8 @@ describe('a node that needs certificates', () => {
       ...credentials(undefined, false),
       seeds: [`127.0.0.1:${b.port}`],
     })
-    const { trouble } = await a.event('trouble-reported')
-    assert.deepEqual([trouble.code, trouble.reason], ['not-admitted', 'it has no certificate'])
+    const { report } = await a.event('problem-reported')
+    assert.deepEqual([report.code, report.reason], ['not-admitted', 'it has no certificate'])
     const refused = await b.event('peer-refused')
     assert.equal(refused.peer, a.id)
     assert.match(refused.address, /^127\.0\.0\.1:[0-9]+$/)
@@ -69,7 +69,7 @@ describe('a node that needs certificates', () => {
   it('refuses a node that does not know certificates', async (t) => {
     const b = await node(t, high, credentials(pass, true))
     const a = await node(t, low, { seeds: [`127.0.0.1:${b.port}`] })
-    await a.event('trouble-reported')
+    await a.event('problem-reported')
     assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
   })
 

@@ -105,9 +105,9 @@ test('a seed that is known as a member is left to its watchers once another peer
     hasMember: () => true,
     memberAt: (address) => (address === `/ip4/127.0.0.1/tcp/${port}` ? seedKeys?.id : undefined),
   })
-  await a.event('trouble-reported', ({ trouble }) => trouble.active)
+  await a.event('problem-reported', ({ report }) => report.active)
   a.transport.connect([other.wanted])
-  await a.event('trouble-reported', ({ trouble }) => !trouble.active)
+  await a.event('problem-reported', ({ report }) => !report.active)
 })
 
 test('sixteen nodes on one address form a full mesh that gossip reaches', async (t) => {

@@ -7,7 +7,7 @@ import type { MultiaddrConnection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { Accounts, allowances } from '../../../src/adapters/libp2p/accounts.ts'
 import { addressKey, Gate, gateLimits } from '../../../src/adapters/libp2p/gate.ts'
-import type { Trouble } from '../../../src/core/event.ts'
+import type { ProblemReport } from '../../../src/core/event.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { nodeOf, recordOf } from '../../core/specimens.ts'
 import { FakeClock } from './fake-clock.ts'
@@ -44,13 +44,13 @@ const nodesMax = 4_096
 function world(known: readonly string[] = [], phase = { joins: false }) {
   const clock = new FakeClock()
   const knows = (node: NodeId) => known.includes(node)
-  const troubles: Trouble[] = []
+  const reports: ProblemReport[] = []
   const accounts = new Accounts({
     clock,
     knows,
     joins: () => phase.joins,
     nodesMax,
-    report: (trouble) => troubles.push(trouble),
+    report: (report) => reports.push(report),
   })
   const gate = new Gate({ clock, accounts, knows })
   const knock = (ip: string) => {
@@ -67,7 +67,7 @@ function world(known: readonly string[] = [], phase = { joins: false }) {
     if (denied) connection.abort()
     return !denied
   }
-  return { clock, accounts, gate, knock, enter, troubles }
+  return { clock, accounts, gate, knock, enter, reports }
 }
 
 test('half-open connections from one address end oldest first, and do not block others', () => {
@@ -225,7 +225,7 @@ test('addresses of one IPv6 host count together, IPv4 addresses separately', () 
 })
 
 test('a peer that sends too much is reported once, with its address, until a quiet minute has passed', async () => {
-  const { clock, accounts, troubles } = world(['known'])
+  const { clock, accounts, reports } = world(['known'])
   const account = accounts.of('p' as NodeId, '10.0.1.9')
   const flood = () => {
     for (let index = 0; index <= allowances.forgeries.burst; index += 1) account.noteForgery()
@@ -233,21 +233,21 @@ test('a peer that sends too much is reported once, with its address, until a qui
   flood()
   flood()
   const told = { code: 'peer-flooding', subject: '10.0.1.9', active: true }
-  assert.deepEqual(troubles, [{ ...told, reason: 'forged signatures' }])
+  assert.deepEqual(reports, [{ ...told, reason: 'forged signatures' }])
   await clock.advance(50_000)
   flood()
   await clock.advance(50_000)
-  assert.equal(troubles.length, 1)
+  assert.equal(reports.length, 1)
   await clock.advance(60_000)
-  assert.deepEqual(troubles[1], { ...told, reason: '', active: false })
+  assert.deepEqual(reports[1], { ...told, reason: '', active: false })
   assert.ok(!accounts.of('known' as NodeId, '10.0.1.10').mayBringSigned(100_000))
-  assert.equal(troubles[2]?.subject, 'known at 10.0.1.10')
+  assert.equal(reports[2]?.subject, 'known at 10.0.1.10')
 })
 
 test('strangers from many addresses fill no list', () => {
-  const { accounts, troubles } = world()
+  const { accounts, reports } = world()
   for (let index = 0; index < 100; index += 1) {
     accounts.of('p' as NodeId, `10.0.2.${index}`).mayBringSigned(100_000)
   }
-  assert.equal(troubles.length, 16)
+  assert.equal(reports.length, 16)
 })

@@ -49,7 +49,7 @@ describe('a transport that only listens', () => {
       { type: 'buckets', root, buckets: [] },
       { type: 'delta', carried, want: [], last: true },
       { type: 'clock', wallMs: 1 },
-      { type: 'papers', papers: [] },
+      { type: 'papers', credentials: [] },
     ]
     for (const message of messages) transport.send(other.id, message)
     transport.connect([])

@@ -14,22 +14,22 @@ describe('a neighbour', () => {
     const port = await freePort()
     const one = await node(t, first)
     one.transport.seek([{ address, port }])
-    const { trouble } = await one.event('trouble-reported')
+    const { report } = await one.event('problem-reported')
     assert.deepEqual(
-      [trouble.code, trouble.subject, trouble.heard],
+      [report.code, report.subject, report.heard],
       ['seed-unreachable', `127.0.0.1:${port} (heard on the LAN)`, true],
     )
     const other = await node(t, second, { port })
     await one.connected(other)
-    await one.event('trouble-reported', (event) => !event.trouble.active)
+    await one.event('problem-reported', (event) => !event.report.active)
   })
 
   it('outside dialNetworks is not dialled', async (t) => {
     const other = await node(t, second)
     const one = await node(t, first, { dialNetworks: [prefixOf('10.0.0.0/8')] })
     one.transport.seek([{ address, port: other.port }])
-    const { trouble } = await one.event('trouble-reported')
-    assert.equal(trouble.code, 'dial-forbidden')
+    const { report } = await one.event('problem-reported')
+    assert.equal(report.code, 'dial-forbidden')
     assert.deepEqual(other.of('peer-connected'), [])
   })
 
@@ -37,9 +37,9 @@ describe('a neighbour', () => {
     const other = await node(t, second, { clusterKeys: [new Uint8Array(32).fill(1)] })
     const one = await node(t, first, { clusterKeys: [new Uint8Array(32).fill(2)] })
     one.transport.seek([{ address, port: other.port }])
-    const { trouble } = await one.event('trouble-reported', (event) => event.trouble.active)
-    assert.deepEqual([trouble.code, trouble.heard], ['handshake-failed', true])
+    const { report } = await one.event('problem-reported', (event) => event.report.active)
+    assert.deepEqual([report.code, report.heard], ['handshake-failed', true])
     one.transport.seek([])
-    await one.event('trouble-reported', (event) => !event.trouble.active)
+    await one.event('problem-reported', (event) => !event.report.active)
   })
 })

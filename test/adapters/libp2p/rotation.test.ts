@@ -45,8 +45,8 @@ describe('two nodes', () => {
 
   it('do not connect without a common key, and the one that dials says so', async (t) => {
     const [a, b] = await pair(t, [before], [after, foreign])
-    const { trouble } = await a.event('trouble-reported')
-    assert.equal(trouble.code, 'handshake-failed')
+    const { report } = await a.event('problem-reported')
+    assert.equal(report.code, 'handshake-failed')
     assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
   })
 })

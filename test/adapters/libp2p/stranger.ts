@@ -68,13 +68,13 @@ export async function stranger(
 }
 
 /** Accepts streams. The type declares this method private. */
-interface Hearing {
+interface Receiver {
   readonly muxer: StreamMuxer
   onIncomingStream(event: MessageEvent): void
 }
 
 function mute(connection: Connection, unanswered: Stream[], heard: (first: Stream) => void): void {
-  const { muxer, onIncomingStream } = connection as unknown as Hearing
+  const { muxer, onIncomingStream } = connection as unknown as Receiver
   muxer.removeEventListener('stream', onIncomingStream as never)
   muxer.addEventListener('stream', ({ detail }) => {
     unanswered.push(detail)

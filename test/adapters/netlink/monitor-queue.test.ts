@@ -71,7 +71,7 @@ function linkWith(flags: number, mtu = 1500): Buffer {
 }
 
 /** Passes notifications from the reader to the queue. */
-class Way {
+class GatewayProbe {
   readonly #sieve = new MonitorSieve()
   readonly #queue = new MonitorQueue()
 
@@ -103,8 +103,8 @@ class Way {
   }
 }
 
-function wayOf(...messages: Buffer[]): Way {
-  const way = new Way()
+function hopsOf(...messages: Buffer[]): GatewayProbe {
+  const way = new GatewayProbe()
   way.watch([])
   way.offer(...messages)
   return way
@@ -134,7 +134,7 @@ function textsOf(news: News, watched: readonly string[] = []): string[] {
 }
 
 test('routes outside the interest are counted, but not link-local ones', () => {
-  const way = wayOf(
+  const way = hopsOf(
     route({ type: 'add', prefix: '172.0.0.0/8' }),
     route({ type: 'add', prefix: '0.0.0.0/0' }),
     route({ type: 'add', prefix: '172.32.0.0/24' }),
@@ -147,7 +147,7 @@ test('routes outside the interest are counted, but not link-local ones', () => {
 })
 
 test('a route equal to or inside the interest is kept, and an owned one anywhere', () => {
-  const way = wayOf(
+  const way = hopsOf(
     route({ type: 'add', prefix: '172.16.0.0/12' }),
     route({ type: 'add', prefix: '172.31.255.255/32' }),
     route({ type: 'add', prefix: 'fd00:10:ff:1::/64', via: 'fd00:1::1' }),
@@ -162,7 +162,7 @@ test('a route equal to or inside the interest is kept, and an owned one anywhere
 })
 
 test('a watched prefix is kept even outside the interest', () => {
-  const way = wayOf()
+  const way = hopsOf()
   way.watch([watchKey(prefixOf('192.168.7.0/24'))])
   way.offer(
     route({ type: 'remove', prefix: '192.168.7.0/24' }),
@@ -173,13 +173,13 @@ test('a watched prefix is kept even outside the interest', () => {
 })
 
 test('a route in another table is kept, because a rule may lead there', () => {
-  const way = wayOf(route({ type: 'add', table: 77 }), route({ type: 'add', table: 1_000 }))
+  const way = hopsOf(route({ type: 'add', table: 77 }), route({ type: 'add', table: 1_000 }))
   assert.equal(textsOf(way.take()).length, 2)
 })
 
 test('own writes are counted, not kept, and mark what follows them', () => {
   const own = { port: ownPort, protocol: scope.protocol } as const
-  const way = wayOf(
+  const way = hopsOf(
     route({ type: 'add', prefix: '172.16.8.0/22' }),
     route({ type: 'add', seq: 41, ...own }),
     route({ type: 'remove', prefix: '172.16.8.0/22' }),
@@ -195,7 +195,7 @@ test('own writes are counted, not kept, and mark what follows them', () => {
 test('the last change of a route is kept, in its place among the others', () => {
   const flap = [route({ type: 'add' }), route({ type: 'remove', via: '10.0.1.71' })]
   const other = route({ type: 'add', prefix: '172.16.8.0/22' })
-  const way = wayOf(...flap, ...flap, other, route({ type: 'add' }))
+  const way = hopsOf(...flap, ...flap, other, route({ type: 'add' }))
   const told = textsOf(way.take())
   assert.deepEqual(told.slice(-2), [
     '0 route-added 172.16.8.0/22 10.0.1.71',
@@ -207,7 +207,7 @@ test('the removal of a replaced route does not hide its replacement', () => {
   const replacement = route({ type: 'add', via: '10.0.1.72', replace: true })
   const removal = Buffer.from(route({ type: 'add', via: '10.0.1.72' }))
   removal.writeUInt16LE(25, 4)
-  const way = wayOf(replacement, removal)
+  const way = hopsOf(replacement, removal)
   assert.deepEqual(textsOf(way.take()), [
     '0 route-added 172.16.4.0/22 10.0.1.72',
     '0 route-removed 172.16.4.0/22 10.0.1.72',
@@ -225,21 +225,21 @@ test('a link has lost its carrier once its routes are dead, not as soon as its d
 })
 
 test('a link that flaps is reported down and up, but one with other changes is not reported', () => {
-  const way = wayOf(link('up'), link('up'), link('down'), link('up'), link('down'), link('up'))
+  const way = hopsOf(link('up'), link('up'), link('down'), link('up'), link('down'), link('up'))
   assert.deepEqual(textsOf(way.take()), ['0 link down', '0 link up'])
   way.offer(link('up'))
   assert.equal(way.hasNews, false)
 })
 
 test('a link is reported when only its MTU has changed', () => {
-  const way = wayOf(link('up'))
+  const way = hopsOf(link('up'))
   way.take()
   way.offer(linkWith(1, 1280))
   assert.deepEqual(textsOf(way.take()), ['0 link up'])
 })
 
 test('an address that disappears and returns is reported as both', () => {
-  const way = wayOf(address('remove', '10.0.1.70'), address('add', '10.0.1.70'))
+  const way = hopsOf(address('remove', '10.0.1.70'), address('add', '10.0.1.70'))
   assert.deepEqual(textsOf(way.take()), [
     '0 address-removed 10.0.1.70',
     '0 address-added 10.0.1.70',
@@ -247,7 +247,7 @@ test('an address that disappears and returns is reported as both', () => {
 })
 
 test('at the limit everything is dropped, reported as lost, and collected again', () => {
-  const way = wayOf()
+  const way = hopsOf()
   const many = (second: number, count: number) => {
     for (let i = 0; i < count; i += 1) {
       way.offer(route({ type: 'add', prefix: `172.${second}.${i >> 8}.${i & 255}/32` }))

@@ -71,9 +71,9 @@ function suite(reader: string): void {
     return pid
   }
   const overrun = () => model.log.event('the overrun', (event) => event.type === 'kernel-overrun')
-  const troubles = () =>
+  const reports = () =>
     model.log.events.flatMap((event) =>
-      event.type === 'trouble-reported' ? [[event.trouble.code, event.trouble.active]] : [],
+      event.type === 'problem-reported' ? [[event.report.code, event.report.active]] : [],
     )
 
   test('50,000 changes while it is stopped cost only one resync, and later reports are right', async (context) => {
@@ -90,7 +90,7 @@ function suite(reader: string): void {
     process.kill(pid, 'SIGCONT')
     await overrun()
     await model.check()
-    assert.deepEqual(troubles(), [])
+    assert.deepEqual(reports(), [])
     model.log.clear()
     await alien.write(keys.slice(0, 100).map(remove))
     await model.log.change(
@@ -121,9 +121,9 @@ function suite(reader: string): void {
     assert.notEqual(pidOfMonitor(), pid)
     await model.log.event(
       'the end of the trouble',
-      (event) => event.type === 'trouble-reported' && !event.trouble.active,
+      (event) => event.type === 'problem-reported' && !event.report.active,
     )
-    assert.deepEqual(troubles(), [
+    assert.deepEqual(reports(), [
       ['monitor-died', true],
       ['monitor-died', false],
     ])
@@ -202,7 +202,7 @@ function readers(): void {
       await model.log.event('the watch', (event) => event.type === 'kernel-overrun')
       await ip('route add 172.20.0.0/22 via 10.0.1.80')
       await model.log.change('the addition', (change) => change.type === 'route-added')
-      assert.ok(model.log.events.every(({ type }) => type !== 'trouble-reported'))
+      assert.ok(model.log.events.every(({ type }) => type !== 'problem-reported'))
     } finally {
       await host.stop()
       rmSync(directory, { recursive: true })

@@ -5,7 +5,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, it } from 'node:test'
 import { openAdmission } from '../../../src/adapters/store/admission.ts'
-import { operatorText, paperText, tokenText } from '../../../src/wire/credential.ts'
+import { credentialText, operatorText, tokenText } from '../../../src/wire/credential.ts'
 import { savings } from '../../config/files/savings.ts'
 import { certificateFor, operator, tokenOf } from '../../core/admission/operator.ts'
 import { cluster, nodeOf } from '../../core/specimens.ts'
@@ -33,7 +33,7 @@ describe('the papers of a node', () => {
     it(`are read from files that are saved ${way}`, () =>
       inScratch(async (directory) => {
         const certificateFile = join(directory, 'paper')
-        await writeFile(certificateFile, save(`# h1\n${paperText(certificate)}\n`))
+        await writeFile(certificateFile, save(`# h1\n${credentialText(certificate)}\n`))
         assert.deepEqual(await admitted({ certificateFile }), certificate)
         const joinTokenFile = join(directory, 'token')
         await writeFile(joinTokenFile, save(`"${tokenText(tokenOf(1))}" \n`))

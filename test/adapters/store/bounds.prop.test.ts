@@ -12,7 +12,7 @@ import {
   packOwn,
   unframe,
 } from '../../../src/adapters/store/frame.ts'
-import { paperLimits } from '../../../src/core/admission/credential.ts'
+import { credentialLimits } from '../../../src/core/admission/credential.ts'
 import { answerBuckets, answerSummary } from '../../../src/core/gossip/anti-entropy.ts'
 import { bitsOf } from '../../../src/core/ip/address.ts'
 import { prefix } from '../../../src/core/ip/prefix.ts'
@@ -45,8 +45,10 @@ test('every body within its limits fits an envelope, a message and the state fil
       assert.deepEqual(decodeMessage(encodeMessage(message)), { ok: true, value: message })
       assert.deepEqual(knownFrom(stored(packKnown(carried))), carried)
       const extras = announced.slice(0, recordLimits.extras)
-      const papers = body.certificate ? { papers: [body.certificate, body.certificate] } : {}
-      const own = { entry, incarnation, announced: extras, gateways: [], ...papers }
+      const credentials = body.certificate
+        ? { credentials: [body.certificate, body.certificate] }
+        : {}
+      const own = { entry, incarnation, announced: extras, gateways: [], ...credentials }
       assert.deepEqual(ownFrom(stored(packOwn(own))), own)
     }),
     { numRuns: 200 },
@@ -82,7 +84,7 @@ test('others can read a record with everything at its limit', () => {
         prefix,
         holder: self.id,
       })),
-      certificate: new Uint8Array(paperLimits.bytes),
+      certificate: new Uint8Array(credentialLimits.bytes),
     }),
   )
   assert.deepEqual(decodeEntry(entry.envelope), { ok: true, value: entry })

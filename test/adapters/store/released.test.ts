@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { cp } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { ownFrom, packOwn } from '../../../src/adapters/store/frame.ts'
 import { openIdentity } from '../../../src/adapters/store/identity.ts'
 import { openLeases } from '../../../src/adapters/store/leases.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
@@ -43,3 +44,12 @@ test('the state directory of the released version can be read whole', () =>
     assert.deepEqual(sealer(keys)(body).envelope, envelope)
     assert.ok(decodeEntry(envelope).ok)
   }))
+
+test('credentials are stored under the keys that released versions read', () => {
+  const [certificate, revocation] = [new Uint8Array([1]), new Uint8Array([2])]
+  const bare = { entry: undefined, incarnation: 1, announced: [], gateways: [] }
+  const own = { ...bare, certificate, credentials: [revocation] }
+  const packed = packOwn(own)
+  assert.partialDeepStrictEqual(packed, { certificate, papers: [revocation] })
+  assert.deepEqual(ownFrom(packed), own)
+})

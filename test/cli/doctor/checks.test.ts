@@ -37,8 +37,8 @@ const forwarding = (
   change: Partial<ForwardingChain> = {},
 ) => {
   const verdicts = [
-    { way: 'from', verdict: from, by: 'it depends' },
-    { way: 'to', verdict: to, by: 'it depends' },
+    { direction: 'from', verdict: from, by: 'it depends' },
+    { direction: 'to', verdict: to, by: 'it depends' },
   ] as const
   const chain = {
     family: 'inet',
@@ -50,8 +50,8 @@ const forwarding = (
   } as const
   return { forwarding: known([{ ...chain, verdicts, ...change }]) }
 }
-const way = (outcome: 'answered' | 'refused' | 'unreachable' | 'silent' | 'no-source') => ({
-  ways: {
+const probe = (outcome: 'answered' | 'refused' | 'unreachable' | 'silent' | 'no-source') => ({
+  reachability: {
     from: ['172.16.0.1'],
     probed: [{ name: 'b', gateway: '172.16.4.1', outcome, ms: 1 }],
     left: 3,
@@ -543,21 +543,21 @@ const cases: readonly Case<Facts>[] = [
     },
   ],
   ['version', 'warn', /this command is 9/, { ownSoftware: '9' }],
-  ['reachability', 'ok', /3 were not asked/, way('refused')],
-  ['reachability', 'fail', /silent from 172\.16\.0\.1: 172\.16\.4\.1 of b/, way('silent')],
+  ['reachability', 'ok', /3 were not asked/, probe('refused')],
+  ['reachability', 'fail', /silent from 172\.16\.0\.1: 172\.16\.4\.1 of b/, probe('silent')],
   [
     'reachability',
     'fail',
     /172\.16\.4\.1 of b: this host has no working route there/,
-    { ...way('silent'), ...agentWith({}, { routes: [offLink] }) },
+    { ...probe('silent'), ...agentWith({}, { routes: [offLink] }) },
   ],
-  ['reachability', 'fail', /unreachable from/, way('unreachable')],
-  ['reachability', 'unknown', /does not have/, way('no-source')],
+  ['reachability', 'fail', /unreachable from/, probe('unreachable')],
+  ['reachability', 'unknown', /does not have/, probe('no-source')],
   [
     'reachability',
     'unknown',
     /no confirmed subnet/,
-    { ways: undefined, unprobed: 'this node has no confirmed subnet to ask from' },
+    { reachability: undefined, unprobed: 'this node has no confirmed subnet to ask from' },
   ],
 ]
 
@@ -579,7 +579,7 @@ describe('the doctor', () => {
   })
 
   test('reports what it can about a host without an agent, and calls the rest unknown', () => {
-    const lines = diagnose({ ...soundFacts(), ...noAgent, ways: undefined })
+    const lines = diagnose({ ...soundFacts(), ...noAgent, reachability: undefined })
     const cluster = lines.filter(({ group }) => group === 'cluster').map(({ code }) => code)
     assert.deepEqual(cluster, ['agent', 'seed'])
     assert.equal(verdictOf(lines), 'unknown')
@@ -593,18 +593,18 @@ test("a tunnel's far end is not taken for the destination of its route", () => {
 
 test('suggests no setting that is already on, and never opens the host to the LAN', () => {
   const closed = forwarding('firewalld', ['drop', 'drop'])
-  const mendOf = (changed: Partial<Facts>) =>
+  const fixOf = (changed: Partial<Facts>) =>
     linesOf('firewalld', { ...closed, ...changed })[0]?.mend
-  assert.match(mendOf({}) ?? '', /--zone=trusted --add-source=172\.16\.0\.0\/12 && .*=7871\/tcp/)
+  assert.match(fixOf({}) ?? '', /--zone=trusted --add-source=172\.16\.0\.0\/12 && .*=7871\/tcp/)
   assert.match(
-    mendOf(routes(route('172.31.0.0/16', 'eth0'))) ?? '',
+    fixOf(routes(route('172.31.0.0/16', 'eth0'))) ?? '',
     /--add-ingress-zone=ANY && .*=7871\/tcp/,
   )
-  assert.match(mendOf({ setup: { ...setup, wraps: true } }) ?? '', /--add-port=4790\/udp/)
+  assert.match(fixOf({ setup: { ...setup, wraps: true } }) ?? '', /--add-port=4790\/udp/)
   const opens = { setup: { ...setup, opens: true } }
   for (const change of [filter(':FORWARD DROP [0:0]'), forwarding('t', ['drop', 'drop'])]) {
-    const mends = diagnose({ ...soundFacts(), ...change, ...opens }).map(({ mend }) => mend)
-    assert.ok(mends.some((mend) => /^(iptables|nft) /.test(mend)))
-    assert.ok(!mends.some((mend) => mend.includes('--open-forward')))
+    const fixes = diagnose({ ...soundFacts(), ...change, ...opens }).map(({ mend: fix }) => fix)
+    assert.ok(fixes.some((fix) => /^(iptables|nft) /.test(fix)))
+    assert.ok(!fixes.some((fix) => fix.includes('--open-forward')))
   }
 })

@@ -104,7 +104,7 @@ export function soundFacts(): Facts {
         answer: { outcome: 'answered', error: '', ms: 1 },
       },
     ],
-    ways: {
+    reachability: {
       from: ['172.16.0.1'],
       probed: [{ name: 'b', gateway: '172.16.4.1', outcome: 'answered', ms: 0.4 }],
       left: 0,

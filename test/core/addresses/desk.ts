@@ -28,7 +28,7 @@ export class Desk {
   bootId = 'boot'
   readonly table = new LeaseTable()
   /** Changes that the store has not confirmed. */
-  underWay: readonly LeaseChange[] | undefined
+  pending: readonly LeaseChange[] | undefined
   ipam: Ipam
   /** Effects for others than the store. */
   readonly others: Effect[] = []
@@ -70,7 +70,7 @@ export class Desk {
 
   /** Simulates a crash: changes that the store has not written are lost. */
   restart(): void {
-    this.underWay = undefined
+    this.pending = undefined
     this.context = this.#open(this.now)
     this.ipam = this.#make(this.table.stored())
   }
@@ -110,16 +110,16 @@ export class Desk {
 
   /** Lets the store answer. */
   write(error = ''): void {
-    const changes = this.underWay
+    const changes = this.pending
     assert.ok(changes, 'the store was asked')
-    this.underWay = undefined
+    this.pending = undefined
     if (error === '') this.table.apply(changes)
     this.ipam.persisted(error)
     this.perform()
   }
 
   writeAll(): void {
-    while (this.underWay) this.write()
+    while (this.pending) this.write()
   }
 
   wait(ms: number): void {
@@ -170,8 +170,8 @@ export class Desk {
         assert.ok(!this.#replies.has(effect.id), 'nobody is answered twice')
         this.#replies.set(effect.id, effect.result)
       } else if (effect.type === 'persist-leases') {
-        assert.equal(this.underWay, undefined, 'one write at a time')
-        this.underWay = effect.changes
+        assert.equal(this.pending, undefined, 'one write at a time')
+        this.pending = effect.changes
       } else this.others.push(effect)
     }
   }

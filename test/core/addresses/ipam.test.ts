@@ -176,9 +176,9 @@ describe('ipam', () => {
     const desk = new Desk([small])
     desk.ask('a')
     for (const id of ['b', 'c', 'd']) desk.ask(id)
-    assert.equal(desk.underWay?.length, 1)
+    assert.equal(desk.pending?.length, 1)
     desk.write()
-    assert.equal(desk.underWay?.length, 3)
+    assert.equal(desk.pending?.length, 3)
   })
 
   it('undoes all waiting requests if the disk is full, and continues once it is not', () => {
@@ -188,7 +188,7 @@ describe('ipam', () => {
     desk.write('no space left')
     for (const question of questions)
       assert.equal(textOf(desk.answer(question)), 'leases-unwritable')
-    assert.equal(desk.underWay, undefined)
+    assert.equal(desk.pending, undefined)
     assert.equal(desk.get('a'), '172.16.8.2', 'what was held still is')
     assert.equal(desk.get('c'), '172.16.8.3', 'what was not granted is free')
   })

@@ -79,7 +79,7 @@ class Scene {
   }
 
   #perform(effect: Effect): void {
-    if (effect.type === 'look-for-containers') {
+    if (effect.type === 'inspect-containers') {
       const answers = effect.questions.map(
         ({ address }): ContainerAnswer => ({
           address,
@@ -87,7 +87,7 @@ class Scene {
           by: this.view,
         }),
       )
-      return this.leaks.looked(answers)
+      return this.leaks.inspected(answers)
     }
     if (effect.type === 'note' && tells.includes(effect.note.code)) {
       this.notes.push(effect.note.code)

@@ -4,8 +4,8 @@ import type { Certificate } from '../../../src/core/admission/credential.ts'
 import type { AdmissionConfig } from '../../../src/core/config.ts'
 import {
   certifyBy,
+  credentialReader,
   makeToken,
-  paperReader,
   signCertificate,
   signRevocation,
   type Token,
@@ -16,7 +16,7 @@ import { cluster, type Specimen } from '../specimens.ts'
 export const operator = keyPairFromSeed(new Uint8Array(32).fill(200))
 export const stranger = keyPairFromSeed(new Uint8Array(32).fill(201))
 
-export const read = paperReader([operator.publicKey])
+export const read = credentialReader([operator.publicKey])
 
 type Content = Omit<Certificate, 'kind' | 'token'>
 

@@ -74,7 +74,7 @@ describe('a cluster of certified nodes', () => {
     const { table, hosts } = cluster([a])
     const late = table.running(b, { seeded: true, ...signedMode(undefined) })
     table.pass(29_990)
-    late.command({ type: 'install', papers: [certificateFor(b)] })
+    late.command({ type: 'install', credentials: [certificateFor(b)] })
     table.pass(10_000)
     assert.deepEqual(late.claims, [])
     table.connectAll()
@@ -219,7 +219,10 @@ describe('a cluster of certified nodes', () => {
     first.hear(d.seal(endOf(entry, by)))
     table.pass(5_000)
     assert.ok(codes(second).includes('eviction-pending'))
-    assert.match(asked(table, first, { type: 'install', papers: [revocationOf(d)] }), /revoked/)
+    assert.match(
+      asked(table, first, { type: 'install', credentials: [revocationOf(d)] }),
+      /revoked/,
+    )
     table.pass(180_000)
     for (const host of [first, second]) {
       assert.equal(host.routes.length, 2)
@@ -270,7 +273,7 @@ describe('a node without a certificate', () => {
     assert.deepEqual([host.claims, host.routes], [[], []])
     assert.deepEqual(codes(host), ['not-admitted-self'])
     assert.deepEqual(host.notes('joined-alone'), [], 'it is not alone, it is not admitted')
-    const message = asked(table, host, { type: 'install', papers: [certificateFor(b)] })
+    const message = asked(table, host, { type: 'install', credentials: [certificateFor(b)] })
     assert.match(message, /installed the certificate/)
     table.connectAll()
     table.pass(3_000)
@@ -285,7 +288,7 @@ describe('a node without a certificate', () => {
   it('refuses a certificate that would not admit it', () => {
     const table = new Table()
     const host = table.running(b, { seeded: true, ...signedMode() })
-    for (const [code, paper] of [
+    for (const [code, credential] of [
       ['other-node', certificateFor(a)],
       ['wrong-name', certificateFor(b, { name: 'else' })],
       ['foreign-operator', certificateFor(b, {}, stranger)],
@@ -294,9 +297,9 @@ describe('a node without a certificate', () => {
       ['malformed', new Uint8Array([7])],
       ['foreign-operator', revocationOf(a, 2, stranger)],
     ] as const) {
-      assert.equal(asked(table, host, { type: 'install', papers: [paper] }), code)
+      assert.equal(asked(table, host, { type: 'install', credentials: [credential] }), code)
     }
-    assert.equal(asked(table, host, { type: 'install', papers: [] }), 'no-paper')
+    assert.equal(asked(table, host, { type: 'install', credentials: [] }), 'no-paper')
     assert.deepEqual(codes(host), ['not-admitted-self'])
   })
 
@@ -329,12 +332,15 @@ describe('a node without a certificate', () => {
     const [first, second] = hosts as [Host, Host]
     const pinned = [prefixOf('172.16.40.0/22')]
     const later = certificateFor(b, { serial: 2, pinned })
-    asked(table, second, { type: 'install', papers: [later] })
+    asked(table, second, { type: 'install', credentials: [later] })
     table.pass(3_000)
     assert.deepEqual(second.claims, ['172.16.40.0/22'])
     assert.deepEqual(first.routes, [`172.16.40.0/22 via ${b.nextHop.text}`])
     const earlier = certificateFor(b)
-    assert.equal(asked(table, second, { type: 'install', papers: [earlier] }), 'older-certificate')
+    assert.equal(
+      asked(table, second, { type: 'install', credentials: [earlier] }),
+      'older-certificate',
+    )
   })
 })
 
@@ -348,7 +354,7 @@ describe('a pin that a later certificate removes', () => {
       table.running(b, signedMode(pinned)),
     ]
     table.pass(5_000)
-    asked(table, second, { type: 'install', papers: [certificateFor(b, { serial: 2 })] })
+    asked(table, second, { type: 'install', credentials: [certificateFor(b, { serial: 2 })] })
     table.pass(5_000)
     assert.deepEqual([first.claims, second.claims], [[subnet.text], [subnet.text]])
     table.connectAll()
@@ -374,7 +380,7 @@ describe('a revocation', () => {
     }
     table.pass(1_000)
     assert.deepEqual(host.routes, [`${wide.text} via ${b.nextHop.text}`])
-    asked(table, host, { type: 'install', papers: [revocationOf(b)] })
+    asked(table, host, { type: 'install', credentials: [revocationOf(b)] })
     table.pass(1_000)
     assert.deepEqual(host.routes, [`${narrow.text} via ${c.nextHop.text}`])
   })
@@ -388,7 +394,7 @@ describe('a revocation', () => {
     second.push({
       type: 'sync-received',
       peer: a.id,
-      message: { type: 'papers', papers: [revocationOf(b)] },
+      message: { type: 'papers', credentials: [revocationOf(b)] },
     })
     table.pass(1_000)
     assert.ok(second.replies.has(id))
@@ -400,7 +406,10 @@ describe('a revocation', () => {
     const [first, second, third] = hosts as [Host, Host, Host]
     for (const host of [first, second]) table.cut(host, third)
     const out = revocationOf(b)
-    assert.match(asked(table, first, { type: 'install', papers: [out] }), /the cluster is told/)
+    assert.match(
+      asked(table, first, { type: 'install', credentials: [out] }),
+      /the cluster is told/,
+    )
     table.pass(100)
     assert.deepEqual(first.routes, [`172.16.8.0/22 via ${c.nextHop.text}`])
     assert.deepEqual(
@@ -430,7 +439,7 @@ describe('a revocation', () => {
     const { table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [Host, Host, Host]
     for (const host of [first, second]) table.cut(host, third)
-    asked(table, first, { type: 'install', papers: [revocationOf(b)] })
+    asked(table, first, { type: 'install', credentials: [revocationOf(b)] })
     table.cut(first, second)
     table.pass(1_000)
     third.restart({ seeded: true })
@@ -450,9 +459,9 @@ describe('a revocation', () => {
   it('ends certificates signed before it, but not later ones', () => {
     const { table, hosts } = cluster([a, b])
     const [first, second] = hosts as [Host, Host]
-    asked(table, first, { type: 'install', papers: [revocationOf(b, 5)] })
+    asked(table, first, { type: 'install', credentials: [revocationOf(b, 5)] })
     const again = certificateFor(b, { serial: 6 })
-    assert.match(asked(table, second, { type: 'install', papers: [again] }), /installed/)
+    assert.match(asked(table, second, { type: 'install', credentials: [again] }), /installed/)
     table.pass(3_000)
     assert.equal(first.routes.length, 1)
     assert.deepEqual(codes(second), [])
@@ -464,7 +473,7 @@ describe('a revocation', () => {
     first.push({
       type: 'sync-received',
       peer: b.id,
-      message: { type: 'papers', papers: [revocationOf(b, 9, stranger), new Uint8Array(3)] },
+      message: { type: 'papers', credentials: [revocationOf(b, 9, stranger), new Uint8Array(3)] },
     })
     table.settle()
     assert.equal(first.routes.length, 1)
@@ -495,7 +504,7 @@ describe('a join token', () => {
       assert.deepEqual(names(host), [a.name, said?.admittedName].sort())
       assert.equal(host.routes.length, 1)
       const refused = said?.refused === b.id ? b : c
-      asked(table, host, { type: 'install', papers: [revocationOf(refused, 9)] })
+      asked(table, host, { type: 'install', credentials: [revocationOf(refused, 9)] })
       assert.ok(!codes(host).includes('token-used-twice'), 'the operator has decided')
       return said?.admitted
     })
@@ -509,14 +518,16 @@ describe('a join token', () => {
     )
     const [first, second] = hosts as [Host, Host]
     assert.equal(first.routes.length, 1)
-    const paper = read(byToken(token, b))
-    assert.ok(typeof paper === 'object' && paper.kind === 'certificate' && paper.token)
-    const out = revocationOf({ id: paper.token })
-    asked(table, first, { type: 'install', papers: [out] })
+    const credential = read(byToken(token, b))
+    assert.ok(
+      typeof credential === 'object' && credential.kind === 'certificate' && credential.token,
+    )
+    const out = revocationOf({ id: credential.token })
+    asked(table, first, { type: 'install', credentials: [out] })
     table.pass(100)
     assert.deepEqual(first.routes, [])
     const own = certificateFor(b, { serial: 3 })
-    asked(table, second, { type: 'install', papers: [own] })
+    asked(table, second, { type: 'install', credentials: [own] })
     table.pass(3_000)
     assert.equal(first.routes.length, 1)
   })

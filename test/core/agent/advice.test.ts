@@ -30,7 +30,7 @@ function asked(table: Table, host: Host, command: Command): CommandResult {
 const evictedBy = (text: string): string[] => text.match(/(?<=starling evict )[^\s,]+/g) ?? []
 const members = (host: Host) => host.agent.view().nodes.map(({ record }) => record.origin)
 const adviceOf = (host: Host, code: 'node-down' | 'reclaim-held'): string[] =>
-  host.problems(code).flatMap((note) => evictedBy(messages.get(code)?.describe(note).mend ?? ''))
+  host.problems(code).flatMap((note) => evictedBy(messages.get(code)?.describe(note).fix ?? ''))
 
 describe('the advice to evict', () => {
   it('hits the lost node, although its name has gone to another one since', () => {

@@ -42,13 +42,13 @@ describe('an agent that looks for others on its LAN', () => {
     const host = table.host(a, { discovers: true }).start()
     table.settle()
     hear(host, neighbour)
-    const trouble = {
+    const report = {
       code: 'handshake-failed',
       subject: '10.0.1.9',
       reason: '',
       active: true,
     } as const
-    host.push({ type: 'trouble-reported', trouble: { ...trouble, heard: true } })
+    host.push({ type: 'problem-reported', report: { ...report, heard: true } })
     table.pass(4_000)
     assert.deepEqual(host.claims.length, 1)
     const codes = host.agent.view().problems.map(({ code }) => code)

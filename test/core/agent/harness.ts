@@ -12,7 +12,7 @@ import type { LeaseChange } from '../../../src/core/addresses/lease.ts'
 import { Agent } from '../../../src/core/agent.ts'
 import type { CoreLimits, CoreTiming } from '../../../src/core/config.ts'
 import { defaultLimits, defaultTiming } from '../../../src/core/config.ts'
-import type { CommandResult, Effect, Snapshot, Verdict } from '../../../src/core/effect.ts'
+import type { CommandResult, Effect, StoredState, Verdict } from '../../../src/core/effect.ts'
 import type { Command, Event } from '../../../src/core/event.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import type {
@@ -39,7 +39,7 @@ import { Contract } from './contract.ts'
 /** No scene needs this many steps without time passing, so something must be going in circles. */
 const stepsMax = 20_000
 
-const nothing: Snapshot = {
+const nothing: StoredState = {
   own: { entry: undefined, incarnation: 0, announced: [], gateways: [] },
   known: [],
   leases: { leases: [], resting: [] },
@@ -49,7 +49,7 @@ export interface HostOptions
   extends Partial<Omit<AgentConfig, 'self' | 'seal' | 'timing' | 'limits'>> {
   readonly timing?: Partial<CoreTiming>
   readonly limits?: Partial<CoreLimits>
-  readonly snapshot?: Snapshot
+  readonly snapshot?: StoredState
   readonly kernel?: FakeKernel
   /** Default: the address of its node. */
   readonly place?: Address
@@ -91,7 +91,7 @@ export class Host {
   /** Notifications that the kernel has not delivered yet. */
   #news: (() => void)[] = []
   #ids = 0
-  stored: Snapshot
+  stored: StoredState
   readonly leaseTable = new LeaseTable()
   /** All effects, in order. */
   readonly effects: Effect[] = []
@@ -383,7 +383,7 @@ export class Host {
       },
     )
 
-  #written(change: () => Snapshot): Answer<void> {
+  #written(change: () => StoredState): Answer<void> {
     return new Later(
       (answer) => this.#diskWork.push(answer),
       () => {
@@ -393,7 +393,7 @@ export class Host {
     )
   }
 
-  #withLeases(changes: readonly LeaseChange[]): Snapshot {
+  #withLeases(changes: readonly LeaseChange[]): StoredState {
     this.leaseTable.apply(changes)
     return { ...this.stored, leases: this.leaseTable.stored() }
   }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Snapshot } from '../../../src/core/effect.ts'
+import type { StoredState } from '../../../src/core/effect.ts'
 import { answerWant } from '../../../src/core/gossip/anti-entropy.ts'
 import type { KernelRoute } from '../../../src/core/kernel/route.ts'
 import { bucketOf } from '../../../src/core/records/digest.ts'
@@ -30,7 +30,7 @@ const ownedRoute = (prefix: string, nextHop: string): KernelRoute => ({
   owned: true,
 })
 
-const knowing = (...entries: readonly Entry[]): Snapshot => ({
+const knowing = (...entries: readonly Entry[]): StoredState => ({
   own: { entry: undefined, incarnation: 0, announced: [], gateways: [] },
   known: entries.map((entry) => ({ entry, remainMs: never })),
   leases: { leases: [], resting: [] },
@@ -108,8 +108,8 @@ describe('an agent that has not joined', () => {
   it('does not claim while a seed answers without finishing its handshake, and says so', () => {
     const table = new Table()
     const host = table.host(a, { seeded: true }).start()
-    const trouble = { code: 'handshake-failed', subject: 'seed', reason: 'no answer' } as const
-    host.push({ type: 'trouble-reported', trouble: { ...trouble, active: true } })
+    const report = { code: 'handshake-failed', subject: 'seed', reason: 'no answer' } as const
+    host.push({ type: 'problem-reported', report: { ...report, active: true } })
     table.pass(300_000)
     assert.deepEqual(host.claims, [])
     assert.deepEqual(
@@ -117,7 +117,7 @@ describe('an agent that has not joined', () => {
       [['seed']],
     )
     assert.ok(host.agent.view().problems.some(({ code }) => code === 'join-held'))
-    host.push({ type: 'trouble-reported', trouble: { ...trouble, active: false } })
+    host.push({ type: 'problem-reported', report: { ...report, active: false } })
     table.pass(30_000)
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
     assert.ok(host.agent.view().problems.every(({ code }) => code !== 'join-held'))
@@ -414,8 +414,8 @@ describe('an agent that was killed and restarted', () => {
 describe('a seed that does not answer', () => {
   const fails = (host: Host, subject = a.nextHop.text) =>
     host.push({
-      type: 'trouble-reported',
-      trouble: { code: 'seed-unreachable', subject, reason: 'refused', active: true },
+      type: 'problem-reported',
+      report: { code: 'seed-unreachable', subject, reason: 'refused', active: true },
     })
   const codesOf = (host: Host) => host.agent.view().problems.map(({ code }) => code)
   const timing = { tombstoneMs: 100_000 }

@@ -435,7 +435,7 @@ describe('an announced prefix', () => {
     const [problem] = host.agent.view().problems
     assert.ok(problem?.code === 'route-shadowed')
     assert.equal(
-      describeNote(problem).mend,
+      describeNote(problem).fix,
       'let these packets skip the rule that leads to that table: ip rule add to 172.16.0.0/12 lookup main suppress_prefixlength 0',
     )
     host.kernel.setRule(52, 'absent')

@@ -47,10 +47,10 @@ function pathText(host: Host): string {
   return [kind, mtu, state, ...host.agent.view().problems.map(({ code }) => code)].join(' ')
 }
 
-const mendOf = (host: Host): string =>
+const fixOf = (host: Host): string =>
   host.agent
     .view()
-    .problems.map((problem) => describeNote(problem).mend)
+    .problems.map((problem) => describeNote(problem).fix)
     .join()
 
 it('a silent path stays a problem on both hosts while one agent is behind', () => {
@@ -266,7 +266,7 @@ describe('a network that drops pool addresses', () => {
       tunnel: undefined,
     } as never)
     assertBoth('direct 1500 silent path-silent')
-    assert.match(mendOf(a), /--tunnel cross-subnet/)
+    assert.match(fixOf(a), /--tunnel cross-subnet/)
     b.kernel.conditions = {}
     table.pass(5_000)
     assertBoth('direct 1500 works')
@@ -274,13 +274,13 @@ describe('a network that drops pool addresses', () => {
 
   it('names the reason for having no tunnel, instead of advising one', () => {
     const { a } = pair({ checksSources: true }, { tunnel: { ...tunnel, port: 4791 } })
-    assert.match(mendOf(a), /set tunnelPort to the same number/)
+    assert.match(fixOf(a), /set tunnelPort to the same number/)
   })
 
   it('keeps the direct route if the tunnel is silent too', () => {
     const { a, assertBoth } = pair({ checksSources: true, blocksIpv4: true })
     assertBoth('direct 1500 silent path-silent')
-    assert.match(mendOf(a), /UDP port 4790/)
+    assert.match(fixOf(a), /UDP port 4790/)
   })
 
   it('loses no packet while both agents restart', () => {
@@ -310,7 +310,7 @@ describe('a silent tunnel', () => {
     b.kernel.conditions = { blocksIpv4: true }
     table.pass(11_000)
     assertBoth('vxlan 1450 silent route-off-link')
-    assert.match(mendOf(a), /UDP port 4790/)
+    assert.match(fixOf(a), /UDP port 4790/)
     b.kernel.conditions = {}
     table.pass(5_000)
     assertBoth('vxlan 1450 works')
@@ -321,8 +321,8 @@ describe('a silent tunnel', () => {
     const { table, a, b } = pair({ blocksIpv4: true }, behindRouter)
     a.push({ type: 'peer-connected', peer: b.node.id, address: '203.0.113.7:41000' })
     table.pass(30_000)
-    assert.match(mendOf(a), /--public-address 203.0.113.7 on that host/)
-    assert.match(mendOf(b), /--public-address 203.0.113.7 on this host/)
+    assert.match(fixOf(a), /--public-address 203.0.113.7 on that host/)
+    assert.match(fixOf(b), /--public-address 203.0.113.7 on this host/)
   })
 })
 
@@ -351,7 +351,7 @@ describe('the MTU', () => {
     b.kernel.conditions = { mtu: 1_300 }
     table.pass(10_000)
     assert.equal(pathText(b), 'direct 1400 works path-mtu')
-    assert.match(mendOf(b), /--mtu 1300/)
+    assert.match(fixOf(b), /--mtu 1300/)
     b.kernel.conditions = {}
     table.pass(10_000)
     assert.equal(pathText(b), 'direct 1400 works')

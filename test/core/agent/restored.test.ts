@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import type { Snapshot } from '../../../src/core/effect.ts'
+import type { StoredState } from '../../../src/core/effect.ts'
 import { nodeOf, poolOf } from '../specimens.ts'
 import { type Host, Table } from './harness.ts'
 
@@ -16,7 +16,7 @@ function allocate(host: Host, id: string): number {
 }
 
 /** Returns a host whose containers have all five addresses, and a copy of its state from before they started. */
-function filled(): { table: Table; host: Host; copy: Snapshot } {
+function filled(): { table: Table; host: Host; copy: StoredState } {
   const table = new Table()
   const host = table.running(nodeOf(1), { pools: [poolOf('172.16.0.0/24', 29)] })
   table.pass(3_000)

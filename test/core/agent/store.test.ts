@@ -7,7 +7,7 @@ import { nodesInOrder, prefixOf, type Specimen } from '../specimens.ts'
 import { Table } from './harness.ts'
 
 const [a, b, c] = nodesInOrder(3) as [Specimen, Specimen, Specimen]
-const trouble = { code: 'store-unwritable', subject: 'known nodes', reason: 'EMFILE' } as const
+const report = { code: 'store-unwritable', subject: 'known nodes', reason: 'EMFILE' } as const
 
 it('writes the known nodes again until that works, even without a change', () => {
   const table = new Table()
@@ -15,13 +15,13 @@ it('writes the known nodes again until that works, even without a change', () =>
   table.pass(10_000)
   const writes = () => host.of('persist-known').length
   const before = writes()
-  host.push({ type: 'trouble-reported', trouble: { ...trouble, active: true } })
+  host.push({ type: 'problem-reported', report: { ...report, active: true } })
   table.pass(6_000)
   assert.equal(writes(), before + 1)
-  host.push({ type: 'trouble-reported', trouble: { ...trouble, active: true } })
+  host.push({ type: 'problem-reported', report: { ...report, active: true } })
   table.pass(6_000)
   assert.equal(writes(), before + 2)
-  host.push({ type: 'trouble-reported', trouble: { ...trouble, reason: '', active: false } })
+  host.push({ type: 'problem-reported', report: { ...report, reason: '', active: false } })
   table.pass(60_000)
   assert.equal(writes(), before + 2)
   assert.deepEqual(

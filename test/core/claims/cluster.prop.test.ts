@@ -45,8 +45,8 @@ class Derived {
   readonly records: RecordMap
   readonly cluster: Cluster
 
-  constructor(papers: readonly Uint8Array[] = [], records?: RecordMap) {
-    const own = { entry: undefined, incarnation: 0, announced: [], gateways: [], papers }
+  constructor(credentials: readonly Uint8Array[] = [], records?: RecordMap) {
+    const own = { entry: undefined, incarnation: 0, announced: [], gateways: [], credentials }
     const limits = { nodes: 4, remembered: 2, isOurs: (prefix: Prefix) => prefix.length === 22 }
     this.trust = new Trust(config, own)
     this.records =
@@ -164,7 +164,7 @@ it('the derived state depends only on the records, and not on their history', ()
         apply(grown)
         grown.cluster.flush()
       }
-      const afresh = new Derived(grown.trust.papers, grown.records)
+      const afresh = new Derived(grown.trust.credentials, grown.records)
       for (const after of grown.records.entries()) {
         const node = after.body.origin
         afresh.cluster.changed({ node, before: undefined, after, fences: [] })

@@ -40,12 +40,12 @@ interface Exchange {
 /** Runs one comparison, begun by `a`, and encodes and decodes every message. */
 function compare(a: RecordMap, b: RecordMap): Exchange {
   const exchange: Exchange = { messages: [], bytes: [] }
-  const underWay: { to: RecordMap; from: RecordMap; message: SyncMessage }[] = []
+  const pending: { to: RecordMap; from: RecordMap; message: SyncMessage }[] = []
   const send = (from: RecordMap, to: RecordMap, messages: readonly SyncMessage[]) => {
-    for (const message of messages) underWay.push({ to, from, message })
+    for (const message of messages) pending.push({ to, from, message })
   }
   send(a, b, [probe(a)])
-  for (let item = underWay.shift(); item; item = underWay.shift()) {
+  for (let item = pending.shift(); item; item = pending.shift()) {
     const packed = encodeMessage(item.message)
     const decoded = decodeMessage(packed)
     assert.ok(decoded.ok, decoded.ok ? '' : `a message that does not decode: ${decoded.reason}`)

@@ -252,7 +252,7 @@ describe('a watching node', () => {
     around.pass(1_000, 'silent')
     const [before] = around.watch.observed
     around.own = 2
-    around.watch.lookAgain(around.now)
+    around.watch.probeAgain(around.now)
     around.pass(1_000, 'silent')
     const [after] = around.watch.observed
     assert.deepEqual([before?.observer, after?.observer], [1, 2])

@@ -17,11 +17,11 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, before, beforeEach, describe, it } from 'node:test'
-import type { Trouble } from '../../../src/core/event.ts'
+import type { ProblemReport } from '../../../src/core/event.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import { keepNetwork } from '../../../src/features/cni/kept-network.ts'
 import { versions } from '../../../src/features/cni/wire/netconf.ts'
-import type { Door } from '../../../src/ports/listener.ts'
+import type { Listener } from '../../../src/ports/listener.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 import { until } from './office.ts'
@@ -34,8 +34,8 @@ let conflist: string
 let binary: string
 let view: AgentView
 let clock: ManualClock
-let troubles: Trouble[]
-let kept: Door | undefined
+let reports: ProblemReport[]
+let kept: Listener | undefined
 
 before(requireNative)
 beforeEach(() => {
@@ -48,7 +48,7 @@ beforeEach(() => {
   for (const name of ['bridge', 'portmap', 'bandwidth']) fakePlugin(binDir, name, versions)
   view = { ...healthyView(), uplink: 'lo' }
   clock = new ManualClock()
-  troubles = []
+  reports = []
 })
 afterEach(async () => {
   await kept?.close()
@@ -64,7 +64,7 @@ async function begin(): Promise<void> {
     places: { binDir, confDir, cniSocket: undefined },
     operator: { view: () => view },
     clock,
-    tell: (trouble) => troubles.push(trouble),
+    tell: (report) => reports.push(report),
   })
   await looked()
 }
@@ -74,7 +74,7 @@ async function pass(ms: number): Promise<void> {
   await looked()
 }
 
-const codes = () => troubles.map(({ code, active }) => `${code} ${active ? 'begins' : 'ends'}`)
+const codes = () => reports.map(({ code, active }) => `${code} ${active ? 'begins' : 'ends'}`)
 
 describe('the network that an agent keeps', () => {
   it('appears at most half a second after the node is in sync and its subnet confirmed', async () => {
@@ -92,7 +92,7 @@ describe('the network that an agent keeps', () => {
     assert.equal(statSync(conflist).mode & 0o777, 0o644)
     assert.equal(statSync(binary).mode & 0o777, 0o755)
     assert.deepEqual(readdirSync(confDir), ['10-starling.conflist'])
-    assert.deepEqual(troubles, [])
+    assert.deepEqual(reports, [])
   })
 
   it('does not appear if containers could not reach others', async () => {
@@ -151,8 +151,8 @@ describe('the network that an agent keeps', () => {
   it('is a problem with its cause until it can be written', async () => {
     writeFileSync(confDir, '')
     await begin()
-    assert.equal(troubles[0]?.subject, confDir)
-    assert.match(troubles[0]?.reason ?? '', /^E(EXIST|NOTDIR)/)
+    assert.equal(reports[0]?.subject, confDir)
+    assert.match(reports[0]?.reason ?? '', /^E(EXIST|NOTDIR)/)
     await pass(30_000)
     assert.deepEqual(codes(), ['network-unwritten begins'], 'it is told once')
     rmSync(confDir)
@@ -167,12 +167,12 @@ describe('the network that an agent keeps', () => {
     writeFileSync(conflist, other)
     await begin()
     assert.equal(readFileSync(conflist, 'utf8'), other)
-    assert.match(troubles[0]?.reason ?? '', /is not a network of starling's: rename or remove it/)
+    assert.match(reports[0]?.reason ?? '', /is not a network of starling's: rename or remove it/)
     rmSync(conflist)
     const first = join(confDir, '05-first.conflist')
     writeFileSync(first, other)
     await pass(30_000)
-    assert.deepEqual([troubles.at(-1)?.code, troubles.at(-1)?.reason], ['network-preceded', first])
+    assert.deepEqual([reports.at(-1)?.code, reports.at(-1)?.reason], ['network-preceded', first])
     rmSync(first)
     await pass(30_000)
     assert.equal(codes().at(-1), 'network-preceded ends')

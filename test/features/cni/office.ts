@@ -14,8 +14,8 @@ import type { Lease, LeaseChange } from '../../../src/core/addresses/lease.ts'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
 import { Context } from '../../../src/core/step/context.ts'
-import { openCniDoor } from '../../../src/features/cni/listener.ts'
-import type { Door } from '../../../src/ports/listener.ts'
+import { listenForCni } from '../../../src/features/cni/listener.ts'
+import type { Listener } from '../../../src/ports/listener.ts'
 import type { Operator } from '../../../src/ports/operator.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 import { configOf, nodeOf, prefixOf } from '../../core/specimens.ts'
@@ -43,10 +43,10 @@ export class Office {
   diskError = ''
   #context = this.#open()
   #ipam = this.#make()
-  #underWay: readonly LeaseChange[] | undefined
+  #pending: readonly LeaseChange[] | undefined
   #nextId = 1
   readonly #waiting = new Map<number, (result: CommandResult) => void>()
-  #door: Door | undefined
+  #door: Listener | undefined
 
   readonly #operator: Operator = {
     view: () => ({ ...healthyView(), ipam: this.#ipam.view(), problems: this.#context.problems() }),
@@ -67,7 +67,7 @@ export class Office {
   }
 
   async open(): Promise<void> {
-    this.#door = await openCniDoor({
+    this.#door = await listenForCni({
       operator: this.#operator,
       containers: hostContainers,
       clock: this.clock,
@@ -86,7 +86,7 @@ export class Office {
   /** Ends the process at once. What the disk has not written is lost. */
   async crash(): Promise<void> {
     await this.close()
-    this.#underWay = undefined
+    this.#pending = undefined
     this.#waiting.clear()
     this.#context = this.#open()
     this.#ipam = this.#make()
@@ -167,16 +167,16 @@ export class Office {
 
   #perform(): void {
     for (;;) {
-      if (this.#underWay && !this.isHeld) {
-        if (this.diskError === '') this.table.apply(this.#underWay)
-        this.#underWay = undefined
+      if (this.#pending && !this.isHeld) {
+        if (this.diskError === '') this.table.apply(this.#pending)
+        this.#pending = undefined
         this.#ipam.persisted(this.diskError)
       }
       this.#ipam.flush()
       const effects = this.#context.takeEffects()
       if (effects.length === 0) return
       for (const effect of effects) {
-        if (effect.type === 'persist-leases') this.#underWay = effect.changes
+        if (effect.type === 'persist-leases') this.#pending = effect.changes
         else if (effect.type === 'reply') {
           this.#waiting.get(effect.id)?.(effect.result)
           this.#waiting.delete(effect.id)

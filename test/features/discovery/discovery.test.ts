@@ -44,10 +44,10 @@ class Node {
     return (all.at(-1)?.neighbours ?? []).map(({ port }) => port).sort()
   }
 
-  get troubles(): string[] {
+  get reports(): string[] {
     return this.events.flatMap((event) =>
-      event.type === 'trouble-reported'
-        ? `${event.trouble.active ? '' : 'over: '}${event.trouble.subject}: ${event.trouble.reason}`
+      event.type === 'problem-reported'
+        ? `${event.report.active ? '' : 'over: '}${event.report.subject}: ${event.report.reason}`
         : [],
     )
   }
@@ -152,10 +152,10 @@ describe('what others send on the LAN', () => {
     const node = new Node(on, clock, 1)
     for (let count = 0; count < 251; count += 1) on.say('10.0.1.2', randomBytes(40))
     assert.equal(on.listening, 0)
-    assert.deepEqual(node.troubles, ['eth0: more than 250 packets came in a second'])
+    assert.deepEqual(node.reports, ['eth0: more than 250 packets came in a second'])
     await clock.advance(12_000)
     assert.equal(on.listening, 1)
-    assert.match(node.troubles.at(-1) ?? '', /^over: /)
+    assert.match(node.reports.at(-1) ?? '', /^over: /)
     on.say('10.0.1.3', said(7003))
     assert.deepEqual(node.heard, [7003])
   })
@@ -196,11 +196,11 @@ describe('an uplink', () => {
     on.refuses = 'bind EADDRINUSE'
     const node = new Node(on, clock, 1)
     await clock.advance(1_000)
-    assert.deepEqual(node.troubles, ['eth0: bind EADDRINUSE'])
+    assert.deepEqual(node.reports, ['eth0: bind EADDRINUSE'])
     on.refuses = ''
     await clock.advance(15_000)
     assert.equal(on.listening, 1)
-    assert.deepEqual(node.troubles.slice(1), ['over: eth0: bind EADDRINUSE'])
+    assert.deepEqual(node.reports.slice(1), ['over: eth0: bind EADDRINUSE'])
   })
 
   it('is used before a newcomer claims alone, even while the kernel still tests its address', async () => {

@@ -9,11 +9,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, afterEach, beforeEach, describe, test } from 'node:test'
 import { listenOnSocket } from '../../../src/adapters/api/socket.ts'
-import type { Trouble } from '../../../src/core/event.ts'
+import type { ProblemReport } from '../../../src/core/event.ts'
 import { address } from '../../../src/core/ip/address.ts'
-import { openDockerDoor } from '../../../src/features/docker/listener.ts'
+import { listenForDocker } from '../../../src/features/docker/listener.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
-import type { Door } from '../../../src/ports/listener.ts'
+import type { Listener } from '../../../src/ports/listener.ts'
 import { prefixOf, realClock } from '../../cli/fake-agent.ts'
 import { FakeOperator } from './fake-operator.ts'
 
@@ -29,8 +29,8 @@ const macOption = (value: string) => ({ 'com.docker.network.endpoint.macaddress'
 let socket = ''
 let sockets = 0
 let operator: FakeOperator
-let door: Door | undefined
-const troubles: Trouble[] = []
+let listener: Listener | undefined
+const reports: ProblemReport[] = []
 /** Nobody answers for these addresses. */
 const silent = new Set<string>()
 
@@ -38,19 +38,19 @@ beforeEach(() => {
   sockets += 1
   socket = join(directory, `${sockets}`, 'plugins', 'starling.sock')
   operator = new FakeOperator(prefixOf(pool), prefixOf(pool6))
-  troubles.length = 0
+  reports.length = 0
   silent.clear()
 })
-afterEach(() => door?.close())
+afterEach(() => listener?.close())
 
 async function open(clock: Clock = realClock): Promise<void> {
-  door = await openDockerDoor({
+  listener = await listenForDocker({
     listen: (server) => listenOnSocket(server, socket, '--docker-plugin'),
     operator,
     silent: async (questions) =>
       questions.map(({ address }) => address).filter(({ text }) => silent.has(text)),
     clock,
-    tell: (trouble) => troubles.push(trouble),
+    tell: (report) => reports.push(report),
   })
 }
 
@@ -279,7 +279,7 @@ describe('the driver', () => {
     })
     const answer = requestAddress(macOption(mac))
     await asked
-    const closed = door?.close()
+    const closed = listener?.close()
     resolve()
     assert.equal((await answer).Address, '172.16.8.2/22')
     await closed
@@ -350,10 +350,10 @@ describe('the door', () => {
     await open()
     assert.equal(statSync(socket).mode & 0o777, 0o660)
     assert.deepEqual(
-      troubles.map(({ active }) => active),
+      reports.map(({ active }) => active),
       [false],
     )
-    await door?.close()
+    await listener?.close()
     assert.ok(!existsSync(socket))
   })
 
@@ -369,15 +369,15 @@ describe('the door', () => {
     const { promise: opened, resolve } = Promise.withResolvers<void>()
     mkdirSync(join(directory, `${sockets}`))
     writeFileSync(join(socket, '..'), '')
-    const push = troubles.push.bind(troubles)
-    troubles.push = (...told) => {
+    const push = reports.push.bind(reports)
+    reports.push = (...told) => {
       if (told.some(({ active }) => !active)) resolve()
       return push(...told)
     }
     await open(clock)
-    assert.equal(troubles.length, 1)
-    assert.deepEqual([troubles[0]?.code, troubles[0]?.active], ['door-shut', true])
-    assert.match(troubles[0]?.reason ?? '', /plugins\/starling\.sock.*: set --docker-plugin/)
+    assert.equal(reports.length, 1)
+    assert.deepEqual([reports[0]?.code, reports[0]?.active], ['door-shut', true])
+    assert.match(reports[0]?.reason ?? '', /plugins\/starling\.sock.*: set --docker-plugin/)
     rmSync(join(socket, '..'))
     tryAgain()
     await opened
@@ -397,7 +397,7 @@ describe('the door', () => {
     await open()
     const cutOff = refused('RequestPool', { Pool: pool }, /start the container again/)
     await post('Plugin.Activate')
-    await door?.close()
+    await listener?.close()
     await cutOff
   })
 

@@ -11,7 +11,7 @@ import type { Note } from '../../../src/core/note.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import { metrics, serveMetrics } from '../../../src/features/metrics/server.ts'
 import { addDuration, noDurations } from '../../../src/ports/durations.ts'
-import type { Door } from '../../../src/ports/listener.ts'
+import type { Listener } from '../../../src/ports/listener.ts'
 import { count, noTraffic } from '../../../src/ports/traffic.ts'
 import { freePort } from '../../adapters/free-port.ts'
 import { healthyView, prefixOf, troubledView } from '../../cli/fake-agent.ts'
@@ -20,7 +20,7 @@ import { clusterView } from '../page/cluster-view.ts'
 const hostile = 'h3"} 1\nevil_total{a="\u001b[31m'
 
 let port = 0
-let door: Door
+let door: Listener
 let view: AgentView
 let kernelWaitMs: number | undefined
 let now = 1_000

@@ -12,7 +12,7 @@ import type { Liveness } from '../../../src/core/liveness/observations.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { AgentView, RouteView } from '../../../src/core/view.ts'
 import { openPage } from '../../../src/features/page/server.ts'
-import { boardOf } from '../../../src/features/page/snapshot.ts'
+import { snapshotOf } from '../../../src/features/page/snapshot.ts'
 import { addressOf, namesView, realClock } from '../../cli/fake-agent.ts'
 import { launchBrowser } from './browser.ts'
 import { clusterView, defaultPool, idOf } from './cluster-view.ts'
@@ -69,10 +69,10 @@ function troubled(view: AgentView): AgentView {
   }
 }
 
-async function show(view: AgentView, look: () => Promise<void>): Promise<void> {
+async function show(view: AgentView, refresh: () => Promise<void>): Promise<void> {
   const page = await openPage({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
-    follow: () => () => boardOf(view, { links, inabilities: [] }),
+    follow: () => () => snapshotOf(view, { links, inabilities: [] }),
     event: ({ note, timeMs }) => eventMessage(note, timeMs, 0),
     recent: () => notes.map((note) => ({ note, timeMs: Date.now() })),
     watch: () => () => undefined,
@@ -83,7 +83,7 @@ async function show(view: AgentView, look: () => Promise<void>): Promise<void> {
     failed: (thrown) => console.error(thrown),
   })
   try {
-    await look()
+    await refresh()
   } finally {
     await page.close()
   }

@@ -6,16 +6,16 @@ import { after, before, describe, test } from 'node:test'
 import { gunzipSync } from 'node:zlib'
 import { explainPrefix } from '../../../src/adapters/api/explain-node.ts'
 import { openPage, type PageOptions } from '../../../src/features/page/server.ts'
-import { boardOf } from '../../../src/features/page/snapshot.ts'
+import { snapshotOf } from '../../../src/features/page/snapshot.ts'
 import { viewersMax } from '../../../src/features/page/viewers.ts'
-import type { Door } from '../../../src/ports/listener.ts'
+import type { Listener } from '../../../src/ports/listener.ts'
 import { freePort } from '../../adapters/free-port.ts'
 import { realClock } from '../../cli/fake-agent.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 import { clusterView } from './cluster-view.ts'
 
 let port = 0
-let page: Door
+let page: Listener
 const view = clusterView({ nodes: 3 })
 const failures: unknown[] = []
 
@@ -27,7 +27,7 @@ after(() => page.close())
 
 const optionsAt = (at: number): PageOptions => ({
   endpoint: { host: '127.0.0.1', port: at, names: [], tls: undefined },
-  follow: () => () => boardOf(view, { links: new Map(), inabilities: [] }),
+  follow: () => () => snapshotOf(view, { links: new Map(), inabilities: [] }),
   event: ({ note: { code } }) => ({ code }),
   recent: () => [],
   watch: () => () => undefined,
@@ -134,7 +134,7 @@ describe('the stream', () => {
     const [first] = streams
     assert.ok(first)
     assert.equal(first.headers['content-type'], 'text/event-stream; charset=utf-8')
-    await seen(first, /event: board\ndata: .*"172\.16\.4\.0\/22".*\n\n/)
+    await seen(first, /event: snapshot\ndata: .*"172\.16\.4\.0\/22".*\n\n/)
     const refused = await ask('/api/watch')
     assert.match(String(refused.body), /^event: refused\ndata: .*8 viewers/)
     for (const stream of streams) stream.destroy()

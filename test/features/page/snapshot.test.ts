@@ -11,13 +11,13 @@ import {
   type Shown,
 } from '../../../src/features/page/browser/snapshot.ts'
 import {
-  boardText,
   changes,
   printableText,
-  wholeBoard,
+  snapshotText,
+  wholeSnapshot,
 } from '../../../src/features/page/changes.ts'
 import { placeIn, poolMessage } from '../../../src/features/page/pool-map.ts'
-import { boardOf } from '../../../src/features/page/snapshot.ts'
+import { snapshotOf } from '../../../src/features/page/snapshot.ts'
 import { verdictOf } from '../../../src/messages/status/verdict.ts'
 import { addressOf, namesView, nodeB, prefixOf } from '../../cli/fake-agent.ts'
 import { clusterView, defaultPool } from './cluster-view.ts'
@@ -25,9 +25,9 @@ import { clusterView, defaultPool } from './cluster-view.ts'
 type View = ReturnType<typeof clusterView>
 
 const textOf = (view: View) =>
-  boardText(boardOf(view, { links: new Map([[1, 'eth0']]), inabilities: [] }))
+  snapshotText(snapshotOf(view, { links: new Map([[1, 'eth0']]), inabilities: [] }))
 const parsed = (json: string | undefined): Change => JSON.parse(json ?? '{}') as Change
-const pageOf = (view: View): Shown => changed(nothing, parsed(wholeBoard(textOf(view))))
+const pageOf = (view: View): Shown => changed(nothing, parsed(wholeSnapshot(textOf(view))))
 /** The cells of the first pool. */
 const cellsIn = (page: Shown) => cellsOf(0, { ...page, pools: page.head?.pools ?? [] })
 
@@ -99,11 +99,11 @@ describe('changes', () => {
 
 test('contain no names with characters that move the cursor, reverse the text or hide a part', () => {
   const hostile = 'a\u0007b\u202ec\u2028d\u0085e\u200bf\\u0041\\ng\n"h'
-  const board = pageOf(clusterView({ nodes: 2, name: () => hostile }))
-  const [node] = board.lists.nodes.values()
+  const snapshot = pageOf(clusterView({ nodes: 2, name: () => hostile }))
+  const [node] = snapshot.lists.nodes.values()
   const shown = 'a?b?c?d?e?f\\u0041\\ng?"h'
   assert.equal(node?.name, shown)
-  assert.equal(board.head?.name, shown)
+  assert.equal(snapshot.head?.name, shown)
   assert.deepEqual(JSON.parse(printableText({ name: hostile })), { name: shown })
 })
 

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { EventEmitter } from 'node:events'
 import { beforeEach, describe, test } from 'node:test'
 import type { Note } from '../../../src/core/note.ts'
-import type { Board } from '../../../src/features/page/changes.ts'
+import type { Snapshot } from '../../../src/features/page/changes.ts'
 import { PageStream } from '../../../src/features/page/stream.ts'
 import { type Stream, viewersMax, waitingBytesMax } from '../../../src/features/page/viewers.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
@@ -39,9 +39,9 @@ class Viewer extends EventEmitter {
 }
 
 let clock: ManualClock
-let board: Board
+let snapshot: Snapshot
 let asked: number
-/** How long it takes to create a board. */
+/** How long it takes to create a snapshot. */
 let costMs: number
 let failures: unknown[]
 let note: (note: Note) => void
@@ -50,7 +50,7 @@ let stream: PageStream
 
 beforeEach(() => {
   clock = new ManualClock()
-  board = boardWith('calm')
+  snapshot = boardWith('calm')
   asked = 0
   costMs = 0
   failures = []
@@ -59,7 +59,7 @@ beforeEach(() => {
     follow: () => () => {
       asked += 1
       clock.pass(costMs)
-      return board
+      return snapshot
     },
     event: ({ note: { code } }) => ({ code }),
     recent: (count) => noted.slice(-count).map((each) => ({ note: each, timeMs: 0 })),
@@ -76,7 +76,7 @@ beforeEach(() => {
   })
 })
 
-const boardWith = (text: string): Board => ({
+const boardWith = (text: string): Snapshot => ({
   head: { phase: 'in-sync' },
   lists: { nodes: new Map([['a', { text }]]) },
 })
@@ -89,8 +89,8 @@ function join(viewer = new Viewer()): Viewer {
 describe('a viewer', () => {
   test('gets everything first, and then changes at most once a second', () => {
     const viewer = join()
-    assert.deepEqual(viewer.names(), ['beat', 'board', 'events'])
-    board = boardWith('odd')
+    assert.deepEqual(viewer.names(), ['beat', 'snapshot', 'events'])
+    snapshot = boardWith('odd')
     clock.pass(999)
     assert.deepEqual(viewer.names(), [])
     clock.pass(1)
@@ -104,7 +104,7 @@ describe('a viewer', () => {
 
   test('gets the same as the others if it comes later', () => {
     join()
-    board = boardWith('odd')
+    snapshot = boardWith('odd')
     clock.pass(1_000)
     const later = join()
     assert.match(later.got[1] ?? '', /"odd"/)
@@ -178,10 +178,10 @@ describe('a slow viewer', () => {
     slow.isStuck = true
     for (let index = 0; !slow.destroyed; index += 1) {
       assert.ok(slow.writableLength <= waitingBytesMax + 200_000, `${slow.writableLength}`)
-      board = boardWith(`${index}`.padEnd(100_000, 'x'))
+      snapshot = boardWith(`${index}`.padEnd(100_000, 'x'))
       clock.pass(1_000)
     }
-    board = boardWith('after')
+    snapshot = boardWith('after')
     quick.names()
     clock.pass(1_000)
     assert.match(quick.got.join(''), /"after"/)
@@ -189,11 +189,11 @@ describe('a slow viewer', () => {
   })
 
   test('has time for the first message, however large it is', () => {
-    board = boardWith('x'.repeat(2 * waitingBytesMax))
+    snapshot = boardWith('x'.repeat(2 * waitingBytesMax))
     const slow = new Viewer()
     slow.isStuck = true
     join(slow)
-    board = boardWith('calm')
+    snapshot = boardWith('calm')
     clock.pass(1_000)
     assert.equal(slow.destroyed, false)
   })
@@ -211,7 +211,7 @@ describe('a slow viewer', () => {
 
 test('a board that fails ends the viewers, but not the agent', () => {
   const viewer = join()
-  board = { head: { size: 1n }, lists: {} }
+  snapshot = { head: { size: 1n }, lists: {} }
   clock.pass(1_000)
   assert.equal(viewer.destroyed, true)
   assert.equal(failures.length, 1)

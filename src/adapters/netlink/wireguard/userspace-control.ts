@@ -39,10 +39,10 @@ export class UserspaceControl implements WireguardControl {
       timeout: patienceMs,
     })
     try {
-      const [[exitCode], said] = await Promise.all([once(child, 'exit'), text(child.stdout)])
+      const [[exitCode], output] = await Promise.all([once(child, 'exit'), text(child.stdout)])
       if (exitCode === 0) return true
       throw new Error(
-        `wireguard-go: ${said.trim().replace(/^.*\d\d:\d\d:\d\d /s, '') || `exit code ${exitCode}`}`,
+        `wireguard-go: ${output.trim().replace(/^.*\d\d:\d\d:\d\d /s, '') || `exit code ${exitCode}`}`,
       )
     } catch (thrown) {
       if (codeOf(thrown) === 'ENOENT') return false

@@ -114,10 +114,10 @@ function routeStep(facts: HostFacts): Step {
     )
   }
   if (ahead.isDown) {
-    const mend = ends.to
+    const fix = ends.to
       ? 'attach a container, or set the link up: ip link, bridge link'
       : 'plug the cable in, or set the link up: ip link'
-    return step('route', 'wrong', `${ahead.route}: its link is down`, mend)
+    return step('route', 'wrong', `${ahead.route}: its link is down`, fix)
   }
   if (ends.to && subnet !== '' && ahead.type === 'gateway') {
     const message = `packets for its own subnet leave this host: ${ahead.route}`

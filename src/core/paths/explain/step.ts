@@ -26,12 +26,12 @@ export const step = (
   code: Step['code'],
   verdict: StepVerdict,
   message: string,
-  mend = '',
+  fix = '',
 ): Step => ({
   code,
   verdict,
   message,
-  mend,
+  mend: fix,
 })
 
 /** One host's findings for one direction. */

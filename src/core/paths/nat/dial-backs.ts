@@ -56,7 +56,7 @@ export class DialBacks {
   /** Called when a node connects, and when its record changes. */
   met(peer: NodeId): void {
     const record = this.#world.records.record(peer)
-    if (!record || this.#dials.has(peer) || !this.#isInDoubt(record)) return
+    if (!record || this.#dials.has(peer) || !this.#isUncertain(record)) return
     const dials = { answeredAt: 0, misses: 0, hasPassed: false }
     this.#dials.set(peer, dials)
     this.#dial(record, dials)
@@ -93,7 +93,8 @@ export class DialBacks {
       const record = this.#world.records.record(peer)
       const dueAt = isHasty ? at : Math.max(at, this.#mayRepeatAt)
       if (dueAt > now) this.#timer.dueBy(dueAt)
-      else if (!record || (dials.misses === 0 && !this.#isInDoubt(record))) this.#dials.delete(peer)
+      else if (!record || (dials.misses === 0 && !this.#isUncertain(record)))
+        this.#dials.delete(peer)
       else {
         if (!isHasty) this.#mayRepeatAt = now + spacingMs
         this.#dial(record, dials)
@@ -115,7 +116,7 @@ export class DialBacks {
     this.#context.emit({ type: 'dial-back', peer: record.origin, addresses: dialAddresses(record) })
   }
 
-  #isInDoubt(record: NodeRecord): boolean {
+  #isUncertain(record: NodeRecord): boolean {
     const { peers, own, isOnNetwork } = this.#world
     const from = peers.ipOf(record.origin)
     if (!from || !record.paths || record.paths.publicAddresses.length > 0) return false

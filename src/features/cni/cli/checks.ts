@@ -37,7 +37,7 @@ export const checks: readonly Check<CniFacts>[] = [
     group: 'containers',
     wrong:
       'Another network comes first, and most runtimes use only the first; a file is not JSON; or the network that the agent should write is missing.',
-    mend: 'Rename the file of the other network; correct the file; or `starling cni install`.',
+    fix: 'Rename the file of the other network; correct the file; or `starling cni install`.',
     judge: (facts) =>
       judged(facts.cni, 'CNI networks', ({ files, ours, unread }) => [
         ...unread.map(({ path, why }) =>
@@ -51,7 +51,7 @@ export const checks: readonly Check<CniFacts>[] = [
     group: 'containers',
     wrong:
       'There is a network of starling, but its plugins are missing, have no CNI version in common, or belong to another version of starling.',
-    mend: 'Install containernetworking-plugins, then `starling cni install`.',
+    fix: 'Install containernetworking-plugins, then `starling cni install`.',
     judge: ({ cni, cniConfDir }) =>
       judged(cni, 'CNI plugins', ({ ours, versions, lack, plugin }) => {
         if (ours.length === 0 && cniConfDir === '') return []

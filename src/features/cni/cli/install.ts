@@ -48,8 +48,8 @@ export async function install(options: InstallOptions): Promise<number> {
   return withAgent(options, async (agent) => {
     const { bridge, uplink, dns } = await statusOf(agent)
     if (bridge === '') {
-      const mend = 'start it without --bridge none'
-      return fail(options, 'no-bridge', `the agent manages no bridge: ${mend}`)
+      const fix = 'start it without --bridge none'
+      return fail(options, 'no-bridge', `the agent manages no bridge: ${fix}`)
     }
     return telling(options, async () => {
       const { binDir, confDir, network: networks } = options

@@ -19,18 +19,18 @@ const askedMax = 16
 export function askedAddresses(json: JsonObject, given: Arguments): readonly Asked[] | Failure {
   const runtime = asObject(json.runtimeConfig)
   const args = asObject(asObject(json.args)?.cni)
-  const ways: readonly (readonly [string, unknown])[] = [
+  const sources: readonly (readonly [string, unknown])[] = [
     ['runtimeConfig.ips', runtime?.ips],
     ['args.cni.ips', args?.ips],
     ['CNI_ARGS IP', given.get('IP')],
     [`the annotation ${annotation}`, asObject(runtime?.[annotations])?.[annotation]],
   ]
   const found = new Map<string, Asked>()
-  for (const [way, value] of ways) {
+  for (const [source, value] of sources) {
     const wrong = (what: unknown) =>
       new Failure(
-        way.startsWith('CNI_ARGS') ? 'environment' : 'config',
-        `${way}: ${quoted(what)} is no address`,
+        source.startsWith('CNI_ARGS') ? 'environment' : 'config',
+        `${source}: ${quoted(what)} is no address`,
       )
     const texts = textsIn(value)
     if (!texts) return wrong(value)

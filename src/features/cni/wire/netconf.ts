@@ -97,8 +97,8 @@ const instead = new Map<string, string>([
 function unsupportedIn(ipam: JsonObject): Failure | undefined {
   const key = foreign.find((each) => ipam[each] !== undefined)
   if (!key) return undefined
-  const mend = instead.get(key) ?? "addresses are those of this host's subnet"
-  const message = `ipam.${key} ${quoted(ipam[key])} is not supported by starling-ipam: ${mend}`
+  const fix = instead.get(key) ?? "addresses are those of this host's subnet"
+  const message = `ipam.${key} ${quoted(ipam[key])} is not supported by starling-ipam: ${fix}`
   return new Failure('unsupportedField', message)
 }
 

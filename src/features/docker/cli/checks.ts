@@ -18,7 +18,7 @@ export const checks: readonly Check[] = ofFirewall([
     code: 'docker-raw',
     wrong:
       'Docker 28.2 and later drops packets to containers that arrive on another interface than their bridge.',
-    mend: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
+    fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
     judge: (facts) =>
       judgeDocker(facts, "to containers' addresses", ({ saved }, { bridge, subnets }) =>
         rulesOf(saved, 'raw')
@@ -34,7 +34,7 @@ export const checks: readonly Check[] = ofFirewall([
   {
     code: 'docker-filter',
     wrong: 'Docker 28 and later drops packets to ports that it does not publish.',
-    mend: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
+    fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
     judge: (facts) =>
       judgeDocker(facts, 'to ports that it does not publish', ({ saved }, { bridge }) =>
         rulesOf(saved, 'filter')
@@ -52,7 +52,7 @@ export const checks: readonly Check[] = ofFirewall([
   {
     code: 'docker-nft',
     wrong: 'Docker with `--firewall-backend=nftables` drops packets to containers.',
-    mend: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
+    fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
     judge: judgeNft,
   },
 ])
@@ -75,11 +75,11 @@ function judgeNft({ forwarding, setup: { bridge } }: Facts): Findings {
         ].flat()
       })
     if (dropping.length === 0) return ok("Docker's nftables rules drop nothing for the bridge")
-    return fail(`Docker drops packets to containers: ${listed([...new Set(dropping)])}`, anewMend)
+    return fail(`Docker drops packets to containers: ${listed([...new Set(dropping)])}`, anewFix)
   })
 }
 
-const anewMend =
+const anewFix =
   'create the network again: docker network rm NAME; starling docker network NAME (it sets gateway_mode_ipv4=nat-unprotected)'
 
 interface Ours {
@@ -97,7 +97,7 @@ function judgeDocker(
     const found = all.flatMap((flavour) => find(flavour, { bridge: setup.bridge, subnets }))
     if (found.length === 0) return ok(`Docker drops no packets ${what}`)
     const rules = counted(found.length, 'rule')
-    return fail(`Docker drops packets ${what} (${rules}: ${found[0]})`, anewMend)
+    return fail(`Docker drops packets ${what} (${rules}: ${found[0]})`, anewFix)
   })
 }
 

@@ -3,7 +3,7 @@
 import { bitsOf } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
 import type { PoolMessage } from '../pool-map.ts'
-import type { BoardLists, ExcludedMessage, PlacedClaim } from '../snapshot.ts'
+import type { ExcludedMessage, PlacedClaim, SnapshotLists } from '../snapshot.ts'
 import type { Shown } from './snapshot.ts'
 
 /** The most severe first. A cell for several subnets shows the first state that applies. */
@@ -38,7 +38,7 @@ export function cellsOf(
     former,
   }: Pick<Shown, 'former'> & {
     readonly pools: readonly PoolMessage[]
-    readonly lists: Pick<BoardLists, 'nodes' | 'claims' | 'excluded'>
+    readonly lists: Pick<SnapshotLists, 'nodes' | 'claims' | 'excluded'>
   },
 ): readonly Cell[] {
   const message = pools[pool]
@@ -89,7 +89,7 @@ export const stateWords: Readonly<Record<CellState, string>> = {
 
 function stateOf(
   { node, own, state }: PlacedClaim,
-  { nodes }: Pick<BoardLists, 'nodes'>,
+  { nodes }: Pick<SnapshotLists, 'nodes'>,
 ): CellState {
   const holder = nodes.get(node)
   const liveness = own ? 'alive' : (holder?.liveness ?? 'alive')

@@ -59,7 +59,11 @@ export function Events() {
   )
 }
 
-function Event({ event: { time, level, code, message, mend } }: { readonly event: ShownEvent }) {
+function Event({
+  event: { time, level, code, message, mend: fix },
+}: {
+  readonly event: ShownEvent
+}) {
   return (
     <p class={`event ${level}`}>
       <time class="mono" dateTime={time}>
@@ -68,7 +72,7 @@ function Event({ event: { time, level, code, message, mend } }: { readonly event
       <b>{level}</b>
       <span>
         {message} <small class="mono">{code}</small>
-        {mend !== '' && <span class="mend">{mend}</span>}
+        {fix !== '' && <span class="fix">{fix}</span>}
       </span>
     </p>
   )

@@ -34,16 +34,16 @@ export function explain(of: string): void {
 }
 
 export function followAddressBar(): void {
-  const look = (): void => {
+  const refresh = (): void => {
     const of = decoded(location.hash.slice(1))
     if (of !== '') void ask(of)
   }
-  addEventListener('hashchange', look)
-  // Nodes are only known once the board has arrived.
+  addEventListener('hashchange', refresh)
+  // Nodes are only known once the snapshot has arrived.
   const stop = shown.subscribe(({ head }) => {
     if (!head) return
     queueMicrotask(() => stop())
-    look()
+    refresh()
   })
 }
 

@@ -1,8 +1,8 @@
-/** Receives the agent's event stream and keeps the board and the state of the connection. */
+/** Receives the agent's event stream and keeps the snapshot and the state of the connection. */
 
 import { computed, signal } from '@preact/signals'
 import type { PoolMessage } from '../pool-map.ts'
-import type { BoardEvent } from '../snapshot.ts'
+import type { SnapshotEvent } from '../snapshot.ts'
 import { type Change, changed, type Events, nothing, type Shown } from './snapshot.ts'
 
 export const shown = signal<Shown>(nothing)
@@ -26,7 +26,7 @@ export type Link =
   | { readonly state: 'refused'; readonly problem: string }
 export const link = signal<Link>({ state: 'connecting' })
 
-export interface ShownEvent extends BoardEvent {
+export interface ShownEvent extends SnapshotEvent {
   readonly number: number
 }
 /** The latest comes last. */
@@ -83,7 +83,7 @@ function connect(): void {
     aheadMs = nowMs - Date.now()
     agentNow.value = nowMs
   })
-  on<Change>('board', (all) => {
+  on<Change>('snapshot', (all) => {
     shown.value = { ...changed(nothing, all), former: former.value }
     link.value = { state: 'live' }
     // The agent sends the recent events again.

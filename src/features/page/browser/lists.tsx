@@ -191,12 +191,12 @@ const routeColumns: readonly Column<RouteMessage>[] = [
   { title: 'Path', class: 'path', cell: ({ path }) => (path ? <Path path={path} /> : '–') },
   {
     title: 'State',
-    cell: ({ state, reason, mend }) => (
+    cell: ({ state, reason, mend: fix }) => (
       <span
         class={`state ${state === 'installed' ? 'quiet' : state === 'missing' ? 'warn' : 'bad'}`}
       >
         {routeStateText(state)}
-        {reason !== '' && <small>{` ${reason}${mend === '' ? '' : ` → ${mend}`}`}</small>}
+        {reason !== '' && <small>{` ${reason}${fix === '' ? '' : ` → ${fix}`}`}</small>}
       </span>
     ),
   },

@@ -136,13 +136,13 @@ function Problems({ problems }: { readonly problems: readonly NestedProblem[] })
       {starts.map((start, at) => {
         const [problem, ...under] = problems.slice(start, starts[at + 1])
         if (!problem) return null
-        const { code, level, message, mend } = problem
+        const { code, level, message, mend: fix } = problem
         return (
           <li key={start} class={level}>
             <b>{level === 'error' ? 'error' : level === 'warn' ? 'warning' : 'note'}</b>
             <div>
               {message} <small class="mono">{code}</small>
-              {depth === 0 && mend !== '' && <span class="mend">{mend}</span>}
+              {depth === 0 && fix !== '' && <span class="fix">{fix}</span>}
               <Problems problems={under} />
             </div>
           </li>
@@ -159,9 +159,9 @@ function Foot({ head: known }: { readonly head: HeadMessage }) {
         {`starling ${known.software}, ${known.phase}, up ${durationText(agentNow.value - known.bootedAtMs)}, incarnation ${known.incarnation}, ${counted(known.tombstones, 'tombstone')}, digest `}
         <span class="mono">{known.digest.slice(0, 16)}</span>
       </p>
-      {known.inabilities.map(({ code, message, mend }) => (
+      {known.inabilities.map(({ code, message, mend: fix }) => (
         <p key={code}>
-          {`Limits: ${message}`} <span class="mend">{mend}</span>
+          {`Limits: ${message}`} <span class="fix">{fix}</span>
         </p>
       ))}
     </footer>

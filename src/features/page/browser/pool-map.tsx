@@ -28,7 +28,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
   ).value
   const cursor = useSignal<number | undefined>(undefined)
   /** Text for screen readers. It follows the keyboard, but not the pointer. */
-  const said = useSignal('')
+  const caption = useSignal('')
   const { columns, rows } = extentOf(pool.cellBits)
   const canvas = useCanvas(cells, pool.cellBits)
   const describe = (at: number): string => {
@@ -44,13 +44,13 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
       const next = moved(event.key, { at, cells, bits: pool.cellBits })
       if (next === undefined) return
       cursor.value = next
-      said.value = describe(next)
+      caption.value = describe(next)
     }
     event.preventDefault()
   }
   const onFocus = (): void => {
     cursor.value ??= firstTaken(cells)
-    said.value = describe(cursor.value)
+    caption.value = describe(cursor.value)
   }
   const pointed = (event: MouseEvent): number | undefined => {
     const box = canvas.current?.getBoundingClientRect()
@@ -91,7 +91,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
         Arrow keys move, Page Up and Page Down jump between taken subnets, Enter explains.
       </p>
       <p class="unseen" role="status">
-        {said.value}
+        {caption.value}
       </p>
       <Legend cells={cells} />
     </div>

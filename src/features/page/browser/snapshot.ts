@@ -1,11 +1,11 @@
-/** Applies messages from the agent to the page's copy of the board. */
+/** Applies messages from the agent to the page's copy of the snapshot. */
 
-import type { BoardEvent, BoardLists, HeadMessage } from '../snapshot.ts'
+import type { HeadMessage, SnapshotEvent, SnapshotLists } from '../snapshot.ts'
 
 export interface Shown {
   /** Undefined until the first message. */
   readonly head: HeadMessage | undefined
-  readonly lists: BoardLists
+  readonly lists: SnapshotLists
   /** Names of the nodes whose claims ended while the page was open, by prefix. */
   readonly former: ReadonlyMap<string, string>
 }
@@ -14,8 +14,8 @@ export interface Shown {
 export interface Change {
   readonly head?: HeadMessage
   readonly lists: {
-    readonly [name in keyof BoardLists]?: {
-      readonly set: readonly (readonly [string, ValueOf<BoardLists[name]>])[]
+    readonly [name in keyof SnapshotLists]?: {
+      readonly set: readonly (readonly [string, ValueOf<SnapshotLists[name]>])[]
       readonly gone: readonly string[]
     }
   }
@@ -24,7 +24,7 @@ export interface Change {
 type ValueOf<M> = M extends ReadonlyMap<string, infer V> ? V : never
 
 export interface Events {
-  readonly events: readonly BoardEvent[]
+  readonly events: readonly SnapshotEvent[]
   readonly missed: number
 }
 
@@ -44,7 +44,7 @@ export const nothing: Shown = {
 /** Unchanged lists stay the same objects. */
 export function changed(before: Shown, { head = before.head, lists }: Change): Shown {
   const { nodes, claims, excluded, routes, leases, names } = before.lists
-  const after: BoardLists = {
+  const after: SnapshotLists = {
     nodes: merged(nodes, lists.nodes),
     claims: merged(claims, lists.claims),
     excluded: merged(excluded, lists.excluded),
@@ -69,7 +69,7 @@ function merged<V>(
 function formerAfter(
   { former, lists }: Shown,
   gone: readonly string[],
-  after: BoardLists,
+  after: SnapshotLists,
 ): ReadonlyMap<string, string> {
   if (after.claims === lists.claims) return former
   const next = new Map(former)

@@ -210,12 +210,12 @@ describe('a host on the path', () => {
       /converged/,
     ],
   ]
-  for (const [what, facts, code, verdict, message, mend] of cases) {
+  for (const [what, facts, code, verdict, message, fix] of cases) {
     it(`names ${what}`, () => {
       const found = wrong(facts)
       assert.deepEqual([found.code, found.verdict], [code, verdict])
       assert.match(found.message, message)
-      assert.match(found.mend, mend)
+      assert.match(found.mend, fix)
     })
   }
 

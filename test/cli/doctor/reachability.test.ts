@@ -5,9 +5,9 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { describe, test } from 'node:test'
 import { parseIpRoutes } from '../../../src/adapters/doctor/routes.ts'
-import type { Ways } from '../../../src/cli/doctor/check.ts'
+import type { Reachability } from '../../../src/cli/doctor/check.ts'
 import { uplinkBy } from '../../../src/cli/doctor/gather.ts'
-import { probeWays, sampled } from '../../../src/cli/doctor/ways.ts'
+import { probeGateways, sampled } from '../../../src/cli/doctor/reachability.ts'
 import { seedPlace } from '../../../src/config/seed.ts'
 import { agentFacts, route } from './facts.ts'
 
@@ -25,10 +25,10 @@ describe('a thousand gateways', () => {
     })),
     peers: [peer],
   }
-  const ask = async (port: number, all: boolean): Promise<Ways> => {
-    const ways = await probeWays(thousand, port, all)
-    assert.ok(typeof ways !== 'string')
-    return ways
+  const ask = async (port: number, all: boolean): Promise<Reachability> => {
+    const reachability = await probeGateways(thousand, port, all)
+    assert.ok(typeof reachability !== 'string')
+    return reachability
   }
 
   test('are checked through a sample of 64, unless all are wanted', async () => {
@@ -39,15 +39,19 @@ describe('a thousand gateways', () => {
     server.close()
     assert.deepEqual([some.probed.length, some.left], [64, 936])
     assert.deepEqual([all.probed.length, all.left], [1_000, 0])
-    const outcome = (name: string) => all.probed.find((way) => way.name === name)?.outcome
+    const outcome = (name: string) => all.probed.find((probe) => probe.name === name)?.outcome
     assert.deepEqual([outcome('h0'), outcome('h999')], ['answered', 'refused'])
   })
 
   test('are not checked for hosts that are down, or without an address to ask from', async () => {
     const down = { ...thousand, peers: [{ ...peer, liveness: 'host-down' }] }
-    assert.deepEqual(await probeWays(down, 1, true), { from: ['127.0.0.1'], probed: [], left: 0 })
+    assert.deepEqual(await probeGateways(down, 1, true), {
+      from: ['127.0.0.1'],
+      probed: [],
+      left: 0,
+    })
     const early = { ...thousand, status: { ...status, claims: [] } }
-    assert.match(String(await probeWays(early, 1, true)), /no confirmed subnet/)
+    assert.match(String(await probeGateways(early, 1, true)), /no confirmed subnet/)
   })
 
   test('are sampled evenly', () => {

@@ -5,16 +5,16 @@ import type { ClaimMessage } from '../../adapters/api/proto/starling.ts'
 import { inTurns, probe } from '../../adapters/host/probe.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
-import type { AgentFacts, Way, Ways } from './check.ts'
+import type { AgentFacts, GatewayProbe, Reachability } from './check.ts'
 
 /** The default limit. It is enough to detect a network that drops packets, and takes only seconds. */
 const probedMax = 64
 
-export async function probeWays(
+export async function probeGateways(
   { status, claims, peers }: Pick<AgentFacts, 'status' | 'claims' | 'peers'>,
   port: number,
   all: boolean,
-): Promise<Ways | string> {
+): Promise<Reachability | string> {
   const own = status.claims.filter(({ state }) => state === 'confirmed')
   if (own.length === 0) return 'this node has no confirmed subnet to ask from'
   // Nodes whose hosts should answer. A host without a running agent refuses, which also counts as an answer.
@@ -33,7 +33,7 @@ export async function probeWays(
   const answers = await inTurns(chosen, turns, ({ gateway, from }) =>
     probe({ host: gateway, port, from }, silenceMs),
   )
-  const probed = chosen.flatMap(({ name, gateway }, index): Way[] => {
+  const probed = chosen.flatMap(({ name, gateway }, index): GatewayProbe[] => {
     const answer = answers[index]
     return answer ? [{ name, gateway, outcome: answer.outcome, ms: answer.ms }] : []
   })
@@ -49,23 +49,23 @@ const noticeMs = 8_000
 
 /** A host's input rules may drop the connection, while containers' packets and the agent's own probes pass. */
 export async function withAgentsProbes(
-  ways: Ways,
+  reachability: Reachability,
   agent: AgentFacts,
   askAgain: () => Promise<AgentFacts | string>,
-): Promise<Ways> {
-  const working = ({ routes }: AgentFacts, { outcome, gateway }: Way) =>
+): Promise<Reachability> {
+  const working = ({ routes }: AgentFacts, { outcome, gateway }: GatewayProbe) =>
     outcome === 'silent'
       ? routes.find((route) => route.path?.state === 'works' && gatewayOfClaim(route) === gateway)
           ?.path
       : undefined
-  if (!ways.probed.some((way) => working(agent, way))) return ways
+  if (!reachability.probed.some((probe) => working(agent, probe))) return reachability
   await sleep(noticeMs)
   const later = await askAgain()
-  const probed = ways.probed.map((way): Way => {
-    const path = typeof later === 'object' && working(later, way)
-    return path ? { ...way, outcome: 'answered', ms: path.rttUs / 1_000 } : way
+  const probed = reachability.probed.map((probe): GatewayProbe => {
+    const path = typeof later === 'object' && working(later, probe)
+    return path ? { ...probe, outcome: 'answered', ms: path.rttUs / 1_000 } : probe
   })
-  return { ...ways, probed }
+  return { ...reachability, probed }
 }
 
 /** True for other nodes' subnets that have a route. */

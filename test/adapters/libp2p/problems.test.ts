@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { type AddressInfo, createServer } from 'node:net'
 import { suite, test } from 'node:test'
 import { ListenError } from '../../../src/adapters/libp2p/node.ts'
-import type { Trouble } from '../../../src/core/event.ts'
+import type { ProblemReport } from '../../../src/core/event.ts'
 import { describe } from '../../../src/messages/catalogue.ts'
 import { freePort } from '../free-port.ts'
 import { ascendingKeys, keysOf, node, TestNode } from './cluster.ts'
@@ -26,14 +26,14 @@ suite('troubles', { concurrency: 8 }, () => {
       const a = await node(t, keysOf(0), { clusterKeys: theirs ? [theirs] : [] })
       const seed = `127.0.0.1:${a.port}`
       const b = await node(t, keysOf(1), { clusterKeys: ours ? [ours] : [], seeds: [seed] })
-      const { trouble } = await b.event('trouble-reported')
-      assert.equal(trouble.code, 'handshake-failed')
-      assert.equal(trouble.subject, seed)
-      assert.equal(trouble.active, true)
-      assert.match(trouble.reason, /cluster key/)
-      assert.equal(trouble.keysDiffer, true)
+      const { report } = await b.event('problem-reported')
+      assert.equal(report.code, 'handshake-failed')
+      assert.equal(report.subject, seed)
+      assert.equal(report.active, true)
+      assert.match(report.reason, /cluster key/)
+      assert.equal(report.keysDiffer, true)
       assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
-      assert.equal(b.of('trouble-reported').length, 1)
+      assert.equal(b.of('problem-reported').length, 1)
     })
   }
 
@@ -47,9 +47,9 @@ suite('troubles', { concurrency: 8 }, () => {
   test('nodes of two clusters do not become peers', async (t) => {
     const a = await node(t, keysOf(0), { cluster: 'one' })
     const b = await node(t, keysOf(1), { cluster: 'two', seeds: [`127.0.0.1:${a.port}`] })
-    const isSaid = ({ trouble }: { trouble: Trouble }) => /another cluster/.test(trouble.reason)
-    const { trouble } = await b.event('trouble-reported', isSaid)
-    assert.equal(trouble.code, 'handshake-failed')
+    const isSaid = ({ report }: { report: ProblemReport }) => /another cluster/.test(report.reason)
+    const { report } = await b.event('problem-reported', isSaid)
+    assert.equal(report.code, 'handshake-failed')
     assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
   })
 
@@ -58,14 +58,14 @@ suite('troubles', { concurrency: 8 }, () => {
     const port = await freePort()
     const seed = `127.0.0.1:${port}`
     const b = await node(t, high!, { seeds: [seed] })
-    const { trouble } = await b.event('trouble-reported')
-    assert.equal(trouble.code, 'seed-unreachable')
-    assert.equal(trouble.subject, seed)
-    assert.match(trouble.reason, /refused/)
+    const { report } = await b.event('problem-reported')
+    assert.equal(report.code, 'seed-unreachable')
+    assert.equal(report.subject, seed)
+    assert.match(report.reason, /refused/)
     const a = await node(t, low!, { port })
     await b.connected(a)
-    const over = await b.event('trouble-reported', () => true, 2)
-    assert.deepEqual(over.trouble, { ...trouble, active: false })
+    const over = await b.event('problem-reported', () => true, 2)
+    assert.deepEqual(over.report, { ...report, active: false })
   })
 
   test("a seed's name without addresses is reported, and looked up again until it has some", async (t) => {
@@ -79,12 +79,12 @@ suite('troubles', { concurrency: 8 }, () => {
         throw Object.assign(new Error('getaddrinfo'), { code: 'ENOTFOUND' })
       },
     })
-    const { trouble } = await b.event('trouble-reported')
-    assert.equal(trouble.code, 'seed-unresolvable')
-    assert.match(trouble.reason, /nowhere does not exist/)
+    const { report } = await b.event('problem-reported')
+    assert.equal(report.code, 'seed-unresolvable')
+    assert.match(report.reason, /nowhere does not exist/)
     addresses = ['127.0.0.1']
     await b.connected(a)
-    await b.event('trouble-reported', (event) => !event.trouble.active)
+    await b.event('problem-reported', (event) => !event.report.active)
   })
 
   test('a slow handshake is reported, and then its result', async (t) => {
@@ -97,8 +97,8 @@ suite('troubles', { concurrency: 8 }, () => {
     t.after(() => server.close())
     const { port } = server.address() as AddressInfo
     const a = await node(t, keysOf(0), { seeds: [`127.0.0.1:${port}`] })
-    await a.event('trouble-reported', () => true, 2)
-    const [long, failed] = a.of('trouble-reported').map(({ trouble }) => trouble)
+    await a.event('problem-reported', () => true, 2)
+    const [long, failed] = a.of('problem-reported').map(({ report }) => report)
     assert.match(long?.reason ?? '', /has not answered the handshake yet/)
     assert.doesNotMatch(failed?.reason ?? '', /has not answered the handshake yet/)
     assert.deepEqual({ ...failed, reason: '' }, { ...long, reason: '' })
@@ -111,12 +111,12 @@ suite('troubles', { concurrency: 8 }, () => {
       t.after(() => server.close())
       const seeds = [`127.0.0.1:${(server.address() as AddressInfo).port}`]
       const a = await node(t, keysOf(0), { seeds, clusterKeys: key ? [key] : [] })
-      await a.event('trouble-reported', () => true, 2)
-      const notes = a.of('trouble-reported').map(({ trouble }) => trouble)
+      await a.event('problem-reported', () => true, 2)
+      const notes = a.of('problem-reported').map(({ report }) => report)
       assert.match(notes[1]?.reason ?? '', /timed out/)
       for (const note of [...notes, { code: 'join-held', seeds } as const]) {
-        const { message, mend } = describe(note)
-        assert.doesNotMatch(`${message} ${mend}`, /key/)
+        const { message, fix } = describe(note)
+        assert.doesNotMatch(`${message} ${fix}`, /key/)
       }
     })
   }
@@ -127,7 +127,7 @@ suite('troubles', { concurrency: 8 }, () => {
     const b = await node(t, high!, { seeds: ['http://x', `127.0.0.1:${a.port}`] })
     await b.connected(a)
     assert.deepEqual(
-      b.of('trouble-reported').map(({ trouble }) => [trouble.code, trouble.subject]),
+      b.of('problem-reported').map(({ report }) => [report.code, report.subject]),
       [['seed-unresolvable', 'http://x']],
     )
   })
@@ -144,14 +144,14 @@ suite('troubles', { concurrency: 8 }, () => {
     const b = await node(t, keysOf(1), { seeds: [`127.0.0.1:${port}`] })
     await b.connected(a)
     assert.equal(a.of('seeds-are-self').length, 1)
-    assert.deepEqual(a.of('trouble-reported'), [])
+    assert.deepEqual(a.of('problem-reported'), [])
   })
 
   test('with another seed beside its own address, a node does not think that it is alone', async (t) => {
     const [low, high] = ascendingKeys(2)
     const [port, other] = [await freePort(), await freePort()]
     const a = await node(t, low!, { port, seeds: [`127.0.0.1:${port}`, `127.0.0.1:${other}`] })
-    await a.event('trouble-reported')
+    await a.event('problem-reported')
     assert.deepEqual(a.of('seeds-are-self'), [])
     const b = await node(t, high!, { port: other })
     await a.connected(b)
