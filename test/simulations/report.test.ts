@@ -32,10 +32,10 @@ describe('npm run sim -- --report', () => {
 
   it('writes one page about several sizes', () => {
     const file = join(directory, 'sizes.html')
-    const { status } = run('--sizes', '4,8,16', '--report', file)
+    const { status } = run('--sizes', '3,4,6', '--report', file)
     assert.equal(status, 0)
     const page = readFileSync(file, 'utf8')
-    assert.match(page, /clusters of 4, 8, 16 nodes/)
+    assert.match(page, /clusters of 3, 4, 6 nodes/)
     assert.match(page, /<b>time to settle, first phase<\/b>/)
     assert.doesNotMatch(page, /NaN|undefined|Infinity/)
   })

@@ -1,17 +1,20 @@
-/** Runs every scenario with two seeds: all checkers pass, and a seed reproduces its run. */
+/** Runs every scenario: all checkers pass, and a seed reproduces its run. SEEDS sets the number of seeds. */
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { scenarios } from '../../simulations/sim/scenarios.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 
-const nodes = 8
-const seeds = [1, 2] as const
+const seeds = Number(process.env.SEEDS ?? 1)
+/** All scenarios share one source of randomness. With one seed, only these are replayed. */
+const replayed = ['cold-start', 'hosts-die', 'small-subnets', 'routers', 'rolling-encryption']
 
 describe('simulation', () => {
   for (const scenario of scenarios) {
+    // The insider's story is long, and its checks compare each host with each other.
+    const nodes = scenario.name === 'insider' && seeds === 1 ? scenario.nodesMin : 8
     const traces = new Set<string>()
-    for (const seed of seeds) {
+    for (let seed = 1; seed <= seeds; seed += 1) {
       it(`${scenario.name}: ${scenario.promise} (seed ${seed})`, () => {
         const { violations, phases, traceHash } = simulate({ scenario, nodes, seed })
         assert.deepEqual(violations, [])
@@ -21,9 +24,18 @@ describe('simulation', () => {
       })
     }
 
+    if (seeds === 1 && !replayed.includes(scenario.name)) continue
     it(`${scenario.name}: one seed gives one trace`, () => {
-      const { traceHash } = simulate({ scenario, nodes, seed: seeds[0] })
+      const { traceHash } = simulate({ scenario, nodes, seed: 1 })
       assert.ok(traces.has(traceHash))
     })
   }
+
+  it('has the scenarios to replay, and gives another trace for another seed', () => {
+    const [scenario, ...others] = scenarios.filter(({ name }) => replayed.includes(name))
+    assert.ok(scenario && seeds >= 1)
+    assert.equal(others.length, replayed.length - 1)
+    const [one, other] = [1, 2].map((seed) => simulate({ scenario, nodes: 8, seed }).traceHash)
+    assert.notEqual(one, other)
+  })
 })

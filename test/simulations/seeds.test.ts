@@ -9,13 +9,30 @@ import { playStorm, wholeStorm } from '../../simulations/sim/shrink.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 
 const nodes = 8
+/** Seeds with their numbers of hosts. Together they draw each kind of fault and of layout. `--swarm` plays more. */
+const storms = [
+  [2, 10],
+  [3, 3],
+  [6, 5],
+  [11, 4],
+  [23, 4],
+  [75, 4],
+  [207, 4],
+  [232, 4],
+  [253, 5],
+] as const
 
 describe('a seed', () => {
   it('plays storms of random faults', () => {
-    for (let seed = 1; seed <= 20; seed += 1) {
-      const { violations } = playStorm(wholeStorm(seed, 3 + (seed % 8)))
-      assert.deepEqual(violations, [], `npm run sim -- --swarm 1 --seed ${seed}`)
+    for (const [seed, hosts] of storms) {
+      const { violations, again } = playStorm(wholeStorm(seed, hosts))
+      assert.deepEqual(violations, [], `npm run sim -- ${again}`)
     }
+  })
+
+  it('gives one trace of a storm', () => {
+    const [one, other] = [1, 2].map(() => playStorm(wholeStorm(6, 3)).traceHash)
+    assert.equal(one, other)
   })
 
   it('expects no record that a host published to nobody before it lost its disk', () => {

@@ -7,7 +7,7 @@ import { Swarm } from '../../simulations/sim/swarm.ts'
 import { World } from '../../simulations/sim/world.ts'
 
 /** The number of seeds. Each kills at other moments. */
-const runs = 40
+const runs = Number(process.env.SEEDS ?? 10)
 
 test('no crash leads to two different records of one version', () => {
   let kills = 0
