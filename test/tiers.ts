@@ -55,10 +55,11 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
 /** These start first, in this order, so that no tier ends with one long file beside an idle core. */
 export const longTests: readonly string[] = [
   'test/**/underlays.test.ts',
-  'test/**/stock-kernel.test.ts',
   'test/**/kubernetes-*.test.ts',
   'test/runtimes/{kubernetes,bystanders}.test.ts',
   'test/**/{hostile-*,failures,tunnel,nomad}.test.ts',
+  // The emulator needs the compile cache that earlier files have filled.
+  'test/**/stock-kernel.test.ts',
   'test/e2e/{docker,encryption,released,names,nat,leaks}.test.ts',
   'test/**/{image,debian,git}.test.ts',
   'test/simulations/{scenarios,seeds,sites,nat-detection,sabotage}.test.ts',
