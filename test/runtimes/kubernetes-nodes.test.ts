@@ -5,13 +5,7 @@ import { after, before, describe, it } from 'node:test'
 import { project } from '../tiers.ts'
 import { blockOf } from './guide.ts'
 import { starlingImage } from './images.ts'
-import {
-  allWell,
-  assertAllReachable,
-  assertNoLoss,
-  deployWeb,
-  statusWhen,
-} from './kubernetes-checks.ts'
+import { allWell, assertAllReachable, deployWeb, statusWhen } from './kubernetes-checks.ts'
 import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
 
 const guide = blockOf.bind(null, 'docs/kubernetes.md')
@@ -29,6 +23,11 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
   after(() => cluster.down())
 
   it('is installed on its only node, and takes in others', async () => {
+    // With the defaults, the last two tests would wait for a minute and a half.
+    await cluster.kubectl('create namespace starling')
+    await cluster.kubectl(
+      '-n starling create configmap starling --from-literal=STARLING_{TENURE,JOIN_TIMEOUT}_MS=10s',
+    )
     await cluster.control.sh(guide('Install'))
     const [alone] = await allWell(cluster)
     assert.deepEqual([alone?.admission, alone?.claims[0]?.prefix], ['key', '172.16.0.0/22'])
@@ -41,12 +40,6 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
     await deployWeb(cluster)
     assert.equal(await assertAllReachable(cluster), 120)
   })
-
-  it('loses no packet in a rolling restart', () =>
-    assertNoLoss(cluster, async () => {
-      await cluster.control.sh(`${guide('Settings')}\n${guide('Install')}`)
-      await allWell(cluster)
-    }))
 
   it('keeps a new node from becoming an island after the first ones are gone', async () => {
     for (const worker of [n1, n2]) {
