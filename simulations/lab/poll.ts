@@ -5,18 +5,27 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 /** Undefined and false mean "not yet". */
 type Ask<T> = () => T | undefined | false | Promise<T | undefined | false>
 
+export interface Pauses {
+  readonly pauseMs?: number
+  /** Lets the pause grow to a tenth of the time waited so far, up to this. Long waits then cost less CPU time. */
+  readonly pauseMsMax?: number
+}
+
 /** Returns the first answer, or undefined at the time limit. */
 export async function poll<T>(
   ask: Ask<T>,
   timeoutMs: number,
-  { pauseMs = 100 } = {},
+  { pauseMs = 100, pauseMsMax = pauseMs }: Pauses = {},
 ): Promise<T | undefined> {
-  const end = performance.now() + timeoutMs
+  const fromMs = performance.now()
   for (;;) {
     const answer = await ask()
     if (answer !== undefined && answer !== false) return answer
-    if (performance.now() > end) return undefined
-    await (pauseMs > 0 ? sleep(pauseMs) : nextTurn())
+    const waitedMs = performance.now() - fromMs
+    if (waitedMs > timeoutMs) return undefined
+    // A longer pause ends at the time limit, so that it cannot make a late answer count.
+    const nextMs = Math.max(pauseMs, Math.min(waitedMs / 10, pauseMsMax, timeoutMs - waitedMs))
+    await (nextMs > 0 ? sleep(nextMs) : nextTurn())
   }
 }
 
@@ -25,7 +34,7 @@ export async function until<T>(
   what: string | (() => string),
   ask: Ask<T>,
   timeoutMs = 30_000,
-  options: { readonly pauseMs?: number } = {},
+  options: Pauses = {},
 ): Promise<T> {
   const answer = await poll(ask, timeoutMs, options)
   if (answer !== undefined) return answer

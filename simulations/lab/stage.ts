@@ -153,7 +153,7 @@ export class Stage {
       return shown.split('\n').find((line) => fits.test(line))
     }
     const what = () => `starling ${words.join(' ')} on ${host.name} shows ${fits}:\n${shown}`
-    const found = await until(what, find, settledWithinMs)
+    const found = await until(what, find, settledWithinMs, { pauseMsMax: 1_000 })
     this.screen?.event(host.name, found.trim())
   }
 

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { requireLabMachine } from '../../simulations/lab/iproute.ts'
-import { until } from '../../simulations/lab/poll.ts'
+import { until as pollUntil } from '../../simulations/lab/poll.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 import { ApiError } from '../../src/adapters/api/client.ts'
 import type {
@@ -15,8 +15,11 @@ import type {
   StatusResponse,
 } from '../../src/adapters/api/proto/starling.ts'
 import { version } from '../../src/config/version.ts'
+import { inquire } from './inquiry.ts'
 
-export { until }
+/** Many questions start a process, and ten of them a second would take a good part of a core. */
+export const until: typeof pollUntil = (what, ask, timeoutMs, pauses = { pauseMsMax: 500 }) =>
+  pollUntil(what, ask, timeoutMs, pauses)
 
 export async function withLab(
   name: string,
@@ -74,7 +77,7 @@ export async function statusOf(
   asked: Partial<StatusRequest> = {},
 ): Promise<StatusResponse | undefined> {
   try {
-    return await host.ask('Status', asked, (asked.timeoutMs ?? 0) + 10_000)
+    return await inquire(host, 'Status', asked, (asked.timeoutMs ?? 0) + 10_000)
   } catch (error) {
     if (error instanceof ApiError && error.isAbsence) return undefined
     throw error
@@ -88,7 +91,7 @@ export const isWell = async (host: LabHost): Promise<boolean> => {
 }
 
 export const leases = async (host: LabHost): Promise<readonly LeaseMessage[]> =>
-  (await host.ask('Leases')).leases
+  (await inquire(host, 'Leases')).leases
 
 export const leasedTo = async (host: LabHost, id: string): Promise<string[]> =>
   (await leases(host)).filter((lease) => lease.id === id).map(({ address }) => address)
@@ -109,7 +112,7 @@ export async function subnetOf(host: LabHost): Promise<string> {
 
 /** IPv4 comes before IPv6. */
 export async function ownSubnets(host: LabHost): Promise<string[]> {
-  const { claims } = await host.ask('Claims')
+  const { claims } = await inquire(host, 'Claims')
   return claims.filter(({ own }) => own).map(({ prefix }) => prefix)
 }
 
@@ -127,13 +130,13 @@ export async function destinations(host: LabHost): Promise<string[]> {
 
 /** The states of a host's routes, by prefix. */
 export async function routeStates(host: LabHost): Promise<Map<string, string>> {
-  const { routes } = await host.ask('Routes')
+  const { routes } = await inquire(host, 'Routes')
   return new Map(routes.map(({ prefix, state }) => [prefix, state]))
 }
 
 /** The messages of a host's problems, by code. */
 export async function problems(host: LabHost): Promise<Map<string, string>> {
-  const status = await host.ask('Status')
+  const status = await inquire(host, 'Status')
   return new Map(status.problems.map(({ code, message }) => [code, message]))
 }
 
@@ -150,6 +153,6 @@ export async function programOfVersion(lab: Lab, other: string): Promise<string>
 
 /** Names of all nodes that the host's agent knows. */
 export async function peerNames(host: LabHost): Promise<string[]> {
-  const { peers } = await host.ask('Peers')
+  const { peers } = await inquire(host, 'Peers')
   return peers.map(({ name }) => name).sort()
 }

@@ -23,7 +23,10 @@ export async function statusWhen(
     const status = JSON.parse(last) as StatusResponse
     return !('error' in status) && fits(status) && status
   }
-  return until(() => `${name}: ${fits}\n${last}`, ask, 240_000, { pauseMs: 1_000 })
+  return until(() => `${name}: ${fits}\n${last}`, ask, 240_000, {
+    pauseMs: 1_000,
+    pauseMsMax: 2_000,
+  })
 }
 
 /** Waits until each agent knows exactly the running nodes, and has no problem. */

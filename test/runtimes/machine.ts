@@ -158,5 +158,8 @@ export function eventually(machine: Shell, script: string, wanted = /^/): Promis
     last = stdout + stderr
     return exitCode === 0 && wanted.test(stdout.trim()) && stdout.trim()
   }
-  return until(() => `${machine.host.name}# ${script}\n${last}`, look, 60_000, { pauseMs: 300 })
+  return until(() => `${machine.host.name}# ${script}\n${last}`, look, 60_000, {
+    pauseMs: 300,
+    pauseMsMax: 1_000,
+  })
 }
