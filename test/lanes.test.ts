@@ -5,27 +5,43 @@ import { describe, it } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { runInLanes } from './lanes.ts'
 
-describe('lanes', () => {
-  for (const [idleCores, lanes] of [
-    [0, 2],
-    [16, 3],
-  ] as const) {
-    it(`run each job once and in order, ${lanes} at a time, with ${idleCores} idle cores`, async () => {
-      const ended: number[] = []
-      let [running, most] = [0, 0]
-      const jobs = Array.from({ length: 9 }, (_, index) => async () => {
-        running += 1
-        most = Math.max(most, running)
-        for (let turn = 0; turn < 5; turn += 1) await nextTurn()
-        running -= 1
-        ended.push(index)
-      })
-      await runInLanes(jobs, () => nextTurn(idleCores))
-      assert.deepEqual(ended, [...jobs.keys()])
-      assert.equal(most, lanes)
-    })
-  }
+/** Runs nine jobs of different lengths. Returns the jobs that were running after each start. */
+async function play(idleCores: number, demanding?: number): Promise<number[][]> {
+  const running = new Set<number>()
+  const seen: number[][] = []
+  const jobs = Array.from({ length: 9 }, (_, index) => ({
+    needsCore: index === demanding,
+    run: async (): Promise<void> => {
+      seen.push([...running.add(index)])
+      for (let turn = 0; turn < 10 + 3 * index; turn += 1) await nextTurn()
+      running.delete(index)
+    },
+  }))
+  await runInLanes(jobs, () => nextTurn(idleCores))
+  assert.deepEqual(
+    seen.map((each) => each.at(-1)),
+    [...jobs.keys()],
+    'each starts once, in order',
+  )
+  assert.equal(running.size, 0)
+  return seen
+}
 
-  it('fail if a job does', () =>
-    assert.rejects(runInLanes([() => Promise.reject(new Error('broken'))]), /broken/))
+const most = (seen: readonly number[][]): number => Math.max(...seen.map(({ length }) => length))
+
+describe('lanes', () => {
+  it('run two jobs at a time on busy cores', async () => assert.equal(most(await play(0)), 2))
+
+  it('run three on idle cores, and no more', async () => assert.equal(most(await play(16)), 3))
+
+  it('run a demanding job beside only one other', async () => {
+    const seen = await play(16, 4)
+    assert.equal(most(seen.filter((each) => each.includes(4))), 2)
+    assert.equal(most(seen), 3)
+  })
+
+  it('fail if a job does', () => {
+    const run = (): Promise<void> => Promise.reject(new Error('broken'))
+    return assert.rejects(runInLanes([{ run, needsCore: false }]), /broken/)
+  })
 })

@@ -13,29 +13,43 @@ const windowMs = 2_000
 /** Resolves with the number of cores that were idle, on average, over the next few seconds. */
 export type IdleCores = () => Promise<number>
 
+export interface Job {
+  readonly run: () => Promise<void>
+  /** It never runs beside two others, because it measures speed or starts many agents at once. */
+  readonly needsCore: boolean
+}
+
 /** Starts the jobs in their order. Rejects as soon as one does. */
 export async function runInLanes(
-  jobs: readonly (() => Promise<void>)[],
+  jobs: readonly Job[],
   idleCores: IdleCores = measureIdleCores,
 ): Promise<void> {
-  const running = new Set<Promise<unknown>>()
+  const running = new Map<Job, Promise<unknown>>()
+  const oneEnds = (): Promise<undefined> => Promise.race(running.values()).then(() => undefined)
   // One measurement may span several short jobs.
   let measuring: Promise<number> | undefined
-  const hasRoom = async (): Promise<boolean> => {
-    if (running.size < lanesMin) return true
-    if (running.size >= lanesMax) return Promise.race(running).then(() => false)
-    measuring ??= idleCores()
-    const idle = await Promise.race([measuring, Promise.race(running).then(() => undefined)])
-    if (idle === undefined) return false
-    measuring = undefined
-    return idle >= spareCoresMin
+  const awaitRoom = async (job: Job): Promise<void> => {
+    while (running.size >= lanesMin) {
+      if (running.size >= lanesMax || [job, ...running.keys()].some((each) => each.needsCore)) {
+        measuring = undefined
+        await oneEnds()
+        continue
+      }
+      measuring ??= idleCores()
+      const idle = await Promise.race([measuring, oneEnds()])
+      if (idle === undefined) continue
+      measuring = undefined
+      if (idle >= spareCoresMin) return
+    }
   }
   for (const job of jobs) {
-    while (!(await hasRoom()));
-    const one: Promise<unknown> = job().then(() => running.delete(one))
-    running.add(one)
+    await awaitRoom(job)
+    running.set(
+      job,
+      job.run().then(() => running.delete(job)),
+    )
   }
-  await Promise.all(running)
+  await Promise.all(running.values())
 }
 
 async function measureIdleCores(): Promise<number> {

@@ -8,7 +8,16 @@ import { cleanup, interrupted, runCommand } from '../simulations/lab/command.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
 import { type FileResult, runFile } from './file-run.ts'
 import { runInLanes } from './lanes.ts'
-import { longestFirst, needOf, project, select, type Tier, testsIn, tierOf } from './tiers.ts'
+import {
+  longestFirst,
+  needOf,
+  needsCore,
+  project,
+  select,
+  type Tier,
+  testsIn,
+  tierOf,
+} from './tiers.ts'
 
 /** For each file. Several times what the slowest one takes on two cores. */
 const limitsMs: Readonly<Record<Tier, number>> = {
@@ -66,7 +75,7 @@ async function build(): Promise<void> {
 
 async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Promise<FileResult[]> {
   const results: FileResult[] = []
-  const jobs = longestFirst(files).map((file) => async (): Promise<void> => {
+  const runOne = async (file: string): Promise<void> => {
     const fromMs = performance.now()
     const result = await runFile(file, limitsMs[tierOf(file)], flags)
     interrupted.throwIfAborted()
@@ -74,8 +83,10 @@ async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Pro
     const progress = `[${results.length}/${files.size}]`
     console.log(`\n${progress} ${file} ${result.failure ?? 'passed'} (${secondsSince(fromMs)} s)`)
     console.log(result.report)
-  })
-  await runInLanes(jobs)
+  }
+  await runInLanes(
+    longestFirst(files).map((file) => ({ run: () => runOne(file), needsCore: needsCore(file) })),
+  )
   return results
 }
 

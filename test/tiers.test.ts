@@ -6,7 +6,16 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, it } from 'node:test'
 import { type FileResult, runFile } from './file-run.ts'
-import { longestFirst, longTests, project, select, systemTests, testsIn, tierOf } from './tiers.ts'
+import {
+  demandingTests,
+  longestFirst,
+  longTests,
+  project,
+  select,
+  systemTests,
+  testsIn,
+  tierOf,
+} from './tiers.ts'
 
 const tests = join(project, 'test')
 const read = (file: string): string => readFileSync(join(project, file), 'utf8')
@@ -23,7 +32,7 @@ describe('the tiers', () => {
   })
 
   it('have no pattern that matches nothing', () => {
-    for (const glob of [...systemTests.values(), longTests].flat()) {
+    for (const glob of [...systemTests.values(), longTests, demandingTests].flat()) {
       assert.notDeepEqual(testsIn(join(project, glob)), [], glob)
     }
   })

@@ -57,18 +57,31 @@ export const longTests: readonly string[] = [
   'test/**/underlays.test.ts',
   'test/**/kubernetes-*.test.ts',
   'test/runtimes/{kubernetes,bystanders}.test.ts',
-  'test/**/{hostile-*,failures,tunnel,nomad}.test.ts',
+  'test/**/{hostile-words,failures,tunnel,nomad}.test.ts',
   // The emulator needs the compile cache that earlier files have filled.
   'test/**/stock-kernel.test.ts',
-  'test/e2e/{docker,encryption,released,names,nat,leaks}.test.ts',
+  'test/e2e/{docker,encryption,released,leaks}.test.ts',
   'test/**/{image,debian,git}.test.ts',
   'test/simulations/{scenarios,seeds,sites,nat-detection,sabotage}.test.ts',
 ]
 
+/** These bound a rate or a delay, or start many agents at once. They share the machine with only one other file. */
+export const demandingTests: readonly string[] = [
+  'test/e2e/{churn,cluster,hostile-bytes,names,nat}.test.ts',
+  'test/{bench,weight}.test.ts',
+  'test/simulations/chaos/programs.test.ts',
+]
+
+export const needsCore = (file: string): boolean =>
+  demandingTests.some((glob) => matchesGlob(file, glob))
+
 export function longestFirst(files: Iterable<string>): string[] {
   const all = [...files]
-  const long = longTests.flatMap((glob) => all.filter((file) => matchesGlob(file, glob)))
-  return [...new Set([...long, ...all])]
+  // Demanding files follow one another, so that they hold back the third lane for a short time.
+  const first = [...longTests, ...demandingTests].flatMap((glob) =>
+    all.filter((file) => matchesGlob(file, glob)),
+  )
+  return [...new Set([...first, ...all])]
 }
 
 export function tierOf(file: string): Tier {

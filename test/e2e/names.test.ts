@@ -157,7 +157,8 @@ test('names', (t) =>
         (await destinations(h1)).includes('10.99.0.0/16'),
       )
       const [{ answered }, { exitCode }] = await flood
-      assert.ok(answered > 1_000 && exitCode === 0)
+      assert.ok(answered > 1_000, `${answered} queries were answered`)
+      assert.equal(exitCode, 0)
       const alarms = ['node-down', 'peer-disconnected']
       assert.deepEqual(
         h2.lines.slice(since).filter(({ code = '' }) => alarms.includes(code)),
