@@ -1,5 +1,6 @@
 /** Bundles src/ with esbuild, and lists the packages in the bundle. */
 
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild'
 import { buildPage, buildPageInMemory } from './page.ts'
@@ -41,12 +42,16 @@ const agentApart: Plugin = {
 /** The agent and the command line each leave out the code that only the other one loads of a feature. */
 const leavingOut = (filter: RegExp): Plugin => ({
   name: 'leaving-out',
-  setup: ({ onResolve }) => {
+  setup: ({ onResolve, onLoad }) => {
+    const namespace = 'left-out'
     onResolve({ filter }, ({ kind, importer }) =>
       kind === 'dynamic-import' && importer.endsWith('/feature.ts')
-        ? { external: true }
+        ? { path: namespace, namespace }
         : undefined,
     )
+    onLoad({ filter: /./, namespace }, () => ({
+      contents: "throw new Error('this code is in another bundle')",
+    }))
   },
 })
 
@@ -110,16 +115,20 @@ const script = {
 
 /** Writes the bundle to dist/ of `project`. */
 export async function bundle(project: string): Promise<Metafile> {
-  return joined([...(await buildAgent(project)), await buildPage(project)])
+  return joined([...(await buildAgent(project)), ...(await ifPaged(project, buildPage))])
 }
 
 /** Writes nothing. */
 export async function bundleInMemory(project: string): Promise<Metafile> {
   return joined([
     ...(await buildAgent(project, { write: false })),
-    await buildPageInMemory(project),
+    ...(await ifPaged(project, buildPageInMemory)),
   ])
 }
+
+/** Like any feature, the page may have been deleted. */
+const ifPaged = async (project: string, buildIt: typeof buildPage): Promise<Metafile[]> =>
+  existsSync(join(project, 'src/features/page')) ? [await buildIt(project)] : []
 
 async function buildAgent(absWorkingDir: string, more: BuildOptions = {}): Promise<Metafile[]> {
   const parts = [modules, script].map((part) => build({ ...part, ...more, absWorkingDir }))

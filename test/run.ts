@@ -6,6 +6,7 @@ import { lacking, textOf } from '../setup/machine.ts'
 import { installRuntimes } from '../setup/runtimes.ts'
 import { cleanup, interrupted, runCommand } from '../simulations/lab/command.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
+import { collectCodes } from '../simulations/lab/seen-codes.ts'
 import { type FileResult, runFile } from './file-run.ts'
 import { runInLanes } from './lanes.ts'
 import {
@@ -18,6 +19,7 @@ import {
   testsIn,
   tierOf,
 } from './tiers.ts'
+import { uncausedProblems } from './uncaused.ts'
 
 /** For each file. Several times what the slowest one takes on two cores. */
 const limitsMs: Readonly<Record<Tier, number>> = {
@@ -48,10 +50,15 @@ async function main(args: readonly string[]): Promise<number> {
 
   keepTemporaryFilesInMemory()
   await build()
+  const seen = collectCodes()
   const results = await runAll(files, flags)
   printSummary(results)
+  const isWhole = tier === 'system' && named.length + flags.length === 0
+  const uncaused = isWhole ? uncausedProblems(seen()) : []
+  for (const code of uncaused)
+    console.log(`✖ no test has caused the problem ${code} on a real agent`)
   printLeft(new Set(paths.flatMap(testsIn).filter((file) => !files.has(file))))
-  return results.some(({ failure }) => failure) ? 1 : 0
+  return uncaused.length > 0 || results.some(({ failure }) => failure) ? 1 : 0
 }
 
 function unmetNeeds(): string[] {

@@ -14,6 +14,7 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
     [
       'test/{e2e,image}/**',
       'test/{bench,weight}.test.ts',
+      'test/features/deletion.test.ts',
       'test/deploy/debian.test.ts',
       'test/simulations/chaos/programs.test.ts',
     ],

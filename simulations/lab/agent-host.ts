@@ -6,6 +6,7 @@ import type { Calls, StatusResponse } from '../../src/adapters/api/proto/starlin
 import { addressIn, ip, routesIn, type ShownRoute } from './iproute.ts'
 import type { Observed } from './observed.ts'
 import { execute, type Outcome } from './programs.ts'
+import { sawCode } from './seen-codes.ts'
 
 export type HostPlace = Pick<AgentHost, 'name' | 'namespace' | 'address' | 'directory'>
 
@@ -42,12 +43,14 @@ export class AgentHost {
   }
 
   /** Calls the agent directly, which is faster than a command. Rejects with an ApiError. */
-  ask<Name extends keyof Calls>(
+  async ask<Name extends keyof Calls>(
     name: Name,
     request: Partial<Calls[Name][0]> = {},
     timeoutMs = this.callMs,
   ): Promise<Calls[Name][1]> {
-    return this.withApi((api) => api.call(name, request as Calls[Name][0], timeoutMs))
+    const answer = await this.withApi((api) => api.call(name, request as Calls[Name][0], timeoutMs))
+    if ('problems' in answer) for (const { code } of answer.problems) sawCode(code)
+    return answer
   }
 
   async withApi<T>(use: (api: ApiClient) => Promise<T>): Promise<T> {

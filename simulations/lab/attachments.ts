@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { compileNative } from '../../packaging/native.ts'
 import { lacking, textOf } from '../../setup/machine.ts'
+import { features } from '../../src/features/features.ts'
 import { type CniResult, CniRuntime } from './cni-runtime.ts'
 import type { Container } from './container.ts'
 import type { LabHost } from './host.ts'
@@ -22,6 +23,7 @@ const project = join(import.meta.dirname, '../..')
 /** Prints which way is used, and what is missing for the other one. */
 export async function chooseAttachments(screen: Screen): Promise<Attachments> {
   const missing = lacking(['containernetworking-plugins'])
+  if (!features.some(({ title }) => title === 'CNI')) return new ByApi(screen)
   const program = join(project, 'dist/native', `linux-${process.arch}`, 'starling-ipam')
   if (missing.length === 0) {
     if (!existsSync(program)) await compileNative(project, join(project, 'dist/native'))

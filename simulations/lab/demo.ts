@@ -28,7 +28,7 @@ const screen = new Screen()
 const { values: options } = parseArgs({ options: { ui: { type: 'boolean', default: false } } })
 /** The port of the page, in each host's namespace and on this machine. */
 const uiPort = 7_880
-const lab = new Lab({ name: 'starling-demo' })
+const lab = new Lab({ name: process.env.LAB_NAME ?? 'starling-demo' })
 
 await runCommand(main)
 

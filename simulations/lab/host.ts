@@ -11,6 +11,7 @@ import { interrupted } from './command.ts'
 import { Container } from './container.ts'
 import { addNamespace, ip } from './iproute.ts'
 import { end, ended, isRunning } from './programs.ts'
+import { sawCode } from './seen-codes.ts'
 import { withOwnSockets } from './wireguard.ts'
 
 export interface LogLine {
@@ -163,6 +164,7 @@ export class LabHost extends AgentHost {
   }
 
   #add(line: LogLine): void {
+    sawCode(line.code)
     this.lines.push(line)
     if (this.lines.length > linesMax) this.lines.shift()
     this.#news.emit('line', line)

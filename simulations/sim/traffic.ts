@@ -45,7 +45,7 @@ export function noPlaintext(
     )
     return (type === 'via' || type === 'tunnel') && !isCovered(kernel, to) && (!isInPool || isAlien)
   }
-  // What WireGuard has decrypted for the host's own containers must stay on the host.
+  // Decrypted packets for the host's own containers must stay on the host.
   const strays = (subnet: Prefix) =>
     kernel.has(gatewayOf(subnet)) &&
     kernel.routeTo(address(subnet.family, subnet.last - 1n))?.type === 'via' &&

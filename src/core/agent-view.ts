@@ -8,10 +8,11 @@ import type { Parts } from './parts.ts'
 import { pathView } from './paths/diagnosis.ts'
 import type { NodeId } from './records/record.ts'
 import type { Context } from './step/context.ts'
+import { type ProblemsByTopic, problemsIn } from './step/context.ts'
 import type { AgentView, ClaimView, Convergence, NodeView } from './view.ts'
 
 /** Created once per agent. Every API call uses it and reads only the parts that it needs. */
-export function viewOf(world: Parts): AgentView {
+export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
   const { context } = world
   const { config } = context
   const { cluster, publisher, joining, kernel, keeping, admission, ipam } = world
@@ -52,7 +53,7 @@ export function viewOf(world: Parts): AgentView {
       return nodes(context, world)
     },
     get problems() {
-      return problems(context, world)
+      return [...problemsIn(reported), ...problems(context, world)]
     },
     get root() {
       return records.root
@@ -116,7 +117,6 @@ function nodes(
 function problems(context: Context, world: Parts): Problem[] {
   const { admission, kernel, leaks } = world
   return [
-    ...context.problems(),
     ...ownClock(context),
     ...admission.problems(),
     ...kernel.router.problems(),

@@ -9,7 +9,7 @@ import { type AgentConfig, createParts, type Parts } from './parts.ts'
 import type { Entry, NodeId } from './records/record.ts'
 import { hasMoved, isRenamed, recordIn } from './records/record.ts'
 import type { RecordChange } from './records/record-map.ts'
-import type { Part } from './step/context.ts'
+import type { Part, ProblemsByTopic } from './step/context.ts'
 import { Context, parts } from './step/context.ts'
 import { invariant, unreachable } from './step/invariant.ts'
 import type { Millis, Rng } from './step/rng.ts'
@@ -27,13 +27,14 @@ export class Agent {
   readonly #view: AgentView
 
   constructor(config: AgentConfig, restored: StoredState, rng: Rng, now: Millis) {
-    this.#context = new Context(config, rng, now)
+    const problems: ProblemsByTopic = new Map()
+    this.#context = new Context(config, rng, now, problems)
     this.#parts = createParts(this.#context, config, restored, {
       changed: (change) => this.#changed(change),
       entered: () => this.#entered(),
       settle: () => this.#settleContents(),
     })
-    this.#view = viewOf(this.#parts)
+    this.#view = viewOf(this.#parts, problems)
     this.forTransport = transportViewOf(this.#parts)
     this.#restore(restored)
   }

@@ -152,8 +152,10 @@ describe('the settings', () => {
     it(`of ${name} are read back as planned, and written once`, () => {
       const first = applied(request)
       assert.match(first.config.clusterKey ?? '', /^[0-9a-f]{64}$/)
+      // The key has moved into a file meanwhile.
+      const planned = { ...first.config, clusterKeyFile: [...first.files.keys()][0] }
       for (const again of [plan(request), plan()])
-        assert.deepEqual([again.config, again.files.size], [first.config, 0])
+        assert.deepEqual([again.config, again.files.size], [planned, 0])
     })
   }
 

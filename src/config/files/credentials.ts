@@ -7,7 +7,7 @@ export function credentialLines(bytes: Uint8Array): readonly string[] {
   const lines = writtenLines(bytes)
   if (!lines[0]?.startsWith('{')) return lines
   try {
-    const { credential, tokens = [] } = JSON.parse(writtenText(bytes)) as Signed
+    const { paper: credential, tokens = [] } = JSON.parse(writtenText(bytes)) as Signed
     const signed = [credential, ...tokens.map(({ token }) => token)]
     return signed.filter((each) => typeof each === 'string')
   } catch {
@@ -17,6 +17,6 @@ export function credentialLines(bytes: Uint8Array): readonly string[] {
 }
 
 interface Signed {
-  readonly credential?: unknown
+  readonly paper?: unknown
   readonly tokens?: readonly { readonly token: unknown }[]
 }

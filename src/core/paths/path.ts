@@ -133,7 +133,7 @@ export class Path {
   }
 }
 
-/** What a restarted agent must know to leave a path on its relay. */
+/** A restarted agent needs this to leave a path on its relay. */
 export interface Detour {
   readonly node: NodeId
   readonly family: Family

@@ -41,6 +41,11 @@ export type Need =
   /** The node has not left. */
   | 'membership'
 
+export type ProblemsByTopic = Map<string, readonly Problem[]>
+
+export const problemsIn = (byTopic: ProblemsByTopic): Problem[] =>
+  [...byTopic].sort(([a], [b]) => (a < b ? -1 : 1)).flatMap(([, all]) => all)
+
 export class Context {
   readonly config: CoreConfig
   readonly rng: Rng
@@ -51,13 +56,15 @@ export class Context {
   /** True from `starling purge` until the next resync. */
   isPurged = false
   readonly #deadlines: Deadlines = new Map()
-  readonly #problems = new Map<string, readonly Problem[]>()
+  readonly #problems: ProblemsByTopic
   readonly #woken = new Set<Part>()
   readonly #lacking = new Set<Need>(['cluster', 'kernel', 'uplink'])
   #effects: Effect[] = []
   #afterwards: Effect[] = []
 
-  constructor(config: CoreConfig, rng: Rng, now: Millis) {
+  /** Only the creator can read `problems`, so that no part depends on one. */
+  constructor(config: CoreConfig, rng: Rng, now: Millis, problems: ProblemsByTopic) {
+    this.#problems = problems
     this.config = config
     this.rng = rng
     this.startedAt = now
@@ -178,10 +185,5 @@ export class Context {
     if (problems.length > 0) this.#problems.set(topic, problems)
     else this.#problems.delete(topic)
     this.note(...problems.filter((problem) => !before.some((old) => isEqual(old, problem))))
-  }
-
-  /** Only for the view. */
-  problems(): Problem[] {
-    return [...this.#problems].sort(([a], [b]) => (a < b ? -1 : 1)).flatMap(([, all]) => all)
   }
 }

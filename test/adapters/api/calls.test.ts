@@ -3,8 +3,11 @@
 import assert from 'node:assert/strict'
 import { EventEmitter } from 'node:events'
 import { after, afterEach, before, describe, test } from 'node:test'
+import grpc from '@grpc/grpc-js'
+import { until } from '../../../simulations/lab/poll.ts'
 import { type ApiClient, ApiError, connectApi } from '../../../src/adapters/api/client.ts'
 import type { EventMessage } from '../../../src/adapters/api/proto/starling.ts'
+import { operatorService, serviceNames } from '../../../src/adapters/api/service.ts'
 import { type EventStream, streamNotes } from '../../../src/adapters/api/watchers.ts'
 import type { Note } from '../../../src/core/note.ts'
 import { type FakeAgent, healthyView, startFakeAgent, troubledView } from '../../cli/fake-agent.ts'
@@ -70,21 +73,15 @@ describe('a waiting status', () => {
 
   test('is dropped when its caller goes away', async () => {
     agent.view = troubledView()
-    const { promise: gone, resolve } = Promise.withResolvers<void>()
-    agent.result = () => {
-      impatient.close()
-      const check = (): void => {
-        if (agent.watching() === 0) resolve()
-        else setImmediate(check)
-      }
-      check()
-      return { ok: true, message: '' }
-    }
-    const impatient = await connectApi(agent.socket)
-    await Promise.all([
-      assert.rejects(impatient.call('Status', { wait: true, timeoutMs: 60_000 }, 300), ApiError),
-      gone,
-    ])
+    const impatient = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
+    const { encodeRequest, decodeResponse } = operatorService().codec('Status')
+    const request = { wait: true, timeoutMs: 60_000 }
+    const path = `/${serviceNames.operator}/Status`
+    const call = impatient.makeUnaryRequest(path, encodeRequest, decodeResponse, request, () => {})
+    await until('the call waits', async () => agent.watching() === 1)
+    call.cancel()
+    await until('the wait has ended', async () => agent.watching() === 0, 10_000)
+    impatient.close()
   })
 
   test('leaves room for others: too many at once are refused', async () => {

@@ -12,7 +12,7 @@ import type {
 import type { Reserve } from '../../../src/core/addresses/reserve.ts'
 import type { CommandResult, Effect } from '../../../src/core/effect.ts'
 import type { Address, Family } from '../../../src/core/ip/address.ts'
-import { Context } from '../../../src/core/step/context.ts'
+import { Context, type ProblemsByTopic, problemsIn } from '../../../src/core/step/context.ts'
 import { addressOf, configOf, nodeOf, prefixOf } from '../specimens.ts'
 
 export interface Asked {
@@ -24,6 +24,7 @@ export interface Asked {
 }
 
 export class Desk {
+  readonly #problems: ProblemsByTopic = new Map()
   context: Context
   bootId = 'boot'
   readonly table = new LeaseTable()
@@ -65,7 +66,7 @@ export class Desk {
   }
 
   get problems(): string[] {
-    return this.context.problems().map(({ code }) => code)
+    return problemsIn(this.#problems).map(({ code }) => code)
   }
 
   /** Simulates a crash: changes that the store has not written are lost. */
@@ -148,7 +149,8 @@ export class Desk {
 
   #open(now: number): Context {
     const own = { reserve: this.#reserve, wallOffsetMs: 1e12, bootId: this.bootId }
-    return new Context({ ...configOf(nodeOf(1)), ...own }, this.#rng, now)
+    this.#problems.clear()
+    return new Context({ ...configOf(nodeOf(1)), ...own }, this.#rng, now, this.#problems)
   }
 
   #make(stored: StoredLeases | string): Ipam {

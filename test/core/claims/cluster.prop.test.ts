@@ -40,7 +40,7 @@ const config: CoreConfig = {
 
 /** The state that an agent derives from records. Its limits are low, so that some records give way to others. */
 class Derived {
-  readonly context = new Context(config, () => 0, 0)
+  readonly context = new Context(config, () => 0, 0, new Map())
   readonly trust: Trust
   readonly records: RecordMap
   readonly cluster: Cluster

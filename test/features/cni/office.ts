@@ -13,7 +13,7 @@ import { Ipam } from '../../../src/core/addresses/ipam.ts'
 import type { Lease, LeaseChange } from '../../../src/core/addresses/lease.ts'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
-import { Context } from '../../../src/core/step/context.ts'
+import { Context, type ProblemsByTopic, problemsIn } from '../../../src/core/step/context.ts'
 import { listenForCni } from '../../../src/features/cni/listener.ts'
 import type { Listener } from '../../../src/ports/listener.ts'
 import type { Operator } from '../../../src/ports/operator.ts'
@@ -27,6 +27,7 @@ export const hostBootId = readFileSync('/proc/sys/kernel/random/boot_id', 'latin
 const subnets = ['172.16.0.0/22']
 
 export class Office {
+  readonly #problems: ProblemsByTopic = new Map()
   readonly directory = mkdtempSync('/run/starling-cni-')
   readonly socket = join(this.directory, 'cni.sock')
   readonly queue = join(this.directory, 'del')
@@ -49,7 +50,11 @@ export class Office {
   #door: Listener | undefined
 
   readonly #operator: Operator = {
-    view: () => ({ ...healthyView(), ipam: this.#ipam.view(), problems: this.#context.problems() }),
+    view: () => ({
+      ...healthyView(),
+      ipam: this.#ipam.view(),
+      problems: problemsIn(this.#problems),
+    }),
     command: (command) => {
       this.commands.push(command)
       const id = this.#nextId
@@ -155,7 +160,8 @@ export class Office {
 
   #open(): Context {
     const config = { ...configOf(nodeOf(1)), wallOffsetMs, bootId: hostBootId }
-    return new Context(config, () => 0, performance.now())
+    this.#problems.clear()
+    return new Context(config, () => 0, performance.now(), this.#problems)
   }
 
   #make(): Ipam {

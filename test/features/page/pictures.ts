@@ -95,7 +95,7 @@ async function open(page: Page): Promise<void> {
 }
 
 const [directory] = process.argv.slice(2)
-await buildPage(join(import.meta.dirname, '../..'))
+await buildPage(join(import.meta.dirname, '../../..'))
 const browser = await launchBrowser()
 try {
   const shoot = async (
@@ -112,7 +112,7 @@ try {
   const wide = { width: 1_120, height: 720 }
   await show(small, async () => {
     if (directory === undefined) {
-      const docs = join(import.meta.dirname, '../../docs/images')
+      const docs = join(import.meta.dirname, '../../../docs/images')
       for (const colorScheme of ['light', 'dark'] as const)
         await shoot(join(docs, `page-${colorScheme}.png`), { ...wide, colorScheme })
       return

@@ -4,7 +4,7 @@ import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { compileNative } from '../../../../packaging/native.ts'
 
-const project = join(import.meta.dirname, '../../..')
+const project = join(import.meta.dirname, '../../../..')
 
 /** Builds the plugin. It stays for other tests, which then skip the build. */
 export async function requireNative(): Promise<void> {

@@ -1,0 +1,22 @@
+/** Collects the codes that real agents show, across all processes of a test run. */
+
+import { appendFileSync, mkdtempSync, readFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+
+const seen = new Set<string>()
+
+/** Starts to collect for the processes that this one starts. The returned function reads the result. */
+export function collectCodes(): () => ReadonlySet<string> {
+  const file = join(mkdtempSync(join(tmpdir(), 'starling-codes-')), 'seen')
+  appendFileSync(file, '')
+  process.env.LAB_SEEN_CODES = file
+  return () => new Set(readFileSync(file, 'utf8').split('\n'))
+}
+
+export function sawCode(code: string | undefined): void {
+  const file = process.env.LAB_SEEN_CODES
+  if (!file || !code || seen.has(code)) return
+  seen.add(code)
+  appendFileSync(file, `${code}\n`)
+}

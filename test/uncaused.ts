@@ -1,0 +1,20 @@
+/** Finds the problems that no test of the system tier has caused on a real agent. */
+
+import { isProblem, messages } from '../src/messages/catalogue.ts'
+
+/** The test that causes each of these runs no agent of the lab, or belongs to a later tier. */
+const causedElsewhere: ReadonlyMap<string, string> = new Map([
+  ['bridge-netfilter-off', 'Kubernetes'],
+  ['kubernetes-failed', 'Kubernetes'],
+  ['docker-containers-down', 'bystanders'],
+  ['docker-dns-global', 'bystanders'],
+  ['docker-network-missing', 'bystanders'],
+  ['monitor-died', "netlink's monitor"],
+  ['network-preceded', "CNI's kept network"],
+  ['network-unwritten', "CNI's kept network"],
+])
+
+export const uncausedProblems = (seen: ReadonlySet<string>): string[] =>
+  [...messages].flatMap(([code, message]) =>
+    isProblem(message) && !seen.has(code) && !causedElsewhere.has(code) ? code : [],
+  )
