@@ -7,12 +7,13 @@ export type Tier = 'quick' | 'system' | 'runtimes'
 
 export const project = join(import.meta.dirname, '..')
 
-/** The system tier, by what its files need. Every other file outside test/runtimes is in the quick tier. */
+/** The system tier, by what its files need. Every other file outside a folder `runtimes` is in the quick tier. */
 export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
   [
     'real hosts (root, Docker, containerd, Chromium)',
     [
-      'test/{e2e,image}/**',
+      'test/**/e2e/**',
+      'test/image/**',
       'test/{bench,weight}.test.ts',
       'test/features/deletion.test.ts',
       'test/deploy/debian.test.ts',
@@ -57,18 +58,18 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
 export const longTests: readonly string[] = [
   'test/**/underlays.test.ts',
   'test/**/kubernetes-*.test.ts',
-  'test/runtimes/{kubernetes,bystanders}.test.ts',
+  'test/**/runtimes/{kubernetes,bystanders}.test.ts',
   'test/**/{hostile-words,failures,tunnel,nomad}.test.ts',
   // The emulator needs the compile cache that earlier files have filled.
   'test/**/stock-kernel.test.ts',
-  'test/e2e/{docker,encryption,released,leaks}.test.ts',
-  'test/**/{image,debian,git}.test.ts',
+  'test/**/e2e/{docker,encryption,released,leaks}.test.ts',
+  'test/**/{image,debian,git,deletion}.test.ts',
   'test/simulations/{scenarios,seeds,sites,nat-detection,sabotage}.test.ts',
 ]
 
 /** These bound a rate or a delay, or start many agents at once. They share the machine with only one other file. */
 export const demandingTests: readonly string[] = [
-  'test/e2e/{churn,cluster,hostile-bytes,names,nat}.test.ts',
+  'test/**/e2e/{churn,cluster,hostile-bytes,names,nat}.test.ts',
   'test/{bench,weight}.test.ts',
   'test/simulations/chaos/programs.test.ts',
 ]
@@ -86,7 +87,7 @@ export function longestFirst(files: Iterable<string>): string[] {
 }
 
 export function tierOf(file: string): Tier {
-  if (file.startsWith('test/runtimes/')) return 'runtimes'
+  if (file.includes('/runtimes/')) return 'runtimes'
   return needOf(file) === undefined ? 'quick' : 'system'
 }
 

@@ -16,7 +16,7 @@ import { ended } from '../../simulations/lab/programs.ts'
 import network from '../../src/adapters/api/proto/network.json' with { type: 'json' }
 import { loadService } from '../../src/adapters/api/service.ts'
 import { inNamespace } from '../adapters/netlink/in-namespace.ts'
-import { withContainerds } from './containerds.ts'
+import { withContainerds } from '../features/cni/e2e/containerds.ts'
 import { converged, leases, ready, shell, startHosts, until, withLab } from './lab.ts'
 
 const run = promisify(execFile)

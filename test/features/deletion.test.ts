@@ -71,7 +71,10 @@ test('without any feature, the rest compiles and the demo routes', async () => {
 function keepAllBut(deleted: readonly string[]): void {
   for (const folder of folders) {
     cpSync(join(project, folder), join(copy, folder), { recursive: true })
-    for (const name of deleted) rmSync(join(copy, folder, name), { recursive: true, force: true })
+    // `docker+names` tests two features together.
+    for (const name of readdirSync(join(copy, folder)))
+      if (name.split('+').some((part) => deleted.includes(part)))
+        rmSync(join(copy, folder, name), { recursive: true })
   }
   const line = new RegExp(`^(import \\{ |  )(${deleted.join('|')})\\b.*\\n`, 'gm')
   writeFileSync(join(copy, list), readFileSync(join(project, list), 'utf8').replace(line, ''))

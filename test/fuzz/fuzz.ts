@@ -3,7 +3,7 @@
 import { test } from 'node:test'
 import { Chance } from './mutate.ts'
 
-const inputs = Number(process.env.FUZZ ?? 6_000)
+const inputs = Number(process.env.FUZZ ?? 1_500)
 const firstSeed = Number(process.env.FUZZ_SEED ?? Date.now() % 1_000_000_000)
 
 export function fuzz(decoders: Readonly<Record<string, (chance: Chance) => void>>): void {

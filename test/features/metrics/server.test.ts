@@ -14,8 +14,8 @@ import { addDuration, noDurations } from '../../../src/ports/durations.ts'
 import type { Listener } from '../../../src/ports/listener.ts'
 import { count, noTraffic } from '../../../src/ports/traffic.ts'
 import { freePort } from '../../adapters/free-port.ts'
+import { clusterView } from '../../cli/cluster-view.ts'
 import { healthyView, prefixOf, troubledView } from '../../cli/fake-agent.ts'
-import { clusterView } from '../page/cluster-view.ts'
 
 const hostile = 'h3"} 1\nevil_total{a="\u001b[31m'
 

@@ -2,118 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import packet, { type Packet, type RecordType } from 'dns-packet'
+import packet, { type Packet } from 'dns-packet'
 import fc from 'fast-check'
-import type { Door } from '../../../src/core/addresses/lease.ts'
-import { parseAddress } from '../../../src/core/ip/address.ts'
-import { ContainerIndex } from '../../../src/features/docker/container-index.ts'
-import { createPart } from '../../../src/features/names/core/names.ts'
-import { dnsTable } from '../../../src/features/names/core/table.ts'
-import { rcode, rcodeOf, type Transport } from '../../../src/features/names/message.ts'
-import { NameResponder } from '../../../src/features/names/responder.ts'
-import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
-import { requestOf, textOf } from '../../core/addresses/desk.ts'
-import { Table } from '../../core/agent/harness.ts'
-import { claimOf, defaultPool, nodeOf, poolOf, recordOf } from '../../core/specimens.ts'
-
-const upstream = Buffer.from('the answer of a resolver')
-
-function serve(names: string) {
-  const table = new Table()
-  const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
-  const host = table.running(nodeOf(1), { parts: [createPart], tables: [dnsTable], pools })
-  table.pass(5_000)
-  let seqno = 0
-  const hear = (list: string) => {
-    seqno += 1
-    const claims = ['172.20.0.0/22', 'fd00:10:0:20::/64'].map((text) => claimOf(text))
-    const more = { pools, claims, names: list, version: { incarnation: 1, seqno } }
-    host.hear(nodeOf(2).seal(recordOf(nodeOf(2), more)))
-    table.settle()
-  }
-  hear(names)
-  const containerOf = (project: string, door: Door = 'cni', names = ['client']) => {
-    const attachment = { door, network: '', id: `in-${project}`, ifname: '' }
-    const request = { ...requestOf('', {}), attachment, naming: { names, project } }
-    const asked = host.command({ type: 'allocate', request })
-    table.settle()
-    return textOf(host.replies.get(asked)).split(' ')[0] ?? ''
-  }
-  const [clock, unnamed, view] = [new FakeClock(), new Set<string>(), host.agent.view()]
-  const state = { self: view.self, ipam: view.ipam, phase: view.phase }
-  const index = new ContainerIndex(({ network, addresses: [text = ''] }) =>
-    network === 'starling' ? parseAddress(text) : undefined,
-  )
-  /** `places`: its address on each network. */
-  const inDocker = (name: string, places: Readonly<Record<string, string>>) => {
-    const endpoints = Object.entries(places).map(([network, address]) => {
-      return {
-        network,
-        isDefault: network === 'bridge',
-        addresses: [address],
-        mac: '',
-        aliases: [],
-      }
-    })
-    index.set({
-      id: name,
-      name,
-      project: '',
-      endpoints,
-      resolvers: [],
-      isRunning: true,
-      restarts: false,
-      error: '',
-    })
-  }
-  const responder = new NameResponder({
-    view: state,
-    names: view.names ?? assert.fail(),
-    forwarder: { forward: async () => upstream },
-    clock,
-    docker: {
-      get revision() {
-        return index.revision
-      },
-      at: (address) => index.at(address),
-      sideAddresses: () => [],
-      isPending: (address) => unnamed.has(address),
-    },
-  })
-  const client = containerOf('')
-  const ask = async (
-    name: string,
-    type: RecordType = 'A',
-    { from = client, transport = 'udp' as Transport, more = {} as Packet } = {},
-  ) => {
-    const query = packet.encode({ id: 77, questions: [{ name, type }], ...more })
-    const response = await responder.respond(query, from, transport)
-    if (!response || response === upstream) return response ? 'forwarded' : 'nothing'
-    const { id, questions, answers = [], flag_tc: isCut } = packet.decode(response)
-    assert.equal(id, more.id ?? 77)
-    assert.equal(questions?.[0]?.name, name)
-    if (rcodeOf(response) !== rcode.noError) return rcodeOf(response)
-    const data = answers.map((answer) => ('data' in answer ? String(answer.data) : ''))
-    return isCut ? `${data.length} in ${response.length} bytes, and more` : data
-  }
-  const decoded = async (name: string, type: RecordType, more: Packet = {}) => {
-    const query = packet.encode({ questions: [{ name, type }], ...more })
-    return packet.decode((await responder.respond(query, client, 'udp')) ?? assert.fail())
-  }
-  return {
-    ask,
-    decoded,
-    index,
-    inDocker,
-    hear,
-    containerOf,
-    responder,
-    client,
-    clock,
-    unnamed,
-    state,
-  }
-}
+import { rcode } from '../../../src/features/names/message.ts'
+import { serve, upstream } from './serve.ts'
 
 const dual =
   '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com db.shop a.b.blog\n172.21.0.3 db.stolen'
@@ -174,38 +66,6 @@ it("keeps Docker from answering with another project's container", async () => {
   assert.deepEqual(await ask(name, 'A', shop), ['172.20.0.2'])
 })
 
-it("answers from the asker's own networks first, at any of its addresses", async () => {
-  const { ask, containerOf, inDocker, index } = serve('172.20.0.2 web db.shop cache')
-  const [web, db] = ['web.starling.internal', 'db.starling.internal']
-  const leased = containerOf('shop', 'docker')
-  const neighbour = containerOf('shop', 'cni')
-  assert.deepEqual(await ask(web, 'A', { from: leased }), ['172.20.0.2'])
-  inDocker('proxy', { backend: '192.0.2.2', starling: leased, bridge: '198.51.100.2' })
-  inDocker('Web', { backend: '192.0.2.3' })
-  inDocker('cache', { bridge: '198.51.100.3', other: '203.0.113.3' })
-  for (const from of [leased, '192.0.2.2']) {
-    assert.deepEqual(await ask(web, 'A', { from }), ['192.0.2.3'])
-    assert.deepEqual(await ask(web, 'AAAA', { from }), [])
-    assert.deepEqual(await ask(db, 'A', { from }), ['172.20.0.2'])
-    assert.deepEqual(await ask('cache', 'A', { from }), ['172.20.0.2'])
-  }
-  assert.deepEqual(await ask(web, 'A', { from: neighbour }), ['172.20.0.2'])
-  assert.equal(await ask(db, 'A', { from: '192.0.2.3' }), rcode.nxDomain)
-  index.disconnect('Web', 'backend')
-  assert.deepEqual(await ask(web, 'A', { from: leased }), ['172.20.0.2'])
-  assert.equal(await ask(web, 'A', { from: '192.0.2.3' }), rcode.refused)
-})
-
-it('refuses no client about whom Docker may still tell', async () => {
-  const { ask, inDocker, unnamed, clock, responder } = serve('')
-  unnamed.add('192.0.2.2')
-  const waiting = [ask('example.test', 'A', { from: '192.0.2.2' }), responder.admits('192.0.2.2')]
-  inDocker('app', { backend: '192.0.2.2' })
-  unnamed.clear()
-  await clock.advance(20)
-  assert.deepEqual(await Promise.all(waiting), ['forwarded', true])
-})
-
 it('names a zone above the name in every negative answer', async () => {
   const { decoded } = serve(dual)
   for (const [name, type, zone] of [
@@ -256,18 +116,6 @@ it('changes the order of several answers, and says if they do not fit', async ()
   const [first, second] = [await overTcp(), await overTcp()]
   assert.equal(new Set(first as string[]).size, 80)
   assert.notDeepEqual(first, second)
-})
-
-it("waits for a container's project, but not with names outside", async () => {
-  const { ask, client, unnamed, clock, hear } = serve('')
-  unnamed.add(client)
-  const waiting = ask('db')
-  assert.equal(await ask('example.test'), 'forwarded')
-  await clock.advance(500)
-  hear(dual)
-  unnamed.clear()
-  await clock.advance(20)
-  assert.deepEqual(await waiting, ['172.20.0.2'])
 })
 
 it('waits for other nodes after a start, for three seconds', async () => {

@@ -13,9 +13,9 @@ import type { Note } from '../../../src/core/note.ts'
 import type { AgentView, RouteView } from '../../../src/core/view.ts'
 import { openPage } from '../../../src/features/page/server.ts'
 import { snapshotOf } from '../../../src/features/page/snapshot.ts'
+import { clusterView, defaultPool, idOf } from '../../cli/cluster-view.ts'
 import { addressOf, namesView, realClock } from '../../cli/fake-agent.ts'
 import { launchBrowser } from './browser.ts'
-import { clusterView, defaultPool, idOf } from './cluster-view.ts'
 
 const port = 17_872
 const origin = `http://127.0.0.1:${port}`

@@ -10,9 +10,9 @@ import { snapshotOf } from '../../../src/features/page/snapshot.ts'
 import { viewersMax } from '../../../src/features/page/viewers.ts'
 import type { Listener } from '../../../src/ports/listener.ts'
 import { freePort } from '../../adapters/free-port.ts'
+import { clusterView } from '../../cli/cluster-view.ts'
 import { realClock } from '../../cli/fake-agent.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
-import { clusterView } from './cluster-view.ts'
 
 let port = 0
 let page: Listener

@@ -19,8 +19,8 @@ import {
 import { placeIn, poolMessage } from '../../../src/features/page/pool-map.ts'
 import { snapshotOf } from '../../../src/features/page/snapshot.ts'
 import { verdictOf } from '../../../src/messages/status/verdict.ts'
+import { clusterView, defaultPool } from '../../cli/cluster-view.ts'
 import { addressOf, namesView, nodeB, prefixOf } from '../../cli/fake-agent.ts'
-import { clusterView, defaultPool } from './cluster-view.ts'
 
 type View = ReturnType<typeof clusterView>
 

@@ -95,7 +95,7 @@ const breaks: Readonly<Record<string, Break>> = {
     fault: 'delete-routes',
     changes: [
       {
-        file: 'src/core/host/router.ts',
+        file: 'src/core/host/route-writer.ts',
         from: 'this.#kernel.changed(route, type)',
         to: "if (type === 'route-removed') return\n    this.#kernel.changed(route, type)",
       },

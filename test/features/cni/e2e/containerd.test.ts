@@ -7,10 +7,10 @@ import assert from 'node:assert/strict'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { LabHost } from '../../simulations/lab/host.ts'
-import { ended } from '../../simulations/lab/programs.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { ended } from '../../../../simulations/lab/programs.ts'
+import { destinations, leasedTo, leases, problems, statusOf, until } from '../../../e2e/lab.ts'
 import { withContainerds } from './containerds.ts'
-import { destinations, leasedTo, leases, problems, statusOf, until } from './lab.ts'
 
 test('containers of two containerds ping each other, and disappear with their leases', () =>
   withContainerds('containerd', [], async (hosts, containerds) => {

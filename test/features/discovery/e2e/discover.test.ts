@@ -7,9 +7,18 @@ import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
-import { executable, type LabHost } from '../../simulations/lab/host.ts'
-import type { Lab } from '../../simulations/lab/topology.ts'
-import { converged, peerNames, problems, ready, shell, subnetOf, until, withLab } from './lab.ts'
+import { executable, type LabHost } from '../../../../simulations/lab/host.ts'
+import type { Lab } from '../../../../simulations/lab/topology.ts'
+import {
+  converged,
+  peerNames,
+  problems,
+  ready,
+  shell,
+  subnetOf,
+  until,
+  withLab,
+} from '../../../e2e/lab.ts'
 
 const key = ['--cluster-key', '11'.repeat(32)]
 const otherKey = ['--cluster-key', '22'.repeat(32)]

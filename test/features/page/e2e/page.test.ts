@@ -8,17 +8,17 @@ import { join } from 'node:path'
 import { before, test } from 'node:test'
 import axe from 'axe-core'
 import type { Page } from 'playwright-core'
-import { buildPage } from '../../packaging/page.ts'
-import { startDnsAgent } from '../../simulations/lab/dns.ts'
-import { Forward } from '../../simulations/lab/forward.ts'
-import type { LabHost } from '../../simulations/lab/host.ts'
-import { pointAt } from '../../src/features/page/browser/hilbert.ts'
-import { faultsOf, launchBrowser } from '../features/page/browser.ts'
-import { leasedTo, ready, startHosts, subnetOf, until, withLab } from './lab.ts'
+import { buildPage } from '../../../../packaging/page.ts'
+import { startDnsAgent } from '../../../../simulations/lab/dns.ts'
+import { Forward } from '../../../../simulations/lab/forward.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { pointAt } from '../../../../src/features/page/browser/hilbert.ts'
+import { leasedTo, ready, startHosts, subnetOf, until, withLab } from '../../../e2e/lab.ts'
+import { faultsOf, launchBrowser } from '../browser.ts'
 
 const port = 7_880
 
-before(() => buildPage(join(import.meta.dirname, '../..')))
+before(() => buildPage(join(import.meta.dirname, '../../../..')))
 
 test("the page shows the cluster's changes to everybody, and loads nothing from elsewhere", async (t) => {
   await withLab('page', async (lab) => {

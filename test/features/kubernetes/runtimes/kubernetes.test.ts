@@ -2,10 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
-import type { StatusResponse } from '../../src/adapters/api/proto/starling.ts'
-import { project } from '../tiers.ts'
-import { blockOf } from './guide.ts'
-import { starlingImage } from './images.ts'
+import type { StatusResponse } from '../../../../src/adapters/api/proto/starling.ts'
+import { blockOf } from '../../../runtimes/guide.ts'
+import { starlingImage } from '../../../runtimes/images.ts'
+import { eventually } from '../../../runtimes/machine.ts'
+import { project } from '../../../tiers.ts'
 import {
   allWell,
   assertAllReachable,
@@ -15,7 +16,6 @@ import {
   statusWhen,
 } from './kubernetes-checks.ts'
 import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
-import { eventually } from './machine.ts'
 
 const guide = blockOf.bind(null, 'docs/kubernetes.md')
 

@@ -1,9 +1,9 @@
 /** Runs a real Kubernetes cluster without a Pod network, on two LANs around a router with no way out. */
 
 import type { Node, Pod } from 'kubernetes-types/core/v1.js'
-import { Lab } from '../../simulations/lab/topology.ts'
-import { pauseImage, saveImages } from './images.ts'
-import { eventually, Machine } from './machine.ts'
+import { Lab } from '../../../../simulations/lab/topology.ts'
+import { pauseImage, saveImages } from '../../../runtimes/images.ts'
+import { eventually, Machine } from '../../../runtimes/machine.ts'
 
 export interface ClusterOptions {
   readonly proxyMode: 'iptables' | 'nftables'

@@ -1,8 +1,8 @@
 /** Runs Nomad on a machine, without anything that would look for a cloud or the internet. */
 
-import { blockOf } from './guide.ts'
-import { pauseImage } from './images.ts'
-import type { Machine } from './machine.ts'
+import { blockOf } from '../../../runtimes/guide.ts'
+import { pauseImage } from '../../../runtimes/images.ts'
+import type { Machine } from '../../../runtimes/machine.ts'
 
 /** Makes the machine a client as the guide says, and also the server if that is its address. */
 export async function configureNomad(machine: Machine, server: string): Promise<void> {

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
-import { project } from '../tiers.ts'
-import { blockOf } from './guide.ts'
-import { starlingImage } from './images.ts'
+import { blockOf } from '../../../runtimes/guide.ts'
+import { starlingImage } from '../../../runtimes/images.ts'
+import { project } from '../../../tiers.ts'
 import { allWell, assertAllReachable, deployWeb, statusWhen } from './kubernetes-checks.ts'
 import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
 

@@ -2,12 +2,18 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { project } from '../tiers.ts'
-import { startDockerd } from './dockerd.ts'
-import { blockOf } from './guide.ts'
-import { webImage } from './images.ts'
-import { eventually } from './machine.ts'
-import { assertConnected, exampleSeeds, onBoth, prepareHost, withPair } from './pair.ts'
+import { startDockerd } from '../../../runtimes/dockerd.ts'
+import { blockOf } from '../../../runtimes/guide.ts'
+import { webImage } from '../../../runtimes/images.ts'
+import { eventually } from '../../../runtimes/machine.ts'
+import {
+  assertConnected,
+  exampleSeeds,
+  onBoth,
+  prepareHost,
+  withPair,
+} from '../../../runtimes/pair.ts'
+import { project } from '../../../tiers.ts'
 
 const page = 'docs/containers.md'
 const inWeb = 'docker exec web'

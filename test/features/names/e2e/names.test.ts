@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { CniRuntime } from '../../simulations/lab/cni-runtime.ts'
+import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
 import {
   dig,
   dnsperf,
@@ -12,13 +12,13 @@ import {
   runWithResolvConf,
   startDnsAgent,
   startDnsmasq,
-} from '../../simulations/lab/dns.ts'
-import type { LabHost } from '../../simulations/lab/host.ts'
-import { addNamespace } from '../../simulations/lab/iproute.ts'
-import { LineProgram } from '../../simulations/lab/line-program.ts'
-import { execute } from '../../simulations/lab/programs.ts'
-import { destinations, isWell, problems, ready, shell, until, withLab } from './lab.ts'
-import { pools, type Side, sideOf } from './pair.ts'
+} from '../../../../simulations/lab/dns.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { addNamespace } from '../../../../simulations/lab/iproute.ts'
+import { LineProgram } from '../../../../simulations/lab/line-program.ts'
+import { execute } from '../../../../simulations/lab/programs.ts'
+import { destinations, isWell, problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
+import { pools, type Side, sideOf } from '../../../e2e/pair.ts'
 
 const db = 'db.starling.internal'
 const [common4, common6] = ['169.254.83.53', 'fd53:83::53']

@@ -3,16 +3,22 @@
 import assert from 'node:assert/strict'
 import { globSync } from 'node:fs'
 import { after, test } from 'node:test'
-import { startDnsmasq } from '../../simulations/lab/dns.ts'
-import { removeControlGroups } from '../../simulations/lab/remains.ts'
-import { project } from '../tiers.ts'
-import { startDockerd } from './dockerd.ts'
-import { blockOf } from './guide.ts'
-import { starlingImage, webImage } from './images.ts'
-import { eventually } from './machine.ts'
-import { assertFoundSoon } from './names.ts'
+import { startDnsmasq } from '../../../../simulations/lab/dns.ts'
+import { removeControlGroups } from '../../../../simulations/lab/remains.ts'
+import { startDockerd } from '../../../runtimes/dockerd.ts'
+import { blockOf } from '../../../runtimes/guide.ts'
+import { starlingImage, webImage } from '../../../runtimes/images.ts'
+import { eventually } from '../../../runtimes/machine.ts'
+import { assertFoundSoon } from '../../../runtimes/names.ts'
+import {
+  assertConnected,
+  exampleSeeds,
+  onBoth,
+  prepareHost,
+  withPair,
+} from '../../../runtimes/pair.ts'
+import { project } from '../../../tiers.ts'
 import { configureNomad, startNomad } from './nomad.ts'
-import { assertConnected, exampleSeeds, onBoth, prepareHost, withPair } from './pair.ts'
 
 const page = 'docs/nomad.md'
 const inWeb = 'docker exec $(docker ps -q --filter name=^web-)'

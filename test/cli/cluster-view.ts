@@ -1,11 +1,11 @@
 /** Creates clusters of any size for the page, with an example of everything that it must show. */
 
-import { version } from '../../../src/config/version.ts'
-import { type Pool, subnetAt } from '../../../src/core/ip/pool.ts'
-import type { Liveness } from '../../../src/core/liveness/observations.ts'
-import type { Claim, NodeId, NodeRecord } from '../../../src/core/records/record.ts'
-import type { AgentView, ClaimView, NodeView, RouteView } from '../../../src/core/view.ts'
-import { addressOf, healthyView, nodeA, nodeB, pathTo, prefixOf } from '../../cli/fake-agent.ts'
+import { version } from '../../src/config/version.ts'
+import { type Pool, subnetAt } from '../../src/core/ip/pool.ts'
+import type { Liveness } from '../../src/core/liveness/observations.ts'
+import type { Claim, NodeId, NodeRecord } from '../../src/core/records/record.ts'
+import type { AgentView, ClaimView, NodeView, RouteView } from '../../src/core/view.ts'
+import { addressOf, healthyView, nodeA, nodeB, pathTo, prefixOf } from './fake-agent.ts'
 
 export interface ClusterOptions {
   readonly nodes: number

@@ -15,11 +15,11 @@ import {
   type CniAttachment,
   type CniResult,
   CniRuntime,
-} from '../../simulations/lab/cni-runtime.ts'
-import { Container } from '../../simulations/lab/container.ts'
-import type { LabHost } from '../../simulations/lab/host.ts'
-import { ip, pidsIn } from '../../simulations/lab/iproute.ts'
-import { holds, parseInterface, parsePrefix } from '../../src/core/ip/prefix.ts'
+} from '../../../../simulations/lab/cni-runtime.ts'
+import { Container } from '../../../../simulations/lab/container.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { ip, pidsIn } from '../../../../simulations/lab/iproute.ts'
+import { holds, parseInterface, parsePrefix } from '../../../../src/core/ip/prefix.ts'
 import {
   converged,
   leasedTo,
@@ -33,7 +33,7 @@ import {
   until,
   unusedBlock,
   withLab,
-} from './lab.ts'
+} from '../../../e2e/lab.ts'
 
 const pools = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10::/40']
 const deadlineMs = 2_500

@@ -7,14 +7,14 @@ import { connect, createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
-import { importPrograms } from '../../simulations/chaos/image.ts'
-import { startDnsAgent } from '../../simulations/lab/dns.ts'
-import { LabDockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
-import type { LabHost } from '../../simulations/lab/host.ts'
-import { executable } from '../../simulations/lab/host.ts'
-import { ip } from '../../simulations/lab/iproute.ts'
-import { parseAddress } from '../../src/core/ip/address.ts'
-import { holds, parsePrefix } from '../../src/core/ip/prefix.ts'
+import { importPrograms } from '../../../../simulations/chaos/image.ts'
+import { startDnsAgent } from '../../../../simulations/lab/dns.ts'
+import { LabDockerd, requireDocker } from '../../../../simulations/lab/dockerd.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { executable } from '../../../../simulations/lab/host.ts'
+import { ip } from '../../../../simulations/lab/iproute.ts'
+import { parseAddress } from '../../../../src/core/ip/address.ts'
+import { holds, parsePrefix } from '../../../../src/core/ip/prefix.ts'
 import {
   converged,
   isWell,
@@ -26,9 +26,9 @@ import {
   until,
   unusedBlock,
   withLab,
-} from './lab.ts'
-import { transfer } from './pair.ts'
-import { sourceCheck } from './underlays.ts'
+} from '../../../e2e/lab.ts'
+import { transfer } from '../../../e2e/pair.ts'
+import { sourceCheck } from '../../../e2e/underlays.ts'
 
 const image = 'sleeper'
 const sleeps = [image, 'sleep', '100000']

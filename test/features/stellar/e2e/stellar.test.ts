@@ -8,11 +8,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
-import type { LabHost } from '../../simulations/lab/host.ts'
-import { converged, destinations, subnetOf, until, withLab } from './lab.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { converged, destinations, subnetOf, until, withLab } from '../../../e2e/lab.ts'
 
 const program = new URL('./stellar-client.py', import.meta.url).pathname
-const proto = new URL('../../src/adapters/api/proto/', import.meta.url).pathname
+const proto = new URL('../../../../src/adapters/api/proto/', import.meta.url).pathname
 
 interface Answer {
   readonly response?: unknown

@@ -1,10 +1,10 @@
 /** Starts two hosts with an agent and a containerd each, and installs the network for CNI. */
 
 import assert from 'node:assert/strict'
-import { LabContainerd } from '../../simulations/lab/containerd.ts'
-import type { LabHost } from '../../simulations/lab/host.ts'
-import { requirePackages } from '../../simulations/lab/programs.ts'
-import { ready, startHosts, withLab } from './lab.ts'
+import { LabContainerd } from '../../../../simulations/lab/containerd.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { requirePackages } from '../../../../simulations/lab/programs.ts'
+import { ready, startHosts, withLab } from '../../../e2e/lab.ts'
 
 export async function withContainerds(
   name: string,

@@ -1,11 +1,11 @@
 /** Judges a Kubernetes cluster by its agents' answers, and by packets to a web server on each node. */
 
 import assert from 'node:assert/strict'
-import { until } from '../../simulations/lab/poll.ts'
-import type { StatusResponse } from '../../src/adapters/api/proto/starling.ts'
-import { webImage } from './images.ts'
+import { until } from '../../../../simulations/lab/poll.ts'
+import type { StatusResponse } from '../../../../src/adapters/api/proto/starling.ts'
+import { webImage } from '../../../runtimes/images.ts'
+import { eventually } from '../../../runtimes/machine.ts'
 import type { KubernetesCluster, Worker } from './kubernetes-cluster.ts'
-import { eventually } from './machine.ts'
 
 const hostPort = 8080
 const podOf = ({ machine }: Worker): string => `web-${machine.host.name}`

@@ -6,12 +6,12 @@ import { readFileSync } from 'node:fs'
 import { truncate } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { CniRuntime } from '../../simulations/lab/cni-runtime.ts'
-import type { LabHost } from '../../simulations/lab/host.ts'
-import { ip } from '../../simulations/lab/iproute.ts'
-import { LabPrometheus, type Sample } from '../../simulations/lab/prometheus.ts'
-import { inNamespace } from '../adapters/netlink/in-namespace.ts'
-import { alertRules, rulesFile } from '../deploy/alert-rules.ts'
+import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { ip } from '../../../../simulations/lab/iproute.ts'
+import { LabPrometheus, type Sample } from '../../../../simulations/lab/prometheus.ts'
+import { inNamespace } from '../../../adapters/netlink/in-namespace.ts'
+import { alertRules, rulesFile } from '../../../deploy/alert-rules.ts'
 import {
   converged,
   destinations,
@@ -20,7 +20,7 @@ import {
   subnetOf,
   until,
   withLab,
-} from './lab.ts'
+} from '../../../e2e/lab.ts'
 
 const job = 'starling'
 /** Four subnets with 13 addresses each. */
@@ -154,7 +154,7 @@ async function isScraped(prometheus: LabPrometheus, count: number): Promise<bool
 
 /** The dashboard's queries, with every variable set. */
 function panelQueries(): { title: string; expression: string }[] {
-  const file = new URL('../../deploy/grafana/starling.json', import.meta.url)
+  const file = new URL('../../../../deploy/grafana/starling.json', import.meta.url)
   const { panels } = JSON.parse(readFileSync(file, 'utf8')) as {
     panels: { title: string; targets?: { expr: string }[] }[]
   }

@@ -1,0 +1,85 @@
+/** Puts a responder in front of a whole core. */
+
+import assert from 'node:assert/strict'
+import packet, { type Packet, type RecordType } from 'dns-packet'
+import type { Door } from '../../../src/core/addresses/lease.ts'
+import { createPart } from '../../../src/features/names/core/names.ts'
+import { dnsTable } from '../../../src/features/names/core/table.ts'
+import { rcode, rcodeOf, type Transport } from '../../../src/features/names/message.ts'
+import { NameResponder } from '../../../src/features/names/responder.ts'
+import type { DockerContainers } from '../../../src/ports/dns.ts'
+import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
+import { requestOf, textOf } from '../../core/addresses/desk.ts'
+import { Table } from '../../core/agent/harness.ts'
+import { claimOf, defaultPool, nodeOf, poolOf, recordOf } from '../../core/specimens.ts'
+
+export const upstream = Buffer.from('the answer of a resolver')
+
+const noContainers: DockerContainers = {
+  revision: 0,
+  at: () => undefined,
+  sideAddresses: () => [],
+  isPending: () => false,
+}
+
+export function serve(names: string, docker: DockerContainers = noContainers) {
+  const table = new Table()
+  const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
+  const host = table.running(nodeOf(1), { parts: [createPart], tables: [dnsTable], pools })
+  table.pass(5_000)
+  let seqno = 0
+  const hear = (list: string) => {
+    seqno += 1
+    const claims = ['172.20.0.0/22', 'fd00:10:0:20::/64'].map((text) => claimOf(text))
+    const more = { pools, claims, names: list, version: { incarnation: 1, seqno } }
+    host.hear(nodeOf(2).seal(recordOf(nodeOf(2), more)))
+    table.settle()
+  }
+  hear(names)
+  const containerOf = (project: string, door: Door = 'cni', names = ['client']) => {
+    const attachment = { door, network: '', id: `in-${project}`, ifname: '' }
+    const request = { ...requestOf('', {}), attachment, naming: { names, project } }
+    const asked = host.command({ type: 'allocate', request })
+    table.settle()
+    return textOf(host.replies.get(asked)).split(' ')[0] ?? ''
+  }
+  const [clock, view] = [new FakeClock(), host.agent.view()]
+  const state = { self: view.self, ipam: view.ipam, phase: view.phase }
+  const responder = new NameResponder({
+    view: state,
+    names: view.names ?? assert.fail(),
+    forwarder: { forward: async () => upstream },
+    clock,
+    docker,
+  })
+  const client = containerOf('')
+  const ask = async (
+    name: string,
+    type: RecordType = 'A',
+    { from = client, transport = 'udp' as Transport, more = {} as Packet } = {},
+  ) => {
+    const query = packet.encode({ id: 77, questions: [{ name, type }], ...more })
+    const response = await responder.respond(query, from, transport)
+    if (!response || response === upstream) return response ? 'forwarded' : 'nothing'
+    const { id, questions, answers = [], flag_tc: isCut } = packet.decode(response)
+    assert.equal(id, more.id ?? 77)
+    assert.equal(questions?.[0]?.name, name)
+    if (rcodeOf(response) !== rcode.noError) return rcodeOf(response)
+    const data = answers.map((answer) => ('data' in answer ? String(answer.data) : ''))
+    return isCut ? `${data.length} in ${response.length} bytes, and more` : data
+  }
+  const decoded = async (name: string, type: RecordType, more: Packet = {}) => {
+    const query = packet.encode({ questions: [{ name, type }], ...more })
+    return packet.decode((await responder.respond(query, client, 'udp')) ?? assert.fail())
+  }
+  return {
+    ask,
+    decoded,
+    hear,
+    containerOf,
+    responder,
+    client,
+    clock,
+    state,
+  }
+}
