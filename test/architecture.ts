@@ -67,7 +67,7 @@ const closed: readonly Rule[] = [
     to: [
       '^src/(features/page/browser|messages/status|core/ip|core/text)/',
       // Only types of messages.
-      '^src/(features/page/(snapshot|pool-map)|adapters/api/proto/starling)[.]ts$',
+      '^src/(features/page/(messages|pool-map)|adapters/api/proto/starling)[.]ts$',
       ...['preact', '@preact'].map(folderOf),
     ],
   },

@@ -40,6 +40,7 @@ export async function extractEarlier(
 /** Builds it with today's dependencies, and returns its executable. Undefined if this clone lacks the commit. */
 export async function buildEarlier(place: string, commit: string): Promise<string | undefined> {
   if (!(await extractEarlier(place, commit))) return undefined
+  // Released versions need zod, which is why it is a development dependency.
   await symlink(join(repository, 'node_modules'), join(place, 'node_modules'))
   await run([process.execPath, 'build.ts'], { cwd: place })
   return join(place, 'dist/starling.js')

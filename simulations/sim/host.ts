@@ -6,7 +6,7 @@ import type { CommandResult, Effect, StoredState } from '../../src/core/effect.t
 import type { Command, Event } from '../../src/core/event.ts'
 import { type Address, isPrivate } from '../../src/core/ip/address.ts'
 import type { Note } from '../../src/core/note.ts'
-import { type AgentConfig } from '../../src/core/parts.ts'
+import type { AgentConfig } from '../../src/core/parts.ts'
 import type { Entry, Seal } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'

@@ -4,7 +4,7 @@
  */
 
 import { loadConfig, printProblems } from '../config/config.ts'
-import { type EffectiveSetting } from '../config/source.ts'
+import type { EffectiveSetting } from '../config/source.ts'
 import { type Column, table } from './layout.ts'
 import { answerMs, exitCode, printJson } from './session.ts'
 

@@ -3,8 +3,7 @@
 import type { Pool } from '../core/ip/pool.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
 import { fieldKeys, fieldOf } from './settings.ts'
-import type { Reading } from './source.ts'
-import { type EffectiveSetting, type Scalar } from './source.ts'
+import type { EffectiveSetting, Reading, Scalar } from './source.ts'
 
 /** The same in the written form. Empty if the setting is not set. */
 export interface WrittenSetting extends Omit<EffectiveSetting, 'value'> {

@@ -34,7 +34,7 @@ import { recordIn } from './records/record.ts'
 import { RecordCache } from './records/record-cache.ts'
 import type { RecordChange, RecordMapLimits } from './records/record-map.ts'
 import { RecordMap } from './records/record-map.ts'
-import { Context } from './step/context.ts'
+import type { Context } from './step/context.ts'
 import { ReportedProblems } from './step/reported-problems.ts'
 
 export interface AgentConfig extends CoreConfig {

@@ -2,7 +2,7 @@
 
 import { loadConfig, printProblems } from '../config/config.ts'
 import { runAgent } from './daemon.ts'
-import { type Outcome } from './hooks.ts'
+import type { Outcome } from './hooks.ts'
 import { loadFeatures } from './load-features.ts'
 
 export async function agentCommand(args: readonly string[], stop: AbortSignal): Promise<Outcome> {

@@ -30,7 +30,7 @@ export const topics: ReadonlyMap<string, ReadonlyMap<string, Message>> = new Map
 )
 
 export const messages: ReadonlyMap<string, Message> = new Map(
-  topics.values().flatMap((table) => table),
+  [...topics.values()].flatMap((table) => [...table]),
 )
 
 export const failures: ReadonlyMap<string, Failure> = new Map(

@@ -15,8 +15,7 @@ import { type Ends, inspectHost } from './inspect.ts'
 import { rateLimit } from './lasting.ts'
 import { addressOf } from './leases.ts'
 import type * as api from './proto/starling.ts'
-import type { Codec, Service } from './service.ts'
-import { type FeatureService, type Perform } from './service.ts'
+import type { Codec, FeatureService, Perform, Service } from './service.ts'
 
 // A request is the call's name, a line feed and the message. An answer is `+` and the
 // message, or `-` and the failure as JSON: [status, code, text].

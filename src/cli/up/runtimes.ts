@@ -3,7 +3,7 @@
 import { execFile } from 'node:child_process'
 import type { Config } from '../../config/derived.ts'
 import { runtimes } from '../feature-runtimes.ts'
-import { type Connection, type Runtime } from '../runtime.ts'
+import type { Connection, Runtime } from '../runtime.ts'
 
 export type Found = Connection & { readonly runtime: Runtime }
 

@@ -7,8 +7,8 @@ import { holds, type Prefix } from '../ip/prefix.ts'
 import type { Context } from '../step/context.ts'
 import { FreeAddresses, type TakenAddress } from './free-addresses.ts'
 import { isFound, type Lease, type LeaseRequest, type RestingAddress } from './lease.ts'
-import { LeaseBook } from './lease-book.ts'
-import { addressesOf, LeaseWrites } from './lease-writes.ts'
+import type { LeaseBook } from './lease-book.ts'
+import { addressesOf, type LeaseWrites } from './lease-writes.ts'
 
 export class Allocator {
   /** This node's confirmed subnets. */

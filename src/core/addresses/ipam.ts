@@ -8,7 +8,7 @@ import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { IpamView } from '../view.ts'
 import { Allocator, noSubnet, within } from './allocator.ts'
-import { type TakenAddress } from './free-addresses.ts'
+import type { TakenAddress } from './free-addresses.ts'
 import {
   type Attachment,
   attachmentKey,

@@ -1,13 +1,13 @@
-import { type Prefix } from '../ip/prefix.ts'
+import type { Prefix } from '../ip/prefix.ts'
 import {
-  KernelRoutes,
+  type KernelRoutes,
   keyText,
   reconcileKey,
   sameTarget,
   withoutGap,
 } from '../kernel/kernel-routes.ts'
 import type { KernelRoute, RouteChange, RouteKey } from '../kernel/route.ts'
-import { WantedFib } from './rib.ts'
+import type { WantedFib } from './rib.ts'
 
 /** A change of our routes by another program. */
 export interface Drift {

@@ -156,7 +156,7 @@ export class LivenessJudge {
   changed(change: RecordChange): void {
     const { node, before, after } = change
     const isMoved = hasMoved(change) && this.sites.moved(node)
-    const { observed: observed = [] } = recordIn(after) ?? {}
+    const { observed = [] } = recordIn(after) ?? {}
     const { observed: publishedBefore = [] } = recordIn(before) ?? {}
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
     const isSilent = observed.length + publishedBefore.length === 0

@@ -2,14 +2,14 @@
 
 import type { NodeId } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
-import { Overload } from '../step/overload.ts'
+import type { Overload } from '../step/overload.ts'
 import { isEncrypted } from './candidates.ts'
 import { natOf } from './diagnosis.ts'
 import { probeBytesMin } from './mtu-search.ts'
-import { Outbox } from './outbox.ts'
+import type { Outbox } from './outbox.ts'
 import type { Path } from './path.ts'
 import type { PathMessage, Readiness } from './probe.ts'
-import { TestSchedule } from './test-schedule.ts'
+import type { TestSchedule } from './test-schedule.ts'
 import type { Tester, TesterWorld } from './tester.ts'
 
 /** A healthy agent has read its kernel by then. */

@@ -7,14 +7,12 @@ import type { Millis } from '../step/rng.ts'
 import type { Candidate } from './candidates.ts'
 import { isEncrypted, sharesFate } from './candidates.ts'
 import { changeNote } from './diagnosis.ts'
-import type { OutboxWorld } from './outbox.ts'
-import { Outbox } from './outbox.ts'
+import type { Outbox, OutboxWorld } from './outbox.ts'
 import type { Path } from './path.ts'
 import type { TestPlan, TestResult, TestTools } from './path-test.ts'
 import { PathTest } from './path-test.ts'
 import type { Probes, Readiness, Silence } from './probe.ts'
-import type { Occasion } from './test-schedule.ts'
-import { TestSchedule } from './test-schedule.ts'
+import type { Occasion, TestSchedule } from './test-schedule.ts'
 
 export interface TesterWorld extends OutboxWorld {
   /** Tells whether this host's kernel would send and admit probes of the candidate. */

@@ -19,49 +19,9 @@ import type { AgentView, ClaimView, NamesView, NodeView, RouteView } from '../..
 import type { Clock } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { Noted } from '../../ports/telemetry.ts'
-import { type PlaceMessage, type PoolMessage, placeIn, poolMessage } from './pool-map.ts'
+import type { HeadMessage, NamedMessage, PlacedClaim, Snapshot } from './messages.ts'
+import { type PoolMessage, placeIn, poolMessage } from './pool-map.ts'
 import { Rows, rowsMax } from './rows.ts'
-
-export interface HeadMessage extends Omit<api.StatusResponse, 'uptimeMs'> {
-  readonly bootedAtMs: number
-  readonly pools: readonly PoolMessage[]
-  /** The full length of each list, which may be longer than what is sent. */
-  readonly totals: Readonly<Record<Exclude<keyof SnapshotLists, 'names'>, number>>
-  readonly problemsTotal: number
-  /** More containers have names than are sent. Counting them would mean reading them all. */
-  readonly hasMoreNames: boolean
-}
-
-export type PlacedClaim = api.ClaimMessage & PlaceMessage
-
-/** A part of a pool that hosts use themselves. */
-export interface ExcludedMessage extends PlaceMessage {
-  readonly prefix: string
-  /** Names of the first few nodes. */
-  readonly by: readonly string[]
-  readonly nodes: number
-}
-
-/** One container with all of its names. */
-export interface NamedMessage {
-  readonly names: readonly string[]
-  readonly addresses: readonly string[]
-  readonly node: string
-}
-
-export type SnapshotLists = {
-  readonly nodes: ReadonlyMap<string, api.PeerMessage>
-  readonly claims: ReadonlyMap<string, PlacedClaim>
-  readonly excluded: ReadonlyMap<string, ExcludedMessage>
-  readonly routes: ReadonlyMap<string, api.RouteMessage>
-  readonly leases: ReadonlyMap<string, api.LeaseMessage>
-  readonly names: ReadonlyMap<string, NamedMessage>
-}
-
-export interface Snapshot {
-  readonly head: HeadMessage
-  readonly lists: SnapshotLists
-}
 
 interface HostSide {
   readonly links: LinkNames

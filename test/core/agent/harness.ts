@@ -24,7 +24,7 @@ import type { KernelChange, RouteChange } from '../../../src/core/kernel/route.t
 import type { Table as NftTable } from '../../../src/core/kernel/tables/table.ts'
 import type { ProbeAnswer } from '../../../src/core/liveness/watch.ts'
 import type { Note, Problem } from '../../../src/core/note.ts'
-import { type AgentConfig } from '../../../src/core/parts.ts'
+import type { AgentConfig } from '../../../src/core/parts.ts'
 import type { Entry, NodeId } from '../../../src/core/records/record.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
 import type { Answer } from '../../../src/ports/answer.ts'

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import fc from 'fast-check'
 import { encryptedCandidates, tunnelCandidates } from '../../../src/core/paths/candidates.ts'
-import { type Underlay } from '../../../src/core/records/record.ts'
+import type { Underlay } from '../../../src/core/records/record.ts'
 import { addressOf, nodeOf } from '../specimens.ts'
 
 const tunnel = { port: 4790, isAlways: false, hasGateway: true }

@@ -5,7 +5,7 @@ import { it } from 'node:test'
 import { parseAddress } from '../../../src/core/ip/address.ts'
 import { ContainerIndex } from '../../../src/features/docker/container-index.ts'
 import { rcode } from '../../../src/features/names/message.ts'
-import { serve } from '../names/serve.ts'
+import { dual, serve } from '../names/serve.ts'
 
 function withDocker(names: string) {
   const unnamed = new Set<string>()

@@ -5,10 +5,8 @@ import { it } from 'node:test'
 import packet, { type Packet } from 'dns-packet'
 import fc from 'fast-check'
 import { rcode } from '../../../src/features/names/message.ts'
-import { serve, upstream } from './serve.ts'
+import { dual, serve, upstream } from './serve.ts'
 
-const dual =
-  '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com db.shop a.b.blog\n172.21.0.3 db.stolen'
 const reverse6 = `2.${'0.'.repeat(15)}0.2.0.0.0.0.0.0.0.1.0.0.0.0.d.f.ip6.arpa`
 
 for (const [name, type, expected] of [

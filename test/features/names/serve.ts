@@ -15,6 +15,9 @@ import { claimOf, defaultPool, nodeOf, poolOf, recordOf } from '../../core/speci
 
 export const upstream = Buffer.from('the answer of a resolver')
 
+export const dual =
+  '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com db.shop a.b.blog\n172.21.0.3 db.stolen'
+
 const noContainers: DockerContainers = {
   revision: 0,
   at: () => undefined,

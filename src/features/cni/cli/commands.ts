@@ -1,6 +1,6 @@
 /** Defines `starling cni`. */
 
-import { type Command } from 'commander'
+import type { Command } from 'commander'
 import { type CommandRunner, shared } from '../../../cli/command-runner.ts'
 
 export function addCommands({ program, run }: CommandRunner): void {

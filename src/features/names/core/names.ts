@@ -1,7 +1,7 @@
 /** Publishes the names of this host's containers, and looks up those of the cluster. */
 
 import type { FeatureEvent } from '../../../core/event.ts'
-import { type Base, type FeaturePart } from '../../../core/feature-part.ts'
+import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Pool } from '../../../core/ip/pool.ts'
 import { holds, hostPrefix, prefix } from '../../../core/ip/prefix.ts'

@@ -2,8 +2,8 @@
 
 import { bitsOf } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
+import type { ExcludedMessage, PlacedClaim, SnapshotLists } from '../messages.ts'
 import type { PoolMessage } from '../pool-map.ts'
-import type { ExcludedMessage, PlacedClaim, SnapshotLists } from '../snapshot.ts'
 import type { Shown } from './snapshot.ts'
 
 /** The most severe first. A cell for several subnets shows the first state that applies. */

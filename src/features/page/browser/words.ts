@@ -1,7 +1,7 @@
 /** Formats facts for the page, with the time of day and grouped digits. */
 
 import type * as api from '../../../adapters/api/proto/starling.ts'
-import { livenessText, namesText } from '../../../messages/status/facts.ts'
+import { namesText } from '../../../messages/status/facts.ts'
 import { kernelRouteText } from '../../../messages/status/route.ts'
 
 /** Formats the local time, with the date if it is not today. */

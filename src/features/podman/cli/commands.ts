@@ -1,6 +1,6 @@
 /** Defines `starling podman`. */
 
-import { type Command } from 'commander'
+import type { Command } from 'commander'
 import { type CommandRunner, shared } from '../../../cli/command-runner.ts'
 
 export const podmanPluginDir = '/usr/local/libexec/netavark'

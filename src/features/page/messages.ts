@@ -1,0 +1,45 @@
+/** The messages that the agent sends to the browser. */
+
+import type * as api from '../../adapters/api/proto/starling.ts'
+import type { PlaceMessage, PoolMessage } from './pool-map.ts'
+
+export interface HeadMessage extends Omit<api.StatusResponse, 'uptimeMs'> {
+  readonly bootedAtMs: number
+  readonly pools: readonly PoolMessage[]
+  /** The full length of each list, which may be longer than what is sent. */
+  readonly totals: Readonly<Record<Exclude<keyof SnapshotLists, 'names'>, number>>
+  readonly problemsTotal: number
+  /** More containers have names than are sent. Counting them would mean reading them all. */
+  readonly hasMoreNames: boolean
+}
+
+export type PlacedClaim = api.ClaimMessage & PlaceMessage
+
+/** A part of a pool that hosts use themselves. */
+export interface ExcludedMessage extends PlaceMessage {
+  readonly prefix: string
+  /** Names of the first few nodes. */
+  readonly by: readonly string[]
+  readonly nodes: number
+}
+
+/** One container with all of its names. */
+export interface NamedMessage {
+  readonly names: readonly string[]
+  readonly addresses: readonly string[]
+  readonly node: string
+}
+
+export type SnapshotLists = {
+  readonly nodes: ReadonlyMap<string, api.PeerMessage>
+  readonly claims: ReadonlyMap<string, PlacedClaim>
+  readonly excluded: ReadonlyMap<string, ExcludedMessage>
+  readonly routes: ReadonlyMap<string, api.RouteMessage>
+  readonly leases: ReadonlyMap<string, api.LeaseMessage>
+  readonly names: ReadonlyMap<string, NamedMessage>
+}
+
+export interface Snapshot {
+  readonly head: HeadMessage
+  readonly lists: SnapshotLists
+}
