@@ -43,3 +43,5 @@ export interface Snapshot {
   readonly head: HeadMessage
   readonly lists: SnapshotLists
 }
+
+export type SnapshotEvent = Omit<api.EventMessage, 'fields' | 'dropped'>

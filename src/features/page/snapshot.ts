@@ -19,7 +19,7 @@ import type { AgentView, ClaimView, NamesView, NodeView, RouteView } from '../..
 import type { Clock } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { Noted } from '../../ports/telemetry.ts'
-import type { HeadMessage, NamedMessage, PlacedClaim, Snapshot } from './messages.ts'
+import type { HeadMessage, NamedMessage, PlacedClaim, Snapshot, SnapshotEvent } from './messages.ts'
 import { type PoolMessage, placeIn, poolMessage } from './pool-map.ts'
 import { Rows, rowsMax } from './rows.ts'
 
@@ -68,8 +68,6 @@ export async function followSnapshots({
     explainPrefix: (prefix) => explainPrefix(view(), prefix, host.links),
   }
 }
-
-export type SnapshotEvent = Omit<api.EventMessage, 'fields' | 'dropped'>
 
 export const snapshotOf = (view: AgentView, host: HostSide): Snapshot => snapshotMaker()(view, host)
 

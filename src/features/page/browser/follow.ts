@@ -1,8 +1,8 @@
 /** Receives the agent's event stream and keeps the snapshot and the state of the connection. */
 
 import { computed, signal } from '@preact/signals'
+import type { SnapshotEvent } from '../messages.ts'
 import type { PoolMessage } from '../pool-map.ts'
-import type { SnapshotEvent } from '../snapshot.ts'
 import { type Change, changed, type Events, nothing, type Shown } from './snapshot.ts'
 
 export const shown = signal<Shown>(nothing)

@@ -1,7 +1,6 @@
 /** Applies messages from the agent to the page's copy of the snapshot. */
 
-import type { HeadMessage, SnapshotLists } from '../messages.ts'
-import type { SnapshotEvent } from '../snapshot.ts'
+import type { HeadMessage, SnapshotEvent, SnapshotLists } from '../messages.ts'
 
 export interface Shown {
   /** Undefined until the first message. */
