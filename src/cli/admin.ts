@@ -26,7 +26,7 @@ import {
 } from '../wire/credential.ts'
 import { isNodeId, keyPairFromSeed, nodeIdOf } from '../wire/signature.ts'
 import { type Operator, openOperator, parseTime } from './operator-key.ts'
-import { ask, exitCode, fail, printJson, type Shared, sentence } from './session.ts'
+import { ask, CommandError, exitCode, fail, printJson, type Shared, sentence } from './session.ts'
 
 interface Offline {
   readonly json?: true
@@ -59,7 +59,7 @@ const namePattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
 
 export async function init(options: InitOptions): Promise<number> {
   const { dir, cluster } = options
-  if (!namePattern.test(cluster)) return fail(options, 'usage', `${cluster} is not a cluster name`)
+  if (!namePattern.test(cluster)) throw usage(`${cluster} is not a cluster name`)
   const seed = randomBytes(32)
   const key = operatorText(keyPairFromSeed(seed).publicKey)
   const file = join(dir, 'key')
@@ -101,23 +101,16 @@ const printKey = (of: { cluster: string; key: string; seed: Uint8Array }): strin
   ].join('\n')
 
 export async function admit(node: string, options: AdmitOptions): Promise<number> {
-  if (!isNodeId(node)) return fail(options, 'usage', `${node} is not a node id`)
+  if (!isNodeId(node)) throw usage(`${node} is not a node id`)
   const { name } = options
-  if (!namePattern.test(name)) return fail(options, 'usage', `${name} is not a node name`)
+  if (!namePattern.test(name)) throw usage(`${name} is not a node name`)
   const pinned = prefixesOf(options.prefix)
   const announce = prefixesOf(options.announce)
-  if (typeof pinned === 'string') return fail(options, 'usage', pinned)
-  if (typeof announce === 'string') return fail(options, 'usage', announce)
   if (new Set(pinned.map(({ family }) => family)).size < pinned.length) {
-    return fail(options, 'usage', 'a node has one subnet per family: give --prefix once for each')
+    throw usage('a node has one subnet per family: give --prefix once for each')
   }
-  if (announce.length > credentialLimits.announce) {
-    return fail(
-      options,
-      'usage',
-      `a certificate holds at most ${credentialLimits.announce} prefixes`,
-    )
-  }
+  if (announce.length > credentialLimits.announce)
+    throw usage(`a certificate holds at most ${credentialLimits.announce} prefixes`)
   return signing(options, (operator, serial, notAfterMs) => {
     const { cluster, keys } = operator
     const content = { cluster, serial, node, name, pinned, announce, notAfterMs }
@@ -142,7 +135,7 @@ export async function admit(node: string, options: AdmitOptions): Promise<number
 }
 
 export async function revoke(id: string, options: Signing): Promise<number> {
-  if (!isNodeId(id)) return fail(options, 'usage', `${id} is not the id of a node or a token`)
+  if (!isNodeId(id)) throw usage(`${id} is not the id of a node or a token`)
   return signing(options, ({ cluster, keys }, serial) => {
     const bytes = signRevocation({ cluster, serial, subject: id }, keys)
     const lines = [`# revocation of ${id}, cluster ${cluster}`, credentialText(bytes)]
@@ -164,10 +157,8 @@ export async function revoke(id: string, options: Signing): Promise<number> {
 
 export async function token(options: TokenOptions): Promise<number> {
   const { count, namePattern: names } = options
-  if (!/^[A-Za-z0-9._*-]{1,64}$/.test(names)) {
-    const message = `${names} is not a name pattern: use letters, digits, . _ - and *`
-    return fail(options, 'usage', message)
-  }
+  if (!/^[A-Za-z0-9._*-]{1,64}$/.test(names))
+    throw usage(`${names} is not a name pattern: use letters, digits, . _ - and *`)
   return signing(options, ({ cluster, keys }, serial, notAfterMs) => {
     const grant = { cluster, serial, names, notAfterMs }
     const made = Array.from({ length: count }, () => makeToken(grant, keys, randomBytes(32)))
@@ -193,7 +184,6 @@ export async function token(options: TokenOptions): Promise<number> {
 
 export async function show(file: string, options: Offline): Promise<number> {
   const lines = await linesIn(file)
-  if (lines === undefined) return fail(options, 'unreadable', `cannot read ${file}`)
   if (lines.length === 0) return fail(options, 'malformed', `${file} is empty`)
   const shown: Shown[] = []
   const read = credentialReader([])
@@ -221,12 +211,11 @@ export async function show(file: string, options: Offline): Promise<number> {
 
 export async function install(file: string, shared: Shared): Promise<number> {
   const lines = await linesIn(file)
-  if (lines === undefined) return fail(shared, 'unreadable', `cannot read ${file}`)
   const credentials = credentialsIn(lines.join('\n'))
-  if (!credentials || credentials.length === 0) {
-    const message = `${file} holds neither a certificate nor a revocation: give it what starling admin admit or revoke printed`
-    return fail(shared, 'usage', message)
-  }
+  if (!credentials || credentials.length === 0)
+    throw usage(
+      `${file} holds neither a certificate nor a revocation: give it what starling admin admit or revoke printed`,
+    )
   return ask(shared, 'InstallCertificate', { papers: credentials }, sentence)
 }
 
@@ -308,10 +297,10 @@ async function signing(
   ) => { lines: readonly string[]; json: object },
 ): Promise<number> {
   const notAfterMs = options.until === undefined ? undefined : parseTime(options.until)
-  if (options.until !== undefined && notAfterMs === undefined) {
-    const message = `${options.until} is not a time in the future: write a date (2027-01-31) or a time from now (12h, 90d)`
-    return fail(options, 'usage', message)
-  }
+  if (options.until !== undefined && notAfterMs === undefined)
+    throw usage(
+      `${options.until} is not a time in the future: write a date (2027-01-31) or a time from now (12h, 90d)`,
+    )
   const operator = await openOperator(options.dir)
   if (typeof operator === 'string') return fail(options, 'no-operator-key', operator)
   const { lines, json } = make(operator, await operator.nextSerial(), notAfterMs)
@@ -328,22 +317,21 @@ async function signing(
   return exitCode.fine
 }
 
-/** Returns a text if a prefix is invalid. */
-function prefixesOf(written: readonly string[] = []): readonly Prefix[] | string {
-  const prefixes: Prefix[] = []
-  for (const each of written.flatMap((part) => part.split(','))) {
-    const prefix = parsePrefix(each)
-    if (!prefix) return `${each} is not a prefix: write address/length, such as 10.9.0.0/16`
-    prefixes.push(prefix)
-  }
-  return prefixes
-}
+const prefixesOf = (written: readonly string[] = []): readonly Prefix[] =>
+  written
+    .flatMap((part) => part.split(','))
+    .map((each) => {
+      const prefix = parsePrefix(each)
+      if (prefix) return prefix
+      throw usage(`${each} is not a prefix: write address/length, such as 10.9.0.0/16`)
+    })
 
-async function linesIn(file: string): Promise<readonly string[] | undefined> {
+const usage = (message: string): CommandError => new CommandError('usage', message)
+
+async function linesIn(file: string): Promise<readonly string[]> {
   try {
     return credentialLines(file === '-' ? await buffer(process.stdin) : await readFile(file))
   } catch {
-    // The caller reports the file's name.
-    return undefined
+    throw new CommandError('unreadable', `cannot read ${file}`)
   }
 }

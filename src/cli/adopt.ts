@@ -3,6 +3,7 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { LeaseMessage } from '../adapters/api/proto/starling.ts'
+import { type JsonObject, objectIn, objectOf } from '../config/files/foreign-json.ts'
 import { writtenText } from '../config/files/text.ts'
 import { parseInterface } from '../core/ip/prefix.ts'
 import { codeOf } from '../ports/thrown.ts'
@@ -16,7 +17,7 @@ export async function readCniResults(directory: string): Promise<readonly Found[
     const files = entries.filter((entry) => !entry.isDirectory())
     const found: Found[] = []
     for (const { name } of files) {
-      found.push(...leasesOf(parsed(writtenText(await readFile(join(directory, name))))))
+      found.push(...leasesOf(objectIn(writtenText(await readFile(join(directory, name))))))
     }
     return found
   } catch (thrown) {
@@ -24,18 +25,10 @@ export async function readCniResults(directory: string): Promise<readonly Found[
   }
 }
 
-function parsed(text: string): Readonly<Record<string, unknown>> {
-  try {
-    return record(JSON.parse(text))
-  } catch {
-    return {}
-  }
-}
-
-function leasesOf(cached: Readonly<Record<string, unknown>>): Found[] {
+function leasesOf(cached: JsonObject): Found[] {
   const { containerId: id, ifName, networkName: network, result } = cached
   if (typeof id !== 'string' || typeof ifName !== 'string' || typeof network !== 'string') return []
-  return addressesOf(record(result)).map((address) => ({
+  return addressesOf(objectOf(result)).map((address) => ({
     address,
     door: 'cni',
     network,
@@ -45,16 +38,13 @@ function leasesOf(cached: Readonly<Record<string, unknown>>): Found[] {
 }
 
 /** Supports all versions: a list of `ips`, or `ip4` and `ip6`. */
-function addressesOf({ ips, ip4, ip6 }: Readonly<Record<string, unknown>>): string[] {
+function addressesOf({ ips, ip4, ip6 }: JsonObject): string[] {
   const texts = [
-    ...(Array.isArray(ips) ? ips.map((each) => record(each).address) : []),
-    record(ip4).ip,
-    record(ip6).ip,
+    ...(Array.isArray(ips) ? ips.map((each) => objectOf(each).address) : []),
+    objectOf(ip4).ip,
+    objectOf(ip6).ip,
   ]
   return texts.flatMap((text) =>
     typeof text === 'string' ? (parseInterface(text)?.address.text ?? []) : [],
   )
 }
-
-const record = (value: unknown): Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : {}

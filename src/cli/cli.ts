@@ -2,16 +2,26 @@
 
 import { Command, CommanderError } from 'commander'
 import { version } from '../config/version.ts'
+import { CodedError } from '../ports/thrown.ts'
 import { addAdmin } from './admin-commands.ts'
 import { type CommandRunner, settingsCommands } from './command-runner.ts'
 import { addChange, addSee, addWords } from './commands.ts'
 import { addExamples } from './examples.ts'
 import { featureCommands } from './feature-commands.ts'
 import { addIp } from './ip-commands.ts'
-import { exitCode } from './session.ts'
+import { exitCode, fail, outputOf } from './session.ts'
 
 export async function runCli(args: readonly string[]): Promise<number> {
   endQuietlyWithReader()
+  try {
+    return await runCommand(args)
+  } catch (thrown) {
+    if (!(thrown instanceof CodedError)) throw thrown
+    return fail(outputOf(args), thrown.code, thrown.message)
+  }
+}
+
+async function runCommand(args: readonly string[]): Promise<number> {
   if (args.length === 0) return (await import('./first-steps.ts')).firstSteps()
   const [command, ...rest] = args
   const asksForHelp = rest.includes('--help') || rest.includes('-h')

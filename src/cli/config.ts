@@ -12,10 +12,7 @@ export async function config(args: readonly string[]): Promise<number> {
   const json = args.includes('--json')
   const result = loadConfig({ args, env: process.env, others: ['--json'] })
   if (!result.ok) {
-    if (json)
-      printJson({
-        problems: result.problems,
-      })
+    if (json) printJson({ problems: result.problems })
     console.error(printProblems(result.problems))
     return exitCode.usage
   }

@@ -247,11 +247,7 @@ function pathText({
     return [...(isTurn ? [title] : []), ...hopLines(hop, first)]
   })
   const mark = paint(['bold', colours.get(verdict) ?? 'yellow'], verdict.toUpperCase())
-  const [head = '', ...rest] = wrap(
-    `${verdict.toUpperCase()}  `,
-    `${message}${fix === '' ? '' : ` -> ${fix}`}`,
-  )
-  return [...lines, '', `${mark}${head.slice(verdict.length)}`, ...rest]
+  return [...lines, '', ...wrap(`${mark}  `, `${message}${fix && ` -> ${fix}`}`)]
 }
 
 function hopLines(
@@ -266,8 +262,7 @@ function hopLines(
       const { verdict, message } = step
       // Also visible without colours.
       const mark = `${step === first ? '  > ' : '    '}${verdict.padEnd(9)}`
-      const [head = '', ...rest] = wrap(mark, message)
-      return [`${paint(colours.get(verdict), mark)}${head.slice(mark.length)}`, ...rest]
+      return wrap(paint(colours.get(verdict), mark), message)
     }),
   ]
 }

@@ -1,6 +1,6 @@
 /** Formats text for a terminal: aligned columns and wrapped sentences that fit the screen. */
 
-import { styleText } from 'node:util'
+import { stripVTControlCharacters, styleText } from 'node:util'
 import { printable } from '../core/text/printable.ts'
 
 type Format = Parameters<typeof styleText>[0]
@@ -48,9 +48,10 @@ export function table<Row>(rows: readonly Row[], columns: readonly Column<Row>[]
   ]
 }
 
-/** Wraps `text`. The first line starts with `first`, the others are indented equally. */
+/** Wraps `text`. The first line starts with `first`, which may have colours. The others are indented equally. */
 export function wrap(first: string, text: string): string[] {
-  const width = screenWidth() - first.length
+  const indent = ' '.repeat(stripVTControlCharacters(first).length)
+  const width = screenWidth() - indent.length
   const lines: string[] = []
   let line = ''
   for (const word of printable(text).split(' ')) {
@@ -62,17 +63,14 @@ export function wrap(first: string, text: string): string[] {
     }
   }
   lines.push(line)
-  return lines.map((each, index) => `${index === 0 ? first : ' '.repeat(first.length)}${each}`)
+  return lines.map((each, index) => `${index === 0 ? first : indent}${each}`)
 }
 
 /** Prints one labelled fact per line. Omits empty ones. */
 export function factLines(rows: readonly (readonly [label: string, text: string])[]): string[] {
   return rows
     .filter(([, text]) => text !== '')
-    .flatMap(([label, text]) => {
-      const [first = '', ...rest] = wrap(label.padEnd(labelWidth), text)
-      return [`${paint('dim', label.padEnd(labelWidth))}${first.slice(labelWidth)}`, ...rest]
-    })
+    .flatMap(([label, text]) => wrap(paint('dim', label.padEnd(labelWidth)), text))
 }
 
 const labelWidth = 11

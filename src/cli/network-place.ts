@@ -1,7 +1,8 @@
 /** Asks the agent where a network of Docker or podman belongs. */
 
 import { mtuOf } from '../adapters/host/mtu.ts'
-import { fail, type Shared, statusOf, withAgent } from './session.ts'
+import { printable } from '../core/text/printable.ts'
+import { fail, print, type Shared, statusOf, withAgent } from './session.ts'
 
 export interface Place {
   readonly name: string
@@ -35,4 +36,28 @@ export async function withPlace(
     }
     return use({ name, bridge, subnets, mtu: await mtuOf(uplink) })
   })
+}
+
+/** `command`: the runtime's own command that creates the network. */
+export function printNetwork(
+  options: Shared,
+  { name, subnets }: Place,
+  command: string,
+  outcome: 'printed' | 'existed' | 'created',
+): number {
+  const [runtime] = command.split(' ')
+  const texts = {
+    printed: command,
+    existed: `network ${name} already exists, as it should be`,
+    created: `network ${name} gives containers addresses of ${subnets.join(' and ')}: ${runtime} run --network ${name} IMAGE`,
+  }
+  const json = {
+    /** Name of the network. */
+    network: name,
+    /** This call created it. */
+    created: outcome === 'created',
+    /** The runtime's own command that creates the same network. */
+    command,
+  }
+  return print(options, json, printable(texts[outcome]))
 }

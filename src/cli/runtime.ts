@@ -5,7 +5,7 @@ import { delimiter, join } from 'node:path'
 import type { ProblemMessage, StatusResponse } from '../adapters/api/proto/starling.ts'
 import type { Config } from '../config/derived.ts'
 import type { Fields, ValuesOf } from '../config/field.ts'
-import type { Steps } from './down/steps.ts'
+import type { Steps } from './steps.ts'
 
 export interface Runtime<Own extends Fields = Record<never, never>> {
   readonly name: string

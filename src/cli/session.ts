@@ -5,6 +5,7 @@ import type { ApiClient } from '../adapters/api/client.ts'
 import type { Calls } from '../adapters/api/proto/starling.ts'
 import type { FailureCode } from '../core/note.ts'
 import { printable } from '../core/text/printable.ts'
+import { CodedError } from '../ports/thrown.ts'
 
 /** The exit codes of all commands, as documented in docs/cli.md. */
 export const exitCode = {
@@ -17,10 +18,17 @@ export const exitCode = {
   unreachable: 3,
 } as const
 
+/** Ends a command with one line, as every CodedError does. */
+export class CommandError extends CodedError<FailureCode> {}
+
 export interface Shared {
   readonly socket: string
   readonly json?: true
 }
+
+/** For commands that read their flags themselves. */
+export const outputOf = (args: readonly string[]): Pick<Shared, 'json'> =>
+  args.includes('--json') ? { json: true } : {}
 
 /**
  * Calls `talk` and prints a failure as one line or as JSON. For up to `waitMs` it waits for a missing agent and tries
@@ -84,10 +92,10 @@ export function fail(shared: Pick<Shared, 'json'>, code: FailureCode, message: s
 export function print<Answer>(
   { json }: Pick<Shared, 'json'>,
   answer: Answer,
-  text: (answer: Answer) => string,
+  text: string | ((answer: Answer) => string),
 ): number {
   if (json) printJson(answer)
-  else console.log(text(answer))
+  else console.log(typeof text === 'string' ? text : text(answer))
   return exitCode.fine
 }
 

@@ -1,7 +1,7 @@
 /** Implements `starling status`: one screen with the verdict, what to do, and the facts. */
 
 import type { ProblemMessage, StatusResponse } from '../adapters/api/proto/starling.ts'
-import { printable } from '../core/text/printable.ts'
+import { counted } from '../core/text/listed.ts'
 import { encryptionFacts } from '../messages/status/encryption.ts'
 import { durationText } from '../messages/status/facts.ts'
 import { type NestedProblem, nestedProblems } from '../messages/status/problems.ts'
@@ -18,9 +18,7 @@ export function statusText(state: StatusResponse): string[] {
 
 function headline(state: StatusResponse): string[] {
   const { tone, word, text } = verdictOf(state)
-  const shown = word.toUpperCase()
-  const [first = '', ...rest] = wrap(`${shown}  `, printable(text))
-  return [`${paint(['bold', colours[tone]], shown)}${first.slice(shown.length)}`, ...rest]
+  return wrap(`${paint(['bold', colours[tone]], word.toUpperCase())}  `, text)
 }
 
 const colours = { good: 'green', warn: 'yellow', bad: 'red' } as const
@@ -50,10 +48,9 @@ function problemLines(problems: readonly ProblemMessage[]): string[] {
 function problemText({ level, message, code, mend: fix, depth }: NestedProblem): string[] {
   const mark = level === 'error' ? 'error' : level === 'warn' ? 'warning' : 'note'
   const under = depth === 0 ? '' : `${'   '.repeat(depth - 1)}└─ `
-  // The code is shown for `starling help CODE`, which explains how to find the cause.
-  const [first = '', ...rest] = wrap(`  ${mark.padEnd(8)} ${under}`, `${message} [${code}]`)
   const colour = level === 'error' ? 'red' : 'yellow'
-  const lines = [`  ${paint(colour, mark.padEnd(8))}${first.slice(10)}`, ...rest]
+  // The code is shown for `starling help CODE`, which explains how to find the cause.
+  const lines = wrap(`  ${paint(colour, mark.padEnd(8))} ${under}`, `${message} [${code}]`)
   if (fix !== '' && depth === 0) lines.push(...wrap(`${' '.repeat(11)}-> `, fix))
   return lines
 }
@@ -98,7 +95,7 @@ function facts(state: StatusResponse): string[] {
     ['node', `${state.name}  ${state.node}`],
     [
       'cluster',
-      `${state.cluster}, ${others} other ${others === 1 ? 'node' : 'nodes'}, ${state.peersConnected} connected${missedText(state)}${pathsText(state)}`,
+      `${state.cluster}, ${counted(others, 'other node')}, ${state.peersConnected} connected${missedText(state)}${pathsText(state)}`,
     ],
     [
       'admission',
@@ -155,7 +152,7 @@ function discoveryText({ discovery }: StatusResponse): string {
   const { link, heard } = discovery
   return link === ''
     ? '; discovery waits for an interface'
-    : `; discovery on ${link} hears ${heard} ${heard === 1 ? 'agent' : 'agents'}`
+    : `; discovery on ${link} hears ${counted(heard, 'agent')}`
 }
 
 const admissionWords: ReadonlyMap<string, string> = new Map([

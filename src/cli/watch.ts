@@ -32,11 +32,7 @@ export function eventText({ time, level, message, mend: fix, dropped }: EventMes
   const clock = localTime(time)
   const word = level.toUpperCase().padEnd(5)
   const margin = ' '.repeat(clock.length + word.length + 2)
-  const [first = '', ...rest] = wrap(margin, message)
-  const lines = [
-    `${paint('dim', clock)} ${paint(colours.get(level), word)} ${first.slice(margin.length)}`,
-    ...rest,
-  ]
+  const lines = wrap(`${paint('dim', clock)} ${paint(colours.get(level), word)} `, message)
   if (fix !== '') lines.push(...wrap(`${margin}-> `, fix))
   return [...droppedLines(time, dropped), ...lines].join('\n')
 }

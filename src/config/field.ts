@@ -1,5 +1,6 @@
 /** Declares a setting. Its flag, variable, key in the file, help, documentation and type all follow from that. */
 
+import type { Accepted } from './parsers.ts'
 import {
   absolutePath,
   duration,
@@ -24,7 +25,7 @@ export interface Field<Value = unknown> extends Ungrouped<Value> {
 export const groups = ['Cluster', 'Subnets', 'Host network', 'Process', 'Limits', 'Timing'] as const
 type Group = (typeof groups)[number]
 
-interface Ungrouped<Value> extends Spec {
+interface Ungrouped<Value> extends Omit<Spec, keyof Accepted>, Required<Accepted> {
   readonly list: boolean
   parse(written: readonly string[]): { readonly value: Value } | readonly PlacedMistake[]
 }
@@ -34,9 +35,7 @@ interface PlacedMistake extends Mistake {
   readonly at?: number
 }
 
-interface Spec {
-  /** The name of the value in help texts. */
-  readonly value: string
+interface Spec extends Accepted {
   /** The unit of a plain number, if allowed. */
   readonly unit?: string
   /** In the written form. */
@@ -46,8 +45,6 @@ interface Spec {
   readonly about: string
   /** The advantages and drawbacks of other values. */
   readonly trade?: string
-  /** Limits, including those that depend on other settings. */
-  readonly bounds: string
   /** The flag without a value means true. */
   readonly isSwitch?: true
   /** Never printed. */
@@ -84,6 +81,8 @@ export function grouped<Declared extends Record<string, Ungrouped<unknown>>>(
 }
 
 export const many = <T>(parser: Parser<T>, most: number, spec: Spec): Ungrouped<readonly T[]> => ({
+  value: parser.value ?? 'value',
+  bounds: `up to ${most}`,
   ...spec,
   list: true,
   parse(written) {
@@ -103,7 +102,8 @@ export function maybe<T>(parser: Parser<T>, spec: Spec): Ungrouped<T | undefined
   // The sources refuse a second value.
   const list = many(parser, Number.POSITIVE_INFINITY, spec)
   return {
-    ...spec,
+    ...list,
+    bounds: spec.bounds ?? parser.bounds ?? '',
     list: false,
     parse(written) {
       const result = list.parse(written)
@@ -118,18 +118,16 @@ export const one = <T>(
 ): Ungrouped<T> => maybe(parser, spec) as Ungrouped<T>
 
 /** A setting with the path of a file. */
-export const path = (spec: Omit<Spec, 'value'>): Ungrouped<string | undefined> =>
-  maybe(absolutePath(4_095), { value: 'path', ...spec })
+export const path = (spec: Spec): Ungrouped<string | undefined> => maybe(absolutePath(4_095), spec)
 
 /** `usual`: the default. A number is in ms. */
 export const time = (
   [min, max]: readonly [number, number],
   usual: number | string,
-  spec: Omit<Spec, 'value'>,
-): Ungrouped<number> =>
-  one(duration(min, max), { value: 'duration', unit: 'ms', default: [`${usual}`], ...spec })
+  spec: Spec,
+): Ungrouped<number> => one(duration(min, max), { unit: 'ms', default: [`${usual}`], ...spec })
 
-export const onOff = (spec: Pick<Spec, 'about'> & Partial<Spec>): Ungrouped<boolean> =>
+export const onOff = (spec: Spec): Ungrouped<boolean> =>
   one(trueOrFalse, {
     ...{ value: 'true|false', default: ['false'], bounds: 'true or false', isSwitch: true },
     ...spec,

@@ -46,7 +46,6 @@ const cluster = grouped('Cluster', {
       'Hosts to contact first: host, host:port, [v6]:port or a multiaddr. All hosts may have the same list.',
     trade:
       'Without seeds and discover, this node claims a subnet at once, and others must connect to it.',
-    bounds: 'up to 64',
   }),
   kubernetes: onOff({
     about:
@@ -54,7 +53,6 @@ const cluster = grouped('Cluster', {
     trade: "Needs the manifest's service account, and the Node's name as name.",
   }),
   dialNetworks: many(prefix, 64, {
-    value: 'prefix',
     defaultText:
       'private, shared (100.64.0.0/10) and link-local networks, the /24 or /64 of each seed, and the Nodes of Kubernetes; with publicAddress, all',
     about: 'Networks in which this node connects to addresses that others name.',
@@ -91,13 +89,11 @@ const cluster = grouped('Cluster', {
     value: 'key',
     about: 'Public key of the operator. Only nodes with its certificate may join.',
     trade: 'Give two while you change it.',
-    bounds: 'up to 4',
     shared: 'optional',
   }),
   certificateFile: path({
     about: "File with this node's certificate, unless you run `starling admin install`.",
     trade: 'It may be missing.',
-    bounds: 'absolute path',
   }),
   joinToken: maybe(joinToken, {
     value: 'token',
@@ -136,18 +132,15 @@ const subnets = grouped('Subnets', {
     bounds: `up to ${recordLimits.extras}, none broader than /8 (IPv4) or /16 (IPv6)`,
   }),
   acceptPrefixes: many(prefix, 256, {
-    value: 'prefix',
     defaultText: 'the pools, 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, fc00::/7',
     about: 'Where to accept further prefixes of other nodes.',
     trade: "Broader: a misconfigured node can draw more of this host's traffic.",
-    bounds: 'up to 256',
     shared: 'optional',
   }),
   reserve: many(reserveText, 64, {
     value: 'range',
     about:
       "Addresses that only explicit requests get: an address, a prefix, a range first-last, or one counted from the subnet's first address, such as +10-+20.",
-    bounds: 'up to 64',
   }),
 })
 
@@ -166,11 +159,9 @@ const hostNetwork = grouped('Host network', {
     suggested: 'true',
   }),
   noMasquerade: many(prefix, 256, {
-    value: 'prefix',
     about:
       "A list of destinations that see the containers' own addresses in spite of `masquerade`.",
     trade: 'They need a route to the containers.',
-    bounds: 'up to 256',
     shared: 'optional',
   }),
   refuseUnclaimed: onOff({
@@ -185,33 +176,26 @@ const hostNetwork = grouped('Host network', {
     suggested: 'true',
   }),
   tunnel: one(oneOf('cross-subnet', 'never', 'always'), {
-    value: 'cross-subnet|never|always',
     default: ['cross-subnet'],
     about:
       'Wraps packets to hosts behind routers, and to hosts that direct packets do not reach. always: to all hosts.',
     trade: 'Needs nft, and UDP port tunnelPort open between the hosts.',
-    bounds: 'cross-subnet, never or always',
     shared: 'optional',
   }),
   tunnelPort: one(integer(1, 65_535), {
-    value: 'number',
     unit: 'UDP port',
     default: ['4790'],
     about: 'UDP port for wrapped packets, the same on all hosts.',
-    bounds: '1 to 65535',
     shared: 'optional',
   }),
   encrypt: one(oneOf('off', 'on', 'required'), {
-    value: 'off|on|required',
     default: ['off'],
     about:
       'Encrypts packets with WireGuard, which also reaches hosts behind NAT. on: to every host that offers it. required: no plaintext, in or out.',
     trade: 'Needs nft, and UDP port wireguardPort open. It widens the default of dialNetworks.',
-    bounds: 'off, on or required',
     shared: 'optional',
   }),
   wireguardPort: one(integer(1, 65_535), {
-    value: 'number',
     unit: 'UDP port',
     default: ['7873'],
     about: 'UDP port at which this host receives encrypted packets.',
@@ -244,16 +228,13 @@ const hostNetwork = grouped('Host network', {
     bounds: 'one per family',
   }),
   mtu: maybe(integer(576, 65_000), {
-    value: 'number',
     unit: 'bytes',
     defaultText: 'measured for each host',
     about: 'Largest packet that containers send to other hosts, without the headers of a tunnel.',
     trade: 'Routes get no more than the interfaces allow, and for IPv6 at least 1280.',
-    bounds: '576 to 65000',
     shared: 'optional',
   }),
   table: one(integer(1, 0xffff_ffff), {
-    value: 'number',
     default: ['254'],
     about: 'Kernel routing table for the routes; 254 is main.',
     trade: 'Another table needs an `ip rule` of yours.',
@@ -261,14 +242,11 @@ const hostNetwork = grouped('Host network', {
     isPlace: true,
   }),
   metric: one(integer(0, 0xffff_ffff), {
-    value: 'number',
     default: ['0'],
     about: 'Kernel priority of the routes; IPv6 has no 0 and uses 1024 for it.',
     trade: "Higher: other programs' routes to the same prefix win.",
-    bounds: '0 to 4294967295',
   }),
   protocol: one(integer(1, 255), {
-    value: 'number',
     default: ['83'],
     about: 'Route protocol number of our routes. The agent may remove any route that has it.',
     trade: 'Before a change, run starling purge: routes with the old number stay.',
@@ -286,23 +264,18 @@ const processes = grouped('Process', {
     bounds: '1 to 16',
   }),
   port: one(integer(1, 65_535), {
-    value: 'number',
     unit: 'TCP port',
     default: ['7871'],
     about: 'TCP port for other agents.',
-    bounds: '1 to 65535',
     shared: 'essential',
   }),
   stateDir: one(absolutePath(4_000), {
-    value: 'path',
     default: ['/var/lib/starling'],
     about: 'Directory for everything that must survive a restart.',
     trade: 'Never share it, or copy it to another host.',
-    bounds: 'absolute path',
     isPlace: true,
   }),
   socket: one(absolutePath(107), {
-    value: 'path',
     default: [defaultSocket],
     about: 'Unix socket of the operator API.',
     bounds: 'absolute path of at most 107 bytes',
@@ -326,7 +299,6 @@ const processes = grouped('Process', {
     about:
       'Host names in URLs that metricsListen and uiListen answer to, besides localhost and addresses.',
     trade: 'Other names are refused: a malicious page could point them to this host.',
-    bounds: 'up to 16',
   }),
   webCertFile: path({
     about: 'Certificate of this agent for metricsListen and uiListen, PEM.',
@@ -348,33 +320,25 @@ const processes = grouped('Process', {
     trade: 'Anyone on the path can read and change the traffic.',
   }),
   logLevel: one(oneOf('trace', 'debug', 'info', 'warn', 'error'), {
-    value: 'trace|debug|info|warn|error',
     default: ['info'],
     about: 'Lowest level to log.',
-    bounds: 'trace, debug, info, warn or error',
   }),
   logFormat: one(oneOf('auto', 'json', 'pretty'), {
-    value: 'auto|json|pretty',
     default: ['auto'],
     about: 'JSON lines, or lines for people; auto is pretty on a terminal.',
-    bounds: 'auto, json or pretty',
   }),
 })
 
 const limits = grouped('Limits', {
   nodesMax: one(integer(16, 16_384), {
-    value: 'number',
     default: [`${defaultLimits.nodes}`],
     about: 'Most nodes that this one knows. It remembers twice as many that are gone.',
     trade: 'Higher: strangers in an open cluster can take more memory.',
-    bounds: '16 to 16384',
     shared: 'optional',
   }),
   routesMax: one(integer(0, 65_536), {
-    value: 'number',
     default: [`${defaultLimits.routes}`],
     about: 'Most further prefixes of other nodes. The agent refuses the newest beyond that.',
-    bounds: '0 to 65536',
     shared: 'optional',
   }),
 })
@@ -391,7 +355,6 @@ const timing = grouped('Timing', {
     about:
       'How long a node must hold its subnet before a rival claim alone cannot take it, and how long nodes wait for witnesses.',
     trade: 'Shorter: joined clusters settle sooner, and new nodes are protected sooner.',
-    bounds: '100ms to 1h',
     shared: 'optional',
   }),
   joinTimeoutMs: time([100, hour], defaultTiming.joinTimeoutMs, {
@@ -436,13 +399,11 @@ const timing = grouped('Timing', {
   resyncMs: time([1_000, day], defaultTiming.resyncMs, {
     about: "Time between two full reads of the kernel's routes, in case a notification was missed.",
     trade: 'Shorter: more work for the kernel.',
-    bounds: '1s to 1d',
   }),
   leakMs: time([1_000, hour], defaultTiming.leakMs, {
     about:
       'How long a container is gone without a release before its address is free; also how often the agent looks.',
     trade: 'Shorter: more work for the host.',
-    bounds: '1s to 1h',
   }),
 })
 

@@ -12,7 +12,18 @@ import { type Prefix, parseInterface, parsePrefix } from '../core/ip/prefix.ts'
 import { nodeNameOf } from '../core/records/node-name.ts'
 import { seedPlace } from './seed.ts'
 
-export type Parser<T> = (written: string) => Parsed<T>
+/** Its properties serve the settings that do not say more themselves. */
+export type Parser<T> = ((written: string) => Parsed<T>) & Accepted
+
+export interface Accepted {
+  /** The name of the value in help texts. */
+  readonly value?: string
+  /** Limits, including those that depend on other settings. */
+  readonly bounds?: string
+}
+
+const accepting = <T>(accepted: Accepted, parse: Parser<T>): Parser<T> =>
+  Object.assign(parse, accepted)
 
 export type Parsed<T> = { readonly value: T } | Mistake
 
@@ -21,18 +32,16 @@ export interface Mistake {
   readonly fix: string
 }
 
-export const integer =
-  (min: number, max: number): Parser<number> =>
-  (written) => {
+export const integer = (min: number, max: number): Parser<number> =>
+  accepting({ value: 'number', bounds: `${min} to ${max}` }, (written) => {
     const value = /^[0-9]{1,15}$/.test(written) ? Number(written) : Number.NaN
     if (value >= min && value <= max) return { value }
     return wrong('is out of bounds or no whole number', `write a number from ${min} to ${max}`)
-  }
+  })
 
 /** Accepts whole milliseconds or a number with a unit: `600`, `250ms`, `30s`, `5m`, `12h`, `7d`. */
-export const duration =
-  (minMs: number, maxMs: number): Parser<number> =>
-  (written) => {
+export const duration = (minMs: number, maxMs: number): Parser<number> =>
+  accepting({ value: 'duration', bounds: `${printMs(minMs)} to ${printMs(maxMs)}` }, (written) => {
     const [, amount, unit] = /^([0-9]{1,15})(ms|s|m|h|d)?$/.exec(written) ?? []
     if (amount === undefined) {
       return wrong('is no duration', 'write milliseconds (600) or a unit: 250ms, 30s, 5m, 12h, 7d')
@@ -40,16 +49,17 @@ export const duration =
     const value = Number(amount) * unitsMs[(unit ?? 'ms') as keyof typeof unitsMs]
     if (value >= minMs && value <= maxMs) return { value }
     return wrong('is out of bounds', `write ${printMs(minMs)} to ${printMs(maxMs)}`)
-  }
+  })
 
-export const oneOf =
-  <const T extends string>(...words: readonly T[]): Parser<T> =>
-  (written) => {
+export function oneOf<const T extends string>(...words: readonly T[]): Parser<T> {
+  const bounds = `${words.slice(0, -1).join(', ')} or ${words.at(-1)}`
+  return accepting({ value: words.join('|'), bounds }, (written) => {
     const value = words.find((word) => word === written)
     return value === undefined
       ? wrong('is not known here', `write one of ${words.join(', ')}`)
       : { value }
-  }
+  })
+}
 
 /** Accepts `True` and `TRUE`, which Python and spreadsheets write. */
 export const trueOrFalse: Parser<boolean> = (written) =>
@@ -83,10 +93,14 @@ export const interfaceName: Parser<string> = matching(
   'write 1 to 15 characters without spaces, slashes and colons',
 )
 
-export const absolutePath =
-  (bytesMax: number): Parser<string> =>
-  (written) =>
-    pathOf(written, bytesMax)
+export const absolutePath = (bytesMax: number): Parser<string> =>
+  accepting({ value: 'path', bounds: 'absolute path' }, (written) => {
+    if (!written.startsWith('/')) return wrong('is not absolute', 'write a path that starts with /')
+    if (written.includes('\0')) return wrong('contains a NUL byte', 'remove it')
+    const bytes = Buffer.byteLength(written)
+    if (bytes <= bytesMax) return { value: written }
+    return wrong(`has ${bytes} bytes`, `write a path of at most ${bytesMax} bytes`)
+  })
 
 /** Accepts an operator's key as printed by `starling admin init`. */
 export const operatorKey: Parser<string> = matching(
@@ -111,12 +125,18 @@ export const key: Parser<string> = (written) =>
         "write the cluster's key; openssl rand -hex 32 makes one for a new cluster",
       )
 
-export const prefix: Parser<Prefix> = prefixOf
+export const prefix: Parser<Prefix> = accepting({ value: 'prefix' }, (written) => {
+  const value = parsePrefix(written)
+  if (value) return { value }
+  const canonical = parseInterface(written)?.prefix
+  if (canonical) return wrong('has host bits set', `write ${canonical.text}`)
+  return wrong('is no prefix', 'write address/length, such as 10.0.0.0/8 or fd00:10::/40')
+})
 
 export const prefixWithin =
   (bounds: Readonly<Record<Family, readonly [number, number]>>): Parser<Prefix> =>
   (written) => {
-    const result = prefixOf(written)
+    const result = prefix(written)
     if ('fix' in result) return result
     const [min, max] = bounds[result.value.family]
     const { family, length } = result.value
@@ -183,22 +203,6 @@ export const seedText: Parser<string> = (written) =>
       )
 
 export const wrong = (message: string, fix: string) => ({ message, fix })
-
-function pathOf(written: string, bytesMax: number): Parsed<string> {
-  if (!written.startsWith('/')) return wrong('is not absolute', 'write a path that starts with /')
-  if (written.includes('\0')) return wrong('contains a NUL byte', 'remove it')
-  const bytes = Buffer.byteLength(written)
-  if (bytes <= bytesMax) return { value: written }
-  return wrong(`has ${bytes} bytes`, `write a path of at most ${bytesMax} bytes`)
-}
-
-function prefixOf(written: string): Parsed<Prefix> {
-  const value = parsePrefix(written)
-  if (value) return { value }
-  const canonical = parseInterface(written)?.prefix
-  if (canonical) return wrong('has host bits set', `write ${canonical.text}`)
-  return wrong('is no prefix', 'write address/length, such as 10.0.0.0/8 or fd00:10::/40')
-}
 
 const unitsMs = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const
 

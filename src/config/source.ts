@@ -1,5 +1,6 @@
 /** Settings from one source: the written values of each key and where they were written. */
 
+import { counted } from '../core/text/listed.ts'
 import type { Config } from './derived.ts'
 import { unquoted } from './files/text.ts'
 
@@ -63,9 +64,10 @@ export interface Problem {
 }
 
 export function printProblems(problems: readonly Problem[]): string {
-  const count = problems.length === 1 ? '1 problem' : `${problems.length} problems`
   const lines = problems.map((problem) => `  ${problemText(problem)}`)
-  return [`starling: ${count} in the configuration`, ...lines].join('\n')
+  return [`starling: ${counted(problems.length, 'problem')} in the configuration`, ...lines].join(
+    '\n',
+  )
 }
 
 export const problemText = ({ where, message, mend: fix }: Problem): string =>

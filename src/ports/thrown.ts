@@ -16,8 +16,8 @@ export function unlessAbsent(thrown: unknown): undefined {
 export class CodedError<Code extends string> extends Error {
   readonly code: Code
 
-  constructor(code: Code, message: string, options?: ErrorOptions) {
-    super(message, options)
+  constructor(code: Code, message: string) {
+    super(message)
     this.name = new.target.name
     this.code = code
   }

@@ -7,6 +7,8 @@ import { printedShape } from './type-shapes.ts'
 const event = messageShape('Event')
 const done = messageShape('CommandResponse')
 const leases = messageShape('LeaseResponse')
+const network = printedShape('src/cli/network-place.ts', 'printNetwork')
+const removed = printedShape('src/features/cni/cli/install.ts', 'printRemoved')
 
 export const answers = {
   up: printedShape('src/cli/up/up.ts', 'up'),
@@ -41,12 +43,12 @@ export const answers = {
   'ip allocate': leases,
   'ip release': leases,
   'ip adopt': leases,
-  'docker network': printedShape('src/features/docker/cli/network-command.ts', 'report'),
-  'podman network': printedShape('src/features/podman/cli/podman.ts', 'report'),
+  'docker network': network,
+  'podman network': network,
   'podman install': printedShape('src/features/podman/cli/podman.ts', 'install'),
-  'podman uninstall': printedShape('src/features/podman/cli/podman.ts', 'uninstall'),
+  'podman uninstall': removed,
   'cni install': printedShape('src/features/cni/cli/install.ts', 'report'),
-  'cni uninstall': printedShape('src/features/cni/cli/install.ts', 'uninstall'),
+  'cni uninstall': removed,
   'admin init': printedShape('src/cli/admin.ts', 'init'),
   'admin admit': printedShape('src/cli/admin.ts', 'admit'),
   'admin revoke': printedShape('src/cli/admin.ts', 'revoke'),

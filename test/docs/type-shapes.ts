@@ -11,7 +11,7 @@ const files = [
   'src/cli/admin.ts',
   'src/features/cni/cli/install.ts',
   'src/cli/config.ts',
-  'src/features/docker/cli/network-command.ts',
+  'src/cli/network-place.ts',
   'src/cli/doctor/doctor.ts',
   'src/features/podman/cli/podman.ts',
   'src/cli/session.ts',
@@ -54,7 +54,7 @@ function declares(statement: ts.Statement, name: string): boolean {
   return statement.declarationList.declarations.some((each) => each.name.getText() === name)
 }
 
-/** Finds arguments of `printJson` and `JSON.stringify`, and values that a function returns as `json`. */
+/** Finds arguments of `printJson` and `JSON.stringify`, and values with the name `json`. */
 function* printedIn(node: ts.Node): Generator<ts.Expression> {
   if (
     ts.isCallExpression(node) &&
@@ -64,7 +64,9 @@ function* printedIn(node: ts.Node): Generator<ts.Expression> {
     if (value && checker.getPropertiesOfType(checker.getTypeAtLocation(value)).length > 0)
       yield value
   }
-  if (ts.isPropertyAssignment(node) && node.name.getText() === 'json') yield node.initializer
+  const isNamed = ts.isPropertyAssignment(node) || ts.isVariableDeclaration(node)
+  if (isNamed && node.name.getText() === 'json' && node.initializer)
+    if (ts.isObjectLiteralExpression(node.initializer)) yield node.initializer
   const inner: ts.Node[] = []
   ts.forEachChild(node, (child) => void inner.push(child))
   for (const child of inner) yield* printedIn(child)

@@ -7,21 +7,20 @@ import grpc, {
 } from '@grpc/grpc-js'
 import type { CommandResult } from '../../core/effect.ts'
 import type { FailureCode } from '../../core/note.ts'
+import { CodedError } from '../../ports/thrown.ts'
 import type { Calls } from './proto/starling.ts'
 import { codeKey } from './service.ts'
 
-export class Refused extends Error {
+export class Refused extends CodedError<FailureCode> {
   readonly status: grpc.status
-  readonly code: FailureCode
 
   constructor(
     code: FailureCode,
     message: string,
     status = statuses.get(code) ?? grpc.status.FAILED_PRECONDITION,
   ) {
-    super(message)
+    super(code, message)
     this.status = status
-    this.code = code
   }
 }
 

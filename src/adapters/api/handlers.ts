@@ -64,20 +64,13 @@ export function operatorHandlers(
     return { message, unconfirmed: isUnconfirmed }
   }
 
-  const watch = (call: ServerWritableStream<api.WatchRequest, api.EventMessage>): void => {
-    try {
-      const controller = lasting.start(call)
+  const watch = lasting.stream(
+    (call: ServerWritableStream<api.WatchRequest, api.EventMessage>, { signal }) => {
       // Sending the headers at once tells the caller that it will not miss any event from now on.
       call.sendMetadata(new grpc.Metadata())
-      const stop = streamNotes(operator, call, recent(call.request.last))
-      controller.signal.addEventListener('abort', () => {
-        stop()
-        call.end()
-      })
-    } catch (thrown) {
-      call.emit('error', serviceError(thrown))
-    }
-  }
+      signal.addEventListener('abort', streamNotes(operator, call, recent(call.request.last)))
+    },
+  )
 
   const handlers: Handlers = {
     ...leaseHandlers(operator),

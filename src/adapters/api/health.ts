@@ -5,7 +5,8 @@ import type {
   ServerWritableStream,
   UntypedServiceImplementation,
 } from '@grpc/grpc-js'
-import { answer, Refused, serviceError } from './answer.ts'
+import { answer, Refused } from './answer.ts'
+import type { LastingCalls } from './lasting.ts'
 
 interface Request {
   readonly service: string
@@ -18,7 +19,7 @@ interface Response {
 /** `services`: the names that can be queried. The empty name stands for all. */
 export function healthHandlers(
   services: readonly string[],
-  startLasting: (call: ServerWritableStream<Request, Response>) => AbortController,
+  lasting: LastingCalls,
 ): UntypedServiceImplementation {
   const isServed = (service: string) => service === '' || services.includes(service)
   return {
@@ -27,14 +28,9 @@ export function healthHandlers(
       const message = `no service ${request.service.slice(0, 128)} is served here`
       throw new Refused('unknown-service', message)
     }),
-    Watch: (call: ServerWritableStream<Request, Response>): void => {
-      try {
-        // The state never changes, so the stream stays open until the agent stops.
-        startLasting(call).signal.addEventListener('abort', () => call.end())
-        call.write({ status: isServed(call.request.service) ? 'SERVING' : 'SERVICE_UNKNOWN' })
-      } catch (thrown) {
-        call.emit('error', serviceError(thrown))
-      }
-    },
+    // The state never changes, so the stream stays open until the agent stops.
+    Watch: lasting.stream((call: ServerWritableStream<Request, Response>) =>
+      call.write({ status: isServed(call.request.service) ? 'SERVING' : 'SERVICE_UNKNOWN' }),
+    ),
   }
 }

@@ -1,7 +1,8 @@
 /** Limits the number and rate of expensive or long calls, and ends them when the server stops. */
 
+import type { EventEmitter } from 'node:events'
 import type { Clock } from '../../ports/clock.ts'
-import { Refused } from './answer.ts'
+import { Refused, serviceError } from './answer.ts'
 
 /** Limit on simultaneous waits and watches. Further callers are refused. */
 const lastingMax = 64
@@ -10,9 +11,7 @@ export class LastingCalls {
   readonly #controllers = new Set<AbortController>()
 
   /** Returns a controller that aborts when the caller has gone or the server stops. Throws a Refused. */
-  readonly start = (call: {
-    on(event: 'cancelled', listener: () => void): unknown
-  }): AbortController => {
+  start(call: EventEmitter): AbortController {
     if (this.#controllers.size >= lastingMax) {
       throw new Refused('too-many-callers', 'too many callers wait')
     }
@@ -21,6 +20,21 @@ export class LastingCalls {
     controller.signal.addEventListener('abort', () => this.#controllers.delete(controller))
     call.on('cancelled', () => controller.abort())
     return controller
+  }
+
+  /** Serves a stream until its caller has gone, the server stops, or `serve` aborts the controller. */
+  stream<Call extends EventEmitter & { end(): unknown }>(
+    serve: (call: Call, controller: AbortController) => void,
+  ): (call: Call) => void {
+    return (call) => {
+      try {
+        const controller = this.start(call)
+        serve(call, controller)
+        controller.signal.addEventListener('abort', () => call.end())
+      } catch (thrown) {
+        call.emit('error', serviceError(thrown))
+      }
+    }
   }
 
   release(): void {

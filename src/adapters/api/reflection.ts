@@ -1,7 +1,7 @@
 /** gRPC's reflection service, which describes the API to tools without its .proto files. */
 
 import grpc, { type ServerDuplexStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
-import { serviceError } from './answer.ts'
+import type { LastingCalls } from './lasting.ts'
 import files from './proto/files.json' with { type: 'json' }
 
 interface Request {
@@ -24,19 +24,13 @@ const packages: readonly (readonly [string, keyof typeof files])[] = [
 
 export function reflectionHandlers(
   services: readonly string[],
-  startLasting: (call: Call) => AbortController,
+  lasting: LastingCalls,
 ): UntypedServiceImplementation {
   return {
-    ServerReflectionInfo: (call: Call): void => {
-      try {
-        const controller = startLasting(call)
-        controller.signal.addEventListener('abort', () => call.end())
-        call.on('data', (request: Request) => call.write(answerTo(request, services)))
-        call.on('end', () => controller.abort())
-      } catch (thrown) {
-        call.emit('error', serviceError(thrown))
-      }
-    },
+    ServerReflectionInfo: lasting.stream((call: Call, controller) => {
+      call.on('data', (request: Request) => call.write(answerTo(request, services)))
+      call.on('end', () => controller.abort())
+    }),
   }
 }
 

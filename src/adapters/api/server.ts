@@ -100,9 +100,9 @@ function serverOf(offers: readonly Offer[], lasting: LastingCalls): grpc.Server 
   const { health: healthName, reflection: current, reflectionAlpha: former } = serviceNames
   const names = [...offers.map(([name]) => name), healthName, current, former]
   const reflectionService = loadService(reflection, current)
-  const reflecting = reflectionHandlers(names, lasting.start)
+  const reflecting = reflectionHandlers(names, lasting)
   const standard: readonly Offer[] = [
-    [healthName, loadService(health, healthName), healthHandlers(names, lasting.start)],
+    [healthName, loadService(health, healthName), healthHandlers(names, lasting)],
     [current, reflectionService, reflecting],
     // Evans, grpcui and Postman support only this version.
     [former, renamed(reflectionService, former), reflecting],

@@ -4,6 +4,7 @@ import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import { writtenText } from '../../config/files/text.ts'
 import { codeOf } from '../../ports/thrown.ts'
+import { env } from '../firewall/program.ts'
 
 export type Fact<T> =
   | { readonly isKnown: true; readonly value: T }
@@ -56,6 +57,3 @@ function failure(program: string, error: Error, complaint: string): Fact<never> 
 
 /** The rules of a host with thousands of services take megabytes. */
 const bytesMax = 64 * 1_048_576
-
-/** Includes the directories of system programs, and the language that the parsers expect. */
-const env = { ...process.env, PATH: `${process.env.PATH ?? ''}:/usr/sbin:/sbin`, LC_ALL: 'C' }

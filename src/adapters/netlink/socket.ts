@@ -2,6 +2,7 @@
 
 import { getSystemErrorName } from 'node:util'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
+import { CodedError } from '../../ports/thrown.ts'
 import { errnoOf, type Message, MessageWriter, walkMessages } from './message.ts'
 import { messageType, protocolRoute } from './rtnetlink.ts'
 
@@ -11,13 +12,10 @@ const receiveBytesWanted = 4 * 1024 * 1024
 /** The kernel answers immediately, so only a lost answer takes longer. */
 const patienceMsDefault = 2_500
 
-export class NetlinkError extends Error {
-  /** The kernel's error name, such as EPERM. ETIMEDOUT without an answer, ECANCELED after `close`. */
-  readonly code: string
-
+/** `code`: the kernel's error name, such as EPERM. ETIMEDOUT without an answer, ECANCELED after `close`. */
+export class NetlinkError extends CodedError<string> {
   constructor(code: string, message: string) {
-    super(`${message}: ${code}`)
-    this.code = code
+    super(code, `${message}: ${code}`)
   }
 }
 

@@ -6,7 +6,8 @@
 import { randomBytes } from 'node:crypto'
 import { link, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { errorName, unreadable, unwritable } from './store-error.ts'
+import { codeOf } from '../../ports/thrown.ts'
+import { unreadable, unwritable } from './store-error.ts'
 
 export class DurableFile {
   readonly #place: FileLocation
@@ -62,7 +63,7 @@ export async function readPresent(place: FileLocation): Promise<Buffer | undefin
   try {
     return await readFile(pathOf(place))
   } catch (thrown) {
-    if (errorName(thrown) === 'ENOENT') return undefined
+    if (codeOf(thrown) === 'ENOENT') return undefined
     throw unreadable(pathOf(place), thrown)
   }
 }
@@ -78,7 +79,7 @@ export async function createFile(place: FileLocation, contents: Uint8Array): Pro
     return true
   } catch (thrown) {
     // ENOENT: a faster process has removed our temporary file.
-    const isSecond = ['EEXIST', 'ENOENT'].includes(errorName(thrown))
+    const isSecond = ['EEXIST', 'ENOENT'].includes(codeOf(thrown))
     await discard(temporary)
     if (isSecond && (await readPresent(place))) return false
     throw unwritable(pathOf(place), thrown)
@@ -98,7 +99,7 @@ export async function namesIn(directory: string): Promise<readonly string[]> {
   try {
     return await readdir(directory)
   } catch (thrown) {
-    if (errorName(thrown) === 'ENOENT') return []
+    if (codeOf(thrown) === 'ENOENT') return []
     throw unreadable(directory, thrown)
   }
 }
@@ -148,7 +149,7 @@ function isRunning(pid: number): boolean {
   try {
     return process.kill(pid, 0)
   } catch (thrown) {
-    return errorName(thrown) === 'EPERM'
+    return codeOf(thrown) === 'EPERM'
   }
 }
 

@@ -85,7 +85,7 @@ function missingIdentity(place: FileLocation, state: readonly string[]): StoreEr
   return new StoreError('missing-identity', {
     file: pathOf(place),
     what: left ? `is missing, but ${left} of a former run is there` : 'is missing',
-    mend: left
+    fix: left
       ? `restore the identity from a backup, or remove ${left} to start as a new node`
       : 'start again',
   })

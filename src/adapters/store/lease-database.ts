@@ -14,9 +14,8 @@ import { namingOf } from '../../core/addresses/naming.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import { unreachable } from '../../core/step/invariant.ts'
-import { reasonOf } from '../../ports/thrown.ts'
 import { temporaryOf } from './durable-file.ts'
-import { errorName, LeaseFileError, leaseFileError } from './store-error.ts'
+import { LeaseFileError, leaseFileError, shortReasonOf } from './store-error.ts'
 
 /** "STLG" */
 const application = 0x53_54_4c_47
@@ -285,12 +284,8 @@ const corrupt = [11, 26]
 
 function sqliteError(file: string, error: unknown): LeaseFileError {
   const code = error instanceof Error && 'errcode' in error ? Number(error.errcode) & 0xff : 0
-  const text = reasonOf(error)
-  return leaseFileError(
-    corrupt.includes(code) ? 'damaged' : 'unreadable',
-    file,
-    errorName(error) === 'ERR_SQLITE_ERROR' ? text : errorName(error) || text,
-  )
+  const kind = corrupt.includes(code) ? 'damaged' : 'unreadable'
+  return leaseFileError(kind, file, shortReasonOf(error))
 }
 
 export interface LeaseSetup {

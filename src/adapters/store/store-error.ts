@@ -1,6 +1,6 @@
 /** Describes problems with the state directory, with the file and a fix. */
 
-import { CodedError } from '../../ports/thrown.ts'
+import { CodedError, codeOf, reasonOf } from '../../ports/thrown.ts'
 
 export type StoreErrorCode =
   /** The file is truncated, altered, or not from an agent. */
@@ -17,13 +17,9 @@ export type StoreErrorCode =
 export class StoreError extends CodedError<StoreErrorCode> {
   readonly file: string
 
-  constructor(
-    code: StoreErrorCode,
-    fact: { readonly file: string; readonly what: string; readonly mend: string },
-    options?: ErrorOptions,
-  ) {
-    super(code, `${fact.file} ${fact.what}: ${fact.mend}`, options)
-    this.file = fact.file
+  constructor(code: StoreErrorCode, { file, what, fix }: Record<'file' | 'what' | 'fix', string>) {
+    super(code, `${file} ${what}: ${fix}`)
+    this.file = file
   }
 }
 
@@ -34,7 +30,7 @@ export const contentError = (code: ContentFault, file: string, fact: string): St
   new StoreError(code, {
     file,
     what: faults[code](fact),
-    mend: `${remedies[code]}, or ${removeToForget(file)}`,
+    fix: `${remedies[code]}, or ${removeToForget(file)}`,
   })
 
 const faults: Readonly<Record<ContentFault, (fact: string) => string>> = {
@@ -82,21 +78,15 @@ const leaseFixes: Readonly<Record<LeaseFileCode, string>> = {
   unreadable: 'check the permissions and the disk',
 }
 
-/** Returns the system's name of an error, such as ENOSPC, or an empty text for other errors. */
-export function errorName(thrown: unknown): string {
-  const code = thrown instanceof Error && 'code' in thrown ? thrown.code : undefined
-  return typeof code === 'string' ? code : ''
+function systemError(code: 'unreadable' | 'unwritable', file: string, thrown: unknown): StoreError {
+  const name = shortReasonOf(thrown)
+  const what = `cannot be ${code === 'unreadable' ? 'read' : 'written'} (${name})`
+  return new StoreError(code, { file, what, fix: fixes.get(name) ?? 'check the disk' })
 }
 
-function systemError(code: 'unreadable' | 'unwritable', file: string, thrown: unknown): StoreError {
-  const name = errorName(thrown) || (thrown instanceof Error ? thrown.message : 'unknown error')
-  const what = `cannot be ${code === 'unreadable' ? 'read' : 'written'} (${name})`
-  return new StoreError(
-    code,
-    { file, what, mend: fixes.get(name) ?? 'check the disk' },
-    { cause: thrown },
-  )
-}
+/** Returns the system's name of an error, such as ENOSPC, or else its message. */
+export const shortReasonOf = (thrown: unknown): string =>
+  /^E[A-Z]+$/.test(codeOf(thrown)) ? codeOf(thrown) : reasonOf(thrown)
 
 const permissions = 'give the user that the agent runs as permission, or run it as root'
 const space = 'free space on its filesystem'

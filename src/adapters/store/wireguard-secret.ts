@@ -22,6 +22,6 @@ export async function readWireguardSecret(directory: string): Promise<Uint8Array
   throw new StoreError('damaged', {
     file: pathOf({ directory, name }),
     what: 'is damaged',
-    mend: 'remove it, and the next start makes a new key',
+    fix: 'remove it, and the next start makes a new key',
   })
 }

@@ -1,16 +1,16 @@
 /** Writes a support bundle: a compressed tar without secrets and, if requested, without names and addresses. */
 
-import { randomBytes, randomUUID } from 'node:crypto'
+import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { link, open, rm } from 'node:fs/promises'
 import { hostname, release } from 'node:os'
-import { basename, dirname, join } from 'node:path'
-import { promisify, stripVTControlCharacters } from 'node:util'
-import { gzip } from 'node:zlib'
+import { stripVTControlCharacters } from 'node:util'
+import { gzipSync } from 'node:zlib'
+import { createTar, type TarFileInput } from 'nanotar'
 import { ApiError, talkTo } from '../../adapters/api/client.ts'
 import type * as api from '../../adapters/api/proto/starling.ts'
 import { ask } from '../../adapters/doctor/fact.ts'
 import { codeOf } from '../../ports/thrown.ts'
+import { createPrivateFile } from '../private-file.ts'
 import { answerMs } from '../session.ts'
 import { eventJson } from '../watch.ts'
 import { type Anonymize, anonymizer } from './anonymize.ts'
@@ -84,11 +84,14 @@ export async function packBundle(options: BundleOptions): Promise<string> {
     : (text: string) => text
   const entries = entriesOf(contents, (text) => replace(scrubbed(text, options.secrets)))
   try {
-    await writeNew(path, await packed(entries, Date.now()))
+    const attrs = { mode: '600', uid: 0, gid: 0 }
+    // Two empty blocks end an archive. The library pads with fewer at some sizes.
+    const archive = Buffer.concat([createTar(entries, { attrs }), Buffer.alloc(1_024)])
+    await createPrivateFile(path, gzipSync(archive))
     return ''
   } catch (thrown) {
     const code = codeOf(thrown)
-    if (code === 'EEXIST') return `${path} is there already: remove it, or name another file`
+    if (code === 'EEXIST') return refusal(path)
     return `${path} cannot be written (${code}): name a file where you may write`
   }
 }
@@ -99,8 +102,8 @@ interface Contents {
   readonly lines: Record<string, readonly unknown[]>
 }
 
-function entriesOf({ objects, texts, lines }: Contents, clean: Anonymize): Entry[] {
-  const entry = (name: string, text: string): Entry => ({ name: `${folder}/${name}`, text })
+function entriesOf({ objects, texts, lines }: Contents, clean: Anonymize): TarFileInput[] {
+  const entry = (name: string, data: string) => ({ name: `${folder}/${name}`, data })
   return [
     ...Object.entries(objects).map(([name, value]) =>
       entry(name, `${JSON.stringify(cleaned(value, clean), null, 2)}\n`),
@@ -195,61 +198,4 @@ async function versions(facts: Facts): Promise<object> {
     kernel: release(),
     ...Object.fromEntries(output),
   }
-}
-
-/** Creates the file atomically and readable only by its owner. Never overwrites a file. */
-async function writeNew(path: string, contents: Buffer): Promise<void> {
-  const temporary = join(dirname(path), `.${basename(path)}.${randomUUID()}`)
-  try {
-    const file = await open(temporary, 'wx', 0o600)
-    try {
-      await file.writeFile(contents)
-      await file.sync()
-    } finally {
-      await file.close()
-    }
-    // Unlike a rename, this fails if the name exists.
-    await link(temporary, path)
-  } finally {
-    await rm(temporary, { force: true })
-  }
-}
-
-export interface Entry {
-  /** At most 99 bytes. */
-  readonly name: string
-  readonly text: string
-}
-
-/** Creates a compressed tar in the portable ustar format (POSIX.1-1988). */
-export function packed(entries: readonly Entry[], timeMs: number): Promise<Buffer> {
-  const blocks = entries.flatMap(({ name, text }) => {
-    const body = Buffer.from(text)
-    const rest = (blockSize - (body.length % blockSize)) % blockSize
-    return [tarHeader(name, body.length, timeMs), body, Buffer.alloc(rest)]
-  })
-  // Two empty blocks mark the end.
-  return promisify(gzip)(Buffer.concat([...blocks, Buffer.alloc(2 * blockSize)]))
-}
-
-const blockSize = 512
-
-function tarHeader(name: string, size: number, timeMs: number): Buffer {
-  const block = Buffer.alloc(blockSize)
-  const octal = (value: number, at: number, length: number): void => {
-    block.write(value.toString(8).padStart(length - 1, '0'), at, 'latin1')
-  }
-  block.write(name, 0, 99, 'utf8')
-  octal(0o600, 100, 8)
-  octal(0, 108, 8)
-  octal(0, 116, 8)
-  octal(size, 124, 12)
-  octal(Math.floor(timeMs / 1_000), 136, 12)
-  block.write('0', 156, 'latin1')
-  block.write('ustar\x0000', 257, 'latin1')
-  // The checksum is computed with blanks in its own field.
-  block.write(' '.repeat(8), 148, 'latin1')
-  const sum = block.reduce((total, byte) => total + byte, 0)
-  block.write(`${sum.toString(8).padStart(6, '0')}\0 `, 148, 'latin1')
-  return block
 }

@@ -113,21 +113,13 @@ export interface GatewayProbe {
 }
 
 export const ok = (message: string): Finding => ({ verdict: 'ok', message, mend: '' })
-export const warn = (message: string, fix: string): Finding => ({
-  verdict: 'warn',
-  message,
-  mend: fix,
-})
-export const fail = (message: string, fix: string): Finding => ({
-  verdict: 'fail',
-  message,
-  mend: fix,
-})
-export const unknown = (message: string, fix: string): Finding => ({
-  verdict: 'unknown',
-  message,
-  mend: fix,
-})
+const finding =
+  (verdict: Verdict) =>
+  (message: string, fix: string): Finding => ({ verdict, message, mend: fix })
+
+export const warn = finding('warn')
+export const fail = finding('fail')
+export const unknown = finding('unknown')
 
 /** Judges a known fact. Reports an unknown one as unknown. */
 export function judged<T>(fact: Fact<T>, what: string, judge: (value: T) => Findings): Findings {

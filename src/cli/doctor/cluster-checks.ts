@@ -117,12 +117,7 @@ function judgeProblems({ status }: AgentFacts): Findings {
   })
   const more = status.problems.length - nested.length
   if (more > 0)
-    findings.push(
-      warn(
-        `${more} more ${more === 1 ? 'problem' : 'problems'}`,
-        'starling status --json shows all',
-      ),
-    )
+    findings.push(warn(counted(more, 'more problem'), 'starling status --json shows all'))
   return findings.length > 0 ? findings : ok('the agent reports no problem')
 }
 

@@ -2,7 +2,7 @@
 
 import { loadConfig, printProblems, writtenSetting } from '../../config/config.ts'
 import { takeOption } from '../../config/flags.ts'
-import { exitCode, fail, printJson } from '../session.ts'
+import { exitCode, fail, outputOf, printJson } from '../session.ts'
 import { setupOf } from './check.ts'
 import { diagnose, verdictOf } from './checks.ts'
 import { gatherFacts } from './gather.ts'
@@ -14,7 +14,7 @@ export async function doctor(args: readonly string[]): Promise<number> {
   const [json, all, anonymize] = ['--json', '--all', '--anonymize'].map((flag) =>
     rest.includes(flag),
   )
-  const wanted = json ? ({ json } as const) : {}
+  const wanted = outputOf(rest)
   if (bundle === '')
     return fail(wanted, 'usage', '--bundle has no value: write --bundle FILE.tar.gz')
   if (anonymize && bundle === undefined) {

@@ -26,13 +26,8 @@ const codeWidth = 20
 const margin = ' '.repeat(2 + 8 + 1 + codeWidth + 1)
 
 function lineText({ verdict, code, message, mend: fix }: Line): string[] {
-  const [first = '', ...rest] = wrap(margin, message)
   const head = `  ${paint(colours[verdict], verdict.padEnd(8))} ${paint('dim', code.padEnd(codeWidth))} `
-  return [
-    `${head}${first.slice(margin.length)}`,
-    ...rest,
-    ...(fix === '' ? [] : wrap(`${margin}-> `, fix)),
-  ]
+  return [...wrap(head, message), ...(fix === '' ? [] : wrap(`${margin}-> `, fix))]
 }
 
 function reachabilityText(reachability: Reachability | undefined): string[] {
@@ -70,9 +65,7 @@ function verdictText(lines: readonly Line[]): string[] {
     .filter((each) => count(each) > 0)
     .map((each) => `${count(each)} ${each}`)
     .join(', ')
-  const word = words[verdict]
-  const [first = '', ...rest] = wrap(`${word}  `, counts)
-  return [`${paint(['bold', colours[verdict]], word)}${first.slice(word.length)}`, ...rest]
+  return wrap(`${paint(['bold', colours[verdict]], words[verdict])}  `, counts)
 }
 
 const words: Readonly<Record<Verdict, string>> = {

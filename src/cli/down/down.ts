@@ -1,42 +1,32 @@
 /** Implements `starling down`, which undoes `starling up`. Each step looks first, so the command can be repeated. */
 
-import type { FailureCode } from '../../core/note.ts'
 import { listed } from '../../core/text/listed.ts'
-import { CodedError } from '../../ports/thrown.ts'
 import { runtimes } from '../feature-runtimes.ts'
 import type { Remains } from '../runtime.ts'
-import { exitCode, fail, printJson } from '../session.ts'
+import { CommandError, exitCode, outputOf, printJson } from '../session.ts'
+import { Steps } from '../steps.ts'
 import { disableService, isServiceOn } from '../up/service.ts'
-import { UpError } from '../up/up-error.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
 import { bridgePorts, hasOwnBridge, removeFromKernel } from './kernel.ts'
 import { leaveCluster, withAgentRunning } from './membership.ts'
-import { Steps } from './steps.ts'
 
-const asJson = { json: true } as const
 const flags = ['--json', '--dry-run', '--delete-settings']
 
 export async function down(args: readonly string[]): Promise<number> {
-  const isJson = args.includes('--json')
   const steps = new Steps(args)
-  try {
-    if (process.getuid?.() !== 0)
-      throw new UpError('not-removed', 'only root can take this host down: use sudo')
-    const installation = await findInstallation(
-      args.filter((arg) => !flags.includes(arg)),
-      flags,
-    )
-    await takeDown(installation, steps)
-    if (args.includes('--delete-settings')) await removeSettings(installation, steps)
-    else if (installation.path)
-      steps.say('settings', `kept ${installation.path}; --delete-settings removes it and the keys`)
-    if (steps.all.length === 0) steps.say('cluster', 'this host is in none; nothing to remove')
-    if (isJson) printJson({ steps: steps.all })
-    return exitCode.fine
-  } catch (thrown) {
-    if (!(thrown instanceof CodedError)) throw thrown
-    return fail(isJson ? asJson : {}, thrown.code as FailureCode, thrown.message)
-  }
+  if (process.getuid?.() !== 0)
+    throw new CommandError('not-removed', 'only root can take this host down: use sudo')
+  const installation = await findInstallation(
+    args.filter((arg) => !flags.includes(arg)),
+    flags,
+  )
+  await takeDown(installation, steps)
+  if (args.includes('--delete-settings')) await removeSettings(installation, steps)
+  else if (installation.path)
+    steps.say('settings', `kept ${installation.path}; --delete-settings removes it and the keys`)
+  if (steps.all.length === 0) steps.say('cluster', 'this host is in none; nothing to remove')
+  if (outputOf(args).json) printJson({ steps: steps.all })
+  return exitCode.fine
 }
 
 async function takeDown(installation: Installation, steps: Steps): Promise<void> {
@@ -58,7 +48,7 @@ async function refuseWhileInUse(
   remains: readonly Remains[],
 ): Promise<void> {
   const users = remains.flatMap((each) => each.users ?? []).sort()
-  const inUse = (text: string) => new UpError('in-use', `nothing was changed, because ${text}`)
+  const inUse = (text: string) => new CommandError('in-use', `nothing was changed, because ${text}`)
   if (users.length > 0)
     throw inUse(`containers use starling's network: remove ${listed(users)} first`)
   const ports = await bridgePorts(config)

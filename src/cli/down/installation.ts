@@ -13,10 +13,9 @@ import { keysWhere } from '../../config/settings.ts'
 import { problemText } from '../../config/source.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import type { InstalledAgent } from '../runtime.ts'
-import { answerMs, statusOf } from '../session.ts'
+import { answerMs, CommandError, statusOf } from '../session.ts'
+import type { Steps } from '../steps.ts'
 import { readService, usualSettings, variablesFile } from '../up/service.ts'
-import { UpError } from '../up/up-error.ts'
-import type { Steps } from './steps.ts'
 
 export interface Installation extends InstalledAgent {
   /** The flags and variables that start its agent. */
@@ -27,7 +26,7 @@ export interface Installation extends InstalledAgent {
   readonly hasService: boolean
 }
 
-/** `others`: the command's flags that are no settings. Throws an UpError. */
+/** `others`: the command's flags that are no settings. Throws a CommandError. */
 export async function findInstallation(
   args: readonly string[],
   others: readonly string[],
@@ -35,7 +34,7 @@ export async function findInstallation(
   const load = (words: readonly string[], given: Environment): Config => {
     const loaded = loadConfig({ args: words, env: given, others })
     if (loaded.ok) return loaded.config
-    throw new UpError('usage', loaded.problems.map(problemText).join('. '))
+    throw new CommandError('usage', loaded.problems.map(problemText).join('. '))
   }
   const settingsOf = (words: readonly string[], variables: Environment, usual = '') => {
     const named = readFlags(words, others).file ?? variables[fileVariable]
@@ -56,7 +55,7 @@ export async function findInstallation(
     Promise.all([statusOf(agent), agent.call('Settings', {}, answerMs)]),
   )
   if (told instanceof ApiError) {
-    if (!told.isAbsence) throw new UpError(told.code, told.message)
+    if (!told.isAbsence) throw new CommandError(told.code, told.message)
     const hasFirst = first.path !== undefined || existsSync(first.config.socket)
     if (!isUsual && hasFirst) refuseShared(written.config, first.config)
     return { ...written, status: undefined }
@@ -78,7 +77,7 @@ function refuseShared(second: Config, first: Config): void {
     (key) => second[key] === first[key] && second[key] !== '',
   )
   if (shared.length === 0) return
-  throw new UpError(
+  throw new CommandError(
     'usage',
     `nothing was changed, because no agent answers on ${second.socket}, and its settings would be those of this host's usual agent: give its own ${shared.map(flagOf).join(', ')}, or leave out --socket`,
   )
@@ -103,7 +102,7 @@ export async function removeSettings(
   const remove = (what: string, act: () => Promise<void>) =>
     steps.take('settings', ['remove', what], () =>
       act().catch((thrown) => {
-        throw new UpError(
+        throw new CommandError(
           'not-removed',
           `cannot remove ${what} (${codeOf(thrown)}): check its disk`,
         )

@@ -5,8 +5,8 @@ import { hasRemains, removeRules } from '../../adapters/firewall/remains.ts'
 import type { Config } from '../../config/derived.ts'
 import { firewallName, tunnelDevice, wireguardDevice } from '../../core/text/device-names.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import { UpError } from '../up/up-error.ts'
-import type { Steps } from './steps.ts'
+import { CommandError } from '../session.ts'
+import type { Steps } from '../steps.ts'
 
 /** A bridge with another name may be the operator's. */
 export const hasOwnBridge = ({ bridge }: Config): boolean => bridge.startsWith('starling')
@@ -40,7 +40,7 @@ export async function removeFromKernel(config: Config, steps: Steps): Promise<vo
   if (!(await hasRemains(name))) return
   await steps.take('firewall', ['remove', "starling's rules"], () =>
     removeRules(name).catch((thrown) => {
-      throw new UpError('not-removed', `cannot remove the firewall rules: ${reasonOf(thrown)}`)
+      throw new CommandError('not-removed', `cannot remove the firewall rules: ${reasonOf(thrown)}`)
     }),
   )
 }
@@ -52,5 +52,5 @@ async function ip(...words: readonly string[]): Promise<string> {
   const output = await ask('ip', ...words)
   if (output.isKnown) return output.value
   const fix = output.fix.startsWith('apt-get') ? output.fix : 'run starling down again'
-  throw new UpError('not-removed', `${output.why}: ${fix}`)
+  throw new CommandError('not-removed', `${output.why}: ${fix}`)
 }

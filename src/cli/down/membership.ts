@@ -7,12 +7,11 @@ import { ApiError, talkTo } from '../../adapters/api/client.ts'
 import { readIdentity } from '../../adapters/store/identity.ts'
 import { readStored } from '../../adapters/store/store.ts'
 import type { Config } from '../../config/derived.ts'
-import { actionMs, answerMs, statusOf } from '../session.ts'
+import { actionMs, answerMs, CommandError, statusOf } from '../session.ts'
+import type { Steps } from '../steps.ts'
 import { stopService } from '../up/service.ts'
-import { UpError } from '../up/up-error.ts'
 import type { Installation } from './installation.ts'
 import { hasOwnBridge } from './kernel.ts'
-import type { Steps } from './steps.ts'
 
 /** How long an agent gets to start or to end, and to find a peer. */
 const patienceMs = 20_000
@@ -61,7 +60,7 @@ export async function leaveCluster({ config }: Installation, steps: Steps): Prom
       isUnconfirmed ||= left.unconfirmed
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')
-      throw new UpError(outcome.code, outcome.message)
+      throw new CommandError(outcome.code, outcome.message)
     await until(async () => !(await isAnswering(config)))
   })
   if (isUnconfirmed) unheard(status.node)

@@ -19,8 +19,8 @@ import { type LoadedConfig, type Problem, problemText, type Source } from '../..
 import { clashesWith, clearPool } from '../../core/ip/clear-pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import { codeOf } from '../../ports/thrown.ts'
+import { CommandError } from '../session.ts'
 import { usualSettings, variablesFile } from './service.ts'
-import { UpError } from './up-error.ts'
 
 export interface Request {
   /** The flags and variables of this command. `others` are the flags that are no settings. */
@@ -41,7 +41,7 @@ export interface Plan extends LoadedConfig {
   readonly files: ReadonlyMap<string, string>
 }
 
-/** Throws an UpError. */
+/** Throws a CommandError. */
 export function planSettings(request: Request): Plan {
   const { invitation, serviceEnv } = request
   const env = writtenEnvironment(request.env)
@@ -50,7 +50,7 @@ export function planSettings(request: Request): Plan {
   const served = serviceEnv[fileVariable]
   const path = resolve(flags.file ?? (env[fileVariable] || served || usualSettings))
   if (served && resolve(served) !== path)
-    throw new UpError(
+    throw new CommandError(
       'settings-differ',
       `the service reads ${served}, not ${path}: leave out --config`,
     )
@@ -97,17 +97,17 @@ function newSettings(
     (values.has('joinToken') || values.has('joinTokenFile')) &&
     wished.config.operatorKeys.length === 0
   )
-    throw new UpError(
+    throw new CommandError(
       'usage',
       'a join token is for signed admission: add --join with an invitation of such a cluster',
     )
   if (wished.config.kubernetes)
-    throw new UpError('usage', 'on Kubernetes, apply the manifest instead: docs/kubernetes.md')
+    throw new CommandError('usage', 'on Kubernetes, apply the manifest instead: docs/kubernetes.md')
   const hasPool = isGiven(wished, 'pool')
   const hasRun = exists(join(stateDir, 'own'))
   if (hasRun && !hasPool && seeds.length === 0) {
     const fix = `give its flags to starling up, with --pool, or remove ${stateDir} for a new cluster`
-    throw new UpError(
+    throw new CommandError(
       'settings-differ',
       `an agent with unknown settings has run on this host: ${fix}`,
     )
@@ -121,7 +121,7 @@ function newSettings(
       values.set('clusterKey', [left?.config.clusterKey ?? randomBytes(32).toString('hex')])
     const pool = clearPool(used)
     if (!hasPool && !pool)
-      throw new UpError(
+      throw new CommandError(
         'usage',
         "this host's routes leave no usual pool free: choose one with --pool",
       )
@@ -151,7 +151,7 @@ function exists(path: string): boolean {
   try {
     return statSync(path, { throwIfNoEntry: false }) !== undefined
   } catch (thrown) {
-    throw new UpError('unreadable', `cannot read ${path} (${codeOf(thrown)}): run it as root`)
+    throw new CommandError('unreadable', `cannot read ${path} (${codeOf(thrown)}): run it as root`)
   }
 }
 
@@ -176,7 +176,7 @@ function refuseChanges(
   const fix = differing.includes('clusterKey')
     ? 'see "Move a host to another cluster" in docs/operations.md'
     : 'leave the setting out, or write it there and restart the agent'
-  throw new UpError(
+  throw new CommandError(
     'settings-differ',
     `${place} differs in ${differing.join(' and ')}, so nothing was changed: ${fix}`,
   )
@@ -218,5 +218,5 @@ function load(values: Values, env: Environment): LoadedConfig {
   return result
 }
 
-const errorOf = (problems: readonly Problem[]): UpError =>
-  new UpError('usage', problems.map(problemText).join('. '))
+const errorOf = (problems: readonly Problem[]): CommandError =>
+  new CommandError('usage', problems.map(problemText).join('. '))

@@ -8,19 +8,18 @@ import { writtenSetting } from '../../config/config.ts'
 import { fieldOf } from '../../config/settings.ts'
 import type { ProblemCode } from '../../core/note.ts'
 import { counted, listed } from '../../core/text/listed.ts'
-import { answerMs, statusOf } from '../session.ts'
+import { answerMs, CommandError, statusOf } from '../session.ts'
 import { type Plan, valuesOf } from './plan.ts'
-import { UpError } from './up-error.ts'
 
 /** Returns false if no agent runs. Throws if one runs with other settings. */
 export async function runsAsPlanned({ config, settings, files }: Plan): Promise<boolean> {
   const answer = await talkTo(config.socket, (agent) => agent.call('Settings', {}, answerMs))
   if (answer instanceof ApiError) {
     if (answer.isAbsence) return false
-    throw new UpError(answer.code, answer.message)
+    throw new CommandError(answer.code, answer.message)
   }
   if (files.size > 0)
-    throw new UpError(
+    throw new CommandError(
       'already-running',
       'an agent runs with settings of its own (starling config): stop it first; its routes stay',
     )
@@ -36,7 +35,7 @@ export async function runsAsPlanned({ config, settings, files }: Plan): Promise<
     .filter(({ key, values }) => running.has(key) && running.get(key) !== values.join())
   if (differing.length === 0) return true
   const keys = listed(differing.map(({ key }) => key))
-  throw new UpError(
+  throw new CommandError(
     'already-running',
     `the running agent differs from its settings in ${keys}: systemctl restart starling`,
   )
@@ -55,13 +54,16 @@ export async function statusOnceUp(socket: string, timeoutMs: number): Promise<S
     if (!(status instanceof ApiError) && (isLate || isUp(status) || isRefusedByAll(status)))
       return status
     if (isLate)
-      throw new UpError('service-failed', 'the agent does not answer: see journalctl -u starling')
+      throw new CommandError(
+        'service-failed',
+        'the agent does not answer: see journalctl -u starling',
+      )
   }
 }
 
 export async function nodesOf(socket: string): Promise<readonly PeerMessage[]> {
   const answer = await talkTo(socket, (agent) => agent.call('Peers', {}, answerMs))
-  if (answer instanceof ApiError) throw new UpError(answer.code, answer.message)
+  if (answer instanceof ApiError) throw new CommandError(answer.code, answer.message)
   return answer.peers
 }
 

@@ -6,7 +6,7 @@ import { parseEnv, promisify } from 'node:util'
 import { ask, readText } from '../../adapters/doctor/fact.ts'
 import type { Environment } from '../../config/environment.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import { UpError } from './up-error.ts'
+import { CommandError } from '../session.ts'
 
 export const variablesFile = '/etc/default/starling'
 export const usualSettings = '/etc/starling/starling.yaml'
@@ -18,7 +18,7 @@ export async function readService(): Promise<Environment | undefined> {
   const shown = await ask('systemctl', 'show', '--property=LoadState,Environment', 'starling')
   if (!shown.isKnown || /^LoadState=not-found$/m.test(shown.value)) return undefined
   const text = await readText(variablesFile)
-  if (!text.isKnown) throw new UpError('unreadable', `${text.why}: run it as root`)
+  if (!text.isKnown) throw new CommandError('unreadable', `${text.why}: run it as root`)
   // `systemctl edit` can add variables. The file overrides them.
   const ofUnit = shown.value.match(/(?<=")STARLING_[^"]*|STARLING_\S*/g) ?? []
   return parseEnv([...ofUnit, text.value ?? ''].join('\n'))
@@ -47,7 +47,7 @@ async function change(
     const reason = reasonOf(thrown)
       .split('\n')
       .findLast((line) => /fail/i.test(line))
-    throw new UpError(
+    throw new CommandError(
       'service-failed',
       `the service does not ${verb} (${reason}): see journalctl -u starling`,
     )

@@ -14,6 +14,7 @@ import { fail } from '../../cli/session.ts'
 import type { Config } from '../../config/derived.ts'
 import { version } from '../../config/version.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
+import { counted } from '../../core/text/listed.ts'
 import { printable } from '../../core/text/printable.ts'
 import { describe } from '../../messages/catalogue.ts'
 import type { Store } from '../../ports/store.ts'
@@ -150,7 +151,6 @@ function planOf({ config, snapshot }: CoreParts, { view, heard, commands }: Tria
 /** Formats the plan as shell commands and comments. */
 function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
   const { name, nodes, subnets, commands, problems, agentRuns } = plan
-  const others = `${nodes} other ${nodes === 1 ? 'node' : 'nodes'}`
   const subnetLines = subnets.map(({ prefix, gateway, held }) =>
     held
       ? `# It keeps ${prefix}, gateway ${gateway}.`
@@ -161,7 +161,7 @@ function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
     ...(agentRuns
       ? ['# An agent runs here. A restart with this configuration would change this:']
       : []),
-    `# ${heardText[plan.heard]}; ${others} known.`,
+    `# ${heardText[plan.heard]}; ${counted(nodes, 'other node')} known.`,
     ...(subnetLines.length > 0 ? subnetLines : ['# It would claim nothing.']),
     ...problems.map(({ code, message, mend: fix }) =>
       printable(`# Problem: ${message} [${code}]${fix === '' ? '' : ` -> ${fix}`}`),

@@ -4,30 +4,26 @@ import { rm } from 'node:fs/promises'
 import { createServer, type Server, type Socket } from 'node:net'
 import { uptime } from 'node:os'
 import { dirname, join } from 'node:path'
-import type { ProblemReport } from '../../core/event.ts'
-import { type Clock, repeat } from '../../ports/clock.ts'
+import type { DaemonContext } from '../../daemon/hooks.ts'
+import { repeat } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
 import type { DnsServer } from '../../ports/dns.ts'
 import type { Listener } from '../../ports/listener.ts'
-import type { Operator } from '../../ports/operator.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { CallHandler } from './call-handler.ts'
 import { Caller } from './caller.ts'
 import type { HostTime } from './wire/call-time.ts'
 
 /** Resolves after the first attempt. `listen`: binds the server to the socket, which only root may use. */
-export async function listenForCni(options: {
-  readonly listen: (server: Server) => Promise<void>
-  /** The directory in which the plugin stores DELs that no agent answered. */
-  readonly queue: string
-  readonly operator: Operator
-  readonly containers: Containers
-  readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
-  readonly clock: Clock
-  readonly bootId: string
-  readonly wallMs: () => number
-  readonly tell: (report: ProblemReport) => void
-}): Promise<Listener> {
+export async function listenForCni(
+  options: Pick<DaemonContext, 'operator' | 'clock' | 'bootId' | 'wallMs' | 'tell'> & {
+    readonly listen: (server: Server) => Promise<void>
+    /** The directory in which the plugin stores DELs that no agent answered. */
+    readonly queue: string
+    readonly containers: Containers
+    readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
+  },
+): Promise<Listener> {
   const { listen, queue, operator, containers, dns, clock, tell } = options
   const now = hostClock(options.bootId, options.wallMs)
   const handler = new CallHandler({ operator, containers, dns, clock, now, directory: queue })

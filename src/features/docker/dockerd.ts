@@ -2,7 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { parseJson } from '../../config/files/json.ts'
+import { objectIn } from '../../config/files/foreign-json.ts'
 import { writtenText } from '../../config/files/text.ts'
 import { domain, nameserver } from '../../core/addresses/naming.ts'
 
@@ -25,8 +25,7 @@ export async function dockerdInstance(): Promise<string> {
  * also gives away the gateway of a former subnet.
  */
 export async function globalDns(gateways: readonly string[]): Promise<string> {
-  const parsed = parseJson(await readFile(daemonJson).then(writtenText, () => '{}'))
-  const settings: Record<string, unknown> = Object('value' in parsed && parsed.value)
+  const settings = objectIn(await readFile(daemonJson).then(writtenText, () => '{}'))
   const has = (key: string, texts: readonly string[]) =>
     [settings[key]].flat().some((value) => texts.includes(String(value)))
   const addresses = [nameserver[4].text, nameserver[6].text, ...gateways]

@@ -243,12 +243,7 @@ function leasesOf(result: CommandResult): readonly Lease[] {
 }
 
 /** The user sees this message. */
-export class Refused extends Error {
-  constructor(message: string) {
-    super(message)
-    this.name = 'Refused'
-  }
-}
+export class Refused extends Error {}
 
 export type Body = ReadonlyMap<string, unknown>
 

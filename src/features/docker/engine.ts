@@ -1,6 +1,7 @@
 /** Calls dockerd's API over its unix socket. Every failure is an EngineError that says what to do. */
 
 import { type IncomingMessage, request } from 'node:http'
+import { objectOf } from '../../config/files/foreign-json.ts'
 import { CodedError } from '../../ports/thrown.ts'
 
 export class EngineError extends CodedError<'usage' | 'docker-unreachable' | 'docker-refused'> {}
@@ -275,9 +276,6 @@ const bodyOf = (network: Network): object => ({
   },
   Options: Object.fromEntries(network.options),
 })
-
-const objectOf = (value: unknown): Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : {}
 
 const listOf = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : [])
 

@@ -2,14 +2,13 @@
 
 import { isFound, type Lease } from '../../core/addresses/lease.ts'
 import { containerNaming } from '../../core/addresses/naming.ts'
-import type { ProblemReport } from '../../core/event.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
-import { type Clock, repeat } from '../../ports/clock.ts'
+import type { DaemonContext } from '../../daemon/hooks.ts'
+import { repeat } from '../../ports/clock.ts'
 import type { DockerContainer, DockerContainers } from '../../ports/dns.ts'
 import type { Listener } from '../../ports/listener.ts'
-import type { Operator } from '../../ports/operator.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { ContainerIndex } from './container-index.ts'
 import type { FindSilent } from './driver.ts'
@@ -17,17 +16,14 @@ import { type Change, type Endpoint, type Engine, unlessGone } from './engine.ts
 import { DockerHealth } from './health.ts'
 import { releaseStale } from './stale-leases.ts'
 
-export interface DockerWatchParts {
+export interface DockerWatchParts extends Pick<DaemonContext, 'operator' | 'clock' | 'tell'> {
   readonly engine: Engine
   /** Identifies the dockerd that runs on this host. Empty if none does. */
   readonly instance: () => Promise<string>
   /** The name under which Docker knows the agent's IPAM driver. */
   readonly driver: string
   readonly stateDir: string
-  readonly operator: Operator
   readonly silent: FindSilent
-  readonly clock: Clock
-  readonly tell: (report: ProblemReport) => void
 }
 
 const backoff: Backoff = { minMs: 250, maxMs: 10_000 }

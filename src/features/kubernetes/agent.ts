@@ -1,23 +1,73 @@
-/** Starts to follow the Nodes, and reports this one's network as ready. */
+/** Does a running agent's work in Kubernetes: passes on the Nodes, marks its own, and checks what Services need. */
 
+import { readFile } from 'node:fs/promises'
 import { servesAll } from '../../core/addresses/readiness.ts'
-import type { DaemonContext, Running } from '../../daemon/hooks.ts'
-import { startNodeAgent } from './node-agent.ts'
+import type { Family } from '../../core/ip/address.ts'
+import { type DaemonContext, type Running } from '../../daemon/hooks.ts'
+import { type Clock, repeat } from '../../ports/clock.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
+import { codeOf } from '../../ports/thrown.ts'
+import { ApiServer } from './api-server.ts'
+import { Nodes } from './nodes.ts'
+import { Retries } from './retries.ts'
+
+/** Does one round, and returns the pause before the next, in ms. */
+type Task = () => Promise<number>
+
+const coalesceMs = 100
 
 export { fetchSharedSettings as prepare } from './shared-settings.ts'
 
 export const core = { hasInventory: true }
 
-export const start = async ({
-  config,
-  operator,
-  clock,
-  deliver,
-  tell,
-}: DaemonContext): Promise<Running> =>
-  startNodeAgent({
-    ...{ name: config.name, clock, tell },
-    families: config.pools.map(({ prefix }) => prefix.family),
-    serves: () => servesAll(operator.view()),
-    listed: (hosts) => deliver({ type: 'hosts-listed', hosts }),
+export async function start(context: DaemonContext): Promise<Running> {
+  const { config, clock, deliver, tell } = context
+  const stop = new AbortController()
+  const changed = coalesced(clock, () => deliver({ type: 'hosts-listed', hosts: nodes.hosts }))
+  const nodes: Nodes = new Nodes(new ApiServer(stop.signal), {
+    clock,
+    rng: Math.random,
+    tell,
+    changed,
   })
+  const tasks = [
+    () => nodes.follow(),
+    markNode(nodes, context),
+    ...config.pools.map(({ prefix }) => checkBridgeNetfilter(prefix.family, tell)),
+  ].map((task) => repeat(clock, task))
+  return {
+    async close() {
+      stop.abort()
+      await Promise.all(tasks.map((task) => task.stop()))
+    },
+  }
+}
+
+function coalesced(clock: Clock, act: () => void): () => void {
+  let isDue = false
+  return () => {
+    if (isDue) return
+    isDue = true
+    clock.schedule(clock.now() + coalesceMs, () => {
+      isDue = false
+      act()
+    })
+  }
+}
+
+/** Cloud providers set NetworkUnavailable, which keeps Pods away. Other agents read the mark to choose their seeds. */
+function markNode(nodes: Nodes, { config, operator, tell }: DaemonContext): Task {
+  const retries = new Retries('clear NetworkUnavailable', tell, Math.random)
+  return () => retries.attempt(() => nodes.mark(config.name, () => servesAll(operator.view())))
+}
+
+function checkBridgeNetfilter(family: Family, tell: DaemonContext['tell']): Task {
+  const subject = `net.bridge.bridge-nf-call-${family === 4 ? 'iptables' : 'ip6tables'}`
+  const report = problemReporter(tell, { code: 'bridge-netfilter-off', subject })
+  return async () => {
+    const value = await readFile(`/proc/sys/${subject.replaceAll('.', '/')}`, 'utf8').catch(codeOf)
+    if (value === 'ENOENT') report('br_netfilter is not loaded')
+    else report(value.trim() === '0' ? `${subject} is 0` : undefined)
+    return 5_000
+  }
+}

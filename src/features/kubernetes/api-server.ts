@@ -8,7 +8,7 @@ import { pipeline, type Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { createGunzip } from 'node:zlib'
 import type { ListMeta, Status } from 'kubernetes-types/meta/v1.d.ts'
-import { parseJson } from '../../config/files/json.ts'
+import { objectIn } from '../../config/files/foreign-json.ts'
 import { readList } from './read-list.ts'
 
 export const answerMs = 15_000
@@ -128,9 +128,8 @@ export class ApiServer {
     sent.on('error', (error) => response.destroy(error))
     const { statusCode: code = 0, statusMessage, headers } = response
     if (code < 300) return response
-    const parsed = parseJson(await text(bodyOf(response)))
-    const told = 'value' in parsed ? (parsed.value as Status | null) : undefined
-    const message = told?.message ?? `${code} ${statusMessage}`
+    const told: Status = objectIn(await text(bodyOf(response)))
+    const message = told.message ?? `${code} ${statusMessage}`
     throw new StatusError({ ...told, code, message }, headers['retry-after'])
   }
 }

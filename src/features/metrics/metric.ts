@@ -4,6 +4,7 @@ import type { Note } from '../../core/note.ts'
 import type { Failing } from '../../core/records/record.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { Durations } from '../../ports/durations.ts'
+import type { Operator } from '../../ports/operator.ts'
 import type { Traffic } from '../../ports/traffic.ts'
 
 export interface Metric {
@@ -80,15 +81,12 @@ export interface NoteCounts {
   readonly removed: number
 }
 
-/** `watch`: like `Operator.watch`. */
-export function countNotes(watch: (listener: (note: Note) => void) => () => void): {
-  readonly counts: NoteCounts
-  readonly stop: () => void
-} {
+/** Counts for as long as the agent runs. */
+export function countNotes(watch: Operator['watch']): NoteCounts {
   const byCode = new Map<Note['code'], number>()
   const down = { 'agent-down': 0, 'host-down': 0, displaced: 0 }
   const counts = { byCode, down, added: 0, removed: 0 }
-  const stop = watch((note) => {
+  watch((note) => {
     byCode.set(note.code, (byCode.get(note.code) ?? 0) + 1)
     if (note.code === 'node-down') down[note.state] += 1
     if (note.code === 'routes-written') {
@@ -96,5 +94,5 @@ export function countNotes(watch: (listener: (note: Note) => void) => () => void
       counts.removed += note.removed
     }
   })
-  return { counts, stop }
+  return counts
 }

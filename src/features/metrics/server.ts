@@ -4,11 +4,9 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { listenOnWeb, type WebEndpoint } from '../../adapters/web/listener.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
-import type { Clock } from '../../ports/clock.ts'
-import type { Durations } from '../../ports/durations.ts'
+import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { Listener } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
-import type { Traffic } from '../../ports/traffic.ts'
 import { clusterMetrics } from './cluster.ts'
 import { exposer } from './exposition.ts'
 import { hostMetrics } from './host.ts'
@@ -16,22 +14,18 @@ import { countNotes, type Metric, type Scrape } from './metric.ts'
 import { pathMetrics } from './paths.ts'
 import { trafficMetrics } from './traffic.ts'
 
-export interface MetricsOptions {
+export interface MetricsOptions
+  extends Pick<DaemonContext, 'traffic' | 'applied' | 'kernelWaitMs' | 'clock'> {
   readonly endpoint: WebEndpoint
   readonly operator: Pick<Operator, 'view' | 'watch'>
-  readonly traffic: Traffic
-  readonly applied: Durations
   readonly linesLost: () => number
   readonly software: string
-  /** How long the kernel has been working on a request. Undefined while the agent is stopping. */
-  readonly kernelWaitMs: () => Millis | undefined
-  readonly clock: Clock
 }
 
 /** Rejects with a WebError if it cannot listen. */
 export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
   const { endpoint, operator, kernelWaitMs } = options
-  const { counts, stop } = countNotes(operator.watch)
+  const counts = countNotes(operator.watch)
   const isReady = readiness(operator.view)
   const scrape = scraper(options, counts, () => isReady() === '')
   const expose = exposer(metrics)
@@ -49,23 +43,12 @@ export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
     '/healthz': (_, response) => judge(response, liveness(kernelWaitMs())),
     '/readyz': (_, response) => judge(response, isReady()),
   }
-  try {
-    const listener = await listenOnWeb(endpoint, '--metrics-listen', (request, response) => {
-      const [path = ''] = (request.url ?? '').split('?')
-      const answer = Object.hasOwn(answers, path) ? answers[path] : undefined
-      if (answer) answer(request, response)
-      else say(response, 404, `There are ${Object.keys(answers).join(', ')}.`)
-    })
-    return {
-      close: () => {
-        stop()
-        return listener.close()
-      },
-    }
-  } catch (error) {
-    stop()
-    throw error
-  }
+  return listenOnWeb(endpoint, '--metrics-listen', (request, response) => {
+    const [path = ''] = (request.url ?? '').split('?')
+    const answer = Object.hasOwn(answers, path) ? answers[path] : undefined
+    if (answer) answer(request, response)
+    else say(response, 404, `There are ${Object.keys(answers).join(', ')}.`)
+  })
 }
 
 function scraper(

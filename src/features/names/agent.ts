@@ -1,15 +1,97 @@
-/** Starts the DNS server. */
+/** Runs the DNS server at this host's gateways, and follows them. */
 
-import type { DaemonContext, Running } from '../../daemon/hooks.ts'
+import { domain, nameserver } from '../../core/addresses/naming.ts'
+import type { Address } from '../../core/ip/address.ts'
+import { gatewayOf } from '../../core/ip/pool.ts'
+import { type DaemonContext, type Running } from '../../daemon/hooks.ts'
+import { repeat } from '../../ports/clock.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
+import { codeOf } from '../../ports/thrown.ts'
+import { dnsListenPort } from './core/table.ts'
 import type { Own } from './feature.ts'
-import { serveDns } from './server.ts'
+import { Forwarder } from './forwarder.ts'
+import { type Listener, listen } from './listener.ts'
+import { networksOf } from './local-networks.ts'
+import { Resolvers } from './resolvers.ts'
+import { NameResponder } from './responder.ts'
+
+const followMs = 1_000
 
 export async function start(context: DaemonContext<Own>): Promise<Running | undefined> {
-  const { config, operator, offers } = context
-  const { names } = operator.view()
+  const { config, operator, clock, offers, deliver, tell } = context
+  const { docker } = offers
+  const view = operator.view()
+  const { names } = view
   if (!names) return undefined
   const written = config.dnsResolver
-  const resolvers = written.length > 0 ? written.filter((each) => each !== 'none') : undefined
-  offers.dns = await serveDns({ ...context, names, resolvers, docker: offers.docker })
+  const chosen = written.length > 0 ? written.filter((each) => each !== 'none') : undefined
+  const forwarder = new Forwarder(clock, 53)
+  const resolvers = new Resolvers(forwarder, chosen, deliver)
+  const responder = new NameResponder({ names, clock, docker, view, forwarder })
+  const report = problemReporter(tell, { code: 'dns-failed', subject: `port ${dnsListenPort}` })
+  /** By gateway: its sockets, or why it has none. */
+  const listeners = new Map<string, Listener | string>()
+
+  // Containers in a lost subnet still ask its gateway.
+  const gateways = (): Map<string, Address> => {
+    const subnets = [...view.ipam.subnets.map(({ prefix }) => prefix)]
+    for (const { lease } of view.kept) subnets.push(lease.subnet)
+    return new Map(subnets.map(gatewayOf).map((gateway) => [gateway.text, gateway]))
+  }
+
+  const listenAt = async (wanted: ReadonlyMap<string, Address>): Promise<void> => {
+    for (const [text, listener] of listeners) {
+      if (wanted.has(text)) continue
+      if (typeof listener === 'object') listener.close()
+      listeners.delete(text)
+    }
+    for (const [text, gateway] of wanted) {
+      if (typeof listeners.get(text) === 'object') continue
+      listeners.set(text, await listen(gateway, dnsListenPort, responder).catch(codeOf))
+    }
+    for (const listener of listeners.values()) if (typeof listener === 'object') listener.beat()
+    const [failed] = [...listeners].filter(([, state]) => isFailure(state))
+    report(failed && `cannot listen on ${failed[0]} (${failed[1]})`)
+  }
+  let listening = Promise.resolve()
+  const follow = (wanted = gateways): Promise<void> => {
+    listening = listening.then(() => listenAt(wanted()))
+    return listening
+  }
+
+  const stopWatching = operator.watch(({ code }) => {
+    if (code === 'bridge-configured') void follow()
+  })
+  let toldRevision = 0
+  const following = repeat(clock, async () => {
+    const own = gateways()
+    await resolvers.follow(({ family, text }) => own.has(text) || text === nameserver[family].text)
+    await follow()
+    if (docker && docker.revision !== toldRevision) {
+      toldRevision = docker.revision
+      deliver({ type: 'dns-clients-changed', clients: networksOf(docker.sideAddresses()) })
+    }
+    return followMs
+  })
+  await following.first
+  offers.dns = {
+    settingsFor(leases) {
+      // Unlike the common address, a gateway needs no default route.
+      const all = new Set(leases.map(({ subnet }) => gatewayOf(subnet).text))
+      const nameservers = [...all].filter((gateway) => !isFailure(listeners.get(gateway)))
+      if (nameservers.length === 0 || names.lacksRedirect) return undefined
+      return { nameservers, search: [...new Set([domain, ...resolvers.search])] }
+    },
+    async close() {
+      stopWatching()
+      await following.stop()
+      await follow(() => new Map())
+      forwarder.close()
+    },
+  }
   return offers.dns
 }
+
+/** A gateway that is not on the bridge yet soon will be, or the bridge has its own problem. */
+const isFailure = (state: unknown): boolean =>
+  typeof state === 'string' && state !== 'EADDRNOTAVAIL'

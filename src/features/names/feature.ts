@@ -28,7 +28,6 @@ const settings = grouped('Host network', {
     defaultText: 'those of /etc/resolv.conf',
     about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',
     trade: 'It does not follow when DHCP gives the host other resolvers.',
-    bounds: 'up to 3',
   }),
 })
 

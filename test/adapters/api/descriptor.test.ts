@@ -1,10 +1,11 @@
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import protobuf from 'protobufjs'
 import { messageTypes } from './message-types.ts'
+import { reflectionProto } from './reflection-proto.ts'
 
 const proto = new URL('../../../src/adapters/api/proto/', import.meta.url).pathname
 const ours = ['starling', 'network', 'health', 'reflection']
@@ -32,7 +33,8 @@ test('reflection describes the services as protoc does', (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'starling-protoc-'))
   try {
     const out = join(directory, 'set')
-    const words = ['--proto_path', proto, '--include_imports', `--descriptor_set_out=${out}`]
+    writeFileSync(join(directory, 'reflection_v1alpha.proto'), reflectionProto('v1alpha'))
+    const words = ['-I', proto, '-I', directory, '--include_imports', `--descriptor_set_out=${out}`]
     execFileSync('protoc', [...words, ...files])
     t.assert.fileSnapshot(filesOf(readFileSync(out)), `${proto}files.json`, {
       serializers: [(value) => JSON.stringify(value, null, 2)],

@@ -1,11 +1,11 @@
 /** Tests clients written for other servers: tools that use reflection, and clients with Stellar's own schema. */
 
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
 import { after, before, describe, it } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import protobuf from 'protobufjs'
 import { stellarService } from '../../../src/features/stellar/agent.ts'
+import { reflectionProto } from '../../adapters/api/reflection-proto.ts'
 import { type FakeAgent, noRemote, startFakeAgent } from '../../cli/fake-agent.ts'
 
 let agent: FakeAgent
@@ -32,13 +32,9 @@ interface Reflected {
 }
 
 describe('reflection', () => {
-  for (const [version, file] of [
-    ['v1', 'reflection'],
-    ['v1alpha', 'reflection_v1alpha'],
-  ] as const) {
+  for (const version of ['v1', 'v1alpha'] as const) {
     it(`with ${version} describes every service that it lists, as Evans asks at its start`, async () => {
-      const path = new URL(`../../../src/adapters/api/proto/${file}.proto`, import.meta.url)
-      const { root } = protobuf.parse(readFileSync(path, 'utf8'))
+      const { root } = protobuf.parse(reflectionProto(version))
       const type = (name: string) => root.lookupType(`grpc.reflection.${version}.${name}`)
       const answers = type('ServerReflectionResponse')
       const call = client.makeBidiStreamRequest(

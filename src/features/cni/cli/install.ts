@@ -4,14 +4,15 @@ import { resolve } from 'node:path'
 import {
   exitCode,
   fail,
+  print,
   printJson,
   type Shared,
   statusOf,
   withAgent,
 } from '../../../cli/session.ts'
 import { printable } from '../../../core/text/printable.ts'
+import type { Places } from '../installation.ts'
 import {
-  InstallationError,
   type Installed,
   install as installAll,
   installPlugin,
@@ -20,12 +21,6 @@ import {
 } from '../installation.ts'
 import { unusualCniSocket } from '../socket-path.ts'
 import { isName, nameRule } from '../wire/netconf.ts'
-
-interface Places {
-  /** Undefined for the directory of the bridge plugin. */
-  readonly binDir?: string
-  readonly confDir: string
-}
 
 export type InstallOptions = Shared &
   Places & { readonly network: readonly string[]; readonly pluginOnly?: true }
@@ -41,9 +36,7 @@ export async function install(options: InstallOptions): Promise<number> {
     // The directory cannot be found from other plugins, because there may be none yet.
     const { binDir } = options
     if (binDir === undefined) return fail(options, 'usage', '--plugin-only needs --bin-dir')
-    return telling(options, async () =>
-      report(options, { binary: await installPlugin(resolve(binDir), cniSocket) }),
-    )
+    return report(options, { binary: await installPlugin(resolve(binDir), cniSocket) })
   }
   return withAgent(options, async (agent) => {
     const { bridge, uplink, dns } = await statusOf(agent)
@@ -51,38 +44,24 @@ export async function install(options: InstallOptions): Promise<number> {
       const fix = 'start it without --bridge none'
       return fail(options, 'no-bridge', `the agent manages no bridge: ${fix}`)
     }
-    return telling(options, async () => {
-      const { binDir, confDir, network: networks } = options
-      const host = { bridge, uplink, dns: dns !== null }
-      const installed = await installAll({ ...host, binDir, confDir, networks, cniSocket })
-      return report(options, installed)
-    })
+    const { binDir, confDir, network: networks } = options
+    const host = { bridge, uplink, dns: dns !== null }
+    const installed = await installAll({ ...host, binDir, confDir, networks, cniSocket })
+    return report(options, installed)
   })
 }
 
 /** Works without an agent. Keeps networks written by others. */
-export const uninstall = (options: UninstallOptions): Promise<number> =>
-  telling(options, async () => {
-    const removed = await removeAll(options)
-    if (options.json)
-      printJson({
-        /** Files that were removed. */
-        removed,
-      })
-    else
-      console.log(
-        removed.map((path) => `removed ${printable(path)}`).join('\n') || 'nothing to remove',
-      )
-    return exitCode.fine
-  })
+export const uninstall = async (options: UninstallOptions): Promise<number> =>
+  printRemoved(options, await removeAll(options))
 
-async function telling(options: Pick<Shared, 'json'>, act: () => Promise<number>): Promise<number> {
-  try {
-    return await act()
-  } catch (thrown) {
-    if (!(thrown instanceof InstallationError)) throw thrown
-    return fail(options, thrown.code, thrown.message)
+export function printRemoved(options: Pick<Shared, 'json'>, removed: readonly string[]): number {
+  const json = {
+    /** Files that were removed. */
+    removed,
   }
+  const lines = removed.map((path) => `removed ${printable(path)}`)
+  return print(options, json, lines.join('\n') || 'nothing to remove')
 }
 
 async function report(

@@ -1,9 +1,9 @@
 /** Finds the addresses that a container requests, in all supported ways. */
 
+import { asObject, asTexts, type JsonObject, quoted } from '../../../config/files/foreign-json.ts'
 import { type Address, bitsOf, parseAddress } from '../../../core/ip/address.ts'
 import { holds, type Prefix, parseInterface } from '../../../core/ip/prefix.ts'
 import { Failure } from './failure.ts'
-import { asObject, asTexts, type JsonObject, quoted } from './json.ts'
 
 export interface Asked {
   readonly address: Address

@@ -1,5 +1,6 @@
 /** Creates and recognizes the CNI network that attaches containers to starling's bridge. */
 
+import { objectIn, objectOf } from '../../../config/files/foreign-json.ts'
 import { parseJson } from '../../../config/files/json.ts'
 import { writtenText } from '../../../config/files/text.ts'
 import { isAtLeast, isVersion, type Version, versions } from './netconf.ts'
@@ -67,17 +68,11 @@ export function unreadable(file: Uint8Array): string | undefined {
 
 /** Returns the name if the text is one of our networks, otherwise undefined. */
 export function ownName(text: string): string | undefined {
-  try {
-    const { name, plugins } = JSON.parse(text) as {
-      name?: unknown
-      plugins?: { ipam?: { type?: unknown } }[]
-    }
-    const isOurs = plugins?.some((plugin) => plugin?.ipam?.type === ipamPlugin) === true
-    return isOurs && typeof name === 'string' ? name : undefined
-  } catch {
-    // The text is not JSON, or has another structure.
-    return undefined
-  }
+  const { name, plugins } = objectIn(text)
+  const isOurs = (plugin: unknown) => objectOf(objectOf(plugin).ipam).type === ipamPlugin
+  return Array.isArray(plugins) && plugins.some(isOurs) && typeof name === 'string'
+    ? name
+    : undefined
 }
 
 const configurations: Readonly<Record<FurtherPlugin, object>> = {
@@ -108,11 +103,6 @@ export function crashesAtCheck(about: string): boolean {
 }
 
 export function knownVersions(answer: string): readonly Version[] {
-  try {
-    const { supportedVersions } = JSON.parse(answer) as { supportedVersions?: unknown }
-    return Array.isArray(supportedVersions) ? supportedVersions.filter(isVersion) : []
-  } catch {
-    // This is not a CNI plugin.
-    return []
-  }
+  const { supportedVersions } = objectIn(answer)
+  return Array.isArray(supportedVersions) ? supportedVersions.filter(isVersion) : []
 }

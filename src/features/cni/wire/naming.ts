@@ -1,8 +1,8 @@
 /** Finds a container's names in the calls of different runtimes. */
 
+import { asObject, asTexts, type JsonObject } from '../../../config/files/foreign-json.ts'
 import { containerNaming, type Naming, namingOf } from '../../../core/addresses/naming.ts'
 import type { Arguments } from './asked.ts'
-import { asObject, asTexts, type JsonObject } from './json.ts'
 
 export function namingIn(given: Arguments, json: JsonObject, id: string): Naming | undefined {
   // The plugin for netavark writes these.

@@ -1,5 +1,6 @@
 /** Checks a CNI call as far as that is possible without the agent. */
 
+import { asObject, type JsonObject, quoted } from '../../../config/files/foreign-json.ts'
 import type { Attachment, Witness } from '../../../core/addresses/lease.ts'
 import type { Naming } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
@@ -13,7 +14,6 @@ import { type Arguments, type Asked, askedAddresses, nameIn, parseArguments } fr
 import type { Call } from './call.ts'
 import type { CallTime } from './call-time.ts'
 import { Failure, withoutSwallowedWords } from './failure.ts'
-import { asObject, type JsonObject, quoted } from './json.ts'
 import { namingIn } from './naming.ts'
 import { isAtLeast, isName, type Netconf, nameRule, parseNetconf } from './netconf.ts'
 

@@ -1,8 +1,7 @@
 /** Implements `starling docker network NAME`, which creates the network for Docker's containers. */
 
-import { type Place, withPlace } from '../../../cli/network-place.ts'
-import { exitCode, fail, printJson, type Shared } from '../../../cli/session.ts'
-import { printable } from '../../../core/text/printable.ts'
+import { type Place, printNetwork, withPlace } from '../../../cli/network-place.ts'
+import { fail, type Shared } from '../../../cli/session.ts'
 import { type Engine, EngineError, engineAt, type Network } from '../engine.ts'
 import { canLackIPv4, createCommand, ipamDriver, obstacleTo, wantedNetwork } from './network.ts'
 
@@ -16,20 +15,15 @@ export const network = (name: string, options: DockerOptions): Promise<number> =
   withPlace(name, options, (place) => onBridge(place, options))
 
 async function onBridge(place: Place, options: DockerOptions): Promise<number> {
-  try {
-    const engine = engineAt(options.dockerHost)
-    const version = await (options.print ? versionOrRecent(engine) : engine.version())
-    if (!place.subnets.some((subnet) => !subnet.includes(':')) && !canLackIPv4(version)) {
-      const message = `this host has no IPv4 subnet, which Docker ${version} needs: use Docker 28 or later, or give all agents an IPv4 --pool`
-      return fail(options, 'no-ipv4', message)
-    }
-    const wanted = wantedNetwork({ ...place, version })
-    if (options.print) return report(options, wanted, createCommand(wanted), false)
-    return await make(engine, wanted, options)
-  } catch (thrown) {
-    if (!(thrown instanceof EngineError)) throw thrown
-    return fail(options, thrown.code, thrown.message)
+  const engine = engineAt(options.dockerHost)
+  const version = await (options.print ? versionOrRecent(engine) : engine.version())
+  if (!place.subnets.some((subnet) => !subnet.includes(':')) && !canLackIPv4(version)) {
+    const message = `this host has no IPv4 subnet, which Docker ${version} needs: use Docker 28 or later, or give all agents an IPv4 --pool`
+    return fail(options, 'no-ipv4', message)
   }
+  const wanted = wantedNetwork({ ...place, version })
+  if (options.print) return printNetwork(options, place, createCommand(wanted), 'printed')
+  return make(engine, wanted, place, options)
 }
 
 /** The agent's container cannot reach dockerd. Versions before 27 ignore the options that later ones need. */
@@ -45,12 +39,17 @@ async function versionOrRecent(engine: Engine): Promise<string> {
   }
 }
 
-async function make(engine: Engine, wanted: Network, options: DockerOptions): Promise<number> {
+async function make(
+  engine: Engine,
+  wanted: Network,
+  place: Place,
+  options: DockerOptions,
+): Promise<number> {
   const { name } = wanted
   const obstacle = obstacleTo(wanted, await engine.networks())
   switch (obstacle.type) {
     case 'there':
-      return report(options, wanted, `network ${name} already exists, as it should be`, false)
+      return printNetwork(options, place, createCommand(wanted), 'existed')
     case 'differs':
       return fail(
         options,
@@ -74,13 +73,7 @@ async function make(engine: Engine, wanted: Network, options: DockerOptions): Pr
     if (!(thrown instanceof EngineError) || thrown.code !== 'docker-refused') throw thrown
     return fail(options, thrown.code, `Docker refuses network ${name}: ${refusal(thrown.message)}`)
   }
-  const subnets = wanted.subnets.join(' and ')
-  return report(
-    options,
-    wanted,
-    `network ${name} gives containers addresses of ${subnets}: docker run --network ${name} IMAGE`,
-    true,
-  )
+  return printNetwork(options, place, createCommand(wanted), 'created')
 }
 
 /** Docker's message, and what to do about the known ones. */
@@ -94,23 +87,4 @@ function refusal(message: string): string {
   const isUnknown = /plugin.*not found|unable to find|could not resolve ipam driver/i.test(message)
   if (!isUnknown) return message
   return `${message}: start the agent with --docker-plugin /run/docker/plugins/${ipamDriver}.sock`
-}
-
-function report(
-  { json }: DockerOptions,
-  wanted: Network,
-  message: string,
-  created: boolean,
-): number {
-  if (json)
-    printJson({
-      /** Name of the network. */
-      network: wanted.name,
-      /** This call created it. */
-      created,
-      /** The `docker` command that creates the same network. */
-      command: createCommand(wanted),
-    })
-  else console.log(printable(message))
-  return exitCode.fine
 }

@@ -1,10 +1,11 @@
 /** Implements `starling podman network`, `install` and `uninstall`. */
 
 import { resolve } from 'node:path'
-import { type Place, withPlace } from '../../../cli/network-place.ts'
-import { exitCode, fail, printJson, type Shared } from '../../../cli/session.ts'
+import { type Place, printNetwork, withPlace } from '../../../cli/network-place.ts'
+import { fail, print, type Shared } from '../../../cli/session.ts'
 import { printable } from '../../../core/text/printable.ts'
-import { InstallationError, installPlugin, removePlugin, survey } from '../../cni/installation.ts'
+import { printRemoved } from '../../cni/cli/install.ts'
+import { installPlugin, removePlugin, survey } from '../../cni/installation.ts'
 import { unusualCniSocket } from '../../cni/socket-path.ts'
 import {
   createCommand,
@@ -30,41 +31,27 @@ export interface NetworkOptions extends PluginOptions {
 export const network = (name: string, options: NetworkOptions): Promise<number> =>
   withPlace(name, options, async (place) => {
     const wanted = wantedNetwork(place, options)
-    if (options.print)
-      return report(options, wanted, { text: createCommand(wanted), created: false })
-    return reportingFailure(options, () => make(wanted, place, options))
+    if (options.print) return printNetwork(options, place, createCommand(wanted), 'printed')
+    return make(wanted, place, options)
   })
 
-export const install = (options: PluginOptions): Promise<number> =>
-  reportingFailure(options, async () => {
-    const binary = await installDriver(options)
-    if (options.json)
-      printJson({
-        /** Path of the plugin. */
-        binary,
-      })
-    else console.log(`wrote ${printable(binary)}`)
-    return exitCode.fine
-  })
+export async function install(options: PluginOptions): Promise<number> {
+  const binary = await installDriver(options)
+  const json = {
+    /** Path of the plugin. */
+    binary,
+  }
+  return print(options, json, `wrote ${printable(binary)}`)
+}
 
-export const uninstall = (options: PluginOptions): Promise<number> =>
-  reportingFailure(options, async () => {
-    // Without the plugin, podman could not release the addresses and ports of their containers.
-    const names = (await ownNetworks()).join(' ')
-    if (names !== '') {
-      const message = `podman still needs the plugin: first run podman network rm ${names}`
-      return fail(options, 'podman-refused', message)
-    }
-    const removed = await removePlugin(resolve(options.pluginDir), driver)
-    const lines = removed.map((path) => `removed ${printable(path)}`)
-    if (options.json)
-      printJson({
-        /** Files that were removed. */
-        removed,
-      })
-    else console.log(lines.join('\n') || 'nothing to remove')
-    return exitCode.fine
-  })
+export async function uninstall(options: PluginOptions): Promise<number> {
+  // Without the plugin, podman could not release the addresses and ports of their containers.
+  const names = (await ownNetworks()).join(' ')
+  if (names === '')
+    return printRemoved(options, await removePlugin(resolve(options.pluginDir), driver))
+  const message = `podman still needs the plugin: first run podman network rm ${names}`
+  return fail(options, 'podman-refused', message)
+}
 
 const usualMtu = 1_500
 
@@ -82,11 +69,8 @@ function wantedNetwork(
   return { name, driver, options }
 }
 
-async function make(
-  wanted: Network,
-  { name, subnets }: Place,
-  options: NetworkOptions,
-): Promise<number> {
+async function make(wanted: Network, place: Place, options: NetworkOptions): Promise<number> {
+  const { name } = place
   if ((await networkBackend()) === 'cni')
     return fail(
       options,
@@ -103,11 +87,7 @@ async function make(
   if (!further.includes('portmap'))
     console.error('starling: there is no CNI plugin portmap: containers get no published ports')
   await installDriver(options)
-  if (existing)
-    return report(options, wanted, {
-      text: `network ${name} already exists, as it should be`,
-      created: false,
-    })
+  if (existing) return printNetwork(options, place, createCommand(wanted), 'existed')
   try {
     await createNetwork(wanted)
   } catch (thrown) {
@@ -116,8 +96,7 @@ async function make(
     const message = `podman does not find the plugin in ${options.pluginDir}: use podman 5, with that directory in netavark_plugin_dirs of containers.conf`
     return fail(options, thrown.code, message)
   }
-  const text = `network ${name} gives containers addresses of ${subnets.join(' and ')}: podman run --network ${name} IMAGE`
-  return report(options, wanted, { text, created: true })
+  return printNetwork(options, place, createCommand(wanted), 'created')
 }
 
 function difference(is: Network, wanted: Network): string | undefined {
@@ -132,30 +111,3 @@ function difference(is: Network, wanted: Network): string | undefined {
 }
 
 const mtuIn = ({ options }: Network): number => Number(options.get('mtu') ?? usualMtu)
-
-async function reportingFailure(options: Shared, act: () => Promise<number>): Promise<number> {
-  try {
-    return await act()
-  } catch (thrown) {
-    if (!(thrown instanceof InstallationError || thrown instanceof PodmanError)) throw thrown
-    return fail(options, thrown.code, thrown.message)
-  }
-}
-
-function report(
-  { json }: Shared,
-  wanted: Network,
-  { text, created }: { readonly text: string; readonly created: boolean },
-): number {
-  if (json)
-    printJson({
-      /** Name of the network. */
-      network: wanted.name,
-      /** This call created it. */
-      created,
-      /** The `podman` command that creates the same network. */
-      command: createCommand(wanted),
-    })
-  else console.log(printable(text))
-  return exitCode.fine
-}

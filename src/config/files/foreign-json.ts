@@ -1,4 +1,6 @@
-/** Reads JSON from a runtime, without trusting any of its types. */
+/** Reads JSON from another program, without trusting any of its types. */
+
+import { parseJson } from './json.ts'
 
 export type JsonObject = Readonly<Record<string, unknown>>
 
@@ -6,6 +8,15 @@ export const asObject = (value: unknown): JsonObject | undefined =>
   typeof value === 'object' && value !== null && !Array.isArray(value)
     ? (value as JsonObject)
     : undefined
+
+/** Anything else counts as an empty object. */
+export const objectOf = (value: unknown): JsonObject => asObject(value) ?? {}
+
+/** So does text that is not JSON. */
+export function objectIn(text: string): JsonObject {
+  const parsed = parseJson(text)
+  return objectOf('value' in parsed && parsed.value)
+}
 
 /** Returns a list that contains only texts. */
 export const asTexts = (value: unknown): readonly string[] | undefined =>

@@ -1,15 +1,22 @@
-/** Performs and reports the steps of `starling down`. */
+/** Performs and reports the steps of `starling up` and `down`. */
 
-import { factLines } from '../layout.ts'
+import { factLines } from './layout.ts'
 
 interface Step {
-  /** `cluster`, `service`, `routes`, `links`, `firewall`, `settings`, `warning`, or the name of a runtime. */
+  /** What the step concerns, such as `settings`, `service`, `warning`, or the name of a runtime. */
   readonly subject: string
   /** The step's result. In a dry run, the planned action. */
   readonly text: string
 }
 
-const past = { remove: 'removed', leave: 'left', disable: 'disabled' } as const
+const past = {
+  remove: 'removed',
+  leave: 'left',
+  disable: 'disabled',
+  add: 'added',
+  run: 'ran',
+  write: 'wrote',
+} as const
 
 export class Steps {
   readonly all: Step[] = []
