@@ -86,14 +86,19 @@ const bordered: readonly Rule[] = [
   })),
   {
     from: '^src/adapters/(?!doctor/)([^/]+)/',
-    to: ['^src/(core|messages|wire|ports|config/files)/', '^src/adapters/$1/', featureList],
+    to: [
+      '^src/(core|messages|wire|ports)/',
+      '^src/config/(files/|seed[.]ts$)',
+      '^src/adapters/$1/',
+      featureList,
+    ],
   },
   {
     from: '^src/adapters/doctor/',
     to: [
       '^src/core/',
       '^src/(config/files/|ports/thrown[.]ts$)',
-      '^src/adapters/doctor/',
+      '^src/adapters/(doctor/|host/abilities[.]ts$)',
       '^src/adapters/firewall/(flavours|forwarded|nft-chains|program)[.]ts$',
     ],
   },
@@ -104,7 +109,7 @@ const bordered: readonly Rule[] = [
       '^src/core/(records/(digest|record)|admission/(credential|trust)|note)[.]ts$',
       '^src/wire/(credential|signature)[.]ts$',
       '^src/ports/thrown[.]ts$',
-      '^src/adapters/api/(client|proto/starling)[.]ts$',
+      '^src/adapters/api/(client|socket|proto/starling)[.]ts$',
       '^src/adapters/host/(mtu|probe)[.]ts$',
       '^src/adapters/firewall/(flavours|iptables-chains|program|remains|verdict)[.]ts$',
       '^src/adapters/store/(identity|store)[.]ts$',

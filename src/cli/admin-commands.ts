@@ -2,8 +2,8 @@
 
 import { homedir } from 'node:os'
 import { join } from 'node:path'
-import { type Command, InvalidArgumentError, Option } from 'commander'
-import { type CommandRunner, shared } from './command-runner.ts'
+import { type Command, Option } from 'commander'
+import { type CommandRunner, countFrom, shared } from './command-runner.ts'
 
 const operator = () => import('./admin.ts')
 
@@ -36,7 +36,7 @@ export function addAdmin({ program, run }: CommandRunner): void {
     .argument('<id>', 'id of a node or of a join token')
     .action(run(operator, 'revoke'))
   signing('token', 'Create join tokens. Each admits one node.')
-    .option('--count <number>', 'how many', count, 1)
+    .option('--count <number>', 'how many', countFrom(1), 1)
     .option(
       '--until <time>',
       'how long their nodes are admitted: until a date, or for a time such as 90d',
@@ -52,12 +52,6 @@ export function addAdmin({ program, run }: CommandRunner): void {
   )
     .argument('<file>', '- means standard input')
     .action(run(operator, 'install'))
-}
-
-function count(text: string): number {
-  const value = /^[0-9]{1,4}$/.test(text) ? Number(text) : 0
-  if (value >= 1 && value <= 1_000) return value
-  throw new InvalidArgumentError('Give a number from 1 to 1000.')
 }
 
 const commas = (text: string, before: readonly string[] = []): readonly string[] => [

@@ -1,6 +1,6 @@
 /** Shared parts of the command definitions: common options, and how commands are run. */
 
-import { type Command, Option } from 'commander'
+import { type Command, InvalidArgumentError, Option } from 'commander'
 import { usualSocket } from '../config/socket-path.ts'
 
 export interface CommandRunner {
@@ -33,3 +33,9 @@ export const withSocket = (command: Command, about: string): Command =>
         usualSocket(),
       ),
     )
+
+export const countFrom = (least: number) => (text: string) => {
+  if (/^[0-9]{1,4}$/.test(text) && Number(text) >= least && Number(text) <= 1_000)
+    return Number(text)
+  throw new InvalidArgumentError(`Give a whole number from ${least} to 1000.`)
+}

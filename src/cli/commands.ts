@@ -1,7 +1,7 @@
 /** Defines the general commands. */
 
 import { Argument, type Command, InvalidArgumentError } from 'commander'
-import { type CommandRunner, shared, withSocket } from './command-runner.ts'
+import { type CommandRunner, countFrom, shared, withSocket } from './command-runner.ts'
 
 const lists = () => import('./lists.ts')
 
@@ -28,7 +28,7 @@ export function addSee({ program, run }: CommandRunner): void {
     .argument('[destination]', 'follow a packet from the subject to this address or name, and back')
     .action(run(() => import('./explain.ts'), 'explain'))
   see('watch', 'Print events as they happen.')
-    .option('--last <count>', 'start with this many past events, at most 1000', count, 0)
+    .option('--last <count>', 'start with this many past events, at most 1000', countFrom(0), 0)
     .action(run(() => import('./watch.ts'), 'watch'))
 }
 
@@ -36,11 +36,6 @@ function seconds(text: string): number {
   const value = /^[0-9]{1,4}(\.[0-9]+)?$/.test(text) ? Number(text) : Number.NaN
   if (value >= 0 && value <= 3_600) return value
   throw new InvalidArgumentError('Give a number of seconds, at most 3600.')
-}
-
-function count(text: string): number {
-  if (/^[0-9]{1,4}$/.test(text) && Number(text) <= 1_000) return Number(text)
-  throw new InvalidArgumentError('Give a whole number, at most 1000.')
 }
 
 const actions = () => import('./actions.ts')

@@ -1,7 +1,6 @@
 /** Implements `starling` without a command: introduces the program, checks for an agent, and shows the first steps. */
 
-import { once } from 'node:events'
-import { connect } from 'node:net'
+import { isAnswered } from '../adapters/api/socket.ts'
 import { usualSocket } from '../config/socket-path.ts'
 import { printable } from '../core/text/printable.ts'
 import { exitCode } from './session.ts'
@@ -40,16 +39,3 @@ const afterwards = (socket: string): readonly Line[] => [
 
 const lineText = (line: Line): string =>
   typeof line === 'string' ? line : `  ${line[0].padEnd(28)}${line[1]}`
-
-/** A refused permission also proves that something is there. */
-async function isAnswered(socket: string): Promise<boolean> {
-  const connection = connect(socket)
-  try {
-    await once(connection, 'connect')
-    return true
-  } catch (thrown) {
-    return (thrown as NodeJS.ErrnoException).code === 'EACCES'
-  } finally {
-    connection.destroy()
-  }
-}

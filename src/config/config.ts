@@ -14,8 +14,13 @@ import { readFlags } from './flags.ts'
 import { fileFlag, fileVariable } from './names.ts'
 import { checkRules, type Parsed } from './rules.ts'
 import { fieldKeys, fieldOf, keysWhere } from './settings.ts'
-import type { LoadedConfig } from './source.ts'
-import { type Problem, printProblems, type Reading, type Source } from './source.ts'
+import {
+  type LoadedConfig,
+  type Problem,
+  printProblems,
+  type Reading,
+  type Source,
+} from './source.ts'
 
 export { printProblems, writtenSetting }
 

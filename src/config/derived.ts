@@ -1,3 +1,5 @@
+/** Derives the agent's configuration from its settings. */
+
 import { defaultTiming, type FirewallConfig, type TunnelConfig } from '../core/config.ts'
 import type { Family } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'

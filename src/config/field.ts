@@ -1,7 +1,7 @@
 /** Declares a setting. Its flag, variable, key in the file, help, documentation and type all follow from that. */
 
-import type { Accepted } from './parsers.ts'
 import {
+  type Accepted,
   absolutePath,
   duration,
   type Endpoint,

@@ -7,8 +7,7 @@ import type { Problem } from './note.ts'
 import type { Parts } from './parts.ts'
 import { pathView } from './paths/diagnosis.ts'
 import type { NodeId } from './records/record.ts'
-import type { Context } from './step/context.ts'
-import { type ProblemsByTopic, problemsIn } from './step/context.ts'
+import { type Context, type ProblemsByTopic, problemsIn } from './step/context.ts'
 import type { AgentView, ClaimView, Convergence, NodeView } from './view.ts'
 
 /** Created once per agent. Every API call uses it and reads only the parts that it needs. */

@@ -5,6 +5,7 @@ import { fullMeshMax } from './records/peers.ts'
 import type { NodeId } from './records/record.ts'
 
 export interface TransportView {
+  /** True if this node has a record of the other one. Unknown nodes are the first to lose at every limit. */
   knows(node: NodeId): boolean
   /**
    * True if the node is a member that its watchers can dial, so that nobody else needs to. False if another node
@@ -13,6 +14,7 @@ export interface TransportView {
   hasMember(node: NodeId): boolean
   /** Returns the other member with this multiaddr. Undefined in a small cluster, which cannot flood a seed. */
   memberAt(address: string): NodeId | undefined
+  /** True for the address of a host in the inventory. */
   isListed(address: string): boolean
   /** True until this node knows the cluster. */
   joins(): boolean

@@ -241,13 +241,8 @@ class Daemon {
     this.#operator.close()
     this.#probes.stop()
     const closed = running.map((each) => each?.close())
-    const ended = [
-      this.#discovery?.stop(),
-      ...[this.#transport, this.#kernel, this.#inspection, this.#firewall].map((part) =>
-        part.stop(),
-      ),
-    ]
-    await Promise.allSettled([...closed, ...ended])
+    const ports = [this.#discovery, this.#transport, this.#kernel, this.#inspection, this.#firewall]
+    await Promise.allSettled([...closed, ...ports.map((port) => port?.stop())])
   }
 
   #listenTo(stop: AbortSignal): () => void {

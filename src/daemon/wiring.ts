@@ -1,3 +1,5 @@
+/** Turns the configuration into the options of the core and its adapters, for the daemon and the dry run. */
+
 import type { Libp2pOptions } from '../adapters/libp2p/options.ts'
 import { seedAddresses } from '../adapters/libp2p/seeds.ts'
 import type { NetlinkOptions } from '../adapters/netlink/kernel.ts'
@@ -14,8 +16,7 @@ import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import type { Traffic } from '../ports/traffic.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { type KeyPair, sealer } from '../wire/signature.ts'
-import type { WireguardKey } from '../wire/wireguard-key.ts'
-import { isProven } from '../wire/wireguard-key.ts'
+import { isProven, type WireguardKey } from '../wire/wireguard-key.ts'
 import type { LoadedFeatures } from './load-features.ts'
 
 export interface CoreParts {
@@ -71,11 +72,7 @@ export const transportOptions = (
   dialNetworks: config.dialNetworks,
   publicAddresses: config.publicAddresses.map(({ text }) => text),
   isPublic: config.publicAddresses.length > 0 || config.encryption !== undefined,
-  isListed: (ip) => agent.forTransport.isListed(ip),
-  knows: (node) => agent.forTransport.knows(node),
-  hasMember: (node) => agent.forTransport.hasMember(node),
-  memberAt: (address) => agent.forTransport.memberAt(address),
-  joins: () => agent.forTransport.joins(),
+  ...agent.forTransport,
   nodesMax: config.limits.nodes,
   watchMs: config.timing.watchMs,
   clock: systemClock,

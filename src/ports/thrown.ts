@@ -7,6 +7,9 @@ export const reasonOf = (thrown: unknown): string =>
 export const codeOf = (thrown: unknown): string =>
   thrown instanceof Error && 'code' in thrown ? String(thrown.code) : String(thrown)
 
+export const errorOf = (thrown: unknown): Error =>
+  thrown instanceof Error ? thrown : new Error(String(thrown))
+
 /** For `catch`: treats a missing file as undefined and throws everything else. */
 export function unlessAbsent(thrown: unknown): undefined {
   if (codeOf(thrown) === 'ENOENT') return undefined

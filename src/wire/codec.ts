@@ -2,10 +2,8 @@
 
 import { credentialLimits } from '../core/admission/credential.ts'
 import type { Address } from '../core/ip/address.ts'
-import type { PathMessage } from '../core/paths/probe.ts'
-import { pathSteps } from '../core/paths/probe.ts'
-import type { NodeId } from '../core/records/record.ts'
-import { type Entry, isRecord, recordLimits } from '../core/records/record.ts'
+import { type PathMessage, pathSteps } from '../core/paths/probe.ts'
+import { type Entry, isRecord, type NodeId, recordLimits } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import { type Carried, type Stamp, type SyncMessage, syncLimits } from '../core/sync-message.ts'
 import { decodeBody, decodeEnvelope, encodeEnvelope } from './body.ts'

@@ -1,14 +1,14 @@
 /** Encodes the fields of a record that tell other hosts how to reach this one. */
 
-import type {
-  NatPlace,
-  NodeId,
-  NodeRecord,
-  PathOffer,
-  TunnelOffer,
-  WireguardOffer,
+import {
+  type NatPlace,
+  type NodeId,
+  type NodeRecord,
+  type PathOffer,
+  recordLimits,
+  type TunnelOffer,
+  type WireguardOffer,
 } from '../core/records/record.ts'
-import { recordLimits } from '../core/records/record.ts'
 import { bounded, bytes, fail, flag, list, natural, type Parsed, row, text } from './shape.ts'
 
 type Offers = Pick<NodeRecord, 'tunnel' | 'paths' | 'nat' | 'wireguard'>

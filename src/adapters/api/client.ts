@@ -38,7 +38,7 @@ export class ApiError extends CodedError<FailureCode> {
 /** Rejects with an ApiError that names the socket and what to do if no agent listens. */
 export async function connectApi(socket: string): Promise<ApiClient> {
   await knock(socket)
-  const Client = grpc.makeGenericClientConstructor(operatorService().definition, 'Operator')
+  const Client = grpc.makeGenericClientConstructor(operatorService.definition, 'Operator')
   const client = new Client(`unix:${socket}`, grpc.credentials.createInsecure(), {
     // An answer about a thousand nodes takes about 0.5 MB.
     'grpc.max_receive_message_length': 64 * 1_048_576,

@@ -15,23 +15,29 @@ import { type Ends, inspectHost } from './inspect.ts'
 import { rateLimit } from './lasting.ts'
 import { addressOf } from './leases.ts'
 import type * as api from './proto/starling.ts'
-import type { Codec, FeatureService, Perform, Service } from './service.ts'
+import {
+  type Codec,
+  type FeatureService,
+  operatorService,
+  type Perform,
+  type Service,
+} from './service.ts'
 
 // A request is the call's name, a line feed and the message. An answer is `+` and the
 // message, or `-` and the failure as JSON: [status, code, text].
 
 export const askLeaseBy =
-  (remote: Remote, operator: Service): AskLease =>
+  (remote: Remote): AskLease =>
   async (node, { text: address }) => {
-    const codec = operator.codec('Explain')
+    const codec = operatorService.codec('Explain')
     const answered = await carry(remote, node, { method: 'Explain', codec, request: { address } })
     return answered as api.ExplainResponse
   }
 
 export const askHostBy =
-  (remote: Remote, operator: Service): AskHost =>
+  (remote: Remote): AskHost =>
   async (node, { from, to }) => {
-    const codec = operator.codec('Inspect')
+    const codec = operatorService.codec('Inspect')
     const request: api.ExplainPathRequest = { from: from.text, to: to.text }
     const answered = await carry(remote, node, { method: 'Inspect', codec, request })
     const { there, back } = answered as api.InspectResponse
@@ -53,7 +59,7 @@ export async function carry(
 /** Answers calls from other nodes. A forwarded call is not forwarded again. */
 export function answerForwarded(
   remote: Remote,
-  services: { features: readonly FeatureService[]; operator: Service },
+  services: readonly FeatureService[],
   { operator, inspection, clock }: { operator: Operator; inspection: Inspection; clock: Clock },
 ): void {
   const turn = rateLimit(inspections, clock)
@@ -64,11 +70,11 @@ export function answerForwarded(
     return inspectHost(operator.view(), inspection, endsOf(request))
   }
   const calls = new Map<string, readonly [Service, Perform]>([
-    ...services.features.flatMap((service) =>
+    ...services.flatMap((service) =>
       [...service.forwarded].map(([name, perform]) => [name, [service, perform]] as const),
     ),
-    ['Explain', [services.operator, explain]],
-    ['Inspect', [services.operator, inspect]],
+    ['Explain', [operatorService, explain]],
+    ['Inspect', [operatorService, inspect]],
   ])
   remote.answerCalls(async (request) => {
     try {

@@ -1,6 +1,6 @@
 /** Serves all services on the unix socket. A feature's service may also listen on TCP. */
 
-import { createServer, type Server, type Socket } from 'node:net'
+import { createServer, type Server } from 'node:net'
 import grpc from '@grpc/grpc-js'
 import type { Address } from '../../core/ip/address.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -18,9 +18,15 @@ import health from './proto/health.json' with { type: 'json' }
 import reflection from './proto/reflection.json' with { type: 'json' }
 import type { ExplainResponse } from './proto/starling.ts'
 import { reflectionHandlers } from './reflection.ts'
-import type { FeatureService } from './service.ts'
-import { loadService, operatorService, renamed, type Service, serviceNames } from './service.ts'
-import { giveToGroup, groupId, listenOnSocket } from './socket.ts'
+import {
+  type FeatureService,
+  loadService,
+  operatorService,
+  renamed,
+  type Service,
+  serviceNames,
+} from './service.ts'
+import { giveToGroup, gracefully, graceMs, groupId, listenOnSocket } from './socket.ts'
 
 export { SocketError } from './socket.ts'
 
@@ -45,11 +51,10 @@ type Offer = readonly [name: string, service: Service, handlers: grpc.UntypedSer
 
 /** Rejects with a SocketError: `already-running` if another agent answers on the socket. */
 export async function serveApi(options: ApiOptions): Promise<ApiServer> {
-  const { operator, remote, inspection, clock, socket } = options
-  const services = { operator: operatorService(), features: options.services ?? [] }
+  const { operator, remote, inspection, clock, socket, services = [] } = options
   answerForwarded(remote, services, options)
-  const askLease = askLeaseBy(remote, services.operator)
-  const askHost = askHostBy(remote, services.operator)
+  const askLease = askLeaseBy(remote)
+  const askHost = askHostBy(remote)
   const lasting = new LastingCalls()
   // Readers that wait or watch must not take places from other callers.
   const readersLasting = new LastingCalls()
@@ -57,23 +62,33 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
     operatorHandlers({ ...options, askLease, askHost }, calls)
   const group = groupId(options.group, '--socket-group')
   const readGroup = groupId(options.readGroup, '--socket-read-group')
-  const listeners: GrpcListener[] = []
+  const listeners: Listener[] = []
   const open = (offers: readonly Offer[], calls: LastingCalls, credentials = insecure): Server => {
-    const listener = new GrpcListener(serverOf(offers, calls), credentials, clock)
-    listeners.push(listener)
-    return listener.server
+    const server = serverOf(offers, calls)
+    const injector = server.createConnectionInjector(credentials)
+    // grpc itself would create the socket with another mode, and without a limit on connections.
+    const listening = createServer((connection) => injector.injectConnection(connection))
+    listening.maxConnections = connectionsMax
+    const { close } = gracefully(listening, clock)
+    listeners.push({
+      close() {
+        injector.drain(graceMs)
+        return close().then(() => server.forceShutdown())
+      },
+    })
+    return listening
   }
   try {
-    const offer: Offer = [serviceNames.operator, services.operator, operatorCalls(lasting)]
-    await listenOnSocket(open([offer, ...services.features.map(offerOf)], lasting), socket)
+    const offer: Offer = [serviceNames.operator, operatorService, operatorCalls(lasting)]
+    await listenOnSocket(open([offer, ...services.map(offerOf)], lasting), socket)
     if (group !== undefined) giveToGroup(socket, group)
     if (readGroup !== undefined) {
       const handlers = readingOnly(operatorCalls(readersLasting))
-      const readers = open([[serviceNames.operator, services.operator, handlers]], readersLasting)
+      const readers = open([[serviceNames.operator, operatorService, handlers]], readersLasting)
       await listenOnSocket(readers, readSocketOf(socket))
       giveToGroup(readSocketOf(socket), readGroup)
     }
-    for (const service of services.features) {
+    for (const service of services) {
       const tcp = service.tcp?.()
       await tcp?.listen(open([offerOf(service)], lasting, tcp.credentials))
     }
@@ -126,39 +141,5 @@ function offerOf(service: FeatureService): Offer {
   return [service.name, service, Object.fromEntries(handlers)]
 }
 
-/** Listens itself, because grpc would create the socket with another mode and without a limit on connections. */
-class GrpcListener {
-  readonly server: Server
-  readonly #grpc: grpc.Server
-  readonly #drain: () => void
-  readonly #connections = new Set<Socket>()
-  readonly #clock: Clock
-
-  constructor(server: grpc.Server, credentials: grpc.ServerCredentials, clock: Clock) {
-    const injector = server.createConnectionInjector(credentials)
-    this.#grpc = server
-    this.#clock = clock
-    this.#drain = () => injector.drain(graceMs)
-    this.server = createServer((connection) => {
-      this.#connections.add(connection)
-      connection.once('close', () => this.#connections.delete(connection))
-      injector.injectConnection(connection)
-    })
-    // Further connections wait in the kernel's backlog, which is limited.
-    this.server.maxConnections = connectionsMax
-  }
-
-  async close(): Promise<void> {
-    const closed = new Promise<void>((resolve) => this.server.close(() => resolve()))
-    this.#drain()
-    const cancel = this.#clock.schedule(this.#clock.now() + graceMs, () => {
-      for (const connection of this.#connections) connection.destroy()
-    })
-    await closed
-    cancel()
-    this.#grpc.forceShutdown()
-  }
-}
-
+/** Further connections wait in the kernel's backlog, which is limited. */
 const connectionsMax = 256
-const graceMs = 500

@@ -126,4 +126,4 @@ export const serviceNames = {
   reflectionAlpha: 'grpc.reflection.v1alpha.ServerReflection',
 } as const
 
-export const operatorService = (): Service => loadService(descriptor, serviceNames.operator)
+export const operatorService: Service = loadService(descriptor, serviceNames.operator)

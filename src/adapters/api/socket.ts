@@ -3,8 +3,10 @@
 import { once } from 'node:events'
 import { chownSync, readFileSync } from 'node:fs'
 import { lstat, mkdir, unlink } from 'node:fs/promises'
-import { connect, type Server } from 'node:net'
+import { connect, type Server, type Socket } from 'node:net'
 import { dirname } from 'node:path'
+import type { Clock } from '../../ports/clock.ts'
+import type { Listener } from '../../ports/listener.ts'
 import { CodedError, codeOf, reasonOf, unlessAbsent } from '../../ports/thrown.ts'
 
 export class SocketError extends CodedError<
@@ -84,6 +86,28 @@ async function listen(server: Server, path: string, mode: number): Promise<void>
   }
   await once(server, 'listening')
 }
+
+/** Must be called before the server listens. Closing gives its connections a moment to finish. */
+export function gracefully(server: Server, clock: Clock): Listener {
+  const connections = new Set<Socket>()
+  server.on('connection', (connection) => {
+    connections.add(connection)
+    connection.once('close', () => connections.delete(connection))
+  })
+  // Errors concern single callers, or are reported by `listen`.
+  server.on('error', () => {})
+  return {
+    async close() {
+      const cancel = clock.schedule(clock.now() + graceMs, () => {
+        for (const connection of connections) connection.destroy()
+      })
+      await new Promise((resolve) => server.close(resolve))
+      cancel()
+    },
+  }
+}
+
+export const graceMs = 500
 
 /** Accepts a name from /etc/group or a number. Throws a SocketError if the group does not exist. */
 export function groupId(

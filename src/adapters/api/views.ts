@@ -6,8 +6,7 @@ import type { Description, Level } from '../../core/codes/code.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { contains } from '../../core/ip/prefix.ts'
-import type { KernelRoute, RouteTarget } from '../../core/kernel/route.ts'
-import { isWrapping } from '../../core/kernel/route.ts'
+import { isWrapping, type KernelRoute, type RouteTarget } from '../../core/kernel/route.ts'
 import type { Note } from '../../core/note.ts'
 import type { PathView } from '../../core/paths/findings.ts'
 import type { NodeRecord } from '../../core/records/record.ts'
@@ -123,7 +122,7 @@ function versionCounts(own: string, nodes: readonly NodeView[]): api.StatusRespo
 
 const versionsMax = 8
 
-const digestWord = (equal: boolean | undefined): string =>
+export const digestWord = (equal: boolean | undefined): string =>
   equal === undefined ? 'unknown' : equal ? 'equal' : 'different'
 
 function missedMessage(nodes: readonly NodeView[]): api.MissedMessage {

@@ -29,6 +29,10 @@ export async function readText(path: string): Promise<Fact<string | undefined>> 
   }
 }
 
+/** For files whose absence tells as little as a failure to read them. */
+export const textOf = (path: string): Promise<string | undefined> =>
+  readText(path).then((text) => (text.isKnown ? text.value : undefined))
+
 export const asRoot = 'run it as root: sudo starling doctor'
 
 /** The packages that contain the programs, in Debian and most other distributions. */

@@ -1,20 +1,17 @@
 /** Reads what this process may do and what the kernel supports. */
 
+import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { release } from 'node:os'
 import { promisify } from 'node:util'
 import { gunzip } from 'node:zlib'
-import { type Fact, known, readText, unknown } from './fact.ts'
+import { hasNetAdmin } from '../host/abilities.ts'
+import { type Fact, known, textOf, unknown } from './fact.ts'
 
-/** The bit of CAP_NET_ADMIN, see capability(7). */
-const netAdmin = 12n
-
-export async function readNetAdmin(): Promise<Fact<boolean>> {
-  const status = await readText('/proc/self/status')
-  const effective = status.isKnown && /^CapEff:\s*([0-9a-f]+)$/m.exec(status.value ?? '')?.[1]
-  if (!effective) return unknown('/proc does not show capabilities', 'mount /proc')
-  return known(((BigInt(`0x${effective}`) >> netAdmin) & 1n) === 1n)
-}
+export const readNetAdmin = async (): Promise<Fact<boolean>> =>
+  existsSync('/proc/self/status')
+    ? known(hasNetAdmin())
+    : unknown('/proc does not show capabilities', 'mount /proc')
 
 /** Parts of the kernel by module name, with the options that enable them. */
 const parts = {
@@ -34,15 +31,15 @@ export type Presence = 'there' | 'absent' | 'unknown'
 export async function readKernel(): Promise<Readonly<Record<KernelPart, Presence>>> {
   const config = await readConfig()
   const directory = `/lib/modules/${release()}`
-  const [loadable, builtIn] = await Promise.all(
-    ['modules.dep', 'modules.builtin'].map((name) => readText(`${directory}/${name}`)),
+  const modules = await Promise.all(
+    ['modules.dep', 'modules.builtin'].map((name) => textOf(`${directory}/${name}`)),
   )
-  const modules = [loadable, builtIn].map((file) => (file?.isKnown ? file.value : undefined))
   const presence = async (part: KernelPart): Promise<[KernelPart, Presence]> => {
     const values = parts[part].map((option) =>
       config === undefined ? undefined : (config.get(option) ?? 'n'),
     )
-    if (values.includes('y') || (await isLoaded(part))) return [part, 'there']
+    const isLoaded = (await textOf(`/sys/module/${part}/initstate`)) === 'live'
+    if (values.includes('y') || isLoaded) return [part, 'there']
     const file = new RegExp(`/${part.replaceAll('_', '[_-]')}[.]ko`, 'm')
     if (modules.some((list) => list !== undefined && file.test(list))) return [part, 'there']
     const isRuledOut =
@@ -51,11 +48,6 @@ export async function readKernel(): Promise<Readonly<Record<KernelPart, Presence
   }
   const found = await Promise.all((Object.keys(parts) as KernelPart[]).map(presence))
   return Object.fromEntries(found) as Record<KernelPart, Presence>
-}
-
-const isLoaded = async (module: string): Promise<boolean> => {
-  const state = await readText(`/sys/module/${module}/initstate`)
-  return state.isKnown && state.value === 'live'
 }
 
 /** Returns the options that are set, or undefined if the configuration is not visible. */

@@ -1,7 +1,7 @@
 /** Reads interfaces and their kernel settings. */
 
 import { readdir } from 'node:fs/promises'
-import { readText } from './fact.ts'
+import { textOf } from './fact.ts'
 
 /** The checked settings by their path below /proc/sys/net. Undefined if the kernel does not have the setting. */
 export type Sysctls = ReadonlyMap<string, string | undefined>
@@ -22,29 +22,25 @@ export async function readSysctls(links: readonly string[]): Promise<Sysctls> {
       `ipv6/conf/${link}/accept_ra`,
     ]),
   ]
-  const read = paths.map(async (path): Promise<[string, string | undefined]> => {
-    const text = await readText(`/proc/sys/net/${path}`)
-    return [path, text.isKnown ? text.value : undefined]
-  })
+  const read = paths.map(async (path) => [path, await textOf(`/proc/sys/net/${path}`)] as const)
   return new Map(await Promise.all(read))
 }
 
 export async function readLinks(): Promise<ReadonlyMap<string, number>> {
   const names = await readdir('/sys/class/net').catch(() => [])
-  const read = names.map(async (name): Promise<[string, number]> => {
-    const mtu = await readText(`/sys/class/net/${name}/mtu`)
-    return [name, mtu.isKnown ? Number(mtu.value) : Number.NaN]
-  })
+  const read = names.map(
+    async (name) => [name, Number(await textOf(`/sys/class/net/${name}/mtu`))] as const,
+  )
   // Entries without an MTU, such as bonding_masters, are not interfaces.
   return new Map((await Promise.all(read)).filter(([, mtu]) => Number.isInteger(mtu)))
 }
 
 /** True if the socket at `path` was created in this network namespace and under this path. */
 export async function isSocketHere(path: string): Promise<boolean> {
-  const sockets = await readText('/proc/net/unix')
+  const sockets = await textOf('/proc/net/unix')
   // Num RefCount Protocol Flags Type St Inode Path. Accepted connections do not count, because they are in the
   // namespace of their client.
   const listens = (line: string): boolean =>
     line.split(' ')[3] === '00010000' && line.endsWith(` ${path}`)
-  return sockets.isKnown && (sockets.value ?? '').split('\n').some(listens)
+  return (sockets ?? '').split('\n').some(listens)
 }

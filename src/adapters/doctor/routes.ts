@@ -2,7 +2,7 @@
 
 import { parseAddress } from '../../core/ip/address.ts'
 import { hostPrefix, type Prefix, parsePrefix, prefix } from '../../core/ip/prefix.ts'
-import { ask, readText } from './fact.ts'
+import { ask, textOf } from './fact.ts'
 
 export interface HostRoute {
   readonly prefix: Prefix
@@ -112,8 +112,7 @@ async function ofProc6(): Promise<HostRoute[]> {
 }
 
 async function rows(path: string): Promise<string[][]> {
-  const text = await readText(path)
-  const lines = (text.isKnown ? (text.value ?? '') : '').split('\n').filter((line) => line !== '')
+  const lines = (await textOf(path))?.split('\n').filter((line) => line !== '') ?? []
   return lines.map((line) => line.trim().split(/\s+/))
 }
 

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { parseJson } from '../../config/files/json.ts'
-import { type Fact, known, readText, unknown } from './fact.ts'
+import { type Fact, known, readText, textOf, unknown } from './fact.ts'
 
 export interface Networkd {
   readonly isRunning: boolean
@@ -39,9 +39,8 @@ export async function readNetworkd(bridge: string): Promise<Fact<Networkd>> {
 }
 
 async function networkFileOf(link: string): Promise<string> {
-  const index = await readText(`/sys/class/net/${link}/ifindex`)
-  const state = await readText(`/run/systemd/netif/links/${index.isKnown ? index.value : ''}`)
-  const text = (state.isKnown && state.value) || ''
+  const index = await textOf(`/sys/class/net/${link}/ifindex`)
+  const text = (await textOf(`/run/systemd/netif/links/${index ?? ''}`)) ?? ''
   const isLeftAlone = /^ADMIN_STATE=unmanaged$/m.test(text)
   return isLeftAlone ? '' : (/^NETWORK_FILE=(.+)$/m.exec(text)?.[1] ?? '')
 }
@@ -91,10 +90,7 @@ const elsewhere = (what: string): Fact<never> =>
   unknown(`${what} is not to be seen from this container`, 'run starling doctor on the host itself')
 
 /** Kernel threads are visible only if all of the host's processes are. */
-async function seesHost(): Promise<boolean> {
-  const name = await readText('/proc/2/comm')
-  return name.isKnown && name.value === 'kthreadd'
-}
+const seesHost = async (): Promise<boolean> => (await textOf('/proc/2/comm')) === 'kthreadd'
 
 /** Reads a configuration file and the files in its drop-in directories. Later ones take precedence. */
 async function configurations(
@@ -112,9 +108,9 @@ async function configurations(
   const later = [...named.values()].sort((a, b) => (basename(a) < basename(b) ? -1 : 1))
   const texts: string[] = []
   for (const path of [...places.map((place) => `${place}/${file}`), ...later]) {
-    const text = await readText(path)
+    const text = await textOf(path)
     const isSecondMain = !later.includes(path) && texts.length > 0
-    if (text.isKnown && text.value !== undefined && !isSecondMain) texts.push(text.value)
+    if (text !== undefined && !isSecondMain) texts.push(text)
   }
   return texts
 }

@@ -2,6 +2,7 @@
 
 import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
+import { errorOf } from '../../ports/thrown.ts'
 
 const callMsMax = 5_000
 const frameBytesMax = 65_536
@@ -27,7 +28,7 @@ export async function ask(
     await stream.close({ signal })
     return answer.subarray().slice()
   } catch (thrown) {
-    stream.abort(thrown instanceof Error ? thrown : new Error(String(thrown)))
+    stream.abort(errorOf(thrown))
     throw thrown
   }
 }
@@ -55,7 +56,7 @@ export class Answers {
       await stream.close({ signal })
     } catch (thrown) {
       // The peer has gone, sent nothing in time, or has too many calls. It sees its stream end.
-      stream.abort(thrown instanceof Error ? thrown : new Error(String(thrown)))
+      stream.abort(errorOf(thrown))
     } finally {
       this.#running -= 1
       this.#count(peer, -1)

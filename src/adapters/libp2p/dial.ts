@@ -301,30 +301,26 @@ function unreachableReason(error: unknown): string {
   }
 }
 
-/** Returns the first error if there are several. */
-function rootOf(thrown: unknown): unknown {
-  return thrown instanceof AggregateError && thrown.errors.length > 0
-    ? rootOf(thrown.errors[0])
-    : thrown
-}
+/** A dial of several addresses fails with several errors. */
+const causesOf = (thrown: unknown): unknown[] =>
+  thrown instanceof AggregateError && thrown.errors.length > 0
+    ? thrown.errors.flatMap(causesOf)
+    : [thrown]
+
+const rootOf = (thrown: unknown): unknown => causesOf(thrown)[0]
 
 const isOwnProcess = (thrown: unknown): boolean => messageOf(rootOf(thrown)).includes(ownProcess)
 
 /** True if the peer has this node's identity. */
 const isSelf = (thrown: unknown): boolean =>
-  thrown instanceof AggregateError
-    ? thrown.errors.some(isSelf)
-    : hasName(thrown, 'InvalidPeerIdError') || messageOf(thrown) === 'Tried to dial self'
+  hasName(thrown, 'InvalidPeerIdError') ||
+  causesOf(thrown).some((cause) => messageOf(cause) === 'Tried to dial self')
 
 const hasName = (thrown: unknown, name: string): boolean =>
-  thrown instanceof AggregateError
-    ? thrown.errors.some((error) => hasName(error, name))
-    : thrown instanceof Error && thrown.name === name
+  causesOf(thrown).some((cause) => cause instanceof Error && cause.name === name)
 
-const hasCode = (error: unknown, code: string): boolean =>
-  error instanceof AggregateError
-    ? error.errors.some((each) => hasCode(each, code))
-    : codeOf(error) === code
+const hasCode = (thrown: unknown, code: string): boolean =>
+  causesOf(thrown).some((cause) => codeOf(cause) === code)
 
 const isTimeout = (error: unknown): boolean =>
   hasName(error, 'TimeoutError') || hasName(error, 'AbortError') || codeOf(error) === 'ETIMEDOUT'

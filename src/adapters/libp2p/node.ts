@@ -13,15 +13,14 @@ import type { Registrar } from '@libp2p/interface-internal'
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
 import type { Address } from '../../core/ip/address.ts'
-import { reasonOf } from '../../ports/thrown.ts'
+import { CodedError, reasonOf } from '../../ports/thrown.ts'
 import type { KeyPair } from '../../wire/signature.ts'
 import { type Credentials, encrypters, type Refused } from './certified.ts'
 import { gossipProtocol, gossipService } from './gossip.ts'
 import { handshakeMs } from './handshake-limit.ts'
 import { thriftyYamux } from './muxer.ts'
 import { selfAwareNoise } from './own-identity.ts'
-import type { HandshakeWatcher } from './protector.ts'
-import { clusterKeyProtector } from './protector.ts'
+import { clusterKeyProtector, type HandshakeWatcher } from './protector.ts'
 import { addressOf } from './seeds.ts'
 
 export interface NodeSetting {
@@ -45,10 +44,6 @@ interface NodeOptions extends NodeSetting {
   readonly refused: (refused: Refused) => void
   /** Called when another process at that address has this node's own identity. */
   readonly selfMet: (address: Address) => void
-}
-
-export class ListenError extends Error {
-  readonly code = 'listen-failed'
 }
 
 export type Node = Awaited<ReturnType<typeof createNode>>
@@ -113,15 +108,13 @@ export function createNode(options: NodeOptions) {
   })
 }
 
-/** Rejects with a ListenError. Without IPv6 the host listens on IPv4 only. */
+/** Rejects with a CodedError. Without IPv6 the host listens on IPv4 only. */
 export async function startNode(node: Node, { listen, port }: NodeOptions): Promise<void> {
   try {
     await node.start()
   } catch (thrown) {
-    const text = reasonOf(thrown)
-    throw new ListenError(listenFailure(text, `${listen.join(' and ')}, port ${port}`), {
-      cause: thrown,
-    })
+    const place = `${listen.join(' and ')}, port ${port}`
+    throw new CodedError('listen-failed', listenFailure(reasonOf(thrown), place))
   }
 }
 

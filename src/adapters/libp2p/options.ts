@@ -1,14 +1,17 @@
 /** Options of the libp2p transport. */
 
 import type { Prefix } from '../../core/ip/prefix.ts'
-import type { NodeId } from '../../core/records/record.ts'
 import type { Rng } from '../../core/step/rng.ts'
+import type { TransportView } from '../../core/transport-view.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Traffic } from '../../ports/traffic.ts'
 import type { NodeSetting } from './node.ts'
 import type { LookUp } from './seeds.ts'
 
-export interface Libp2pOptions extends NodeSetting {
+export interface Libp2pOptions
+  extends NodeSetting,
+    Pick<TransportView, 'knows' | 'hasMember' | 'joins'>,
+    Partial<Pick<TransportView, 'isListed' | 'memberAt'>> {
   /** Part of the names of topics and protocols, so that clusters do not hear each other. */
   readonly cluster: string
   /** This node dials others but cannot be dialled. */
@@ -24,18 +27,8 @@ export interface Libp2pOptions extends NodeSetting {
   readonly publicAddresses?: readonly string[]
   /** The cluster may span the internet, where its hosts have no network in common. */
   readonly isPublic?: boolean
-  /** True for the address of a host in the inventory. */
-  readonly isListed?: (ip: string) => boolean
   /** For seeds without a port. */
   readonly defaultPort: number
-  /** True if this node has a record of the other one. Unknown nodes are the first to lose at every limit. */
-  readonly knows: (node: NodeId) => boolean
-  /** True if the node is a member, which is dialled only if the core wants it. */
-  readonly hasMember: (node: NodeId) => boolean
-  /** Returns the member whose record has this multiaddr. */
-  readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
-  /** True until this node knows the cluster. */
-  readonly joins: () => boolean
   readonly nodesMax: number
   /** Interval between heartbeats of watched neighbours, in ms. */
   readonly watchMs: number

@@ -9,8 +9,7 @@ import type {
 } from '@libp2p/interface'
 import { type NoiseExtensions, noise } from '@libp2p/noise'
 import QuickLRU from 'quick-lru'
-import type { Address } from '../../core/ip/address.ts'
-import { parseAddress } from '../../core/ip/address.ts'
+import { type Address, parseAddress } from '../../core/ip/address.ts'
 
 export type Encrypter = (components: Parameters<ReturnType<typeof noise>>[0]) => ConnectionEncrypter
 

@@ -1,8 +1,9 @@
 /** Parses seeds and resolves each to its addresses. */
 
 import { lookup } from 'node:dns/promises'
-import { isIP, isIPv4, isIPv6 } from 'node:net'
+import { isIP, isIPv4 } from 'node:net'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
+import { seedPlace } from '../../config/seed.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { codeOf } from '../../ports/thrown.ts'
@@ -28,18 +29,20 @@ export type LookUp = (name: string) => Promise<readonly string[]>
 /** A name may have an address for each node of a cluster. Those beyond this limit are found by gossip. */
 const addressesMax = 64
 
-/**
- * Accepts `host`, `host:port`, `[v6]`, `[v6]:port`, a plain IPv6 address, or a TCP multiaddr. Otherwise returns
- * undefined.
- */
 export function parseSeed(text: string, defaultPort: number): Seed | undefined {
-  if (text.startsWith('/')) return parseMultiaddr(text)
-  const bracketed = /^\[([^\]]+)\](?::([0-9]{1,5}))?$/.exec(text)
-  const plain = isIPv6(text) ? [text, text] : /^([^:[\]\s/]+)(?::([0-9]{1,5}))?$/.exec(text)
-  const [, host, portText] = bracketed ?? plain ?? []
-  if (host === undefined || (bracketed ? !isIPv6(host) : !isHost(host))) return undefined
-  const port = portText === undefined ? defaultPort : Number(portText)
-  return isPort(port) ? { text, host, port, family: undefined, peer: undefined } : undefined
+  const place = seedPlace(text)
+  // Only a multiaddr has these: /dns6/HOST/tcp/PORT/p2p/PEER.
+  const [, kind = '', , , , , peer] = text.split('/')
+  const family = ([4, 6] as const).find((each) => kind.endsWith(`${each}`))
+  return (
+    place && {
+      text,
+      ...place,
+      port: place.port ?? defaultPort,
+      family,
+      peer: peer as NodeId | undefined,
+    }
+  )
 }
 
 /** Resolves one seed at a time. */
@@ -84,50 +87,6 @@ async function lookUpBySystem(name: string): Promise<string[]> {
   const found = await lookup(name, { all: true })
   return found.map(({ address }) => address)
 }
-
-function parseMultiaddr(text: string): Seed | undefined {
-  try {
-    const [network, transport, peer, ...rest] = multiaddr(text).getComponents()
-    const host = network?.value
-    const family = network && families.get(network.name)
-    const port = Number(transport?.value)
-    if (!host || family === undefined || transport?.name !== 'tcp' || !isPort(port))
-      return undefined
-    if (rest.length > 0 || (peer && peer.name !== 'p2p')) return undefined
-    return {
-      text,
-      host,
-      port,
-      family: family || undefined,
-      peer: peer?.value as NodeId | undefined,
-    }
-  } catch {
-    // The multiaddr parser throws on malformed text, which is an expected failure here.
-    return undefined
-  }
-}
-
-/** 0 stands for either family. */
-const families = new Map<string, 0 | 4 | 6>([
-  ['ip4', 4],
-  ['ip6', 6],
-  ['dns', 0],
-  ['dns4', 4],
-  ['dns6', 6],
-])
-
-function isHost(text: string): boolean {
-  if (isIP(text)) return true
-  // getaddrinfo would read `10.0.1` as 10.0.0.1. If the last label has only digits, it is a mistyped address and not a
-  // name.
-  return (
-    text.length <= 253 &&
-    /^[a-z0-9_]([a-z0-9_.-]*[a-z0-9])?\.?$/i.test(text) &&
-    !/(^|\.)[0-9]+\.?$/.test(text)
-  )
-}
-
-const isPort = (port: number): boolean => Number.isInteger(port) && port > 0 && port < 65_536
 
 function lookUpFailure(name: string, thrown: unknown): string {
   const code = codeOf(thrown)

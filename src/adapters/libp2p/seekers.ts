@@ -1,6 +1,7 @@
 /** Creates a seeker for each seed and for each neighbour that discovery or an inventory names. */
 
 import type { Neighbour } from '../../core/event.ts'
+import { invariant } from '../../core/step/invariant.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import type { Dialler } from './dial.ts'
 import type { DialNetworks } from './dial-networks.ts'
@@ -50,14 +51,7 @@ export function seedSeekers(
   let told = false
   for (const text of new Set(seeds)) {
     const seed = parseSeed(text, defaultPort)
-    if (!seed) {
-      const reason = 'it is neither a host, host:port nor a multiaddr over TCP'
-      const report = { code: 'seed-unresolvable', subject: text, reason, active: true } as const
-      deliver({ type: 'problem-reported', report })
-      // Cannot be recognized as this node itself, because the name may stand for other hosts too.
-      told = true
-      continue
-    }
+    invariant(seed !== undefined, 'the settings have only valid seeds')
     const seeker = seekerOf(seed, {
       resolved: (ip) => networks.seedAt(ip),
       mayDial: () => true,

@@ -3,6 +3,7 @@
 import type { Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { syncLimits } from '../../core/sync-message.ts'
+import { errorOf } from '../../ports/thrown.ts'
 
 /** Enough for a thousand records without names. Frames beyond it are dropped, and anti-entropy asks again. */
 const queueBytesMax = 2 ** 20
@@ -118,6 +119,6 @@ export async function readFrames(
     for (;;) received((await frames.read()).subarray())
   } catch (thrown) {
     // This is how streams usually end, because the peer or the connection is gone.
-    stream.abort(thrown instanceof Error ? thrown : new Error(String(thrown)))
+    stream.abort(errorOf(thrown))
   }
 }

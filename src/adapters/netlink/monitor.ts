@@ -4,8 +4,7 @@ import { existsSync } from 'node:fs'
 import { extname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ProblemReport } from '../../core/event.ts'
-import type { Backoff } from '../../core/step/backoff.ts'
-import { backoffMs } from '../../core/step/backoff.ts'
+import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import type { Order } from './monitor-order.ts'
 import { type End, MonitorProcess, type ProcessHandlers } from './monitor-process.ts'
@@ -59,7 +58,8 @@ export class Monitor {
   #deaths = 0
   #reported = false
   #timer: NodeJS.Timeout | undefined
-  #buried: (() => void) | undefined
+  /** Set by `stop`, which waits for the end of the process. */
+  #stopped: (() => void) | undefined
 
   /** `program`: the native monitor. Empty to use Node instead. */
   constructor(program: string, handlers: MonitorHandlers) {
@@ -102,12 +102,12 @@ export class Monitor {
 
   async stop(): Promise<void> {
     clearTimeout(this.#timer)
-    const buried = new Promise<void>((resolve) => {
-      this.#buried = resolve
+    const stopped = new Promise<void>((resolve) => {
+      this.#stopped = resolve
     })
     if (!this.#reader) return
     this.#reader.kill()
-    await buried
+    await stopped
   }
 
   #spawn(missed: string | undefined): Promise<void> {
@@ -140,7 +140,7 @@ export class Monitor {
     if (order === this.#beginning) return void (await order)
     this.#beginning = order
     const receiveBytes = await order
-    if (receiveBytes === undefined || this.#buried) return
+    if (receiveBytes === undefined || this.#stopped) return
     this.#hasRead = true
     this.#queue.skipOwn(seq)
     this.#capacity = Math.floor(receiveBytes / bytesPerNotification)
@@ -155,7 +155,7 @@ export class Monitor {
   }
 
   #announce(): void {
-    if (this.#isAnnounced || this.#buried || !this.#queue.hasNews) return
+    if (this.#isAnnounced || this.#stopped || !this.#queue.hasNews) return
     this.#isAnnounced = true
     this.#handlers.news(() => {
       this.#isAnnounced = false
@@ -167,7 +167,7 @@ export class Monitor {
     this.#reader = undefined
     this.#capacity = 0
     clearTimeout(this.#timer)
-    if (this.#buried) return this.#buried()
+    if (this.#stopped) return this.#stopped()
     if (!this.#hasRead && this.#program !== '') {
       // The native monitor cannot run here, for example because its disk does not allow programs.
       this.#program = ''

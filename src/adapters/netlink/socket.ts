@@ -2,7 +2,7 @@
 
 import { getSystemErrorName } from 'node:util'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
-import { CodedError } from '../../ports/thrown.ts'
+import { CodedError, errorOf } from '../../ports/thrown.ts'
 import { errnoOf, type Message, MessageWriter, walkMessages } from './message.ts'
 import { messageType, protocolRoute } from './rtnetlink.ts'
 
@@ -245,8 +245,5 @@ export const errorName = (errno: number): string => getSystemErrorName(-errno)
 const offset = ({ firstSeq }: Exchange, seq: number): number => (seq - firstSeq) >>> 0
 
 const canceled = (): NetlinkError => new NetlinkError('ECANCELED', 'the netlink socket is closed')
-
-const errorOf = (thrown: unknown): Error =>
-  thrown instanceof Error ? thrown : new Error(String(thrown))
 
 const outsideListeners = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))

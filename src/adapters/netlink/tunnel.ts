@@ -2,8 +2,7 @@
  * Manages the VXLAN interface that wraps packets for hosts behind routers. The routes contain the tunnel's addresses.
  */
 
-import type { Address } from '../../core/ip/address.ts'
-import { bitsOf } from '../../core/ip/address.ts'
+import { type Address, bitsOf } from '../../core/ip/address.ts'
 import type { TunnelState } from '../../core/kernel/resources.ts'
 import type { Link } from '../../core/kernel/route.ts'
 import { tunnelDevice } from '../../core/text/device-names.ts'

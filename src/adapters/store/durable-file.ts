@@ -6,6 +6,7 @@
 import { randomBytes } from 'node:crypto'
 import { link, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { sharedRun } from '../../ports/shared-run.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { unreadable, unwritable } from './store-error.ts'
 
@@ -13,10 +14,7 @@ export class DurableFile {
   readonly #place: FileLocation
   readonly #reserve: Reserve | undefined
   #encodeNewest: () => Uint8Array = () => new Uint8Array()
-  /** The write that has not started yet. Later callers share it, so at most one runs and one waits. */
-  #next: Promise<void> | undefined
-  /** Resolves when the running write has ended, whatever its result. */
-  #running: Promise<unknown> = Promise.resolve()
+  readonly #writeNewest = sharedRun(() => this.#write(this.#encodeNewest()))
 
   /** `reserve`: space to use when the disk is full. */
   constructor(place: FileLocation, reserve?: Reserve) {
@@ -27,16 +25,7 @@ export class DurableFile {
   /** Resolves once these or newer contents would survive a power cut. Rejects with a StoreError. */
   replace(encode: () => Uint8Array): Promise<void> {
     this.#encodeNewest = encode
-    this.#next ??= this.#running.then(() => this.#replaceByNewest())
-    return this.#next
-  }
-
-  #replaceByNewest(): Promise<void> {
-    this.#next = undefined
-    const attempt = this.#write(this.#encodeNewest())
-    // An error concerns only the callers of this write.
-    this.#running = Promise.allSettled([attempt])
-    return attempt
+    return this.#writeNewest()
   }
 
   async #write(contents: Uint8Array): Promise<void> {

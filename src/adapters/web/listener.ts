@@ -66,7 +66,11 @@ export async function listenOnWeb(
       response.end('The agent could not answer.\n')
     }
   })
-  await listen(server, { host, port, flag })
+  await once(server.listen({ host, port }), 'listening').catch((thrown) => {
+    throw new WebError(...unusable(thrown, { host, port }, flag))
+  })
+  // After `listen` has succeeded, errors concern single callers.
+  server.on('error', () => {})
   return {
     close: () =>
       new Promise((resolve) => {
@@ -136,19 +140,6 @@ function read(file: string): Buffer {
       'name a PEM file that the agent can read',
     )
   }
-}
-
-async function listen(
-  server: Server,
-  { flag, ...place }: { host: string; port: number; flag: string },
-): Promise<void> {
-  try {
-    await once(server.listen(place), 'listening')
-  } catch (thrown) {
-    throw new WebError(...unusable(thrown as Error, place, flag))
-  }
-  // After `listen` has succeeded, errors concern single callers.
-  server.on('error', () => {})
 }
 
 const connectionsMax = 64

@@ -2,7 +2,7 @@
 
 import { loadConfig, printProblems, writtenSetting } from '../../config/config.ts'
 import { takeOption } from '../../config/flags.ts'
-import { exitCode, fail, outputOf, printJson } from '../session.ts'
+import { exitCode, fail, outputOf, print, printJson } from '../session.ts'
 import { setupOf } from './check.ts'
 import { diagnose, verdictOf } from './checks.ts'
 import { gatherFacts } from './gather.ts'
@@ -11,9 +11,7 @@ import { reportText } from './report.ts'
 /** Also accepts an agent's settings, for hosts on which none is running yet. */
 export async function doctor(args: readonly string[]): Promise<number> {
   const { value: bundle, rest } = takeOption(args, '--bundle')
-  const [json, all, anonymize] = ['--json', '--all', '--anonymize'].map((flag) =>
-    rest.includes(flag),
-  )
+  const [all, anonymize] = [rest.includes('--all'), rest.includes('--anonymize')]
   const wanted = outputOf(rest)
   if (bundle === '')
     return fail(wanted, 'usage', '--bundle has no value: write --bundle FILE.tar.gz')
@@ -23,7 +21,7 @@ export async function doctor(args: readonly string[]): Promise<number> {
   const others = ['--json', '--all', '--anonymize', '--bundle']
   const loaded = loadConfig({ args: rest, env: process.env, others })
   if (!loaded.ok) {
-    if (json) printJson({ problems: loaded.problems })
+    if (wanted.json) printJson({ problems: loaded.problems })
     console.error(printProblems(loaded.problems))
     return exitCode.usage
   }
@@ -32,25 +30,23 @@ export async function doctor(args: readonly string[]): Promise<number> {
   const taken = bundle === undefined ? '' : packer?.refusal(bundle)
   if (taken) return fail(wanted, 'bundle-unwritable', taken)
   const settings = loaded.settings.map(writtenSetting)
-  const facts = await gatherFacts(loaded.config.socket, setupOf(settings), all === true)
+  const facts = await gatherFacts(loaded.config.socket, setupOf(settings), all)
   const lines = diagnose(facts)
   const verdict = verdictOf(lines)
   const { reachability } = facts
-  const text = reportText(lines, reachability)
-  if (json)
-    printJson({
-      /** The most severe verdict of all lines: `fail`, `warn`, `unknown` or `ok`. */
-      verdict,
-      lines,
-      /** Answers of other nodes' gateways. */
-      reachability: reachability?.probed ?? [],
-    })
-  else console.log(text.join('\n'))
+  const json = {
+    /** The most severe verdict of all lines: `fail`, `warn`, `unknown` or `ok`. */
+    verdict,
+    lines,
+    /** Answers of other nodes' gateways. */
+    reachability: reachability?.probed ?? [],
+  }
+  print(wanted, json, reportText(lines, reachability).join('\n'))
   if (bundle !== undefined && packer) {
     const failure = await packer.packBundle({
       path: bundle,
       socket: loaded.config.socket,
-      anonymize: anonymize === true,
+      anonymize,
       secrets: [
         loaded.config.clusterKey ?? [],
         loaded.config.clusterKeysAccepted,
@@ -58,7 +54,7 @@ export async function doctor(args: readonly string[]): Promise<number> {
       ].flat(),
       facts,
       settings,
-      report: { verdict, lines, reachability: reachability?.probed ?? [] },
+      report: json,
     })
     if (failure !== '') return fail(wanted, 'bundle-unwritable', failure)
     console.error(`wrote ${bundle}`)

@@ -1,7 +1,6 @@
 /** Checks that other programs' firewall rules let containers' packets pass. */
 
-import type { ForwardingChain } from '../../adapters/doctor/forwarding.ts'
-import { packetsIn } from '../../adapters/doctor/forwarding.ts'
+import { type ForwardingChain, packetsIn } from '../../adapters/doctor/forwarding.ts'
 import { type Flavour, savedTable } from '../../adapters/firewall/flavours.ts'
 import { parseSaved } from '../../adapters/firewall/iptables-chains.ts'
 import { judge, withoutExceptions } from '../../adapters/firewall/verdict.ts'

@@ -3,8 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import type { ConfigResult } from '../../config/config.ts'
-import { isGiven, loadConfig, writtenSetting } from '../../config/config.ts'
+import { type ConfigResult, isGiven, loadConfig, writtenSetting } from '../../config/config.ts'
 import { zipPools } from '../../config/derived.ts'
 import { shownValue } from '../../config/effective.ts'
 import { type Environment, readEnvironment } from '../../config/environment.ts'
@@ -14,8 +13,13 @@ import { readFlags } from '../../config/flags.ts'
 import { essentialKeys } from '../../config/invitation.ts'
 import { fileVariable, flagOf, variableOf } from '../../config/names.ts'
 import { fieldOf, fields } from '../../config/settings.ts'
-import type { Values } from '../../config/source.ts'
-import { type LoadedConfig, type Problem, problemText, type Source } from '../../config/source.ts'
+import {
+  type LoadedConfig,
+  type Problem,
+  problemText,
+  type Source,
+  type Values,
+} from '../../config/source.ts'
 import { clashesWith, clearPool } from '../../core/ip/clear-pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import { codeOf } from '../../ports/thrown.ts'

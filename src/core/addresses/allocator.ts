@@ -1,7 +1,6 @@
 /** Chooses the addresses that a request gets, from the subnets that this node serves. */
 
-import type { Refused } from '../effect.ts'
-import { refuse } from '../effect.ts'
+import { type Refused, refuse } from '../effect.ts'
 import type { Address, Family } from '../ip/address.ts'
 import { holds, type Prefix } from '../ip/prefix.ts'
 import type { Context } from '../step/context.ts'

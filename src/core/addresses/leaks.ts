@@ -9,8 +9,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Ipam } from './ipam.ts'
-import type { ContainerAnswer, Lease } from './lease.ts'
-import { isFound } from './lease.ts'
+import { type ContainerAnswer, isFound, type Lease } from './lease.ts'
 
 /** This many leases may always be freed without an operator, however large their share. */
 const fewLeases = 8

@@ -3,8 +3,7 @@
  * before it.
  */
 
-import type { CommandResult } from '../effect.ts'
-import { refuse } from '../effect.ts'
+import { type CommandResult, refuse } from '../effect.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'

@@ -3,15 +3,12 @@
  * lease without a name, which protects its address until it ends.
  */
 
-import type { Refused } from '../effect.ts'
-import { refuse } from '../effect.ts'
-import type { Address } from '../ip/address.ts'
-import { address } from '../ip/address.ts'
+import { type Refused, refuse } from '../effect.ts'
+import { type Address, address } from '../ip/address.ts'
 import { gatewayOf, usableAddresses } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { BridgeScan, NeighbourQuestion } from '../kernel/route.ts'
-import type { Backoff } from '../step/backoff.ts'
-import { backoffMs } from '../step/backoff.ts'
+import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'

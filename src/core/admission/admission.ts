@@ -1,10 +1,8 @@
 /** Applies the operator's credentials: installs them, passes them on, and enforces them on all known nodes. */
 
-import type { CommandResult } from '../effect.ts'
-import { agree, refuse } from '../effect.ts'
+import { agree, type CommandResult, refuse } from '../effect.ts'
 import type { Event } from '../event.ts'
-import type { Family } from '../ip/address.ts'
-import { isPrivate } from '../ip/address.ts'
+import { type Family, isPrivate } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
@@ -16,10 +14,15 @@ import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { SyncMessage } from '../sync-message.ts'
-import { syncLimits } from '../sync-message.ts'
-import type { Certificate, Credential, Revocation, TrustFault } from './credential.ts'
-import { credentialLimits, faultText } from './credential.ts'
+import { type SyncMessage, syncLimits } from '../sync-message.ts'
+import {
+  type Certificate,
+  type Credential,
+  credentialLimits,
+  faultText,
+  type Revocation,
+  type TrustFault,
+} from './credential.ts'
 import type { Trust } from './trust.ts'
 
 const sweepMs = 60_000

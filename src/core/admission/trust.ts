@@ -7,13 +7,14 @@ import { contains, type Prefix } from '../ip/prefix.ts'
 import { Digest, textHash } from '../records/digest.ts'
 import type { Body, NodeId, NodeRecord } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
-import type { AdmissionMode, TrustFault } from './credential.ts'
 import {
+  type AdmissionMode,
   type Certificate,
   type Credential,
   type CredentialFault,
   credentialLimits,
   type Revocation,
+  type TrustFault,
 } from './credential.ts'
 
 export interface Learned {

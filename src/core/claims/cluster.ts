@@ -3,21 +3,23 @@
 import type { Trust } from '../admission/trust.ts'
 import { addressesIn } from '../ip/address-list.ts'
 import { isSubnet } from '../ip/pool.ts'
-import type { Prefix } from '../ip/prefix.ts'
-import { hostPrefix } from '../ip/prefix.ts'
+import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import type { Peers } from '../records/peers.ts'
-import type { Claim, Entry, NodeId, NodeRecord } from '../records/record.ts'
-import { isSamePlace, recordIn } from '../records/record.ts'
+import {
+  type Claim,
+  type Entry,
+  isSamePlace,
+  type NodeId,
+  type NodeRecord,
+  recordIn,
+} from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import type { Announced, ExtraWorld } from './extras.ts'
-import { Announcers } from './extras.ts'
+import { type Announced, Announcers, type ExtraWorld } from './extras.ts'
 import { Keepers } from './keepers.ts'
-import type { OwnedClaim, Standing } from './ownership.ts'
-import { Ownership } from './ownership.ts'
-import type { Contest } from './tenure.ts'
-import { Tenure, Witnesses } from './tenure.ts'
+import { type OwnedClaim, Ownership, type Standing } from './ownership.ts'
+import { type Contest, Tenure, Witnesses } from './tenure.ts'
 
 /** Minimum time between two checks of contested prefixes when only time has passed. */
 const pollMs = 1_000

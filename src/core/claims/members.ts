@@ -1,11 +1,9 @@
 /** Reports events of other nodes to the operator: joins, claims, departures and oddities. */
 
 import type { Address } from '../ip/address.ts'
-import type { Pool } from '../ip/pool.ts'
-import { poolText } from '../ip/pool.ts'
+import { type Pool, poolText } from '../ip/pool.ts'
 import type { Peers } from '../records/peers.ts'
-import type { NodeId, NodeRecord, Tombstone } from '../records/record.ts'
-import { recordIn } from '../records/record.ts'
+import { type NodeId, type NodeRecord, recordIn, type Tombstone } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'

@@ -3,8 +3,7 @@
 import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 import { event, info, name, node, prefix, problem, warn } from './code.ts'
-import type { Refusal } from './refusal.ts'
-import { refusalText } from './refusal.ts'
+import { type Refusal, refusalText } from './refusal.ts'
 
 type RefusedRoute = Readonly<{
   prefix: string

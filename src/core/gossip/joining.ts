@@ -29,10 +29,7 @@ export interface JoiningWorld {
 
 export class Joining {
   readonly #context: Context
-  readonly #records: RecordMap
-  readonly #peers: Peers
-  readonly #reports: ReportedProblems
-  readonly #inventory: Inventory
+  readonly #world: JoiningWorld
   readonly #joinTimer: Timer
   readonly #seekTimer: Timer
   readonly #entered: () => void
@@ -49,16 +46,9 @@ export class Joining {
   #hasWaitedForPeer = false
 
   /** `entered` is called once enough is known to claim, to publish and to remove routes that nobody announces. */
-  constructor(
-    context: Context,
-    { records, peers, reports, inventory }: JoiningWorld,
-    entered: () => void,
-  ) {
+  constructor(context: Context, world: JoiningWorld, entered: () => void) {
     this.#context = context
-    this.#records = records
-    this.#peers = peers
-    this.#reports = reports
-    this.#inventory = inventory
+    this.#world = world
     this.#entered = entered
     this.#joinTimer = context.timer('join', () => this.#timeout())
     this.#seekTimer = context.timer('seek', () => this.#seek())
@@ -70,8 +60,8 @@ export class Joining {
 
   start(): void {
     const { self, seeded, discovers, hasInventory = false, timing } = this.#context.config
-    this.#remembersOthers = this.#records.records().some(({ origin }) => origin !== self)
-    this.#asksInventory = hasInventory && !this.#records.record(self)
+    this.#remembersOthers = this.#world.records.records().some(({ origin }) => origin !== self)
+    this.#asksInventory = hasInventory && !this.#world.records.record(self)
     if (seeded || this.#asksInventory) this.#joinTimer.dueIn(timing.joinTimeoutMs)
     else if (discovers) this.#joinTimer.dueIn(timing.discoveryMs)
     else this.enter('no-seeds')
@@ -85,7 +75,7 @@ export class Joining {
   }
 
   hostsListed(hosts: readonly ListedHost[]): void {
-    this.#inventory.listed(hosts)
+    this.#world.inventory.listed(hosts)
     this.#enterIfFirst()
     this.#review()
   }
@@ -97,9 +87,9 @@ export class Joining {
   isFormerSeed({ code, subject, heard }: ProblemReport): boolean {
     if (code !== 'seed-unreachable' && code !== 'seed-unresolvable') return false
     // Discovery and the inventory name only hosts that are there.
-    if (heard || this.#inventory.hasAddress(subject)) return false
-    if (!this.#records.knowsOtherThan(this.#context.config.self)) return false
-    const addresses = this.#records.records().flatMap((record) => record.addresses)
+    if (heard || this.#world.inventory.hasAddress(subject)) return false
+    if (!this.#world.records.knowsOtherThan(this.#context.config.self)) return false
+    const addresses = this.#world.records.records().flatMap((record) => record.addresses)
     return !addresses.some((address) => isDialledBy(subject, address))
   }
 
@@ -109,15 +99,15 @@ export class Joining {
 
   /** Called when nodes have come, gone or moved. */
   membersChanged(): void {
-    this.#reports.review()
+    this.#world.reports.review()
     if (this.#isLast) this.#context.report('alone')
   }
 
   /** True if all other nodes have left or were evicted, so that nobody is there to answer. */
   get #isLast(): boolean {
     const { self } = this.#context.config
-    const { members } = this.#records
-    return members.every((node) => node === self) && this.#records.knowsOtherThan(self)
+    const { members } = this.#world.records
+    return members.every((node) => node === self) && this.#world.records.knowsOtherThan(self)
   }
 
   enter(by: InSyncBy): void {
@@ -126,7 +116,7 @@ export class Joining {
     this.#context.markMet('cluster')
     this.#joinTimer.dueAt(Number.POSITIVE_INFINITY)
     this.#context.report('join-held')
-    if (by === 'timeout' && this.#peers.size === 0 && !this.#isLast) {
+    if (by === 'timeout' && this.#world.peers.size === 0 && !this.#isLast) {
       this.#context.report('alone', { code: 'joined-alone', waitedMs: joinTimeoutMs })
     }
     this.#context.note({ code: 'in-sync', by })
@@ -138,9 +128,9 @@ export class Joining {
     const { joinTimeoutMs } = this.#context.config.timing
     // Other nodes do not answer a node that is not admitted.
     if (!this.#context.isMet('admission')) return this.#joinTimer.dueIn(joinTimeoutMs)
-    const isBlind = this.#asksInventory && this.#inventory.isAwaited
+    const isBlind = this.#asksInventory && this.#world.inventory.isAwaited
     if (isBlind || this.#maySomebodyAnswer()) return this.#joinTimer.dueIn(recheckMs)
-    if (this.#peers.size === 0 || this.#hasWaitedForPeer) return this.#enterAlone()
+    if (this.#world.peers.size === 0 || this.#hasWaitedForPeer) return this.#enterAlone()
     this.#hasWaitedForPeer = true
     this.#joinTimer.dueIn(joinTimeoutMs)
   }
@@ -169,7 +159,7 @@ export class Joining {
    * addresses, which records do not contain. Each of those is dialled once and then left alone if it is a member.
    */
   #seek(): void {
-    const members = new Set(this.#records.records().flatMap(({ addresses }) => addresses))
+    const members = new Set(this.#world.records.records().flatMap(({ addresses }) => addresses))
     const strangers = this.#strangers()
     this.#dial([...this.#neighbours.filter((each) => !members.has(dialable(each))), ...strangers])
     if (strangers.length > 0) this.#seekSoon()
@@ -177,7 +167,7 @@ export class Joining {
 
   #review(): void {
     if (!this.#context.isInSync)
-      return this.#dial([...this.#neighbours, ...this.#inventory.seeds()])
+      return this.#dial([...this.#neighbours, ...this.#world.inventory.seeds()])
     // Stops dialling nodes that have gone. A newcomer may still join without help.
     const places = new Set([...this.#neighbours, ...this.#strangers()].map(dialable))
     this.#dial(this.#sought.filter((each) => places.has(dialable(each))))
@@ -187,7 +177,9 @@ export class Joining {
   /** Returns hosts that serve containers without being members: they are in a separate part of the cluster. */
   #strangers(): Neighbour[] {
     if (!this.#context.config.hasInventory) return []
-    return this.#inventory.serving(new Set(this.#records.records().map(({ name }) => name)))
+    return this.#world.inventory.serving(
+      new Set(this.#world.records.records().map(({ name }) => name)),
+    )
   }
 
   #seekSoon(): void {
@@ -198,7 +190,10 @@ export class Joining {
   #enterIfFirst(): void {
     const { seeded, discovers, timing } = this.#context.config
     if (this.#remembersOthers || this.#context.isInSync) return
-    if (this.#asksInventory && (this.#inventory.isAwaited || this.#inventory.seeds().length > 0))
+    if (
+      this.#asksInventory &&
+      (this.#world.inventory.isAwaited || this.#world.inventory.seeds().length > 0)
+    )
       return
     if (this.#areSeedsSelf) this.enter('seeds-are-self')
     else if (seeded || !this.#asksInventory) return
@@ -222,7 +217,7 @@ export class Joining {
     const { joinTimeoutMs, discoveryMs } = config.timing
     if (config.seeded || now - startedAt >= joinTimeoutMs) return false
     if (this.#discoversAt === undefined || now - this.#discoversAt < discoveryMs) return true
-    const failing = this.#reports.of('handshake-failed').filter(({ heard }) => heard)
+    const failing = this.#world.reports.of('handshake-failed').filter(({ heard }) => heard)
     return this.#neighbours.length > failing.length
   }
 
@@ -233,10 +228,10 @@ export class Joining {
   #enterAlone(): void {
     const { config } = this.#context
     // Anybody on the LAN can answer discovery, so that alone must not delay the start beyond the normal waiting time.
-    const failing = this.#reports.of('handshake-failed', 'not-admitted')
+    const failing = this.#world.reports.of('handshake-failed', 'not-admitted')
     const answering = failing.flatMap(({ heard, subject }) => (heard ? [] : [subject]))
     const serving = this.#asksInventory
-      ? this.#inventory.serving().map(({ address }) => address)
+      ? this.#world.inventory.serving().map(({ address }) => address)
       : []
     const seeds = [...new Set([...answering, ...serving])].sort()
     if (seeds.length === 0) {

@@ -4,10 +4,8 @@ import type { WantedPeer } from '../effect.ts'
 import type { LivenessJudge } from '../liveness/liveness.ts'
 import { isDown } from '../liveness/observations.ts'
 import { fnv1a } from '../records/digest.ts'
-import type { Peers } from '../records/peers.ts'
-import { fullMeshMax } from '../records/peers.ts'
-import type { NodeId } from '../records/record.ts'
-import { type Entry, recordIn } from '../records/record.ts'
+import { fullMeshMax, type Peers } from '../records/peers.ts'
+import { type Entry, type NodeId, recordIn } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import { spanOf } from '../records/ring.ts'
 import type { Context } from '../step/context.ts'
@@ -61,9 +59,7 @@ export interface OverlayWorld {
 /** Keeps this node connected to its neighbours among the living nodes, and closes connections that it does not need. */
 export class Overlay {
   readonly #context: Context
-  readonly #records: RecordMap
-  readonly #peers: Peers
-  readonly #liveness: LivenessJudge
+  readonly #world: OverlayWorld
   readonly #timer: Timer
   /** Connected nodes that are not neighbours, and since when. */
   readonly #unneededSince = new Map<NodeId, Millis>()
@@ -74,13 +70,11 @@ export class Overlay {
   /** Since when new neighbours have been waiting to be dialled. */
   #waitingSince: Millis | undefined
 
-  constructor(context: Context, { records, peers, liveness, joining }: OverlayWorld) {
+  constructor(context: Context, world: OverlayWorld) {
     this.#context = context
-    this.#records = records
-    this.#peers = peers
-    this.#liveness = liveness
+    this.#world = world
     this.#timer = context.timer('overlay', () => {
-      joining.membersChanged()
+      world.joining.membersChanged()
       this.#draw()
     })
   }
@@ -91,12 +85,12 @@ export class Overlay {
 
   changed({ before, after }: RecordChange): void {
     if (dialledAt(before) !== dialledAt(after))
-      this.drawIn(this.#records.size <= fullMeshMax ? 0 : burstMs)
+      this.drawIn(this.#world.records.size <= fullMeshMax ? 0 : burstMs)
   }
 
   /** Above the full mesh, a new connection may be superfluous. */
   connected(): void {
-    if (this.#records.size > fullMeshMax) this.#timer.dueIn(releaseMs)
+    if (this.#world.records.size > fullMeshMax) this.#timer.dueIn(releaseMs)
   }
 
   disconnected(peer: NodeId): void {
@@ -115,8 +109,8 @@ export class Overlay {
   }
 
   #draw(): void {
-    const liveness = this.#liveness
-    const living = this.#records.members.filter((node) => !isDown(liveness.of(node)))
+    const liveness = this.#world.liveness
+    const living = this.#world.records.members.filter((node) => !isDown(liveness.of(node)))
     const { sites, watched } = liveness
     const wanted = this.#wanted(living)
     const mayBeHidden = this.#mayBeHidden
@@ -125,7 +119,7 @@ export class Overlay {
       (id): WantedPeer => ({
         id,
         watched: watched.nearest.has(id),
-        addresses: sites.dialable(id, this.#records.record(id)?.addresses ?? []),
+        addresses: sites.dialable(id, this.#world.records.record(id)?.addresses ?? []),
         ...(mayBeHidden && !sites.isHidden(id) && { mustDial: true }),
       }),
     )
@@ -136,12 +130,14 @@ export class Overlay {
   /** While a peer is still sending the records, it is too early to tell who the neighbours are. */
   #withoutWaiting(wanted: readonly NodeId[]): readonly NodeId[] {
     const { now, isInSync } = this.#context
-    const old = wanted.filter((id) => this.#drawn.has(id) || this.#peers.has(id))
+    const old = wanted.filter((id) => this.#drawn.has(id) || this.#world.peers.has(id))
     const since = this.#waitingSince ?? now
     const calmAt = (isInSync ? this.#sponsoredAt : now) + leisure.calmMs
     const until = Math.min(calmAt, since + leisure.waitMsMax)
     const waits =
-      wanted.length > Math.max(old.length, leisure.promptMax) && this.#peers.size > 0 && now < until
+      wanted.length > Math.max(old.length, leisure.promptMax) &&
+      this.#world.peers.size > 0 &&
+      now < until
     this.#waitingSince = waits ? since : undefined
     if (waits) this.#timer.dueBy(until)
     return waits ? old : wanted
@@ -150,7 +146,7 @@ export class Overlay {
   /** The open nodes form one overlay, and each site another. Watchers join them. */
   #wanted(living: readonly NodeId[]): NodeId[] {
     const { self } = this.#context.config
-    const { sites, watched } = this.#liveness
+    const { sites, watched } = this.#world.liveness
     const possible = living.filter((node) => sites.mayConnect(node))
     if (living.length <= fullMeshMax) {
       const grownAt = this.#sponsoredAt + growing.calmMs
@@ -159,7 +155,7 @@ export class Overlay {
       this.#timer.dueBy(grownAt)
       const sparse = new Set(neighbours(self, possible, growing.meshMax))
       const isWanted = (node: NodeId) =>
-        sparse.has(node) || watched.span.has(node) || this.#peers.has(node)
+        sparse.has(node) || watched.span.has(node) || this.#world.peers.has(node)
       return possible.filter(isWanted)
     }
     const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
@@ -167,7 +163,7 @@ export class Overlay {
     )
     // Two networks behind one outside address need a common relay to test their paths together.
     const isSplit = alike.some((node) => sites.isHidden(node) && !sites.canConnect(node))
-    const relays = (isSplit && this.#records.record(self)?.wireguard?.relays) || []
+    const relays = (isSplit && this.#world.records.record(self)?.wireguard?.relays) || []
     const isWanted = (node: NodeId) => watched.span.has(node) || relays.includes(node)
     return [...neighbours(self, alike), ...others.filter(isWanted)]
   }
@@ -176,24 +172,24 @@ export class Overlay {
   get #mayBeHidden(): boolean {
     const { self, publicAddresses = [] } = this.#context.config
     const isHiddenNeighbour = (peer: NodeId) => {
-      const record = this.#records.record(peer)
-      return record?.nat && this.#peers.isAtNextHop(record)
+      const record = this.#world.records.record(peer)
+      return record?.nat && this.#world.peers.isAtNextHop(record)
     }
     return (
-      this.#liveness.sites.isHidden(self) ||
-      (publicAddresses.length === 0 && this.#peers.ids().some(isHiddenNeighbour))
+      this.#world.liveness.sites.isHidden(self) ||
+      (publicAddresses.length === 0 && this.#world.peers.ids().some(isHiddenNeighbour))
     )
   }
 
   /** Closes connections to members that are not neighbours, once most neighbours are connected. */
   #release(wanted: ReadonlySet<NodeId>, living: number): void {
     const { now } = this.#context
-    const unneeded = this.#peers.ids().filter((id) => !wanted.has(id) && this.#isUnneeded(id))
+    const unneeded = this.#world.peers.ids().filter((id) => !wanted.has(id) && this.#isUnneeded(id))
     for (const id of this.#unneededSince.keys()) {
       if (!unneeded.includes(id)) this.#unneededSince.delete(id)
     }
     if (living <= fullMeshMax || unneeded.length === 0) return
-    const connected = [...wanted].filter((id) => this.#peers.has(id)).length
+    const connected = [...wanted].filter((id) => this.#world.peers.has(id)).length
     let nextMs = releaseMs
     for (const id of unneeded) {
       const since = this.#unneededSince.get(id) ?? now
@@ -210,15 +206,15 @@ export class Overlay {
    * the only way for it to find out.
    */
   #isUnneeded(node: NodeId): boolean {
-    const record = this.#records.record(node)
-    const { watched, sites } = this.#liveness
+    const record = this.#world.records.record(node)
+    const { watched, sites } = this.#world.liveness
     // The side that can dial knows whether it needs the connection.
     if (!sites.canDial(node)) return false
-    if (!record || watched.span.has(node) || this.#liveness.of(node) !== 'alive') return false
+    if (!record || watched.span.has(node) || this.#world.liveness.of(node) !== 'alive') return false
     // A node watches the next one in the ring after those that it misses, which may be this node.
     const misses = new Set(record.observed.map((each) => each.node))
     if (misses.size === 0) return true
-    const span = spanOf(node, this.#records.members, (each) => !misses.has(each))
+    const span = spanOf(node, this.#world.records.members, (each) => !misses.has(each))
     return !span.has(this.#context.config.self)
   }
 }

@@ -6,8 +6,13 @@ import type { Uplink } from '../kernel/uplink.ts'
 import type { OwnRecord, RecordContents } from '../records/own-record.ts'
 import type { OwnStore } from '../records/own-state.ts'
 import { fullMeshMax } from '../records/peers.ts'
-import type { Body, Entry, NodeRecord } from '../records/record.ts'
-import { recordLimits, tombstoneOf } from '../records/record.ts'
+import {
+  type Body,
+  type Entry,
+  type NodeRecord,
+  recordLimits,
+  tombstoneOf,
+} from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'

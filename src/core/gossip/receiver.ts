@@ -12,12 +12,16 @@ import { isSubnet } from '../ip/pool.ts'
 import type { Endings } from '../liveness/endings.ts'
 import type { LivenessJudge } from '../liveness/liveness.ts'
 import { isDown } from '../liveness/observations.ts'
-import type { Peers } from '../records/peers.ts'
-import { fullMeshMax } from '../records/peers.ts'
-import type { Entry, NodeId, NodeRecord } from '../records/record.ts'
-import { compareVersions, isRenamed, recordIn } from '../records/record.ts'
-import type { RecordChange } from '../records/record-map.ts'
-import { type RecordMap, supersedes } from '../records/record-map.ts'
+import { fullMeshMax, type Peers } from '../records/peers.ts'
+import {
+  compareVersions,
+  type Entry,
+  isRenamed,
+  type NodeId,
+  type NodeRecord,
+  recordIn,
+} from '../records/record.ts'
+import { type RecordChange, type RecordMap, supersedes } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Carried } from '../sync-message.ts'
 import type { Farewell } from './farewell.ts'

@@ -5,8 +5,12 @@ import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Host } from '../kernel/networks.ts'
 import type { BridgeState, ResourceOutcome } from '../kernel/resources.ts'
-import type { BridgeAnswers, KernelChange, LinkAddress } from '../kernel/route.ts'
-import { noAnswers } from '../kernel/route.ts'
+import {
+  type BridgeAnswers,
+  type KernelChange,
+  type LinkAddress,
+  noAnswers,
+} from '../kernel/route.ts'
 import type { Problem } from '../note.ts'
 import type { OwnStore } from '../records/own-state.ts'
 import { recordIn } from '../records/record.ts'
@@ -36,10 +40,7 @@ export class Bridge implements Resource<BridgeState> {
   /** The subnets that are being searched for containers. The search needs their gateways. */
   searched: readonly Prefix[] = []
   readonly #context: Context
-  readonly #store: OwnStore
-  readonly #host: Host
-  readonly #recheck: Timer
-  readonly #isHeld: () => boolean
+  readonly #world: BridgeWorld
   #wanted: readonly LinkAddress[] = []
   #answers = noAnswers
   /** The addresses that the bridge answers for. Undefined if that is unknown. */
@@ -49,14 +50,11 @@ export class Bridge implements Resource<BridgeState> {
   /** Ports that another program removed from the bridge, by interface index. */
   readonly #strays = new Map<number, { readonly name: string; readonly dueAt: Millis }>()
 
-  constructor(context: Context, { store, host, recheck, isHeld }: BridgeWorld) {
-    const { gateways, entry } = store.stored
+  constructor(context: Context, world: BridgeWorld) {
+    const { gateways, entry } = world.store.stored
     const { kept = [], awarded = [] } = recordIn(entry) ?? {}
     this.#context = context
-    this.#store = store
-    this.#host = host
-    this.#recheck = recheck
-    this.#isHeld = isHeld
+    this.#world = world
     this.gateways = gateways
     this.#answered = kept.length + awarded.length > 0 ? undefined : noAnswers
   }
@@ -91,12 +89,12 @@ export class Bridge implements Resource<BridgeState> {
   }
 
   desired(): BridgeState | 'undecided' {
-    if (this.#isHeld()) return 'undecided'
+    if (this.#world.isHeld()) return 'undecided'
     if (!this.searched.every((subnet) => isAmong(this.#wanted, this.#gatewayOf(subnet))))
       return 'undecided'
     const { now, config } = this.#context
     for (const { dueAt } of this.#strays.values()) {
-      if (dueAt > now) this.#recheck.dueBy(dueAt)
+      if (dueAt > now) this.#world.recheck.dueBy(dueAt)
     }
     return {
       name: config.bridge,
@@ -108,14 +106,14 @@ export class Bridge implements Resource<BridgeState> {
   }
 
   isInKernel({ name, addresses, former, answers: { arp, neighbours } }: BridgeState): boolean {
-    const link = this.#host.linkNamed(name)
+    const link = this.#world.host.linkNamed(name)
     if (addresses.length > 0 && (!link?.up || link.ifindex !== this.#taken)) return false
     if (name && !isEqual({ arp, neighbours }, this.#answered)) return false
     if ([...this.#strays.values()].some(({ dueAt }) => dueAt <= this.#context.now)) return false
     const wanted = addresses.map((each) => ({ ...each, link: name }))
     let found = 0
-    for (const { ifindex, address, length, owned } of this.#host.addresses()) {
-      const held = { link: this.#host.nameOf(ifindex), address, length }
+    for (const { ifindex, address, length, owned } of this.#world.host.addresses()) {
+      const held = { link: this.#world.host.nameOf(ifindex), address, length }
       if (isAmong(wanted, held)) found += 1
       else if ((owned && ifindex === link?.ifindex) || isAmong(former, held)) return false
     }
@@ -126,7 +124,7 @@ export class Bridge implements Resource<BridgeState> {
     if (error) return
     const { name, former, answers, strays = [] } = state
     this.#answered = { arp: answers.arp, neighbours: answers.neighbours }
-    this.#taken = this.#host.linkNamed(name)?.ifindex ?? 0
+    this.#taken = this.#world.host.linkNamed(name)?.ifindex ?? 0
     const ports = strays.flatMap((ifindex) => this.#strays.get(ifindex)?.name ?? [])
     for (const ifindex of strays) this.#strays.delete(ifindex)
     const stays = (held: LinkAddress) => !isAmong(former, held) || isAmong(this.#wanted, held)
@@ -148,7 +146,7 @@ export class Bridge implements Resource<BridgeState> {
 
   #remember(gateways: readonly LinkAddress[]): void {
     this.gateways = gateways
-    this.#store.changed()
+    this.#world.store.changed()
   }
 }
 

@@ -1,10 +1,8 @@
 /** The resource for the rules that drop plaintext. Routes vanish with the WireGuard device, but these rules stay. */
 
 import { gatewayOf } from '../ip/pool.ts'
-import type { Prefix } from '../ip/prefix.ts'
-import { contains, outermost } from '../ip/prefix.ts'
-import type { KillSwitch } from '../kernel/tables/kill-switch.ts'
-import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
+import { contains, outermost, type Prefix } from '../ip/prefix.ts'
+import { type KillSwitch, killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import { endpointsOf, holdsEndpoint } from '../paths/candidates.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areApart } from '../records/sites.ts'

@@ -1,11 +1,9 @@
 /** Tells whether this host's own rules and devices are ready for the probes of a candidate. */
 
-import type { Prefix } from '../ip/prefix.ts'
-import { contains } from '../ip/prefix.ts'
+import { contains, type Prefix } from '../ip/prefix.ts'
 import { guardTable } from '../kernel/tables/guard.ts'
 import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
-import type { Candidate } from '../paths/candidates.ts'
-import { isEncrypted } from '../paths/candidates.ts'
+import { type Candidate, isEncrypted } from '../paths/candidates.ts'
 import type { Path } from '../paths/path.ts'
 import type { Paths } from '../paths/paths.ts'
 import type { Reconciler } from './reconciler.ts'

@@ -1,8 +1,7 @@
 /** Determines the state of each wanted route, for the operator. */
 
 import type { Prefix } from '../ip/prefix.ts'
-import type { Failure } from '../kernel/kernel-routes.ts'
-import { sameTarget, type Wanted } from '../kernel/kernel-routes.ts'
+import { type Failure, sameTarget, type Wanted } from '../kernel/kernel-routes.ts'
 import type { KernelRoute, RouteKey } from '../kernel/route.ts'
 import type { Problem } from '../note.ts'
 import type { OffLink, PathView } from '../paths/findings.ts'

@@ -1,3 +1,5 @@
+/** Compares changed routes with the kernel's, and finds the writes that make them equal. */
+
 import type { Prefix } from '../ip/prefix.ts'
 import {
   type KernelRoutes,

@@ -2,8 +2,7 @@
 
 import type { Cluster } from '../claims/cluster.ts'
 import type { CoreConfig } from '../config.ts'
-import type { Address } from '../ip/address.ts'
-import { address } from '../ip/address.ts'
+import { type Address, address } from '../ip/address.ts'
 import { gatewayOf, isSubnet } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { KernelRoutes, sameTarget } from '../kernel/kernel-routes.ts'

@@ -8,8 +8,7 @@ import { trialAddressOf } from '../paths/path.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { FirewallWorld } from './firewall.ts'
-import type { Resource } from './reconciler.ts'
-import { isObserved } from './reconciler.ts'
+import { isObserved, type Resource } from './reconciler.ts'
 
 /** How long the device stays unused, so that a flapping host does not make it come and go. */
 const lingerMs = 5_000

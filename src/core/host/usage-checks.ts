@@ -1,7 +1,6 @@
 /** Asks the kernel whether it uses the routes that it has. */
 
-import type { Address } from '../ip/address.ts'
-import { address } from '../ip/address.ts'
+import { type Address, address } from '../ip/address.ts'
 import { contains, hostPrefix, type Prefix } from '../ip/prefix.ts'
 import { type KernelRoutes, keyText } from '../kernel/kernel-routes.ts'
 import type { Host, LocalNetworks } from '../kernel/networks.ts'

@@ -1,14 +1,18 @@
 /** This host's links, addresses and networks as the kernel reported them. */
 
 import type { CoreConfig } from '../config.ts'
-import type { Address } from '../ip/address.ts'
-import { isLinkLocal } from '../ip/address.ts'
+import { type Address, isLinkLocal } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, holds, hostPrefix, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { FibView } from './kernel-routes.ts'
-import type { KernelDump } from './route.ts'
-import { type HostAddress, type Link, mainTable, type RouteTarget } from './route.ts'
+import {
+  type HostAddress,
+  type KernelDump,
+  type Link,
+  mainTable,
+  type RouteTarget,
+} from './route.ts'
 import { routeText } from './route-text.ts'
 
 export class Host {

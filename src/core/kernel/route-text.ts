@@ -1,8 +1,7 @@
 /** Writes a route as `ip route` prints it. */
 
 import { unreachable } from '../step/invariant.ts'
-import type { KernelRoute, RouteTarget } from './route.ts'
-import { tunnelTtl } from './route.ts'
+import { type KernelRoute, type RouteTarget, tunnelTtl } from './route.ts'
 
 export function routeText(
   { prefix, target, metric, otherTable }: KernelRoute,

@@ -5,10 +5,17 @@
  */
 
 import type { Trust } from '../admission/trust.ts'
-import type { Peers } from '../records/peers.ts'
-import { fullMeshMax } from '../records/peers.ts'
-import type { Entry, NodeId, NodeRecord, Tombstone } from '../records/record.ts'
-import { compareVersions, isRecord, recordLimits, tombstoneOf } from '../records/record.ts'
+import { fullMeshMax, type Peers } from '../records/peers.ts'
+import {
+  compareVersions,
+  type Entry,
+  isRecord,
+  type NodeId,
+  type NodeRecord,
+  recordLimits,
+  type Tombstone,
+  tombstoneOf,
+} from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import { placeOf, type RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'

@@ -4,24 +4,28 @@
  */
 
 import { addressesIn } from '../ip/address-list.ts'
-import type { Prefix } from '../ip/prefix.ts'
-import { hostPrefix } from '../ip/prefix.ts'
+import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { Peers } from '../records/peers.ts'
-import type { NodeId, NodeRecord, Observed } from '../records/record.ts'
-import { dialAddresses, hasMoved, multiaddrOf, portOf, recordIn } from '../records/record.ts'
+import {
+  dialAddresses,
+  hasMoved,
+  multiaddrOf,
+  type NodeId,
+  type NodeRecord,
+  type Observed,
+  portOf,
+  recordIn,
+} from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import { Sites } from '../records/sites.ts'
-import type { Backoff } from '../step/backoff.ts'
-import { backoffMs } from '../step/backoff.ts'
+import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { Liveness } from './observations.ts'
-import { isDown, isGone, Observations } from './observations.ts'
-import type { ProbeAnswer } from './watch.ts'
-import { Watch } from './watch.ts'
+import { isDown, isGone, type Liveness, Observations } from './observations.ts'
+import { type ProbeAnswer, Watch } from './watch.ts'
 
 /** A deadline this late means that the process was not running. */
 const pauseMs = 1_000

@@ -3,8 +3,7 @@
 import { type Failing, type NodeId, type Observed, recordLimits } from '../records/record.ts'
 import { spanOf } from '../records/ring.ts'
 import type { Sites } from '../records/sites.ts'
-import type { Backoff } from '../step/backoff.ts'
-import { backoffMs, dialBackoff } from '../step/backoff.ts'
+import { type Backoff, backoffMs, dialBackoff } from '../step/backoff.ts'
 import type { Millis, Rng } from '../step/rng.ts'
 
 export type ProbeAnswer =

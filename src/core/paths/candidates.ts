@@ -1,9 +1,7 @@
 /** Lists the possible paths between two hosts, best first. Both hosts come to the same order and the same ids. */
 
-import type { Address, Family } from '../ip/address.ts'
-import { compareAddresses, isAmong, isLinkLocal } from '../ip/address.ts'
-import type { Prefix } from '../ip/prefix.ts'
-import { holds } from '../ip/prefix.ts'
+import { type Address, compareAddresses, type Family, isAmong, isLinkLocal } from '../ip/address.ts'
+import { holds, type Prefix } from '../ip/prefix.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
 import type { NodeId, Underlay } from '../records/record.ts'
 import { areApart } from '../records/sites.ts'

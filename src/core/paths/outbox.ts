@@ -2,10 +2,8 @@
 
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
-import type { Peers } from '../records/peers.ts'
-import { fullMeshMax } from '../records/peers.ts'
-import type { NodeId } from '../records/record.ts'
-import { dialAddresses } from '../records/record.ts'
+import { fullMeshMax, type Peers } from '../records/peers.ts'
+import { dialAddresses, type NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Sites } from '../records/sites.ts'
 import type { Context } from '../step/context.ts'

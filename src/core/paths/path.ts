@@ -1,16 +1,13 @@
 /** The path to one remote host for one address family: its candidates, the choice, and what probes showed. */
 
-import type { Address, Family } from '../ip/address.ts'
-import { address } from '../ip/address.ts'
+import { type Address, address, type Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
-import type { Prefix } from '../ip/prefix.ts'
-import { hostPrefix } from '../ip/prefix.ts'
+import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import type { WrapReason } from '../kernel/route.ts'
 import type { NodeId, NodeRecord } from '../records/record.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
-import type { Candidate } from './candidates.ts'
-import { mtuMin } from './candidates.ts'
+import { type Candidate, mtuMin } from './candidates.ts'
 import type { EncryptionLack, Nat, TunnelLack } from './findings.ts'
 import type { Silence } from './probe.ts'
 

@@ -2,15 +2,13 @@
 
 import type { Address, Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
-import type { Prefix } from '../ip/prefix.ts'
-import { holds, hostPrefix, outermost } from '../ip/prefix.ts'
+import { holds, hostPrefix, outermost, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { Host } from '../kernel/networks.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
 import type { TunnelGuard } from '../kernel/tables/guard.ts'
 import type { Peers } from '../records/peers.ts'
-import type { NodeId, NodeRecord, Underlay } from '../records/record.ts'
-import { isSamePlace } from '../records/record.ts'
+import { isSamePlace, type NodeId, type NodeRecord, type Underlay } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import {

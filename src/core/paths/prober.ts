@@ -1,3 +1,5 @@
+/** Starts the tests of paths that are due, and moves the running ones on. */
+
 import type { ProbeAnswer } from '../liveness/watch.ts'
 import { fullMeshMax } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'

@@ -6,8 +6,8 @@ import type { RouteTarget, WrapReason } from '../kernel/route.ts'
 import type { Peers } from '../records/peers.ts'
 import type { NodeId, Underlay } from '../records/record.ts'
 import { areApart } from '../records/sites.ts'
-import type { Candidate } from './candidates.ts'
 import {
+  type Candidate,
   directCandidate,
   encryptedCandidates,
   isEncrypted,

@@ -1,8 +1,7 @@
 /** Decides which path to test next. While nothing changes, the rate is the same in a cluster of any size. */
 
 import type { Peers } from '../records/peers.ts'
-import type { Backoff } from '../step/backoff.ts'
-import { backoffMs } from '../step/backoff.ts'
+import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Path } from './path.ts'

@@ -7,15 +7,17 @@ import { comparePrefixes, type Prefix } from '../ip/prefix.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
-import type { NatPlace, Underlay, WireguardOffer } from './record.ts'
 import {
   type Body,
   type Entry,
   multiaddrOf,
+  type NatPlace,
   type NodeRecord,
   recordIn,
   recordLimits,
   type TunnelOffer,
+  type Underlay,
+  type WireguardOffer,
 } from './record.ts'
 
 /** How many incarnations are reserved on the disk, so that this node can refute reports while the disk hangs. */

@@ -1,7 +1,6 @@
 /** The connected nodes, and the latest digest of each. */
 
-import type { Address } from '../ip/address.ts'
-import { isAmong, isLinkLocal, isUnroutable, parseAddress } from '../ip/address.ts'
+import { type Address, isAmong, isLinkLocal, isUnroutable, parseAddress } from '../ip/address.ts'
 import type { Millis } from '../step/rng.ts'
 import { type NodeId, type NodeRecord, portOf } from './record.ts'
 

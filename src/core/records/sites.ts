@@ -1,9 +1,7 @@
 /** Derives from the records which hosts can dial each other. A host is hidden if it is behind NAT, otherwise open. */
 
-import type { Address } from '../ip/address.ts'
-import { compareAddresses, isAmong, isLinkLocal, isPrivate } from '../ip/address.ts'
-import type { NodeId, NodeRecord } from './record.ts'
-import { isSameSite } from './record.ts'
+import { type Address, compareAddresses, isAmong, isLinkLocal, isPrivate } from '../ip/address.ts'
+import { isSameSite, type NodeId, type NodeRecord } from './record.ts'
 import type { RecordMap } from './record-map.ts'
 
 type Place = Pick<NodeRecord, 'nextHops' | 'paths' | 'nat'>

@@ -77,27 +77,27 @@ export class CallHandler {
   }
 
   /** If there is no answer, the plugin behaves as without an agent. */
-  async serve(body: Uint8Array, caller: Caller): Promise<void> {
+  async serve(body: Uint8Array, caller: Caller): Promise<unknown> {
     const call = parseCall(body)
     if (!call) return
     const request = parseRequest(call)
-    if (request instanceof Failure) return this.#say(caller, failed(request, call))
+    if (request instanceof Failure) return caller.answer(failed(request, call))
     switch (request.type) {
       case 'add':
         return this.#add(request, call, caller)
       case 'dns': {
         const ours = this.#host.dns?.settingsFor(this.#held(request.attachment))
-        return this.#say(caller, { exitCode: 0, text: withDnsText(request.result, ours) })
+        return caller.answer({ exitCode: 0, text: withDnsText(request.result, ours) })
       }
       case 'del':
         return this.#del(request, call, caller)
       case 'check':
-        return this.#say(caller, this.#check(request, call))
+        return caller.answer(this.#check(request, call))
       case 'gc':
         await this.#gc(request, callTimeOf(call))
-        return this.#say(caller, done)
+        return caller.answer(done)
       case 'status':
-        return this.#say(caller, answerOf(this.#statusFailure(), call))
+        return caller.answer(answerOf(this.#statusFailure(), call))
       default:
         return unreachable(request)
     }
@@ -113,7 +113,7 @@ export class CallHandler {
     return new Failure('unavailable', found.reason)
   }
 
-  async #add(request: AddRequest, call: Call, caller: Caller): Promise<void> {
+  async #add(request: AddRequest, call: Call, caller: Caller): Promise<unknown> {
     const key = attachmentKey(request.attachment)
     const mine: Adding = {
       uptimeMs: callTimeOf(call).uptimeMs,
@@ -126,9 +126,11 @@ export class CallHandler {
     try {
       // A stored DEL of this container must be executed before its ADD, as the runtime intended.
       const waiting = await this.#queue.drain()
-      if (waiting.has(key)) return await this.#say(caller, failed(unfinished, call))
+      if (waiting.has(key)) return await caller.answer(failed(unfinished, call))
       mine.isReady = true
-      await this.#turns.take(key, () => this.#addInTurn(request, call, { caller, mine, key }))
+      return await this.#turns.take(key, () =>
+        this.#addInTurn(request, call, { caller, mine, key }),
+      )
     } finally {
       all.delete(mine)
       if (all.size === 0) this.#adding.delete(key)
@@ -193,7 +195,7 @@ export class CallHandler {
       return this.#end(request)
     })
     // Without an answer the plugin stores the DEL for later, so a full disk here does not block the container.
-    if (isReleased) await this.#say(caller, done)
+    if (isReleased) await caller.answer(done)
   }
 
   /** Executes a stored DEL. Resolves with the attachment's key if it must be tried again later. */
@@ -288,10 +290,6 @@ export class CallHandler {
       address: undefined,
     })
     return ok
-  }
-
-  async #say(caller: Caller, answer: Answer): Promise<void> {
-    await caller.answer(answer)
   }
 }
 

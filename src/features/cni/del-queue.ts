@@ -3,14 +3,14 @@
 import { readdirSync, statSync } from 'node:fs'
 import { readdir, readFile, rename, stat, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
+import { sharedRun } from '../../ports/shared-run.ts'
 import { unlessAbsent } from '../../ports/thrown.ts'
 import { callBytesMax } from './wire/call.ts'
 
 export class DelQueue {
   readonly #directory: string
   readonly #execute: (body: Buffer) => Promise<string | undefined>
-  #next: Promise<ReadonlySet<string>> | undefined
-  #running: Promise<unknown> = Promise.resolve()
+  readonly #executeAll = sharedRun(() => this.#all())
 
   /** `execute` resolves with a key if the DEL must be tried again later. */
   constructor(directory: string, execute: (body: Buffer) => Promise<string | undefined>) {
@@ -26,15 +26,7 @@ export class DelQueue {
     // The usual case, checked synchronously because that is faster. A file stays until its DEL is done.
     if (isEmpty(this.#directory)) return nothing
     // A caller that comes during a read may know of newer files, so it waits for another one.
-    this.#next ??= this.#running.then(() => this.#begin())
-    return this.#next
-  }
-
-  #begin(): Promise<ReadonlySet<string>> {
-    this.#next = undefined
-    const attempt = this.#all()
-    this.#running = Promise.allSettled([attempt])
-    return attempt
+    return this.#executeAll()
   }
 
   async #all(): Promise<ReadonlySet<string>> {

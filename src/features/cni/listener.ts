@@ -1,9 +1,10 @@
 /** Opens the socket for the CNI plugin, and reports and retries failures. */
 
 import { rm } from 'node:fs/promises'
-import { createServer, type Server, type Socket } from 'node:net'
+import { createServer, type Server } from 'node:net'
 import { uptime } from 'node:os'
 import { dirname, join } from 'node:path'
+import { gracefully } from '../../adapters/api/socket.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { repeat } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
@@ -27,7 +28,6 @@ export async function listenForCni(
   const { listen, queue, operator, containers, dns, clock, tell } = options
   const now = hostClock(options.bootId, options.wallMs)
   const handler = new CallHandler({ operator, containers, dns, clock, now, directory: queue })
-  const callers = new Set<Caller>()
   const report = problemReporter(tell, { code: 'door-shut', subject: 'CNI' })
 
   const serve = async (caller: Caller): Promise<void> => {
@@ -39,17 +39,11 @@ export async function listenForCni(
     }
     caller.end()
   }
-  const server = createServer((socket: Socket) => {
-    const caller = new Caller(socket)
-    callers.add(caller)
-    socket.once('close', () => callers.delete(caller))
-    void serve(caller)
-  })
+  const server = createServer((socket) => void serve(new Caller(socket)))
+  const { close } = gracefully(server, clock)
   // Further connections are refused, which looks to the plugin as if there were no agent.
   server.maxConnections = callersMax
 
-  // After `listen` has succeeded, errors concern single callers.
-  server.on('error', () => {})
   const attending = repeat(clock, async () => {
     try {
       // Stored calls come first, before new ones can arrive.
@@ -65,20 +59,10 @@ export async function listenForCni(
   })
   await attending.first
 
-  return {
-    close: async () => {
-      const end = clock.schedule(clock.now() + graceMs, () => {
-        for (const caller of callers) caller.end()
-      })
-      await attending.stop()
-      await new Promise<void>((resolve) => server.close(() => resolve()))
-      end()
-    },
-  }
+  return { close: () => attending.stop().then(close) }
 }
 
 const callersMax = 1_024
-const graceMs = 500
 const attendMs = 30_000
 
 export const hostClock =

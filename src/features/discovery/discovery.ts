@@ -1,7 +1,6 @@
 /** Implements `Discovery` by multicast DNS. Asks less and less often and remembers who answered. */
 
-import type { Backoff } from '../../core/step/backoff.ts'
-import { backoffMs } from '../../core/step/backoff.ts'
+import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Discovery, DiscoveryEvent, DiscoveryOptions } from '../../ports/discovery.ts'
 import { isLinkLocalText, type MulticastLink, multicastLinkOn } from './link.ts'

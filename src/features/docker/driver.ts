@@ -1,5 +1,7 @@
 /** Implements Docker's remote IPAM protocol. Requests from Docker are checked like any other input. */
 
+import { asObject } from '../../config/files/foreign-json.ts'
+import { parseJson } from '../../config/files/json.ts'
 import type { Attachment, Lease, LeaseRequest } from '../../core/addresses/lease.ts'
 import { namingOf } from '../../core/addresses/naming.ts'
 import type { CommandResult } from '../../core/effect.ts'
@@ -250,12 +252,9 @@ export type Body = ReadonlyMap<string, unknown>
 /** An empty text counts as an empty body. Throws Refused. */
 export function parseBody(text: string): Body {
   if (text.trim() === '') return new Map()
-  try {
-    return objectOf(JSON.parse(text), 'the request')
-  } catch (thrown) {
-    if (thrown instanceof Refused) throw thrown
-    throw new Refused('the request is no JSON')
-  }
+  const parsed = parseJson(text)
+  if ('faultAt' in parsed) throw new Refused('the request is no JSON')
+  return objectOf(parsed.value, 'the request')
 }
 
 /** Returns an empty text if the field is missing. Throws Refused. */
@@ -275,8 +274,7 @@ export function objectIn(body: Body, name: string): Body {
 const textLengthMax = 256
 
 function objectOf(value: unknown, name: string): Body {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-    throw new Refused(`${name} is no JSON object`)
-  }
-  return new Map(Object.entries(value))
+  const object = asObject(value)
+  if (!object) throw new Refused(`${name} is no JSON object`)
+  return new Map(Object.entries(object))
 }

@@ -1,6 +1,7 @@
 /** Opens the socket for Docker's IPAM plugin (JSON over HTTP), and reports and retries failures. */
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
+import { gracefully } from '../../adapters/api/socket.ts'
 import type { ProblemReport } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
 import type { Listener } from '../../ports/listener.ts'
@@ -60,22 +61,13 @@ export async function servePlugin(options: {
   // dockerd keeps its connections, and cannot repeat a request that it sends just as one is closed.
   server.keepAliveTimeout = 0
   server.maxConnections = connectionsMax
+  const listener = gracefully(server, clock)
   await listen(server)
-  // After `listen` has succeeded, errors concern single callers.
-  server.on('error', () => {})
-  return {
-    close: async () => {
-      const closed = new Promise<void>((resolve) => server.close(() => resolve()))
-      const cancel = clock.schedule(clock.now() + graceMs, () => server.closeAllConnections())
-      await closed
-      cancel()
-    },
-  }
+  return listener
 }
 
 const connectionsMax = 64
 const requestMsMax = 10_000
-const graceMs = 500
 const bodyBytesMax = 65_536
 const contentType = 'application/vnd.docker.plugins.v1.1+json'
 
@@ -112,7 +104,5 @@ function answer(response: ServerResponse, status: number, body: object): void {
   response.writeHead(status, { 'content-type': contentType }).end(JSON.stringify(body))
 }
 
-const textOf = (thrown: unknown): string => {
-  if (thrown instanceof Refused) return thrown.message
-  return `internal error: ${reasonOf(thrown)}`
-}
+const textOf = (thrown: unknown): string =>
+  thrown instanceof Refused ? thrown.message : `internal error: ${reasonOf(thrown)}`

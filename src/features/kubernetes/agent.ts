@@ -3,7 +3,7 @@
 import { readFile } from 'node:fs/promises'
 import { servesAll } from '../../core/addresses/readiness.ts'
 import type { Family } from '../../core/ip/address.ts'
-import { type DaemonContext, type Running } from '../../daemon/hooks.ts'
+import type { DaemonContext, Running } from '../../daemon/hooks.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { codeOf } from '../../ports/thrown.ts'

@@ -1,10 +1,20 @@
 /** Metrics about the cluster: convergence, problems, nodes, claims and the pool. */
 
+import { digestWord } from '../../adapters/api/views.ts'
 import { poolUsage } from '../../core/claims/subnets.ts'
 import { subnetCount } from '../../core/ip/pool.ts'
 import type { ClaimView, NodeView } from '../../core/view.ts'
 import { describe } from '../../messages/catalogue.ts'
-import { all, counter, gauge, type Metric, type Sample, type Scrape, tally } from './metric.ts'
+import {
+  all,
+  counter,
+  gauge,
+  type Metric,
+  type Sample,
+  type Scrape,
+  samples,
+  tally,
+} from './metric.ts'
 
 export const families = ['ipv4', 'ipv6'] as const
 export const familyOf = (family: 4 | 6): 'ipv4' | 'ipv6' => (family === 4 ? 'ipv4' : 'ipv6')
@@ -16,6 +26,7 @@ const liveness = all<NodeView['liveness']>({
   'host-down': true,
   displaced: true,
 })
+const digests = ['equal', 'different', 'unknown']
 const claimStates = all<ClaimView['claim']['state']>({ tentative: true, confirmed: true })
 const standings = all<ClaimView['standing']>({ winner: true, yielding: true, fenced: true })
 const transitions = {
@@ -28,8 +39,6 @@ const transitions = {
   evicted: ({ notes }: Scrape) => notes.byCode.get('node-evicted') ?? 0,
 }
 
-const flag = (holds: boolean): number => (holds ? 1 : 0)
-
 export const clusterMetrics: readonly Metric[] = [
   gauge('starling_build_info', {
     labels: { version: 'the version of this agent' },
@@ -38,20 +47,20 @@ export const clusterMetrics: readonly Metric[] = [
   }),
   gauge('starling_ready', {
     help: 'Whether this node has once had its subnet and all routes since its start, as /readyz.',
-    read: ({ isReady }) => flag(isReady),
+    read: ({ isReady }) => Number(isReady),
   }),
   gauge('starling_converged', {
     help: 'Whether all three parts of convergence hold now.',
-    read: ({ convergence }) => flag(convergence.converged),
+    read: ({ convergence }) => Number(convergence.converged),
   }),
   gauge('starling_converged_parts', {
     labels: { part: ['claimed', 'digests', 'kernel', 'paths'] },
     help: 'Whether this node has its subnets, connected peers have its digest, its kernel has the wanted routes, and new paths are tested.',
     read: ({ convergence: { claimed, digestsEqual, kernelEqual, pathsTested } }) => [
-      { labels: { part: 'claimed' }, value: flag(claimed) },
-      { labels: { part: 'digests' }, value: flag(digestsEqual) },
-      { labels: { part: 'kernel' }, value: flag(kernelEqual) },
-      { labels: { part: 'paths' }, value: flag(pathsTested) },
+      { labels: { part: 'claimed' }, value: Number(claimed) },
+      { labels: { part: 'digests' }, value: Number(digestsEqual) },
+      { labels: { part: 'kernel' }, value: Number(kernelEqual) },
+      { labels: { part: 'paths' }, value: Number(pathsTested) },
     ],
   }),
   gauge('starling_converged_age_seconds', {
@@ -70,7 +79,7 @@ export const clusterMetrics: readonly Metric[] = [
   counter('starling_events_total', {
     labels: { code: 'an event of [codes.md](codes.md)' },
     help: 'Events since the start. There is no sample for those that never happened.',
-    read: ({ notes }) => [...notes.byCode].map(([code, value]) => ({ labels: { code }, value })),
+    read: ({ notes }) => samples('code', notes.byCode),
   }),
   gauge('starling_nodes', {
     labels: { liveness },
@@ -89,15 +98,11 @@ export const clusterMetrics: readonly Metric[] = [
       Object.entries(transitions).map(([to, count]) => ({ labels: { to }, value: count(scrape) })),
   }),
   gauge('starling_peers', {
-    labels: { digest: ['equal', 'different', 'unknown'] },
+    labels: { digest: digests },
     help: 'Connected nodes, by whether they have the digest of this node.',
     read: ({ nodes }) =>
-      tally(
-        'digest',
-        ['equal', 'different', 'unknown'],
-        nodes.filter(({ connected }) => connected),
-        ({ digestEqual }) =>
-          digestEqual === undefined ? 'unknown' : digestEqual ? 'equal' : 'different',
+      tally('digest', digests, nodes, (node) =>
+        node.connected ? digestWord(node.digestEqual) : undefined,
       ),
   }),
   gauge('starling_claims', {
@@ -106,8 +111,7 @@ export const clusterMetrics: readonly Metric[] = [
     read: ({ claims }) =>
       claimStates.flatMap((state) => {
         const found = claims.filter(({ claim }) => claim.state === state)
-        const counted = tally('standing', standings, found, ({ standing }) => standing)
-        return counted.map(({ labels, value }) => ({ labels: { state, ...labels }, value }))
+        return tally('standing', standings, found, ({ standing }) => standing, { state })
       }),
   }),
   gauge('starling_claim_conflicts', {

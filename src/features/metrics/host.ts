@@ -13,6 +13,7 @@ import {
   type NoteCode,
   type Sample,
   type Scrape,
+  samples,
   tally,
 } from './metric.ts'
 
@@ -59,32 +60,17 @@ export const hostMetrics: readonly Metric[] = [
     labels: { family: families },
     help: 'Routes that this node wants in its kernel.',
     read: ({ routes }) =>
-      tally(
-        'family',
-        families,
-        routes.filter(({ wanted }) => wanted),
-        familyOfRoute,
-      ),
+      tally('family', families, routes, (route) => route.wanted && familyOfRoute(route)),
   }),
   gauge('starling_tunnel_routes', {
     labels: { reason: wrapReasons },
     help: 'Routes whose packets go through a tunnel, by the reason that `starling routes` shows.',
-    read: ({ routes }) =>
-      wrapReasons.map((reason) => ({
-        labels: { reason },
-        value: routes.filter(({ wrapped }) => wrapped === reason).length,
-      })),
+    read: ({ routes }) => tally('reason', wrapReasons, routes, ({ wrapped }) => wrapped),
   }),
   gauge('starling_fib_routes', {
     labels: { family: families },
     help: 'Routes of this node that its kernel has.',
-    read: ({ routes }) =>
-      tally(
-        'family',
-        families,
-        routes.filter(({ kernel }) => kernel?.owned),
-        familyOfRoute,
-      ),
+    read: ({ routes }) => tally('family', families, routes.filter(isOwned), familyOfRoute),
   }),
   gauge('starling_routes', {
     labels: { state: routeStates },
@@ -94,10 +80,7 @@ export const hostMetrics: readonly Metric[] = [
   counter('starling_routes_written_total', {
     labels: { change: ['added', 'removed'] },
     help: 'Routes added to the kernel or removed from it.',
-    read: ({ notes: { added, removed } }) => [
-      { labels: { change: 'added' }, value: added },
-      { labels: { change: 'removed' }, value: removed },
-    ],
+    read: ({ notes: { added, removed } }) => samples('change', Object.entries({ added, removed })),
   }),
   histogram('starling_route_apply_duration_seconds', {
     help: 'How long each write of one or many routes took.',
@@ -139,8 +122,7 @@ export const hostMetrics: readonly Metric[] = [
       const leases = ipam.leases()
       return families.flatMap((family) => {
         const found = leases.filter(({ address }) => familyOf(address.family) === family)
-        const counted = tally('door', doors, found, ({ attachment }) => attachment.door)
-        return counted.map(({ labels, value }) => ({ labels: { family, ...labels }, value }))
+        return tally('door', doors, found, ({ attachment }) => attachment.door, { family })
       })
     },
   }),
@@ -157,6 +139,8 @@ export const hostMetrics: readonly Metric[] = [
     read: ({ ipam }) => ipam.reusedEarly,
   }),
 ]
+
+const isOwned = ({ kernel }: RouteView) => kernel?.owned
 
 const familyOfRoute = ({ prefix }: RouteView) => familyOf(prefix.family)
 

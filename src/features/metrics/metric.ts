@@ -58,16 +58,21 @@ export const histogram = metricOf('histogram')
 export const all = <T extends string>(values: Readonly<Record<T, true>>): readonly T[] =>
   Object.keys(values) as T[]
 
-/** Counts the members of `found` for each value of `label`, including zeros. */
+/** One sample for each value of `label`. */
+export const samples = (label: string, values: Iterable<readonly [string, number]>): Sample[] =>
+  Array.from(values, ([key, value]) => ({ labels: { [label]: key }, value }))
+
+/** Counts the members of `found` for each value of `label`, including zeros. `others`: labels that all samples have. */
 export function tally<Value extends string, Thing>(
   label: string,
   values: readonly Value[],
   found: readonly Thing[],
-  of: (thing: Thing) => Value,
+  of: (thing: Thing) => Value | undefined,
+  others: Sample['labels'] = {},
 ): Sample[] {
   const groups = Map.groupBy(found, of)
   return values.map((value) => ({
-    labels: { [label]: value },
+    labels: { ...others, [label]: value },
     value: groups.get(value)?.length ?? 0,
   }))
 }

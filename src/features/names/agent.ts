@@ -3,7 +3,7 @@
 import { domain, nameserver } from '../../core/addresses/naming.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
-import { type DaemonContext, type Running } from '../../daemon/hooks.ts'
+import type { DaemonContext, Running } from '../../daemon/hooks.ts'
 import { repeat } from '../../ports/clock.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { codeOf } from '../../ports/thrown.ts'

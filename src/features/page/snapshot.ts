@@ -69,10 +69,8 @@ export async function followSnapshots({
   }
 }
 
-export const snapshotOf = (view: AgentView, host: HostSide): Snapshot => snapshotMaker()(view, host)
-
 /** Creates successive snapshots of one agent. Unchanged rows are the same objects as before. */
-function snapshotMaker(): (live: AgentView, host: HostSide) => Snapshot {
+export function snapshotMaker(): (live: AgentView, host: HostSide) => Snapshot {
   const nodes = new Rows<NodeView, api.PeerMessage>()
   const claims = new Rows<ClaimView, PlacedClaim>()
   const routes = new Rows<RouteView, api.RouteMessage>()

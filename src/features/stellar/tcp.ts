@@ -28,8 +28,6 @@ export function listenOnTcp({ host, port, tls }: TcpEndpoint): TcpOffer {
       const fault = unusable(thrown as Error, { host, port }, '--grpc-listen')
       throw new SocketError('socket-unusable', ...fault)
     }
-    // After `listen` has succeeded, errors concern single callers.
-    listener.on('error', () => {})
   }
   if (!tls) return { credentials: grpc.ServerCredentials.createInsecure(), listen }
   const pair = { cert_chain: read(tls.certificate), private_key: read(tls.key) }

@@ -74,7 +74,7 @@ describe('a waiting status', () => {
   test('is dropped when its caller goes away', async () => {
     agent.view = troubledView()
     const impatient = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
-    const { encodeRequest, decodeResponse } = operatorService().codec('Status')
+    const { encodeRequest, decodeResponse } = operatorService.codec('Status')
     const request = { wait: true, timeoutMs: 60_000 }
     const path = `/${serviceNames.operator}/Status`
     const call = impatient.makeUnaryRequest(path, encodeRequest, decodeResponse, request, () => {})

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { type AddressInfo, createServer } from 'node:net'
 import { suite, test } from 'node:test'
-import { ListenError } from '../../../src/adapters/libp2p/node.ts'
 import type { ProblemReport } from '../../../src/core/event.ts'
 import { describe } from '../../../src/messages/catalogue.ts'
+import { CodedError } from '../../../src/ports/thrown.ts'
 import { freePort } from '../free-port.ts'
 import { ascendingKeys, keysOf, node, TestNode } from './cluster.ts'
 
@@ -165,7 +165,7 @@ suite('troubles', { concurrency: 8 }, () => {
     assert.ok(taken && typeof taken === 'object')
     const made = new TestNode(keysOf(0), taken.port)
     await assert.rejects(made.start(), (error) => {
-      assert.ok(error instanceof ListenError)
+      assert.ok(error instanceof CodedError)
       assert.equal(error.code, 'listen-failed')
       assert.match(error.message, new RegExp(`127\\.0\\.0\\.1, port ${taken.port}.*taken`))
       return true

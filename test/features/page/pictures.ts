@@ -12,7 +12,7 @@ import type { Liveness } from '../../../src/core/liveness/observations.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { AgentView, RouteView } from '../../../src/core/view.ts'
 import { openPage } from '../../../src/features/page/server.ts'
-import { snapshotOf } from '../../../src/features/page/snapshot.ts'
+import { snapshotMaker } from '../../../src/features/page/snapshot.ts'
 import { clusterView, defaultPool, idOf } from '../../cli/cluster-view.ts'
 import { addressOf, namesView, realClock } from '../../cli/fake-agent.ts'
 import { launchBrowser } from './browser.ts'
@@ -72,7 +72,7 @@ function troubled(view: AgentView): AgentView {
 async function show(view: AgentView, refresh: () => Promise<void>): Promise<void> {
   const page = await openPage({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
-    follow: () => () => snapshotOf(view, { links, inabilities: [] }),
+    follow: () => () => snapshotMaker()(view, { links, inabilities: [] }),
     event: ({ note, timeMs }) => eventMessage(note, timeMs, 0),
     recent: () => notes.map((note) => ({ note, timeMs: Date.now() })),
     watch: () => () => undefined,

@@ -6,7 +6,7 @@ import { after, before, describe, test } from 'node:test'
 import { gunzipSync } from 'node:zlib'
 import { explainPrefix } from '../../../src/adapters/api/explain-node.ts'
 import { openPage, type PageOptions } from '../../../src/features/page/server.ts'
-import { snapshotOf } from '../../../src/features/page/snapshot.ts'
+import { snapshotMaker } from '../../../src/features/page/snapshot.ts'
 import { viewersMax } from '../../../src/features/page/viewers.ts'
 import type { Listener } from '../../../src/ports/listener.ts'
 import { freePort } from '../../adapters/free-port.ts'
@@ -27,7 +27,7 @@ after(() => page.close())
 
 const optionsAt = (at: number): PageOptions => ({
   endpoint: { host: '127.0.0.1', port: at, names: [], tls: undefined },
-  follow: () => () => snapshotOf(view, { links: new Map(), inabilities: [] }),
+  follow: () => () => snapshotMaker()(view, { links: new Map(), inabilities: [] }),
   event: ({ note: { code } }) => ({ code }),
   recent: () => [],
   watch: () => () => undefined,

@@ -17,7 +17,7 @@ import {
   wholeSnapshot,
 } from '../../../src/features/page/changes.ts'
 import { placeIn, poolMessage } from '../../../src/features/page/pool-map.ts'
-import { snapshotOf } from '../../../src/features/page/snapshot.ts'
+import { snapshotMaker } from '../../../src/features/page/snapshot.ts'
 import { verdictOf } from '../../../src/messages/status/verdict.ts'
 import { clusterView, defaultPool } from '../../cli/cluster-view.ts'
 import { addressOf, namesView, nodeB, prefixOf } from '../../cli/fake-agent.ts'
@@ -25,7 +25,7 @@ import { addressOf, namesView, nodeB, prefixOf } from '../../cli/fake-agent.ts'
 type View = ReturnType<typeof clusterView>
 
 const textOf = (view: View) =>
-  snapshotText(snapshotOf(view, { links: new Map([[1, 'eth0']]), inabilities: [] }))
+  snapshotText(snapshotMaker()(view, { links: new Map([[1, 'eth0']]), inabilities: [] }))
 const parsed = (json: string | undefined): Change => JSON.parse(json ?? '{}') as Change
 const pageOf = (view: View): Shown => changed(nothing, parsed(wholeSnapshot(textOf(view))))
 /** The cells of the first pool. */

@@ -10,8 +10,12 @@ import { parsePrefix } from '../../../core/ip/prefix.ts'
 import type { DevicePeer, PeerChange } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { codeOf } from '../../../ports/thrown.ts'
 import { errorName } from '../socket.ts'
-import type { DeviceContents, DeviceSettings, WireguardControl } from './control.ts'
-import { endpointText } from './control.ts'
+import {
+  type DeviceContents,
+  type DeviceSettings,
+  endpointText,
+  type WireguardControl,
+} from './control.ts'
 
 const patienceMs = 10_000
 

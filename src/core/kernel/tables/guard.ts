@@ -2,10 +2,15 @@
 
 import { type Address, bitsOf } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
-import type { Table, TableChain, TableContents } from './table.ts'
-import { families, ip, isNameable } from './table.ts'
-import type { Translation } from './translation.ts'
-import { translationChains, translationSets } from './translation.ts'
+import {
+  families,
+  ip,
+  isNameable,
+  type Table,
+  type TableChain,
+  type TableContents,
+} from './table.ts'
+import { type Translation, translationChains, translationSets } from './translation.ts'
 
 /** Only packets from these senders, and only from the sender's own prefix, are unwrapped at the port. */
 export interface TunnelGuard extends Translation {

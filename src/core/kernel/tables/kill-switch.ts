@@ -1,10 +1,8 @@
 /** The table that drops the cluster's packets if they would leave or arrive in plaintext. */
 
 import type { Prefix } from '../../ip/prefix.ts'
-import type { Table, TableContents } from './table.ts'
-import { families, ip, prefixSets } from './table.ts'
-import type { Translation } from './translation.ts'
-import { translationChains, translationSets } from './translation.ts'
+import { families, ip, prefixSets, type Table, type TableContents } from './table.ts'
+import { type Translation, translationChains, translationSets } from './translation.ts'
 
 /** Packets from and to `covered` pass only through the device, and so do those from `hosts` to `sources`. */
 export interface KillSwitch extends Translation {

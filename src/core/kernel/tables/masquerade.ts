@@ -1,8 +1,7 @@
 /** The table that gives containers' packets the host's address when they leave the cluster. */
 
 import type { Prefix } from '../../ip/prefix.ts'
-import type { Table, TableContents } from './table.ts'
-import { prefixSets } from './table.ts'
+import { prefixSets, type Table, type TableContents } from './table.ts'
 
 /** Packets from `sources` leave with the host's address, unless they go to `inside`. */
 export interface Masquerade {

@@ -2,8 +2,7 @@
 
 import type { Address } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
-import type { TableChain, TableContents } from './table.ts'
-import { families, ip, prefixSets } from './table.ts'
+import { families, ip, prefixSets, type TableChain, type TableContents } from './table.ts'
 
 /** Replaces the sources for which the other end of a device would drop a packet or its reply. */
 export interface Translation {

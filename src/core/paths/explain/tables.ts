@@ -1,7 +1,6 @@
 /** Predicts what the agent's own firewall tables do with a packet. */
 
-import type { Address } from '../../ip/address.ts'
-import { isAmong } from '../../ip/address.ts'
+import { type Address, isAmong } from '../../ip/address.ts'
 import { holds, type Prefix } from '../../ip/prefix.ts'
 import type { KillSwitch } from '../../kernel/tables/kill-switch.ts'
 import type { OwnTables } from '../../kernel/tables/tables.ts'

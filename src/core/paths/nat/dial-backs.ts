@@ -1,15 +1,12 @@
 /** Dials peers back, and tells them whether that succeeds. A translated address alone hides nobody. */
 
 import type { Event } from '../../event.ts'
-import type { Address } from '../../ip/address.ts'
-import { address, isAmong, isPrivate } from '../../ip/address.ts'
+import { type Address, address, isAmong, isPrivate } from '../../ip/address.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import type { Peers } from '../../records/peers.ts'
-import type { NodeId, NodeRecord } from '../../records/record.ts'
-import { dialAddresses } from '../../records/record.ts'
+import { dialAddresses, type NodeId, type NodeRecord } from '../../records/record.ts'
 import type { RecordMap } from '../../records/record-map.ts'
-import type { Backoff } from '../../step/backoff.ts'
-import { backoffMs } from '../../step/backoff.ts'
+import { type Backoff, backoffMs } from '../../step/backoff.ts'
 import type { Context } from '../../step/context.ts'
 import type { Millis } from '../../step/rng.ts'
 import type { Timer } from '../../step/timer.ts'

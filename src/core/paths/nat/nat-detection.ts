@@ -1,10 +1,8 @@
 /** Finds out from its peers' verdicts whether this host is hidden, and at which site. */
 
-import type { Address } from '../../ip/address.ts'
-import { isAmong } from '../../ip/address.ts'
+import { type Address, isAmong } from '../../ip/address.ts'
 import type { LivenessJudge } from '../../liveness/liveness.ts'
-import type { NatPlace, NodeId, NodeRecord } from '../../records/record.ts'
-import { recordIn } from '../../records/record.ts'
+import { type NatPlace, type NodeId, type NodeRecord, recordIn } from '../../records/record.ts'
 import type { RecordChange } from '../../records/record-map.ts'
 import { presumedOutside } from '../../records/sites.ts'
 import type { Context } from '../../step/context.ts'
@@ -13,8 +11,7 @@ import type { Millis } from '../../step/rng.ts'
 import type { Timer } from '../../step/timer.ts'
 import type { SyncMessage } from '../../sync-message.ts'
 import { endpointsOf } from '../candidates.ts'
-import type { DialBackWorld } from './dial-backs.ts'
-import { DialBacks } from './dial-backs.ts'
+import { DialBacks, type DialBackWorld } from './dial-backs.ts'
 
 export interface NatWorld extends DialBackWorld {
   readonly liveness: LivenessJudge

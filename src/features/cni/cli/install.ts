@@ -11,11 +11,11 @@ import {
   withAgent,
 } from '../../../cli/session.ts'
 import { printable } from '../../../core/text/printable.ts'
-import type { Places } from '../installation.ts'
 import {
   type Installed,
   install as installAll,
   installPlugin,
+  type Places,
   precedingNetworks,
   uninstall as removeAll,
 } from '../installation.ts'

@@ -2,8 +2,13 @@
 
 import { nameserver } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import type { Table, TableChain, TableContents } from '../../../core/kernel/tables/table.ts'
-import { families, ip } from '../../../core/kernel/tables/table.ts'
+import {
+  families,
+  ip,
+  type Table,
+  type TableChain,
+  type TableContents,
+} from '../../../core/kernel/tables/table.ts'
 
 /** The agent's sockets have this port, which leaves port 53 to other programs. */
 export const dnsListenPort = 7853

@@ -119,11 +119,7 @@ function Facts({ value }: { readonly value: Explained }) {
           {value.answer.claims.map((claim) => (
             <ClaimFact key={`${claim.prefix} ${claim.node}`} claim={claim} />
           ))}
-          {value.answer.announcers.map(({ prefix, name, node }) => (
-            <Fact key={`${prefix} ${node}`} term="Announced">
-              <span class="mono">{prefix}</span> by <Ask of={node}>{name}</Ask>
-            </Fact>
-          ))}
+          {value.answer.announcers.map(announcerFact)}
           {value.answer.routes.map((route) => (
             <RouteFact key={`${route.prefix} ${route.node}`} route={route} />
           ))}
@@ -167,11 +163,7 @@ function AddressFacts({ answer }: { readonly answer: api.ExplainResponse }) {
       {claims.map((claim) => (
         <ClaimFact key={`${claim.prefix} ${claim.node}`} claim={claim} />
       ))}
-      {announcers.map(({ prefix, name, node }) => (
-        <Fact key={`${prefix} ${node}`} term="Announced">
-          <span class="mono">{prefix}</span> by <Ask of={node}>{name}</Ask>
-        </Fact>
-      ))}
+      {announcers.map(announcerFact)}
       {owner && (
         <Fact term="Node">
           <Ask of={owner.node}>{owner.name}</Ask>: <State peer={owner} />
@@ -188,6 +180,12 @@ function AddressFacts({ answer }: { readonly answer: api.ExplainResponse }) {
     </dl>
   )
 }
+
+const announcerFact = ({ prefix, name, node }: api.AnnouncerMessage) => (
+  <Fact key={`${prefix} ${node}`} term="Announced">
+    <span class="mono">{prefix}</span> by <Ask of={node}>{name}</Ask>
+  </Fact>
+)
 
 function ClaimFact({ claim }: { readonly claim: api.ClaimMessage }) {
   const { prefix, node, name, own, state, standing, confirmedAt } = claim

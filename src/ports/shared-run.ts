@@ -1,0 +1,14 @@
+/** Runs `work` one at a time. All who call while it runs share the next run, and its result. */
+export function sharedRun<T>(work: () => Promise<T>): () => Promise<T> {
+  let next: Promise<T> | undefined
+  let running: Promise<unknown> = Promise.resolve()
+  return () => {
+    next ??= running.then(() => {
+      next = undefined
+      const run = work()
+      running = Promise.allSettled([run])
+      return run
+    })
+    return next
+  }
+}
