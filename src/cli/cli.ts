@@ -5,10 +5,9 @@ import { version } from '../config/version.ts'
 import { CodedError } from '../ports/thrown.ts'
 import { addAdmin } from './admin-commands.ts'
 import { type CommandRunner, settingsCommands } from './command-runner.ts'
-import { addChange, addSee, addWords } from './commands.ts'
+import { addChange, addIp, addSee, addWords } from './commands.ts'
 import { addExamples } from './examples.ts'
 import { featureCommands } from './feature-commands.ts'
-import { addIp } from './ip-commands.ts'
 import { exitCode, fail, outputOf } from './session.ts'
 
 export async function runCli(args: readonly string[]): Promise<number> {

@@ -48,14 +48,8 @@ export interface FileLocation {
 export const pathOf = (place: FileLocation): string => join(place.directory, place.name)
 
 /** Returns undefined if the file does not exist. Rejects with a StoreError. */
-export async function readPresent(place: FileLocation): Promise<Buffer | undefined> {
-  try {
-    return await readFile(pathOf(place))
-  } catch (thrown) {
-    if (codeOf(thrown) === 'ENOENT') return undefined
-    throw unreadable(pathOf(place), thrown)
-  }
-}
+export const readPresent = (place: FileLocation): Promise<Buffer | undefined> =>
+  ifPresent(pathOf(place), (path) => readFile(path))
 
 /** Creates a complete file durably. Returns false if it exists. */
 export async function createFile(place: FileLocation, contents: Uint8Array): Promise<boolean> {
@@ -84,14 +78,14 @@ export async function removeLeftovers(directory: string): Promise<void> {
 }
 
 /** Returns the names of the files, or none if the directory is missing. Rejects with a StoreError. */
-export async function namesIn(directory: string): Promise<readonly string[]> {
-  try {
-    return await readdir(directory)
-  } catch (thrown) {
-    if (codeOf(thrown) === 'ENOENT') return []
-    throw unreadable(directory, thrown)
-  }
-}
+export const namesIn = async (directory: string): Promise<readonly string[]> =>
+  (await ifPresent(directory, (path) => readdir(path))) ?? []
+
+const ifPresent = <T>(path: string, read: (path: string) => Promise<T>): Promise<T | undefined> =>
+  read(path).catch((thrown) => {
+    if (codeOf(thrown) === 'ENOENT') return undefined
+    throw unreadable(path, thrown)
+  })
 
 export async function syncDirectory(directory: string): Promise<void> {
   const handle = await open(directory, 'r')

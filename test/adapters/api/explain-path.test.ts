@@ -7,13 +7,11 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { explainPath } from '../../../src/adapters/api/explain-path.ts'
 import { answerForwarded, askHostBy } from '../../../src/adapters/api/forward.ts'
-import { operatorService } from '../../../src/adapters/api/service.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
 import type { Operator } from '../../../src/ports/operator.ts'
 import type { Remote } from '../../../src/ports/remote.ts'
 import { addressOf, fakeInspection, healthyView, nodeB } from '../../cli/fake-agent.ts'
 
-const services = { operator: operatorService, features: [] }
 const [from, to] = [addressOf('172.16.4.7'), addressOf('172.16.0.9')] as const
 
 /** A second agent on the host of `healthyView`, and the questions that wait there. */
@@ -38,13 +36,13 @@ function otherAgent() {
       return () => undefined
     },
   }
-  answerForwarded(remote, services, { operator, inspection: fakeInspection, clock })
-  return { ask: askHostBy(remote, services.operator), waiting }
+  answerForwarded(remote, [], { operator, inspection: fakeInspection, clock })
+  return { ask: askHostBy(remote), waiting }
 }
 
 /** Answers every question with the same bytes. */
 const askWho = (answer: Uint8Array) =>
-  askHostBy({ call: async () => answer, answerCalls: () => undefined }, services.operator)
+  askHostBy({ call: async () => answer, answerCalls: () => undefined })
 
 const record = healthyView().own
 const way = { from, to }
