@@ -3,7 +3,7 @@
 import { factLines } from './layout.ts'
 
 interface Step {
-  /** What the step concerns, such as `settings`, `service`, `warning`, or the name of a runtime. */
+  /** `settings`, `cluster`, `service`, `firewall`, `network`, `routes`, `links`, `warning`, `runtimes`, or a runtime. */
   readonly subject: string
   /** The step's result. In a dry run, the planned action. */
   readonly text: string

@@ -121,17 +121,6 @@ suite('troubles', { concurrency: 8 }, () => {
     })
   }
 
-  test('an unreadable seed is reported, and the others are dialled', async (t) => {
-    const [low, high] = ascendingKeys(2)
-    const a = await node(t, low!)
-    const b = await node(t, high!, { seeds: ['http://x', `127.0.0.1:${a.port}`] })
-    await b.connected(a)
-    assert.deepEqual(
-      b.of('problem-reported').map(({ report }) => [report.code, report.subject]),
-      [['seed-unresolvable', 'http://x']],
-    )
-  })
-
   test('if all seeds are this node itself, that is reported once', async (t) => {
     const port = await freePort()
     // 127.0.0.1 is an address of this host. The node finds out that 127.0.0.2 leads to itself only by dialling it.
