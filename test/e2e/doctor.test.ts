@@ -131,7 +131,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
         'nft "table inet guard { chain forward { type filter hook forward priority 0; policy drop; }; }"',
         // firewalld writes this if only the bridge is in the zone `trusted`.
         `nft '${firewalldTable({ interface: 'starling0' })}'`,
-        'nft "table ip docker-bridges { chain filter-forward-in__starling0 { drop; }; }"',
+        'nft "table ip docker-bridges { chain filter-FORWARD { type filter hook forward priority 0; }; chain filter-forward-in__starling0 { drop; }; }"',
         'echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables',
         'echo 1 > /proc/sys/net/ipv4/conf/eth0/rp_filter',
         'echo 0 > /proc/sys/net/ipv4/ip_forward',

@@ -49,7 +49,7 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
     // First, all is well.
     const { text: address } = await explain(h3, b.address)
     assert.match(address, /is held by manual db since/)
-    assert.match(address, /^node +h2: alive, connected at .*, has the same records/m)
+    assert.match(address, /^node +h2: connected, agrees, at 10\.0\.1\.72:/m)
     assert.match(
       address,
       /^kernel +takes 172\.16\.\d+\.0\/22 via 10\.0\.1\.72 .*\(ours\); 10\.0\.1\.72 answer(s|ed)/m,

@@ -1,6 +1,7 @@
 /** Reads from an agent over a connection that stays open between polls. A new one costs both ends 30 ms of CPU time. */
 
 import type { LabHost } from '../../simulations/lab/host.ts'
+import { sawCode } from '../../simulations/lab/seen-codes.ts'
 import { type ApiClient, connectApi } from '../../src/adapters/api/client.ts'
 import type { Calls } from '../../src/adapters/api/proto/starling.ts'
 
@@ -29,6 +30,7 @@ export async function inquire<Name extends Reading>(
   const api = take(pid) ?? (await connectApi(host.socket))
   try {
     const answer = await api.call(name, request as Calls[Name][0], timeoutMs)
+    if ('problems' in answer) for (const { code } of answer.problems) sawCode(code)
     take(pid)?.close()
     spares.set(pid, { api, closing: setTimeout(() => take(pid)?.close(), keptMs).unref() })
     return answer

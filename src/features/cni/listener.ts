@@ -59,7 +59,8 @@ export async function listenForCni(
   })
   await attending.first
 
-  return { close: () => attending.stop().then(close) }
+  // A sweep may wait for a caller, and may open the socket again before it ends.
+  return { close: () => Promise.all([close(), attending.stop()]).then(close) }
 }
 
 const callersMax = 1_024

@@ -86,12 +86,11 @@ export interface NoteCounts {
   readonly removed: number
 }
 
-/** Counts for as long as the agent runs. */
-export function countNotes(watch: Operator['watch']): NoteCounts {
+export function countNotes(watch: Operator['watch']): { counts: NoteCounts; stop(): void } {
   const byCode = new Map<Note['code'], number>()
   const down = { 'agent-down': 0, 'host-down': 0, displaced: 0 }
   const counts = { byCode, down, added: 0, removed: 0 }
-  watch((note) => {
+  const stop = watch((note) => {
     byCode.set(note.code, (byCode.get(note.code) ?? 0) + 1)
     if (note.code === 'node-down') down[note.state] += 1
     if (note.code === 'routes-written') {
@@ -99,5 +98,5 @@ export function countNotes(watch: Operator['watch']): NoteCounts {
       counts.removed += note.removed
     }
   })
-  return counts
+  return { counts, stop }
 }

@@ -25,7 +25,7 @@ export interface MetricsOptions
 /** Rejects with a WebError if it cannot listen. */
 export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
   const { endpoint, operator, kernelWaitMs } = options
-  const counts = countNotes(operator.watch)
+  const { counts, stop } = countNotes(operator.watch)
   const isReady = readiness(operator.view)
   const scrape = scraper(options, counts, () => isReady() === '')
   const expose = exposer(metrics)
@@ -43,12 +43,13 @@ export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
     '/healthz': (_, response) => judge(response, liveness(kernelWaitMs())),
     '/readyz': (_, response) => judge(response, isReady()),
   }
-  return listenOnWeb(endpoint, '--metrics-listen', (request, response) => {
+  const listener = await listenOnWeb(endpoint, '--metrics-listen', (request, response) => {
     const [path = ''] = (request.url ?? '').split('?')
     const answer = Object.hasOwn(answers, path) ? answers[path] : undefined
     if (answer) answer(request, response)
     else say(response, 404, `There are ${Object.keys(answers).join(', ')}.`)
   })
+  return { close: () => listener.close().finally(stop) }
 }
 
 function scraper(

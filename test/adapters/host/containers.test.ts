@@ -239,7 +239,7 @@ function lookWithout(first: string, second: string, question: ContainerQuestion)
   const { path, inode } = question
   const program = `import { hostContainers } from ${JSON.stringify(module)}
     const asked = ${JSON.stringify([{ path, inode }])}
-    console.log(JSON.stringify(await hostContainers.look(asked)))`
+    console.log(JSON.stringify(await hostContainers.inspect(asked)))`
   const node = [process.execPath, '--input-type=module', '--eval', program]
   const [answer] = JSON.parse(run('setpriv', `--bounding-set=-${first},-${second}`, ...node))
   return answer

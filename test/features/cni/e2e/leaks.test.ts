@@ -9,15 +9,15 @@ import { DatabaseSync } from 'node:sqlite'
 import { describe, test } from 'node:test'
 import { promisify } from 'node:util'
 import grpc from '@grpc/grpc-js'
-import { CniRuntime } from '../../simulations/lab/cni-runtime.ts'
-import { executable, type LabHost } from '../../simulations/lab/host.ts'
-import { ip } from '../../simulations/lab/iproute.ts'
-import { ended } from '../../simulations/lab/programs.ts'
-import network from '../../src/adapters/api/proto/network.json' with { type: 'json' }
-import { loadService } from '../../src/adapters/api/service.ts'
-import { inNamespace } from '../adapters/netlink/in-namespace.ts'
-import { withContainerds } from '../features/cni/e2e/containerds.ts'
-import { converged, leases, ready, shell, startHosts, until, withLab } from './lab.ts'
+import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
+import { executable, type LabHost } from '../../../../simulations/lab/host.ts'
+import { ip } from '../../../../simulations/lab/iproute.ts'
+import { ended } from '../../../../simulations/lab/programs.ts'
+import network from '../../../../src/adapters/api/proto/network.json' with { type: 'json' }
+import { loadService } from '../../../../src/adapters/api/service.ts'
+import { inNamespace } from '../../../adapters/netlink/in-namespace.ts'
+import { converged, leases, ready, shell, startHosts, until, withLab } from '../../../e2e/lab.ts'
+import { withContainerds } from './containerds.ts'
 
 const run = promisify(execFile)
 
