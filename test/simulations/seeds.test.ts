@@ -43,6 +43,10 @@ describe('a seed', () => {
     assert.deepEqual(playStorm({ seed: 415, nodes: 6, only: [0, 4, 5, 6] }).violations, [])
   })
 
+  it('separates two sites that took one number, although their hosts have one address', () => {
+    assert.deepEqual(playStorm({ seed: 205, nodes: 5, only: [3, 9, 10] }).violations, [])
+  })
+
   it('converges if a fifth of all messages is lost and many arrive twice', () => {
     const [scenario] = scenarios
     assert.ok(scenario)

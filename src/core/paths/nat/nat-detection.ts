@@ -58,7 +58,11 @@ export class NatDetection {
     if (own.nat) this.#timer.dueIn(reviewMs)
     else if (liveness.sites.openCount < records.members.length)
       this.#timer.dueBy(Math.max(now + burstMs, this.#presumesAt))
-    if (own.nat && peers.has(peer) && records.record(peer)?.nat) this.#review()
+    const there = records.record(peer)?.nat
+    if (own.nat && there && peers.has(peer)) this.#review()
+    // Hosts with one private address never dial each other, so no failed dial would split them.
+    if (there?.outside.text !== own.nat?.outside.text && !liveness.sites.mayDial(peer))
+      this.split(peer)
     this.dialBacks.met(peer)
   }
 
