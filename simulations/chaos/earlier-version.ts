@@ -11,6 +11,7 @@ const repository = new URL('../..', import.meta.url).pathname
 
 /** All released versions, the latest first. */
 export const releases = [
+  'aa74f7de40fa4a7cace8429ca57b606483ef141f',
   'b2db93e58de5dcb46d4d46638040370c0cc3d044',
   'd371a5fe5c646280fbc74d8a26aa8ec994a1d395',
 ] as const

@@ -1,4 +1,4 @@
-/** Tests the released version: together with this one in a cluster, and before it on the same state directory. */
+/** Tests the released versions: together with this one in a cluster, and before it on the same state directory. */
 
 import assert from 'node:assert/strict'
 import { mkdtempDisposableSync, readFileSync } from 'node:fs'
@@ -6,12 +6,14 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
+import { isDeepStrictEqual } from 'node:util'
 import { buildEarlier, releases } from '../../simulations/chaos/earlier-version.ts'
 import type { Container } from '../../simulations/lab/container.ts'
-import { startDnsAgent } from '../../simulations/lab/dns.ts'
+import { dig, startDnsAgent } from '../../simulations/lab/dns.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { converged, destinations, leasedTo, ready, subnetOf, until, withLab } from './lab.ts'
 
+const [latest, beforeEncryption] = releases
 const repository = join(import.meta.dirname, '../..')
 
 /** What its commands printed with --json. */
@@ -80,38 +82,80 @@ for (const commit of releases) {
     }))
 }
 
-test('no packet through a tunnel is lost while the latest release and this version replace each other', (t) =>
-  withLab('upgrade', async (lab) => {
-    const released = await builtOnce(releases[0])
+for (const [commit, device, settings] of [
+  [latest, 'starling-w', ['--encrypt', 'required']],
+  [beforeEncryption, 'starling-x', []],
+] as const) {
+  test(`no packet through ${device} is lost while ${commit.slice(0, 7)} and this version replace each other`, (t) =>
+    withLab('upgrade', async (lab) => {
+      const released = await builtOnce(commit)
+      if (!released) return t.skip('the released version is not in the history of this clone')
+      const key = join(lab.directory, 'key')
+      await mkdir(lab.directory, { recursive: true })
+      await writeFile(key, 'ab'.repeat(32), { mode: 0o600 })
+      const seeds = ['--seed', '10.1.0.71,10.2.0.72']
+      const options = [...seeds, '--masquerade', '--cluster-key-file', key, ...settings]
+      for (const lan of [1, 2]) {
+        await lab.addLan(lan)
+        const host = await lab.addHost()
+        await lab.move(host, lan)
+        await host.startAgent(options, released)
+      }
+      const [first, second] = (await ready(lab.hosts)) as [LabHost, LabHost]
+      const [near, far] = [await attach(first), await attach(second)]
+      await until('packets pass', async () => (await near.ping(far, 1)).received === 1)
+      const stop = await near.stream(far)
+      for (const program of [executable, released, executable]) {
+        for (const host of [first, second]) {
+          await host.stopAgent('SIGKILL')
+          await host.startAgent(options, program)
+          await converged(first, second)
+        }
+      }
+      const { sent, received } = await stop()
+      assert.equal(received, sent)
+      assert.deepEqual(
+        (await first.routes()).map(({ dev }) => dev),
+        [device],
+      )
+    }))
+}
+
+test('the latest release and this version answer for the same names, and replace each other', (t) =>
+  withLab('same-names', async (lab) => {
+    const released = await builtOnce(latest)
     if (!released) return t.skip('the released version is not in the history of this clone')
-    const key = join(lab.directory, 'key')
-    await mkdir(lab.directory, { recursive: true })
-    await writeFile(key, 'ab'.repeat(32), { mode: 0o600 })
-    const options = ['--seed', '10.1.0.71,10.2.0.72', '--masquerade', '--cluster-key-file', key]
-    for (const lan of [1, 2]) {
-      await lab.addLan(lan)
-      const host = await lab.addHost()
-      await lab.move(host, lan)
-      await host.startAgent(options, released)
+    const [first, second] = [await lab.addHost(), await lab.addHost()]
+    const options = ['--seed', first.address]
+    await Promise.all([startDnsAgent(first, options, released), startDnsAgent(second, options)])
+    const expected = new Map<string, readonly string[]>()
+    for (const [index, host] of (await ready(lab.hosts)).entries()) {
+      await host.ask('AllocateLease', { id: 'c1', name: `db${index}` })
+      expected.set(`db${index}.starling.internal`, await leasedTo(host, 'c1'))
     }
-    const [first, second] = (await ready(lab.hosts)) as [LabHost, LabHost]
-    const [near, far] = [await attach(first), await attach(second)]
-    await until('packets pass', async () => (await near.ping(far, 1)).received === 1)
-    const stop = await near.stream(far)
-    for (const program of [executable, released, executable]) {
-      for (const host of [first, second]) {
-        await host.stopAgent('SIGKILL')
-        await host.startAgent(options, program)
-        await converged(first, second)
+    const resolved = async () => {
+      for (const host of await ready(lab.hosts)) {
+        const gateway = (await host.ask('Leases')).subnets[0]?.gateway ?? ''
+        for (const [name, addresses] of expected)
+          await until(`${host.name} resolves ${name}`, async () =>
+            isDeepStrictEqual((await dig(host, gateway, name)).answers, addresses),
+          )
       }
     }
-    const { sent, received } = await stop()
-    assert.equal(received, sent)
+    await resolved()
+    for (const [host, program] of [
+      [first, executable],
+      [second, released],
+    ] as const) {
+      await host.stopAgent('SIGKILL')
+      await startDnsAgent(host, options, program)
+      await resolved()
+    }
   }))
 
 test('hosts that encrypt meet through a released seed, and exchange plaintext with it', (t) =>
   withLab('old-seed', async (lab) => {
-    const released = await builtOnce(releases[0])
+    const released = await builtOnce(beforeEncryption)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const seed = await lab.addHost()
     const options = ['--seed', seed.address]
@@ -134,7 +178,8 @@ test('hosts that encrypt meet through a released seed, and exchange plaintext wi
         )
   }))
 
-for (const commit of releases) {
+// These know no names.
+for (const commit of releases.slice(1)) {
   test(`an agent of ${commit.slice(0, 7)} passes names on`, (t) =>
     withLab('old-names', async (lab) => {
       const released = await builtOnce(commit)
