@@ -195,7 +195,7 @@ test('starling is a guest', (t) =>
         await h1.sh('systemctl stop starling')
         const removal = h1.sh('docker rm -f gone')
         await assertUnharmed()
-        // The bound of 15 s is that of test/e2e/names.test.ts.
+        // The bound of 15 s is that of test/features/names/e2e/names.test.ts.
         await eventually(h1, `${inWeb} musl-lookup example.test`, new RegExp(outside))
         await assertUnharmed()
         await removal

@@ -1,6 +1,6 @@
 /**
- * `node test/page/pictures.ts` renews the pictures in docs/page.md. With a directory as its argument, it writes other
- * pictures there: a phone, and pools with 1,024 and 4,096 subnets in use.
+ * `node test/features/page/pictures.ts` renews the pictures in docs/page.md. With a directory as its argument, it
+ * writes other pictures there: a phone, and pools with 1,024 and 4,096 subnets in use.
  */
 
 import { join } from 'node:path'
