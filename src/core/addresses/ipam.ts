@@ -6,6 +6,7 @@ import { type AddressList, packAddresses } from '../ip/address-list.ts'
 import { holds, type Prefix } from '../ip/prefix.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
+import type { Timer } from '../step/timer.ts'
 import type { IpamView } from '../view.ts'
 import { Allocator, noSubnet, within } from './allocator.ts'
 import type { TakenAddress } from './free-addresses.ts'
@@ -35,6 +36,8 @@ import type { Naming } from './naming.ts'
  * long.
  */
 const restMs = 60_000
+/** A runtime asks an agent that is not ready for nothing, so only the agent can find that its disk has recovered. */
+const retryMs = 10_000
 
 export class Ipam {
   readonly allocator: Allocator
@@ -43,6 +46,7 @@ export class Ipam {
   #unreadable: string
   readonly #book = new LeaseBook()
   readonly #writes: LeaseWrites
+  readonly #retryTimer: Timer
   #granted: Lease[] = []
   #reusedEarly = 0
   #hasStored: boolean
@@ -51,6 +55,7 @@ export class Ipam {
   constructor(context: Context, stored: StoredLeases | string) {
     this.#context = context
     this.#writes = new LeaseWrites(context)
+    this.#retryTimer = context.timer('leases-retry', () => this.#writes.add([]))
     this.#unreadable = typeof stored === 'string' ? stored : ''
     const { leases, resting } = typeof stored === 'string' ? nothing : stored
     this.allocator = new Allocator(context, this.#book, this.#writes, resting)
@@ -184,6 +189,8 @@ export class Ipam {
   /** Handles the answer to the last `persist-leases`. */
   persisted(error: string): void {
     this.#hasStored ||= error === ''
+    // A write would replace an unreadable file.
+    if (error !== '' && this.#unreadable === '') this.#retryTimer.dueIn(retryMs)
     for (const { changes, holds: isGrant } of this.#writes.written(error)) {
       const leases = changes.flatMap((change) => (change.type === 'grant' ? change.lease : []))
       const unwanted = leases.filter((lease) => this.#book.at(lease.address) === lease)

@@ -193,6 +193,27 @@ describe('ipam', () => {
     assert.equal(desk.get('c'), '172.16.8.3', 'what was not granted is free')
   })
 
+  it('finds out by itself that the disk has room again', () => {
+    const desk = new Desk([small])
+    desk.ask('a')
+    for (const error of ['no space left', 'no space left']) {
+      desk.write(error)
+      desk.wait(10_000)
+      assert.deepEqual([desk.problems, desk.pending], [['leases-unwritable'], []])
+    }
+    desk.write()
+    desk.wait(60_000)
+    assert.deepEqual([desk.problems, desk.pending], [[], undefined])
+  })
+
+  it('does not replace an unreadable file in order to test the disk', () => {
+    const desk = new Desk([small], { stored: '/x/leases is damaged' })
+    desk.askAdopt([])
+    desk.write('no space left')
+    desk.wait(60_000)
+    assert.equal(desk.pending, undefined)
+  })
+
   it('answers within two seconds if the disk hangs, and grants nothing twice', () => {
     const desk = new Desk([small])
     const first = desk.ask('a')
