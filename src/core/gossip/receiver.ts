@@ -23,6 +23,7 @@ import {
 } from '../records/record.ts'
 import { type RecordChange, type RecordMap, supersedes } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
+import type { Timer } from '../step/timer.ts'
 import type { Carried } from '../sync-message.ts'
 import type { Farewell } from './farewell.ts'
 import type { Identity } from './identity.ts'
@@ -34,6 +35,8 @@ const newsMax = 16
 const newsForRoutes = 8
 /** Limit on remembered untrusted nodes, so that strangers cannot fill the list. */
 const distrustedMax = 64
+/** A node that stays sends its record again with each comparison. */
+const distrustedMs = 600_000
 
 export interface ReceiverWorld {
   readonly records: RecordMap
@@ -63,7 +66,8 @@ export class Receiver {
   #credit = { news: 0, at: 0 }
   /** The last eviction that each connected node was told about. */
   readonly #evictionsTold = new Map<NodeId, string>()
-  readonly #distrusted = new Set<NodeId>()
+  /** Each timer ends the report about a node. */
+  readonly #distrusted = new Map<NodeId, Timer>()
   /** An entry was ignored for lack of room, and there is still none. */
   #isFull = false
 
@@ -106,7 +110,8 @@ export class Receiver {
     const distrust = this.#context.isSigned && admission.refuses(body, remainMs)
     if (distrust) {
       if (distrust === 'token-used') admission.tellTokenUsed(node, body.certificate)
-      this.#tellDistrusted(entry, distrust, from)
+      const known = records.get(node)
+      if (!known || supersedes(entry, known)) this.#tellDistrusted(entry, distrust, from)
       // Other nodes may not know yet what this node knows, so the sender is not to blame.
       return { verdict: 'ignore', isNews: false }
     }
@@ -148,7 +153,7 @@ export class Receiver {
     const { records } = this.#world
     this.#isFull &&= !(records.hasRoom('record') && records.hasRoom('tombstone'))
     if (!this.#isFull) this.#context.report('full')
-    if (recordIn(after) && this.#distrusted.delete(node)) this.#context.report(`distrusted/${node}`)
+    if (recordIn(after) && this.#distrusted.has(node)) this.#endDistrust(node)
     this.#context.report(`evicted/${node}`)
   }
 
@@ -218,11 +223,20 @@ export class Receiver {
   #tellDistrusted({ body }: Entry, why: TrustFault, from: NodeId): void {
     const node = body.kind === 'record' ? body.origin : body.author
     if (this.#distrusted.size >= distrustedMax && !this.#distrusted.has(node)) return
-    this.#distrusted.add(node)
+    const timer =
+      this.#distrusted.get(node) ?? this.#context.timer('distrust', () => this.#endDistrust(node))
+    this.#distrusted.set(node, timer)
+    timer.dueAt(this.#context.now + distrustedMs)
     const key = `distrusted/${node}`
     const name = body.kind === 'record' ? body.name : ''
     const via = this.#world.peers.addressOf(from)
     this.#context.report(key, { code: 'record-refused', node, name, why, from, via })
+  }
+
+  #endDistrust(node: NodeId): void {
+    this.#distrusted.get(node)?.dueAt(Number.POSITIVE_INFINITY)
+    this.#distrusted.delete(node)
+    this.#context.report(`distrusted/${node}`)
   }
 }
 

@@ -122,6 +122,28 @@ describe('a cluster of certified nodes', () => {
     assert.deepEqual(names(host), [a.name])
   })
 
+  it('reports a refused record for ten minutes after it last heard it', () => {
+    const { table, hosts } = cluster([a])
+    const [host] = hosts as [Host]
+    for (let round = 0; round < 2; round += 1) {
+      host.hear(b.seal(recordOf(b)))
+      table.pass(590_000)
+      assert.equal(host.problems('record-refused').length, 1)
+    }
+    table.pass(20_000)
+    assert.deepEqual(host.problems('record-refused'), [])
+  })
+
+  it('does not report a refused record that an admitted one has replaced', () => {
+    const { table, hosts } = cluster([a])
+    const [host] = hosts as [Host]
+    const version = { incarnation: 9, seqno: 1 }
+    host.hear(b.seal(recordOf(b, { version, certificate: certificateFor(b) })))
+    host.hear(b.seal(recordOf(b)))
+    table.settle()
+    assert.deepEqual([names(host).length, host.problems('record-refused')], [2, []])
+  })
+
   it('accepts what a certificate allows, and certificates that ended within the last day', () => {
     const { table, hosts } = cluster([a])
     const [host] = hosts as [Host]
