@@ -47,6 +47,10 @@ describe('a seed', () => {
     assert.deepEqual(playStorm({ seed: 205, nodes: 5, only: [3, 9, 10] }).violations, [])
   })
 
+  it('does not hold the join of a node that was in sync before it began to wait', () => {
+    assert.deepEqual(playStorm({ seed: 257, nodes: 8, only: [0, 3, 6, 10, 11] }).violations, [])
+  })
+
   it('converges if a fifth of all messages is lost and many arrive twice', () => {
     const [scenario] = scenarios
     assert.ok(scenario)

@@ -59,6 +59,7 @@ export class Joining {
   }
 
   start(): void {
+    if (this.#context.isInSync) return
     const { self, seeded, discovers, hasInventory = false, timing } = this.#context.config
     this.#remembersOthers = this.#world.records.records().some(({ origin }) => origin !== self)
     this.#asksInventory = hasInventory && !this.#world.records.record(self)
