@@ -6,8 +6,8 @@ import type { Event } from './event.ts'
 import { overlaps } from './ip/prefix.ts'
 import type { Uplink } from './kernel/uplink.ts'
 import { type AgentConfig, createParts, type Parts } from './parts.ts'
-import { type Entry, hasMoved, isRenamed, type NodeId, recordIn } from './records/record.ts'
-import type { RecordChange } from './records/record-map.ts'
+import { hasMoved, isRenamed, type NodeId, recordIn } from './records/record.ts'
+import { isExcluding, type RecordChange } from './records/record-map.ts'
 import { Context, type Part, type ProblemsByTopic, parts } from './step/context.ts'
 import { invariant, unreachable } from './step/invariant.ts'
 import type { Millis, Rng } from './step/rng.ts'
@@ -160,7 +160,7 @@ export class Agent {
     liveness.changed(change)
     for (const part of features) part.changed(change)
     sponsor.changed(change)
-    if (isExcluding(before) || isExcluding(after)) this.#context.wake('claims')
+    if (isExcluding(recordIn(before)) || isExcluding(recordIn(after))) this.#context.wake('claims')
     finder.changed(change)
     kernel.changed(change)
     if (node === this.#context.config.self) return this.#context.wake('subnets')
@@ -342,10 +342,4 @@ export class Agent {
     identity.start()
     this.#context.wake(...parts)
   }
-}
-
-/** True if the record affects which subnets other nodes choose. */
-const isExcluding = (entry: Entry | undefined): boolean => {
-  const { exclusions = [], kept = [] } = recordIn(entry) ?? {}
-  return exclusions.length + kept.length > 0
 }

@@ -2,7 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import type { Family } from '../../core/ip/address.ts'
-import { ProgramError, run } from './program.ts'
+import { run, unlessMissing } from './program.ts'
 
 export interface Flavour {
   readonly family: Family
@@ -68,14 +68,10 @@ export async function flavoursOf(
   const plain = family === 4 ? 'iptables' : 'ip6tables'
   const found: Flavour[] = []
   const add = async (program: string): Promise<boolean> => {
-    try {
-      const saved = await read([`${program}-save`, ...(table ? ['-t', table] : [])])
-      found.push({ family, program, saved })
-      return true
-    } catch (thrown) {
-      if (thrown instanceof ProgramError && thrown.isAbsent) return false
-      throw thrown
-    }
+    const words = [`${program}-save`, ...(table ? ['-t', table] : [])] as const
+    const saved = await read(words).catch(unlessMissing)
+    if (saved !== undefined) found.push({ family, program, saved })
+    return saved !== undefined
   }
   const hasNft = await add(`${plain}-nft`)
   const tables = await loaded(family)

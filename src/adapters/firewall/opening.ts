@@ -11,7 +11,7 @@ import {
 } from './filter.ts'
 import { type Flavour, flavoursOf, savedTable, tablesSeenBy } from './flavours.ts'
 import { NftOpening } from './nft-opening.ts'
-import { ProgramError, run, type Write } from './program.ts'
+import { ProgramError, run, unlessMissing, type Write } from './program.ts'
 import type { TableOutcome } from './table.ts'
 
 export class OpeningRule {
@@ -45,7 +45,8 @@ export class OpeningRule {
       if (isNeeded) this.#stands.add(program)
       else this.#stands.delete(program)
     }
-    const inNftables = await withNft(() => this.#inNftables.keep(opening, tablesSeenBy(flavours)))
+    const seen = tablesSeenBy(flavours)
+    const inNftables = await this.#inNftables.keep(opening, seen).catch(unlessMissing)
     if (flavours.length === 0 && inNftables === undefined)
       throw new ProgramError('the program iptables is not there', true)
     return kept === 'restored' ? kept : (inNftables ?? kept)
@@ -59,7 +60,7 @@ export class OpeningRule {
       const input = closingLines(savedTable(saved, 'filter'), this.#ours)
       if (input !== '') await this.#restore(program, input)
     }
-    await withNft(() => this.#inNftables.remove(tablesSeenBy(flavours)))
+    await this.#inNftables.remove(tablesSeenBy(flavours)).catch(unlessMissing)
   }
 
   /** True if a line of `nft monitor` is about chains that iptables does not show. */
@@ -69,16 +70,6 @@ export class OpeningRule {
 
   #restore(program: string, input: string): Promise<unknown> {
     return this.#write([`${program}-restore`, '--noflush', '-w', '5'], input)
-  }
-}
-
-/** Returns undefined if nft is not installed. */
-async function withNft<T>(perform: () => Promise<T>): Promise<T | undefined> {
-  try {
-    return await perform()
-  } catch (thrown) {
-    if (thrown instanceof ProgramError && thrown.isAbsent) return undefined
-    throw thrown
   }
 }
 

@@ -88,3 +88,9 @@ function failureText(error: NodeJS.ErrnoException): string {
 }
 
 const endsWithinMs = 10_000
+
+/** For `catch`: treats a program that is not installed as undefined, and throws everything else. */
+export function unlessMissing(thrown: unknown): undefined {
+  if (thrown instanceof ProgramError && thrown.isAbsent) return undefined
+  throw thrown
+}

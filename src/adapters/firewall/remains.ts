@@ -6,7 +6,7 @@ import { legacyTables } from './flavours.ts'
 import { openingChain } from './nft-opening.ts'
 import { OpeningRule } from './opening.ts'
 import { ownTables } from './own-tables.ts'
-import { attempt, ProgramError } from './program.ts'
+import { attempt, unlessMissing } from './program.ts'
 import { KeptTable } from './table.ts'
 
 export interface Remains {
@@ -46,11 +46,6 @@ async function isInLegacy(): Promise<boolean> {
 
 /** Reads only the names of chains, which is fast even for a large firewall. Undefined without nft. */
 async function listChains(): Promise<ReadonlySet<string> | undefined> {
-  try {
-    const { stdout } = await attempt(['nft', 'list', 'chains'])
-    return new Set(stdout.split('\n').map((line) => line.trim()))
-  } catch (thrown) {
-    if (thrown instanceof ProgramError && thrown.isAbsent) return undefined
-    throw thrown
-  }
+  const listed = await attempt(['nft', 'list', 'chains']).catch(unlessMissing)
+  return listed && new Set(listed.stdout.split('\n').map((line) => line.trim()))
 }

@@ -2,7 +2,7 @@
 
 import type { TableContents } from '../../core/kernel/tables/table.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import { attempt, complaint, ProgramError, run, type Write } from './program.ts'
+import { attempt, complaint, ProgramError, run, unlessMissing, type Write } from './program.ts'
 
 export type TableOutcome = 'as it was' | 'written' | 'restored'
 
@@ -47,13 +47,8 @@ export class KeptTable {
   /** Rejects with a ProgramError. Without nft there is nothing to remove. */
   async remove(): Promise<void> {
     this.#written = undefined
-    try {
-      if ((await this.#list()) !== undefined) {
-        await this.#write(['nft', 'delete', 'table', 'inet', this.#name])
-      }
-    } catch (thrown) {
-      if (!(thrown instanceof ProgramError && thrown.isAbsent)) throw thrown
-    }
+    if ((await this.#list().catch(unlessMissing)) !== undefined)
+      await this.#write(['nft', 'delete', 'table', 'inet', this.#name])
   }
 
   /** Without what packets change. Undefined if the table does not exist. */

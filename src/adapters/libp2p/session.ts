@@ -2,10 +2,9 @@
 
 import type { Connection, ConnectionGater } from '@libp2p/interface'
 import type { WantedPeer } from '../../core/effect.ts'
-import type { Neighbour } from '../../core/event.ts'
 import type { Address } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import type { TransportEvent } from '../../ports/transport.ts'
+import type { Transport, TransportEvent } from '../../ports/transport.ts'
 import { Verified } from '../../wire/verified.ts'
 import { Accounts } from './accounts.ts'
 import { type Answers, ask, callStreamsMax } from './calls.ts'
@@ -24,17 +23,12 @@ import { neighbourSeeker, seedSeekers, seekerMaker } from './seekers.ts'
 import { Sentinels } from './sentinels.ts'
 import { dialable, wanting } from './wanted-peers.ts'
 
-export interface Session {
+export interface Session
+  extends Pick<Transport, 'goOnline' | 'connect' | 'seek' | 'probe' | 'dialBack' | 'stop'> {
   readonly gossip: Gossip
   readonly links: Links
-  goOnline(isOnline: boolean): void
-  connect(peers: readonly WantedPeer[]): void
-  seek(neighbours: readonly Neighbour[]): void
-  probe(peer: NodeId, addresses: readonly string[]): void
-  dialBack(peer: NodeId, addresses: readonly string[]): void
   /** Rejects with a readable text. */
   call(peer: NodeId, addresses: readonly string[], request: Uint8Array): Promise<Uint8Array>
-  stop(): Promise<void>
 }
 
 /**

@@ -345,8 +345,9 @@ export function supersedes(a: Entry, b: Entry): boolean {
   return a.hash < b.hash
 }
 
-const isExcluding = ({ exclusions, kept }: NodeRecord): boolean =>
-  exclusions.length > 0 || kept.length > 0
+/** True if the record affects which subnets other nodes choose. */
+export const isExcluding = (record: NodeRecord | undefined): boolean =>
+  record !== undefined && record.exclusions.length + record.kept.length > 0
 
 const fenceHash = ({ prefix, fence }: Fence): string => textHash(`${prefix.text}#${fence}`)
 
