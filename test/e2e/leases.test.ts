@@ -162,10 +162,15 @@ test('a disk that is full, hangs or is read-only causes errors, and routing cont
           // A small file may fit into space that was just freed.
           await disk.fill()
           await lives()
+          await allocate(client, 'full')
           const told = await problems(h3)
           return told.has('leases-unwritable') && told.has('store-unwritable')
         })
         await disk.empty()
+        await until(
+          'the agent finds the room without a request',
+          async () => !(await problems(h3)).has('leases-unwritable'),
+        )
         await works('after-full')
 
         await disk.freeze()
