@@ -106,6 +106,8 @@ export class Responder {
     } else if (path.trial) return 'unready'
     else if (path.state === 'works' && mtu !== path.mtu)
       this.#schedule.add(path, mtu < path.mtu ? 'news' : 'retry')
+    // Only a test of its own tells this host that its kernel lets probes out again.
+    if (this.#tester.refusal(path) !== undefined) this.#schedule.add(path, 'retry')
     const readiness = this.#tester.readiness(path, candidate)
     // A stateful firewall takes the other agent's probes for replies to this one.
     if (readiness === 'ready') this.#outbox.probe(path, 0, [probeBytesMin])

@@ -167,7 +167,7 @@ export class Tester {
   }
 
   readiness(path: Path, candidate: Candidate): Readiness {
-    if (this.#refusal(path) !== undefined) return 'unable'
+    if (this.refusal(path) !== undefined) return 'unable'
     return this.hasGateway(path) ? this.#world.readiness(path, candidate) : 'unready'
   }
 
@@ -204,7 +204,7 @@ export class Tester {
 
   #failed(test: PathTest, result: Exclude<TestResult, 'works'>): void {
     const { path, candidate } = test.plan
-    this.change(path, { blockedBy: this.#refusal(path) ?? '' })
+    this.change(path, { blockedBy: this.refusal(path) ?? '' })
     if (result === 'unknown') return
     if (result === 'unable') return this.change(path, { state: 'untested' })
     // If the host is down, its watchers say so before a second test ends.
@@ -252,7 +252,7 @@ export class Tester {
     else this.change(path, { state: 'silent' })
   }
 
-  #refusal(path: Path): string | undefined {
+  refusal(path: Path): string | undefined {
     const { count = 0, error } = this.#refusals.get(path) ?? {}
     return count >= refusalsMax ? error : undefined
   }

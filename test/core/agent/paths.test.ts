@@ -156,6 +156,35 @@ describe('a path that works', () => {
     assertBoth('vxlan 1450 works')
   })
 
+  it('is tested by a host that could not send probes as soon as the other one asks', () => {
+    const { table, a, b } = pair()
+    b.failing.add('probes')
+    const blocked = () => b.problems('probes-blocked').length
+    table.pass(20_000)
+    // The next routine test is then seconds away.
+    const probes = b.of('send-probes').length
+    while (b.of('send-probes').length === probes) table.pass(100)
+    table.pass(1_000)
+    assert.equal(blocked(), 1)
+    b.failing.clear()
+    const asked = { type: 'path', step: 'check', family: 4, test: 1, mtu: 1500 } as const
+    b.push({ type: 'sync-received', peer: a.node.id, message: { ...asked, candidate: 'direct' } })
+    table.pass(500)
+    assert.equal(blocked(), 0)
+  })
+
+  it('causes no questions while neither host may send probes', () => {
+    const { table, a, b } = pair()
+    for (const host of [a, b]) host.failing.add('probes')
+    table.pass(10_000)
+    const sent = () =>
+      [a, b].flatMap((host) => host.of('send')).filter(({ message }) => message.type === 'path')
+        .length
+    const before = sent()
+    table.pass(100_000)
+    assert.equal(sent(), before)
+  })
+
   for (const type of ['probes-overrun', 'starved'] as const) {
     it(`stays, and is a problem there, while one agent is behind: ${type}`, () => {
       const { table, a, b, assertBoth } = pair()
