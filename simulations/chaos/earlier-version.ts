@@ -9,19 +9,19 @@ import { provideImage } from './kept-image.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
 
+/** The last release without WireGuard, and with a Kubernetes manifest that admits everyone. */
+export const beforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
+
 /** All released versions, the latest first. */
 export const releases = [
   'aa74f7de40fa4a7cace8429ca57b606483ef141f',
-  'b2db93e58de5dcb46d4d46638040370c0cc3d044',
+  beforeEncryption,
   'd371a5fe5c646280fbc74d8a26aa8ec994a1d395',
 ] as const
 export const [earlierCommit] = releases
 
 /** Extracts its sources. Returns false if this clone lacks the commit. */
-export async function extractEarlier(
-  place: string,
-  commit: string = earlierCommit,
-): Promise<boolean> {
+export async function extractEarlier(place: string, commit: string): Promise<boolean> {
   await mkdir(place, { recursive: true })
   const archive = `${place}.tar`
   try {
@@ -52,7 +52,7 @@ export async function buildEarlierImage(docker: Docker, tag: string): Promise<bo
   const place = await mkdtemp(join(tmpdir(), 'starling-earlier-'))
   const sources = join(place, 'sources')
   try {
-    const isKnown = await extractEarlier(sources)
+    const isKnown = await extractEarlier(sources, earlierCommit)
     if (isKnown) await provideImage(docker, tag, sources)
     return isKnown
   } finally {

@@ -7,13 +7,17 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
-import { buildEarlier, releases } from '../../simulations/chaos/earlier-version.ts'
+import {
+  beforeEncryption,
+  buildEarlier,
+  releases,
+} from '../../simulations/chaos/earlier-version.ts'
 import type { Container } from '../../simulations/lab/container.ts'
 import { dig, startDnsAgent } from '../../simulations/lab/dns.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { converged, destinations, leasedTo, ready, subnetOf, until, withLab } from './lab.ts'
 
-const [latest, beforeEncryption] = releases
+const [latest] = releases
 const repository = join(import.meta.dirname, '../..')
 
 /** What its commands printed with --json. */

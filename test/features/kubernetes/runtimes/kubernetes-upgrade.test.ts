@@ -1,11 +1,11 @@
-/** Upgrades an installation of the released manifest with the unedited new one. */
+/** Upgrades an installation of the last open manifest with the unedited new one. */
 
 import assert from 'node:assert/strict'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { extractEarlier } from '../../../../simulations/chaos/earlier-version.ts'
+import { beforeEncryption, extractEarlier } from '../../../../simulations/chaos/earlier-version.ts'
 import { blockOf } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { project } from '../../../tiers.ts'
@@ -21,7 +21,7 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   })
   const released = await mkdtemp(join(tmpdir(), 'starling-released-'))
   t.after(() => Promise.all([cluster.down(), rm(released, { recursive: true })]))
-  if (!(await extractEarlier(released)))
+  if (!(await extractEarlier(released, beforeEncryption)))
     return t.skip('the released version is not in the history of this clone')
   await cluster.up({ [starlingImage]: project, 'starling:released': released })
   const n1 = await cluster.addWorker('n1', 1)
