@@ -4,19 +4,18 @@
  */
 
 import type { NodeId } from '../records/record.ts'
+import type { Millis } from '../step/rng.ts'
 
 /** Larger differences within a cluster are reported. */
 const skewMsMax = 5_000
-
-const answersMax = 3
 
 interface Word {
   /** Milliseconds by which the peer's clock is ahead. Negative if it is behind. */
   readonly aheadMs: number
   /** A clock that seems to be behind may be due to a delayed message. It counts only after a second reading. */
   readonly counts: boolean
-  /** How many times this node has sent its clock again. */
-  readonly sent: number
+  /** An answer looks like a question, so this node sends no other before this time. */
+  readonly quietUntil: Millis
 }
 
 export class Clocks {
@@ -28,19 +27,23 @@ export class Clocks {
    * Returns true if this node should send its clock again: as a question to a peer whose clock seems to be behind, or
    * as the answer to such a question.
    */
-  heard(peer: NodeId, aheadMs: number): boolean {
+  heard(peer: NodeId, aheadMs: number, now: Millis): boolean {
     const before = this.#words.get(peer)
     const counts = before !== undefined || aheadMs >= -skewMsMax
-    const isQuestion = before?.counts === true
-    const sends = isQuestion ? before.sent < answersMax : !counts
+    const sends = before?.counts ? now >= before.quietUntil : !counts
     this.#words.set(peer, {
       // A delayed message makes a clock look behind, never ahead.
       aheadMs: Math.max(aheadMs, before?.aheadMs ?? aheadMs),
       counts,
-      sent: (before?.sent ?? 0) + (sends ? 1 : 0),
+      quietUntil: sends ? now + skewMsMax : (before?.quietUntil ?? now),
     })
     this.#middle = undefined
     return sends
+  }
+
+  /** Every reading so far may have been late. */
+  seemsBehind(peer: NodeId): boolean {
+    return (this.#words.get(peer)?.aheadMs ?? 0) < -skewMsMax
   }
 
   disconnected(peer: NodeId): void {

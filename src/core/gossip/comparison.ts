@@ -96,6 +96,7 @@ export class Comparison {
     const peer = ids[Math.floor(rng() * ids.length)]
     if (peer) {
       admission.compare(peer)
+      if (this.#clocks.seemsBehind(peer)) this.#sayClock(peer)
       this.#context.send(peer, probe(records))
     }
     // The jitter keeps nodes that started together from comparing at the same moment.
@@ -270,7 +271,8 @@ export class Comparison {
   }
 
   #clockHeard(peer: NodeId, wallMs: number): void {
-    if (this.#clocks.heard(peer, wallMs - this.#context.wallMs)) this.#sayClock(peer)
+    const { now, wallMs: own } = this.#context
+    if (this.#clocks.heard(peer, wallMs - own, now)) this.#sayClock(peer)
     this.tellClocks()
   }
 
