@@ -3,13 +3,14 @@
 import assert from 'node:assert/strict'
 import { execFile, execFileSync } from 'node:child_process'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { join, relative } from 'node:path'
 import { test } from 'node:test'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import type { GatewayProbe, Line, Verdict } from '../../src/cli/doctor/check.ts'
 import { checks } from '../../src/cli/doctor/checks.ts'
+import { project } from '../tiers.ts'
 import { firewalldTable } from './firewalld.ts'
 import { converged, programOfVersion, shell, subnetOf, withLab } from './lab.ts'
 
@@ -26,23 +27,15 @@ interface Run {
   /** The programs that start it. */
   readonly by?: string
   readonly socket?: string
+  readonly program?: string
 }
 
 /** Lines that had another result than ok. */
 const seen = new Set<string>()
 
 async function doctor(host: LabHost, run: Run = {}): Promise<Report & { exitCode: number }> {
-  const { words = [], before = [], by = '', socket = host.socket } = run
-  const command = [
-    by,
-    process.execPath,
-    executable,
-    'doctor',
-    '--json',
-    '--socket',
-    socket,
-    ...words,
-  ]
+  const { words = [], before = [], by = '', socket = host.socket, program = executable } = run
+  const command = [by, process.execPath, program, 'doctor', '--json', '--socket', socket, ...words]
   const script = [...before, `exec ${command.join(' ')}`].join('\n')
   // `ip netns exec` creates a mount namespace, too.
   const args = ['netns', 'exec', host.namespace, 'sh', '-ec', script]
@@ -221,7 +214,9 @@ test('without an agent, each line describes the real host, whatever is wrong wit
     const asNobody = await doctor(host, {
       words: [...given, '--interface', 'eth9'],
       by: 'setpriv --reuid 65534 --regid 65534 --clear-groups',
-      before: [`chmod 700 ${state}`],
+      // The clone may lie in a directory that only root can enter.
+      before: [`chmod 700 ${state}`, `mount --bind ${project} /mnt`],
+      program: join('/mnt', relative(project, executable)),
     })
     says(asNobody, {
       capability: ['fail', /CAP_NET_ADMIN is missing/],
