@@ -44,10 +44,13 @@ test('a flood of 20,000 foreign routes during a pause of agent or reader loses n
         await run('ip', ['-n', h1.namespace, '-batch', batch])
         const restMs = stoppedMs - (performance.now() - from)
         if (restMs > 0) await new Promise((resolve) => setTimeout(resolve, restMs))
-        // An agent that runs may have read the table by itself. `ip` fails unless it deleted the route.
-        if (stopped.includes(agent))
-          assert.deepEqual(await destinations(h1), [], 'the flood ended with our route deleted')
-        for (const pid of stopped) process.kill(pid, 'SIGCONT')
+        if (!stopped.includes(agent)) {
+          // An agent that runs may have read the table by itself, and restored the route too early.
+          process.kill(agent, 'SIGSTOP')
+          await run('ip', ['-n', h1.namespace, 'route', 'flush', second, 'proto', '83'])
+        }
+        assert.deepEqual(await destinations(h1), [], 'the flood ended with our route deleted')
+        for (const pid of [agent, ...stopped]) process.kill(pid, 'SIGCONT')
         const resumed = performance.now()
         await until(
           'our route is back',

@@ -488,27 +488,3 @@ it('a host whose clock is ten years behind is told so, as are its peers, and use
   const [claim] = stray.agent.view().own.claims
   assert.ok(claim && claim.confirmedAtMs > 1_700_000_000_000, `${claim?.confirmedAtMs}`)
 })
-
-it('a host asks again for a clock that seems behind, because two messages may have been late', () => {
-  const table = new Table()
-  const host = table.running(a)
-  const hearClock = (lateMs: number) => {
-    const wallMs = 1_700_000_000_000 + table.now - lateMs
-    host.push({ type: 'sync-received', peer: b.id, message: { type: 'clock', wallMs } })
-    table.settle()
-  }
-  const questionsIn = (ms: number) => {
-    const sent = () => host.of('send').filter(({ message }) => message.type === 'clock').length
-    const before = sent()
-    table.pass(ms)
-    return sent() - before
-  }
-  host.push({ type: 'peer-connected', peer: b.id, address: '10.0.0.2' }).hear(b.seal(recordOf(b)))
-  hearClock(20_000)
-  hearClock(20_000)
-  assert.equal(host.problems('clock-skew').length, 1)
-  assert.ok(questionsIn(10_000) > 0)
-  hearClock(0)
-  assert.deepEqual(host.problems('clock-skew'), [])
-  assert.equal(questionsIn(30_000), 0)
-})

@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { Clocks } from '../../../src/core/gossip/clocks.ts'
-import { nodeOf } from '../specimens.ts'
+import { Table } from '../agent/harness.ts'
+import { nodeOf, recordOf } from '../specimens.ts'
 
 const year = 31_536_000_000
 
@@ -74,4 +75,29 @@ describe('clocks', () => {
     clocks.disconnected(nodeOf(1).id)
     assert.equal(clocks.ownAheadMs, 0)
   })
+})
+
+it('a host asks again for a clock that seems behind, because two messages may have been late', () => {
+  const [a, b] = [nodeOf(0), nodeOf(1)]
+  const table = new Table()
+  const host = table.running(a)
+  const hearClock = (lateMs: number) => {
+    const wallMs = 1_700_000_000_000 + table.now - lateMs
+    host.push({ type: 'sync-received', peer: b.id, message: { type: 'clock', wallMs } })
+    table.settle()
+  }
+  const questionsIn = (ms: number) => {
+    const sent = () => host.of('send').filter(({ message }) => message.type === 'clock').length
+    const before = sent()
+    table.pass(ms)
+    return sent() - before
+  }
+  host.push({ type: 'peer-connected', peer: b.id, address: '10.0.0.2' }).hear(b.seal(recordOf(b)))
+  hearClock(20_000)
+  hearClock(20_000)
+  assert.equal(host.problems('clock-skew').length, 1)
+  assert.ok(questionsIn(10_000) > 0)
+  hearClock(0)
+  assert.deepEqual(host.problems('clock-skew'), [])
+  assert.equal(questionsIn(30_000), 0)
 })
