@@ -26,6 +26,7 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   allocate: async () => (await import('./allocate.ts')).allocate,
   cni: async () => (await import('./cni.ts')).cni,
   names: async () => (await import('./names.ts')).names,
+  policy: async () => (await import('./policy.ts')).policy,
   busy: async () => (await import('./busy.ts')).busy,
   page: async () => (await import('./page.ts')).page,
   tunnel: async () => (await import('./tunnel.ts')).tunnel,

@@ -1,10 +1,8 @@
 /** Compares containers' traffic through VXLAN and WireGuard with the same tunnels, set up by hand on hosts without agents. */
 
-import { execFile } from 'node:child_process'
 import { generateKeyPairSync } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
 import type { Container } from '../simulations/lab/container.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { runIn } from '../simulations/lab/iproute.ts'
@@ -13,6 +11,7 @@ import { Lab } from '../simulations/lab/topology.ts'
 import { addWireguardDevice, wg } from '../simulations/lab/wireguard.ts'
 import { type Benchmark, type BenchmarkOptions, figure, type Report } from './benchmark.ts'
 import { program } from './cluster.ts'
+import { throughput } from './throughput.ts'
 
 interface End {
   readonly host: LabHost
@@ -150,40 +149,4 @@ async function connectWireguard(ends: Pair<End>): Promise<void> {
       `set hand peer ${key} endpoint ${there.address}:51820 allowed-ips 10.99.0.0/16`,
     )
   }
-}
-
-/** Returns the MB/s of a single TCP connection. */
-async function throughput(from: Container, to: Container, megabytes: number): Promise<number> {
-  const taken = run(
-    to,
-    `import { createServer } from 'node:net'
-    createServer((socket) => {
-      const from = performance.now()
-      socket.resume().on('end', () => { console.log(performance.now() - from); process.exit() })
-    }).listen(9000)`,
-  )
-  const part = 1_000_000
-  await run(
-    from,
-    `import { connect } from 'node:net'
-    const part = Buffer.alloc(${part})
-    const open = () => connect(9000, '${to.address}').on('error', () => setTimeout(open, 20)).on('connect', send)
-    function send() {
-      let left = ${megabytes}
-      const more = () => {
-        while (left > 0) { left -= 1; if (!this.write(part)) return }
-        this.end()
-      }
-      this.on('drain', more)
-      more()
-    }
-    open()`,
-  )
-  return (megabytes * 1_000) / Number(await taken)
-}
-
-async function run({ namespace }: Container, script: string): Promise<string> {
-  const words = ['netns', 'exec', namespace, process.execPath, '--input-type=module', '-e', script]
-  const { stdout } = await promisify(execFile)('ip', words, { timeout: 60_000 })
-  return stdout.trim()
 }

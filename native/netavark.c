@@ -135,10 +135,12 @@ static struct outcome run_bridge(const char *command, json call)
     return run(command, "bridge", network,
                format("\"bridge\":\"%s\",\"mtu\":%d,\"hairpinMode\":true,\"ipam\":{\"type\":\"%s\"},"
                       "\"runtimeConfig\":{\"ips\":%s,\"mac\":\"%s\"},"
-                      "\"args\":{\"starling\":{\"name\":\"%s\",\"aliases\":%s}}",
+                      "\"args\":{\"starling\":{\"name\":\"%s\",\"aliases\":%s,\"labels\":%s,\"options\":%s}}",
                       option(network, "bridge"), atoi(option(network, "mtu")), text_at(network, "driver"),
                       json_source(json_member(wishes, "static_ips"), "[]"), text_at(wishes, "static_mac"),
-                      text_at(call, "container_name"), json_source(json_member(wishes, "aliases"), "[]")));
+                      text_at(call, "container_name"), json_source(json_member(wishes, "aliases"), "[]"),
+                      json_source(json_member(network, "labels"), "{}"),
+                      json_source(json_member(wishes, "options"), "{}")));
 }
 
 /* Asks the agent for its resolver, which bridge before version 1.2 does not pass on. */

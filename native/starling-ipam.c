@@ -23,7 +23,10 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <net/if.h>
+#include <net/if_arp.h>
 #include <poll.h>
+#include <sched.h>
 #include <signal.h>
 #include <stdarg.h>
 #include <stdbool.h>
@@ -31,6 +34,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/time.h>
@@ -219,6 +223,29 @@ static unsigned long long start_of(const char *netns)
     return ticks;
 }
 
+/* Network policy finds the container's port by this. `bridge` has made the interface before it asks for an address. */
+static bool read_hardware_address(const char *netns, unsigned char mac[6])
+{
+    const char *command = getenv("CNI_COMMAND"), *ifname = getenv("CNI_IFNAME");
+    struct ifreq link = {0};
+    if (!command || strcmp(command, "ADD") != 0 || !ifname || strlen(ifname) >= sizeof link.ifr_name)
+        return false;
+    strcpy(link.ifr_name, ifname);
+    int home = open("/proc/self/ns/net", O_RDONLY | O_CLOEXEC), inside = -1;
+    int container = open(netns, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
+    if (home >= 0 && container >= 0 && setns(container, CLONE_NEWNET) == 0) {
+        inside = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+        if (setns(home, CLONE_NEWNET) < 0)
+            abort();
+    }
+    bool found = inside >= 0 && ioctl(inside, SIOCGIFHWADDR, &link) == 0 && link.ifr_hwaddr.sa_family == ARPHRD_ETHER;
+    memcpy(mac, link.ifr_hwaddr.sa_data, 6);
+    close(inside);
+    close(container);
+    close(home);
+    return found;
+}
+
 /* Adds the CNI_* variables and starling's own entries. Returns false if they are too long. */
 static bool describe(struct bytes *to)
 {
@@ -239,6 +266,10 @@ static bool describe(struct bytes *to)
         unsigned long long ticks = start_of(netns);
         if (ticks)
             fits = fits && entry(to, "STARLING_NETNS_START=%llu", ticks);
+        unsigned char mac[6];
+        if (read_hardware_address(netns, mac))
+            fits = fits && entry(to, "STARLING_MAC=%02x:%02x:%02x:%02x:%02x:%02x", mac[0], mac[1], mac[2], mac[3], mac[4],
+                                 mac[5]);
     }
     return fits && append(to, "", 1);
 }

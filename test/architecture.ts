@@ -27,7 +27,10 @@ const vocabulary =
   '^src/core/(codes/|(config|effect|event|note|records/record|sync-message|view)[.]ts$)'
 
 /** A feature may import only these others. */
-export const featurePairs: Readonly<Record<string, readonly string[]>> = { podman: ['cni'] }
+export const featurePairs: Readonly<Record<string, readonly string[]>> = {
+  podman: ['cni'],
+  policy: ['kubernetes'],
+}
 
 const featureList = '^src/features/features?[.]ts$'
 

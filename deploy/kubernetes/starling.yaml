@@ -22,6 +22,9 @@ rules:
   - { apiGroups: [""], resources: [nodes], verbs: [list, watch] }
   # Clears the condition NetworkUnavailable.
   - { apiGroups: [""], resources: [nodes/status], verbs: [patch] }
+  # For network policy.
+  - { apiGroups: [""], resources: [pods, namespaces], verbs: [list, watch] }
+  - { apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch] }
   # In kube-system, these name the Pod network.
   - apiGroups: [""]
     resources: [configmaps]

@@ -44,7 +44,7 @@ export class LeaseTable {
         if (lease) this.#leases.set(text, { ...lease, seenBy: change.by })
         return
       }
-      case 'name': {
+      case 'details': {
         const { address, naming } = change.lease
         const lease = this.#leases.get(address.text)
         if (lease && naming) this.#leases.set(address.text, { ...lease, naming })

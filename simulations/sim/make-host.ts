@@ -1,6 +1,7 @@
 /** Creates simulated hosts. Key, addresses, kernel, disk and configuration depend only on the world's seed. */
 
 import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/config.ts'
+import type { CreatePart } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { features } from '../../src/features/features.ts'
@@ -23,6 +24,7 @@ export interface Surroundings {
   readonly pool: Pool
   /** Indexes of the hosts that are everybody's seeds. */
   readonly seeds: readonly number[]
+  readonly parts?: readonly CreatePart[]
   readonly timing: Partial<CoreTiming>
   readonly operator: Operator | undefined
   readonly hostAt: HostOptions['hostAt']
@@ -33,8 +35,10 @@ export const clusterName = 'simulation'
 
 const port = 7946
 
-/** Every feature that has a part in the core is on. */
-const parts = (await Promise.all(features.flatMap((feature) => feature.part?.() ?? []))).map(
+/** Names are on, and all other features off. */
+const settings = { dns: true, isolate: 'off' } as never
+const on = features.filter((feature) => feature.isOn?.(settings))
+const parts = (await Promise.all(on.flatMap((feature) => feature.part?.(settings) ?? []))).map(
   ({ createPart }) => createPart,
 )
 
@@ -71,7 +75,7 @@ export function makeHost(
     firewall: { masquerades: true, opens: true, inside: [], accepted: [] },
     tunnel: { device: 'starling-x', id: 83, port: 4790, isAlways: false },
     wireguardDevice: deviceName,
-    parts,
+    parts: around.parts ?? parts,
     tables: features.flatMap(({ tables = [] }) => tables),
     timing: { ...defaultTiming, ...timing },
     limits: defaultLimits,

@@ -4,6 +4,7 @@ import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { CoreTiming } from '../../src/core/config.ts'
 import type { StoredState } from '../../src/core/effect.ts'
 import type { Command } from '../../src/core/event.ts'
+import type { CreatePart } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
@@ -34,6 +35,8 @@ export interface SwarmOptions {
   /** Indexes of the hosts that are everybody's seeds. */
   readonly seeds: readonly number[]
   readonly timing?: Partial<CoreTiming>
+  /** The features' parts, if not those of names alone. */
+  readonly parts?: readonly CreatePart[]
   /** Nodes need certificates. */
   readonly isSigned?: boolean
   /** Interval between samples for a report. Undefined for none. */

@@ -26,10 +26,22 @@ export function addSee({ program, run }: CommandRunner): void {
   see('explain', 'Show everything about an address, a prefix, a node or a container.')
     .argument('<subject>', 'address, prefix, name or id of a node, or name of a container')
     .argument('[destination]', 'follow a packet from the subject to this address or name, and back')
+    .option(
+      '--port <port>',
+      'with a destination: judge this port by network policy, such as 5432 or 53/udp',
+      port,
+    )
     .action(run(() => import('./explain.ts'), 'explain'))
   see('watch', 'Print events as they happen.')
     .option('--last <count>', 'start with this many past events, at most 1000', countFrom(0), 0)
     .action(run(() => import('./watch.ts'), 'watch'))
+}
+
+function port(text: string): { port: number; protocol: string } {
+  const [, number, protocol = 'tcp'] = /^([0-9]{1,5})(?:\/(tcp|udp|sctp))?$/i.exec(text) ?? []
+  const value = Number(number)
+  if (value >= 1 && value <= 65_535) return { port: value, protocol: protocol.toLowerCase() }
+  throw new InvalidArgumentError('Give a port from 1 to 65535, alone or with /tcp, /udp or /sctp.')
 }
 
 function seconds(text: string): number {

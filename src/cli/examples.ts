@@ -64,6 +64,8 @@ explain
   starling explain 172.16.0.9 172.16.8.7
   # The same by their names:
   starling explain web.shop db.shop
+  # Does network policy let this port pass?
+  starling explain web db --port 5432
 doctor
   # Before the first start, with the settings that the agent will have:
   starling doctor --seed 10.0.1.71

@@ -21,12 +21,18 @@ import { actionMs, ask, exitCode, fail, print, type Shared, withAgent } from './
 
 type Rows = readonly (readonly [label: string, text: string])[]
 
+interface Options extends Shared {
+  readonly port?: Pick<api.ExplainPathRequest, 'port' | 'protocol'>
+}
+
 export async function explain(
   target: string,
   destination: string | undefined,
-  shared: Shared,
+  shared: Options,
 ): Promise<number> {
   if (destination !== undefined) return explainEnds([target, destination], shared)
+  if (shared.port)
+    return fail(shared, 'usage', '--port needs two ends: starling explain FROM TO --port PORT')
   const address = parseAddress(target)
   if (address) {
     return ask(shared, 'Explain', { address: address.text }, (answer) =>
@@ -57,7 +63,7 @@ export async function explain(
 }
 
 /** Each end is an address or a name. Names take the first family that both ends have. */
-async function explainEnds(ends: readonly string[], shared: Shared): Promise<number> {
+async function explainEnds(ends: readonly string[], shared: Options): Promise<number> {
   const wrong = ends.find((end) => !parseAddress(end) && !isName(end))
   if (wrong !== undefined) {
     const message = `${JSON.stringify(wrong)} is no address or name: give two of those, or one subject`
@@ -79,16 +85,17 @@ async function explainEnds(ends: readonly string[], shared: Shared): Promise<num
     }
     const [sources = [], destinations = []] = found
     const pairs = sources.flatMap((from) => destinations.map((to) => ({ from, to })))
-    const isOfOneFamily = ({ from, to }: api.ExplainPathRequest) =>
+    const isOfOneFamily = ({ from, to }: Record<'from' | 'to', string>) =>
       from.includes(':') === to.includes(':')
     // The agent refuses a pair of two families, and says why.
     const [pair = { from: '', to: '' }] = [...pairs.filter(isOfOneFamily), ...pairs]
-    return explainPath(agent, pair, shared)
+    return explainPath(agent, { ...pair, port: 0, protocol: '', ...shared.port }, shared)
   })
 }
 
-/** Text with a slash or a colon must be a prefix or an address. */
-const isName = (text: string): boolean => text !== '' && !/[/:]|^[0-9.]+$/.test(text)
+/** Text with a slash or a colon must be a prefix or an address, unless it has the form NAMESPACE/POD. */
+const isName = (text: string): boolean =>
+  /^[a-z0-9-]+\/.*[a-z]/.test(text) || (text !== '' && !/[/:]|^[0-9.]+$/.test(text))
 
 const textOf = (rows: Rows): string => factLines(rows).join('\n')
 

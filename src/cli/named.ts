@@ -21,7 +21,13 @@ export async function findNamed(agent: ApiClient, written: string): Promise<Name
   const node = await unless('unknown-node', agent.call('ExplainNode', { node: written }, actionMs))
   if (node) return { node, addresses: node.peer.nextHops }
   const unknown = (message: string): Named => ({ code: 'unknown-node', message })
-  const { dns } = await statusOf(agent)
+  const { dns, isolate } = await statusOf(agent)
+  const member = isolate ? await findMember(agent, written) : undefined
+  if (member) return member
+  if (!dns && isolate)
+    return unknown(
+      `no node or container is named ${written}: starling policy lists this host's containers`,
+    )
   if (!dns)
     return unknown(
       `no node is named ${written}, and containers have names only with --dns: starling peers lists the nodes`,
@@ -44,6 +50,22 @@ export async function findNamed(agent: ApiClient, written: string): Promise<Name
       ? `add the project, as in ${listed([...longer])}`
       : 'starling peers and starling names list them'
   return unknown(`no node or container is named ${written}: ${fix}`)
+}
+
+/** Network policy knows containers without `dns` too, and Pods. */
+async function findMember(agent: ApiClient, name: string): Promise<Named | undefined> {
+  const { found } = await agent.call('FindContainers', { name }, actionMs)
+  const [first, second] = found
+  if (!first) return undefined
+  const ambiguous = (message: string): Named => ({ code: 'ambiguous-name', message })
+  if (second)
+    return ambiguous(`${name} may be ${listed(found.map((each) => each.name))}: give the full name`)
+  const families = Map.groupBy(first.addresses, (address) => address.includes(':'))
+  const replicas = [...families.values()].find(({ length }) => length > 1)
+  if (!replicas) return { addresses: first.addresses }
+  return ambiguous(
+    `${replicas.length} containers are named ${first.name}, so give the address of one: ${listed(replicas)}`,
+  )
 }
 
 function relativeName(written: string, { domain }: DnsMessage): string {

@@ -19,11 +19,11 @@ function describe(command: Command): void {
     ),
   )
   for (const key of fieldKeys) {
-    const { value, about, list, group, isSwitch } = fieldOf(key)
+    const { value, about, list, group, isSwitch, bare } = fieldOf(key)
     const usual = fieldOf(key).defaultText || defaultOf(fieldOf(key), { hostname: '' }).join(', ')
     const parts = [about, list ? 'Repeatable.' : '', usual === '' ? '' : `Default: ${usual}.`]
-    const mayStandAlone = key === 'encrypt' && command.name() === 'up'
-    if (mayStandAlone) parts.push('Without a value: required.')
+    const mayStandAlone = bare !== undefined && command.name() === 'up'
+    if (mayStandAlone) parts.push(`Without a value: ${bare}.`)
     command.addOption(
       new Option(
         isSwitch || mayStandAlone ? switchText(flagOf(key), value) : `${flagOf(key)} <${value}>`,

@@ -111,6 +111,7 @@ function facts(state: StatusResponse): string[] {
         ? `${state.dns.domain} at ${[...state.dns.nameservers, ...state.dns.addresses].join(', ') || 'no address yet'}`
         : '',
     ],
+    ['isolate', state.isolate && `${state.isolate}; starling policy lists the rules`],
     ['announced', state.announced.join(', ')],
     [
       'next hop',

@@ -58,6 +58,10 @@ interface Spec extends Accepted {
   readonly shared?: 'essential' | 'optional'
   /** `starling up` writes this value for a new host, unless the other settings forbid it. */
   readonly suggested?: string
+  /** `starling up` takes the flag alone for this value. It protects containers, so a host must not join without it. */
+  readonly bare?: string
+  /** A new Kubernetes installation gets this value on all its nodes. */
+  readonly inKubernetes?: string
   /** It says where an agent leaves something, so `starling down` asks the running agent for it. */
   readonly isPlace?: true
   /** The address of a listener that the `web` settings protect. */

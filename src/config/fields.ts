@@ -193,6 +193,7 @@ const hostNetwork = grouped('Host network', {
     about:
       'Encrypts packets with WireGuard, which also reaches hosts behind NAT. on: to every host that offers it. required: no plaintext, in or out.',
     trade: 'Needs nft, and UDP port wireguardPort open. It widens the default of dialNetworks.',
+    bare: 'required',
     shared: 'optional',
   }),
   wireguardPort: one(integer(1, 65_535), {

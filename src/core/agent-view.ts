@@ -121,6 +121,7 @@ function problems(context: Context, world: Parts): Problem[] {
     ...kernel.router.problems(),
     ...refusedAnnouncements(context, world),
     ...leaks.problems(),
+    ...world.offChecks.flatMap((check) => check(world)),
   ]
 }
 

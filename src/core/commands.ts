@@ -136,9 +136,9 @@ export class Commands {
         return this.#grant(id, () => ipam.allocate(id, command.request))
       case 'release':
         return unleased.whenKnown(() => ipam.release(id, command.attachment, command.address))
-      case 'name':
-        ipam.name(command.attachment, command.address, command.naming)
-        return this.#reply(id, agree('named'))
+      case 'describe':
+        ipam.describe(command.attachment, command.address, command.details)
+        return this.#reply(id, agree('described'))
       case 'adopt':
         return this.#grant(id, () => ipam.adopt(id, command.held))
       default:

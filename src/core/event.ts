@@ -1,7 +1,12 @@
 /** Everything that can happen to an agent. */
 
-import type { Attachment, ContainerAnswer, HeldAddress, LeaseRequest } from './addresses/lease.ts'
-import type { Naming } from './addresses/naming.ts'
+import type {
+  Attachment,
+  ContainerAnswer,
+  HeldAddress,
+  LeaseDetails,
+  LeaseRequest,
+} from './addresses/lease.ts'
 import type { Reported } from './codes/code.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
@@ -48,12 +53,12 @@ export type Command =
       /** Releases only this address, and fails if the attachment has another one. Undefined to release all. */
       readonly address: Address | undefined
     }
-  /** Gives a lease the names that its runtime did not tell with the request. */
+  /** Gives a lease the facts that its runtime did not tell with the request. */
   | {
-      readonly type: 'name'
+      readonly type: 'describe'
       readonly attachment: Attachment
       readonly address: Address
-      readonly naming: Naming
+      readonly details: LeaseDetails
     }
   /**
    * Restores lost leases: these addresses are in use, whatever the store says. Answered with the restored leases once

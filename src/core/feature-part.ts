@@ -5,6 +5,8 @@ import type { Cluster } from './claims/cluster.ts'
 import type { FeatureEvent } from './event.ts'
 import type { HostKernel } from './host/kernel.ts'
 import type { LivenessJudge } from './liveness/liveness.ts'
+import type { Problem } from './note.ts'
+import type { OwnRecord } from './records/own-record.ts'
 import type { NodeRecord } from './records/record.ts'
 import type { RecordChange } from './records/record-map.ts'
 import type { Context } from './step/context.ts'
@@ -12,12 +14,16 @@ import type { AgentView } from './view.ts'
 
 export type CreatePart = (context: Context, base: Base) => FeaturePart
 
+/** Finds what is wrong because a feature is off. It runs only when somebody asks for the problems. */
+export type OffCheck = (base: Base) => Problem[]
+
 /** The parts of the base that a feature may use. */
 export interface Base {
   readonly cluster: Cluster
   readonly liveness: LivenessJudge
   readonly ipam: Ipam
   readonly kernel: HostKernel
+  readonly own: OwnRecord
 }
 
 export interface FeaturePart {

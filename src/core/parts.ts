@@ -9,7 +9,7 @@ import { MemberReport } from './claims/members.ts'
 import { Commands } from './commands.ts'
 import type { CoreConfig } from './config.ts'
 import type { StoredState } from './effect.ts'
-import type { CreatePart } from './feature-part.ts'
+import type { CreatePart, OffCheck } from './feature-part.ts'
 import { Comparison } from './gossip/comparison.ts'
 import { Farewell } from './gossip/farewell.ts'
 import { Identity } from './gossip/identity.ts'
@@ -38,6 +38,8 @@ import { ReportedProblems } from './step/reported-problems.ts'
 export interface AgentConfig extends CoreConfig {
   /** The parts of the features that are on. */
   readonly parts?: readonly CreatePart[]
+  /** The checks of the features that are off. */
+  readonly offChecks?: readonly OffCheck[]
 }
 
 /** Calls that concern many parts, in an order that the agent fixes. */
@@ -110,7 +112,7 @@ export function createParts(
       order.settle()
       return contents()
     },
-    optional: () => Object.assign({}, ...features.map((part) => part.record())),
+    optional: () => features.map((part) => part.record()),
     published: () => commands.answer('published'),
   })
   const farewell = new Farewell(context, peers)
@@ -135,7 +137,8 @@ export function createParts(
 
   const features = (config.parts ?? []).map((create) => create(context, base))
   const commands: Commands = new Commands(context, base)
-  return { ...base, context, reports, receiver, addresses, features, commands, contents }
+  const { offChecks = [] } = config
+  return { ...base, context, reports, receiver, addresses, features, offChecks, commands, contents }
 }
 
 const limitsOf = ({ limits: { nodes }, pools }: CoreConfig): RecordMapLimits => ({

@@ -45,6 +45,8 @@ export interface AgentView {
   readonly kept: readonly KeptView[]
   /** Undefined if DNS is off. */
   readonly names: NamesView | undefined
+  /** What network policy isolates. Absent if it is off. */
+  readonly isolate?: string
 }
 
 /** Knows only containers that packets reach: none on a host that is down, and none that has lost its address. */

@@ -192,6 +192,7 @@ class Daemon {
     const ended = new Promise<Outcome>((resolve) => {
       this.#end = resolve
     })
+    const offers: DaemonContext['offers'] = {}
     const shared = {
       ...{ config, clock: systemClock, operator: this.#operator, remote: this.#transport },
       inabilities: () => readInabilities(this.#operator.view().ipam.leases()),
@@ -207,11 +208,13 @@ class Daemon {
         answers,
         firewall: (packet) => judgeForwarded(packet, config.firewall?.opens ? '' : config.bridge),
         tables: this.#firewall.tables,
+        policy: (flow) => offers.policy?.judge(flow) ?? {},
       },
+      policy: () => offers.policy,
       settings: settings.map(writtenSetting),
     })
     const context: DaemonContext = {
-      ...{ ...shared, log, bootId, offers: {}, explain: api.explain },
+      ...{ ...shared, log, bootId, settings, offers, explain: api.explain },
       ...{ deliver: this.#deliver, tell: this.#tell, kernel: this.#kernel },
       ...{ traffic: this.#traffic, applied: this.#applied },
       wallMs: () => systemClock.now() + wallOffsetMs,

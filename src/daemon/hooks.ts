@@ -5,7 +5,7 @@ import type { FeatureService } from '../adapters/api/service.ts'
 import type { Log } from '../adapters/telemetry/log.ts'
 import type { Config } from '../config/derived.ts'
 import type { Fields, ValuesOf } from '../config/field.ts'
-import type { LoadedConfig } from '../config/source.ts'
+import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import type { CoreConfig } from '../core/config.ts'
 import type { Event, ProblemReport } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
@@ -16,6 +16,7 @@ import type { Durations } from '../ports/durations.ts'
 import type { Kernel } from '../ports/kernel.ts'
 import type { Listener } from '../ports/listener.ts'
 import type { Operator } from '../ports/operator.ts'
+import type { NetworkPolicy } from '../ports/policy.ts'
 import type { Remote } from '../ports/remote.ts'
 import type { Noted } from '../ports/telemetry.ts'
 import type { Traffic } from '../ports/traffic.ts'
@@ -43,6 +44,7 @@ export interface Running extends Listener {
 
 export interface DaemonContext<Own extends Fields = Record<never, never>> {
   readonly config: Config & ValuesOf<Own>
+  readonly settings: readonly EffectiveSetting[]
   readonly clock: Clock
   readonly log: Log
   readonly bootId: string
@@ -53,7 +55,7 @@ export interface DaemonContext<Own extends Fields = Record<never, never>> {
   /** The times that writes of routes took. */
   readonly applied: Durations
   /** Offers of features to those that start later. */
-  readonly offers: { docker?: DockerContainers; dns?: DnsServer }
+  readonly offers: { policy?: NetworkPolicy; docker?: DockerContainers; dns?: DnsServer }
   deliver(event: Event): void
   tell(report: ProblemReport): void
   /** The time on the clock that leases use. */

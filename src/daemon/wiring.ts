@@ -98,6 +98,7 @@ export function coreConfig(parts: CoreParts): AgentConfig {
       }),
     seeded: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
     parts: features.parts,
+    offChecks: features.offChecks,
     tables: allFeatures.flatMap(({ tables = [] }) => tables),
     wireguardDevice: wireguardDevice(config.protocol),
     refusesUnclaimed: config.refuseUnclaimed,

@@ -7,7 +7,7 @@ import type { Config } from '../config/derived.ts'
 import type { Fields, ValuesOf } from '../config/field.ts'
 import type { Settings } from '../config/fields.ts'
 import type { CodeTable } from '../core/codes/code.ts'
-import type { CreatePart } from '../core/feature-part.ts'
+import type { CreatePart, OffCheck } from '../core/feature-part.ts'
 import type { Table } from '../core/kernel/tables/table.ts'
 import type { AgentHooks } from '../daemon/hooks.ts'
 
@@ -22,8 +22,9 @@ export interface Feature<Own extends Fields = Record<never, never>> {
   readonly tables?: readonly Table[]
   /** Decides whether the agent loads `part` and `agent`. Without it, the agent always does. */
   isOn?(config: Config & ValuesOf<Own>): boolean
+  readonly checkWhileOff?: OffCheck
   /** Its decisions, in the core. */
-  part?(): Promise<{ readonly createPart: CreatePart }>
+  part?(config: ValuesOf<Own>): Promise<{ readonly createPart: CreatePart }>
   /** Its input and output, in the daemon. */
   agent?(): Promise<AgentHooks<Own>>
   commands?(): Promise<{ addCommands(runner: CommandRunner): void; readonly examples: string }>

@@ -9,10 +9,12 @@ import { metrics } from './metrics/feature.ts'
 import { names } from './names/feature.ts'
 import { page } from './page/feature.ts'
 import { podman } from './podman/feature.ts'
+import { policy } from './policy/feature.ts'
 import { stellar } from './stellar/feature.ts'
 
-/** They start in this order: names asks Docker, and CNI asks names. */
+/** They start in this order: Docker and CNI ask policy, names asks Docker, and CNI asks names. */
 export const features: readonly Feature[] = [
+  policy,
   docker,
   names,
   podman,

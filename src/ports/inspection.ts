@@ -8,6 +8,7 @@ import type {
   Packet,
   RouteLookup,
 } from '../core/paths/explain/lookup.ts'
+import type { NetworkPolicy } from './policy.ts'
 
 /** Never rejects. Whatever cannot be determined is unknown. */
 export interface Inspection {
@@ -25,4 +26,5 @@ export interface Inspection {
   firewall(packet: Packet): Promise<FirewallVerdict>
   /** Absent where only the kernel is inspected. */
   tables?(): OwnTables
+  policy?: NetworkPolicy['judge']
 }

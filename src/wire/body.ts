@@ -130,6 +130,7 @@ const packedRecord = (record: NodeRecord) => ({
   ...(record.copies ? { copies: record.copies.map((copy) => copy.text) } : {}),
   ...packedOffers(record),
   ...(record.names ? { names: record.names } : {}),
+  ...(record.members === undefined ? {} : { members: record.members }),
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
 
@@ -190,14 +191,23 @@ function recordFrom(fields: Record<string, unknown>, author: NodeId, parsed: Par
     software: printable(fields.software, recordLimits.nameLength, 'software'),
     ...placesFrom(fields, parsed),
     ...offersFrom(fields, parsed),
-    ...namesFrom(fields),
+    ...containersFrom(fields),
     ...certificateFrom(fields),
   }
 }
 
 /** Earlier versions pass any value on, so a wrong one must not make this version refuse the record. */
-const namesFrom = ({ names }: Record<string, unknown>): Pick<NodeRecord, 'names'> =>
-  typeof names === 'string' && names.length <= recordLimits.namesBytes ? { names } : {}
+function containersFrom({
+  names,
+  members,
+}: Record<string, unknown>): Pick<NodeRecord, 'names' | 'members'> {
+  const fits = (value: unknown, most: number): value is string =>
+    typeof value === 'string' && value.length <= most
+  return {
+    ...(fits(names, recordLimits.namesBytes) && { names }),
+    ...(fits(members, recordLimits.membersBytes) && { members }),
+  }
+}
 
 function placesFrom(
   { moves, formerly, copies }: Record<string, unknown>,

@@ -16,6 +16,7 @@ import type { AgentView, NamesView, RouteView } from '../../src/core/view.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { Inspection } from '../../src/ports/inspection.ts'
 import type { Operator } from '../../src/ports/operator.ts'
+import type { NetworkPolicy } from '../../src/ports/policy.ts'
 import type { Remote } from '../../src/ports/remote.ts'
 import type { Noted } from '../../src/ports/telemetry.ts'
 
@@ -59,6 +60,19 @@ export interface FakeAgent {
 }
 
 /** Removes `directory` at the end. */
+const closed = {
+  ...{ isolated: true, reason: 'it belongs to the project shop', droppedPackets: 3 },
+  allowed: [{ peers: 'ops', ports: '5432/tcp', by: 'its label starling.allow' }],
+}
+const policy: NetworkPolicy = {
+  refusal: async () => '',
+  containers: async () => [
+    { name: 'db', addresses: ['172.16.0.9'], port: 'veth1', ingress: closed, egress: closed },
+  ],
+  find: () => [],
+  judge: () => ({}),
+}
+
 export async function startFakeAgent(
   view: AgentView = healthyView(),
   directory: string = mkdtempSync(join(tmpdir(), 'starling-api-')),
@@ -79,6 +93,7 @@ export async function startFakeAgent(
     },
   }
   const server = await serveApi({
+    policy: () => policy,
     socket,
     services: servicesOf(operator),
     remote: noRemote,

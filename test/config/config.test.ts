@@ -70,6 +70,7 @@ const samples: Readonly<Record<string, string>> = {
   refuseUnclaimed: 'true',
   tunnel: 'always',
   tunnelPort: '4791',
+  isolate: 'projects',
   encrypt: 'required',
   wireguardPort: '51821',
   refuseRelay: 'true',

@@ -20,6 +20,7 @@ export const answers = {
   routes: messageShape('RoutesResponse'),
   peers: messageShape('PeersResponse'),
   names: messageShape('NamesResponse'),
+  policy: messageShape('PolicyResponse'),
   'explain ADDRESS': messageShape('ExplainResponse'),
   'explain PREFIX': messageShape('ExplainPrefixResponse'),
   'explain NODE': messageShape('ExplainNodeResponse'),

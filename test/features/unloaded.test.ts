@@ -14,7 +14,12 @@ test('the daemon loads no feature beyond its description by itself', async () =>
   })
   await import('../../src/daemon/agent-command.ts')
   const ofFeatures = loaded.flatMap((url) => /(?<=src\/features\/\w+\/).*/.exec(url) ?? [])
-  assert.deepEqual([...new Set(ofFeatures)].sort(), ['codes.ts', 'core/table.ts', 'feature.ts'])
+  assert.deepEqual([...new Set(ofFeatures)].sort(), [
+    'codes.ts',
+    'core/obstacles.ts',
+    'core/table.ts',
+    'feature.ts',
+  ])
   assert.deepEqual(
     loaded.filter((url) => /\/(dns-packet|prom-client|commander)\//.test(url)),
     [],

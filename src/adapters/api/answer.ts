@@ -81,6 +81,7 @@ const statuses: ReadonlyMap<FailureCode, grpc.status> = new Map<FailureCode, grp
   ['invalid-door', grpc.status.INVALID_ARGUMENT],
   ['invalid-family', grpc.status.INVALID_ARGUMENT],
   ['invalid-id', grpc.status.INVALID_ARGUMENT],
+  ['invalid-port', grpc.status.INVALID_ARGUMENT],
   ['invalid-prefix', grpc.status.INVALID_ARGUMENT],
   ['unknown-address', grpc.status.INVALID_ARGUMENT],
   ['unknown-target', grpc.status.INVALID_ARGUMENT],

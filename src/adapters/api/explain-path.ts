@@ -6,16 +6,16 @@ import { ownerOf } from '../../core/paths/explain/owner.ts'
 import { conclude } from '../../core/paths/explain/step.ts'
 import type { NodeRecord } from '../../core/records/record.ts'
 import type { AgentView } from '../../core/view.ts'
+import type { Flow } from '../../ports/policy.ts'
 import { asRefused, Refused } from './answer.ts'
-import type { Ends } from './inspect.ts'
 import type { ExplainPathResponse, InspectResponse, StepMessage } from './proto/starling.ts'
 
 /** Asks an agent, possibly this one, about its host's part of the path in both directions. Rejects with a Refused. */
-export type AskHost = (node: NodeRecord, ends: Ends) => Promise<InspectResponse>
+export type AskHost = (node: NodeRecord, ends: Flow) => Promise<InspectResponse>
 
 export async function explainPath(
   view: AgentView,
-  ends: Ends,
+  ends: Flow,
   ask: AskHost,
 ): Promise<ExplainPathResponse> {
   const { from, to } = ends

@@ -6,12 +6,13 @@ import type { NodeRecord } from '../../core/records/record.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Inspection } from '../../ports/inspection.ts'
 import type { Operator } from '../../ports/operator.ts'
+import { type Flow, protocols } from '../../ports/policy.ts'
 import type { Remote } from '../../ports/remote.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { asRefused, Refused } from './answer.ts'
 import { type AskLease, explainAddress } from './explain.ts'
 import { type AskHost, boundedSteps } from './explain-path.ts'
-import { type Ends, inspectHost } from './inspect.ts'
+import { inspectHost } from './inspect.ts'
 import { rateLimit } from './lasting.ts'
 import { addressOf } from './leases.ts'
 import type * as api from './proto/starling.ts'
@@ -36,9 +37,14 @@ export const askLeaseBy =
 
 export const askHostBy =
   (remote: Remote): AskHost =>
-  async (node, { from, to }) => {
+  async (node, { from, to, port }) => {
     const codec = operatorService.codec('Inspect')
-    const request: api.ExplainPathRequest = { from: from.text, to: to.text }
+    const request: api.ExplainPathRequest = {
+      from: from.text,
+      to: to.text,
+      port: port?.number ?? 0,
+      protocol: port?.protocol ?? '',
+    }
     const answered = await carry(remote, node, { method: 'Inspect', codec, request })
     const { there, back } = answered as api.InspectResponse
     return { there: boundedSteps(there), back: boundedSteps(back) }
@@ -95,10 +101,14 @@ export function answerForwarded(
 /** Limited, because each one starts several programs. */
 const inspections = { burst: 4, perSecond: 2, waiting: 3 } as const
 
-export const endsOf = ({ from, to }: api.ExplainPathRequest): Ends => ({
-  from: addressOf(from),
-  to: addressOf(to),
-})
+export function endsOf(request: api.ExplainPathRequest): Flow {
+  const ends = { from: addressOf(request.from), to: addressOf(request.to) }
+  if (!request.port) return ends
+  const protocol = protocols.find((each) => each === (request.protocol || 'tcp'))
+  if (protocol && request.port <= 65_535)
+    return { ...ends, port: { protocol, number: request.port } }
+  throw new Refused('invalid-port', 'give a port from 1 to 65535, and tcp, udp or sctp')
+}
 
 const success = '+'.charCodeAt(0)
 

@@ -7,6 +7,7 @@ import { type Prefix, parseInterface, parsePrefix } from '../../core/ip/prefix.t
 import type { Clock } from '../../ports/clock.ts'
 import type { Inspection } from '../../ports/inspection.ts'
 import type { Operator } from '../../ports/operator.ts'
+import type { NetworkPolicy } from '../../ports/policy.ts'
 import type { Noted } from '../../ports/telemetry.ts'
 import { accepted, answers, type Handlers, Refused, serviceError } from './answer.ts'
 import { type AskLease, explainAddress } from './explain.ts'
@@ -36,13 +37,15 @@ export interface SelfKnowledge {
   readonly settings: readonly api.SettingMessage[]
   /** Returns up to `count` of the latest notes, oldest first. */
   readonly recent: (count: number) => readonly Noted[]
+  /** Returns undefined while network policy is off. */
+  readonly policy?: () => NetworkPolicy | undefined
 }
 
 export function operatorHandlers(
   parts: SelfKnowledge & ExplainParts,
   lasting: LastingCalls,
 ): UntypedServiceImplementation {
-  const { operator, clock, inabilities, settings, recent } = parts
+  const { operator, clock, inabilities, settings, recent, policy } = parts
   const waits = convergenceWaits(operator, clock)
   const status: Handlers['Status'] = async ({ wait, timeoutMs }, call) => {
     if (wait && !operator.view().convergence.converged) {
@@ -84,6 +87,12 @@ export function operatorHandlers(
     },
     Peers: async () => ({ peers: operator.view().nodes.map(peerMessage) }),
     Names: async () => ({ names: await nameMessages(operator.view()) }),
+    Policy: async () => {
+      const containers = await policy?.()?.containers()
+      if (containers) return { containers }
+      throw new Refused('isolation-off', 'this agent isolates nothing: see docs/policy.md')
+    },
+    FindContainers: async ({ name }) => ({ found: policy?.()?.find(name) ?? [] }),
     Announce: async (request) => command({ type: 'announce', prefix: prefixOf(request) }),
     Withdraw: async (request) => command({ type: 'withdraw', prefix: prefixOf(request) }),
     Leave: ({ force }) => command({ type: 'leave', force }),
@@ -148,7 +157,15 @@ export function explainHandlers(parts: ExplainParts) {
 /** All other calls are refused, including those of later versions. */
 const reading: ReadonlySet<string> = new Set([
   ...['Status', 'Claims', 'Routes', 'Peers', 'Leases', 'Names', 'Watch', 'Events', 'Settings'],
-  ...['Explain', 'ExplainPrefix', 'ExplainNode', 'ExplainPath', 'Inspect'],
+  ...[
+    'Explain',
+    'ExplainPrefix',
+    'ExplainNode',
+    'ExplainPath',
+    'Inspect',
+    'Policy',
+    'FindContainers',
+  ],
 ])
 
 export const readingOnly = (handlers: UntypedServiceImplementation): UntypedServiceImplementation =>

@@ -15,21 +15,20 @@ import type { NodeId } from '../../core/records/record.ts'
 import type { AgentView } from '../../core/view.ts'
 import { describe } from '../../messages/catalogue.ts'
 import type { Inspection } from '../../ports/inspection.ts'
+import type { Flow } from '../../ports/policy.ts'
 import { Refused } from './answer.ts'
 import { readLinkNames } from './link-names.ts'
 import { routeMessage } from './views.ts'
 
-export interface Ends {
-  readonly from: Address
-  readonly to: Address
-}
+type Ends = Pick<Flow, 'from' | 'to'>
 
 /** Covers both directions. */
 export async function inspectHost(
   live: AgentView,
   inspection: Inspection,
-  { from, to }: Ends,
+  flow: Flow,
 ): Promise<{ there: Step[]; back: Step[] }> {
+  const { from, to } = flow
   // Copied, because each property is computed when it is read.
   const view = { ...live }
   if (from.family !== to.family) {
@@ -40,7 +39,8 @@ export async function inspectHost(
     inspectDirection(view, inspection, { from: source, to, isReply: false }),
     inspectDirection(view, inspection, { from: to, to: source, isReply: true }),
   ])
-  return { there, back }
+  const { leaving = [], arriving = [] } = inspection.policy?.({ ...flow, from: source }) ?? {}
+  return { there: [leaving, there, arriving].flat(), back }
 }
 
 /** Returns the source that this host sees. A host behind the tunnel translates it if one end is a host's own address. */

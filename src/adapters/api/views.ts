@@ -67,6 +67,7 @@ export function statusMessage(
           .map((route) => routeMessage(route, view.phase, links)),
     versions: versionCounts(own.software, nodes),
     encryption: encryptionMessage(own, nodes),
+    isolate: view.isolate ?? '',
     natAddress: own.nat?.outside.text ?? '',
     dns: view.names ? dnsMessage(view.ipam.subnets.map(({ gateway }) => gateway)) : null,
   }

@@ -8,13 +8,14 @@ import type { OwnTables } from '../../core/kernel/tables/tables.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Firewall } from '../../ports/firewall.ts'
 import { reasonOf } from '../../ports/thrown.ts'
+import { BusyTable } from './busy-table.ts'
 import { HostRules } from './host-rules.ts'
 import { type NftWatch, trustMs, watchNftables } from './monitor.ts'
 import { OpeningRule } from './opening.ts'
 import { ProgramError, run, type Write } from './program.ts'
 import { type Remains, remainsOf } from './remains.ts'
 import { survey } from './survey.ts'
-import { AbsentTable, KeptTable, type TableOutcome } from './table.ts'
+import { AbsentTable, KeptTable, kernelNames, removeTable, type TableOutcome } from './table.ts'
 
 export interface FirewallOptions {
   readonly name: string
@@ -23,13 +24,18 @@ export interface FirewallOptions {
   readonly write?: Write
 }
 
+type Outcome = TableOutcome | 'removed'
+
+/** A busy table is listed no more often than this, even if the monitor may have missed a change. */
+const busyListingMs = 20_000
+
 export function programFirewall({ name, clock, write = run }: FirewallOptions): Firewall {
   const rules = new HostRules(clock, () => changed?.())
   // Legacy iptables sends no notification of our own writes either.
   const opening = new OpeningRule(name, (...args) =>
     write(...args).finally(() => rules.markDirty()),
   )
-  const keepers = new Map<Table, KeptTable>()
+  const keepers = new Map<Table, KeptTable | BusyTable>()
   /** The resources that this run may have written. */
   const kept = new Set<string>()
   /** When each large table was last listed, unless nft has reported a change since. */
@@ -41,6 +47,11 @@ export function programFirewall({ name, clock, write = run }: FirewallOptions): 
   let tables: OwnTables = {}
   const watchedSince = () => monitor?.since() ?? Number.POSITIVE_INFINITY
   const concerns = (line: string): boolean => {
+    for (const keeper of keepers.values()) {
+      if (!(keeper instanceof BusyTable)) continue
+      const isAltered = keeper.heard(line)
+      if (isAltered || keeper.isNamedIn(line)) return isAltered
+    }
     for (const table of listedAt.keys())
       if (line.includes(name + table.suffix)) listedAt.delete(table)
     if (isSurveying && rules.concerns(line)) {
@@ -69,27 +80,33 @@ export function programFirewall({ name, clock, write = run }: FirewallOptions): 
     await rules.refresh(watchedSince())
     return { error: '', findings: await survey(rules, asked) }
   }
-  const keeperOf = (table: Table): KeptTable => {
-    const keeper = keepers.get(table) ?? new KeptTable(name + table.suffix, write)
+  const keeperOf = (table: Table): KeptTable | BusyTable => {
+    const keeper =
+      keepers.get(table) ??
+      (table.isBusy
+        ? new BusyTable(kernelNames(name, table), write)
+        : new KeptTable(name + table.suffix, write))
     keepers.set(table, keeper)
     return keeper
   }
-  const remove = async ({ resource, table }: FirewallRequest): Promise<TableOutcome> => {
+  const remove = async ({ resource, table }: FirewallRequest): Promise<Outcome> => {
     // Requests that come together share one run of nft.
     listing ??= remainsOf(name).finally(() => {
       listing = undefined
     })
     const remains = await listing
-    if (kept.has(resource) || (table ? remains.hasTable(table) : remains.hasOpening))
-      await (table ? keeperOf(table) : opening).remove()
+    const isThere = kept.has(resource) || (table ? remains.hasTable(table) : remains.hasOpening)
+    if (table) keepers.delete(table)
+    if (isThere) await (table ? removeTable(name, table, write) : opening.remove())
     kept.delete(resource)
     if (!isWatching()) await stop()
-    return 'as it was'
+    return isThere && table?.filtersBridge ? 'removed' : 'as it was'
   }
   const keepTable = (table: Table, desired: unknown): Promise<TableOutcome> => {
     const contents = checked(table.contents(desired))
     const at = listedAt.get(table) ?? Number.NEGATIVE_INFINITY
-    const isUntouched = watchedSince() <= at && clock.now() < at + trustMs
+    const isWatched = watchedSince() <= at && clock.now() < at + trustMs
+    const isUntouched = isWatched || (table.isBusy === true && clock.now() < at + busyListingMs)
     if (table.isLarge && !isUntouched) listedAt.set(table, clock.now())
     return keeperOf(table)
       .keep(contents, { isUntouched })
@@ -98,9 +115,7 @@ export function programFirewall({ name, clock, write = run }: FirewallOptions): 
         throw thrown
       })
   }
-  const apply = (
-    request: Exclude<FirewallRequest, { resource: 'survey' }>,
-  ): Promise<TableOutcome> => {
+  const apply = (request: Exclude<FirewallRequest, { resource: 'survey' }>): Promise<Outcome> => {
     if (!request.desired) return remove(request)
     kept.add(request.resource)
     watch()
@@ -114,6 +129,7 @@ export function programFirewall({ name, clock, write = run }: FirewallOptions): 
         if (!request.table && request.resource === 'survey') return await inspect(request.desired)
         const outcome = await apply(request)
         if (request.table) tables = { ...tables, [request.resource]: request.desired }
+        if (outcome === 'removed') return { error: '', wasRemoved: true }
         return { error: '', restored: outcome === 'restored' ? [request.resource] : [] }
       } catch (thrown) {
         const isProgramMissing = thrown instanceof ProgramError && thrown.isAbsent

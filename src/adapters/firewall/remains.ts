@@ -7,7 +7,7 @@ import { openingChain } from './nft-opening.ts'
 import { OpeningRule } from './opening.ts'
 import { ownTables } from './own-tables.ts'
 import { attempt, unlessMissing } from './program.ts'
-import { KeptTable } from './table.ts'
+import { kernelNames, removeTable } from './table.ts'
 
 export interface Remains {
   /** True if the rule that opens the firewall may exist. */
@@ -23,7 +23,7 @@ export async function remainsOf(name: string): Promise<Remains> {
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
   return {
     hasOpening: isInNftables || (await isInLegacy()),
-    hasTable: ({ suffix }) => lines?.has(`table inet ${name}${suffix} {`) === true,
+    hasTable: (table) => kernelNames(name, table).some((each) => lines?.has(`table ${each} {`)),
   }
 }
 
@@ -34,7 +34,7 @@ export async function hasRemains(name: string): Promise<boolean> {
 
 /** Rejects with a ProgramError. */
 export async function removeRules(name: string): Promise<void> {
-  for (const { suffix } of ownTables) await new KeptTable(name + suffix).remove()
+  for (const table of ownTables) await removeTable(name, table)
   await new OpeningRule(name).remove()
 }
 

@@ -42,7 +42,9 @@ export class BridgeKeeper {
       const found = links.find(({ name }) => name === wanted.name)
       if (wanted.addresses.length === 0) {
         await this.#readdress(wanted, links)
-        if (found?.kind === 'bridge') await this.#answer(found, wanted.answers)
+        if (found?.kind !== 'bridge') return ''
+        await this.#filter(found, wanted)
+        await this.#answer(found, wanted.answers)
         return ''
       }
       const bridge = found ?? (await this.#create(wanted.name))
@@ -51,6 +53,7 @@ export class BridgeKeeper {
         return `${wanted.name} exists and is not a bridge (${bridge.kind || 'a device'})`
       }
       if (!isLanBridge(bridge, links)) await this.#isolate(bridge)
+      await this.#filter(bridge, wanted)
       const { ifindex } = bridge
       if (!bridge.up) {
         await this.#editor.write(`cannot set ${wanted.name} up`, {
@@ -95,6 +98,16 @@ export class BridgeKeeper {
       change: { mac },
     })
     this.#fixed = ifindex
+  }
+
+  /** The bridge's own flags, because the sysctls would change all other bridges too. */
+  async #filter(bridge: LinkFacts, { isFiltered }: BridgeState): Promise<void> {
+    if (isFiltered === undefined || isFiltered === (bridge.isFiltered === true)) return
+    await this.#editor.write(`cannot set nf_call_iptables of ${bridge.name}`, {
+      type: 'change',
+      ifindex: bridge.ifindex,
+      change: { isFiltered },
+    })
   }
 
   /** Removes routes and addresses that routers on the bridge advertised before the host stopped accepting them. */

@@ -55,7 +55,12 @@ export class DryRunEditor implements LinkEditor {
         this.#links.set(ifindex, { ...link, removed: true })
         return this.#record(`ip link del ${name}`)
       case 'change': {
-        const { mtu = link.mtu, up = link.up } = edit.change
+        const { mtu = link.mtu, up = link.up, isFiltered } = edit.change
+        const flag = Number(isFiltered)
+        if (isFiltered !== undefined)
+          this.#record(
+            `ip link set ${name} type bridge nf_call_iptables ${flag} nf_call_ip6tables ${flag}`,
+          )
         if (mtu !== link.mtu) this.#record(`ip link set ${name} mtu ${mtu}`)
         if (up !== link.up) this.#record(`ip link set ${name} up`)
         return void this.#links.set(ifindex, { ...link, ...edit.change })

@@ -17,6 +17,10 @@ export interface LinkFacts extends Link {
   readonly alternativeNames: readonly string[]
   /** The UDP port of a VXLAN interface, otherwise 0. */
   readonly udpPort: number
+  /** For a bridge: packets of both families between its ports pass the firewall, if br_netfilter is loaded. */
+  readonly isFiltered?: boolean
+  /** For a veth that leads into another network namespace. */
+  readonly peer?: { readonly namespaceId: number; readonly ifindex: number }
 }
 
 /**
@@ -41,11 +45,15 @@ export function readLink(message: Message): LinkFacts | undefined {
   const alternativeNames: string[] = []
   let mtu = 0
   let udpPort = 0
+  let filteredFamilies = 0
+  const peer = { namespaceId: -1, ifindex: 0 }
   walkAttributes(view, { from: at + linkHeaderBytes, end: message.end }, (type, from, end) => {
     if (type === rt.linkAttribute.name) name = textIn(data, from, end)
     if (type === rt.linkAttribute.address) mac = Uint8Array.from(data.subarray(from, end))
     if (type === rt.linkAttribute.mtu) mtu = view.getUint32(from, true)
     if (type === rt.linkAttribute.master) master = view.getUint32(from, true)
+    if (type === rt.linkAttribute.link) peer.ifindex = view.getUint32(from, true)
+    if (type === rt.linkAttribute.linkNamespace) peer.namespaceId = view.getInt32(from, true)
     if (type === rt.linkAttribute.propertyList) {
       walkAttributes(view, { from, end }, (inner, innerFrom, innerEnd) => {
         if (inner !== rt.linkAttribute.alternativeName) return
@@ -55,9 +63,11 @@ export function readLink(message: Message): LinkFacts | undefined {
     if (type !== rt.linkAttribute.linkInfo) return
     walkAttributes(view, { from, end }, (inner, innerFrom, innerEnd) => {
       if (inner === rt.linkInfoKind) kind = textIn(data, innerFrom, innerEnd)
-      if (inner !== rt.linkInfoData || kind !== 'vxlan') return
+      if (inner !== rt.linkInfoData || (kind !== 'vxlan' && kind !== 'bridge')) return
       walkAttributes(view, { from: innerFrom, end: innerEnd }, (detail, at) => {
-        if (detail === rt.vxlanAttribute.port) udpPort = view.getUint16(at)
+        if (kind === 'vxlan' && detail === rt.vxlanAttribute.port) udpPort = view.getUint16(at)
+        if (kind === 'bridge' && rt.bridgeFilterAttributes.includes(detail))
+          filteredFamilies += view.getUint8(at)
       })
     })
   })
@@ -73,19 +83,22 @@ export function readLink(message: Message): LinkFacts | undefined {
     alternativeNames,
     mtu,
     udpPort,
+    ...(filteredFamilies === 2 && { isFiltered: true }),
+    ...(kind === 'veth' && peer.namespaceId >= 0 && { peer }),
   }
 }
 
 const noBytes = new Uint8Array()
 
-/** `ifindex` 0 requests all links. */
+/** `ifindex` 0 requests all links. `namespaceId`: asks about another network namespace. */
 export function writeLinkQuestion(
   writer: MessageWriter,
-  { ifindex, seq }: { ifindex: number; seq: number },
+  { ifindex, namespaceId, seq }: { ifindex: number; namespaceId?: number; seq: number },
 ): void {
   writer.begin(rt.messageType.getLink, ifindex === 0 ? rt.messageFlag.dump : 0, seq)
   writer.header('any', ifindex, 0, 0)
   writer.attributeU32(rt.linkAttribute.extensionMask, rt.linkFilterSkipStatistics)
+  if (namespaceId !== undefined) writer.attributeU32(rt.linkAttribute.targetNamespace, namespaceId)
   writer.end()
 }
 
@@ -158,11 +171,12 @@ export interface LinkChange {
   /** Index of the bridge to attach it to. */
   readonly master?: number
   readonly mtu?: number
+  readonly isFiltered?: boolean
 }
 
 export function writeLinkChange(
   writer: MessageWriter,
-  { up, mac, master, mtu }: LinkChange,
+  { up, mac, master, mtu, isFiltered }: LinkChange,
   { ifindex, seq }: { ifindex: number; seq: number },
 ): void {
   const flags = up ? rt.linkFlagUp : 0
@@ -171,6 +185,15 @@ export function writeLinkChange(
   if (mac) writer.attributeBytes(rt.linkAttribute.address, mac)
   if (mtu) writer.attributeU32(rt.linkAttribute.mtu, mtu)
   if (master) writer.attributeU32(rt.linkAttribute.master, master)
+  if (isFiltered !== undefined) {
+    writer.attributeNested(rt.linkAttribute.linkInfo, () => {
+      writer.attributeBytes(rt.linkInfoKind, Buffer.from('bridge'))
+      writer.attributeNested(rt.linkInfoData, () => {
+        for (const flag of rt.bridgeFilterAttributes)
+          writer.attributeBytes(flag, Uint8Array.of(Number(isFiltered)))
+      })
+    })
+  }
   writer.end()
 }
 

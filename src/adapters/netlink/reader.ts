@@ -12,9 +12,10 @@ import type {
 } from '../../core/kernel/route.ts'
 import { routeText } from '../../core/kernel/route-text.ts'
 import { readAddress } from './address-message.ts'
+import { allOf, dump } from './dump.ts'
 import type { Interner } from './interner.ts'
 import { type LinkFacts, readLink, writeLinkQuestion } from './link-message.ts'
-import { errnoOf, type Message, type MessageWriter } from './message.ts'
+import type { Message } from './message.ts'
 import {
   type NeighbourFacts,
   type NeighbourTable,
@@ -33,13 +34,10 @@ import {
 } from './route-message.ts'
 import * as rt from './rtnetlink.ts'
 import type { ScopeFilter } from './scope.ts'
-import { errorName, failureOf, NetlinkError, type RequestSocket } from './socket.ts'
+import { failureOf, NetlinkError, type RequestSocket } from './socket.ts'
 
 /** Each answer takes a page of the receive buffer, which has 52 pages by default. */
 const lookupsPerExchange = 32
-
-/** A dump is repeated if something changed meanwhile. The last attempt counts anyway, because notifications follow. */
-const dumpTries = 3
 
 export interface KernelAddress extends HostAddress {
   readonly scope: 'global' | 'link' | 'other'
@@ -92,23 +90,28 @@ export class Reader {
     this.#filter.tables = await this.#tables()
     const found: KernelRoute[] = []
     for (const family of [4, 6] as const) {
-      const ofFamily = await this.#dump(allOf(rt.messageType.getRoute, family, 0, 0), (message) => {
-        const facts = readRoute(message)
-        // Without IPv6, the kernel answers with IPv4 routes.
-        if (facts?.family !== family || !this.#filter.admits(facts)) return undefined
-        return this.#interner.route(
-          facts,
-          this.#filter.isOwned(facts),
-          this.#filter.otherTable(facts),
-        )
-      })
+      const ofFamily = await dump(
+        this.#socket,
+        allOf(rt.messageType.getRoute, family, 0, 0),
+        (message) => {
+          const facts = readRoute(message)
+          // Without IPv6, the kernel answers with IPv4 routes.
+          if (facts?.family !== family || !this.#filter.admits(facts)) return undefined
+          return this.#interner.route(
+            facts,
+            this.#filter.isOwned(facts),
+            this.#filter.otherTable(facts),
+          )
+        },
+      )
       for (const route of ofFamily) found.push(route)
     }
     return found
   }
 
   async links(): Promise<LinkFacts[]> {
-    const links = await this.#dump(
+    const links = await dump(
+      this.#socket,
       (writer, seq) => writeLinkQuestion(writer, { ifindex: 0, seq }),
       readLink,
     )
@@ -120,36 +123,40 @@ export class Reader {
   async addresses(): Promise<KernelAddress[]> {
     const found: KernelAddress[] = []
     for (const family of [4, 6] as const) {
-      const ofFamily = await this.#dump(allOf(rt.messageType.getAddress, family, 0), (message) => {
-        const facts = readAddress(message)
-        if (facts?.family !== family) return undefined
-        return {
-          ...this.#interner.hostAddress(facts, this.#protocol),
-          protocol: facts.protocol,
-          scope: scopeOf(facts.scope),
-          lasting: (facts.flags & unlasting[family]) === 0,
-          isLearned: family === 6 && (facts.flags & rt.addressFlag.permanent) === 0,
-        }
-      })
+      const ofFamily = await dump(
+        this.#socket,
+        allOf(rt.messageType.getAddress, family, 0),
+        (message) => {
+          const facts = readAddress(message)
+          if (facts?.family !== family) return undefined
+          return {
+            ...this.#interner.hostAddress(facts, this.#protocol),
+            protocol: facts.protocol,
+            scope: scopeOf(facts.scope),
+            lasting: (facts.flags & unlasting[family]) === 0,
+            isLearned: family === 6 && (facts.flags & rt.addressFlag.permanent) === 0,
+          }
+        },
+      )
       found.push(...ofFamily)
     }
     return found
   }
 
   neighbours(table: NeighbourTable): Promise<NeighbourFacts[]> {
-    return this.#dump(allOf(rt.messageType.getNeighbour, table, 0, 0), (message) =>
+    return dump(this.#socket, allOf(rt.messageType.getNeighbour, table, 0, 0), (message) =>
       readNeighbour(message, table),
     )
   }
 
   /** Returns IPv6 routes from router advertisements in any table. */
   learned(): Promise<LearnedRoute[]> {
-    return this.#dump(allOf(rt.messageType.getRoute, 6, 0, 0), readLearned)
+    return dump(this.#socket, allOf(rt.messageType.getRoute, 6, 0, 0), readLearned)
   }
 
   /** Returns the IPv6 addresses that links answer for. */
   proxied(): Promise<ProxiedNeighbour[]> {
-    return this.#dump(allOf(rt.messageType.getNeighbour, 6, 0, proxyWord), readProxied)
+    return dump(this.#socket, allOf(rt.messageType.getNeighbour, 6, 0, proxyWord), readProxied)
   }
 
   /** Returns one answer per destination, in order. */
@@ -249,43 +256,16 @@ export class Reader {
   async #tables(): Promise<ReadonlySet<number>> {
     const tables = new Set<number>()
     for (const family of [4, 6] as const) {
-      const ofFamily = await this.#dump(allOf(rt.messageType.getRule, family, 0, 0), readRuleTable)
+      const ofFamily = await dump(
+        this.#socket,
+        allOf(rt.messageType.getRule, family, 0, 0),
+        readRuleTable,
+      )
       for (const table of ofFamily) tables.add(table)
     }
     return tables
   }
-
-  async #dump<T>(
-    write: (writer: MessageWriter, seq: number) => void,
-    read: (message: Message) => T | undefined,
-  ): Promise<T[]> {
-    for (let tries = 1; ; tries += 1) {
-      const found: T[] = []
-      let interrupted = false
-      let failure = 0
-      await this.#socket.ask(1, write, (message) => {
-        interrupted ||= (message.flags & rt.messageFlag.dumpInterrupted) !== 0
-        if (message.type === rt.messageType.error || message.type === rt.messageType.done) {
-          if (message.end >= message.start + rt.headerBytes + 4) failure = errnoOf(message)
-          return
-        }
-        const thing = read(message)
-        if (thing !== undefined) found.push(thing)
-      })
-      if (failure !== 0) throw new NetlinkError(errorName(failure), 'the kernel refuses a dump')
-      if (!interrupted || tries >= dumpTries) return found
-    }
-  }
 }
-
-/** Writes a request for all objects of a kind. `rest`: the header after the family. */
-const allOf =
-  (type: number, family: rt.NumberedFamily, ...rest: readonly number[]) =>
-  (writer: MessageWriter, seq: number): void => {
-    writer.begin(type, rt.messageFlag.dump, seq)
-    writer.header(family, ...rest)
-    writer.end()
-  }
 
 function useOf(
   { key }: UsageQuestion,

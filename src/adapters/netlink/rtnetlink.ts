@@ -112,15 +112,20 @@ export const linkAttribute = {
   address: 1,
   name: 3,
   mtu: 4,
+  link: 5,
   master: 10,
   linkInfo: 18,
   familySettings: 26,
   extensionMask: 29,
+  linkNamespace: 37,
+  targetNamespace: 46,
   propertyList: 52,
   alternativeName: 53,
 } as const
 export const linkInfoKind = 1
 export const linkInfoData = 2
+/** nf_call_iptables and nf_call_ip6tables. */
+export const bridgeFilterAttributes: readonly number[] = [36, 37]
 export const vxlanAttribute = { learning: 7, port: 15, collectMetadata: 25, gpe: 27 } as const
 export const linkFlagUp = 0x1
 /** The operational state allows packets. */

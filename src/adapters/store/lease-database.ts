@@ -3,10 +3,12 @@
 import { chmodSync, closeSync, fsyncSync, openSync, renameSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
 import { DatabaseSync, type StatementSync } from 'node:sqlite'
+import { objectIn } from '../../config/files/foreign-json.ts'
 import type {
   Door,
   Lease,
   LeaseChange,
+  LeaseDetails,
   RestingAddress,
   StoredLeases,
 } from '../../core/addresses/lease.ts'
@@ -50,8 +52,8 @@ export class LeaseDatabase {
   readonly #release: StatementSync
   readonly #forget: StatementSync
   readonly #seen: StatementSync
-  readonly #name: StatementSync
-  readonly #unname: StatementSync
+  readonly #setMeta: StatementSync
+  readonly #deleteMeta: StatementSync
   readonly #count: StatementSync
   #batch: number
 
@@ -88,8 +90,8 @@ export class LeaseDatabase {
     this.#release = database.prepare('UPDATE leases SET released_ms = ? WHERE address = ?')
     this.#forget = database.prepare('DELETE FROM leases WHERE address = ?')
     this.#seen = database.prepare('UPDATE leases SET seen_by = ? WHERE address = ?')
-    this.#name = database.prepare('INSERT OR REPLACE INTO meta VALUES (?, ?)')
-    this.#unname = database.prepare('DELETE FROM meta WHERE key = ?')
+    this.#setMeta = database.prepare('INSERT OR REPLACE INTO meta VALUES (?, ?)')
+    this.#deleteMeta = database.prepare('DELETE FROM meta WHERE key = ?')
     this.#count = database.prepare("UPDATE meta SET value = ? WHERE key = 'batch'")
     this.#batch = Number(metaOf(database).get('batch'))
   }
@@ -114,7 +116,8 @@ export class LeaseDatabase {
     const meta = metaOf(this.#database)
     for (const row of rows) {
       const plain = leaseOf(row)
-      const lease = plain && named(plain, meta.get(namesKey(plain)))
+      const lease =
+        plain && described(named(plain, meta.get(namesKey(plain))), meta.get(detailsKey(plain)))
       if (!lease)
         throw leaseFileError(
           'damaged',
@@ -144,10 +147,10 @@ export class LeaseDatabase {
           ...[address.text, subnet.text, door, network, id, ifname, name, sinceMs],
           ...[witness.bootId, witness.path, witness.inode, seenBy, mac],
         )
-        return this.#storeNames(change.lease)
+        return this.#storeDetails(change.lease)
       }
-      case 'name':
-        return this.#storeNames(change.lease)
+      case 'details':
+        return this.#storeDetails(change.lease)
       case 'release':
         this.#release.run(change.releasedAtMs, change.address.text)
         return
@@ -156,29 +159,41 @@ export class LeaseDatabase {
         return
       case 'forget':
         this.#forget.run(change.address.text)
-        this.#unname.run(namesKey(change))
+        this.#deleteMeta.run(namesKey(change))
+        this.#deleteMeta.run(detailsKey(change))
         return
       default:
         return unreachable(change)
     }
   }
 
-  #storeNames(lease: Lease): void {
-    const { sinceMs, naming } = lease
+  #storeDetails(lease: Lease): void {
+    const { sinceMs, naming, workload, port } = lease
     if (naming)
-      this.#name.run(namesKey(lease), [sinceMs, naming.project, ...naming.names].join(' '))
-    else this.#unname.run(namesKey(lease))
+      this.#setMeta.run(namesKey(lease), [sinceMs, naming.project, ...naming.names].join(' '))
+    else this.#deleteMeta.run(namesKey(lease))
+    if (workload || port)
+      this.#setMeta.run(detailsKey(lease), `${sinceMs} ${JSON.stringify({ workload, port })}`)
+    else this.#deleteMeta.run(detailsKey(lease))
   }
 }
 
-/** Names are in the table `meta`, so that earlier versions can still write the file. */
+/** Names and other details are in the table `meta`, so that earlier versions can still write the file. */
 const namesKey = ({ address }: Pick<Lease, 'address'>): string => `names ${address.text}`
+const detailsKey = ({ address }: Pick<Lease, 'address'>): string => `details ${address.text}`
 
 /** An earlier version leaves the names in place when it grants the address again, which the time shows. */
 function named(lease: Lease, stored = ''): Lease {
   const [sinceMs, project, ...names] = stored.split(' ')
   const naming = sinceMs === String(lease.sinceMs) ? namingOf(names, project) : undefined
   return naming ? { ...lease, naming } : lease
+}
+
+function described(lease: Lease, stored = ''): Lease {
+  const start = `${lease.sinceMs} `
+  const details = stored.startsWith(start) && objectIn(stored.slice(start.length))
+  const { workload, port } = (details || {}) as LeaseDetails
+  return { ...lease, ...(workload && { workload }), ...(port && { port }) }
 }
 
 function connect(file: string): DatabaseSync {

@@ -49,7 +49,7 @@ export interface Plan extends LoadedConfig {
 export function planSettings(request: Request): Plan {
   const { invitation, serviceEnv } = request
   const env = writtenEnvironment(request.env)
-  const flags = readFlags(request.args.map(withEncryptValue), request.others)
+  const flags = readFlags(request.args.map(withBareValue), request.others)
   const given = valuesIn([readEnvironment(env), flags])
   const served = serviceEnv[fileVariable]
   const path = resolve(flags.file ?? (env[fileVariable] || served || usualSettings))
@@ -61,7 +61,7 @@ export function planSettings(request: Request): Plan {
   const wishes = new Map([...(invitation ?? []), ...given])
   const firm = new Map(
     [...wishes].filter(
-      ([key]) => given.has(key) || key === 'encrypt' || essentialKeys.includes(key),
+      ([key]) => given.has(key) || fieldOf(key).bare || essentialKeys.includes(key),
     ),
   )
   if (invitation) refuseChanges(load(invitation, {}), firm, essentialKeys, 'the invitation')
@@ -86,9 +86,11 @@ export function planSettings(request: Request): Plan {
   return newSettings(values, path, { ...request, serviceEnv: bare })
 }
 
-/** `--encrypt` alone means `required`. */
-const withEncryptValue = (word: string, at: number, words: readonly string[]): string =>
-  word === '--encrypt' && (words[at + 1] ?? '-').startsWith('-') ? '--encrypt=required' : word
+/** `--encrypt` alone means `required`, for example. */
+function withBareValue(word: string, at: number, words: readonly string[]): string {
+  const [, field] = [...fields].find(([key]) => flagOf(key) === word) ?? []
+  return field?.bare && (words[at + 1] ?? '-').startsWith('-') ? `${word}=${field.bare}` : word
+}
 
 function newSettings(
   values: Map<string, readonly string[]>,

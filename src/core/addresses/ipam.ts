@@ -16,6 +16,7 @@ import {
   foundAt,
   type HeldAddress,
   type Lease,
+  type LeaseDetails,
   type LeaseRequest,
   type StoredLeases,
 } from './lease.ts'
@@ -29,7 +30,6 @@ import {
   released,
   slow,
 } from './lease-writes.ts'
-import type { Naming } from './naming.ts'
 
 /**
  * Other hosts may still send packets to the previous container, so a released address is not granted again for this
@@ -220,13 +220,13 @@ export class Ipam {
   }
 
   /** Does nothing if the address has gone to another container meanwhile. */
-  name(attachment: Attachment, address: Address, naming: Naming): void {
+  describe(attachment: Attachment, address: Address, details: LeaseDetails): void {
     const before = this.#book.of(attachment).find((each) => each.address.text === address.text)
-    if (!before || isEqual(before.naming, naming)) return
-    const lease = { ...before, naming }
+    const lease = before && { ...before, ...details }
+    if (!lease || isEqual(before, lease)) return
     this.#book.replace(before, lease)
-    // If the write fails, the next run asks the runtime again.
-    this.#writes.add([{ type: 'name', lease }])
+    // If the write fails, the next run finds them out again.
+    this.#writes.add([{ type: 'details', lease }])
   }
 
   free(lease: Lease): void {
@@ -273,7 +273,7 @@ export class Ipam {
   #grant(
     id: number,
     {
-      request: { attachment, name, witness, mac, naming },
+      request: { attachment, name, witness, mac, naming, workload },
       held,
       takes,
     }: { request: LeaseRequest; held: readonly Lease[]; takes: readonly TakenAddress[] },
@@ -283,7 +283,7 @@ export class Ipam {
       const subnet = this.allocator.free(address)?.subnet
       if (!subnet) return []
       const lease = { attachment, address, subnet, name, sinceMs, witness, seenBy: '', mac }
-      return [naming ? { ...lease, naming } : lease]
+      return [{ ...lease, ...(naming && { naming }), ...(workload && { workload }) }]
     })
     for (const lease of leases) this.#book.beginGrant(lease)
     const holds = [...held, ...leases].sort(byAddress)

@@ -40,6 +40,38 @@ export interface Lease {
   /** Hardware address of the container's interface. Empty if unknown. */
   readonly mac: string
   readonly naming?: Naming
+  /** Absent until the runtime has told it, and if an earlier version attached the container. */
+  readonly workload?: Workload
+  /** Where network policy has found the container. */
+  readonly port?: BridgePort
+}
+
+/** What a runtime says about a container, apart from its names. */
+export interface Workload {
+  /** Its labels that begin with `starling.`, each with its value. */
+  readonly labels?: readonly Label[]
+  readonly podUid?: string
+  /** Its addresses on the runtime's other networks. */
+  readonly sideAddresses?: readonly string[]
+}
+
+export type Label = readonly [key: string, value: string]
+
+/** A port of the bridge, and the hardware address of the container behind it. */
+export interface BridgePort {
+  readonly name: string
+  readonly mac: string
+}
+
+/** The facts that a lease may get after its grant. */
+export type LeaseDetails = Pick<Lease, 'naming' | 'workload' | 'port'>
+
+/** Leaves out other programs' labels. Keys are put into lower case. */
+export function workloadOf(labels: Iterable<readonly [string, unknown]>): Workload {
+  const own = [...labels]
+    .map(([key, value]): Label => [key.trim().toLowerCase(), String(value ?? '')])
+    .filter(([key]) => key.startsWith('starling.'))
+  return own.length > 0 ? { labels: own } : {}
 }
 
 export interface LeaseRequest {
@@ -57,6 +89,7 @@ export interface LeaseRequest {
   readonly witness: Witness
   readonly mac: string
   readonly naming?: Naming | undefined
+  readonly workload?: Workload
 }
 
 /** An address that a running container was found to have. */
@@ -73,7 +106,7 @@ export type LeaseChange =
   | { readonly type: 'grant'; readonly lease: Lease }
   | { readonly type: 'release'; readonly address: Address; readonly releasedAtMs: number }
   | { readonly type: 'seen'; readonly address: Address; readonly by: string }
-  | { readonly type: 'name'; readonly lease: Lease }
+  | { readonly type: 'details'; readonly lease: Lease }
   /** Removes everything stored about the address. */
   | { readonly type: 'forget'; readonly address: Address }
 
@@ -123,6 +156,9 @@ export const attachmentText = ({ door, network, id, ifname }: Attachment): strin
 
 export const attachmentKey = ({ door, network, id, ifname }: Attachment): string =>
   [door, network, id, ifname].join('\0')
+
+/** Equal for the leases of one container. Docker asks for each family separately. */
+export const containerKey = ({ mac, attachment }: Lease): string => mac || attachmentKey(attachment)
 
 export interface ContainerQuestion {
   readonly address: Address

@@ -35,8 +35,8 @@ export interface PublisherWorld {
   readonly tenure: Tenure
   /** Collects what other parts want in the record. They complete pending changes first. */
   contents(): RecordContents
-  /** The features' fields. */
-  optional(): Partial<NodeRecord>
+  /** The fields of each feature, the most important first. */
+  optional(): readonly Partial<NodeRecord>[]
   published(): void
   /** Passes a record on by comparisons. */
   spreadSoon(): void
@@ -186,9 +186,12 @@ export class Publisher {
   #seal(): Entry {
     const { seal } = this.#context.config
     const record = this.own.record(this.#world.contents())
-    const optional = this.#world.optional()
-    const full = Object.keys(optional).length > 0 && seal({ ...record, ...optional })
-    return full && full.envelope.length <= recordLimits.recordBytes ? full : seal(record)
+    const optional = this.#world.optional().filter((fields) => Object.keys(fields).length > 0)
+    for (; optional.length > 0; optional.pop()) {
+      const full = seal(Object.assign({ ...record }, ...optional))
+      if (full.envelope.length <= recordLimits.recordBytes) return full
+    }
+    return seal(record)
   }
 
   #take(entry: Entry): void {

@@ -45,6 +45,8 @@ export class Bridge implements Resource<BridgeState> {
   #answers = noAnswers
   /** The addresses that the bridge answers for. Undefined if that is unknown. */
   #answered: BridgeAnswers | undefined
+  /** Dumps do not show this setting, so it is pending until it has been written. */
+  #filter: { readonly isFiltered: boolean; isPending: boolean } | undefined
   /** The link that this run configured. Any other may lack settings that dumps do not show. */
   #taken = 0
   /** Ports that another program removed from the bridge, by interface index. */
@@ -77,6 +79,10 @@ export class Bridge implements Resource<BridgeState> {
     if (this.#context.config.bridge) this.#answers = answers
   }
 
+  filter(state: 'on' | 'off'): void {
+    if (this.#context.config.bridge) this.#filter = { isFiltered: state === 'on', isPending: true }
+  }
+
   changed(change: KernelChange): void {
     if (change.type === 'link-removed') this.#strays.delete(change.ifindex)
     if (change.type !== 'port-left') return
@@ -102,12 +108,14 @@ export class Bridge implements Resource<BridgeState> {
       former: this.gateways.filter((held) => !isAmong(this.#wanted, held)),
       answers: { ...this.#answers, afresh: this.#answered === undefined },
       strays: [...this.#strays.keys()],
+      ...(this.#filter && { isFiltered: this.#filter.isFiltered }),
     }
   }
 
   isInKernel({ name, addresses, former, answers: { arp, neighbours } }: BridgeState): boolean {
     const link = this.#world.host.linkNamed(name)
     if (addresses.length > 0 && (!link?.up || link.ifindex !== this.#taken)) return false
+    if (link && this.#filter?.isPending) return false
     if (name && !isEqual({ arp, neighbours }, this.#answered)) return false
     if ([...this.#strays.values()].some(({ dueAt }) => dueAt <= this.#context.now)) return false
     const wanted = addresses.map((each) => ({ ...each, link: name }))
@@ -124,6 +132,7 @@ export class Bridge implements Resource<BridgeState> {
     if (error) return
     const { name, former, answers, strays = [] } = state
     this.#answered = { arp: answers.arp, neighbours: answers.neighbours }
+    if (this.#filter && this.#filter.isFiltered === state.isFiltered) this.#filter.isPending = false
     this.#taken = this.#world.host.linkNamed(name)?.ifindex ?? 0
     const ports = strays.flatMap((ifindex) => this.#strays.get(ifindex)?.name ?? [])
     for (const ifindex of strays) this.#strays.delete(ifindex)

@@ -30,6 +30,8 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
   readonly recheckMs = 10_000
   /** Set by the feature that answers DNS. */
   dns: DnsSurvey | undefined
+  /** The rules then apply between this host's own containers too. */
+  isBridgeFiltered = false
   readonly #context: Context
   readonly #router: Router
   readonly #follow: ReturnType<typeof follower<Survey | undefined>>
@@ -104,6 +106,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
         ? paths.encrypted.size > 0
         : kinds.has(name === tunnel?.device ? 'vxlan' : 'direct')
     const links = passages.filter((name) => bridge !== '' && name !== bridge && carries(name))
+    if (this.isBridgeFiltered && passages.includes(bridge)) links.push(bridge)
     const relay =
       [...paths.encrypted].some(({ record }) => record.wireguard?.relays.includes(self)) &&
       wireguardDevice

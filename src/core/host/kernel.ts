@@ -114,6 +114,13 @@ export class HostKernel {
     this.#reconciler.replace(resource.table.name, resource)
   }
 
+  /** Makes packets between the bridge's ports pass the firewall, until the table that needs them is removed. */
+  filterBridge(): void {
+    this.#bridge.filter('on')
+    this.survey.isBridgeFiltered = true
+    this.wake()
+  }
+
   /** The subnets in which this host's containers have addresses. */
   get subnets(): Prefix[] {
     return [...this.#subnets, ...this.#kept]
@@ -317,6 +324,7 @@ export class HostKernel {
 
   #reconciled({ resource, outcome }: Extract<Event, { type: 'reconciled' }>): void {
     const wasWithholding = this.withholdsAddresses
+    if (outcome.wasRemoved) this.#bridge.filter('off')
     if (this.#reconciler.answered(resource, outcome)) this.router.wantDump()
     const isReleased = wasWithholding && !this.withholdsAddresses
     if (resource === 'bridge' || isReleased) this.#checkForwarding()

@@ -38,6 +38,8 @@ export interface ResourceOutcome {
   readonly isProgramMissing?: boolean
   /** The parts that were off or gone, and that the adapter put back. */
   readonly restored?: readonly string[]
+  /** A table that filtered the bridge was there, and is gone. */
+  readonly wasRemoved?: true
   readonly findings?: SurveyFindings
   /** The WireGuard device belongs to wireguard-go. */
   readonly isUserspace?: boolean
@@ -60,6 +62,8 @@ export interface BridgeState {
   readonly answers: BridgeAnswers
   /** Indexes of the ports that are known to have left the bridge. All such ports are put back. */
   readonly strays?: readonly number[]
+  /** Whether packets between its ports pass the host's firewall. Absent to leave that as it is. */
+  readonly isFiltered?: boolean
 }
 
 /** Forwarding is on, globally and for the interfaces in `links`. */

@@ -155,6 +155,8 @@ export interface NodeRecord {
   readonly wireguard?: WireguardOffer
   /** The names of its containers, in the format of `name-list.ts`. Absent if there are none. */
   readonly names?: string
+  /** Its containers by project and name, in the format of `member-list.ts`. Absent unless it isolates projects. */
+  readonly members?: string
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
@@ -206,16 +208,17 @@ export function hasMoved({
   return !was || !is || !isSamePlace(was, is)
 }
 
-/** True if only the names of containers have changed. */
+/** True if only the lists of containers have changed. */
 export function isRenamed({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {
   const [was, is] = [recordIn(before), recordIn(after)]
-  if (!was || !is || was.names === is.names) return false
+  if (!was || !is || (was.names === is.names && was.members === is.members)) return false
   const rest = (record: NodeRecord) => ({
     ...record,
     names: '',
+    members: record.members !== undefined,
     version: record.version.incarnation,
   })
   return isEqual(rest(was), rest(is))
@@ -276,6 +279,7 @@ export const recordLimits = {
   awarded: 16,
   awardedBytes: 4_096,
   namesBytes: 12_288,
+  membersBytes: 20_480,
 } as const
 
 /** Far below what the encoding can carry, so that an honest node can always answer with a higher number. */

@@ -11,6 +11,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
 import type { DnsServer } from '../../ports/dns.ts'
 import type { Operator } from '../../ports/operator.ts'
+import type { NetworkPolicy } from '../../ports/policy.ts'
 import type { Answer, Caller } from './caller.ts'
 import { DelQueue } from './del-queue.ts'
 import { difference, lossAmong, resultText, unusedLeases, withDnsText } from './wire/answers.ts'
@@ -43,6 +44,7 @@ interface CallHandlerHost {
   readonly operator: Operator
   readonly containers: Containers
   readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
+  readonly policy?: Pick<NetworkPolicy, 'refusal'> | undefined
   readonly clock: Clock
   readonly now: () => HostTime
   readonly directory: string
@@ -147,20 +149,24 @@ export class CallHandler {
     const former = this.#held(request.attachment)
     // A new container has the name of one that was never deleted.
     const isAnother = former.some(({ witness }) => areDifferent(witness, request.witness))
-    const answer =
+    const granted =
       isAnother && !(await this.#release(request.attachment))
         ? failed(unfinished, call)
         : await this.#allocate(request, isAnother ? former : [], call)
+    const refused =
+      granted.exitCode === 0 && (await this.#host.policy?.refusal(this.#held(request.attachment)))
+    const answer = refused ? failed(new Failure('tryLater', refused), call) : granted
     const isTold =
       !mine.isDeleted && (await Promise.race([caller.answer(answer), mine.deleted.promise]))
     // Earlier leases belong to another ADD, whose container knows them.
     const isMine = former.length === 0 || isAnother
-    if (answer.exitCode === 0 && isMine && !isTold) await this.#undo(key, request.attachment)
+    if (granted.exitCode === 0 && isMine && (refused || !isTold))
+      await this.#undo(key, request.attachment)
   }
 
   /** `former`: existing leases, whose addresses are used again. */
   async #allocate(request: AddRequest, former: readonly Lease[], call: Call): Promise<Answer> {
-    const { attachment, name, naming, witness, conf } = request
+    const { attachment, name, naming, workload, witness, mac, conf } = request
     const subnets = this.#host.operator.view().ipam.subnets.map(({ prefix }) => prefix)
     const wrong = wrongLength(request.asked, subnets)
     if (wrong) return failed(wrong, call)
@@ -172,7 +178,7 @@ export class CallHandler {
     const addresses = [...asked, ...again]
     const result = await this.#host.operator.command({
       type: 'allocate',
-      request: { attachment, name, naming, addresses, families: 'served', witness, mac: '' },
+      request: { attachment, name, naming, workload, addresses, families: 'served', witness, mac },
     })
     if (!result.ok) return failed(refusal(result), call)
     const { leases = [] } = result

@@ -10,6 +10,7 @@ import { repeat } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
 import type { DnsServer } from '../../ports/dns.ts'
 import type { Listener } from '../../ports/listener.ts'
+import type { NetworkPolicy } from '../../ports/policy.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { CallHandler } from './call-handler.ts'
 import { Caller } from './caller.ts'
@@ -23,11 +24,12 @@ export async function listenForCni(
     readonly queue: string
     readonly containers: Containers
     readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
+    readonly policy?: Pick<NetworkPolicy, 'refusal'> | undefined
   },
 ): Promise<Listener> {
-  const { listen, queue, operator, containers, dns, clock, tell } = options
+  const { listen, queue, clock, tell } = options
   const now = hostClock(options.bootId, options.wallMs)
-  const handler = new CallHandler({ operator, containers, dns, clock, now, directory: queue })
+  const handler = new CallHandler({ ...options, now, directory: queue })
   const report = problemReporter(tell, { code: 'door-shut', subject: 'CNI' })
 
   const serve = async (caller: Caller): Promise<void> => {

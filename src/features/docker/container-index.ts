@@ -48,11 +48,13 @@ export class ContainerIndex {
     this.#changed()
   }
 
-  disconnect(id: string, network: string): void {
+  /** Returns the container as it is afterwards. */
+  disconnect(id: string, network: string): Container | undefined {
     const container = this.#containers.get(id)
-    if (!container) return
+    if (!container) return undefined
     const endpoints = container.endpoints.filter((each) => each.network !== network)
     this.set({ ...container, endpoints })
+    return this.#containers.get(id)
   }
 
   remove(id: string): void {

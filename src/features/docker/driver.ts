@@ -11,6 +11,7 @@ import type { NeighbourQuestion } from '../../core/kernel/route.ts'
 import type { SubnetView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
+import type { NetworkPolicy } from '../../ports/policy.ts'
 
 /** Returns the addresses that nobody on the bridge answers for. */
 export type FindSilent = (questions: readonly NeighbourQuestion[]) => Promise<readonly Address[]>
@@ -23,6 +24,7 @@ export interface DriverParts {
   readonly silent: FindSilent
   readonly clock: Clock
   readonly closing: AbortSignal
+  readonly policy?: Pick<NetworkPolicy, 'refusal'> | undefined
 }
 
 /** By the name in the path of the request. */
@@ -126,10 +128,13 @@ class Driver {
       families: [prefix.family],
       mac,
     })
-    if (holds(prefix, lease.address)) return granted(lease.address, prefix)
-    // This node lost the subnet during the request.
+    // This node may have lost the subnet during the request.
+    const refusal = holds(prefix, lease.address)
+      ? await this.#parts.policy?.refusal([lease])
+      : notServed(prefix.text, [lease.subnet])
+    if (!refusal) return granted(lease.address, prefix)
     await this.#operator.command({ type: 'release', attachment, address: lease.address })
-    throw new Refused(notServed(prefix.text, [lease.subnet]))
+    throw new Refused(refusal)
   }
 
   async releaseAddress(body: Body): Promise<object> {

@@ -2,6 +2,7 @@
 
 import { type IncomingMessage, request } from 'node:http'
 import { objectOf } from '../../config/files/foreign-json.ts'
+import { type Workload, workloadOf } from '../../core/addresses/lease.ts'
 import { CodedError } from '../../ports/thrown.ts'
 
 export class EngineError extends CodedError<'usage' | 'docker-unreachable' | 'docker-refused'> {}
@@ -20,6 +21,7 @@ export interface Container {
   readonly name: string
   /** Its Compose project, or an empty text. */
   readonly project: string
+  readonly workload: Workload
   readonly endpoints: readonly Endpoint[]
   /** From `--dns`. */
   readonly resolvers: readonly string[]
@@ -242,10 +244,12 @@ const attachedTo = (network: unknown) =>
 function containerOf(value: unknown): Container {
   const { Id, Name, Config, HostConfig, State, NetworkSettings } = objectOf(value)
   const networks = Object.entries(objectOf(objectOf(NetworkSettings).Networks))
+  const labels = objectOf(objectOf(Config).Labels)
   return {
     id: textOf(Id),
     name: textOf(Name).replace(/^\//, ''),
-    project: textOf(objectOf(objectOf(Config).Labels)['com.docker.compose.project']),
+    project: textOf(labels['com.docker.compose.project']),
+    workload: workloadOf(Object.entries(labels)),
     endpoints: networks.map(([name, endpoint]) => {
       const { NetworkID, IPAddress, GlobalIPv6Address, MacAddress, Aliases } = objectOf(endpoint)
       return {

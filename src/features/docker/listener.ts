@@ -7,13 +7,21 @@ import { type Clock, repeat } from '../../ports/clock.ts'
 import type { Listener } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import { type Call, createCalls, type FindSilent, parseBody, Refused } from './driver.ts'
+import {
+  type Call,
+  createCalls,
+  type DriverParts,
+  type FindSilent,
+  parseBody,
+  Refused,
+} from './driver.ts'
 
 /** Resolves after the first attempt. `listen`: binds the server to the socket. */
 export async function listenForDocker(options: {
   readonly listen: (server: Server) => Promise<void>
   readonly operator: Operator
   readonly silent: FindSilent
+  readonly policy?: DriverParts['policy']
   readonly clock: Clock
   readonly tell: (report: ProblemReport) => void
 }): Promise<Listener> {

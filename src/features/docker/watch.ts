@@ -12,7 +12,7 @@ import type { Listener } from '../../ports/listener.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { ContainerIndex } from './container-index.ts'
 import type { FindSilent } from './driver.ts'
-import { type Change, type Endpoint, type Engine, unlessGone } from './engine.ts'
+import { type Change, type Container, type Endpoint, type Engine, unlessGone } from './engine.ts'
 import { DockerHealth } from './health.ts'
 import { releaseStale } from './stale-leases.ts'
 
@@ -175,7 +175,7 @@ export class DockerWatch implements Listener, DockerContainers {
       case 'container':
         return this.#asking(() => this.#inspect(change.id))
       case 'disconnected':
-        return this.#index.disconnect(change.id, change.network)
+        return this.#describe(this.#index.disconnect(change.id, change.network))
       case 'removed':
         this.#index.remove(change.id)
         return this.#health.recovered(change.id)
@@ -204,15 +204,24 @@ export class DockerWatch implements Listener, DockerContainers {
   }
 
   async #inspect(id: string): Promise<void> {
-    const { engine, operator } = this.#parts
-    const container = await unlessGone(engine.container(id))
+    const container = await unlessGone(this.#parts.engine.container(id))
     if (!container) return
     this.#index.set(container)
     if (container.isRunning) this.#health.recovered(id)
+    await this.#describe(container)
+  }
+
+  async #describe(container: Container | undefined): Promise<void> {
+    if (!container) return
+    const { operator } = this.#parts
     for (const endpoint of container.endpoints) {
       const naming = containerNaming({ ...container, aliases: endpoint.aliases })
+      const others = container.endpoints.filter((each) => this.#leasesOf(each).length === 0)
+      const sideAddresses = others.flatMap(({ addresses }) => addresses.filter(Boolean))
+      const workload = { ...container.workload, ...(sideAddresses.length > 0 && { sideAddresses }) }
+      const details = { workload, ...(naming && { naming }) }
       for (const { attachment, address } of this.#leasesOf(endpoint)) {
-        if (naming) await operator.command({ type: 'name', attachment, address, naming })
+        await operator.command({ type: 'describe', attachment, address, details })
         this.#unnamed.delete(address.text)
       }
     }

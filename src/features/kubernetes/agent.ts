@@ -3,12 +3,14 @@
 import { readFile } from 'node:fs/promises'
 import { servesAll } from '../../core/addresses/readiness.ts'
 import type { Family } from '../../core/ip/address.ts'
+import { listed } from '../../core/text/listed.ts'
 import type { DaemonContext, Running } from '../../daemon/hooks.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { ApiServer } from './api-server.ts'
 import { Nodes } from './nodes.ts'
+import { Reflector } from './reflector.ts'
 import { Retries } from './retries.ts'
 
 /** Does one round, and returns the pause before the next, in ms. */
@@ -24,7 +26,8 @@ export async function start(context: DaemonContext): Promise<Running> {
   const { config, clock, deliver, tell } = context
   const stop = new AbortController()
   const changed = coalesced(clock, () => deliver({ type: 'hosts-listed', hosts: nodes.hosts }))
-  const nodes: Nodes = new Nodes(new ApiServer(stop.signal), {
+  const server = new ApiServer(stop.signal)
+  const nodes: Nodes = new Nodes(server, {
     clock,
     rng: Math.random,
     tell,
@@ -33,6 +36,7 @@ export async function start(context: DaemonContext): Promise<Running> {
   const tasks = [
     () => nodes.follow(),
     markNode(nodes, context),
+    ...checkPolicies(server, context),
     ...config.pools.map(({ prefix }) => checkBridgeNetfilter(prefix.family, tell)),
   ].map((task) => repeat(clock, task))
   return {
@@ -59,6 +63,24 @@ function coalesced(clock: Clock, act: () => void): () => void {
 function markNode(nodes: Nodes, { config, operator, tell }: DaemonContext): Task {
   const retries = new Retries('clear NetworkUnavailable', tell, Math.random)
   return () => retries.attempt(() => nodes.mark(config.name, () => servesAll(operator.view())))
+}
+
+/** Kubernetes accepts a NetworkPolicy whether or not anything enforces it. An operator who has set `isolate` knows. */
+function checkPolicies(server: ApiServer, { settings, clock, tell }: DaemonContext): Task[] {
+  if (!settings.some(({ key, from }) => key === 'isolate' && from === 'default')) return []
+  const report = problemReporter(tell, { code: 'policies-ignored', subject: 'NetworkPolicies' })
+  const path = '/apis/networking.k8s.io/v1/networkpolicies'
+  const policies: Reflector<object, true> = new Reflector(
+    server,
+    { plural: 'NetworkPolicies', path, factsOf: () => true },
+    {
+      ...{ clock, rng: Math.random },
+      // An earlier manifest does not allow the request, and routing does not need it.
+      tell: () => undefined,
+      changed: () => report(listed([...policies.objects.keys()].sort())),
+    },
+  )
+  return [() => policies.round()]
 }
 
 function checkBridgeNetfilter(family: Family, tell: DaemonContext['tell']): Task {

@@ -20,6 +20,18 @@ export const codes = {
       ),
     check: '`kubectl auth can-i watch nodes --as system:serviceaccount:starling:starling`',
   }),
+  'policies-ignored': problem<Reported>({
+    meaning:
+      'The cluster has NetworkPolicies, but this installation is older than their enforcement. Every Pod reaches every other.',
+    examples: [{ subject: 'NetworkPolicies', reason: 'shop/db' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `starling does not enforce the cluster's ${subject}: ${reason}`,
+        'set STARLING_ISOLATE=policies in the ConfigMap starling and restart the agents; STARLING_ISOLATE=off ends this warning',
+      ),
+    check: '`kubectl get networkpolicies --all-namespaces`',
+    fix: 'See [network policy](policy.md#kubernetes).',
+  }),
   'bridge-netfilter-off': problem<Reported>({
     meaning:
       "Replies between Pods of one node bypass kube-proxy's rules, so a Service fails whenever it picks a Pod on the caller's node.",

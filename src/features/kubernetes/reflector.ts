@@ -33,6 +33,8 @@ export interface ReflectorOptions<Facts> {
   readonly tell: (report: ProblemReport) => void
   /** Called after each list, and when facts change. */
   readonly changed: () => void
+  /** Called before `changed`, for each object that has come, changed or gone. */
+  readonly each?: (key: string, before: Facts | undefined, after: Facts | undefined) => void
   /** Called before `changed`, for objects that a restore of etcd took away. Nobody deleted them. */
   readonly lost?: (objects: readonly Facts[]) => void
 }
@@ -103,10 +105,17 @@ export class Reflector<T extends ApiObject, Facts> {
 
   async #list(step: 'list' | 'audit' | 'start-over'): Promise<void> {
     const query = step === 'start-over' ? `limit=${pageSize}` : notOlderThan(this.#version)
-    const { objects, version } = await list(this.#server, this.#kind, query)
+    const { objects, version } = await list(this.#server, this.#kind, query, this.#objects)
     const missing = [...this.#objects].flatMap(([key, { facts }]) =>
       objects.has(key) ? [] : [facts],
     )
+    const { each } = this.#options
+    for (const [key, { facts }] of this.#objects)
+      if (!objects.has(key)) each?.(key, facts, undefined)
+    for (const [key, { facts }] of objects) {
+      const before = this.#objects.get(key)?.facts
+      if (before !== facts) each?.(key, before, facts)
+    }
     this.#objects = objects
     this.#version = version
     this.#next = 'watch'
@@ -163,9 +172,12 @@ export class Reflector<T extends ApiObject, Facts> {
     if (type === 'BOOKMARK') return
     const key = keyOf(object)
     const before = this.#objects.get(key)?.facts
-    if (type === 'DELETED') this.#objects.delete(key)
-    else this.#objects.set(key, { facts: this.#kind.factsOf(object), version })
-    if (!isEqual(before, this.#objects.get(key)?.facts)) this.#options.changed()
+    const facts = type === 'DELETED' ? undefined : unlessEqual(before, this.#kind.factsOf(object))
+    if (facts === undefined) this.#objects.delete(key)
+    else this.#objects.set(key, { facts, version })
+    if (facts === before) return
+    this.#options.each?.(key, before, facts)
+    this.#options.changed()
   }
 }
 
@@ -183,11 +195,13 @@ async function list<T extends ApiObject, Facts>(
   server: ApiServer,
   { path, factsOf }: Kind<T, Facts>,
   query: string,
+  known?: ReadonlyMap<string, Reflected<Facts>>,
 ): Promise<{ objects: Map<string, Reflected<Facts>>; version: string }> {
   const objects = new Map<string, Reflected<Facts>>()
   const take = (object: T): void => {
     const version = object.metadata?.resourceVersion ?? ''
-    objects.set(keyOf(object), { facts: factsOf(object), version })
+    const key = keyOf(object)
+    objects.set(key, { facts: unlessEqual(known?.get(key)?.facts, factsOf(object)), version })
   }
   let page = await server.list(`${path}?${query}`, take)
   while (page.continue) {
@@ -197,6 +211,10 @@ async function list<T extends ApiObject, Facts>(
   if (!page.resourceVersion) throw new Error(`the answer for ${path} is no list`)
   return { objects, version: page.resourceVersion }
 }
+
+/** Facts that stay the same keep their object, which others may hold too. */
+const unlessEqual = <Facts>(known: Facts | undefined, fresh: Facts): Facts =>
+  known !== undefined && isEqual(known, fresh) ? known : fresh
 
 /** Returns the step that replaces one whose version the server refused. Undefined after other failures. */
 function stepAfter(step: Step, thrown: unknown): Step | undefined {

@@ -12,6 +12,7 @@ import { type Log, logTelemetry } from '../../adapters/telemetry/log.ts'
 import { installationFile, isGiven, loadConfig } from '../../config/config.ts'
 import { type Config, zipPools } from '../../config/derived.ts'
 import { printFile, readFile } from '../../config/file.ts'
+import { fieldOf, keysWhere } from '../../config/settings.ts'
 import type { LoadedConfig } from '../../config/source.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { recordIn } from '../../core/records/record.ts'
@@ -25,10 +26,14 @@ import { assumedNetwork, declaredNetwork, unusedNetwork, withRoom } from './pool
 import { listOnce } from './reflector.ts'
 import { askedMs } from './retries.ts'
 
+/** What only a new installation gets. */
+const newSettings: Shared = Object.fromEntries(
+  keysWhere(({ inKubernetes }) => inKubernetes).map((key) => [key, fieldOf(key).inKubernetes]),
+)
 /** Only these settings are shared, so that no node can reconfigure the others. */
-const sharedKeys = ['clusterKey', 'pool', 'prefixLength'] as const
+const sharedKeys = ['clusterKey', 'pool', 'prefixLength', ...Object.keys(newSettings)]
 /** Lists have commas. */
-type Shared = { readonly [Key in (typeof sharedKeys)[number]]?: string }
+type Shared = Readonly<Partial<Record<string, string>>>
 
 /** A node that has run before starts without the API server after this time. */
 const patienceMs = 3_000
@@ -136,8 +141,8 @@ async function propose(
     )
   }
   // Seeds lead to a cluster that exists.
-  if (seeds.length > 0) return poolSettings(pools)
-  const chosen = former ?? (await choosePools(server, loaded, nodes))
+  if (seeds.length > 0) return { ...poolSettings(pools), ...newSettings }
+  const chosen = { ...(former ?? (await choosePools(server, loaded, nodes))), ...newSettings }
   return clusterKey ? chosen : { ...chosen, clusterKey: randomBytes(32).toString('hex') }
 }
 
@@ -189,7 +194,7 @@ const poolSettings = (pools: readonly Pool[]): { pool: string; prefixLength: str
   prefixLength: pools.map(({ subnetLength }) => subnetLength).join(),
 })
 
-const sharedFrom = (read: (key: keyof Shared) => string | undefined): Shared =>
+const sharedFrom = (read: (key: string) => string | undefined): Shared =>
   Object.fromEntries(sharedKeys.map((key) => [key, read(key)]).filter(([, value]) => value))
 
 const sharedIn = ({ data }: Secret): Shared =>
@@ -211,7 +216,10 @@ function readCopy(path: string): Shared {
 
 function fileText(shared: Shared): string {
   const values = new Map<string, string[]>()
-  for (const key of sharedKeys) if (shared[key]) values.set(key, shared[key].split(','))
+  for (const key of sharedKeys) {
+    const value = shared[key]
+    if (value) values.set(key, value.split(','))
+  }
   // A key would switch on multicast discovery, which Nodes make needless.
   return printFile(shared.clusterKey ? values.set('discover', ['off']) : values)
 }

@@ -5,6 +5,7 @@ import type { Failing } from '../../core/records/record.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { Durations } from '../../ports/durations.ts'
 import type { Operator } from '../../ports/operator.ts'
+import type { ContainerPolicy } from '../../ports/policy.ts'
 import type { Traffic } from '../../ports/traffic.ts'
 
 export interface Metric {
@@ -32,6 +33,8 @@ export interface Scrape
     AgentView,
     'claims' | 'convergence' | 'ipam' | 'kept' | 'nodes' | 'own' | 'problems' | 'root' | 'routes'
   > {
+  /** Empty while network policy is off. */
+  readonly containers: readonly ContainerPolicy[]
   readonly notes: NoteCounts
   readonly traffic: Traffic
   readonly applied: Durations

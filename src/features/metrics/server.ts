@@ -18,6 +18,7 @@ export interface MetricsOptions
   extends Pick<DaemonContext, 'traffic' | 'applied' | 'kernelWaitMs' | 'clock'> {
   readonly endpoint: WebEndpoint
   readonly operator: Pick<Operator, 'view' | 'watch'>
+  readonly offers?: DaemonContext['offers']
   readonly linesLost: () => number
   readonly software: string
 }
@@ -33,12 +34,16 @@ export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
     Record<string, (request: IncomingMessage, response: ServerResponse) => void>
   > = {
     '/metrics': (request, response) => {
-      expose(scrape, request.headers.accept ?? '').then(
-        ({ contentType, text }) => {
-          response.writeHead(200, { 'content-type': contentType }).end(text)
-        },
-        () => say(response, 500, 'The agent could not answer.'),
-      )
+      Promise.resolve(options.offers?.policy?.containers())
+        .then((containers = []) =>
+          expose(() => ({ ...scrape(), containers }), request.headers.accept ?? ''),
+        )
+        .then(
+          ({ contentType, text }) => {
+            response.writeHead(200, { 'content-type': contentType }).end(text)
+          },
+          () => say(response, 500, 'The agent could not answer.'),
+        )
     },
     '/healthz': (_, response) => judge(response, liveness(kernelWaitMs())),
     '/readyz': (_, response) => judge(response, isReady()),
@@ -56,7 +61,7 @@ function scraper(
   { operator, traffic, applied, linesLost, software, clock }: MetricsOptions,
   notes: Scrape['notes'],
   isReady: () => boolean,
-): () => Scrape {
+): () => Omit<Scrape, 'containers'> {
   let changed = { to: false, at: clock.now() }
   return () => {
     const { claims, convergence, ipam, kept, nodes, own, problems, root, routes } = operator.view()

@@ -77,7 +77,7 @@ describe('the file of the leases', () => {
     const first = { ...a, naming: { names: ['db'], project: '' } }
     const second = { ...b, naming: { names: ['shop-db-1', 'db.shop'], project: 'shop' } }
     await store.commit([first, b].map((lease) => ({ type: 'grant', lease })))
-    await store.commit([{ type: 'name', lease: second }])
+    await store.commit([{ type: 'details', lease: second }])
     assert.deepEqual(await readBack(), { leases: [first, second], resting: [] })
     await open[0]?.store.commit([{ type: 'grant', lease: a }])
     await closeAll()

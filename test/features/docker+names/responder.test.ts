@@ -26,6 +26,7 @@ function withDocker(names: string) {
     index.set({
       id: name,
       name,
+      workload: {},
       project: '',
       endpoints,
       resolvers: [],

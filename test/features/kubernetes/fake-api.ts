@@ -11,8 +11,8 @@ import type { TestContext } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import type { Node } from 'kubernetes-types/core/v1.d.ts'
 import type { Status } from 'kubernetes-types/meta/v1.d.ts'
+import { loopbackCertificate } from '../../../simulations/lab/certificate.ts'
 import { ApiServer } from '../../../src/features/kubernetes/api-server.ts'
-import { loopbackCertificate } from './certificate.ts'
 
 type Verb = 'list' | 'verify' | 'watch' | 'patch'
 type Answer = (response: ServerResponse) => void

@@ -18,6 +18,8 @@ export interface Calls {
   readonly ReleaseLease: [ReleaseLeaseRequest, LeaseResponse]
   readonly AdoptLeases: [AdoptLeasesRequest, LeaseResponse]
   readonly Names: [NamesRequest, NamesResponse]
+  readonly Policy: [PolicyRequest, PolicyResponse]
+  readonly FindContainers: [FindContainersRequest, FindContainersResponse]
   readonly Explain: [ExplainRequest, ExplainResponse]
   readonly ExplainPrefix: [ExplainPrefixRequest, ExplainPrefixResponse]
   readonly ExplainNode: [ExplainNodeRequest, ExplainNodeResponse]
@@ -67,6 +69,7 @@ export interface StatusResponse {
   readonly encryption: EncryptionMessage | null
   readonly natAddress: string
   readonly dns: DnsMessage | null
+  readonly isolate: string
 }
 
 export interface DnsMessage {
@@ -315,6 +318,46 @@ export interface NameMessage {
   readonly nodeName: string
 }
 
+export type PolicyRequest = Readonly<Record<never, never>>
+
+export interface PolicyResponse {
+  readonly containers: readonly ContainerPolicyMessage[]
+}
+
+export interface ContainerPolicyMessage {
+  readonly name: string
+  readonly addresses: readonly string[]
+  readonly port: string
+  readonly ingress: DirectionPolicyMessage
+  readonly egress: DirectionPolicyMessage
+}
+
+export interface DirectionPolicyMessage {
+  readonly isolated: boolean
+  readonly reason: string
+  readonly allowed: readonly PermissionMessage[]
+  readonly droppedPackets: number
+}
+
+export interface PermissionMessage {
+  readonly peers: string
+  readonly ports: string
+  readonly by: string
+}
+
+export interface FindContainersRequest {
+  readonly name: string
+}
+
+export interface FindContainersResponse {
+  readonly found: readonly FoundContainersMessage[]
+}
+
+export interface FoundContainersMessage {
+  readonly name: string
+  readonly addresses: readonly string[]
+}
+
 export interface InabilityMessage {
   readonly code: string
   readonly message: string
@@ -408,6 +451,8 @@ export interface ExplainNodeResponse {
 export interface ExplainPathRequest {
   readonly from: string
   readonly to: string
+  readonly port: number
+  readonly protocol: string
 }
 
 export interface ExplainPathResponse {
@@ -437,6 +482,8 @@ export interface StepMessage {
 export interface InspectRequest {
   readonly from: string
   readonly to: string
+  readonly port: number
+  readonly protocol: string
 }
 
 export interface InspectResponse {

@@ -11,10 +11,23 @@ export interface Table<State = unknown> {
   readonly part: string
   /** Listing it takes long, so it counts as intact while nft reports no change. */
   readonly isLarge?: true
+  /** It is also written too often to list it after each change. */
+  readonly isBusy?: true
+  /** It sees the packets between the bridge's ports. It must be busy, and its contents have `frames`. */
+  readonly filtersBridge?: true
   contents(state: State): TableContents
 }
 
-export interface TableContents {
+export interface TableContents extends TableObjects {
+  /** Matches nft's listing of the rule without which the table is useless. */
+  readonly sign: RegExp
+  /** The bridge that the rules name. */
+  readonly bridge?: string
+  /** The table of the same name in the family `bridge`. Both change in one transaction. */
+  readonly frames?: TableObjects
+}
+
+export interface TableObjects {
   readonly sets: readonly {
     readonly name: string
     /** Such as `type ipv4_addr`. A map's type and elements have the form `key : value`. */
@@ -22,10 +35,6 @@ export interface TableContents {
     readonly elements: readonly string[]
   }[]
   readonly chains: readonly TableChain[]
-  /** Matches nft's listing of the rule without which the table is useless. */
-  readonly sign: RegExp
-  /** The bridge that the rules name. */
-  readonly bridge?: string
 }
 
 export interface TableChain {

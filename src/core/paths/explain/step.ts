@@ -11,6 +11,7 @@ export interface Step {
     | 'forwarding'
     | 'input'
     | 'firewall'
+    | 'policy'
     | 'guard'
     | 'nat'
     | 'path'

@@ -1,6 +1,7 @@
-/** Finds a container's names in the calls of different runtimes. */
+/** Finds a container's names and labels in the calls of different runtimes. */
 
-import { asObject, asTexts, type JsonObject } from '../../../config/files/foreign-json.ts'
+import { asObject, asTexts, type JsonObject, objectOf } from '../../../config/files/foreign-json.ts'
+import { type Workload, workloadOf } from '../../../core/addresses/lease.ts'
 import { containerNaming, type Naming, namingOf } from '../../../core/addresses/naming.ts'
 import type { Arguments } from './asked.ts'
 
@@ -20,7 +21,15 @@ export function namingIn(given: Arguments, json: JsonObject, id: string): Naming
   return namingOf([given.get('NERDCTL_CNI_DHCP_HOSTNAME') ?? (isPodman ? pod : '')])
 }
 
-/** netavark passes no labels, but Compose calls its containers PROJECT-SERVICE-1, with the service as an alias. */
+/** Nomad passes labels as arguments. The plugin for netavark passes those of the network, and the container's options. */
+export function workloadIn(given: Arguments, json: JsonObject): Workload {
+  const { labels, options } = objectOf(objectOf(json.args).starling)
+  const podUid = given.get('K8S_POD_UID')
+  const ofPodman = Object.entries({ ...objectOf(labels), ...objectOf(options) })
+  return { ...workloadOf([...given, ...ofPodman]), ...(podUid && { podUid }) }
+}
+
+/** netavark passes no labels of containers, but Compose calls its containers PROJECT-SERVICE-1, with the service as an alias. */
 function ofPodman(container: {
   readonly id: string
   readonly name: string

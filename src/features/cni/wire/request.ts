@@ -1,7 +1,7 @@
 /** Checks a CNI call as far as that is possible without the agent. */
 
 import { asObject, type JsonObject, quoted } from '../../../config/files/foreign-json.ts'
-import type { Attachment, Witness } from '../../../core/addresses/lease.ts'
+import type { Attachment, Witness, Workload } from '../../../core/addresses/lease.ts'
 import type { Naming } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
@@ -14,7 +14,7 @@ import { type Arguments, type Asked, askedAddresses, nameIn, parseArguments } fr
 import type { Call } from './call.ts'
 import type { CallTime } from './call-time.ts'
 import { Failure, withoutSwallowedWords } from './failure.ts'
-import { namingIn } from './naming.ts'
+import { namingIn, workloadIn } from './naming.ts'
 import { isAtLeast, isName, type Netconf, nameRule, parseNetconf } from './netconf.ts'
 
 export interface AddRequest {
@@ -23,6 +23,9 @@ export interface AddRequest {
   readonly attachment: Attachment
   readonly name: string
   readonly naming: Naming | undefined
+  readonly workload: Workload
+  /** Empty if the plugin could not read it. */
+  readonly mac: string
   readonly asked: readonly Asked[]
   readonly witness: Witness
 }
@@ -167,6 +170,8 @@ function add(call: Call, conf: Netconf, attachment: Attachment): AddRequest | Fa
     attachment,
     name: nameIn(given, attachment.ifname),
     naming: namingIn(given, conf.json, attachment.id),
+    workload: workloadIn(given, conf.json),
+    mac: /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.exec(call.entries.get('STARLING_MAC') ?? '')?.[0] ?? '',
     asked,
     witness: {
       bootId: call.entries.get('STARLING_BOOT_ID') ?? '',

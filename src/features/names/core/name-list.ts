@@ -3,7 +3,7 @@
  * The text is searched as it is, because objects for 100,000 names would take ten times the memory.
  */
 
-import { attachmentKey, type Lease } from '../../../core/addresses/lease.ts'
+import { containerKey, type Lease } from '../../../core/addresses/lease.ts'
 import { isName, nameLengthMax } from '../../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../../core/ip/address.ts'
 
@@ -18,11 +18,7 @@ const wordsMax = 16
 /** The oldest container comes first, so that a new one never pushes another out of the record. */
 export function linesOf(leases: readonly Lease[]): string[] {
   const named = leases.filter(({ naming }) => naming).sort((a, b) => a.sinceMs - b.sinceMs)
-  // Docker asks for each family separately.
-  const containers = Map.groupBy(
-    named,
-    ({ mac, attachment, naming }) => `${mac || attachmentKey(attachment)} ${naming?.names}`,
-  )
+  const containers = Map.groupBy(named, (lease) => `${containerKey(lease)} ${lease.naming?.names}`)
   return [...containers.values()].map((all) =>
     [all.map(({ address }) => address.text).join(), ...(all[0]?.naming?.names ?? [])].join(' '),
   )

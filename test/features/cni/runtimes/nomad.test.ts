@@ -1,10 +1,8 @@
 /** Follows docs/nomad.md on two clients that have only the image. The first is also the server. */
 
 import assert from 'node:assert/strict'
-import { globSync } from 'node:fs'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { startDnsmasq } from '../../../../simulations/lab/dns.ts'
-import { removeControlGroups } from '../../../../simulations/lab/remains.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { blockOf } from '../../../runtimes/guide.ts'
 import { starlingImage, webImage } from '../../../runtimes/images.ts'
@@ -18,7 +16,7 @@ import {
   withPair,
 } from '../../../runtimes/pair.ts'
 import { project } from '../../../tiers.ts'
-import { configureNomad, startNomad } from './nomad.ts'
+import { configureNomad, removeNomadGroups, startNomad } from './nomad.ts'
 
 const page = 'docs/nomad.md'
 const inWeb = 'docker exec $(docker ps -q --filter name=^web-)'
@@ -40,9 +38,7 @@ const jobOf = (name: string, placement: string): string => `job "${name}" {
   }
 }`
 
-// Nomad creates control groups outside the machine's. Those that are there already belong to a real Nomad.
-for (const name of ['nomad', 'nomad.slice'])
-  if (globSync(`/sys/fs/cgroup/{,*/}${name}`).length === 0) after(() => removeControlGroups(name))
+removeNomadGroups()
 
 test('Nomad', (t) =>
   withPair('nomad', { [starlingImage]: project }, async (pair, images) => {

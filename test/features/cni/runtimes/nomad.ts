@@ -1,5 +1,8 @@
 /** Runs Nomad on a machine, without anything that would look for a cloud or the internet. */
 
+import { globSync } from 'node:fs'
+import { after } from 'node:test'
+import { removeControlGroups } from '../../../../simulations/lab/remains.ts'
 import { blockOf } from '../../../runtimes/guide.ts'
 import { pauseImage } from '../../../runtimes/images.ts'
 import type { Machine } from '../../../runtimes/machine.ts'
@@ -47,3 +50,9 @@ client {
 
 export const startNomad = (machine: Machine): Promise<void> =>
   machine.start('nomad', 'nomad agent -config /etc/nomad.d')
+
+/** Nomad creates control groups outside the machine's. Those that are there already belong to another Nomad. */
+export function removeNomadGroups(): void {
+  for (const name of ['nomad', 'nomad.slice'])
+    if (globSync(`/sys/fs/cgroup/{,*/}${name}`).length === 0) after(() => removeControlGroups(name))
+}

@@ -7,6 +7,7 @@ import { starlingImage } from '../../../runtimes/images.ts'
 import { project } from '../../../tiers.ts'
 import { allWell, assertAllReachable, deployWeb, statusWhen } from './kubernetes-checks.ts'
 import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
+import { assertPoliciesHold } from './kubernetes-policies.ts'
 
 const guide = blockOf.bind(null, 'docs/kubernetes.md')
 
@@ -40,6 +41,9 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
     await deployWeb(cluster)
     assert.equal(await assertAllReachable(cluster), 120)
   })
+
+  it('enforces NetworkPolicies from the first moment of a Pod, also through Services', () =>
+    assertPoliciesHold(cluster, { server: n1, remote: n3 }))
 
   it('keeps a new node from becoming an island after the first ones are gone', async () => {
     for (const worker of [n1, n2]) {

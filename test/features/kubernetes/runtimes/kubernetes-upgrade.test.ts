@@ -8,9 +8,17 @@ import { test } from 'node:test'
 import { beforeEncryption, extractEarlier } from '../../../../simulations/chaos/earlier-version.ts'
 import { blockOf } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
+import { eventually } from '../../../runtimes/machine.ts'
 import { project } from '../../../tiers.ts'
-import { allWell, assertAllReachable, assertNoLoss, deployWeb } from './kubernetes-checks.ts'
+import {
+  allWell,
+  assertAllReachable,
+  assertNoLoss,
+  deployWeb,
+  statusWhen,
+} from './kubernetes-checks.ts'
 import { KubernetesCluster } from './kubernetes-cluster.ts'
+import { apply, closingWeb } from './kubernetes-policies.ts'
 
 const guide = blockOf.bind(null, 'docs/kubernetes.md')
 
@@ -48,10 +56,15 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   await cluster.kubectl('-n starling delete configmap starling')
   await cluster.addWorker('n3', 1)
   await deployWeb(cluster)
+  await apply(cluster, [closingWeb(n1)])
+  await statusWhen(n1, ({ problems }) => problems.some(({ code }) => code === 'policies-ignored'))
   await assertAllReachable(cluster)
 
+  // The restart for the key serves the new setting too.
+  const enforce = blockOf('docs/policy.md', 'Kubernetes').replace(/.*rollout restart.*/, '')
   const withKey = before.map((each) => ({ ...each, admission: 'key' }))
-  await cluster.control.sh(guide('Settings', 1))
+  await cluster.control.sh(`${enforce}\n${guide('Settings', 1)}`)
+  await eventually(n1.machine, 'starling policy', /isolated.*NetworkPolicy default\/server/)
   assert.deepEqual((await look()).slice(0, 2), withKey)
 
   // That key goes with the namespace, while the nodes keep their state.

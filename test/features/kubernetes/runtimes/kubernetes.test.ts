@@ -16,6 +16,7 @@ import {
   statusWhen,
 } from './kubernetes-checks.ts'
 import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
+import { assertPoliciesHold } from './kubernetes-policies.ts'
 
 const guide = blockOf.bind(null, 'docs/kubernetes.md')
 
@@ -72,6 +73,9 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
     await deployWeb(cluster)
     assert.equal(await assertAllReachable(cluster), 120)
   })
+
+  it('enforces NetworkPolicies from the first moment of a Pod, also through Services', () =>
+    assertPoliciesHold(cluster, { server: n1, remote: n3 }))
 
   it('lets kube-proxy refuse a Service without Pods, although forwarding is opened', async () => {
     await cluster.kubectl('create service clusterip empty --tcp 80 --clusterip 10.96.9.9')

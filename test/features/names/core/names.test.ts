@@ -90,7 +90,12 @@ describe('a name', () => {
     const address = addressOf(run(table, host, 'one'))
     const name = (id: string, names: string[]) => {
       const { attachment } = requestOf(id, {})
-      host.command({ type: 'name', attachment, address, naming: { names, project: '' } })
+      host.command({
+        type: 'describe',
+        attachment,
+        address,
+        details: { naming: { names, project: '' } },
+      })
       table.settle()
     }
     name('earlier', ['wrong'])

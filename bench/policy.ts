@@ -1,0 +1,232 @@
+/** Measures network policy: one host with many policies and remote Pods, and how fast hosts admit a new container. */
+
+import { setTimeout as pause } from 'node:timers/promises'
+import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
+import { echoProgram } from '../simulations/lab/container.ts'
+import type { LabHost } from '../simulations/lab/host.ts'
+import { addNamespace, runIn } from '../simulations/lab/iproute.ts'
+import { LineProgram } from '../simulations/lab/line-program.ts'
+import { now } from '../simulations/lab/observer.ts'
+import { PlayedKubernetes } from '../simulations/lab/played-kubernetes.ts'
+import { until } from '../simulations/lab/poll.ts'
+import { childrenOf, cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
+import { type Benchmark, type Figure, figure } from './benchmark.ts'
+import { type Cluster, noObserver, program, startAgents, withCluster } from './cluster.ts'
+import { type Place, throughput } from './throughput.ts'
+
+interface Size {
+  readonly policies: number
+  readonly quick: boolean
+}
+
+const replicas = 100
+const policiesPerPod = 10
+const namespace = 'local'
+/** The last of the server's policies admits it. */
+const admitted = policiesPerPod - 1
+
+export const policy: Benchmark = async ({ quick, say, hosts = quick ? 2 : 16 }) => {
+  const policies = quick ? 20 : 1_000
+  say(`one agent with ${policies} policies and ${policies * replicas} remote Pods`)
+  const alone = await withCluster(3, (cluster) => measureAlone(cluster, { policies, quick }))
+  say(`${hosts} agents, each with a new container in its turn`)
+  const spread = await withCluster(hosts, (cluster) => measureSpread(cluster, quick ? 1 : 2))
+  if (!alone || !spread) return { figures: [], notes: [noObserver] }
+  return {
+    figures: [
+      ...alone,
+      figure(`ADD to admission on the last of ${hosts} hosts`, 'ms', spread, {
+        goal: { p99Max: 1_000 },
+      }),
+    ],
+    notes: [
+      `each policy admits ${replicas} Pods, and each local Pod has ${policiesPerPod} policies; the API server is played`,
+    ],
+  }
+}
+
+const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
+
+const podOf = (name: string, app: string, { ip = '', nodeName = 'elsewhere' } = {}) => ({
+  metadata: { name, namespace, uid: name, labels: { app, 'pod-template-hash': '5d8f7c9b64' } },
+  spec: { nodeName, containers: [{ name: app, ports: [{ name: 'http', containerPort: 80 }] }] },
+  status: { phase: 'Running', podIPs: ip ? [{ ip }] : [] },
+})
+
+async function fill(api: PlayedKubernetes, nodeName: string, policies: number): Promise<void> {
+  const serverOf = (at: number) => `server${Math.floor(at / policiesPerPod)}`
+  await api.put('namespaces', [{ metadata: { name: namespace } }])
+  for (let at = 0; at < policies; at += 1) {
+    const ingress = [{ from: [selecting(`app${at}`)] }]
+    const spec = { ...selecting(serverOf(at)), ingress }
+    await api.put('networkpolicies', [{ metadata: { name: `policy${at}`, namespace }, spec }])
+    const remote = Array.from({ length: replicas }, (_, replica) =>
+      podOf(`app${at}-5d8f7c9b64-${replica}`, `app${at}`, {
+        ip: `10.${100 + (at >> 8)}.${at & 255}.${replica + 2}`,
+      }),
+    )
+    await api.put('pods', [...remote, podOf(serverOf(at), serverOf(at), { nodeName })])
+  }
+  await api.put('pods', [podOf('client', `app${admitted}`, { nodeName })])
+}
+
+async function measureAlone({ hosts }: Cluster, { policies, quick }: Size): Promise<Figure[]> {
+  const [host, bare, remote] = hosts as [LabHost, LabHost, LabHost]
+  await using api = await PlayedKubernetes.start(host, {
+    pool: '172.16.0.0/12',
+    prefixLength: '22',
+  })
+  await fill(api, host.name, policies)
+  const start = async (isolate: string): Promise<void> => {
+    await host.stopAgent()
+    await api.startAgent(['--isolate', isolate], program)
+    await until(
+      'the agent serves',
+      () =>
+        host.ask('Status').then(
+          ({ subnets }) => subnets.length > 0,
+          () => false,
+        ),
+      60_000,
+    )
+  }
+  await start('off')
+  const runtime = new CniRuntime(host)
+  await runtime.install()
+  const run = async (name: string) => {
+    const place = `${host.namespace}-${name}`
+    await addNamespace(place)
+    const args = `IgnoreUnknown=1;K8S_POD_NAMESPACE=${namespace};K8S_POD_NAME=${name};K8S_POD_UID=${name}`
+    const { ips } = await runtime.add({
+      id: name,
+      ifname: 'eth0',
+      netns: `/run/netns/${place}`,
+      args,
+    })
+    return { namespace: place, address: ips[0]?.address.replace(/\/.*/, '') ?? '' }
+  }
+  const [client, server] = [await run('client'), await run('server0')]
+  for (let at = 1; at < policies / policiesPerPod; at += 1) await run(`server${at}`)
+  const idle = async (isolate: string) => {
+    await start(isolate)
+    await pause(quick ? 2_000 : 60_000)
+    return idleCost(host, quick ? 1_000 : 60_000)
+  }
+  const [off, on] = [await idle('off'), await idle('policies')]
+  const changes = await measureChanges(api, { host, remote, server }, quick ? 2 : 40)
+  const rates = await measureRates([client, server], bare, quick)
+  return [
+    figure('megabytes between two Pods', '/s', rates.ours, {
+      against: { what: 'conntrack alone', samples: rates.bare },
+      goal: { ratioMin: 0.95 },
+    }),
+    figure('changed Pod to first answer', 'ms', changes, { goal: { p99Max: 100 } }),
+    figure('idle CPU', '%', [on.percent], {
+      against: { what: 'off', samples: [off.percent] },
+      goal: { medianMax: 1 },
+    }),
+    figure('more memory, with nft monitor', 'MB', [on.megabytes - off.megabytes], {
+      goal: { medianMax: 60 },
+    }),
+  ]
+}
+
+/** Includes the programs that the agent keeps running. */
+async function idleCost({ agentPid = 0 }: LabHost, forMs: number) {
+  const pids = [agentPid, ...childrenOf(agentPid)]
+  const sum = (read: (pid: number) => number) => pids.reduce((total, pid) => total + read(pid), 0)
+  const before = sum(cpuMsExact)
+  await pause(forMs)
+  return {
+    percent: (100 * (sum(cpuMsExact) - before)) / forMs,
+    megabytes: sum((pid) => memoryMb(pid).rss),
+  }
+}
+
+/** Another host plays a remote Pod that calls the server every millisecond, while its label changes. */
+async function measureChanges(
+  api: PlayedKubernetes,
+  { host, remote, server }: { host: LabHost; remote: LabHost; server: Place },
+  rounds: number,
+): Promise<number[]> {
+  await remote.ip(`route add ${server.address} via ${host.address}`)
+  let answeredAt: number[] = []
+  const programs = [
+    await LineProgram.startIn(server.namespace, [echoProgram(), 'serve', '0', '0', '0']),
+    await LineProgram.startIn(
+      remote.namespace,
+      [echoProgram(), 'ping', server.address, '1', '1000000'],
+      ([what]) => {
+        if (what === 'answer') answeredAt.push(now())
+      },
+    ),
+  ]
+  const label = (app: string) => api.put('pods', [podOf('caller', app, { ip: remote.address })])
+  const taken: number[] = []
+  for (let round = 0; round < rounds; round += 1) {
+    await label('stranger')
+    await pause(500)
+    answeredAt = []
+    await pause(50)
+    if (answeredAt.length > 0) throw new Error('the server answers a Pod that no policy admits')
+    const changedAt = now()
+    await label(`app${admitted}`)
+    taken.push((await until('the server answers', () => answeredAt[0])) - changedAt)
+    await pause(300)
+  }
+  await Promise.all(programs.map((each) => each.stop()))
+  return taken
+}
+
+async function measureRates(ours: readonly [Place, Place], host: LabHost, quick: boolean) {
+  await host.ip('link add starling0 up type bridge nf_call_iptables 1')
+  await host.ip('addr add 10.99.0.1/24 dev starling0')
+  const tracking =
+    'table inet t { chain c { type filter hook forward priority 0; ct state new accept; }; }'
+  await runIn(host.namespace, 'nft', tracking)
+  const add = (last: number) => host.addContainer(`10.99.0.${last}/24`, '10.99.0.1')
+  const pairs = { ours, bare: [await add(2), await add(3)] as const }
+  const rates = { ours: [] as number[], bare: [] as number[] }
+  for (let round = 0; round < (quick ? 1 : 31); round += 1) {
+    for (const way of round % 2 ? (['ours', 'bare'] as const) : (['bare', 'ours'] as const))
+      rates[way].push(await throughput(pairs[way][0], pairs[way][1], quick ? 10 : 2_000))
+  }
+  return rates
+}
+
+/** Each host has a container of one project already, so each must add the new one to its set. */
+async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]> {
+  await startAgents(cluster, program, ['--isolate', 'projects'])
+  const runtimes = cluster.hosts.map((host) => new CniRuntime(host))
+  let count = 0
+  const add = async (runtime: CniRuntime): Promise<number> => {
+    count += 1
+    const place = `${runtime.host.namespace}-job${count}`
+    await addNamespace(place)
+    const startedAt = now()
+    const args = 'IgnoreUnknown=1;NOMAD_JOB_ID=shop;NOMAD_GROUP_NAME=web'
+    await runtime.add({ id: `job${count}`, ifname: 'eth0', netns: `/run/netns/${place}`, args })
+    return startedAt
+  }
+  const times: number[] = []
+  const monitor = ['sh', '-c', 'nft monitor new elements & echo ready; cat; kill $!']
+  const monitors: LineProgram[] = []
+  for (const runtime of runtimes) {
+    await runtime.install()
+    await add(runtime)
+    const heard = (words: readonly string[]) =>
+      void (words[4]?.startsWith('group_') && times.push(now()))
+    monitors.push(await LineProgram.startIn(runtime.host.namespace, monitor, heard))
+  }
+  await pause(5_000)
+  const taken: number[] = []
+  for (const runtime of Array.from({ length: rounds }, () => runtimes).flat()) {
+    times.length = 0
+    const startedAt = await add(runtime)
+    await until('all hosts admit it', () => times.length === monitors.length)
+    taken.push(Math.max(...times) - startedAt)
+    await pause(500)
+  }
+  await Promise.all(monitors.map((each) => each.stop()))
+  return taken
+}

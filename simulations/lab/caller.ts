@@ -1,0 +1,66 @@
+/** Makes and answers TCP and UDP calls in a network namespace, many at once. */
+
+import { LineProgram } from './line-program.ts'
+
+export interface Call {
+  readonly to: string
+  readonly protocol: 'tcp' | 'udp'
+  readonly port: number
+  readonly from?: string
+  readonly fromPort?: number
+  /** Uses the connection of the last call with this name. */
+  readonly kept?: string
+  /** The size of a datagram. */
+  readonly bytes?: number
+}
+
+export interface Question {
+  readonly id: number
+  readonly calls: readonly (Call & { readonly isExpected: boolean })[]
+}
+
+const inside = new URL('./caller-inside.ts', import.meta.url).pathname
+
+export class Caller {
+  readonly namespace: string
+  /** The source of each call that has arrived, whether or not its answer got back. */
+  readonly heard: string[] = []
+  readonly #waiting = new Map<number, (answers: boolean[]) => void>()
+  #program: LineProgram | undefined
+  #asked = 0
+
+  private constructor(namespace: string) {
+    this.namespace = namespace
+  }
+
+  static async start(namespace: string, ports: readonly number[]): Promise<Caller> {
+    const caller = new Caller(namespace)
+    const command = [process.execPath, inside, ...ports.map(String)]
+    caller.#program = await LineProgram.startIn(
+      namespace,
+      command,
+      ([what, value = '', rest = '']) => {
+        if (what === 'heard') caller.heard.push(value)
+        else caller.#waiting.get(Number(value))?.([...rest].map((each) => each === '1'))
+      },
+    )
+    return caller
+  }
+
+  /**
+   * Returns which calls were answered. It waits seconds for those that are expected. A veth passes a packet while it is
+   * sent, so the others get only a moment more.
+   */
+  call(calls: Question['calls']): Promise<boolean[]> {
+    this.#asked += 1
+    const id = this.#asked
+    this.#program?.say(JSON.stringify({ id, calls }))
+    return new Promise<boolean[]>((resolve) => this.#waiting.set(id, resolve)).finally(() =>
+      this.#waiting.delete(id),
+    )
+  }
+
+  async stop(): Promise<void> {
+    await this.#program?.stop()
+  }
+}

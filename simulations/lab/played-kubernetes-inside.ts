@@ -1,0 +1,83 @@
+/** The program of played-kubernetes.ts. It lists and watches the objects that its input lines change. */
+
+import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import type { ServerResponse } from 'node:http'
+import { createServer } from 'node:https'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { loopbackCertificate } from './certificate.ts'
+import type { ApiObject } from './played-kubernetes.ts'
+
+interface Collection {
+  /** As JSON, by namespace and name. */
+  readonly objects: Map<string, string>
+  readonly events: { readonly version: number; readonly line: string }[]
+  readonly watches: Set<ServerResponse>
+}
+
+const [account = '', settings = '{}'] = process.argv.slice(2)
+const certificate = loopbackCertificate()
+const files = { 'ca.crt': certificate.cert, token: 'token', namespace: 'starling' }
+for (const [name, text] of Object.entries(files)) writeFileSync(join(account, name), text)
+const data = Object.fromEntries(
+  Object.entries<string>(JSON.parse(settings)).map(([key, value]) => [key, btoa(value)]),
+)
+
+const collections = new Map<string, Collection>()
+let version = 1
+
+function collectionOf(plural: string): Collection {
+  const collection = collections.get(plural) ?? {
+    objects: new Map(),
+    events: [],
+    watches: new Set(),
+  }
+  collections.set(plural, collection)
+  return collection
+}
+
+const server = createServer(certificate, (request, response) => {
+  const { pathname, searchParams } = new URL(request.resume().url ?? '', 'https://api')
+  if (request.method !== 'GET' || pathname.includes('/secrets/'))
+    return response.end(JSON.stringify({ data }))
+  const { objects, events, watches } = collectionOf(pathname.split('/').at(-1) ?? '')
+  if (!searchParams.has('watch')) {
+    const items = searchParams.has('fieldSelector') ? [] : [...objects.values()]
+    return response.end(`{"metadata":{"resourceVersion":"${version}"},"items":[${items}]}`)
+  }
+  const from = Number(searchParams.get('resourceVersion'))
+  response.flushHeaders()
+  for (const event of events) if (event.version > from) response.write(event.line)
+  const ending = setTimeout(
+    () => response.end(),
+    1_000 * Number(searchParams.get('timeoutSeconds')),
+  )
+  watches.add(response)
+  return response.on('close', () => {
+    clearTimeout(ending)
+    watches.delete(response)
+  })
+})
+await once(server.listen(6443, '127.0.0.1'), 'listening')
+console.log('ready')
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const [type, plural, changed] = JSON.parse(line) as [string, string, ApiObject[]]
+  const { objects, events, watches } = collectionOf(plural)
+  for (const { metadata, ...rest } of changed) {
+    version += 1
+    const object = JSON.stringify({
+      ...rest,
+      metadata: { ...metadata, resourceVersion: `${version}` },
+    })
+    const key = `${metadata.namespace}/${metadata.name}`
+    if (type === 'DELETED') objects.delete(key)
+    else objects.set(key, object)
+    const event = { version, line: `{"type":"${type}","object":${object}}\n` }
+    events.push(event)
+    for (const watch of watches) watch.write(event.line)
+  }
+  console.log('done')
+}
+process.exit()

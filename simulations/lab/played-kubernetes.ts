@@ -1,0 +1,70 @@
+/** Plays Kubernetes' API server on a lab host, for more objects than a real one could hold here. */
+
+import { mkdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { executable, type LabHost } from './host.ts'
+import { LineProgram } from './line-program.ts'
+
+export type Plural = 'nodes' | 'pods' | 'namespaces' | 'networkpolicies'
+
+export interface ApiObject {
+  readonly metadata: { readonly name: string; readonly namespace?: string }
+}
+
+const inside = new URL('./played-kubernetes-inside.ts', import.meta.url).pathname
+
+export class PlayedKubernetes implements AsyncDisposable {
+  readonly #host: LabHost
+  readonly #program: LineProgram
+  readonly #waiting: (() => void)[]
+
+  private constructor(host: LabHost, program: LineProgram, waiting: (() => void)[]) {
+    this.#host = host
+    this.#program = program
+    this.#waiting = waiting
+  }
+
+  /** `settings`: the contents of the installation's Secret. */
+  static async start(
+    host: LabHost,
+    settings: Readonly<Record<string, string>>,
+  ): Promise<PlayedKubernetes> {
+    const account = join(host.directory, 'account')
+    await mkdir(account, { recursive: true })
+    const waiting: (() => void)[] = []
+    const command = [process.execPath, inside, account, JSON.stringify(settings)]
+    const program = await LineProgram.startIn(host.namespace, command, () => waiting.shift()?.())
+    const api = new PlayedKubernetes(host, program, waiting)
+    const status = { addresses: [{ type: 'InternalIP', address: host.address }] }
+    await api.put('nodes', [{ metadata: { name: host.name }, status }])
+    return api
+  }
+
+  put<T extends ApiObject>(plural: Plural, objects: readonly T[]): Promise<void> {
+    return this.#tell(['MODIFIED', plural, objects])
+  }
+
+  delete(plural: Plural, objects: readonly ApiObject[]): Promise<void> {
+    return this.#tell(['DELETED', plural, objects])
+  }
+
+  /** Starts the host's agent as if it were in a Pod. `ip netns exec` gives it mounts of its own. */
+  async startAgent(options: readonly string[] = [], program = executable): Promise<void> {
+    const { directory } = this.#host
+    const secrets = '/run/secrets/kubernetes.io'
+    const script = `#!/bin/sh -e
+mount -t tmpfs none /run; mkdir -p ${secrets}; ln -s '${directory}/account' ${secrets}/serviceaccount
+KUBERNETES_SERVICE_HOST=127.0.0.1 KUBERNETES_SERVICE_PORT=6443 exec '${program}' "$@"\n`
+    await writeFile(join(directory, 'in-pod'), script, { mode: 0o755 })
+    await this.#host.startAgent(['--kubernetes', ...options], join(directory, 'in-pod'))
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#program.stop()
+  }
+
+  #tell(change: readonly unknown[]): Promise<void> {
+    this.#program.say(JSON.stringify(change))
+    return new Promise((resolve) => this.#waiting.push(resolve))
+  }
+}

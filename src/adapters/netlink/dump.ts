@@ -1,0 +1,40 @@
+/** Reads all objects of a kind from the kernel. */
+
+import { errnoOf, type Message, type MessageWriter } from './message.ts'
+import * as rt from './rtnetlink.ts'
+import { errorName, NetlinkError, type RequestSocket } from './socket.ts'
+
+/** A dump is repeated if something changed meanwhile. The last attempt counts anyway, because notifications follow. */
+const dumpTries = 3
+
+export async function dump<T>(
+  socket: RequestSocket,
+  write: (writer: MessageWriter, seq: number) => void,
+  read: (message: Message) => T | undefined,
+): Promise<T[]> {
+  for (let tries = 1; ; tries += 1) {
+    const found: T[] = []
+    let interrupted = false
+    let failure = 0
+    await socket.ask(1, write, (message) => {
+      interrupted ||= (message.flags & rt.messageFlag.dumpInterrupted) !== 0
+      if (message.type === rt.messageType.error || message.type === rt.messageType.done) {
+        if (message.end >= message.start + rt.headerBytes + 4) failure = errnoOf(message)
+        return
+      }
+      const thing = read(message)
+      if (thing !== undefined) found.push(thing)
+    })
+    if (failure !== 0) throw new NetlinkError(errorName(failure), 'the kernel refuses a dump')
+    if (!interrupted || tries >= dumpTries) return found
+  }
+}
+
+/** Writes a request for all objects of a kind. `rest`: the header after the family. */
+export const allOf =
+  (type: number, family: rt.NumberedFamily, ...rest: readonly number[]) =>
+  (writer: MessageWriter, seq: number): void => {
+    writer.begin(type, rt.messageFlag.dump, seq)
+    writer.header(family, ...rest)
+    writer.end()
+  }

@@ -1,0 +1,91 @@
+/** Does the input and output of network policy, and offers it to runtimes, the API and metrics. */
+
+import { isFound, type Lease } from '../../core/addresses/lease.ts'
+import { isAmong, parseAddress } from '../../core/ip/address.ts'
+import { gatewayOf } from '../../core/ip/pool.ts'
+import { invariant } from '../../core/step/invariant.ts'
+import { firewallName } from '../../core/text/device-names.ts'
+import type { DaemonContext, Running } from '../../daemon/hooks.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { NetworkPolicy } from '../../ports/policy.ts'
+import { reasonOf } from '../../ports/thrown.ts'
+import { Conntrack } from './conntrack.ts'
+import { explainPolicy } from './core/explain.ts'
+import type { PolicyView } from './core/policy.ts'
+import { judgeStart } from './core/start.ts'
+import { policyTable } from './core/table.ts'
+import type { Own } from './feature.ts'
+import { followLinks } from './links.ts'
+import { containerLister } from './list.ts'
+
+/** The CNI plugin waits two seconds for its answer. */
+const startMsMax = 1_500
+const pollMs = 4
+
+export async function start(context: DaemonContext<Own>): Promise<Running> {
+  const { config, operator, clock, log, offers } = context
+  const view = operator.view()
+  const { policy } = view
+  invariant(policy !== undefined, 'the part of a feature runs with its agent')
+  const links = followLinks(context)
+  const conntrack = new Conntrack(config.pools, (thrown) =>
+    log.warn(`cannot remove old connections from conntrack: ${reasonOf(thrown)}`),
+  )
+  const kubernetes =
+    config.isolate === 'policies'
+      ? (await import('./kubernetes.ts')).followKubernetes(context)
+      : undefined
+
+  let sides = new Set<string>()
+  const stopWatching = operator.watch((note) => {
+    if (note.code === 'bridge-configured' || note.code === 'lease-granted') links.read()
+    if (note.code === 'lease-granted' && !isFound({ attachment: note })) {
+      const address = parseAddress(note.address)
+      if (address) conntrack.forget(address, 'all')
+    }
+    if (note.code !== 'policy-written') return
+    const all = policy.written?.flatMap(({ side }) => side.addresses) ?? []
+    const added = all.filter(({ text }) => !sides.has(text))
+    sides = new Set(all.map(({ text }) => text))
+    // Its port on the other network may be new too.
+    if (added.length > 0) links.read()
+    for (const address of added) conntrack.forget(address, 'unanswered')
+  })
+
+  const judge: NetworkPolicy['judge'] = ({ from, to, port }) => {
+    const host = [...view.own.nextHops, ...view.ipam.subnets.map(({ prefix }) => gatewayOf(prefix))]
+    const connection = { server: to, ...(port && { port }) }
+    const [leaving, arriving] = [
+      { direction: 'egress', own: from, peer: to } as const,
+      { direction: 'ingress', own: to, peer: from } as const,
+    ].map((end) =>
+      explainPolicy(policy, { ...connection, ...end, isHost: isAmong(host, end.peer) }),
+    )
+    return { ...(leaving && { leaving }), ...(arriving && { arriving }) }
+  }
+  offers.policy = {
+    refusal: (leases) => refusalOf(leases, { policy, conntrack, clock }),
+    containers: containerLister(policy, firewallName(config.protocol) + policyTable.suffix),
+    find: (name) => (kubernetes ?? policy).find(name),
+    judge,
+  }
+  return {
+    async close() {
+      stopWatching()
+      await Promise.all([links.close(), conntrack.close(), kubernetes?.close()])
+    },
+  }
+}
+
+async function refusalOf(
+  [lease]: readonly Lease[],
+  { policy, conntrack, clock }: { policy: PolicyView; conntrack: Conntrack; clock: Clock },
+): Promise<string> {
+  const until = clock.now() + startMsMax
+  while (lease) {
+    const { isFinal, refusal } = judgeStart(policy, lease)
+    if ((isFinal && !conntrack.isBusy) || clock.now() >= until) return refusal
+    await new Promise<void>((resolve) => clock.schedule(clock.now() + pollMs, resolve))
+  }
+  return ''
+}

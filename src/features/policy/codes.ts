@@ -1,0 +1,101 @@
+/** Codes about network policy. */
+
+import { debug, event, problem, warn } from '../../core/codes/code.ts'
+import { counted, listed } from '../../core/text/listed.ts'
+import { type Obstacle, obstacles, obstacleText } from './core/obstacles.ts'
+
+declare module '../../core/note.ts' {
+  interface FeatureCodes {
+    policy: typeof codes
+  }
+}
+
+export const codes = {
+  'policy-unenforced': problem<{ why: Obstacle; error: string }>({
+    meaning:
+      'This host lacks something that network policy needs. No container starts that should be isolated. Rules that exist stay in force.',
+    examples: [
+      { why: 'no-netfilter', error: '' },
+      { why: 'no-nft', error: '' },
+      { why: 'nft-failed', error: 'nft did not end within 10 s' },
+      { why: 'unreadable', error: 'no answer from the kernel: ETIMEDOUT' },
+      { why: 'ipvs', error: '' },
+      { why: 'lan-bridge', error: '' },
+    ],
+    describe: ({ why, error }) =>
+      warn(`this host cannot isolate containers: ${obstacleText(why, error)}`, obstacles[why].fix),
+    check: '`ls /proc/sys/net/bridge`; `nft list chains`',
+    fix: 'The message names it. See also [what a host needs](policy.md#before-you-switch-it-on).',
+  }),
+  'label-wrong': problem<{ container: string; mistake: string }>({
+    meaning:
+      'A label of a container cannot be read. The container stays isolated, and none of its labels admits anybody.',
+    examples: [
+      {
+        container: 'shop-db-1',
+        mistake: 'starling.allow has "web:99999": ports go from 1 to 65535',
+      },
+    ],
+    describe: ({ container, mistake }) =>
+      warn(
+        `${container} stays closed, because its label ${mistake}`,
+        'correct the label and create the container again; docs/policy.md shows the forms',
+      ),
+    check: '`starling policy`',
+  }),
+  'label-ignored': problem<{ containers: readonly string[] }>({
+    meaning: 'A container has the label `starling.allow`, but the setting `isolate` is off here.',
+    examples: [{ containers: ['shop-db-1'] }],
+    describe: ({ containers }) =>
+      warn(
+        `every container can reach ${listed(containers)} despite the label starling.allow, because this host does not isolate`,
+        'set isolate to projects on all hosts and restart their agents, or remove the label',
+      ),
+    check: '`starling config`',
+  }),
+  'isolation-differs': problem<{ nodes: readonly string[]; isOnHere: boolean }>({
+    meaning:
+      'Only some hosts have `isolate: projects`. The containers of the others are open, and no project or name admits them.',
+    examples: [
+      { nodes: ['h3'], isOnHere: true },
+      { nodes: ['h3', 'h9'], isOnHere: false },
+    ],
+    describe: ({ nodes, isOnHere }) =>
+      warn(
+        isOnHere
+          ? `isolate is projects here but off on ${listed(nodes)}, whose containers are open and cannot reach their projects here`
+          : `isolate is off here but projects on ${listed(nodes)}, where this host's containers cannot reach their projects`,
+        'give isolate the same value on all hosts and restart their agents; upgrade those that lack the setting',
+      ),
+    check: '`starling config` on each host',
+  }),
+  'container-unknown': problem<{ containers: readonly string[] }>({
+    meaning:
+      "The agent does not know a container's project and labels, or its Pod, so it keeps the container closed.",
+    examples: [{ containers: ['172.16.8.7'] }],
+    describe: ({ containers }) =>
+      warn(
+        `no runtime has described ${listed(containers)}, so network policy admits nobody there`,
+        "for Docker, let the agent reach its API (dockerSocket); restart other runtimes' containers",
+      ),
+    check: '`starling policy`',
+    fix: 'This also happens to containers of CNI and podman after the agent has lost its state.',
+  }),
+  'members-left-out': problem<{ names: number }>({
+    meaning:
+      "This host's projects and names do not fit into its record. Names of single containers are left out first, and projects last.",
+    examples: [{ names: 12 }],
+    describe: ({ names }) =>
+      warn(
+        `labels on other hosts cannot admit ${counted(names, 'name')} of this host's containers, for which its record has no room`,
+        'use shorter names or fewer aliases, or move containers to other hosts',
+      ),
+    check: '`starling policy`',
+  }),
+  'policy-written': event<{ containers: number }>({
+    meaning: "The kernel has new rules for this host's containers.",
+    examples: [{ containers: 12 }],
+    describe: ({ containers }) =>
+      debug(`wrote the network policy of ${counted(containers, 'container')}`),
+  }),
+}

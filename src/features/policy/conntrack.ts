@@ -1,0 +1,124 @@
+/** Removes the connections that an address has opened from the kernel's connection tracking. */
+
+import { dump } from '../../adapters/netlink/dump.ts'
+import { type Message, type MessageWriter, walkAttributes } from '../../adapters/netlink/message.ts'
+import { headerBytes, messageFlag } from '../../adapters/netlink/rtnetlink.ts'
+import { RequestSocket } from '../../adapters/netlink/socket.ts'
+import { type Address, address } from '../../core/ip/address.ts'
+import type { Pool } from '../../core/ip/pool.ts'
+import { holds } from '../../core/ip/prefix.ts'
+
+// From linux/netfilter/nfnetlink_conntrack.h.
+const protocolNetfilter = 12
+const messageType = { get: 0x101, delete: 0x102 } as const
+const attribute = { original: 1, status: 3, zone: 18, filter: 25 } as const
+const tupleAddresses = 1
+const [source, destination] = [
+  { 4: 1, 6: 3 },
+  { 4: 2, 6: 4 },
+] as const
+const filterOriginal = 1
+const filterBySource = 1
+const statusSeenReply = 2
+const nested = 0x8000
+
+interface Entry {
+  readonly from: bigint
+  readonly to: bigint
+  readonly isAnswered: boolean
+  /** The attributes that identify it. */
+  readonly key: readonly (readonly [type: number, value: Uint8Array])[]
+}
+
+export class Conntrack {
+  readonly #socket = new RequestSocket(65_536, { protocol: protocolNetfilter })
+  readonly #pools: readonly Pool[]
+  readonly #failed: (thrown: unknown) => void
+  #pending = 0
+
+  constructor(pools: readonly Pool[], failed: (thrown: unknown) => void) {
+    this.#pools = pools
+    this.#failed = failed
+  }
+
+  get isBusy(): boolean {
+    return this.#pending > 0
+  }
+
+  /**
+   * `all`: for a new lease. The earlier holder's connections would let their servers reach the new one.
+   * `unanswered`: for a new side address. Its first calls to other hosts would keep the wrong source.
+   */
+  forget(from: Address, which: 'all' | 'unanswered'): void {
+    const isMeant = ({ to, isAnswered }: Entry): boolean =>
+      which === 'all' ||
+      (!isAnswered && this.#pools.some(({ prefix }) => holds(prefix, address(from.family, to))))
+    this.#pending += 1
+    this.#remove(from, isMeant)
+      .catch(this.#failed)
+      .finally(() => {
+        this.#pending -= 1
+      })
+  }
+
+  close(): Promise<void> {
+    return this.#socket.close()
+  }
+
+  async #remove(from: Address, isMeant: (entry: Entry) => boolean): Promise<void> {
+    const entries = await dump(
+      this.#socket,
+      (writer, seq) => writeQuestion(writer, from, seq),
+      (message) => {
+        const entry = readEntry(message, from)
+        return entry.from === from.value && isMeant(entry) ? entry : undefined
+      },
+    )
+    for (const { key } of entries) {
+      const write = (writer: MessageWriter, seq: number): void => {
+        writer.begin(messageType.delete, 0, seq)
+        writer.header(from.family)
+        for (const [type, value] of key) writer.attributeBytes(type, value)
+        writer.end()
+      }
+      // An entry may have expired meanwhile.
+      await this.#socket.ask(1, write, () => undefined)
+    }
+  }
+}
+
+/** The kernel ignores the filter before Linux 5.8, and some versions invert it for IPv6. */
+function writeQuestion(writer: MessageWriter, { family, value }: Address, seq: number): void {
+  writer.begin(messageType.get, messageFlag.dump, seq)
+  writer.header(family)
+  if (family === 4) {
+    writer.attributeNested(attribute.original | nested, () =>
+      writer.attributeNested(tupleAddresses | nested, () =>
+        writer.attributeAddress(source[4], 4, value),
+      ),
+    )
+    writer.attributeNested(attribute.filter | nested, () =>
+      writer.attributeU32(filterOriginal, filterBySource),
+    )
+  }
+  writer.end()
+}
+
+function readEntry({ view, data, start, end }: Message, { family }: Address): Entry {
+  const entry = { from: -1n, to: 0n, isAnswered: false, key: [] as Entry['key'][number][] }
+  const readAddresses = (type: number, at: number, until: number): void => {
+    const value = BigInt(`0x${data.toString('hex', at, until)}`)
+    if (type === source[family]) entry.from = value
+    if (type === destination[family]) entry.to = value
+  }
+  walkAttributes(view, { from: start + headerBytes + 4, end }, (type, at, until) => {
+    if (type === attribute.status) entry.isAnswered = (view.getUint32(at) & statusSeenReply) !== 0
+    if (type === attribute.zone) entry.key.push([type, Buffer.from(data.subarray(at, until))])
+    if (type !== attribute.original) return
+    entry.key.push([type | nested, Buffer.from(data.subarray(at, until))])
+    walkAttributes(view, { from: at, end: until }, (inner, from, innerEnd) => {
+      if (inner === tupleAddresses) walkAttributes(view, { from, end: innerEnd }, readAddresses)
+    })
+  })
+  return entry
+}

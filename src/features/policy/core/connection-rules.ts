@@ -1,0 +1,191 @@
+/**
+ * Writes the rules that decide which connections pass. They read a connection's ends from conntrack, which has them
+ * after DNAT and alike for both directions. So every packet is judged, and a withdrawn permission ends its connections.
+ */
+
+import type { Family } from '../../../core/ip/address.ts'
+import { outermost } from '../../../core/ip/prefix.ts'
+import {
+  families,
+  ip,
+  isNameable,
+  prefixSets,
+  type TableChain,
+  type TableContents,
+  type TableObjects,
+} from '../../../core/kernel/tables/table.ts'
+import { framesOf } from './frame-rules.ts'
+import { type Peer, type Port, type Rule, rangeText } from './isolation.ts'
+import { type Container, checked, type Layout, linkControl, neighbourDiscovery } from './layout.ts'
+
+const client = (v: Family): string => `ct original ${ip[v]} saddr`
+const server = (v: Family): string => `ct reply ${ip[v]} saddr`
+const serverPort = 'ct reply proto-src'
+
+export const directions = ['ingress', 'egress'] as const
+export type DirectionName = (typeof directions)[number]
+
+const ends = {
+  ingress: { own: server, peer: client, header: 'daddr' },
+  egress: { own: client, peer: server, header: 'saddr' },
+} as const
+
+/** Each element counts the packets that were dropped for its address. */
+export const isolatedSet = (direction: DirectionName, v: Family): string =>
+  `${direction}_isolated${v}`
+
+export function contentsOf(layout: Layout): TableContents {
+  const served = families.filter((v) => layout.pools.some(({ family }) => family === v))
+  const parts = [
+    sourceCheck(layout),
+    ...directions.map((direction) => filter(layout, direction, served)),
+    sideTranslation(layout),
+  ]
+  const groupSets = layout.groups.flatMap((group) =>
+    served.map((v) => ({
+      name: `${group.name}_${v}`,
+      type: `type ipv${v}_addr${group.hasPorts ? ' . inet_service' : ''}`,
+      elements: group.elements(v),
+    })),
+  )
+  return {
+    sets: [...groupSets, ...parts.flatMap(({ sets }) => sets)],
+    chains: parts.flatMap(({ chains }) => chains),
+    frames: framesOf(layout),
+    sign: /goto from_bridge$/m,
+    bridge: layout.bridge,
+  }
+}
+
+function sourceCheck({ bridge, uplink, pools }: Layout): TableObjects {
+  const notUplink = uplink !== '' && isNameable(uplink) ? ` iifname != "${uplink}"` : ''
+  const chains = [
+    {
+      name: 'from_bridge',
+      rules: [
+        `meta mark & ${checked} != 0 meta mark set meta mark & ${~checked >>> 0} accept`,
+        `${linkControl} accept`,
+        // The host hears its own multicast as if it came from the bridge.
+        'meta pkttype != host fib saddr type local accept',
+        'drop',
+      ],
+    },
+    {
+      name: 'prerouting',
+      // Right after conntrack, so that no other program's rule for marks sees ours.
+      base: 'type filter hook prerouting priority -199',
+      rules: [
+        `iifname "${bridge}" goto from_bridge`,
+        // A container on two networks may answer through the other one, so only new connections are checked.
+        ...pools.map(
+          ({ family, text }) =>
+            `meta iifkind "bridge"${notUplink} ${ip[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
+        ),
+      ],
+    },
+  ]
+  return { sets: [], chains }
+}
+
+function filter(layout: Layout, direction: DirectionName, served: readonly Family[]): TableObjects {
+  const { own, header } = ends[direction]
+  const isolated = layout.containers.filter((container) => container[direction].rules)
+  const elementsOf = (v: Family, element: (address: string, container: Container) => string) =>
+    isolated.flatMap((container) =>
+      container.addresses.flatMap(({ family, text }) =>
+        family === v ? element(text, container) : [],
+      ),
+    )
+  const chainOf = (address: string) => `${direction}_${address.replaceAll(/[.:]/g, '_')}`
+  const sets = served.flatMap((v) => [
+    {
+      name: `${direction}${v}`,
+      type: `type ipv${v}_addr : verdict`,
+      elements: elementsOf(v, (address) => `${address} : jump ${chainOf(address)}`),
+    },
+    {
+      name: isolatedSet(direction, v),
+      type: `type ipv${v}_addr; counter`,
+      elements: elementsOf(v, (address) => address),
+    },
+  ])
+  const ofContainers = isolated.flatMap((container) =>
+    container.addresses.map(({ family, text }): TableChain => {
+      const rules = container[direction].rules ?? []
+      const matches = rules.flatMap((rule) => matchesOf(rule, direction, family))
+      // A container may call itself through a Service.
+      const all = new Set([...matches, `${ends[direction].peer(family)} ${text}`])
+      return { name: chainOf(text), rules: [...all].map((match) => `${match} accept`.trim()) }
+    }),
+  )
+  const untracked = {
+    name: `${direction}_untracked`,
+    rules: [
+      `${neighbourDiscovery} accept`,
+      ...served.map((v) => `${ip[v]} ${header} @${isolatedSet(direction, v)} drop`),
+    ],
+  }
+  const rules = [
+    'ct state related accept',
+    ...served.map((v) => `${own(v)} vmap @${direction}${v}`),
+    ...served.map((v) => `${own(v)} @${isolatedSet(direction, v)} drop`),
+    `ct state invalid,untracked goto ${untracked.name}`,
+  ]
+  const base = 'type filter hook forward priority filter'
+  return {
+    sets,
+    chains: [
+      ...ofContainers,
+      untracked,
+      { name: direction, base, rules: isolated.length > 0 ? rules : [] },
+    ],
+  }
+}
+
+function matchesOf({ peers, ports }: Rule, direction: DirectionName, v: Family): string[] {
+  const portMatches = ports === 'all' ? [''] : ports.map((port) => portMatch(port, v))
+  return peers
+    .flatMap((peer) => peerMatch(peer, ends[direction].peer(v), v) ?? [])
+    .flatMap((peer) => portMatches.map((port) => `${port} ${peer}`.trim()))
+}
+
+/** Returns undefined for a peer of the other family. */
+function peerMatch(peer: Peer, address: string, v: Family): string | undefined {
+  if (peer.kind === 'group') return `${address} @${peer.group.name}_${v}`
+  if (peer.kind !== 'block') return peer.kind === 'anyone' ? '' : 'ct status dnat'
+  if (peer.prefix.family !== v) return undefined
+  // An exception belongs to its own rule. As a drop, it would also block what other rules allow.
+  const except = outermost(peer.except.filter(({ family }) => family === v)).map(({ text }) => text)
+  return `${address} ${peer.prefix.text}${except.length > 0 ? ` ${address} != { ${except.join(', ')} }` : ''}`
+}
+
+/** Each range has its own rule, because nft lists a set of these ports in a form that it cannot read again. */
+const portMatch = (port: Port, v: Family): string =>
+  port.kind === 'range'
+    ? `meta l4proto ${port.protocol} ${serverPort} ${rangeText(port)}`
+    : `meta l4proto ${port.protocol} ${server(v)} . ${serverPort} @${port.group.name}_${v}`
+
+/**
+ * A container whose default route is on another network would reach other hosts with this host's address, which they
+ * do not admit. It gets its own.
+ */
+function sideTranslation({ containers, remote }: Layout): TableObjects {
+  const sets = families.map((v) => {
+    const pairs = containers.flatMap(({ side, addresses }) => {
+      const own = addresses.find(({ family }) => family === v)
+      return side.addresses.flatMap(({ family, text }) =>
+        own && family === v ? [[text, own.text] as const] : [],
+      )
+    })
+    const elements = [...new Map(pairs)].map((pair) => pair.join(' : '))
+    return { name: `sides${v}`, type: `type ipv${v}_addr : ipv${v}_addr`, elements }
+  })
+  const chain = {
+    name: 'postrouting',
+    base: 'type nat hook postrouting priority 95',
+    rules: families.map(
+      (v) => `${ip[v]} daddr @remote${v} snat ${ip[v]} to ${ip[v]} saddr map @sides${v}`,
+    ),
+  }
+  return { sets: [...sets, ...prefixSets({ remote })], chains: [chain] }
+}

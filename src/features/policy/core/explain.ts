@@ -1,0 +1,55 @@
+/** Says whether one of this host's containers lets a connection pass, and what decides that. */
+
+import { type Address, isAmong } from '../../../core/ip/address.ts'
+import { type Step, step } from '../../../core/paths/explain/step.ts'
+import { listed } from '../../../core/text/listed.ts'
+import type { DirectionName } from './connection-rules.ts'
+import { type Connection, portsText, rulesFor } from './isolation.ts'
+import type { PolicyView } from './policy.ts'
+
+interface Question extends Connection {
+  readonly direction: DirectionName
+  readonly own: Address
+  /** The peer is an address of this host. */
+  readonly isHost: boolean
+}
+
+/** Returns undefined if no container of this host has the address. */
+export function explainPolicy(view: PolicyView, question: Question): Step | undefined {
+  const { direction, own, peer, port, isHost } = question
+  const container = view.containers.find(({ addresses }) => isAmong(addresses, own))
+  if (!container) return undefined
+  const { name, addresses } = container
+  const { rules, reason } = container[direction]
+  const passes = (why: string) => step('policy', 'ok', why)
+  if (!view.written)
+    return step(
+      'policy',
+      'unknown',
+      `the rules for ${name} are not written`,
+      'starling status says why',
+    )
+  if (!container.port) {
+    const message = `${name} is cut off, because the agent knows no port of the bridge for it`
+    return step(
+      'policy',
+      'wrong',
+      message,
+      'check that the container runs, and has its leased address',
+    )
+  }
+  if (!rules) return passes(`${name} is open for ${direction}: ${reason}`)
+  if (isHost || isAmong(addresses, peer))
+    return passes(`${name} never shuts out itself or its own host`)
+  const verb = direction === 'ingress' ? 'admit' : 'call'
+  const target = port ? `${peer.text} on port ${port.number}/${port.protocol}` : peer.text
+  const allowing = rulesFor(rules, question)
+  if (allowing.length === 0) {
+    const message = `nothing lets ${name} ${verb} ${target}; it is isolated because ${reason}`
+    return step('policy', 'wrong', message, 'starling policy on that host lists what passes')
+  }
+  const isLimited = !port && allowing.every(({ ports }) => ports !== 'all')
+  const ports = isLimited ? ` on ${listed(allowing.map((rule) => portsText(rule.ports)))} only` : ''
+  const by = listed([...new Set(allowing.map((rule) => rule.by))])
+  return passes(`${by} lets ${name} ${verb} ${target}${ports}`)
+}

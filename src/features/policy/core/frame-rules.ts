@@ -1,0 +1,206 @@
+/**
+ * Writes the rules that tie each address to its container's port. They see the frames of all bridges, and not every
+ * kernel can name a frame's bridge, so each rule that drops names a port or an address of this host's containers.
+ */
+
+import type { Family } from '../../../core/ip/address.ts'
+import { contains, hostPrefix, type Prefix } from '../../../core/ip/prefix.ts'
+import {
+  families,
+  ip,
+  prefixSets,
+  type TableChain,
+  type TableObjects,
+} from '../../../core/kernel/tables/table.ts'
+import { checked, type Layout, linkControl } from './layout.ts'
+
+const pass = `meta mark set meta mark | ${checked} accept`
+
+export function framesOf(layout: Layout): TableObjects {
+  return { sets: setsOf(layout), chains: [...sending(layout), ...delivering(layout)] }
+}
+
+function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
+  const pinned = containers.flatMap(({ port, ...rest }) =>
+    port ? { ...rest, port: `"${port.name}"`, mac: port.mac } : [],
+  )
+  const set = (name: string, type: string, elements: readonly string[]) => ({
+    name,
+    type: `type ${type}`,
+    elements: [...new Set(elements)],
+  })
+  const ports = (all: typeof pinned) => all.map(({ port }) => port)
+  const others = trusted.map((name) => `"${name}"`)
+  const ofFamily = (v: Family) => {
+    const texts = (all: readonly { family: Family; text: string }[]) =>
+      all.flatMap(({ family, text }) => (family === v ? text : []))
+    const own = pinned.flatMap(({ port, mac, addresses }) =>
+      texts(addresses).map((address) => ({ port, mac, address })),
+    )
+    const sides = pinned.flatMap(({ side }) =>
+      texts(side.addresses).flatMap((address) =>
+        side.ports.map((port) => `"${port}" . ${address}`),
+      ),
+    )
+    const type = `ipv${v}_addr`
+    return [
+      set(
+        `sources${v}`,
+        `ifname . ether_addr . ${type}`,
+        own.map((each) => `${each.port} . ${each.mac} . ${each.address}`),
+      ),
+      set(
+        `targets${v}`,
+        `ifname . ${type}`,
+        own.map(({ port, address }) => `${port} . ${address}`),
+      ),
+      set(`leased${v}`, type, texts(containers.flatMap(({ addresses }) => addresses))),
+      set(`sides${v}`, type, texts(pinned.flatMap(({ side }) => side.addresses))),
+      set(`side_sources${v}`, `ifname . ${type}`, sides),
+    ]
+  }
+  return [
+    set('pinned', 'ifname', ports(pinned)),
+    set('trusted', 'ifname', others),
+    set('known', 'ifname', [...ports(pinned), ...others]),
+    set('ingress_isolated', 'ifname', ports(pinned.filter(({ ingress }) => ingress.rules))),
+    set('egress_isolated', 'ifname', ports(pinned.filter(({ egress }) => egress.rules))),
+    set(
+      'senders',
+      'ifname . ether_addr',
+      pinned.map(({ port, mac }) => `${port} . ${mac}`),
+    ),
+    ...families.flatMap(ofFamily),
+    ...prefixSets({ remote }),
+  ]
+}
+
+function sending(layout: Layout): TableChain[] {
+  const routes = routesOf(layout)
+  const advertised = [
+    ...layout.containers.flatMap(({ port, addresses }) =>
+      port ? addresses.map((address) => ({ port: port.name, prefix: hostPrefix(address) })) : [],
+    ),
+    ...routes.filter(({ pools }) => pools.length === 0),
+  ].filter(({ prefix }) => prefix.family === 6)
+  return [
+    {
+      name: 'advertisement',
+      // nft 1.0.2 cannot look up the target, which is at bit 64, in a set.
+      rules: [
+        '@th,64,16 0xfe80 return',
+        ...advertised.map(
+          ({ port, prefix }) => `iifname "${port}" @th,64,128 ${bitsText(prefix)} return`,
+        ),
+        'drop',
+      ],
+    },
+    {
+      name: 'other_source',
+      rules: [
+        'iifname . ether saddr != @senders drop',
+        'iifname . ether saddr . arp saddr ip @sources4 accept',
+        'arp saddr ip 0.0.0.0 accept',
+        `ip6 saddr { ::, fe80::/10 } ${linkControl} accept`,
+        ...routes.flatMap((route) => {
+          const { port, prefix } = route
+          return [
+            `iifname "${port}" ${within(route, `${ip[prefix.family]} saddr`)} ${pass}`,
+            ...(prefix.family === 4
+              ? [`iifname "${port}" ${within(route, 'arp saddr ip')} accept`]
+              : []),
+          ]
+        }),
+        'drop',
+      ],
+    },
+    {
+      name: 'prerouting',
+      base: 'type filter hook prerouting priority -200',
+      rules: [
+        `iifname . ether saddr . ip saddr @sources4 ${pass}`,
+        'icmpv6 type { nd-router-advert, nd-redirect } iifname @pinned drop',
+        'icmpv6 type nd-neighbor-advert iifname @pinned jump advertisement',
+        `iifname . ether saddr . ip6 saddr @sources6 ${pass}`,
+        'iifname @pinned goto other_source',
+        `iifname @trusted meta protocol { ip, ip6 } ${pass}`,
+        ...families.map(
+          (v) =>
+            `${ip[v]} saddr @sides${v} ${ip[v]} daddr @remote${v} iifname . ${ip[v]} saddr != @side_sources${v} drop`,
+        ),
+      ],
+    },
+  ]
+}
+
+function delivering(layout: Layout): TableChain[] {
+  const toOwner = families.map((v) => `oifname . ${ip[v]} daddr @targets${v} accept`)
+  const unjudged = ['oifname @ingress_isolated drop', 'iifname @egress_isolated drop']
+  return [
+    { name: 'unjudged', rules: unjudged },
+    {
+      name: 'other_target',
+      rules: [
+        'ether type arp accept',
+        `${linkControl} accept`,
+        ...routesOf(layout).map(
+          (route) =>
+            `oifname "${route.port}" ${within(route, `${ip[route.prefix.family]} daddr`)} accept`,
+        ),
+        // The rules for connections do not know which ports a multicast goes to.
+        ...unjudged,
+        'ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00 accept',
+        'drop',
+      ],
+    },
+    {
+      name: 'forward',
+      base: 'type filter hook forward priority -200',
+      rules: [
+        // The `inet` table clears the mark. It has not seen a frame with a VLAN tag, or any without br_netfilter.
+        `meta mark & ${checked} != 0 jump unjudged`,
+        'iifname != @known oifname @known drop',
+        ...toOwner,
+        'oifname @pinned goto other_target',
+        'iifname @known oifname != @known drop',
+      ],
+    },
+    {
+      name: 'output',
+      base: 'type filter hook output priority -200',
+      rules: [
+        ...toOwner,
+        'oifname @pinned goto other_target',
+        'oifname @trusted accept',
+        `${linkControl} accept`,
+        ...families.map((v) => `${ip[v]} daddr @leased${v} drop`),
+      ],
+    },
+  ]
+}
+
+interface Route {
+  readonly port: string
+  readonly prefix: Prefix
+  /** Those inside the prefix, which stay protected. */
+  readonly pools: readonly Prefix[]
+}
+
+const routesOf = ({ containers, pools }: Layout): Route[] =>
+  containers.flatMap(({ port, routes = [] }) =>
+    port
+      ? routes.map((prefix) => ({
+          port: port.name,
+          prefix,
+          pools: pools.filter((pool) => contains(prefix, pool)),
+        }))
+      : [],
+  )
+
+const within = ({ prefix, pools }: Route, field: string): string =>
+  [`${field} ${prefix.text}`, ...pools.map(({ text }) => `${field} != ${text}`)].join(' ')
+
+function bitsText({ first, last }: Prefix): string {
+  const hex = (value: bigint) => `0x${value.toString(16).padStart(32, '0')}`
+  return first === last ? hex(first) : `${hex(first)}-${hex(last)}`
+}

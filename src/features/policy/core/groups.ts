@@ -1,0 +1,96 @@
+/** The sets of addresses that rules refer to. Only those that a container of this host needs exist. */
+
+import type { Family } from '../../../core/ip/address.ts'
+
+export class Groups {
+  /** Increases when a group gains or loses an element. */
+  revision = 0
+  #byText = new Map<string, Group>()
+  #used = new Map<string, Group>()
+  readonly #names = new Set<string>()
+
+  /** Equal texts mean the same members. `hasPorts`: the elements are addresses with a port. */
+  use(text: string, { hasPorts = false } = {}): Group {
+    const group =
+      this.#used.get(text) ??
+      this.#byText.get(text) ??
+      new Group({ text, hasPorts, name: this.#nameFor(text) }, this)
+    this.#used.set(text, group)
+    return group
+  }
+
+  /** Keeps only the groups that were used since the last call. Returns the new ones, which are still empty. */
+  settle(): Group[] {
+    const added = [...this.#used.values()].filter(({ text }) => !this.#byText.has(text))
+    for (const { text, name } of this.all()) if (!this.#used.has(text)) this.#names.delete(name)
+    this.#byText = this.#used
+    this.#used = new Map()
+    return added
+  }
+
+  find(text: string): Group | undefined {
+    return this.#byText.get(text)
+  }
+
+  all(): Iterable<Group> {
+    return this.#byText.values()
+  }
+
+  /** A name follows from the text, so that a set means the same before and after a restart. */
+  #nameFor(text: string): string {
+    let hash = 0x811c9dc5
+    for (let at = 0; at < text.length; at += 1)
+      hash = Math.imul(hash ^ text.charCodeAt(at), 0x1000193)
+    for (; ; hash += 1) {
+      const name = `group_${(hash >>> 0).toString(16)}`
+      if (this.#names.has(name)) continue
+      this.#names.add(name)
+      return name
+    }
+  }
+}
+
+export class Group {
+  readonly text: string
+  /** Its name in the kernel. */
+  readonly name: string
+  readonly hasPorts: boolean
+  readonly #groups: Groups
+  readonly #sets = { 4: new Set<string>(), 6: new Set<string>() }
+  readonly #lists: Record<Family, readonly string[] | undefined> = { 4: [], 6: [] }
+
+  constructor(facts: Pick<Group, 'text' | 'name' | 'hasPorts'>, groups: Groups) {
+    this.text = facts.text
+    this.name = facts.name
+    this.hasPorts = facts.hasPorts
+    this.#groups = groups
+  }
+
+  has(element: string): boolean {
+    return this.#sets[familyOf(element)].has(element)
+  }
+
+  /** Returns the same list for as long as nothing changes, so that the table's writer can skip it. */
+  elements(family: Family): readonly string[] {
+    const list = this.#lists[family] ?? [...this.#sets[family]]
+    this.#lists[family] = list
+    return list
+  }
+
+  add(element: string): void {
+    if (this.has(element)) return
+    this.#sets[familyOf(element)].add(element)
+    this.#changed(element)
+  }
+
+  delete(element: string): void {
+    if (this.#sets[familyOf(element)].delete(element)) this.#changed(element)
+  }
+
+  #changed(element: string): void {
+    this.#lists[familyOf(element)] = undefined
+    this.#groups.revision += 1
+  }
+}
+
+const familyOf = (element: string): Family => (element.includes(':') ? 6 : 4)

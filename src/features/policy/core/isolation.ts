@@ -1,0 +1,113 @@
+/** The one form of network policy: what a container admits in each direction. Labels and NetworkPolicies compile to it. */
+
+import type { Lease } from '../../../core/addresses/lease.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import { holds, type Prefix } from '../../../core/ip/prefix.ts'
+import type { Group } from './groups.ts'
+
+/** The leases of one container. */
+export type Attached = readonly [Lease, ...Lease[]]
+
+export interface Isolation {
+  readonly name: string
+  /** Equal for two containers that others admit alike. Undefined until the runtime has described the container. */
+  readonly identity: string | undefined
+  readonly ingress: Direction
+  readonly egress: Direction
+  /** Prefixes that the container may send from and receive for, besides its addresses. */
+  readonly routes?: readonly Prefix[]
+  /** What is wrong with its labels. */
+  readonly mistake?: string
+}
+
+export interface Direction {
+  /** Undefined if the container is open. */
+  readonly rules: readonly Rule[] | undefined
+  readonly reason: string
+}
+
+/** A connection passes if it has one of the peers and one of the ports. */
+export interface Rule {
+  readonly peers: readonly Peer[]
+  readonly ports: readonly Port[] | 'all'
+  /** The label, project or policy that it comes from. */
+  readonly by: string
+}
+
+export type Peer =
+  | { readonly kind: 'anyone' }
+  /** Whoever comes through a port that the container's host forwards to it. */
+  | { readonly kind: 'published' }
+  | { readonly kind: 'group'; readonly group: Group }
+  | { readonly kind: 'block'; readonly prefix: Prefix; readonly except: readonly Prefix[] }
+
+export type Protocol = 'tcp' | 'udp' | 'sctp'
+
+export type Port =
+  | PortRange
+  /** The number depends on the server. The group has an element for each server with such a port. */
+  | { readonly kind: 'named'; readonly protocol: Protocol; readonly group: Group }
+
+export interface PortRange {
+  readonly kind: 'range'
+  readonly protocol: Protocol
+  readonly first: number
+  readonly last: number
+}
+
+export interface Connection {
+  /** The end that is not the container. */
+  readonly peer: Address
+  readonly server: Address
+  /** Absent for any port. */
+  readonly port?: { readonly protocol: Protocol; readonly number: number }
+}
+
+export const open = (reason: string): Direction => ({ rules: undefined, reason })
+
+export const namedPortElement = (server: string, port: number | string): string =>
+  `${server} . ${port}`
+
+/** Returns the rules that let a connection between two addresses pass. */
+export const rulesFor = (rules: readonly Rule[], connection: Connection): Rule[] =>
+  rules.filter(
+    ({ peers, ports }) =>
+      peers.some((peer) => isPeer(peer, connection.peer)) &&
+      (ports === 'all' || ports.some((port) => isPort(port, connection))),
+  )
+
+function isPeer(peer: Peer, address: Address): boolean {
+  if (peer.kind === 'group') return peer.group.has(address.text)
+  if (peer.kind !== 'block') return peer.kind === 'anyone'
+  return holds(peer.prefix, address) && !peer.except.some((each) => holds(each, address))
+}
+
+function isPort(allowed: Port, { server, port }: Connection): boolean {
+  if (port && port.protocol !== allowed.protocol) return false
+  if (allowed.kind === 'range')
+    return !port || (allowed.first <= port.number && port.number <= allowed.last)
+  const element = namedPortElement(server.text, port?.number ?? '')
+  return port
+    ? allowed.group.has(element)
+    : allowed.group.elements(server.family).some((each) => each.startsWith(element))
+}
+
+export function peerText(peer: Peer): string {
+  if (peer.kind === 'group') return peer.group.text
+  if (peer.kind !== 'block') return peer.kind === 'anyone' ? 'anyone' : 'clients of published ports'
+  const except = peer.except.map(({ text }) => text).join(' ')
+  return `${peer.prefix.text}${except && ` except ${except}`}`
+}
+
+/** Empty for all ports and protocols. */
+export const portsText = (ports: Rule['ports']): string =>
+  ports === 'all'
+    ? ''
+    : ports
+        .map((port) =>
+          port.kind === 'named' ? port.group.text : `${rangeText(port)}/${port.protocol}`,
+        )
+        .join(', ')
+
+export const rangeText = ({ first, last }: PortRange): string =>
+  first === last ? `${first}` : `${first}-${last}`

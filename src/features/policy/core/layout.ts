@@ -1,0 +1,36 @@
+/** Everything that the rules of one host follow from. */
+
+import type { BridgePort } from '../../../core/addresses/lease.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import type { Prefix } from '../../../core/ip/prefix.ts'
+import type { Group } from './groups.ts'
+import type { Isolation } from './isolation.ts'
+
+export interface Layout {
+  readonly bridge: string
+  readonly uplink: string
+  readonly pools: readonly Prefix[]
+  readonly containers: readonly Container[]
+  readonly groups: readonly Group[]
+  /** Ports of the bridge that lead to no container. */
+  readonly trusted: readonly string[]
+  /** The subnets of other hosts. Empty unless a container has side addresses. */
+  readonly remote: readonly Prefix[]
+}
+
+export interface Container extends Isolation {
+  readonly addresses: readonly Address[]
+  /** Without one, the container is cut off. */
+  readonly port: BridgePort | undefined
+  /** Its addresses on the host's other bridges, and its ports there. */
+  readonly side: { readonly addresses: readonly Address[]; readonly ports: readonly string[] }
+}
+
+/** The bit of the packet mark that tells the `inet` table that the bridge's table has checked the source. */
+export const checked = 0x1000
+
+export const neighbourDiscovery = 'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }'
+
+/** Neighbour discovery and MLD come from link-local addresses too. */
+export const linkControl =
+  'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, mld-listener-done, mld2-listener-report }'

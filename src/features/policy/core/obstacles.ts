@@ -1,0 +1,33 @@
+/** The reasons why a host cannot isolate containers, each with its fix. */
+
+export const obstacles = {
+  'no-netfilter': {
+    cause: 'the module br_netfilter is not loaded',
+    fix: 'run modprobe br_netfilter, and add it to /etc/modules-load.d; read "Before you switch it on" in docs/policy.md if this host has other bridges',
+  },
+  'no-nft': {
+    cause: 'nft is not installed',
+    fix: 'apt-get install nftables brings it, and the agent tries again',
+  },
+  'nft-failed': {
+    cause: 'nft fails',
+    fix: 'the agent tries again; the rules need Linux 5.7 with nftables for bridges',
+  },
+  unreadable: {
+    cause: "the bridge's ports cannot be read",
+    fix: 'the agent tries again; dmesg may say why the kernel fails',
+  },
+  ipvs: {
+    cause: 'kube-proxy uses IPVS, which leads packets to Services past the rules',
+    fix: 'switch kube-proxy to iptables or nftables, then run ip link delete kube-ipvs0',
+  },
+  'lan-bridge': {
+    cause: "the containers' bridge is this host's uplink",
+    fix: 'give starling a bridge of its own',
+  },
+}
+
+export type Obstacle = keyof typeof obstacles
+
+export const obstacleText = (why: Obstacle, error = ''): string =>
+  `${obstacles[why].cause}${error && ` (${error})`}`

@@ -1,0 +1,265 @@
+/** Keeps the kernel's rules equal to what this host's containers admit, and knows whether a new one may start. */
+
+import { containerKey, type Lease } from '../../../core/addresses/lease.ts'
+import type { FeatureEvent } from '../../../core/event.ts'
+import type { Base, FeaturePart } from '../../../core/feature-part.ts'
+import { tableResource } from '../../../core/host/firewall.ts'
+import { parseAddress } from '../../../core/ip/address.ts'
+import { contains, outermost, type Prefix } from '../../../core/ip/prefix.ts'
+import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
+import { fullMeshMax } from '../../../core/records/peers.ts'
+import type { NodeRecord } from '../../../core/records/record.ts'
+import type { RecordChange } from '../../../core/records/record-map.ts'
+import type { Context } from '../../../core/step/context.ts'
+import { isEqual } from '../../../core/step/equal.ts'
+import type { Timer } from '../../../core/step/timer.ts'
+import { contentsOf } from './connection-rules.ts'
+import type { Groups } from './groups.ts'
+import type { Attached, Isolation } from './isolation.ts'
+import type { Container } from './layout.ts'
+import type { Obstacle } from './obstacles.ts'
+import { type Links, newPorts } from './ports.ts'
+import { Reuse } from './reuse.ts'
+import { type PolicyState, policyTable } from './table.ts'
+
+declare module '../../../core/event.ts' {
+  interface FeatureEvents {
+    policy:
+      | { readonly type: 'links-read'; readonly links: Links }
+      | { readonly type: 'links-unreadable'; readonly error: string }
+  }
+}
+
+declare module '../../../core/view.ts' {
+  interface AgentView {
+    readonly policy?: PolicyView
+  }
+}
+
+/** Where the rules come from: projects and labels, or Kubernetes. */
+export interface Source extends Partial<Pick<FeaturePart, 'record' | 'changed' | 'touched'>> {
+  readonly mode: 'projects' | 'policies'
+  readonly groups: Groups
+  /** Until it is, the rules of the last run stay. */
+  readonly isKnown: boolean
+  /** Returns true if the containers must be classified again. */
+  heard?(event: FeatureEvent): boolean
+  /** Expects all containers, and returns one result for each. */
+  classify(containers: readonly Attached[]): Isolation[]
+  /** Brings the groups up to date. */
+  fill?(): void
+  report?(): void
+  find?: PolicyView['find']
+}
+
+export interface PolicyView {
+  /** As they should be. */
+  readonly containers: readonly LocalContainer[]
+  /** As this run has last written them. Undefined while the kernel is not known to have rules. */
+  readonly written: readonly LocalContainer[] | undefined
+  /** Why this host cannot isolate. */
+  readonly obstacle: { readonly why: Obstacle; readonly error: string } | undefined
+  find(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
+}
+
+export interface LocalContainer extends Container {
+  readonly leases: Attached
+}
+
+/** How long other hosts may need to hear that an address was released. */
+const spreadMs = { fullMesh: 2_000, large: 10_000 }
+/** Docker describes a container once it has started. */
+const describedMs = 10_000
+/** The changes that come meanwhile go into one transaction. */
+const spacingMs = 20
+
+export class Policy implements FeaturePart, PolicyView {
+  readonly view: FeaturePart['view']
+  containers: readonly LocalContainer[] = []
+  written: readonly LocalContainer[] | undefined
+  readonly #context: Context
+  readonly #base: Base
+  readonly #source: Source
+  readonly #timer: Timer
+  readonly #reuse = new Reuse()
+  readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
+  #links: Links | undefined
+  #readError = ''
+  #failure: PolicyView['obstacle']
+  /** The revision of the leases that `containers` follows from. Undefined if it is outdated for another reason. */
+  #leasesRevision: number | undefined
+  #state: { readonly value: PolicyState; readonly inputs: readonly unknown[] } | undefined
+
+  constructor(context: Context, base: Base, source: Source) {
+    this.view = { policy: this, isolate: source.mode }
+    this.#context = context
+    this.#base = base
+    this.#source = source
+    this.#timer = context.timer('policy', () => this.#reclassify())
+    const resource = tableResource(context, policyTable, () => this.#desired())
+    base.kernel.filterBridge()
+    base.kernel.keepTable({
+      ...resource,
+      spacingMs,
+      applied: (state: PolicyState | undefined, outcome) => {
+        this.#applied(state, outcome)
+        resource.applied?.(state, outcome)
+      },
+      problem: () => undefined,
+    })
+  }
+
+  get obstacle(): PolicyView['obstacle'] {
+    if (this.#isLanBridge) return { why: 'lan-bridge', error: '' }
+    if (this.#links?.hasNetfilter === false) return { why: 'no-netfilter', error: '' }
+    if (this.#readError) return { why: 'unreadable', error: this.#readError }
+    return this.#links?.hasIpvs ? { why: 'ipvs', error: '' } : this.#failure
+  }
+
+  find(name: string): ReturnType<PolicyView['find']> {
+    return this.#source.find?.(name) ?? []
+  }
+
+  record(): Partial<NodeRecord> {
+    return this.#source.record?.() ?? {}
+  }
+
+  heard(event: FeatureEvent): void {
+    if (event.type === 'links-read') this.#linksRead(event.links)
+    if (event.type === 'links-unreadable') this.#readError = event.error
+    this.#reportObstacle()
+    if (this.#source.heard?.(event)) this.#reclassify()
+    this.#context.wake('host')
+  }
+
+  changed(change: RecordChange): void {
+    this.#source.changed?.(change)
+    this.#context.wake('host')
+  }
+
+  touched(): void {
+    this.#source.touched?.()
+    this.#context.wake('host')
+  }
+
+  flush(): void {
+    const { ipam } = this.#base
+    this.#source.report?.()
+    if (ipam.revision === this.#leasesRevision) return
+    const found = this.#links ? newPorts(ipam.view().leases(), this.#links) : []
+    for (const [{ attachment, address }, port] of found)
+      ipam.describe(attachment, address, { port })
+    this.#leasesRevision = ipam.revision
+    const attached = [...Map.groupBy(ipam.view().leases(), containerKey).values()] as [Lease][]
+    const isolations = this.#source.classify(attached)
+    this.#place(isolations.map((isolation, at) => [attached[at] as Attached, isolation]))
+    this.#reportContainers()
+    this.#context.wake('host')
+  }
+
+  #reclassify(): void {
+    this.#leasesRevision = undefined
+    this.#context.wake('leases')
+  }
+
+  #linksRead(links: Links): void {
+    const { kernel } = this.#base
+    if (links.bridge === 'unfiltered' && links.hasNetfilter && !this.#isPurged)
+      kernel.filterBridge()
+    if (!isEqual(links, this.#links)) this.#reclassify()
+    this.#links = links
+    this.#readError = ''
+  }
+
+  #place(all: readonly (readonly [Attached, Isolation])[]): void {
+    const { now } = this.#context
+    const isLarge = this.#base.cluster.records.size > fullMeshMax
+    this.#reuse.update(all, now + spreadMs[isLarge ? 'large' : 'fullMesh'], now)
+    const seen = new Map(this.#links?.ports.map((port) => [port.name, port]))
+    this.containers = all.map(([leases, isolation]) => {
+      const waitsUntil = this.#reuse.waitsUntil(leases, isolation)
+      if (waitsUntil !== undefined) this.#timer.dueBy(waitsUntil)
+      const bound = leases.map(({ port }) => port).find((port) => port && seen.has(port.name))
+      const port = waitsUntil === undefined ? bound : undefined
+      const sides = (port && leases[0].workload?.sideAddresses) ?? []
+      const side = {
+        addresses: sides.flatMap((text) => parseAddress(text) ?? []),
+        ports: seen.get(port?.name ?? '')?.siblings ?? [],
+      }
+      return { ...isolation, leases, addresses: leases.map(({ address }) => address), port, side }
+    })
+  }
+
+  #desired(): PolicyState | undefined | 'undecided' {
+    const [links, source] = [this.#links, this.#source]
+    if (this.#isPurged) return undefined
+    // Rules for a bridge that does not filter yet would cut its isolated containers off from one another.
+    const isReady = links && (links.bridge !== 'unfiltered' || !links.hasNetfilter)
+    if (!isReady || !source.isKnown || !this.#context.isMet('uplink')) return 'undecided'
+    if (this.#isLanBridge) return undefined
+    source.fill?.()
+    const { containers } = this
+    const { name: uplink } = this.#base.own.uplink
+    const hasSides = containers.some(({ side }) => side.addresses.length > 0)
+    const reachable = hasSides && this.#base.kernel.router.reachableRevision
+    const inputs = [containers, source.groups.revision, uplink, reachable]
+    if (this.#state?.inputs.every((each, at) => each === inputs[at])) return this.#state.value
+    const { bridge, pools } = this.#context.config
+    const contents = contentsOf({
+      ...{ bridge, uplink, containers, groups: [...source.groups.all()] },
+      pools: pools.map(({ prefix }) => prefix),
+      trusted: links.ports.flatMap(({ name, isVeth }) => (isVeth ? [] : name)),
+      remote: hasSides ? this.#remoteSubnets() : [],
+    })
+    const value = { revision: (this.#state?.value.revision ?? 0) + 1, contents }
+    this.#state = { value, inputs }
+    this.#containersOf.set(value, containers)
+    return value
+  }
+
+  #remoteSubnets(): Prefix[] {
+    const { pools } = this.#context.config
+    const { reachable } = this.#base.kernel.router
+    return outermost(reachable.filter((each) => pools.some(({ prefix }) => contains(prefix, each))))
+  }
+
+  #applied(state: PolicyState | undefined, { error, isProgramMissing }: ResourceOutcome): void {
+    const before = this.written
+    const failure: PolicyView['obstacle'] = isProgramMissing
+      ? { why: 'no-nft', error: '' }
+      : { why: 'nft-failed', error }
+    this.#failure = state && error !== '' ? failure : undefined
+    this.written = state && error === '' ? this.#containersOf.get(state) : undefined
+    if (this.written && this.written !== before)
+      this.#context.note({ code: 'policy-written', containers: this.written.length })
+    this.#reportObstacle()
+  }
+
+  #reportObstacle(): void {
+    const { obstacle } = this
+    this.#context.report('policy', obstacle && { code: 'policy-unenforced', ...obstacle })
+  }
+
+  #reportContainers(): void {
+    const { now, wallMs, startedAt } = this.#context
+    const wrong = this.containers.flatMap(({ name: container, mistake }) =>
+      mistake ? ({ code: 'label-wrong', container, mistake } as const) : [],
+    )
+    const containers = this.containers.flatMap(({ name, identity, port, leases }) => {
+      if (identity !== undefined || !port || !this.#source.isKnown) return []
+      const dueAt = Math.max(startedAt, now - (wallMs - leases[0].sinceMs)) + describedMs
+      if (dueAt > now + 1) this.#timer.dueBy(dueAt)
+      return dueAt > now + 1 ? [] : name
+    })
+    const unknown = containers.length > 0 && ({ code: 'container-unknown', containers } as const)
+    this.#context.report('policy/containers', ...wrong, unknown)
+  }
+
+  get #isLanBridge(): boolean {
+    return this.#base.own.uplink.name === this.#context.config.bridge
+  }
+
+  get #isPurged(): boolean {
+    return this.#base.kernel.router.mode === 'purged'
+  }
+}

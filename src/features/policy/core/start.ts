@@ -1,0 +1,45 @@
+/** Decides whether a container with new leases may start. */
+
+import type { Lease } from '../../../core/addresses/lease.ts'
+import { obstacleText } from './obstacles.ts'
+import type { LocalContainer, PolicyView } from './policy.ts'
+
+export interface Start {
+  /** False while waiting may still change the answer, or spare the container lost packets. */
+  readonly isFinal: boolean
+  /** Empty if it may start. */
+  readonly refusal: string
+}
+
+export function judgeStart({ containers, written, obstacle }: PolicyView, lease: Lease): Start {
+  const isIt = ({ leases }: LocalContainer): boolean =>
+    leases.some(
+      ({ address, sinceMs }) => address.text === lease.address.text && sinceMs === lease.sinceMs,
+    )
+  const [wanted, inKernel] = [containers.find(isIt), written?.find(isIt)]
+  const isOpen = wanted !== undefined && !wanted.ingress.rules && !wanted.egress.rules
+  if (obstacle && !isOpen) {
+    const cause = obstacleText(obstacle.why, obstacle.error)
+    const refusal = `this host cannot isolate the container, because ${cause}: starling status says what to do`
+    // A Pod that is not known yet may turn out to be open.
+    return { isFinal: wanted?.identity !== undefined || lease.attachment.door !== 'cni', refusal }
+  }
+  if (obstacle && !written) return { isFinal: true, refusal: '' }
+  if (!written)
+    return waiting('the rules of network policy are not written yet: starling status says why')
+  // Docker creates the port and describes the container only after the answer. Until then it is cut off.
+  if (lease.attachment.door !== 'cni') return { isFinal: inKernel !== undefined, refusal: '' }
+  if (wanted?.identity === undefined)
+    return waiting(
+      `network policy cannot place the container: ${wanted?.ingress.reason ?? 'its lease is gone'}`,
+    )
+  const hasPort = wanted.leases.some(({ port }) => port)
+  if (lease.mac !== '' && !hasPort)
+    return waiting(
+      "network policy finds the container on no port of starling's bridge: use the network of starling cni install",
+    )
+  const isWritten = inKernel?.identity !== undefined && inKernel.port?.name === wanted.port?.name
+  return { isFinal: isWritten, refusal: '' }
+}
+
+const waiting = (refusal: string): Start => ({ isFinal: false, refusal })

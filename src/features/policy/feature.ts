@@ -1,0 +1,63 @@
+/** Lets containers reach only what their project, their labels or Kubernetes' NetworkPolicies allow. */
+
+import { grouped, one } from '../../config/field.ts'
+import { oneOf } from '../../config/parsers.ts'
+import type { OffCheck } from '../../core/feature-part.ts'
+import { feature } from '../feature.ts'
+import { codes } from './codes.ts'
+import { policyTable } from './core/table.ts'
+
+const settings = grouped('Host network', {
+  isolate: one(oneOf('off', 'projects', 'policies'), {
+    default: ['off'],
+    about:
+      "projects: a Compose project or Nomad job admits only itself, and whom its labels name. policies: enforces Kubernetes' NetworkPolicies (docs/policy.md).",
+    trade:
+      'Needs nft and the module br_netfilter. A container can send only from its own addresses.',
+    bounds: 'off, projects or policies; policies only with kubernetes, projects only without',
+    shared: 'optional',
+    bare: 'projects',
+    inKubernetes: 'policies',
+  }),
+})
+
+export type Own = typeof settings
+
+const checkWhileOff: OffCheck = ({ ipam, cluster }) => {
+  const labelled = ipam
+    .view()
+    .leases()
+    .filter(({ workload }) => workload?.labels?.some(([key]) => key === 'starling.allow'))
+  const containers = [
+    ...new Set(labelled.map((each) => each.naming?.names[0] ?? each.address.text)),
+  ]
+  const nodes = cluster.records
+    .records()
+    .flatMap(({ name, members }) => (members === undefined ? [] : name))
+  return [
+    ...(containers.length > 0 ? [{ code: 'label-ignored', containers } as const] : []),
+    ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: false } as const] : []),
+  ]
+}
+
+export const policy = feature({
+  title: 'Network policy',
+  settings,
+  check({ isolate, bridge, kubernetes }, refuse) {
+    if (isolate === undefined || isolate === 'off') return
+    if (bridge === 'none')
+      refuse('isolate', 'isolate is on, and bridge is none', 'set isolate to off')
+    else if (isolate === 'projects' && kubernetes)
+      refuse('isolate', 'isolate is projects, and Pods have none', 'write policies')
+    else if (isolate === 'policies' && kubernetes === false)
+      refuse('isolate', 'isolate is policies, which only Kubernetes has', 'write projects')
+  },
+  codes,
+  tables: [policyTable],
+  isOn: ({ isolate }) => isolate !== 'off',
+  checkWhileOff,
+  part: ({ isolate }) =>
+    isolate === 'policies' ? import('./core/pods.ts') : import('./core/projects.ts'),
+  agent: () => import('./agent.ts'),
+  commands: () => import('./cli/commands.ts'),
+})

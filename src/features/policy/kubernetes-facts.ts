@@ -1,0 +1,125 @@
+/** Reduces Kubernetes' objects to what network policy needs. */
+
+import type * as core from 'kubernetes-types/core/v1.d.ts'
+import type { LabelSelector } from 'kubernetes-types/meta/v1.d.ts'
+import type * as networking from 'kubernetes-types/networking/v1.d.ts'
+import QuickLRU from 'quick-lru'
+import { parseAddress } from '../../core/ip/address.ts'
+import { type Prefix, parseInterface } from '../../core/ip/prefix.ts'
+import { nodeNameOf } from '../../core/records/node-name.ts'
+import { protocols } from '../../ports/policy.ts'
+import type { Protocol } from './core/isolation.ts'
+import {
+  type NetworkPolicy,
+  type Pairs,
+  type Pod,
+  type PolicyRule,
+  type Profile,
+  pairsOf,
+  type Selector,
+} from './core/objects.ts'
+
+export const namespaceFacts = ({ metadata }: core.Namespace): Pairs =>
+  pairsOf(Object.entries(metadata?.labels ?? {}))
+
+/** `node`: the name of this node. */
+export function podReader(node: string): (pod: core.Pod) => Pod {
+  // A list has the replicas of a workload one after the other.
+  const profiles = new QuickLRU<string, Profile>({ maxSize: 4_096 })
+  return ({ metadata = {}, spec, status }) => {
+    const { namespace = '', creationTimestamp = '', annotations, uid = '' } = metadata
+    const labels = pairsOf(Object.entries(metadata.labels ?? {}))
+    const ports = pairsOf(namedPorts(spec))
+    const key = `${namespace}${labels} ${ports}`
+    const profile = profiles.get(key) ?? { namespace, labels, ports }
+    profiles.set(key, profile)
+    // A finished Pod still shows the address that it has given back.
+    const hasOwn = !spec?.hostNetwork && !['Succeeded', 'Failed'].includes(status?.phase ?? '')
+    const addresses = (hasOwn ? (status?.podIPs ?? []) : [])
+      .flatMap(({ ip = '' }) => canonical(ip))
+      .join()
+    const pod = {
+      profile,
+      addresses,
+      createdSeconds: Math.floor(Date.parse(creationTimestamp) / 1_000) | 0,
+    }
+    if (!spec?.nodeName || nodeNameOf(spec.nodeName) !== node) return pod
+    // The runtime knows a static Pod by another uid than its mirror in the API.
+    return { ...pod, uid: annotations?.['kubernetes.io/config.mirror'] ?? uid }
+  }
+}
+
+const canonical = (text: string): string[] => {
+  const address = parseAddress(text)
+  // Printed text consists of pieces, each of which would stay in memory.
+  return address ? [address.text === text ? text : address.text] : []
+}
+
+/** A sidecar is an init container that keeps running. */
+function namedPorts(spec: core.PodSpec | undefined): (readonly [string, number])[] {
+  const sidecars = spec?.initContainers?.filter(({ restartPolicy }) => restartPolicy === 'Always')
+  return [...(spec?.containers ?? []), ...(sidecars ?? [])]
+    .flatMap(({ ports = [] }) => ports)
+    .flatMap(({ name, protocol, containerPort }) =>
+      name ? [[`${name}/${protocolOf(protocol)}`, containerPort] as const] : [],
+    )
+}
+
+export function policyFacts({ metadata, spec }: networking.NetworkPolicy): NetworkPolicy {
+  const { namespace = '' } = metadata ?? {}
+  const { ingress = [], egress = [], podSelector } = spec ?? {}
+  const types = spec?.policyTypes?.length
+    ? spec.policyTypes
+    : ['Ingress', ...(egress.length > 0 ? ['Egress'] : [])]
+  return {
+    pods: selectorOf(podSelector),
+    ingress: types.includes('Ingress')
+      ? ingress.map(({ from, ports }) => ruleOf(namespace, from, ports))
+      : undefined,
+    egress: types.includes('Egress')
+      ? egress.map(({ to, ports }) => ruleOf(namespace, to, ports))
+      : undefined,
+  }
+}
+
+/** An empty list allows everything. An entry that this version cannot read allows nothing. */
+const ruleOf = (
+  namespace: string,
+  peers: readonly networking.NetworkPolicyPeer[] | undefined,
+  ports: readonly networking.NetworkPolicyPort[] | undefined,
+): PolicyRule => ({
+  peers: peers?.length ? peers.flatMap((peer) => peerOf(namespace, peer)) : [{ kind: 'anyone' }],
+  ports: ports?.length ? ports.flatMap(portOf) : 'all',
+})
+
+function peerOf(
+  namespace: string,
+  { ipBlock, podSelector, namespaceSelector }: networking.NetworkPolicyPeer,
+): PolicyRule['peers'] {
+  if (ipBlock) {
+    const texts = [ipBlock.cidr, ...(ipBlock.except ?? [])]
+    const [prefix, ...except] = texts.flatMap(
+      (text): Prefix | [] => parseInterface(text)?.prefix ?? [],
+    )
+    return prefix && except.length === texts.length - 1 ? [{ kind: 'block', prefix, except }] : []
+  }
+  if (!podSelector && !namespaceSelector) return []
+  const namespaces = namespaceSelector ? selectorOf(namespaceSelector) : namespace
+  return [{ kind: 'pods', namespaces, pods: selectorOf(podSelector) }]
+}
+
+function portOf(written: networking.NetworkPolicyPort): Exclude<PolicyRule['ports'], 'all'> {
+  const { port, endPort } = written
+  const protocol = protocolOf(written.protocol)
+  if (!protocol) return []
+  if (typeof port === 'string') return [{ kind: 'name', protocol, name: port }]
+  return [{ kind: 'range', protocol, first: port ?? 0, last: endPort ?? port ?? 65_535 }]
+}
+
+const protocolOf = (written = 'TCP'): Protocol | undefined =>
+  protocols.find((each) => each === written.toLowerCase())
+
+const selectorOf = ({ matchLabels = {}, matchExpressions = [] }: LabelSelector = {}): Selector => [
+  ...Object.entries(matchLabels).map(([key, value]) => ({ key, operator: 'In', values: [value] })),
+  ...matchExpressions.map(({ key, operator, values = [] }) => ({ key, operator, values })),
+]

@@ -1,0 +1,148 @@
+/** Reads the ports of the bridge, and what is behind them: often while a new container has none, otherwise seldom. */
+
+import { createSocket } from 'node:dgram'
+import { existsSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { allOf, dump } from '../../adapters/netlink/dump.ts'
+import { type LinkFacts, readLink, writeLinkQuestion } from '../../adapters/netlink/link-message.ts'
+import { readNeighbour } from '../../adapters/netlink/neighbour-message.ts'
+import { messageType } from '../../adapters/netlink/rtnetlink.ts'
+import { RequestSocket } from '../../adapters/netlink/socket.ts'
+import type { Lease } from '../../core/addresses/lease.ts'
+import type { Address } from '../../core/ip/address.ts'
+import { isNameable } from '../../core/kernel/tables/table.ts'
+import type { DaemonContext } from '../../daemon/hooks.ts'
+import { sharedRun } from '../../ports/shared-run.ts'
+import { reasonOf } from '../../ports/thrown.ts'
+import type { Links } from './core/ports.ts'
+
+const pauseMs = { min: 10, max: 10_000 }
+/** A container's kernel answers at once. */
+const answerMs = 20
+const discardPort = 9
+
+export function followLinks(context: DaemonContext): { read(): void; close(): Promise<void> } {
+  const { config, operator, clock, deliver, wallMs } = context
+  const socket = new RequestSocket(65_536)
+  let cancel = (): void => {}
+  let isClosed = false
+  let askedAt = clock.now()
+  const read = sharedRun(async () => {
+    if (isClosed) return
+    const from = clock.now()
+    const leases = operator.view().ipam.leases()
+    let ageMs = from - askedAt
+    try {
+      const { links, unbound } = await readLinks(socket, config.bridge, leases)
+      deliver({ type: 'links-read', links })
+      if (links.bridge !== 'unfiltered') ageMs = Number.POSITIVE_INFINITY
+      for (const { sinceMs } of unbound) ageMs = Math.min(ageMs, wallMs() - sinceMs, from - askedAt)
+    } catch (thrown) {
+      if (!isClosed) deliver({ type: 'links-unreadable', error: reasonOf(thrown) })
+    }
+    const now = clock.now()
+    const wantedMs = Math.max(pauseMs.min, ageMs / 10, 2 * (now - from))
+    cancel()
+    if (!isClosed) cancel = clock.schedule(now + Math.min(wantedMs, pauseMs.max), () => void read())
+  })
+  void read()
+  return {
+    read() {
+      askedAt = clock.now()
+      void read()
+    },
+    close() {
+      isClosed = true
+      cancel()
+      return socket.close()
+    },
+  }
+}
+
+async function readLinks(
+  socket: RequestSocket,
+  name: string,
+  leases: readonly Lease[],
+): Promise<{ links: Links; unbound: Lease[] }> {
+  const all = await dump(
+    socket,
+    (writer, seq) => writeLinkQuestion(writer, { ifindex: 0, seq }),
+    readLink,
+  )
+  const bridge = all.find((link) => link.name === name && link.kind === 'bridge')
+  const attached = all.filter((link) => link.master === bridge?.ifindex && isNameable(link.name))
+  const present = new Set(attached.map((link) => link.name))
+  const taken = new Set(leases.map(({ port }) => port?.name))
+  const unbound = leases.filter(({ port }) => !present.has(port?.name ?? ''))
+  const macs = new Map<LinkFacts, string | undefined>()
+  for (const link of unbound.length > 0 ? attached : [])
+    if (link.peer && !taken.has(link.name)) macs.set(link, await peerMac(socket, link.peer))
+  const unnamed = unbound.flatMap(({ mac, address }) => (mac === '' ? address : []))
+  const elsewhere = all.filter(
+    (link) => link.peer && !present.has(link.name) && isNameable(link.name),
+  )
+  const siblings = Map.groupBy(elsewhere, ({ peer }) => peer?.namespaceId)
+  const links: Links = {
+    bridge: bridge ? (bridge.isFiltered ? 'filtered' : 'unfiltered') : 'absent',
+    hasNetfilter: existsSync('/proc/sys/net/bridge/bridge-nf-call-iptables'),
+    hasIpvs: all.some((link) => link.name === 'kube-ipvs0'),
+    ports: attached.map((link) => {
+      const mac = macs.get(link)
+      return {
+        ...{ name: link.name, isVeth: link.kind === 'veth', ...(mac && { mac }) },
+        siblings: siblings.get(link.peer?.namespaceId)?.map((each) => each.name) ?? [],
+      }
+    }),
+    answers:
+      bridge && attached.length > 0 ? await askNeighbours(socket, bridge.ifindex, unnamed) : [],
+  }
+  return { links, unbound }
+}
+
+/** Returns undefined if the container has gone meanwhile. */
+async function peerMac(
+  socket: RequestSocket,
+  peer: NonNullable<LinkFacts['peer']>,
+): Promise<string | undefined> {
+  let mac: string | undefined
+  await socket.ask(
+    1,
+    (writer, seq) => writeLinkQuestion(writer, { ...peer, seq }),
+    (message) => {
+      const link = readLink(message)
+      if (link) mac = macText(Buffer.from(link.mac).toString('hex'))
+    },
+  )
+  return mac
+}
+
+/** The kernel looks for a neighbour when it has a packet for it. */
+async function askNeighbours(
+  socket: RequestSocket,
+  ifindex: number,
+  addresses: readonly Address[],
+): Promise<Links['answers']> {
+  const answers: Links['answers'][number][] = []
+  for (const [family, asked] of Map.groupBy(addresses, (address) => address.family)) {
+    // An error means that nobody answered, which the neighbour table shows as well.
+    const sender = createSocket(`udp${family}`).on('error', () => {})
+    for (const { text } of asked) sender.send('', discardPort, text)
+    await sleep(answerMs)
+    sender.close()
+    const neighbours = await dump(
+      socket,
+      allOf(messageType.getNeighbour, family, 0, 0),
+      (message) => readNeighbour(message, family),
+    )
+    const macs = new Map(
+      neighbours.filter((each) => each.ifindex === ifindex).map(({ value, mac }) => [value, mac]),
+    )
+    for (const { value, text } of asked) {
+      const mac = macs.get(value)
+      if (mac) answers.push({ address: text, mac: macText(mac) })
+    }
+  }
+  return answers
+}
+
+const macText = (hex: string): string => hex.replace(/..(?!$)/g, '$&:')

@@ -1,0 +1,57 @@
+/** Lists what this host's containers admit, with the kernel's counts of dropped packets. */
+
+import { run } from '../../adapters/firewall/program.ts'
+import { families } from '../../core/kernel/tables/table.ts'
+import type { DirectionPolicy, NetworkPolicy } from '../../ports/policy.ts'
+import { sharedRun } from '../../ports/shared-run.ts'
+import { type DirectionName, isolatedSet } from './core/connection-rules.ts'
+import { peerText, portsText } from './core/isolation.ts'
+import type { LocalContainer, PolicyView } from './core/policy.ts'
+
+export const containerLister = (policy: PolicyView, table: string): NetworkPolicy['containers'] =>
+  sharedRun(async () => {
+    const { containers } = policy
+    const ingress = await describer(containers, 'ingress', table)
+    const egress = await describer(containers, 'egress', table)
+    return containers
+      .map((container) => ({
+        name: container.name,
+        addresses: container.addresses.map(({ text }) => text),
+        port: container.port?.name ?? '',
+        ingress: ingress(container),
+        egress: egress(container),
+      }))
+      .sort((a, b) => Number(a.name > b.name) - Number(a.name < b.name))
+  })
+
+async function describer(
+  containers: readonly LocalContainer[],
+  direction: DirectionName,
+  table: string,
+): Promise<(container: LocalContainer) => DirectionPolicy> {
+  const isolated = containers
+    .filter((each) => each[direction].rules)
+    .flatMap(({ addresses }) => addresses)
+  const dropped = new Map<string | undefined, number>()
+  for (const v of families.filter((each) => isolated.some(({ family }) => family === each))) {
+    // Without the table nothing is dropped, and status says why.
+    const listing = await run([
+      'nft',
+      'list',
+      'set',
+      'inet',
+      table,
+      isolatedSet(direction, v),
+    ]).catch(() => '')
+    for (const [, address, packets] of listing.matchAll(/(\S+) counter packets (\d+)/g))
+      dropped.set(address, Number(packets))
+  }
+  return ({ addresses, [direction]: { rules, reason } }) => ({
+    isolated: rules !== undefined,
+    reason,
+    allowed: (rules ?? []).flatMap(({ peers, ports, by }) =>
+      peers.map((peer) => ({ peers: peerText(peer), ports: portsText(ports), by })),
+    ),
+    droppedPackets: addresses.reduce((sum, { text }) => sum + (dropped.get(text) ?? 0), 0),
+  })
+}

@@ -1,0 +1,162 @@
+/** Follows docs/policy.md on two hosts with Compose, podman and Nomad, and without DNS. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { unusedBlock } from '../../../e2e/lab.ts'
+import { startDockerd } from '../../../runtimes/dockerd.ts'
+import { blockOf } from '../../../runtimes/guide.ts'
+import { webImage } from '../../../runtimes/images.ts'
+import { eventually, type Machine } from '../../../runtimes/machine.ts'
+import { onBoth, sourceSeen, startPrinted, withPair } from '../../../runtimes/pair.ts'
+import { configurePodman } from '../../../runtimes/podman.ts'
+import { configureNomad, removeNomadGroups, startNomad } from '../../cni/runtimes/nomad.ts'
+
+const guide = blockOf.bind(null, 'docs/policy.md')
+const serving =
+  'trap exit TERM; httpd -p 0.0.0.0:81 -h /www; httpd -p 0.0.0.0:5432 -h /www; httpd -f -p 0.0.0.0:80 -h /www & wait'
+/** Tries once, as the container's first act. */
+const calling = (target: string): string =>
+  `wget -qO- http://${target}/cgi-bin/who > /tmp/first 2>&1; echo ended >> /tmp/first; ${serving}`
+
+const firstCall = (machine: Machine, exec: string): Promise<string> =>
+  eventually(machine, `${exec} cat /tmp/first`, /ended/)
+
+/** A dropped packet gets no answer, so the caller is still waiting after a second. */
+async function assertDropped(machine: Machine, exec: string, target: string): Promise<void> {
+  const script = `${exec} sh -c 'timeout 1 wget -qO- http://${target}/cgi-bin/who; echo status $?'`
+  assert.equal(await machine.sh(script), 'status 143')
+}
+
+removeNomadGroups()
+
+test('projects', (t) =>
+  withPair('projects', {}, async (pair, images) => {
+    const [h1, h2] = pair
+    await onBoth(pair, async (each) => {
+      await startDockerd(each, images)
+      await configurePodman(each, images)
+      await each.installStarling()
+      await each.sh('sysctl -w net.bridge.bridge-nf-call-ip{,6}tables=0')
+    })
+    const [first = '', second = ''] = guide('Projects').replace(/h\d# /g, '').split('\n')
+    const printed = await startPrinted(h1, `${first} --dns=false`)
+    const invitation = /starling-invitation:\S+/.exec(printed)?.[0] ?? ''
+    await startPrinted(h2, `${second.replace('INVITATION', invitation)} --dns=false`)
+    await onBoth(pair, (each) => each.sh('starling up; starling cni install'))
+    const addressOf = async (machine: Machine, name: string): Promise<string> =>
+      /\d+\.\d+\.\d+\.\d+/.exec(await eventually(machine, `starling explain ${name}`))?.[0] ?? ''
+    const { claims } = JSON.parse(await h2.sh('starling status --json'))
+    const block = unusedBlock(claims[0].prefix, '')
+    const [db, podmanDb] = [`${block}.200`, `${block}.201`]
+
+    const compose = async (machine: Machine, project: string, service: string, more: string) => {
+      const file = `networks:\n  starling: { external: true }\nservices:\n  ${service}:\n    image: ${webImage}\n    cap_add: [NET_RAW]\n${more.replace(/^/gm, '    ')}\n`
+      await machine.write(`/srv/${project}-${service}.yml`, file)
+      await machine.sh(`docker compose -p ${project} -f ${project}-${service}.yml up -d`)
+    }
+    const command = (script: string) =>
+      `command: ${JSON.stringify(['sh', '-c', script.replaceAll('$', '$$$$')])}`
+    // As in the Compose guide. The default route is then on the project's own network.
+    const bothNetworks = 'networks: [default, starling]'
+
+    await t.test('of Compose are closed to others from their first moment', async () => {
+      const pinging = `for to in ${db} ${podmanDb}; do ping -i 0.01 $to >> /tmp/pings 2>&1 & done; ${serving}`
+      await onBoth(pair, (each) =>
+        compose(each, 'blog', 'web', `networks: [starling]\n${command(pinging)}`),
+      )
+      const networks = `networks: { default: {}, starling: { ipv4_address: ${db} } }`
+      const label = guide('Admit others', 0, { '10.0.1.0/24:5432': `${h1.host.address}:81` })
+      await compose(
+        h2,
+        'shop',
+        'db',
+        `${networks}\nports: ['8080:80']\n${command(serving)}\n${label}`,
+      )
+      await eventually(h2, 'starling policy', /shop-db-1.*\n.*isolated, [1-9]\d+ packets dropped/)
+      await onBoth(pair, (each) => assertDropped(each, 'docker exec blog-web-1', db))
+    })
+
+    await t.test(
+      'of Compose reach themselves on another host from their first moment',
+      async () => {
+        await compose(h1, 'shop', 'web', `${bothNetworks}\n${command(calling(db))}`)
+        assert.match(await h1.sh('docker exec shop-web-1 ip route'), /default via \S+ dev eth0/)
+        const own = await addressOf(h1, 'web.shop')
+        assert.ok((await firstCall(h1, 'docker exec shop-web-1')).includes(` ${own}\n`))
+        assert.equal(await sourceSeen(h2, { exec: 'docker exec shop-db-1', target: own }), db)
+      },
+    )
+
+    await t.test(
+      'admit whom a label names, their host, and clients of published ports',
+      async () => {
+        await compose(h1, 'ops', 'backup', `${bothNetworks}\n${command(calling(`${db}:5432`))}`)
+        assert.match(await firstCall(h1, 'docker exec ops-backup-1'), / \d+\.\d+\.\d+\.\d+\n/)
+        await assertDropped(h1, 'docker exec ops-backup-1', db)
+        await sourceSeen(h1, { target: `${db}:81` })
+        await sourceSeen(h2, { target: db })
+        await sourceSeen(h1, { exec: 'docker exec blog-web-1', target: `${h2.host.address}:8080` })
+        assert.match(
+          await h1.sh('starling explain backup db --port 5432'),
+          /its label starling.allow lets/,
+        )
+      },
+    )
+
+    await t.test("take podman's containers in, and its option as their label", async () => {
+      await h2.sh(
+        guide('Admit others', 2, {
+          IMAGE: `--name pg ${webImage} sh -c '${serving}'`,
+          "5432'": `5432,ip=${podmanDb}'`,
+        }),
+      )
+      await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target: `${podmanDb}:5432` })
+      await assertDropped(h1, 'docker exec shop-web-1', `${podmanDb}:5432`)
+      await h1.sh(
+        `podman run -d --network starling --name shop_job_1 --network-alias job ${webImage} sh -c '${calling(db)}'`,
+      )
+      assert.match(await firstCall(h1, 'podman exec shop_job_1'), / \d+\.\d+\.\d+\.\d+\n/)
+      await assertDropped(h1, 'docker exec blog-web-1', await addressOf(h1, 'shop_job_1'))
+    })
+
+    await t.test('of Nomad are its jobs, with an argument as their label', async () => {
+      await onBoth(pair, async (each) => {
+        await configureNomad(each, h1.host.address)
+        await startNomad(each)
+      })
+      await eventually(h1, 'nomad node status', /ready.*ready/s)
+      const network = guide('Admit others', 1)
+      const group = (name: string, machine: Machine, script: string) => `group "${name}" {
+        constraint {\nattribute = "\${node.unique.name}"\nvalue = "${machine.host.name}"\n}
+        ${network}
+        task "${name}" {\ndriver = "docker"\nconfig {\nimage = "${webImage}"\nargs = ${JSON.stringify(['sh', '-c', script])}\n}\n}\n}`
+      const run = async (...groups: string[]) => {
+        await h1.write('/srv/job.hcl', `job "wiki" {\n${groups.join('\n')}\n}`)
+        await eventually(h1, 'nomad job run -detach job.hcl')
+      }
+      const store = group('store', h2, serving)
+      await run(store)
+      const target = await addressOf(h1, 'store.wiki')
+      await sourceSeen(h2, { target })
+      await run(store, group('front', h1, calling(target)))
+      const inFront = 'docker exec $(docker ps -q --filter name=^front-)'
+      assert.match(await firstCall(h1, inFront), / \d+\.\d+\.\d+\.\d+\n/)
+      await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target: `${target}:5432` })
+      await assertDropped(h1, 'docker exec ops-backup-1', target)
+      await assertDropped(h1, inFront, db)
+    })
+
+    await t.test('never answered the container that called them all the time', async () => {
+      await onBoth(pair, async (each) => {
+        const pings = await each.sh(
+          "docker exec blog-web-1 sh -c 'killall -INT ping; sleep .2; cat /tmp/pings'",
+        )
+        assert.equal(
+          pings.match(/\d{3} packets transmitted, 0 packets received/g)?.length,
+          2,
+          pings,
+        )
+        await each.sh('starling status --wait')
+      })
+    })
+  }))

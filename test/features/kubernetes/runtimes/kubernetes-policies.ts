@@ -1,0 +1,91 @@
+/** Checks NetworkPolicies with packets, on a cluster that has the Pods of `deployWeb`. */
+
+import assert from 'node:assert/strict'
+import { webImage } from '../../../runtimes/images.ts'
+import { eventually } from '../../../runtimes/machine.ts'
+import { podAddresses } from './kubernetes-checks.ts'
+import type { KubernetesCluster, Worker } from './kubernetes-cluster.ts'
+
+const policy = (name: string, spec: object) => ({
+  ...{ apiVersion: 'networking.k8s.io/v1', kind: 'NetworkPolicy' },
+  ...{ metadata: { name, labels: { check: 'policy' } }, spec },
+})
+const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
+
+export const closingWeb = (worker: Worker) =>
+  policy('server', {
+    ...selecting(`web-${worker.machine.host.name}`),
+    ingress: [{ from: [selecting('friend')], ports: [{ port: 80 }] }],
+  })
+
+export async function apply(cluster: KubernetesCluster, items: readonly object[]): Promise<void> {
+  await cluster.control.write(
+    '/srv/policy.json',
+    JSON.stringify({ apiVersion: 'v1', kind: 'List', items }),
+  )
+  await cluster.kubectl('apply -f policy.json')
+}
+
+/** `server` has the Pod that the policy selects. `remote` is behind the router. */
+export async function assertPoliciesHold(
+  cluster: KubernetesCluster,
+  { server, remote }: Record<'server' | 'remote', Worker>,
+): Promise<void> {
+  const web = `web-${server.machine.host.name}`
+  const service = await cluster.kubectl(`get service ${web} -o jsonpath={.spec.clusterIP}`)
+  const targets = [service, ...(await podAddresses(cluster, server)).slice(0, 1)]
+  const [open] = await podAddresses(cluster, remote)
+  const get = (target: string | undefined, seconds: number) =>
+    `timeout ${seconds} wget -qO- http://${target}/cgi-bin/who > /dev/null 2>&1 && echo passed || echo dropped`
+  const pod = (
+    name: string,
+    app: string,
+    { name: nodeName }: Worker,
+    calls: readonly string[],
+  ) => ({
+    ...{ apiVersion: 'v1', kind: 'Pod', metadata: { name, labels: { app, check: 'policy' } } },
+    spec: {
+      ...{ nodeName, terminationGracePeriodSeconds: 0 },
+      containers: [
+        { name, image: webImage, args: ['sh', '-c', `${calls.join('\n')}\necho ended; sleep inf`] },
+      ],
+    },
+  })
+  await apply(cluster, [
+    closingWeb(server),
+    policy('friend', {
+      ...selecting('friend'),
+      egress: [{ to: [selecting(web)] }],
+      policyTypes: ['Egress'],
+    }),
+  ])
+  await eventually(server.machine, 'starling policy', /NetworkPolicy default\/server/)
+  // Each Pod's first act is a call that must fail, or one that must pass without a second try.
+  const friendly = [get(open, 1), ...targets.map((target) => get(target, 30))]
+  const strange = [...targets.map((target) => get(target, 1)), get(open, 30)]
+  const expected = new Map([
+    ['friend', 'dropped passed passed ended'],
+    ['stranger', 'dropped dropped passed ended'],
+  ])
+  const pods = Object.entries({ near: server, far: remote }).flatMap(([place, worker]) => [
+    pod(`friend-${place}`, 'friend', worker, friendly),
+    pod(`stranger-${place}`, 'stranger', worker, strange),
+  ])
+  await apply(cluster, pods)
+  for (const { metadata } of pods) {
+    const printed = await eventually(cluster.control, `kubectl logs ${metadata.name}`, /ended/)
+    assert.equal(printed.replaceAll('\n', ' '), expected.get(metadata.labels.app), metadata.name)
+  }
+  assert.equal(
+    await cluster.kubectl(`exec deployment/${web} -- sh -c '${get(service, 30)}'`),
+    'passed',
+  )
+  await cluster.kubectl('label pod friend-far app=former --overwrite')
+  await eventually(
+    cluster.control,
+    `kubectl exec friend-far -- sh -c '${get(service, 1)}'`,
+    /dropped/,
+  )
+  await cluster.kubectl('delete pods,networkpolicies -l check=policy')
+  await eventually(server.machine, 'starling policy', /^(?!.*isolated)/s)
+}

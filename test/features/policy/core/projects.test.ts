@@ -1,0 +1,165 @@
+/** Tests projects in the whole agent: what it publishes, whom it admits, and when a container is cut off. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
+import { namingOf } from '../../../../src/core/addresses/naming.ts'
+import { recordIn } from '../../../../src/core/records/record.ts'
+import { rulesFor } from '../../../../src/features/policy/core/isolation.ts'
+import { createPart } from '../../../../src/features/policy/core/projects.ts'
+import { policyTable } from '../../../../src/features/policy/core/table.ts'
+import { requestOf, textOf } from '../../../core/addresses/desk.ts'
+import { type Host, Table } from '../../../core/agent/harness.ts'
+import {
+  addressOf,
+  claimOf,
+  nodesInOrder,
+  recordOf,
+  type Specimen,
+  tombstoneOf,
+} from '../../../core/specimens.ts'
+import { linksRead } from '../links.ts'
+
+const [a, b, c] = nodesInOrder(3) as [Specimen, Specimen, Specimen]
+const options = { parts: [createPart], tables: [policyTable] }
+
+function started(): [Table, Host] {
+  const table = new Table()
+  const host = table.running(a, options).push(linksRead())
+  table.pass(5_000)
+  return [table, host]
+}
+
+/** `name`: SERVICE.PROJECT, or a name without a project. */
+function run([table, host]: [Table, Host], name: string, more: Partial<LeaseRequest> = {}): string {
+  const naming = namingOf([name], name.split('.')[1])
+  const asked = host.command({
+    type: 'allocate',
+    request: { ...requestOf(name, {}), naming, workload: {}, ...more },
+  })
+  table.settle()
+  return textOf(host.replies.get(asked))
+}
+
+const stop = (host: Host, name: string) =>
+  host.command({ type: 'release', attachment: requestOf(name, {}).attachment, address: undefined })
+
+const written = (host: Host, name: string) =>
+  host.agent.view().policy?.written?.find((each) => each.name === name)
+
+function admits(host: Host, name: string, from: string): boolean {
+  const { ingress, addresses } = written(host, name) ?? assert.fail(`no rules for ${name}`)
+  const connection = { peer: addressOf(from), server: addresses[0] ?? addressOf(from) }
+  return !ingress.rules || rulesFor(ingress.rules, connection).length > 0
+}
+
+const listing = (node: Specimen, subnet: string, members: string, seqno = 1) =>
+  node.seal(
+    recordOf(node, { claims: [claimOf(subnet)], version: { incarnation: 1, seqno }, members }),
+  )
+
+test('another host admits a container from its lease to its release, also after a crash', () => {
+  const [table, host] = started()
+  const other = table.running(b, { ...options, seeded: true }).push(linksRead())
+  table.connectAll()
+  table.pass(5_000)
+  run([table, other], 'db.shop')
+  const [web, namesake] = [run([table, host], 'web.shop'), run([table, host], 'shop')]
+  table.pass(100)
+  assert.deepEqual(
+    [admits(other, 'db.shop', web), admits(other, 'db.shop', namesake)],
+    [true, false],
+  )
+  other.restart().push(linksRead())
+  table.connectAll()
+  table.pass(5_000)
+  assert.ok(admits(other, 'db.shop', web))
+  stop(host, 'web.shop')
+  table.pass(100)
+  assert.ok(!admits(other, 'db.shop', web))
+})
+
+test('a node lists only addresses that are routed to it, and none once it has gone', () => {
+  const [table, host] = started()
+  run([table, host], 'db.shop')
+  const list = 'projects 172.20.0.2 172.21.0.2 junk\n@shop 0,10000,x 0 0\nlater\n\n@shop'
+  const entry = listing(b, '172.20.0.0/22', list)
+  host.hear(entry, listing(c, '172.21.0.0/22', 'projects'))
+  table.pass(100)
+  assert.deepEqual(
+    [admits(host, 'db.shop', '172.20.0.2'), admits(host, 'db.shop', '172.21.0.2')],
+    [true, false],
+  )
+  host.hear(b.seal(tombstoneOf(entry.body)))
+  table.pass(100)
+  assert.ok(!admits(host, 'db.shop', '172.20.0.2'))
+})
+
+test('a full subnet fits into the record by project, and a flood is published within a second', () => {
+  const [table, host] = started()
+  for (let at = 0; at < 1_000; at += 1) {
+    const naming = namingOf(
+      [`a-long-name-for-container-${at}`, `service${at % 20}.project`],
+      'project',
+    )
+    host.command({ type: 'allocate', request: { ...requestOf(`${at}`, {}), naming, workload: {} } })
+  }
+  table.pass(1_000)
+  const lines = recordIn(host.of('publish').at(-1)?.entry)?.members?.split('\n') ?? []
+  assert.equal(lines[1]?.split(',').length, 1_000)
+  assert.equal(lines.filter((line) => line.startsWith('service')).length, 20)
+  assert.equal(host.problems('members-left-out').length, 1)
+})
+
+test("Docker's container is closed until Docker has described it", () => {
+  const [table, host] = started()
+  const attachment = { door: 'docker', network: 'n', id: 'm', ifname: '' } as const
+  const { workload: _, ...request } = {
+    ...requestOf('', {}),
+    attachment,
+    naming: namingOf(['plain']),
+  }
+  const asked = host.command({ type: 'allocate', request })
+  table.pass(100)
+  assert.ok(!admits(host, 'plain', '10.0.0.1'))
+  const address = addressOf(textOf(host.replies.get(asked)))
+  host.command({ type: 'describe', attachment, address, details: { workload: {} } })
+  table.pass(100)
+  assert.ok(admits(host, 'plain', '10.0.0.1'))
+})
+
+test('a reused address waits for the other hosts, unless its container is the same to them', () => {
+  const [table, host] = started()
+  const start = (name: string, mac: string, addresses: readonly string[] = []): string => {
+    table.settle()
+    const address = run([table, host], name, { mac, addresses: addresses.map(addressOf) })
+    host.push(linksRead({ ports: [{ name: mac, mac, isVeth: true, siblings: [] }] }))
+    table.pass(100)
+    return address
+  }
+  const address = start('web.shop', 'first')
+  stop(host, 'web.shop')
+  start('web.shop', 'second', [address])
+  assert.equal(written(host, 'web.shop')?.port?.name, 'second')
+  stop(host, 'web.shop')
+  start('web.blog', 'third', [address])
+  table.pass(1_500)
+  assert.equal(written(host, 'web.blog')?.port, undefined)
+  table.pass(500)
+  assert.equal(written(host, 'web.blog')?.port?.name, 'third')
+})
+
+test('the rules of the last run stay until the agent has read the links, and a purge removes them', () => {
+  const [table, host] = started()
+  run([table, host], 'db.shop')
+  host.restart()
+  const before = host.desired(policyTable).length
+  table.pass(5_000)
+  assert.equal(host.desired(policyTable).length, before)
+  host.push(linksRead())
+  table.pass(100)
+  assert.ok(written(host, 'db.shop'))
+  host.command({ type: 'purge' })
+  table.pass(100)
+  assert.equal(host.desired(policyTable).at(-1), undefined)
+})

@@ -1,0 +1,99 @@
+/** `npm run cyclonus -- FILE [--no-packets]` checks the compiler and the kernel against expected results. docs/testing.md has the format. */
+
+import { readFile } from 'node:fs/promises'
+import { parseArgs } from 'node:util'
+import type { ContainerPort } from 'kubernetes-types/core/v1.d.ts'
+import { withLab } from '../../e2e/lab.ts'
+import { CompilingNode, type Labels, type Probe, type Scene } from './scene.ts'
+import { type Place, Stage } from './stage.ts'
+
+interface Line extends Pick<Scene, 'namespaces'> {
+  readonly policies: Scene['policies'] | null
+  readonly case: string
+  readonly pods: readonly { readonly name: string; readonly labels: Labels; readonly ip: string }[]
+  readonly portNames: Readonly<Record<string, string>>
+  readonly expected: Readonly<Record<string, readonly string[]>>
+}
+
+const { values, positionals } = parseArgs({
+  allowPositionals: true,
+  allowNegative: true,
+  options: { packets: { type: 'boolean', default: true } },
+})
+const lines = await readLines(positionals[0])
+const addresses = [...new Set(lines.flatMap(({ pods }) => pods.map(({ ip }) => ip)))]
+const places = addresses.map((ip, slot): Place => ({ addresses: [ip], node: slot % 2 ? 1 : 0 }))
+
+const nodes = [new CompilingNode(0), new CompilingNode(1)]
+await check('the compiler', probesOf, async (scene, probes) => {
+  for (const node of nodes) node.show(scene)
+  return probes.filter((probe) => nodes.every((node) => node.passes(probe)) !== probe.isExpected)
+})
+if (values.packets) {
+  await withLab('cyclonus', async (lab) => {
+    const stage = await Stage.build(lab, places)
+    const sendable = (line: Line) => probesOf(line).filter(({ protocol }) => protocol !== 'sctp')
+    await check('TCP and UDP on two hosts', sendable, async (scene, probes) => {
+      await stage.show(scene)
+      return stage.wrong(probes)
+    })
+  })
+}
+
+async function readLines(path = ''): Promise<Line[]> {
+  try {
+    return (await readFile(path, 'utf8'))
+      .trim()
+      .split('\n')
+      .map((line) => JSON.parse(line))
+  } catch (thrown) {
+    console.error(`cannot read the steps (${thrown}): npm run cyclonus -- FILE [--no-packets]`)
+    process.exit(2)
+  }
+}
+
+async function check(
+  what: string,
+  ask: typeof probesOf,
+  wrongIn: (scene: Scene, probes: ReturnType<typeof probesOf>) => Promise<readonly Probe[]>,
+): Promise<void> {
+  let [agreeing, verdicts] = [0, 0]
+  for (const [at, line] of lines.entries()) {
+    const probes = ask(line)
+    const wrong = await wrongIn(sceneOf(line), probes)
+    verdicts += probes.length
+    if (wrong.length === 0) agreeing += 1
+    else
+      console.log(
+        `step ${at + 1}, ${line.case}: ${wrong.length} differ, such as ${JSON.stringify(wrong[0])}`,
+      )
+  }
+  console.log(`${what}: ${agreeing} of ${lines.length} steps agree, with ${verdicts} verdicts`)
+  if (agreeing < lines.length) process.exitCode = 1
+}
+
+function sceneOf({ namespaces, policies, pods, portNames }: Line): Scene {
+  const ports = Object.entries(portNames).map(([target, name]): ContainerPort => {
+    const [protocol = '', number] = target.split('/')
+    return { name, protocol, containerPort: Number(number) }
+  })
+  const placed = pods.map((pod) => ({
+    ...pod,
+    ports,
+    ...(places[addresses.indexOf(pod.ip)] as Place),
+  }))
+  return { namespaces, policies: policies ?? [], pods: placed }
+}
+
+function probesOf({ pods, expected }: Line): (Probe & { readonly isExpected: boolean })[] {
+  return Object.entries(expected).flatMap(([target, rows]) => {
+    const [protocol, port] = target.toLowerCase().split('/') as [Probe['protocol'], string]
+    return pods.flatMap(({ ip: from }, row) =>
+      pods.flatMap(({ ip: to }, column) =>
+        row === column
+          ? []
+          : { from, to, protocol, port: Number(port), isExpected: rows[row]?.[column] === '.' },
+      ),
+    )
+  })
+}

@@ -1,0 +1,137 @@
+/** Draws the histories of small clusters. Few labels, ports and prefixes make rules match often. */
+
+import fc from 'fast-check'
+import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
+import type { Probe, Scene, ScenePod } from './scene.ts'
+
+export const podsMax = 6
+export const addressesAt = (slot: number): string[] => [
+  `192.168.1.${slot + 1}`,
+  `fd00:1::${slot + 1}`,
+]
+
+const some = <T>(arbitrary: fc.Arbitrary<T>, maxLength: number) =>
+  fc.array(arbitrary, { maxLength })
+const partial = <T extends object>(model: { [Key in keyof T]: fc.Arbitrary<T[Key]> }) =>
+  fc.record(model, { requiredKeys: [], noNullPrototype: true }) as fc.Arbitrary<Partial<T>>
+
+const key = fc.constantFrom('app', 'app2')
+const value = fc.constantFrom('a', 'ab', '')
+const labels = fc.dictionary(key, value, { maxKeys: 2, noNullPrototype: true })
+const namespace = fc.constantFrom('x', 'y')
+const protocol = fc.constantFrom('TCP', 'TCP', 'UDP', 'SCTP')
+const portName = fc.constantFrom('http', 'dns')
+const portNumber = fc.constantFrom(80, 81)
+
+const requirement = fc.oneof(
+  fc.record({
+    key,
+    operator: fc.constantFrom('In', 'NotIn'),
+    values: fc.array(value, { minLength: 1, maxLength: 2 }),
+  }),
+  fc.record({ key, operator: fc.constantFrom('Exists', 'DoesNotExist') }),
+)
+const selector = fc.oneof(
+  fc.constant({}),
+  fc.record({ matchExpressions: some(requirement, 2) }),
+  partial({ matchLabels: labels, matchExpressions: some(requirement, 1) }),
+)
+const block = (cidrs: readonly string[], inner: readonly string[]) =>
+  fc.record({
+    ipBlock: fc.record({
+      cidr: fc.constantFrom(...cidrs),
+      except: some(fc.constantFrom(...inner), 2),
+    }),
+  })
+const peer = fc.oneof(
+  fc.record({ podSelector: selector }),
+  fc.record({ namespaceSelector: selector }),
+  fc.record({ podSelector: selector, namespaceSelector: selector }),
+  block(['0.0.0.0/0', '192.168.1.0/29'], ['192.168.1.0/30', '192.168.1.2/31', '192.168.1.5/32']),
+  block(['::/0', 'fd00:1::/125'], ['fd00:1::/126', 'fd00:1::2/127', 'fd00:1::5/128']),
+)
+const port = fc.oneof(
+  partial({ protocol, port: fc.oneof(portNumber, portName) }),
+  fc.record({ protocol, port: fc.constantFrom(1, 80), endPort: fc.constantFrom(80, 90) }),
+)
+const spec = fc
+  .tuple(
+    selector,
+    partial({
+      ingress: some(partial({ from: some(peer, 2), ports: some(port, 2) }), 2),
+      egress: some(partial({ to: some(peer, 2), ports: some(port, 2) }), 2),
+      policyTypes: fc.constantFrom<string[]>(['Ingress'], ['Egress'], ['Ingress', 'Egress']),
+    }),
+  )
+  .map(([podSelector, rest]) => ({ podSelector, ...rest }))
+
+const pod = fc.record({
+  namespace,
+  labels,
+  ports: some(fc.record({ name: portName, containerPort: portNumber, protocol }), 3),
+})
+
+const scene: fc.Arbitrary<Scene> = fc
+  .record({
+    namespaces: fc.record({ x: labels, y: labels }),
+    pods: fc.array(fc.option(pod, { freq: 8 }), { minLength: podsMax, maxLength: podsMax }),
+    policies: fc.array(fc.record({ namespace, spec }), { minLength: 1, maxLength: 4 }),
+  })
+  .map(({ namespaces, pods, policies }) => ({
+    namespaces,
+    pods: pods.flatMap((each, slot): ScenePod[] =>
+      each
+        ? [
+            {
+              ...each,
+              name: `${each.namespace}/p${slot}`,
+              addresses: addressesAt(slot),
+              node: slot % 2 ? 1 : 0,
+            },
+          ]
+        : [],
+    ),
+    policies: policies.map(
+      (each, at): NetworkPolicy => ({
+        metadata: { namespace: each.namespace, name: `p${at}` },
+        spec: each.spec,
+      }),
+    ),
+  }))
+
+/** A number stands for the Pods of that node. */
+const parts = ['namespaces', 'policies', 'policies', 0, 1] as const
+
+/** Each scene changes only a part of the one before, so that nothing is compiled afresh by chance. */
+export const history = (length: number): fc.Arbitrary<Scene[]> =>
+  fc
+    .array(fc.tuple(scene, fc.constantFrom(...parts)), {
+      minLength: length,
+      maxLength: length,
+    })
+    .map((steps) => {
+      let last: Scene | undefined
+      return steps.map(([drawn, part]) => {
+        const before = last ?? drawn
+        const pods = [
+          ...before.pods.filter(({ node }) => node !== part),
+          ...drawn.pods.filter(({ node }) => node === part),
+        ]
+        last = typeof part === 'string' ? { ...before, [part]: drawn[part] } : { ...before, pods }
+        return last
+      })
+    })
+
+/** Between all Pods, and with the `others`' addresses. */
+export function probesOf({ pods }: Scene, others: readonly string[] = []): Probe[] {
+  const all = [...pods.flatMap(({ addresses }) => addresses), ...others]
+  return all.flatMap((from) =>
+    all
+      .filter((to) => to !== from && to.includes(':') === from.includes(':'))
+      .flatMap((to) =>
+        (['tcp', 'udp', 'sctp'] as const).flatMap((each) =>
+          [80, 81].map((number) => ({ from, to, protocol: each, port: number })),
+        ),
+      ),
+  )
+}

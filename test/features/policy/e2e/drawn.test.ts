@@ -1,0 +1,32 @@
+/** Sends packets of both families through the rules of drawn policies, on one bridge and between two hosts. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { withLab } from '../../../e2e/lab.ts'
+import { addressesAt, history, podsMax, probesOf } from '../drawn.ts'
+import { passes } from '../naive.ts'
+import { Stage } from '../stage.ts'
+
+const seed = Number(process.env.SEED ?? 1)
+
+test('packets pass exactly where the policies allow', () =>
+  withLab('drawn', async (lab) => {
+    const places = Array.from({ length: podsMax }, (_, slot) => ({
+      addresses: addressesAt(slot),
+      node: slot % 2 ? (1 as const) : (0 as const),
+    }))
+    const stage = await Stage.build(lab, places)
+    const verdicts = { true: 0, false: 0 }
+    for (const scene of fc.sample(history(40), { seed, numRuns: 1 }).flat()) {
+      await stage.show(scene)
+      const probes = probesOf(scene).map((probe) => ({
+        ...probe,
+        isExpected: passes(scene, probe),
+      }))
+      for (const { isExpected } of probes) verdicts[`${isExpected}`] += 1
+      assert.deepEqual(await stage.wrong(probes), [], JSON.stringify(scene))
+    }
+    assert.ok(Math.min(verdicts.true, verdicts.false) > 1_000, JSON.stringify(verdicts))
+    assert.equal(stage.wholeWrites, 2, 'each later write has only the difference')
+  }))

@@ -1,0 +1,52 @@
+/** Hides what network policy needs from a real agent, and fills its record. */
+
+import assert from 'node:assert/strict'
+import { mkdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { executable } from '../../../../simulations/lab/host.ts'
+import { leases, problems, ready, until, withLab } from '../../../e2e/lab.ts'
+import { Runtime } from './containers.ts'
+
+const hidden = {
+  'the module br_netfilter is not loaded': 'mount -t tmpfs none /proc/sys/net/bridge',
+  'nft is not installed': 'mount -t tmpfs none /usr/sbin',
+}
+
+test('obstacles', (t) =>
+  withLab('obstacles', async (lab) => {
+    const host = await lab.addHost()
+    const options = ['--isolate', 'projects']
+    const problem = (code: string) => until(code, async () => (await problems(host)).get(code))
+    const wrapper = join(host.directory, 'hiding')
+    await mkdir(host.directory, { recursive: true })
+
+    for (const [cause, hide] of Object.entries(hidden)) {
+      await t.test(`only open containers start if ${cause}`, async () => {
+        await writeFile(wrapper, `#!/bin/sh\n${hide} && exec '${executable}' "$@"\n`, {
+          mode: 0o755,
+        })
+        await host.startAgent(options, wrapper)
+        await ready([host])
+        assert.match(await problem('policy-unenforced'), new RegExp(cause))
+        const runtime = await Runtime.on(host)
+        await assert.rejects(
+          runtime.run('db.shop'),
+          new RegExp(`cannot isolate the container, because ${cause}`),
+        )
+        assert.deepEqual(await leases(host), [])
+        await (await runtime.run('free')).stop()
+        await host.stopAgent()
+      })
+    }
+
+    await t.test('names that do not fit into the record are reported', async () => {
+      await host.startAgent(options)
+      await ready([host])
+      for (let at = 0; at < 120; at += 1) {
+        const name = `${at}.${Array(3).fill('x'.repeat(60)).join('.')}`
+        await host.ask('AllocateLease', { id: `${at}`, name })
+      }
+      assert.match(await problem('members-left-out'), /cannot admit \d+ names/)
+    })
+  }))

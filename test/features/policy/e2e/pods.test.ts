@@ -1,0 +1,102 @@
+/** Runs a real agent beside a played API server: changes of policies and Pods, and the time without a server. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { PlayedKubernetes } from '../../../../simulations/lab/played-kubernetes.ts'
+import { problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
+import { assertPasses, eventually, isAnswered, Runtime } from './containers.ts'
+
+const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })
+const podOf = (name: string) => ({ metadata: metadata(name), spec: { nodeName: 'h1' } })
+const selector = (app: string) => ({ matchLabels: { app } })
+const admitting = (app: string) => ({
+  metadata: metadata('db'),
+  spec: { podSelector: selector('db'), ingress: [{ from: [{ podSelector: selector(app) }] }] },
+})
+
+test('Pods', (t) =>
+  withLab('pods', async (lab) => {
+    const host = await lab.addHost()
+    const settings = { pool: '172.16.0.0/12', prefixLength: '22' }
+    await using api = await PlayedKubernetes.start(host, settings)
+    await api.put('pods', ['web', 'db', 'other'].map(podOf))
+    await api.put('networkpolicies', [admitting('web')])
+    await api.startAgent()
+    await ready([host])
+    const runtime = await Runtime.on(host)
+    const run = (name: string, uid = name) =>
+      runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${uid}`)
+    const [web, db] = [await run('web'), await run('db')]
+    const problem = (code: string) => until(code, async () => (await problems(host)).get(code))
+    const restart = async (isolate: string) => {
+      await host.stopAgent()
+      await api.startAgent(['--isolate', isolate])
+      await ready([host])
+    }
+
+    await t.test(
+      'of an earlier installation stay open, and status names the policies',
+      async () => {
+        assert.match(await problem('policies-ignored'), /shop\/db/)
+        await assertPasses(web, db, 'all')
+      },
+    )
+
+    await restart('policies')
+    const other = await run('other')
+
+    await t.test('are isolated from the start, and explained by their names', async () => {
+      await Promise.all([assertPasses(web, db, 'all'), assertPasses(other, db, 'none')])
+      await api.put(
+        'pods',
+        Object.entries({ web, db }).map(([name, { addresses }]) => ({
+          ...podOf(name),
+          status: { podIPs: addresses.map((ip) => ({ ip })) },
+        })),
+      )
+      await eventually(async () => {
+        const { stdout } = await host.cli('explain', 'shop/web', 'db', '--port', '5432')
+        assert.match(stdout, /ok +NetworkPolicy shop\/db lets shop\/db admit/)
+      })
+      assert.equal((await problems(host)).get('policies-ignored'), undefined)
+    })
+
+    await t.test('lose their connections with the permission', async () => {
+      const kept = { to: db.addresses[0] ?? '', port: 80, protocol: 'tcp', kept: 'one' } as const
+      assert.ok(await isAnswered(web, kept, true))
+      await api.put('networkpolicies', [admitting('other')])
+      await assertPasses(other, db, 'all')
+      assert.equal(await isAnswered(web, kept, false), false)
+    })
+
+    await t.test('do not start under the rules of a namesake', async () => {
+      await assert.rejects(run('other', 'a-later-one'), /API server has not told of its Pod/)
+    })
+
+    await t.test('start only if they are open, while the host cannot isolate', async () => {
+      await host.ip('link add kube-ipvs0 type bridge')
+      await api.put('pods', [
+        podOf('open'),
+        { ...podOf('db2'), metadata: { ...metadata('db2'), labels: { app: 'db' } } },
+      ])
+      await run('open')
+      assert.match(await problem('policy-unenforced'), /IPVS/)
+      await assert.rejects(run('db2'), /cannot isolate the container, because kube-proxy uses IPVS/)
+      await host.ip('link delete kube-ipvs0')
+    })
+
+    await t.test('are closed once the API server has lost them', async () => {
+      await api.delete('pods', [podOf('web')])
+      assert.match(await problem('container-unknown'), /shop\/web/)
+      await Promise.all([assertPasses(other, web, 'none'), assertPasses(web, other, 'none')])
+    })
+
+    await t.test('keep their rules when the agent starts without the API server', async () => {
+      await api[Symbol.asyncDispose]()
+      const before = await shell(host, 'nft -s list table inet starling-policy')
+      await restart('policies')
+      await assert.rejects(run('open'), /rules of network policy are not written yet/)
+      assert.equal(await shell(host, 'nft -s list table inet starling-policy'), before)
+      await Promise.all([assertPasses(other, db, 'all'), assertPasses(web, db, 'none')])
+    })
+  }))

@@ -1,0 +1,300 @@
+/** Isolates projects on real hosts behind a router, and tries what a container could do to get in. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Caller } from '../../../../simulations/lab/caller.ts'
+import { addNamespace } from '../../../../simulations/lab/iproute.ts'
+import { ownSubnets, problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
+import { allWell, pools } from '../../../e2e/pair.ts'
+import {
+  assertPasses,
+  eventually,
+  isAnswered,
+  policyOf,
+  ports,
+  Runtime,
+  type Started,
+} from './containers.ts'
+
+const flat = (text: string): string => text.replace(/\s+/g, ' ')
+
+test('projects', (t) =>
+  withLab('projects', async (lab) => {
+    for (const lan of [1, 2]) await lab.addLan(lan)
+    const [h1, h2] = [await lab.addHost(), await lab.addHost()]
+    const seed = await lab.move(h1, 1)
+    await lab.move(h2, 2)
+    const plain = [
+      '--seed',
+      seed,
+      ...pools,
+      '--metrics-listen',
+      '127.0.0.1:7872',
+      '--log-level',
+      'debug',
+    ]
+    const options = [...plain, '--isolate', 'projects']
+    await h1.startAgent(plain)
+    await h2.startAgent(options)
+    await ready([h1, h2])
+    const [near, far] = [await Runtime.on(h1), await Runtime.on(h2)]
+    const db = await near.run('db.shop', 'starling.allow= Backup.OPS : 5432/TCP, ')
+    const [web, blog, free] = [
+      await near.run('web.shop'),
+      await near.run('web.blog'),
+      await near.run('free'),
+    ]
+    const [app, backup] = [await far.run('app.shop'), await far.run('backup.ops')]
+    const [four = '', six = ''] = db.addresses
+    const restart = async (words: readonly string[]) => {
+      await h1.stopAgent()
+      await h1.startAgent(words)
+      await ready([h1])
+    }
+
+    await t.test('are open on a host that does not isolate, which both hosts report', async () => {
+      await assertPasses(blog, db, 'all')
+      assert.doesNotMatch(
+        await shell(h1, 'nft list ruleset; ip -d link show starling0'),
+        /policy {|nf_call_iptables 1/,
+      )
+      assert.match((await problems(h1)).get('label-ignored') ?? '', /db\.shop/)
+      assert.match(
+        (await problems(h1)).get('isolation-differs') ?? '',
+        /off here but projects on h2/,
+      )
+      assert.match(
+        (await problems(h2)).get('isolation-differs') ?? '',
+        /projects here but off on h1/,
+      )
+      assert.match((await h1.cli('policy')).stderr, /isolates nothing/)
+    })
+
+    await t.test('admit only themselves, their host and whom a label names', async () => {
+      await restart(options)
+      await h1.note('policy-written')
+      await allWell(lab)
+      await Promise.all([
+        assertPasses(web, db, 'all'),
+        assertPasses(app, db, 'all'),
+        assertPasses(db, app, 'all'),
+      ])
+      await Promise.all([
+        assertPasses(blog, db, 'none'),
+        assertPasses(free, db, 'none'),
+        assertPasses(db, backup, 'none'),
+      ])
+      await Promise.all([assertPasses(backup, db, '5432/tcp'), assertPasses(backup, web, 'none')])
+      await Promise.all([assertPasses(backup, free, 'all'), assertPasses(db, free, 'all')])
+      await assertPasses({ caller: await Caller.start(h1.namespace, []) }, db, 'all')
+      await assertPasses({ caller: await Caller.start(h2.namespace, []) }, db, 'none')
+    })
+
+    await t.test(
+      'admit a new container from its first packet, and the clients of its published port',
+      async () => {
+        const portMappings = [{ hostPort: 8080, containerPort: 80, protocol: 'tcp' }]
+        const front = await near.run('front.shop', '', { capabilities: { portMappings } })
+        assert.notEqual((await policyOf(h1, 'front.shop'))?.port, '')
+        await Promise.all([assertPasses(blog, front, 'none'), assertPasses(front, app, 'all')])
+        for (const client of [backup, blog, front])
+          assert.ok(await isAnswered(client, { to: seed, port: 8080, protocol: 'tcp' }, true))
+        await front.stop()
+      },
+    )
+
+    await t.test('are explained, listed and counted', async () => {
+      const passes = await h2.cli('explain', 'backup', 'db', '--port', '5432')
+      assert.match(
+        flat(passes.stdout),
+        /ok its label starling.allow lets db.shop admit \S+ on port 5432\/tcp/,
+      )
+      assert.equal(passes.exitCode, 0, passes.stdout)
+      const fails = await h2.cli('explain', 'backup.ops', 'db.shop', '--port', '5432/udp')
+      assert.match(flat(fails.stdout), /WRONG h1: nothing lets db.shop admit .* project shop/)
+      assert.equal(fails.exitCode, 1)
+      assert.match(
+        (await h1.cli('explain', 'web', 'db')).stderr,
+        /web may be web.(shop|blog), web.(shop|blog)/,
+      )
+      const { stdout } = await h1.cli('policy')
+      assert.match(
+        flat(stdout),
+        /db.shop [^a-z]*\S+ ingress isolated, [1-9]\d* packets dropped.* from backup.ops on 5432\/tcp, by its label/,
+      )
+      const metrics = await shell(h1, 'busybox wget -qO- http://127.0.0.1:7872/metrics')
+      assert.match(
+        metrics,
+        /^starling_policy_dropped_packets_total\{container="db.shop",.*"ingress"\} [1-9]/m,
+      )
+      assert.deepEqual([...(await problems(h1))], [])
+    })
+
+    await t.test('stay closed with a wrong label, which status names', async () => {
+      const wrong = await near.run('wrong', 'starling.allow=ops, blog:99999')
+      await assertPasses(backup, wrong, 'none')
+      assert.match(
+        (await problems(h1)).get('label-wrong') ?? '',
+        /^wrong .*"blog:99999": ports go from 1 to 65535/,
+      )
+      await wrong.stop()
+    })
+
+    await t.test('give nothing to a container that takes the address of another', async () => {
+      const macOf = async (each: Started) =>
+        (await shell(each, 'cat /sys/class/net/eth0/address')).trim()
+      const linkLocal = /fe80::\S+(?=\/)/.exec(await shell(db, 'ip addr show eth0'))?.[0]
+      const [own, mac] = [await macOf(blog), await macOf(db)]
+      const taken = [...web.addresses, ...app.addresses]
+      const neighbours = db.addresses.map(
+        (each) => `ip neigh replace ${each} lladdr ${mac} dev eth0 nud permanent`,
+      )
+      await shell(
+        blog,
+        [
+          ...neighbours,
+          ...taken.map((each) => `ip addr add ${each} dev eth0 preferred_lft 0`),
+        ].join(';'),
+      )
+      const attempts = [
+        ...taken.flatMap((from) =>
+          [db, app].map(({ addresses }) => ({
+            from,
+            to: addresses[from.includes(':') ? 1 : 0] ?? '',
+          })),
+        ),
+        ...['255.255.255.255', 'ff02::1%eth0', `${linkLocal}%eth0`].map((to) => ({ to })),
+      ].map((ends) => ({ ...ends, protocol: 'udp', port: 80, isExpected: false }) as const)
+      for (const each of [db, app]) each.caller.heard.length = 0
+      await blog.caller.call(attempts)
+      await shell(blog, `ip link set eth0 address ${await macOf(web)}; ${neighbours.join(';')}`)
+      await blog.caller.call(attempts)
+      await shell(blog, `ip link set eth0 address ${own}`)
+      assert.deepEqual([db.caller.heard, app.caller.heard], [[], []])
+      // Its answers to ARP and neighbour solicitations do not take the other's packets either.
+      await shell(db, 'ip neigh flush all')
+      await assertPasses(db, web, 'all')
+      await shell(
+        blog,
+        taken
+          .map((each) => `ip addr del ${each}/${each.includes(':') ? 128 : 32} dev eth0`)
+          .join(';'),
+      )
+      await assertPasses(blog, free, 'all')
+    })
+
+    await t.test('cut off a port without a lease until it gets one', async () => {
+      const [subnet = ''] = await ownSubnets(h1)
+      const { leases } = await h1.ask('AllocateLease', { id: 'find-a-free-one' })
+      const address = leases[0]?.address ?? ''
+      await h1.ask('ReleaseLease', { id: 'find-a-free-one' })
+      const { namespace } = await h1.addContainer(`${address}/22`, subnet.replace(/0\/22/, '1'))
+      const [manual, target] = [
+        { caller: await Caller.start(namespace, ports) },
+        { addresses: free.addresses.slice(0, 1) },
+      ]
+      await Promise.all([
+        assertPasses(manual, target, 'none'),
+        assertPasses(free, { addresses: [address] }, 'none'),
+      ])
+      await h1.ask('AllocateLease', { id: 'manual', addresses: [address] })
+      await assertPasses(manual, target, 'all')
+    })
+
+    await t.test('let a container route the prefixes of its label, and no others', async () => {
+      const router = await near.run('router', 'starling.routes=10.8.0.0/24')
+      await shell(router, 'ip addr add 10.8.0.1/32 dev lo; ip addr add 10.9.0.1/32 dev lo')
+      await h1.ip(`route add 10.8.0.0/15 via ${router.addresses[0]}`)
+      assert.ok(await isAnswered(web, { to: '10.8.0.1', port: 80, protocol: 'tcp' }, true))
+      await assertPasses(web, { addresses: ['10.9.0.1'] }, 'none')
+      await router.stop()
+    })
+
+    await t.test('pass nothing on to the next holder of an address', async () => {
+      const old = await far.run('old.shop')
+      const [address = ''] = old.addresses
+      const target = { to: free.addresses[0] ?? '', protocol: 'udp', port: 80 } as const
+      await assertPasses(old, db, 'all')
+      assert.ok(await isAnswered(old, { ...target, fromPort: 7000 }, true))
+      await old.stop()
+      assert.match(
+        await shell(h2, `grep -F "src=${address} " /proc/net/nf_conntrack || true`),
+        /sport=7000/,
+      )
+      const next = await far.run('next.other', `IP=${address}`)
+      assert.doesNotMatch(
+        await shell(h2, `grep -F "src=${address} " /proc/net/nf_conntrack || true`),
+        /sport=7000/,
+      )
+      db.caller.heard.length = 0
+      await next.caller.call([
+        { ...target, isExpected: true },
+        { ...target, to: four, isExpected: false },
+      ])
+      assert.ok(free.caller.heard.includes(address))
+      assert.deepEqual(db.caller.heard, [])
+    })
+
+    await t.test('leave other bridges alone', async () => {
+      await h1.ip('link add other up type bridge')
+      const others: Pick<Started, 'caller' | 'addresses'>[] = []
+      for (const last of [1, 2]) {
+        const namespace = `${h1.namespace}-other${last}`
+        await addNamespace(namespace)
+        await h1.ip(`link add other${last} up master other type veth peer eth0 netns ${namespace}`)
+        await shell({ namespace }, `ip addr add 10.7.0.${last}/24 dev eth0; ip link set eth0 up`)
+        others.push({ caller: await Caller.start(namespace, ports), addresses: [`10.7.0.${last}`] })
+      }
+      for (const from of others) for (const to of others) await assertPasses(from, to, 'all')
+      assert.match(
+        await shell(h1, 'ip -d link show other; sysctl net.bridge'),
+        /nf_call_iptables 0.*call-iptables = 0/s,
+      )
+    })
+
+    await t.test('stay while the agent is down, and through its start', async () => {
+      const kept = { to: six, port: 80, protocol: 'tcp', kept: 'through' } as const
+      assert.ok(await isAnswered(app, kept, true))
+      await h1.stopAgent('SIGKILL')
+      await Promise.all([assertPasses(app, db, 'all'), assertPasses(blog, db, 'none')])
+      const listing = await shell(h1, 'nft -s list ruleset')
+      assert.doesNotMatch(listing, /invalid type/)
+      await shell(h1, '(echo flush ruleset; nft list ruleset) | nft -f -')
+      await h1.startAgent(options)
+      await h1.note('policy-written')
+      assert.ok(await isAnswered(app, kept, true))
+      await assertPasses(blog, db, 'none')
+    })
+
+    await t.test('come back when another program changes them', async () => {
+      const damages = [
+        'nft flush set inet starling-policy ingress_isolated4',
+        'nft flush set bridge starling-policy sources6',
+        'nft flush ruleset',
+      ]
+      for (const damage of damages) {
+        await shell(h1, damage)
+        await eventually(() =>
+          Promise.all([assertPasses(blog, db, 'none'), assertPasses(web, db, 'all')]),
+        )
+      }
+      // Without the flags, the bridge's own table keeps isolated containers closed.
+      await h1.ip('link set starling0 type bridge nf_call_iptables 0 nf_call_ip6tables 0')
+      await assertPasses(blog, db, 'none')
+      await until('the flags are back', async () =>
+        /nf_call_iptables 1/.test(await h1.ip('-d link show starling0')),
+      )
+      await assertPasses(web, db, 'all')
+    })
+
+    await t.test('leave nothing behind when they are switched off', async () => {
+      await restart(plain)
+      await eventually(async () =>
+        assert.doesNotMatch(
+          await shell(h1, 'nft list ruleset; ip -d link show starling0'),
+          /policy {|nf_call_ip6?tables 1/,
+        ),
+      )
+      await assertPasses(blog, db, 'all')
+    })
+  }))

@@ -1,0 +1,14 @@
+/** Builds the event by which the core learns of a host's links. */
+
+import type { FeatureEvent } from '../../../src/core/event.ts'
+import type { Links } from '../../../src/features/policy/core/ports.ts'
+
+export const linksOf = (changed: Partial<Links> = {}): Links => ({
+  ...{ bridge: 'filtered', hasNetfilter: true, hasIpvs: false, ports: [], answers: [] },
+  ...changed,
+})
+
+export const linksRead = (changed: Partial<Links> = {}): FeatureEvent => ({
+  type: 'links-read',
+  links: linksOf(changed),
+})

@@ -1,0 +1,102 @@
+/** Judges a connection straight from the definition of NetworkPolicy. It shares no code with the compiler. */
+
+import { BlockList } from 'node:net'
+import type { LabelSelector } from 'kubernetes-types/meta/v1.d.ts'
+import type {
+  NetworkPolicy,
+  NetworkPolicyPeer,
+  NetworkPolicyPort,
+} from 'kubernetes-types/networking/v1.d.ts'
+import type { Labels, Probe, Scene, ScenePod } from './scene.ts'
+
+export const passes = (scene: Scene, probe: Probe): boolean =>
+  allows(scene, probe, 'Egress') && allows(scene, probe, 'Ingress')
+
+function allows(scene: Scene, probe: Probe, type: 'Ingress' | 'Egress'): boolean {
+  const [own, peer] = type === 'Ingress' ? [probe.to, probe.from] : [probe.from, probe.to]
+  const pod = podAt(scene, own)
+  const selecting = scene.policies.filter(
+    (policy) =>
+      pod !== undefined &&
+      policy.metadata?.namespace === namespaceOf(pod) &&
+      typesOf(policy).includes(type) &&
+      selects(policy.spec?.podSelector, pod.labels),
+  )
+  const rules = selecting.flatMap(({ spec }) =>
+    type === 'Ingress'
+      ? (spec?.ingress ?? []).map(({ from, ports }) => ({ peers: from, ports }))
+      : (spec?.egress ?? []).map(({ to, ports }) => ({ peers: to, ports })),
+  )
+  const isAllowing = ({ peers = [], ports = [] }: (typeof rules)[number]): boolean =>
+    (peers.length === 0 ||
+      peers.some((each) => isPeer(scene, each, { peer, home: namespaceOf(pod) }))) &&
+    (ports.length === 0 || ports.some((each) => isPort(each, probe, podAt(scene, probe.to))))
+  return selecting.length === 0 || rules.some(isAllowing)
+}
+
+function isPeer(
+  scene: Scene,
+  { ipBlock, podSelector, namespaceSelector }: NetworkPolicyPeer,
+  { peer, home }: Record<'peer' | 'home', string>,
+): boolean {
+  if (ipBlock) return isIn(peer, ipBlock.cidr) && !ipBlock.except?.some((each) => isIn(peer, each))
+  const pod = podAt(scene, peer)
+  if (!pod || !selects(podSelector, pod.labels)) return false
+  const labels = scene.namespaces[namespaceOf(pod)] ?? {}
+  return namespaceSelector ? selects(namespaceSelector, labels) : namespaceOf(pod) === home
+}
+
+function isPort(
+  { protocol = 'TCP', port, endPort }: NetworkPolicyPort,
+  probe: Probe,
+  server?: ScenePod,
+): boolean {
+  if (protocol !== probe.protocol.toUpperCase()) return false
+  if (port === undefined) return true
+  if (typeof port === 'number') return port <= probe.port && probe.port <= (endPort ?? port)
+  return (server?.ports ?? []).some(
+    (each) =>
+      each.name === port &&
+      (each.protocol ?? 'TCP') === protocol &&
+      each.containerPort === probe.port,
+  )
+}
+
+function selects(
+  { matchLabels = {}, matchExpressions = [] }: LabelSelector = {},
+  labels: Labels,
+): boolean {
+  const holds = ({ key, operator, values = [] }: (typeof matchExpressions)[number]) =>
+    ({
+      In: key in labels && values.includes(labels[key] ?? ''),
+      NotIn: !(key in labels) || !values.includes(labels[key] ?? ''),
+      Exists: key in labels,
+      DoesNotExist: !(key in labels),
+    })[operator]
+  return (
+    Object.entries(matchLabels).every(([key, value]) => labels[key] === value) &&
+    matchExpressions.every(holds)
+  )
+}
+
+const containments = new Map<string, boolean>()
+
+function isIn(address: string, cidr: string): boolean {
+  const known = containments.get(`${address} ${cidr}`)
+  if (known !== undefined) return known
+  const [network = '', length] = cidr.split('/')
+  const family = address.includes(':') ? 'ipv6' : 'ipv4'
+  if (address.includes(':') !== network.includes(':')) return false
+  const list = new BlockList()
+  list.addSubnet(network, Number(length), family)
+  containments.set(`${address} ${cidr}`, list.check(address, family))
+  return isIn(address, cidr)
+}
+
+const typesOf = ({ spec }: NetworkPolicy): readonly string[] =>
+  spec?.policyTypes ?? (spec?.egress?.length ? ['Ingress', 'Egress'] : ['Ingress'])
+
+const podAt = ({ pods }: Scene, address: string) =>
+  pods.find(({ addresses }) => addresses.includes(address))
+
+const namespaceOf = (pod: ScenePod | undefined): string => pod?.name.split('/')[0] ?? ''

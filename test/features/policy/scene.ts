@@ -1,0 +1,128 @@
+/** A state of a Kubernetes cluster, and what the compiler makes of it on each of two nodes. */
+
+import type * as core from 'kubernetes-types/core/v1.d.ts'
+import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
+import { isEqual } from '../../../src/core/step/equal.ts'
+import {
+  type Attached,
+  type Isolation,
+  type Protocol,
+  rulesFor,
+} from '../../../src/features/policy/core/isolation.ts'
+import type { Pod } from '../../../src/features/policy/core/objects.ts'
+import { type ObjectChange, Pods } from '../../../src/features/policy/core/pods.ts'
+import {
+  namespaceFacts,
+  podReader,
+  policyFacts,
+} from '../../../src/features/policy/kubernetes-facts.ts'
+import { addressOf, prefixOf } from '../../core/specimens.ts'
+
+export type Labels = Readonly<Record<string, string>>
+
+export interface Scene {
+  readonly namespaces: Readonly<Record<string, Labels>>
+  readonly pods: readonly ScenePod[]
+  readonly policies: readonly NetworkPolicy[]
+}
+
+export interface ScenePod {
+  /** NAMESPACE/NAME. */
+  readonly name: string
+  readonly labels: Labels
+  readonly addresses: readonly string[]
+  readonly ports: readonly core.ContainerPort[]
+  readonly node: 0 | 1
+}
+
+export interface Probe {
+  readonly from: string
+  readonly to: string
+  readonly protocol: Protocol
+  readonly port: number
+}
+
+/** Gets only the differences from scene to scene, as from the API server. */
+export class CompilingNode {
+  readonly source = new Pods()
+  containers: readonly (Isolation & { readonly pod: ScenePod })[] = []
+  readonly #index: 0 | 1
+  readonly #readPod: (pod: core.Pod) => Pod
+  readonly #known = new Map<ObjectChange['kind'], ReadonlyMap<string, unknown>>()
+  #local: readonly ScenePod[] = []
+
+  constructor(index: 0 | 1) {
+    this.#index = index
+    this.#readPod = podReader(`n${index}`)
+  }
+
+  show({ namespaces, pods, policies }: Scene): void {
+    const keyOf = ({ metadata }: NetworkPolicy) => `${metadata?.namespace}/${metadata?.name}`
+    const changes = [
+      ...this.#changes(
+        'pod',
+        pods.map((pod) => [pod.name, this.#readPod(objectOf(pod))]),
+      ),
+      ...this.#changes(
+        'policy',
+        policies.map((policy) => [keyOf(policy), policyFacts(policy)]),
+      ),
+      ...this.#changes(
+        'namespace',
+        Object.entries(namespaces).map(([name, labels]) => [
+          name,
+          namespaceFacts({ metadata: { labels } }),
+        ]),
+      ),
+    ]
+    const local = pods.filter(({ node }) => node === this.#index)
+    const isConcerned = this.source.heard({ type: 'objects-changed', changes })
+    if (!isConcerned && isEqual(local, this.#local)) return
+    this.#local = local
+    this.containers = this.source
+      .classify(local.map(leasesOf))
+      .map((isolation, at) => ({ ...isolation, pod: local[at] as ScenePod }))
+  }
+
+  passes({ from, to, protocol, port: number }: Probe): boolean {
+    const connection = { server: addressOf(to), port: { protocol, number } }
+    const allows = (own: string, direction: 'ingress' | 'egress', peer: string): boolean => {
+      const rules = this.containers.find(({ pod }) => pod.addresses.includes(own))?.[direction]
+        .rules
+      return !rules || rulesFor(rules, { ...connection, peer: addressOf(peer) }).length > 0
+    }
+    return allows(from, 'egress', to) && allows(to, 'ingress', from)
+  }
+
+  #changes(
+    kind: ObjectChange['kind'],
+    objects: readonly (readonly [string, unknown])[],
+  ): ObjectChange[] {
+    const had = this.#known.get(kind) ?? new Map()
+    const has = new Map(
+      objects.map(([key, facts]) => [key, isEqual(had.get(key), facts) ? had.get(key) : facts]),
+    )
+    this.#known.set(kind, has)
+    return [...new Set([...had.keys(), ...has.keys()])]
+      .map((key) => ({ kind, key, before: had.get(key), after: has.get(key) }))
+      .filter(({ before, after }) => before !== after)
+  }
+}
+
+function objectOf({ name: key, labels, addresses, ports, node }: ScenePod): core.Pod {
+  const [namespace = '', name = ''] = key.split('/')
+  return {
+    metadata: { namespace, name, labels, uid: key },
+    spec: { nodeName: `n${node}`, containers: [{ name, ports: [...ports] }] },
+    status: { phase: 'Running', podIPs: addresses.map((ip) => ({ ip })) },
+  }
+}
+
+const leasesOf = ({ name, addresses }: ScenePod): Attached =>
+  addresses.map((text) => ({
+    attachment: { door: 'cni', network: 'starling', id: name, ifname: 'eth0' },
+    address: addressOf(text),
+    subnet: prefixOf(text.includes(':') ? '::/0' : '0.0.0.0/0'),
+    ...{ name, sinceMs: 0, seenBy: '', mac: '', workload: { podUid: name } },
+    witness: { bootId: '', path: '', inode: '' },
+  })) as unknown as Attached

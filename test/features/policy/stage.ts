@@ -1,0 +1,124 @@
+/**
+ * Plays scenes on two hosts of a lab, with the agent's compiler and table writer. A Pod may have any address, so each
+ * has its own route, and reaches those of its host over the bridge.
+ */
+
+import { Caller } from '../../../simulations/lab/caller.ts'
+import type { LabHost } from '../../../simulations/lab/host.ts'
+import { addNamespace } from '../../../simulations/lab/iproute.ts'
+import type { Lab } from '../../../simulations/lab/topology.ts'
+import { BusyTable } from '../../../src/adapters/firewall/busy-table.ts'
+import { run } from '../../../src/adapters/firewall/program.ts'
+import { contentsOf } from '../../../src/features/policy/core/connection-rules.ts'
+import { addressOf, prefixOf } from '../../core/specimens.ts'
+import { shell } from '../../e2e/lab.ts'
+import { CompilingNode, type Probe, type Scene, type ScenePod } from './scene.ts'
+
+export type Place = Pick<ScenePod, 'addresses' | 'node'>
+
+interface StageHost {
+  readonly host: LabHost
+  readonly node: CompilingNode
+  readonly table: BusyTable
+}
+
+const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
+const gateways = ['169.254.1.1', 'fd00:2::1']
+
+export class Stage {
+  /** The scripts that have emptied or replaced a whole table. */
+  wholeWrites = 0
+  readonly #hosts: StageHost[] = []
+  /** By address. */
+  readonly #pods = new Map<string, { caller: Caller; port: { name: string; mac: string } }>()
+
+  static async build(lab: Lab, places: readonly Place[]): Promise<Stage> {
+    const stage = new Stage()
+    for (const index of [0, 1] as const) await stage.#addHost(lab, index)
+    for (const [slot, place] of places.entries()) await stage.#addPod(slot, place, places)
+    return stage
+  }
+
+  async show(scene: Scene): Promise<void> {
+    const writes = this.#hosts.map(({ node, table }) => {
+      node.show(scene)
+      const containers = node.containers.map(({ pod, ...isolation }) => ({
+        ...isolation,
+        addresses: pod.addresses.map(addressOf),
+        port: this.#pods.get(pod.addresses[0] ?? '')?.port,
+        side: { addresses: [], ports: [] },
+      }))
+      const groups = [...node.source.groups.all()]
+      const layout = {
+        bridge: 'pods',
+        uplink: 'eth0',
+        pools,
+        containers,
+        groups,
+        trusted: [],
+        remote: [],
+      }
+      return table.keep(contentsOf(layout), { isUntouched: true })
+    })
+    await Promise.all(writes)
+  }
+
+  /** Returns the probes whose packets do something else than expected. These kernels have no sockets for SCTP. */
+  async wrong(probes: readonly (Probe & { readonly isExpected: boolean })[]): Promise<Probe[]> {
+    const sendable = probes.flatMap(({ protocol, ...rest }) =>
+      protocol === 'sctp' ? [] : { protocol, ...rest },
+    )
+    const bySource = Map.groupBy(sendable, ({ from }) => this.#pods.get(from)?.caller)
+    const results = [...bySource].map(async ([caller, calls]) => {
+      const answers = await caller?.call(calls)
+      return calls.filter(({ isExpected }, at) => answers?.[at] !== isExpected)
+    })
+    return (await Promise.all(results)).flat()
+  }
+
+  async #addHost(lab: Lab, index: 0 | 1): Promise<void> {
+    const host = await lab.addHost()
+    await shell(
+      host,
+      `set -e; sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv6.conf.default.accept_dad=0
+      sysctl -qw net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0
+      ip link add pods address 02:00:00:00:01:01 up type bridge nf_call_iptables 1 nf_call_ip6tables 1
+      for each in ${gateways.join(' ')}; do ip addr add $each dev pods; done
+      ip addr add fd00:3::${index + 1}/64 dev eth0 nodad`,
+    )
+    const table = new BusyTable(['inet stage', 'bridge stage'], (words, script = '') => {
+      if (/^(flush|delete) table/m.test(script)) this.wholeWrites += 1
+      return run(['ip', 'netns', 'exec', host.namespace, ...words], script)
+    })
+    this.#hosts.push({ host, table, node: new CompilingNode(index) })
+  }
+
+  async #addPod(slot: number, { addresses, node }: Place, all: readonly Place[]): Promise<void> {
+    const [own, other] = [node, 1 - node].map((index) => this.#hosts[index]?.host) as [
+      LabHost,
+      LabHost,
+    ]
+    const namespace = `${own.namespace}-p${slot}`
+    const port = { name: `port${slot}`, mac: `02:00:00:00:00:${(slot + 16).toString(16)}` }
+    await addNamespace(namespace)
+    await own.ip(
+      `link add ${port.name} up master pods type veth peer eth0 address ${port.mac} netns ${namespace}`,
+    )
+    const neighbours = all.filter((each) => each.node === node).flatMap((each) => each.addresses)
+    const lines = [
+      'set -e; sysctl -qw net.ipv6.conf.eth0.accept_dad=0; ip link set eth0 up',
+      ...addresses.map((address) => `ip addr add ${address} dev eth0`),
+      ...neighbours.map((address) => `ip route replace ${address} dev eth0`),
+      ...gateways.map((gateway) => `ip route add default via ${gateway} dev eth0 onlink`),
+    ]
+    await shell({ namespace }, lines.join('\n'))
+    const caller = await Caller.start(namespace, [80, 81])
+    for (const address of addresses) {
+      await own.ip(`route add ${address} dev pods`)
+      await other.ip(
+        `route add ${address} via ${address.includes(':') ? `fd00:3::${node + 1}` : own.address}`,
+      )
+      this.#pods.set(address, { caller, port })
+    }
+  }
+}
