@@ -28,7 +28,7 @@ const admitted = policiesPerPod - 1
 export const policy: Benchmark = async ({ quick, say, hosts = quick ? 2 : 16 }) => {
   const policies = quick ? 20 : 1_000
   say(`one agent with ${policies} policies and ${policies * replicas} remote Pods`)
-  const alone = await withCluster(3, (cluster) => measureAlone(cluster, { policies, quick }))
+  const alone = await withCluster(2, (cluster) => measureAlone(cluster, { policies, quick }))
   say(`${hosts} agents, each with a new container in its turn`)
   const spread = await withCluster(hosts, (cluster) => measureSpread(cluster, quick ? 1 : 2))
   if (!alone || !spread) return { figures: [], notes: [noObserver] }
@@ -67,11 +67,14 @@ async function fill(api: PlayedKubernetes, nodeName: string, policies: number): 
     )
     await api.put('pods', [...remote, podOf(serverOf(at), serverOf(at), { nodeName })])
   }
-  await api.put('pods', [podOf('client', `app${admitted}`, { nodeName })])
+  await api.put('pods', [
+    podOf('first', 'app0', { nodeName }),
+    podOf('last', `app${admitted}`, { nodeName }),
+  ])
 }
 
 async function measureAlone({ hosts }: Cluster, { policies, quick }: Size): Promise<Figure[]> {
-  const [host, bare, remote] = hosts as [LabHost, LabHost, LabHost]
+  const [host, remote] = hosts as [LabHost, LabHost]
   await using api = await PlayedKubernetes.start(host, {
     pool: '172.16.0.0/12',
     prefixLength: '22',
@@ -105,25 +108,30 @@ async function measureAlone({ hosts }: Cluster, { policies, quick }: Size): Prom
     })
     return { namespace: place, address: ips[0]?.address.replace(/\/.*/, '') ?? '' }
   }
-  const [client, server] = [await run('client'), await run('server0')]
+  const [first, last, server] = [await run('first'), await run('last'), await run('server0')]
   for (let at = 1; at < policies / policiesPerPod; at += 1) await run(`server${at}`)
   const idle = async (isolate: string) => {
     await start(isolate)
-    await pause(quick ? 2_000 : 60_000)
-    return idleCost(host, quick ? 1_000 : 60_000)
+    await pause(quick ? 2_000 : 45_000)
+    return idleCost(host, quick ? 1_000 : 30_000)
   }
   const [off, on] = [await idle('off'), await idle('policies')]
   const changes = await measureChanges(api, { host, remote, server }, quick ? 2 : 40)
-  const rates = await measureRates([client, server], bare, quick)
+  const rates = await measureRates(host, { first, last, server }, quick)
   return [
-    figure('megabytes between two Pods', '/s', rates.ours, {
-      against: { what: 'conntrack alone', samples: rates.bare },
-      goal: { ratioMin: 0.95 },
-    }),
+    ...(['first', 'last'] as const).map((which) =>
+      figure(`megabytes, admitted by the ${which} policy`, '/s', rates[which], {
+        against: { what: 'conntrack alone', samples: rates.bare },
+        goal: { ratioMin: 0.95 },
+      }),
+    ),
     figure('changed Pod to first answer', 'ms', changes, { goal: { p99Max: 100 } }),
     figure('idle CPU', '%', [on.percent], {
       against: { what: 'off', samples: [off.percent] },
       goal: { medianMax: 1 },
+    }),
+    figure('more memory in the agent', 'MB', [on.agentMb - off.agentMb], {
+      goal: { medianMax: 60 },
     }),
     figure('more memory, with nft monitor', 'MB', [on.megabytes - off.megabytes], {
       goal: { medianMax: 60 },
@@ -139,6 +147,7 @@ async function idleCost({ agentPid = 0 }: LabHost, forMs: number) {
   await pause(forMs)
   return {
     percent: (100 * (sum(cpuMsExact) - before)) / forMs,
+    agentMb: memoryMb(agentPid).rss,
     megabytes: sum((pid) => memoryMb(pid).rss),
   }
 }
@@ -178,18 +187,28 @@ async function measureChanges(
   return taken
 }
 
-async function measureRates(ours: readonly [Place, Place], host: LabHost, quick: boolean) {
-  await host.ip('link add starling0 up type bridge nf_call_iptables 1')
-  await host.ip('addr add 10.99.0.1/24 dev starling0')
-  const tracking =
-    'table inet t { chain c { type filter hook forward priority 0; ct state new accept; }; }'
-  await runIn(host.namespace, 'nft', tracking)
-  const add = (last: number) => host.addContainer(`10.99.0.${last}/24`, '10.99.0.1')
-  const pairs = { ours, bare: [await add(2), await add(3)] as const }
-  const rates = { ours: [] as number[], bare: [] as number[] }
-  for (let round = 0; round < (quick ? 1 : 31); round += 1) {
-    for (const way of round % 2 ? (['ours', 'bare'] as const) : (['bare', 'ours'] as const))
-      rates[way].push(await throughput(pairs[way][0], pairs[way][1], quick ? 10 : 2_000))
+/** The rules stay without the agent, which would undo their being switched off. */
+async function measureRates(
+  host: LabHost,
+  pods: Record<'first' | 'last' | 'server', Place>,
+  quick: boolean,
+) {
+  await host.stopAgent()
+  const nft = (script: string) => runIn(host.namespace, 'nft', script)
+  await nft(
+    'table inet t { chain c { type filter hook forward priority 0; ct state new accept; }; }',
+  )
+  const rates = { first: [] as number[], last: [] as number[], bare: [] as number[] }
+  const ways = ['first', 'last', 'bare'] as const
+  for (let round = 0; round < (quick ? 1 : 41); round += 1) {
+    for (const way of round % 2 ? ways : ways.toReversed()) {
+      const flags = way === 'bare' ? '{ flags dormant; }' : ''
+      await nft(
+        `add table inet starling-policy ${flags}; add table bridge starling-policy ${flags}`,
+      )
+      const client = way === 'last' ? pods.last : pods.first
+      rates[way].push(await throughput(client, pods.server, quick ? 10 : 800))
+    }
   }
   return rates
 }

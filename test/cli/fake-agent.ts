@@ -59,7 +59,6 @@ export interface FakeAgent {
   stop(): Promise<void>
 }
 
-/** Removes `directory` at the end. */
 const closed = {
   ...{ isolated: true, reason: 'it belongs to the project shop', droppedPackets: 3 },
   allowed: [{ peers: 'ops', ports: '5432/tcp', by: 'its label starling.allow' }],
@@ -73,6 +72,7 @@ const policy: NetworkPolicy = {
   judge: () => ({}),
 }
 
+/** Removes `directory` at the end. */
 export async function startFakeAgent(
   view: AgentView = healthyView(),
   directory: string = mkdtempSync(join(tmpdir(), 'starling-api-')),

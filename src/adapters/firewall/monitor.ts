@@ -9,6 +9,8 @@ const restartMs = 5_000
 const absentMs = 60_000
 /** nft reads the rule set before it listens, and does not say when it is ready. */
 const startMs = 2_000
+/** nft keeps every element that it has seen added, at 400 bytes each. After this many, a new process takes over. */
+const elementsMax = 50_000
 /** How long silence counts as proof that nothing has changed. */
 export const trustMs = 600_000
 
@@ -37,6 +39,7 @@ export function watchNftables({
     current = child
     startedAt = clock.now()
     let rest = ''
+    let elements = 0
     child.stdout.setEncoding('utf8').on('data', (text: string) => {
       const lines = (rest + text).split('\n')
       rest = (lines.pop() ?? '').slice(-lineLengthMax)
@@ -44,12 +47,16 @@ export function watchNftables({
       if (hasLost) startedAt = clock.now()
       // One call for all lines that arrive together.
       if (lines.filter(concerns).length > 0 || hasLost) changed()
+      elements += lines.filter((line) => line.startsWith('add element')).length
+      // Between two transactions, so that no reader is left with half of one.
+      if (elements > elementsMax && lines.at(-1)?.startsWith('# new generation'))
+        child.kill('SIGKILL')
     })
     const ended = (): void => {
       if (isStopped || current !== child) return
       current = undefined
       cancel = clock.schedule(
-        clock.now() + (child.pid === undefined ? absentMs : restartMs),
+        clock.now() + (child.killed ? 0 : child.pid === undefined ? absentMs : restartMs),
         () => {
           start()
           // Changes may have been missed meanwhile.

@@ -43,12 +43,14 @@ export function changesOf(table: string, before: TableObjects, after: TableObjec
     if (!old) declared.push(`add ${kindOf(set)} ${table} ${set.name} { ${set.type}; }`)
     elements.push(...changedElements(`${table} ${set.name}`, old?.elements ?? [], set.elements))
   }
-  const written = after.chains.flatMap(({ name: chain, rules }) => {
+  const written = after.chains.flatMap(({ name: chain, base, rules }) => {
     const old = chainsLeft.get(chain)
     chainsLeft.delete(chain)
     if (old === rules.join()) return []
     return [
-      `${old === undefined ? 'add' : 'flush'} chain ${table} ${chain}`,
+      old === undefined
+        ? `add chain ${table} ${chain}${base ? ` { ${base}; policy accept; }` : ''}`
+        : `flush chain ${table} ${chain}`,
       ...rules.map((rule) => `add rule ${table} ${chain} ${rule}`),
     ]
   })

@@ -121,6 +121,7 @@ class Driver {
       ifname: '',
     }
     const name = textIn(options, option.name)
+    const isRepeated = this.#operator.view().ipam.of(attachment).length > 0
     const lease = await this.#allocate(asked, {
       attachment,
       name,
@@ -129,11 +130,14 @@ class Driver {
       mac,
     })
     // This node may have lost the subnet during the request.
-    const refusal = holds(prefix, lease.address)
+    const isServed = holds(prefix, lease.address)
+    const refusal = isServed
       ? await this.#parts.policy?.refusal([lease])
       : notServed(prefix.text, [lease.subnet])
     if (!refusal) return granted(lease.address, prefix)
-    await this.#operator.command({ type: 'release', attachment, address: lease.address })
+    // Docker repeats the requests of running containers when it starts.
+    if (!isServed || !isRepeated)
+      await this.#operator.command({ type: 'release', attachment, address: lease.address })
     throw new Refused(refusal)
   }
 

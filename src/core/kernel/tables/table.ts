@@ -39,7 +39,7 @@ export interface TableObjects {
 
 export interface TableChain {
   readonly name: string
-  /** Type, hook and priority of a base chain. A table always has the same base chains. */
+  /** Type, hook and priority of a base chain. A chain keeps them for as long as it exists. */
   readonly base?: string
   readonly rules: readonly string[]
 }

@@ -126,20 +126,14 @@ function filter(layout: Layout, direction: DirectionName, served: readonly Famil
     ],
   }
   const rules = [
-    'ct state related accept',
     ...served.map((v) => `${own(v)} vmap @${direction}${v}`),
+    'ct state related accept',
     ...served.map((v) => `${own(v)} @${isolatedSet(direction, v)} drop`),
     `ct state invalid,untracked goto ${untracked.name}`,
   ]
   const base = 'type filter hook forward priority filter'
-  return {
-    sets,
-    chains: [
-      ...ofContainers,
-      untracked,
-      { name: direction, base, rules: isolated.length > 0 ? rules : [] },
-    ],
-  }
+  const chains = [...ofContainers, untracked, { name: direction, base, rules }]
+  return { sets, chains: isolated.length > 0 ? chains : [] }
 }
 
 function matchesOf({ peers, ports }: Rule, direction: DirectionName, v: Family): string[] {
@@ -187,5 +181,5 @@ function sideTranslation({ containers, remote }: Layout): TableObjects {
       (v) => `${ip[v]} daddr @remote${v} snat ${ip[v]} to ${ip[v]} saddr map @sides${v}`,
     ),
   }
-  return { sets: [...sets, ...prefixSets({ remote })], chains: [chain] }
+  return { sets: [...sets, ...prefixSets({ remote })], chains: remote.length > 0 ? [chain] : [] }
 }

@@ -85,6 +85,8 @@ export class Policy implements FeaturePart, PolicyView {
   readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
   #links: Links | undefined
   #readError = ''
+  /** True if the bridge may lack its flags, and nobody has been asked to set them. */
+  #needsFlags = true
   #failure: PolicyView['obstacle']
   /** The revision of the leases that `containers` follows from. Undefined if it is outdated for another reason. */
   #leasesRevision: number | undefined
@@ -97,7 +99,6 @@ export class Policy implements FeaturePart, PolicyView {
     this.#source = source
     this.#timer = context.timer('policy', () => this.#reclassify())
     const resource = tableResource(context, policyTable, () => this.#desired())
-    base.kernel.filterBridge()
     base.kernel.keepTable({
       ...resource,
       spacingMs,
@@ -163,9 +164,7 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   #linksRead(links: Links): void {
-    const { kernel } = this.#base
-    if (links.bridge === 'unfiltered' && links.hasNetfilter && !this.#isPurged)
-      kernel.filterBridge()
+    this.#needsFlags ||= links.bridge === 'unfiltered' && links.hasNetfilter
     if (!isEqual(links, this.#links)) this.#reclassify()
     this.#links = links
     this.#readError = ''
@@ -192,11 +191,13 @@ export class Policy implements FeaturePart, PolicyView {
 
   #desired(): PolicyState | undefined | 'undecided' {
     const [links, source] = [this.#links, this.#source]
-    if (this.#isPurged) return undefined
+    if (!this.#context.isMet('uplink')) return 'undecided'
+    if (this.#isPurged || this.#isLanBridge) return undefined
+    if (this.#needsFlags) this.#base.kernel.filterBridge()
+    this.#needsFlags = false
     // Rules for a bridge that does not filter yet would cut its isolated containers off from one another.
     const isReady = links && (links.bridge !== 'unfiltered' || !links.hasNetfilter)
-    if (!isReady || !source.isKnown || !this.#context.isMet('uplink')) return 'undecided'
-    if (this.#isLanBridge) return undefined
+    if (!isReady || !source.isKnown) return 'undecided'
     source.fill?.()
     const { containers } = this
     const { name: uplink } = this.#base.own.uplink
