@@ -56,7 +56,10 @@ export function changesOf(table: string, before: TableObjects, after: TableObjec
   })
   return [
     ...[...declared, ...written, ...elements],
-    ...chainsLeft.keys().map((chain) => `delete chain ${table} ${chain}`),
+    // One of them may lead to another.
+    ...['flush', 'delete'].flatMap((verb) =>
+      [...chainsLeft.keys()].map((chain) => `${verb} chain ${table} ${chain}`),
+    ),
     ...setsLeft.values().map((set) => `delete ${kindOf(set)} ${table} ${set.name}`),
     '',
   ].join('\n')

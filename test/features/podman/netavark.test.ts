@@ -73,13 +73,19 @@ test('more than 100 ports are refused before anything is done, but can be torn d
   assert.equal(JSON.parse(read('portmap.json')).runtimeConfig.portMappings.length, 4_000)
 })
 
-test('the agent gets the names of the container, and podman the resolver if there is one', () => {
+test('the agent gets the names and labels of the container, and podman the resolver if there is one', () => {
   assert.deepEqual(Object.keys(call('setup', container)), ['interfaces'])
   fake('ipam', { dns: { nameservers: ['10.0.0.1'], search: ['a.test'] } })
-  const wishes = { ...container.network_options, aliases: ['sql'] }
+  const options = { 'starling.allow': 'ops' }
+  const wishes = { ...container.network_options, aliases: ['sql'], options }
   const status = call('setup', { ...container, container_name: 'db', network_options: wishes })
   assert.deepEqual([status.dns_server_ips, status.dns_search_domains], [['10.0.0.1'], ['a.test']])
-  assert.deepEqual(JSON.parse(read('bridge.json')).args.starling, { name: 'db', aliases: ['sql'] })
+  assert.deepEqual(JSON.parse(read('bridge.json')).args.starling, {
+    name: 'db',
+    aliases: ['sql'],
+    labels: network.labels,
+    options,
+  })
 })
 
 test('a setup whose ports fail gives the address back', () => {
