@@ -57,6 +57,8 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
 /** These start first, in this order, so that no tier ends with one long file beside an idle core. */
 export const longTests: readonly string[] = [
   'test/**/underlays.test.ts',
+  // Early, because the other test of Nomad must wait for its end.
+  'test/**/runtimes/projects.test.ts',
   'test/**/kubernetes-*.test.ts',
   'test/**/runtimes/{kubernetes,bystanders}.test.ts',
   'test/**/{hostile-words,failures,tunnel,nomad}.test.ts',

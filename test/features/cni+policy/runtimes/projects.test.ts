@@ -9,7 +9,7 @@ import { webImage } from '../../../runtimes/images.ts'
 import { eventually, type Machine } from '../../../runtimes/machine.ts'
 import { onBoth, sourceSeen, startPrinted, withPair } from '../../../runtimes/pair.ts'
 import { configurePodman } from '../../../runtimes/podman.ts'
-import { configureNomad, removeNomadGroups, startNomad } from '../../cni/runtimes/nomad.ts'
+import { configureNomad, startNomad, takeTurnWithNomad } from '../../cni/runtimes/nomad.ts'
 
 const guide = blockOf.bind(null, 'docs/policy.md')
 const serving =
@@ -27,7 +27,7 @@ async function assertDropped(machine: Machine, exec: string, target: string): Pr
   assert.equal(await machine.sh(script), 'status 143')
 }
 
-removeNomadGroups()
+await takeTurnWithNomad()
 
 test('projects', (t) =>
   withPair('projects', {}, async (pair, images) => {

@@ -16,7 +16,7 @@ import {
   withPair,
 } from '../../../runtimes/pair.ts'
 import { project } from '../../../tiers.ts'
-import { configureNomad, removeNomadGroups, startNomad } from './nomad.ts'
+import { configureNomad, startNomad, takeTurnWithNomad } from './nomad.ts'
 
 const page = 'docs/nomad.md'
 const inWeb = 'docker exec $(docker ps -q --filter name=^web-)'
@@ -38,7 +38,7 @@ const jobOf = (name: string, placement: string): string => `job "${name}" {
   }
 }`
 
-removeNomadGroups()
+await takeTurnWithNomad()
 
 test('Nomad', (t) =>
   withPair('nomad', { [starlingImage]: project }, async (pair, images) => {

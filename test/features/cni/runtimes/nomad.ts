@@ -1,7 +1,10 @@
 /** Runs Nomad on a machine, without anything that would look for a cloud or the internet. */
 
+import { once } from 'node:events'
 import { globSync } from 'node:fs'
+import { createServer } from 'node:net'
 import { after } from 'node:test'
+import { until } from '../../../../simulations/lab/poll.ts'
 import { removeControlGroups } from '../../../../simulations/lab/remains.ts'
 import { blockOf } from '../../../runtimes/guide.ts'
 import { pauseImage } from '../../../runtimes/images.ts'
@@ -51,8 +54,15 @@ client {
 export const startNomad = (machine: Machine): Promise<void> =>
   machine.start('nomad', 'nomad agent -config /etc/nomad.d')
 
-/** Nomad creates control groups outside the machine's. Those that are there already belong to another Nomad. */
-export function removeNomadGroups(): void {
+/**
+ * Nomad creates control groups outside the machine's, so test files take turns with it and then remove them. Those that
+ * are there already belong to a real Nomad.
+ */
+export async function takeTurnWithNomad(): Promise<void> {
+  // The kernel frees the name when this process ends.
+  const lock = createServer().unref()
+  const isTaken = () => once(lock.listen('\0starling-nomad'), 'listening').catch(() => undefined)
+  await until('no other test runs Nomad', isTaken, 600_000)
   for (const name of ['nomad', 'nomad.slice'])
     if (globSync(`/sys/fs/cgroup/{,*/}${name}`).length === 0) after(() => removeControlGroups(name))
 }
