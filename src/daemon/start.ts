@@ -26,7 +26,7 @@ async function agent(args: readonly string[]): Promise<number> {
   // Everything is closed and stored by now. Open handles of libraries must not keep the process alive.
   const outcome = await agentCommand(args, stop)
   // A caller inside the container must still get its answer.
-  if (outcome === 0 && process.pid === 1) {
+  if (outcome === 0) {
     const { callersEnded } = await import('../adapters/host/callers.ts')
     await callersEnded()
   }

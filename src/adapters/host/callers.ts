@@ -1,9 +1,9 @@
 /**
- * Waits for commands that were started in this container from outside, as by `docker exec`. The kernel kills them when
- * PID 1 ends.
+ * Waits for commands that were started in this container from outside, as by `docker exec`. They are killed when the
+ * container's main process ends, and Docker's client may then wait for ever.
  */
 
-import { readdir, readFile } from 'node:fs/promises'
+import { readdir, readFile, readlink } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 /** Limits the wait, for example if a shell is open. */
@@ -12,24 +12,21 @@ const pollMs = 20
 
 export async function callersEnded(): Promise<void> {
   const until = performance.now() + waitMsMax
-  while (performance.now() < until && (await anyCaller())) await sleep(pollMs)
+  // A container may share the host's processes, but never its mounts.
+  const inside = await mountsOf(`${process.pid}`)
+  if (inside === undefined || !(await cameFromOutside(`${process.pid}`, inside))) return
+  const pids = (await readdir('/proc')).filter((name) => /^[0-9]+$/.test(name))
+  for (const pid of pids.filter((each) => each !== `${process.pid}`))
+    while (performance.now() < until && (await cameFromOutside(pid, inside))) await sleep(pollMs)
 }
 
-async function anyCaller(): Promise<boolean> {
-  const pids = (await readdir('/proc')).filter((name) => /^[0-9]+$/.test(name) && name !== '1')
-  const fromOutside = await Promise.all(pids.map(hasForeignParent))
-  return fromOutside.includes(true)
+async function cameFromOutside(pid: string, inside: string): Promise<boolean> {
+  if ((await mountsOf(pid)) !== inside) return false
+  const status = await readFile(`/proc/${pid}/status`, 'latin1').catch(() => '')
+  const parent = /^PPid:\s*(\d+)$/m.exec(status)?.[1]
+  return parent !== undefined && (await mountsOf(parent)) !== inside
 }
 
-/** A parent outside the container has the number 0. */
-async function hasForeignParent(pid: string): Promise<boolean> {
-  try {
-    const stat = await readFile(`/proc/${pid}/stat`, 'latin1')
-    // The format is `pid (name) state parent`, and the name may contain spaces and brackets.
-    const [state, parent] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return state !== 'Z' && parent === '0'
-  } catch {
-    // The process has ended.
-    return false
-  }
-}
+/** Returns the mount namespace. Undefined for a process that has ended, or that this one may not see. */
+const mountsOf = (pid: string): Promise<string | undefined> =>
+  readlink(`/proc/${pid}/ns/mnt`).catch(() => undefined)
