@@ -1,9 +1,10 @@
 /** Derives from all records who holds, announces and keeps each prefix. */
 
 import type { Trust } from '../admission/trust.ts'
+import type { Address } from '../ip/address.ts'
 import { addressesIn } from '../ip/address-list.ts'
 import { isSubnet } from '../ip/pool.ts'
-import { hostPrefix, type Prefix } from '../ip/prefix.ts'
+import { holds, hostPrefix, type Prefix, prefix as prefixOf } from '../ip/prefix.ts'
 import type { Peers } from '../records/peers.ts'
 import {
   type Claim,
@@ -138,6 +139,26 @@ export class Cluster implements ExtraWorld {
 
   holder(prefix: Prefix): Standing | undefined {
     return this.ownership.holder(prefix)
+  }
+
+  /** Returns undefined for an address outside the pools. */
+  subnetOf(address: Address): Prefix | undefined {
+    const pool = this.#context.config.pools.find((each) => holds(each.prefix, address))
+    return pool && prefixOf(address.family, address.value, pool.subnetLength)
+  }
+
+  /** Returns the node to which packets for the address go. `holder`: that of its subnet. */
+  ownerOf(
+    address: Address,
+    holder: NodeId | undefined,
+    isGone: (node: NodeId) => boolean,
+  ): NodeId | undefined {
+    if (this.keepers.isEmpty) return holder
+    const isHolderGone = holder !== undefined && isGone(holder)
+    return (
+      this.keepers.keeper(hostPrefix(address), holder, this.#context.config.self, isHolderGone) ??
+      holder
+    )
   }
 
   /** Returns announced prefixes that contain this one, without itself, and who announces them. */

@@ -24,15 +24,6 @@ export function linesOf(leases: readonly Lease[]): string[] {
   )
 }
 
-/** Returns the first lines whose list has at most this many bytes. */
-export function within(lines: readonly string[], bytesMax: number): readonly string[] {
-  let bytes = -1
-  return lines.filter((line) => {
-    bytes += line.length + 1
-    return bytes <= bytesMax
-  })
-}
-
 /** Returns the names and their parents, such as `shop` for `db.shop`. May include words that are no names. */
 export const wordsIn = (list: string): string[] =>
   (list.match(/(?<= )\S+/g) ?? []).flatMap((name) => [name, ...parentsOf(name)])

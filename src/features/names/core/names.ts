@@ -3,23 +3,18 @@
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import type { Pool } from '../../../core/ip/pool.ts'
-import { holds, hostPrefix, prefix } from '../../../core/ip/prefix.ts'
+import type { Prefix } from '../../../core/ip/prefix.ts'
 import { isGone } from '../../../core/liveness/observations.ts'
-import { type NodeId, recordIn, recordLimits } from '../../../core/records/record.ts'
+import { PacedField } from '../../../core/records/paced-field.ts'
+import { type NodeId, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import type { Timer } from '../../../core/step/timer.ts'
 import type { AskedName, NamesView, NameView } from '../../../core/view.ts'
 import { Directory } from './directory.ts'
-import { containersIn, containersWith, linesOf, within } from './name-list.ts'
+import { containersIn, containersWith, linesOf } from './name-list.ts'
 import { Redirect } from './redirect.ts'
 
-/** A container's changes often come in several steps. */
-const gatherMs = 10
-/** This many changes are published at once. Later ones are spaced. */
-const burst = 5
 const spacingMsMin = 1_000
 /** Limits on what the cluster sends per second if every host changes names all the time. */
 const perSecond = { records: 50, bytes: 200_000 }
@@ -33,24 +28,24 @@ class Names implements FeaturePart, NamesView {
   readonly #context: Context
   readonly #world: Base
   readonly #redirect: Redirect
-  readonly #timer: Timer
+  readonly #list: PacedField
   readonly #directory = new Directory()
   /** Caches the holders of subnets until the next revision. */
   readonly #holders = new Map<string, NodeId>()
   #revision = 0
   #leasesRevision = -1
-  #list = ''
-  #containers = { named: 0, listed: 0 }
+  #containers = { named: 0, leftOut: 0 }
   /** The rest of the last record left no room for its names. */
   #isCrowdedOut = false
-  /** When the whole burst is available again. */
-  #restedAt: Millis = Number.NEGATIVE_INFINITY
 
   constructor(context: Context, world: Base) {
     this.#context = context
     this.#world = world
     this.#redirect = new Redirect(context, world.kernel)
-    this.#timer = context.timer('names', () => this.#publish())
+    this.#list = new PacedField(context, world.cluster.records, {
+      field: 'names',
+      spacingMs: () => this.#spacingMs,
+    })
   }
 
   get revision(): number {
@@ -62,7 +57,7 @@ class Names implements FeaturePart, NamesView {
   }
 
   record(): { names?: string } {
-    return this.#list === '' ? {} : { names: this.#list }
+    return this.#list.text === '' ? {} : { names: this.#list.text }
   }
 
   heard(event: FeatureEvent): void {
@@ -74,7 +69,7 @@ class Names implements FeaturePart, NamesView {
     this.touched()
     // This host answers from its leases, which may be newer and more.
     if (node !== this.#context.config.self) return this.#directory.update(node, list)
-    this.#isCrowdedOut = list === '' && this.#list !== '' && recordIn(after) !== undefined
+    this.#isCrowdedOut = list === '' && this.#list.text !== '' && recordIn(after) !== undefined
     this.#report()
   }
 
@@ -85,28 +80,13 @@ class Names implements FeaturePart, NamesView {
 
   flush(): void {
     const { ipam } = this.#world
-    const { config, now, isReady } = this.#context
     if (ipam.revision === this.#leasesRevision) return
     this.#leasesRevision = ipam.revision
     this.touched()
     const lines = linesOf(ipam.view().leases())
-    const listed = within(lines, recordLimits.namesBytes)
-    this.#directory.update(config.self, lines.join('\n'))
-    this.#containers = { named: lines.length, listed: listed.length }
+    this.#directory.update(this.#context.config.self, lines.join('\n'))
+    this.#containers = { named: lines.length, leftOut: this.#list.set(lines) }
     this.#report()
-    const before = this.#list
-    this.#list = listed.join('\n')
-    if (this.#list === before || !isReady) return
-    const allowedAt = this.#restedAt - (burst - 1) * this.#spacingMs
-    this.#timer.dueBy(Math.max(now + gatherMs, allowedAt))
-  }
-
-  /** Asks for a new record, unless another change has taken the names along. */
-  #publish(): void {
-    const { config, now } = this.#context
-    if ((this.#world.cluster.records.record(config.self)?.names ?? '') === this.#list) return
-    this.#restedAt = Math.max(now, this.#restedAt) + this.#spacingMs
-    this.#context.wake('record')
   }
 
   resolve(asked: AskedName, turn: number): Address[] {
@@ -139,13 +119,8 @@ class Names implements FeaturePart, NamesView {
 
   ownerOf(address: Address): NodeId | undefined {
     const { cluster } = this.#world
-    const { self, pools } = this.#context.config
-    const pool = pools.find((each) => holds(each.prefix, address))
-    if (!pool) return undefined
-    const holder = this.#holderOf(pool, address)
-    if (cluster.keepers.isEmpty) return holder
-    const isHolderGone = holder !== undefined && this.#isGone(holder)
-    return cluster.keepers.keeper(hostPrefix(address), holder, self, isHolderGone) ?? holder
+    const subnet = cluster.subnetOf(address)
+    return subnet && cluster.ownerOf(address, this.#holderOf(subnet), (node) => this.#isGone(node))
   }
 
   *all(): Generator<NameView> {
@@ -181,8 +156,7 @@ class Names implements FeaturePart, NamesView {
     return isKnown ? found : undefined
   }
 
-  #holderOf(pool: Pool, { family, value }: Address): NodeId | undefined {
-    const subnet = prefix(family, value, pool.subnetLength)
+  #holderOf(subnet: Prefix): NodeId | undefined {
     const known = this.#holders.get(subnet.text)
     if (known) return known
     const holder = this.#world.cluster.holder(subnet)?.origin
@@ -205,13 +179,13 @@ class Names implements FeaturePart, NamesView {
   }
 
   get #spacingMs(): Millis {
-    const seconds = Math.max(1 / perSecond.records, this.#list.length / perSecond.bytes)
+    const seconds = Math.max(1 / perSecond.records, this.#list.text.length / perSecond.bytes)
     return Math.max(spacingMsMin, 1_000 * seconds * this.#world.cluster.records.size)
   }
 
   #report(): void {
-    const { named, listed } = this.#containers
-    const containers = this.#isCrowdedOut ? named : named - listed
+    const { named, leftOut } = this.#containers
+    const containers = this.#isCrowdedOut ? named : leftOut
     this.#context.report('names', containers > 0 && { code: 'names-left-out', containers })
   }
 }

@@ -2,10 +2,9 @@
 
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { holds, hostPrefix, type Prefix, prefix } from '../../../core/ip/prefix.ts'
+import { holds, type Prefix } from '../../../core/ip/prefix.ts'
 import { isGone } from '../../../core/liveness/observations.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import type { Context } from '../../../core/step/context.ts'
 import { type Group, Groups } from './groups.ts'
 import { basesOf, membersIn } from './member-list.ts'
 
@@ -13,21 +12,19 @@ interface Listed {
   readonly list: string
   /** The subnets of the list that its node held when it was read. */
   held: readonly Prefix[]
-  /** What the list has put into each group. */
+  /** The addresses that the list has put into each group. */
   added: ReadonlyMap<Group, ReadonlySet<string>>
 }
 
 export class Members {
   readonly groups = new Groups()
-  readonly #context: Context
   readonly #base: Base
   readonly #byNode = new Map<NodeId, Listed>()
   readonly #stale = new Set<NodeId>()
   #isTouched = false
   #hadKeepers = false
 
-  constructor(context: Context, base: Base) {
-    this.#context = context
+  constructor(base: Base) {
     this.#base = base
   }
 
@@ -122,29 +119,23 @@ export class Members {
   /** A node can list only addresses whose packets go to it. */
   #routedTo(node: NodeId, { held }: Listed, addresses: readonly Address[]): string[] {
     const { cluster, liveness } = this.#base
-    const keeperOf = (address: Address): NodeId | undefined => {
-      const subnet = this.#subnetOf(address)
+    const ownerOf = (address: Address): NodeId | undefined => {
+      const subnet = cluster.subnetOf(address)
       const holder = subnet && cluster.holder(subnet)?.origin
-      const isHolderGone = holder !== undefined && isGone(liveness.of(holder))
-      const { self } = this.#context.config
-      return cluster.keepers.keeper(hostPrefix(address), holder, self, isHolderGone) ?? holder
+      return cluster.ownerOf(address, holder, (each) => isGone(liveness.of(each)))
     }
     const isOwn = (address: Address): boolean =>
       cluster.keepers.isEmpty
         ? held.some((subnet) => holds(subnet, address))
-        : keeperOf(address) === node
+        : ownerOf(address) === node
     return addresses.filter(isOwn).map(({ text }) => text)
   }
 
   #heldBy(node: NodeId, list: string): Prefix[] {
+    const { cluster } = this.#base
     return basesOf(list)
-      .flatMap((base) => (base && this.#subnetOf(base)) ?? [])
-      .filter((subnet) => this.#base.cluster.holder(subnet)?.origin === node)
-  }
-
-  #subnetOf(address: Address): Prefix | undefined {
-    const pool = this.#context.config.pools.find((each) => holds(each.prefix, address))
-    return pool && prefix(address.family, address.value, pool.subnetLength)
+      .flatMap((base) => (base && cluster.subnetOf(base)) ?? [])
+      .filter((subnet) => cluster.holder(subnet)?.origin === node)
   }
 }
 

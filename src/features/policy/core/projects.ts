@@ -3,11 +3,10 @@
 import { isFound } from '../../../core/addresses/lease.ts'
 import { domain } from '../../../core/addresses/naming.ts'
 import type { Base, CreatePart } from '../../../core/feature-part.ts'
-import { type NodeId, recordIn, recordLimits } from '../../../core/records/record.ts'
+import { PacedField } from '../../../core/records/paced-field.ts'
+import { type NodeId, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
-import type { Millis } from '../../../core/step/rng.ts'
-import type { Timer } from '../../../core/step/timer.ts'
 import type { Groups } from './groups.ts'
 import { type Attached, type Isolation, open, type Peer, type Rule } from './isolation.ts'
 import { type Allowed, parseLabels } from './labels.ts'
@@ -15,10 +14,6 @@ import { memberLines } from './member-list.ts'
 import { Members } from './members.ts'
 import { Policy, type Source } from './policy.ts'
 
-/** A container's changes often come in several steps. */
-const gatherMs = 10
-/** This many changes are published at once. Later ones are spaced. */
-const burst = 5
 const spacingMsMin = 200
 /** Keeps the cluster at 200 records a second if all hosts start containers without a pause. */
 const spacingMsPerNode = 5
@@ -31,19 +26,18 @@ class Projects implements Source {
   readonly #context: Context
   readonly #base: Base
   readonly #members: Members
-  readonly #timer: Timer
+  readonly #list: PacedField
   /** The names of the nodes that do not isolate projects. */
   readonly #differing = new Map<NodeId, string>()
   readonly #firstRevision: number
-  #list = ''
-  /** When the whole burst is available again. */
-  #restedAt: Millis = Number.NEGATIVE_INFINITY
 
   constructor(context: Context, base: Base) {
     this.#context = context
     this.#base = base
-    this.#members = new Members(context, base)
-    this.#timer = context.timer('members', () => this.#publish())
+    this.#members = new Members(base)
+    const { records } = base.cluster
+    const spacingMs = () => Math.max(spacingMsMin, spacingMsPerNode * records.size)
+    this.#list = new PacedField(context, records, { field: 'members', spacingMs })
     this.#firstRevision = base.ipam.revision
   }
 
@@ -58,7 +52,7 @@ class Projects implements Source {
   }
 
   record(): { members: string } {
-    return { members: this.#list }
+    return { members: this.#list.text }
   }
 
   changed({ node, after }: RecordChange): void {
@@ -97,32 +91,10 @@ class Projects implements Source {
   }
 
   #listMembers(): void {
-    const { config, now } = this.#context
     const lines = memberLines(this.#base.ipam.view().leases())
-    this.#members.update(config.self, lines.join('\n'))
-    let bytes = -1
-    const listed = lines.filter((line) => {
-      bytes += line.length + 1
-      return bytes <= recordLimits.membersBytes
-    })
-    const names = lines.length - listed.length
+    this.#members.update(this.#context.config.self, lines.join('\n'))
+    const names = this.#list.set(lines)
     this.#context.report('policy/members', names > 0 && { code: 'members-left-out', names })
-    const before = this.#list
-    this.#list = listed.join('\n')
-    if (this.#list === before || !this.#context.isReady) return
-    this.#timer.dueBy(Math.max(now + gatherMs, this.#restedAt - (burst - 1) * this.#spacingMs))
-  }
-
-  /** Asks for a new record, unless another change has taken the list along. */
-  #publish(): void {
-    const { config, now } = this.#context
-    if (this.#base.cluster.records.record(config.self)?.members === this.#list) return
-    this.#restedAt = Math.max(now, this.#restedAt) + this.#spacingMs
-    this.#context.wake('record')
-  }
-
-  get #spacingMs(): Millis {
-    return Math.max(spacingMsMin, spacingMsPerNode * this.#base.cluster.records.size)
   }
 }
 

@@ -1,0 +1,59 @@
+/** Publishes a list that follows this host's containers, no faster than the cluster can take it. */
+
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
+import { recordLimits } from './record.ts'
+import type { RecordMap } from './record-map.ts'
+
+/** A container's changes often come in several steps. */
+const gatherMs = 10
+/** This many changes are published at once. Later ones are spaced. */
+const burst = 5
+
+export class PacedField {
+  /** The value for this node's next record. */
+  text = ''
+  readonly #context: Context
+  readonly #records: RecordMap
+  readonly #field: 'names' | 'members'
+  readonly #spacingMs: () => Millis
+  readonly #timer: Timer
+  /** When the whole burst is available again. */
+  #restedAt: Millis = Number.NEGATIVE_INFINITY
+
+  constructor(
+    context: Context,
+    records: RecordMap,
+    { field, spacingMs }: { readonly field: 'names' | 'members'; readonly spacingMs: () => Millis },
+  ) {
+    this.#context = context
+    this.#records = records
+    this.#field = field
+    this.#spacingMs = spacingMs
+    this.#timer = context.timer(field, () => this.#publish())
+  }
+
+  /** Takes the first lines that fit into a record, and returns how many are left out. */
+  set(lines: readonly string[]): number {
+    const { now, isReady } = this.#context
+    let bytes = -1
+    const fitting = lines.filter((line) => {
+      bytes += line.length + 1
+      return bytes <= recordLimits[`${this.#field}Bytes`]
+    })
+    const before = this.text
+    this.text = fitting.join('\n')
+    if (this.text !== before && isReady)
+      this.#timer.dueBy(Math.max(now + gatherMs, this.#restedAt - (burst - 1) * this.#spacingMs()))
+    return lines.length - fitting.length
+  }
+
+  /** Asks for a new record, unless another change has taken the list along. */
+  #publish(): void {
+    const { config, now } = this.#context
+    if ((this.#records.record(config.self)?.[this.#field] ?? '') === this.text) return
+    this.#restedAt = Math.max(now, this.#restedAt) + this.#spacingMs()
+    this.#context.wake('record')
+  }
+}
