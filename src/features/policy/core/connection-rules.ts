@@ -14,7 +14,7 @@ import {
   type TableContents,
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
-import { framesOf } from './frame-rules.ts'
+import { framesOf, leasedSets } from './frame-rules.ts'
 import { type Peer, type Port, type Rule, rangeText } from './isolation.ts'
 import { type Container, checked, type Layout, linkControl, neighbourDiscovery } from './layout.ts'
 
@@ -49,7 +49,7 @@ export function contentsOf(layout: Layout): TableContents {
     })),
   )
   return {
-    sets: [...groupSets, ...parts.flatMap(({ sets }) => sets)],
+    sets: [...groupSets, ...leasedSets(layout), ...parts.flatMap(({ sets }) => sets)],
     chains: parts.flatMap(({ chains }) => chains),
     frames: framesOf(layout),
     sign: /goto from_bridge$/m,
@@ -127,14 +127,22 @@ function filter(layout: Layout, direction: DirectionName, served: readonly Famil
   }
   const rules = [
     ...served.map((v) => `${own(v)} vmap @${direction}${v}`),
+    ...(direction === 'ingress' ? unleasedDrops(layout) : []),
     'ct state related accept',
     ...served.map((v) => `${own(v)} @${isolatedSet(direction, v)} drop`),
     `ct state invalid,untracked goto ${untracked.name}`,
   ]
   const base = 'type filter hook forward priority filter'
   const chains = [...ofContainers, untracked, { name: direction, base, rules }]
-  return { sets, chains: isolated.length > 0 ? chains : [] }
+  return { sets, chains: direction === 'ingress' || isolated.length > 0 ? chains : [] }
 }
+
+/** Such a packet would wait for ARP, and reach whichever container gets the address meanwhile. */
+const unleasedDrops = ({ bridge, pools }: Layout): string[] =>
+  pools.map(
+    ({ family: v, text }) =>
+      `oifname "${bridge}" meta pkttype host ${ip[v]} daddr ${text} ${ip[v]} daddr != @leased${v} drop`,
+  )
 
 function matchesOf({ peers, ports }: Rule, direction: DirectionName, v: Family): string[] {
   const portMatches = ports === 'all' ? [''] : ports.map((port) => portMatch(port, v))

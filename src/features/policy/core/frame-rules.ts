@@ -17,8 +17,20 @@ import { checked, type Layout, linkControl } from './layout.ts'
 const pass = `meta mark set meta mark | ${checked} accept`
 
 export function framesOf(layout: Layout): TableObjects {
-  return { sets: setsOf(layout), chains: [...sending(layout), ...delivering(layout)] }
+  return {
+    sets: [...setsOf(layout), ...leasedSets(layout)],
+    chains: [...sending(layout), ...delivering(layout)],
+  }
 }
+
+export const leasedSets = ({ containers }: Layout): TableObjects['sets'] =>
+  families.map((v) => ({
+    name: `leased${v}`,
+    type: `type ipv${v}_addr`,
+    elements: containers.flatMap(({ addresses }) =>
+      addresses.flatMap(({ family, text }) => (family === v ? text : [])),
+    ),
+  }))
 
 function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
   const pinned = containers.flatMap(({ port, ...rest }) =>
@@ -54,7 +66,6 @@ function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
         `ifname . ${type}`,
         own.map(({ port, address }) => `${port} . ${address}`),
       ),
-      set(`leased${v}`, type, texts(containers.flatMap(({ addresses }) => addresses))),
       set(`sides${v}`, type, texts(pinned.flatMap(({ side }) => side.addresses))),
       set(`side_sources${v}`, `ifname . ${type}`, sides),
     ]
@@ -182,7 +193,7 @@ function delivering(layout: Layout): TableChain[] {
 interface Route {
   readonly port: string
   readonly prefix: Prefix
-  /** Those inside the prefix, which stay protected. */
+  /** The pools inside the prefix, which stay protected. */
   readonly pools: readonly Prefix[]
 }
 

@@ -201,6 +201,18 @@ test('projects', (t) =>
       await assertPasses(manual, target, 'all')
     })
 
+    await t.test('keep no packet waiting for an address that has no container yet', async () => {
+      const unused = [four.replace(/\d+$/, '201'), six.replace(/[^:]+$/, 'beef')]
+      await Promise.all(
+        [backup, free].map((from) => assertPasses(from, { addresses: unused }, 'none')),
+      )
+      const neighbours = (await h1.ip('neigh show dev starling0')).split(/\s/)
+      assert.deepEqual(
+        unused.filter((each) => neighbours.includes(each)),
+        [],
+      )
+    })
+
     await t.test('let a container route the prefixes of its label, and no others', async () => {
       const router = await near.run('router', 'starling.routes=10.8.0.0/24')
       await shell(router, 'ip addr add 10.8.0.1/32 dev lo; ip addr add 10.9.0.1/32 dev lo')
