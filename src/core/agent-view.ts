@@ -141,11 +141,11 @@ function refusedAnnouncements({ config }: Context, { cluster, publisher }: Parts
 
 function convergence(
   { isReady }: Context,
-  { peers, comparison, claimant, kernel, finder }: Parts,
+  { peers, comparison, claimant, kernel, finder, features }: Parts,
 ): Convergence {
   const claimed = isReady && claimant.complete
   const digestsEqual = isReady && peers.ids().every((peer) => comparison.agrees(peer))
-  const kernelEqual = isReady && kernel.isEqual
+  const kernelEqual = isReady && kernel.isEqual && !features.some(({ isPending }) => isPending)
   const pathsTested = finder.isSettled
   const converged = claimed && digestsEqual && kernelEqual && pathsTested
   return { claimed, digestsEqual, kernelEqual, pathsTested, converged }

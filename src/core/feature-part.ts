@@ -28,6 +28,8 @@ export interface Base {
 
 export interface FeaturePart {
   readonly view: Partial<AgentView>
+  /** True while the agent has not converged, because the kernel still lacks something of the feature. */
+  readonly isPending?: boolean
   /** Its fields in this node's record. */
   record(): Partial<NodeRecord>
   /** Called with the events of all features. */

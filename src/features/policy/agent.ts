@@ -8,7 +8,6 @@ import { firewallName } from '../../core/text/device-names.ts'
 import type { DaemonContext, Running } from '../../daemon/hooks.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NetworkPolicy } from '../../ports/policy.ts'
-import { reasonOf } from '../../ports/thrown.ts'
 import { Conntrack } from './conntrack.ts'
 import { explainPolicy } from './core/explain.ts'
 import type { PolicyView } from './core/policy.ts'
@@ -23,14 +22,12 @@ const startMsMax = 1_500
 const pollMs = 4
 
 export async function start(context: DaemonContext<Own>): Promise<Running> {
-  const { config, operator, clock, log, offers } = context
+  const { config, operator, clock, offers } = context
   const view = operator.view()
   const { policy } = view
   invariant(policy !== undefined, 'the part of a feature runs with its agent')
   const links = followLinks(context)
-  const conntrack = new Conntrack(config.pools, (thrown) =>
-    log.warn(`cannot remove old connections from conntrack: ${reasonOf(thrown)}`),
-  )
+  const conntrack = new Conntrack(config.pools)
   const kubernetes =
     config.isolate === 'policies'
       ? (await import('./kubernetes.ts')).followKubernetes(context)
@@ -84,8 +81,13 @@ async function refusalOf(
   const until = clock.now() + startMsMax
   while (lease) {
     const { isFinal, refusal } = judgeStart(policy, lease)
-    if ((isFinal && !conntrack.isBusy) || clock.now() >= until) return refusal
+    if ((isFinal && !conntrack.isBusy) || clock.now() >= until)
+      return refusal || conntrackRefusal(conntrack)
     await new Promise<void>((resolve) => clock.schedule(clock.now() + pollMs, resolve))
   }
   return ''
 }
+
+const conntrackRefusal = ({ error }: Conntrack): string =>
+  error &&
+  `network policy cannot end the old connections of this address (${error}): run modprobe nf_conntrack_netlink`

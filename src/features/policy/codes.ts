@@ -81,6 +81,26 @@ export const codes = {
     check: '`starling policy`',
     fix: 'This also happens to containers of CNI and podman after the agent has lost its state.',
   }),
+  'container-cut-off': problem<{ why: 'no-lease' | 'other-mac'; names: readonly string[] }>({
+    meaning:
+      'Network policy ties each port of the bridge to the addresses of one lease and to its first hardware address. This container does not fit, so all its packets are dropped.',
+    examples: [
+      { why: 'no-lease', names: ['veth1a2b3c'] },
+      { why: 'other-mac', names: ['shop-db-1'] },
+    ],
+    describe: ({ why, names }) =>
+      why === 'no-lease'
+        ? warn(
+            `network policy cuts off ${listed(names)} on the bridge, because no lease belongs to it`,
+            'restart its container, or lease its address with starling ip allocate NAME --address ADDRESS',
+          )
+        : warn(
+            `network policy cuts off ${listed(names)}, because its hardware address has changed`,
+            'restart the container, and let its runtime set the hardware address',
+          ),
+    check: '`starling policy`; `bridge link`',
+    fix: 'Restart the container. An interface that you attached by hand needs `starling ip allocate`.',
+  }),
   'members-left-out': problem<{ names: number }>({
     meaning:
       "This host's projects and names do not fit into its record. Names of single containers are left out first, and projects last.",

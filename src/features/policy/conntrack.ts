@@ -7,6 +7,7 @@ import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { holds } from '../../core/ip/prefix.ts'
+import { reasonOf } from '../../ports/thrown.ts'
 
 // From linux/netfilter/nfnetlink_conntrack.h.
 const protocolNetfilter = 12
@@ -31,14 +32,14 @@ interface Entry {
 }
 
 export class Conntrack {
+  /** Why the last removal failed. Empty if it did not. */
+  error = ''
   readonly #socket = new RequestSocket(65_536, { protocol: protocolNetfilter })
   readonly #pools: readonly Pool[]
-  readonly #failed: (thrown: unknown) => void
   #pending = 0
 
-  constructor(pools: readonly Pool[], failed: (thrown: unknown) => void) {
+  constructor(pools: readonly Pool[]) {
     this.#pools = pools
-    this.#failed = failed
   }
 
   get isBusy(): boolean {
@@ -54,9 +55,10 @@ export class Conntrack {
       which === 'all' ||
       (!isAnswered && this.#pools.some(({ prefix }) => holds(prefix, address(from.family, to))))
     this.#pending += 1
-    this.#remove(from, isMeant)
-      .catch(this.#failed)
-      .finally(() => {
+    void this.#remove(from, isMeant)
+      .then(() => '', reasonOf)
+      .then((error) => {
+        this.error = error
         this.#pending -= 1
       })
   }

@@ -20,6 +20,8 @@ const pauseMs = { min: 10, max: 10_000 }
 /** A container's kernel answers at once. */
 const answerMs = 20
 const discardPort = 9
+/** The answers must fit into the smallest receive buffer. */
+const linksPerExchange = 16
 
 export function followLinks(context: DaemonContext): { read(): void; close(): Promise<void> } {
   const { config, operator, clock, deliver, wallMs } = context
@@ -27,13 +29,15 @@ export function followLinks(context: DaemonContext): { read(): void; close(): Pr
   let cancel = (): void => {}
   let isClosed = false
   let askedAt = clock.now()
+  let macs = { byPort: new Map<number, string>(), readAt: askedAt }
   const read = sharedRun(async () => {
     if (isClosed) return
     const from = clock.now()
     const leases = operator.view().ipam.leases()
     let ageMs = from - askedAt
+    if (from >= macs.readAt + pauseMs.max) macs = { byPort: new Map(), readAt: from }
     try {
-      const { links, unbound } = await readLinks(socket, config.bridge, leases)
+      const { links, unbound } = await readLinks(socket, config.bridge, leases, macs.byPort)
       deliver({ type: 'links-read', links })
       if (links.bridge !== 'unfiltered') ageMs = Number.POSITIVE_INFINITY
       for (const { sinceMs } of unbound) ageMs = Math.min(ageMs, wallMs() - sinceMs, from - askedAt)
@@ -59,10 +63,12 @@ export function followLinks(context: DaemonContext): { read(): void; close(): Pr
   }
 }
 
+/** `macs`: the hardware addresses behind ports, by interface index. Gets those that it lacks. */
 async function readLinks(
   socket: RequestSocket,
   name: string,
   leases: readonly Lease[],
+  macs: Map<number, string>,
 ): Promise<{ links: Links; unbound: Lease[] }> {
   const all = await dump(
     socket,
@@ -74,9 +80,9 @@ async function readLinks(
   const present = new Set(attached.map((link) => link.name))
   const taken = new Set(leases.map(({ port }) => port?.name))
   const unbound = leases.filter(({ port }) => !present.has(port?.name ?? ''))
-  const macs = new Map<LinkFacts, string | undefined>()
-  for (const link of unbound.length > 0 ? attached : [])
-    if (link.peer && !taken.has(link.name)) macs.set(link, await peerMac(socket, link.peer))
+  // A runtime may set the hardware address after it has attached the port.
+  const unread = attached.filter((link) => !taken.has(link.name) || !macs.has(link.ifindex))
+  for (const [ifindex, mac] of await peerMacs(socket, unread)) macs.set(ifindex, mac)
   const unnamed = unbound.flatMap(({ mac, address }) => (mac === '' ? address : []))
   const elsewhere = all.filter(
     (link) => link.peer && !present.has(link.name) && isNameable(link.name),
@@ -87,7 +93,7 @@ async function readLinks(
     hasNetfilter: existsSync('/proc/sys/net/bridge/bridge-nf-call-iptables'),
     hasIpvs: all.some((link) => link.name === 'kube-ipvs0'),
     ports: attached.map((link) => {
-      const mac = macs.get(link)
+      const mac = macs.get(link.ifindex)
       return {
         ...{ name: link.name, isVeth: link.kind === 'veth', ...(mac && { mac }) },
         siblings: siblings.get(link.peer?.namespaceId)?.map((each) => each.name) ?? [],
@@ -99,21 +105,26 @@ async function readLinks(
   return { links, unbound }
 }
 
-/** Returns undefined if the container has gone meanwhile. */
-async function peerMac(
+/** Leaves out containers that have gone meanwhile. */
+async function peerMacs(
   socket: RequestSocket,
-  peer: NonNullable<LinkFacts['peer']>,
-): Promise<string | undefined> {
-  let mac: string | undefined
-  await socket.ask(
-    1,
-    (writer, seq) => writeLinkQuestion(writer, { ...peer, seq }),
-    (message) => {
-      const link = readLink(message)
-      if (link) mac = macText(Buffer.from(link.mac).toString('hex'))
-    },
-  )
-  return mac
+  ports: readonly LinkFacts[],
+): Promise<Map<number, string>> {
+  const macs = new Map<number, string>()
+  const veths = ports.flatMap(({ ifindex, peer }) => (peer ? { ifindex, peer } : []))
+  while (veths.length > 0) {
+    const chunk = veths.splice(0, linksPerExchange)
+    const at = (place: number) => chunk[place] as (typeof chunk)[number]
+    await socket.ask(
+      chunk.length,
+      (writer, seq, place) => writeLinkQuestion(writer, { ...at(place).peer, seq }),
+      (message, place) => {
+        const link = readLink(message)
+        if (link) macs.set(at(place).ifindex, macText(Buffer.from(link.mac).toString('hex')))
+      },
+    )
+  }
+  return macs
 }
 
 /** The kernel looks for a neighbour when it has a packet for it. */

@@ -6,7 +6,8 @@ import type { DirectionPolicy, NetworkPolicy } from '../../ports/policy.ts'
 import { sharedRun } from '../../ports/shared-run.ts'
 import { type DirectionName, isolatedSet } from './core/connection-rules.ts'
 import { peerText, portsText } from './core/isolation.ts'
-import type { LocalContainer, PolicyView } from './core/policy.ts'
+import type { LocalContainer } from './core/layout.ts'
+import type { PolicyView } from './core/policy.ts'
 
 export const containerLister = (policy: PolicyView, table: string): NetworkPolicy['containers'] =>
   sharedRun(async () => {

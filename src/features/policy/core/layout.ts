@@ -4,7 +4,7 @@ import type { BridgePort } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { Group } from './groups.ts'
-import type { Isolation } from './isolation.ts'
+import type { Attached, Isolation } from './isolation.ts'
 
 export interface Layout {
   readonly bridge: string
@@ -24,6 +24,10 @@ export interface Container extends Isolation {
   readonly port: BridgePort | undefined
   /** Its addresses on the host's other bridges, and its ports there. */
   readonly side: { readonly addresses: readonly Address[]; readonly ports: readonly string[] }
+}
+
+export interface LocalContainer extends Container {
+  readonly leases: Attached
 }
 
 /** The bit of the packet mark that tells the `inet` table that the bridge's table has checked the source. */

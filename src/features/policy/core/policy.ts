@@ -1,4 +1,4 @@
-/** Keeps the kernel's rules equal to what this host's containers admit, and knows whether a new one may start. */
+/** Keeps the kernel's rules equal to what this host's containers admit. */
 
 import { containerKey, type Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
@@ -14,9 +14,10 @@ import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import { contentsOf } from './connection-rules.ts'
+import { ContainerProblems } from './container-problems.ts'
 import type { Groups } from './groups.ts'
 import type { Attached, Isolation } from './isolation.ts'
-import type { Container } from './layout.ts'
+import type { LocalContainer } from './layout.ts'
 import type { Obstacle } from './obstacles.ts'
 import { type Links, newPorts } from './ports.ts'
 import { Reuse } from './reuse.ts'
@@ -57,19 +58,14 @@ export interface PolicyView {
   readonly containers: readonly LocalContainer[]
   /** As this run has last written them. Undefined while the kernel is not known to have rules. */
   readonly written: readonly LocalContainer[] | undefined
+  readonly isSourceKnown: boolean
   /** Why this host cannot isolate. */
   readonly obstacle: { readonly why: Obstacle; readonly error: string } | undefined
   find(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
 }
 
-export interface LocalContainer extends Container {
-  readonly leases: Attached
-}
-
 /** How long other hosts may need to hear that an address was released. */
 const spreadMs = { fullMesh: 2_000, large: 10_000 }
-/** Docker describes a container once it has started. */
-const describedMs = 10_000
 /** The changes that come meanwhile go into one transaction. */
 const spacingMs = 20
 
@@ -81,6 +77,7 @@ export class Policy implements FeaturePart, PolicyView {
   readonly #base: Base
   readonly #source: Source
   readonly #timer: Timer
+  readonly #problems: ContainerProblems
   readonly #reuse = new Reuse()
   readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
   #links: Links | undefined
@@ -98,6 +95,7 @@ export class Policy implements FeaturePart, PolicyView {
     this.#base = base
     this.#source = source
     this.#timer = context.timer('policy', () => this.#reclassify())
+    this.#problems = new ContainerProblems(context, this.#timer)
     const resource = tableResource(context, policyTable, () => this.#desired())
     base.kernel.keepTable({
       ...resource,
@@ -115,6 +113,14 @@ export class Policy implements FeaturePart, PolicyView {
     if (this.#links?.hasNetfilter === false) return { why: 'no-netfilter', error: '' }
     if (this.#readError) return { why: 'unreadable', error: this.#readError }
     return this.#links?.hasIpvs ? { why: 'ipvs', error: '' } : this.#failure
+  }
+
+  get isSourceKnown(): boolean {
+    return this.#source.isKnown
+  }
+
+  get isPending(): boolean {
+    return this.#links !== undefined && this.#mayEnforce && !this.written && !this.obstacle
   }
 
   find(name: string): ReturnType<PolicyView['find']> {
@@ -154,7 +160,8 @@ export class Policy implements FeaturePart, PolicyView {
     const attached = [...Map.groupBy(ipam.view().leases(), containerKey).values()] as [Lease][]
     const isolations = this.#source.classify(attached)
     this.#place(isolations.map((isolation, at) => [attached[at] as Attached, isolation]))
-    this.#reportContainers()
+    const ports = (this.written && this.#links?.ports) ?? []
+    this.#problems.report(this.#source.isKnown ? this.containers : [], ports)
     this.#context.wake('host')
   }
 
@@ -197,7 +204,7 @@ export class Policy implements FeaturePart, PolicyView {
     this.#needsFlags = false
     // Rules for a bridge that does not filter yet would cut its isolated containers off from one another.
     const isReady = links && (links.bridge !== 'unfiltered' || !links.hasNetfilter)
-    if (!isReady || !source.isKnown) return 'undecided'
+    if (!isReady || !this.#mayEnforce) return 'undecided'
     source.fill?.()
     const { containers } = this
     const { name: uplink } = this.#base.own.uplink
@@ -233,6 +240,8 @@ export class Policy implements FeaturePart, PolicyView {
     this.written = state && error === '' ? this.#containersOf.get(state) : undefined
     if (this.written && this.written !== before)
       this.#context.note({ code: 'policy-written', containers: this.written.length })
+    // Only rules in the kernel cut containers off.
+    if (!this.written !== !before) this.#reclassify()
     this.#reportObstacle()
   }
 
@@ -241,19 +250,10 @@ export class Policy implements FeaturePart, PolicyView {
     this.#context.report('policy', obstacle && { code: 'policy-unenforced', ...obstacle })
   }
 
-  #reportContainers(): void {
-    const { now, wallMs, startedAt } = this.#context
-    const wrong = this.containers.flatMap(({ name: container, mistake }) =>
-      mistake ? ({ code: 'label-wrong', container, mistake } as const) : [],
-    )
-    const containers = this.containers.flatMap(({ name, identity, port, leases }) => {
-      if (identity !== undefined || !port || !this.#source.isKnown) return []
-      const dueAt = Math.max(startedAt, now - (wallMs - leases[0].sinceMs)) + describedMs
-      if (dueAt > now + 1) this.#timer.dueBy(dueAt)
-      return dueAt > now + 1 ? [] : name
-    })
-    const unknown = containers.length > 0 && ({ code: 'container-unknown', containers } as const)
-    this.#context.report('policy/containers', ...wrong, unknown)
+  /** Without its leases, the agent would cut all containers off. */
+  get #mayEnforce(): boolean {
+    const isWanted = !this.#isPurged && !this.#isLanBridge
+    return isWanted && this.#source.isKnown && !this.#base.ipam.isUnreadable
   }
 
   get #isLanBridge(): boolean {

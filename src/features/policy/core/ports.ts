@@ -2,7 +2,6 @@
 
 import { type BridgePort, containerKey, type Lease } from '../../../core/addresses/lease.ts'
 
-/** What the agent has read of the host's links. */
 export interface Links {
   readonly bridge: 'absent' | 'unfiltered' | 'filtered'
   readonly hasNetfilter: boolean
@@ -16,7 +15,7 @@ export interface SeenPort {
   readonly name: string
   /** Only the operator attaches other kinds of links, such as the tap of a virtual machine. */
   readonly isVeth: boolean
-  /** That of its other end. Read only while some lease has no port, and the port has no lease. */
+  /** The hardware address of its other end. It may be some seconds old if the port has a lease. */
   readonly mac?: string
   /** The host's other links into the same network namespace. */
   readonly siblings: readonly string[]

@@ -1,8 +1,9 @@
 /** Decides whether a container with new leases may start. */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
+import type { LocalContainer } from './layout.ts'
 import { obstacleText } from './obstacles.ts'
-import type { LocalContainer, PolicyView } from './policy.ts'
+import type { PolicyView } from './policy.ts'
 
 export interface Start {
   /** False while waiting may still change the answer, or spare the container lost packets. */
@@ -11,7 +12,8 @@ export interface Start {
   readonly refusal: string
 }
 
-export function judgeStart({ containers, written, obstacle }: PolicyView, lease: Lease): Start {
+export function judgeStart(policy: PolicyView, lease: Lease): Start {
+  const { containers, written, obstacle, isSourceKnown } = policy
   const isIt = ({ leases }: LocalContainer): boolean =>
     leases.some(
       ({ address, sinceMs }) => address.text === lease.address.text && sinceMs === lease.sinceMs,
@@ -25,8 +27,10 @@ export function judgeStart({ containers, written, obstacle }: PolicyView, lease:
     return { isFinal: wanted?.identity !== undefined || lease.attachment.door !== 'cni', refusal }
   }
   if (obstacle && !written) return { isFinal: true, refusal: '' }
-  if (!written)
-    return waiting('the rules of network policy are not written yet: starling status says why')
+  if (!written) {
+    const cause = isSourceKnown ? 'try again' : "the agent still waits for Kubernetes' API server"
+    return waiting(`the rules of network policy are not written yet: ${cause}`)
+  }
   // Docker creates the port and describes the container only after the answer. Until then it is cut off.
   if (lease.attachment.door !== 'cni') return { isFinal: inKernel !== undefined, refusal: '' }
   if (wanted?.identity === undefined)

@@ -163,3 +163,48 @@ test('the rules of the last run stay until the agent has read the links, and a p
   table.pass(100)
   assert.equal(host.desired(policyTable).at(-1), undefined)
 })
+
+test('the rules of the last run stay while the leases are unreadable', () => {
+  const [table, host] = started()
+  run([table, host], 'db.shop')
+  host.stored = { ...host.stored, leases: 'the file is damaged' }
+  host.restart().push(linksRead())
+  const before = host.desired(policyTable).length
+  table.pass(60_000)
+  assert.equal(host.desired(policyTable).length, before)
+})
+
+test('the agent has not converged until its first rules are written', () => {
+  const table = new Table()
+  const host = table.running(a, options)
+  table.pass(5_000)
+  host.kernelIsSlow = true
+  host.push(linksRead())
+  table.pass(100)
+  assert.equal(host.agent.view().convergence.converged, false)
+  host.kernelIsSlow = false
+  table.pass(100)
+  assert.equal(host.agent.view().convergence.converged, true)
+})
+
+test('a port without a lease, or with another hardware address, is a problem while that lasts', () => {
+  const [table, host] = started()
+  const cutOffWith = (macs: Record<string, string>, afterMs: number) => {
+    const ports = Object.entries(macs).map(([name, mac]) => ({
+      name,
+      mac,
+      isVeth: name !== 'tap',
+      siblings: [],
+    }))
+    host.push(linksRead({ ports }))
+    table.pass(afterMs)
+    return host.problems('container-cut-off').map(({ code: _, ...facts }) => facts)
+  }
+  run([table, host], 'db.shop', { mac: 'first' })
+  assert.deepEqual(cutOffWith({ db: 'first', stray: 'x', tap: '' }, 9_000), [])
+  assert.deepEqual(cutOffWith({ db: 'first', stray: 'x', tap: '' }, 1_100), [
+    { why: 'no-lease', names: ['stray'] },
+  ])
+  assert.deepEqual(cutOffWith({ db: 'second' }, 100), [{ why: 'other-mac', names: ['db.shop'] }])
+  assert.deepEqual(cutOffWith({ db: 'first' }, 100), [])
+})

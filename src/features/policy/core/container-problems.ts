@@ -1,0 +1,67 @@
+/** Reports the containers that lose packets although no rule says so. */
+
+import type { Context } from '../../../core/step/context.ts'
+import type { Millis } from '../../../core/step/rng.ts'
+import type { Timer } from '../../../core/step/timer.ts'
+import type { LocalContainer } from './layout.ts'
+import type { SeenPort } from './ports.ts'
+
+/** A runtime may take this long to attach and describe a container. */
+const patienceMs = 10_000
+
+export class ContainerProblems {
+  readonly #context: Context
+  readonly #recheck: Timer
+  /** When each port that has no lease was first seen without one. */
+  #unleasedSince = new Map<string, Millis>()
+
+  /** `recheck` leads to another `report`. */
+  constructor(context: Context, recheck: Timer) {
+    this.#context = context
+    this.#recheck = recheck
+  }
+
+  report(containers: readonly LocalContainer[], ports: readonly SeenPort[]): void {
+    const wrong = containers.flatMap(({ name: container, mistake }) =>
+      mistake ? ({ code: 'label-wrong', container, mistake } as const) : [],
+    )
+    const undescribed = this.#undescribed(containers)
+    const unleased = this.#unleased(containers, ports)
+    const macs = new Map(ports.map(({ name, mac }) => [name, mac]))
+    const changed = containers.flatMap(({ name, port }) =>
+      port && (macs.get(port.name) ?? port.mac) !== port.mac ? name : [],
+    )
+    this.#context.report(
+      'policy/containers',
+      ...wrong,
+      undescribed.length > 0 && { code: 'container-unknown', containers: undescribed },
+      unleased.length > 0 && { code: 'container-cut-off', why: 'no-lease', names: unleased },
+      changed.length > 0 && { code: 'container-cut-off', why: 'other-mac', names: changed },
+    )
+  }
+
+  #undescribed(containers: readonly LocalContainer[]): string[] {
+    const { now, wallMs, startedAt } = this.#context
+    return containers.flatMap(({ name, identity, port, leases }) => {
+      const since = Math.max(startedAt, now - (wallMs - leases[0].sinceMs))
+      return identity === undefined && port && this.#isOverdue(since) ? name : []
+    })
+  }
+
+  #unleased(containers: readonly LocalContainer[], ports: readonly SeenPort[]): string[] {
+    const leased = new Set(containers.flatMap(({ leases }) => leases.map(({ port }) => port?.name)))
+    this.#unleasedSince = new Map(
+      ports
+        .filter(({ name, isVeth }) => isVeth && !leased.has(name))
+        .map(({ name }) => [name, this.#unleasedSince.get(name) ?? this.#context.now]),
+    )
+    return [...this.#unleasedSince].flatMap(([name, since]) => (this.#isOverdue(since) ? name : []))
+  }
+
+  #isOverdue(since: Millis): boolean {
+    // The wall clock of leases is rounded.
+    const isOverdue = since + patienceMs <= this.#context.now + 1
+    if (!isOverdue) this.#recheck.dueBy(since + patienceMs)
+    return isOverdue
+  }
+}
