@@ -12,6 +12,9 @@ import { kernelNames, removeTable } from './table.ts'
 export interface Remains {
   /** True if the rule that opens the firewall may exist. */
   readonly hasOpening: boolean
+  readonly hasAny: boolean
+  /** True if a table exists for which the bridge got its netfilter flags. */
+  readonly filtersBridge: boolean
   hasTable(table: Table): boolean
 }
 
@@ -21,15 +24,12 @@ export async function remainsOf(name: string): Promise<Remains> {
   const chains = [ownRulesOf(name).chain, openingChain(name)]
   // iptables may be installed without nft.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
-  return {
-    hasOpening: isInNftables || (await isInLegacy()),
-    hasTable: (table) => kernelNames(name, table).some((each) => lines?.has(`table ${each} {`)),
-  }
-}
-
-export async function hasRemains(name: string): Promise<boolean> {
-  const { hasOpening, hasTable } = await remainsOf(name)
-  return hasOpening || ownTables.some(hasTable)
+  const hasOpening = isInNftables || (await isInLegacy())
+  const hasTable = (table: Table): boolean =>
+    kernelNames(name, table).some((each) => lines?.has(`table ${each} {`))
+  const tables = ownTables.filter(hasTable)
+  const filtersBridge = tables.some((table) => table.filtersBridge)
+  return { hasOpening, hasTable, filtersBridge, hasAny: hasOpening || tables.length > 0 }
 }
 
 /** Rejects with a ProgramError. */

@@ -1,7 +1,7 @@
 /** Removes what an agent has left in the kernel. */
 
 import { ask } from '../../adapters/doctor/fact.ts'
-import { hasRemains, removeRules } from '../../adapters/firewall/remains.ts'
+import { remainsOf, removeRules } from '../../adapters/firewall/remains.ts'
 import type { Config } from '../../config/derived.ts'
 import { firewallName, tunnelDevice, wireguardDevice } from '../../core/text/device-names.ts'
 import { reasonOf } from '../../ports/thrown.ts'
@@ -30,14 +30,32 @@ export async function removeFromKernel(config: Config, steps: Steps): Promise<vo
       () => ip(family, 'route', 'flush', ...own),
     )
   }
-  for (const { ifname } of await links()) {
-    if (ifname === bridge && !hasOwnBridge(config))
+  const names = (await links()).map(({ ifname }) => ifname)
+  const isBridgeKept = names.includes(bridge) && !hasOwnBridge(config)
+  for (const ifname of names) {
+    if (ifname === bridge && isBridgeKept)
       steps.say('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
     else if ([bridge, tunnelDevice(protocol), wireguardDevice(protocol)].includes(ifname))
       await steps.take('links', ['remove', ifname], () => ip('link', 'delete', 'dev', ifname))
   }
   const name = firewallName(protocol)
-  if (!(await hasRemains(name))) return
+  const { hasAny, filtersBridge } = await remainsOf(name)
+  if (!hasAny) return
+  if (isBridgeKept && filtersBridge)
+    await steps.take('firewall', ['remove', `the netfilter flags of ${bridge}`], () =>
+      ip(
+        'link',
+        'set',
+        'dev',
+        bridge,
+        'type',
+        'bridge',
+        'nf_call_iptables',
+        '0',
+        'nf_call_ip6tables',
+        '0',
+      ),
+    )
   await steps.take('firewall', ['remove', "starling's rules"], () =>
     removeRules(name).catch((thrown) => {
       throw new CommandError('not-removed', `cannot remove the firewall rules: ${reasonOf(thrown)}`)

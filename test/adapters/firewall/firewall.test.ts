@@ -13,7 +13,7 @@ import { afterEach, beforeEach, describe, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { programFirewall } from '../../../src/adapters/firewall/firewall.ts'
 import { attempt, ProgramError, run } from '../../../src/adapters/firewall/program.ts'
-import { hasRemains } from '../../../src/adapters/firewall/remains.ts'
+import { remainsOf } from '../../../src/adapters/firewall/remains.ts'
 import { KeptTable } from '../../../src/adapters/firewall/table.ts'
 import type { Resources } from '../../../src/core/kernel/resources.ts'
 import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
@@ -285,7 +285,7 @@ function table(): void {
   })
 
   test('is noticed if it was saved and restored, as with the rule', async () => {
-    const mayExist = () => hasRemains('starling')
+    const mayExist = async () => (await remainsOf('starling')).hasAny
     const before =
       'table inet starling-90 { chain a { }; }; table ip filter { chain STARLING-90 { }; }'
     sh(`nft '${before}'`)

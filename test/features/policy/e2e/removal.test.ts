@@ -1,0 +1,37 @@
+/** Removes network policy from a host whose agent is dead, and whose bridge stays. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { withLab } from '../../../e2e/lab.ts'
+import { blockOf } from '../../../runtimes/guide.ts'
+import { eventually, Machine } from '../../../runtimes/machine.ts'
+
+const state = 'nft list tables; ip -d link show type bridge'
+
+const byHand = blockOf('docs/firewall.md', 'How long the rules stay')
+  .split('\n')
+  .filter((line) => /starling-policy|nf_call/.test(line))
+  .join('\n')
+
+for (const [name, bridge, removal] of [
+  ["the manual's commands", 'starling0', byHand],
+  ['down', 'operator0', 'starling down --delete-settings --bridge operator0'],
+] as const) {
+  test(`no table or flag is left after ${name}`, () =>
+    withLab('removal', async (lab) => {
+      const machine = await Machine.on(await lab.addHost())
+      try {
+        await machine.installStarling()
+        await machine.start('agent', `starling agent --isolate projects --bridge ${bridge}`)
+        await eventually(machine, 'starling status --wait')
+        assert.match(await machine.sh(state), /bridge starling-policy.*nf_call_iptables 1/s)
+        await machine.stop('agent', 'SIGKILL')
+        await machine.sh(removal)
+        const left = await machine.sh(state)
+        assert.doesNotMatch(left, /-policy/)
+        assert.match(left, /nf_call_iptables 0 nf_call_ip6tables 0/)
+      } finally {
+        await machine.powerOff()
+      }
+    }))
+}
