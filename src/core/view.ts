@@ -45,7 +45,7 @@ export interface AgentView {
   readonly kept: readonly KeptView[]
   /** Undefined if DNS is off. */
   readonly names: NamesView | undefined
-  /** What network policy isolates. Absent if it is off. */
+  /** The mode of network policy. Absent if it is off. */
   readonly isolate?: string
 }
 

@@ -17,7 +17,7 @@ export class BusyTable {
   readonly #names: readonly string[]
   readonly #write: Write
   #written: readonly TableObjects[] | undefined
-  /** What the monitor has printed of the present transaction. */
+  /** The transaction that the monitor is printing. */
   #transaction = { isTouching: false, isSigned: false }
   #isAltered = false
   #isStale = false

@@ -46,7 +46,7 @@ export interface Lease {
   readonly port?: BridgePort
 }
 
-/** What a runtime says about a container, apart from its names. */
+/** A runtime's description of a container, apart from its names. */
 export interface Workload {
   /** Its labels that begin with `starling.`, each with its value. */
   readonly labels?: readonly Label[]

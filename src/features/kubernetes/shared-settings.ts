@@ -26,7 +26,7 @@ import { assumedNetwork, declaredNetwork, unusedNetwork, withRoom } from './pool
 import { listOnce } from './reflector.ts'
 import { askedMs } from './retries.ts'
 
-/** What only a new installation gets. */
+/** The settings that only a new installation gets. */
 const newSettings: Shared = Object.fromEntries(
   keysWhere(({ inKubernetes }) => inKubernetes).map((key) => [key, fieldOf(key).inKubernetes]),
 )

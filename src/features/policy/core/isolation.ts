@@ -16,7 +16,7 @@ export interface Isolation {
   readonly egress: Direction
   /** Prefixes that the container may send from and receive for, besides its addresses. */
   readonly routes?: readonly Prefix[]
-  /** What is wrong with its labels. */
+  /** The first mistake in its labels. */
   readonly mistake?: string
 }
 

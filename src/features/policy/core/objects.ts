@@ -1,4 +1,4 @@
-/** What network policy keeps of Kubernetes' objects, and how selectors match them. */
+/** The facts of Kubernetes' objects that network policy needs, and their selectors. */
 
 import type { Peer, PortRange, Protocol } from './isolation.ts'
 
