@@ -197,6 +197,7 @@ test('projects', (t) =>
         assertPasses(manual, target, 'none'),
         assertPasses(free, { addresses: [address] }, 'none'),
       ])
+      assert.doesNotMatch(await shell(free, `ip neigh show ${address}`), /lladdr/)
       await h1.ask('AllocateLease', { id: 'manual', addresses: [address] })
       await assertPasses(manual, target, 'all')
     })

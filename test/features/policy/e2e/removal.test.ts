@@ -15,7 +15,8 @@ const byHand = blockOf('docs/firewall.md', 'How long the rules stay')
 
 for (const [name, bridge, removal] of [
   ["the manual's commands", 'starling0', byHand],
-  ['down', 'operator0', 'starling down --delete-settings --bridge operator0'],
+  // With its state, down would start the agent again and leave the removal to it.
+  ['down', 'operator0', 'rm -r /var/lib/starling; starling down --bridge operator0'],
 ] as const) {
   test(`no table or flag is left after ${name}`, () =>
     withLab('removal', async (lab) => {
