@@ -15,10 +15,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <sys/mman.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
+#define LABEL_PREFIX "starling."
 #define USUAL_DIRECTORIES "/opt/cni/bin:/usr/lib/cni:/usr/libexec/cni"
 #define PORT_MAX 65535
 /* portmap runs iptables several times for each port, and each run is slower than the last. */
@@ -139,7 +141,7 @@ static struct outcome run_bridge(const char *command, json call)
                       option(network, "bridge"), atoi(option(network, "mtu")), text_at(network, "driver"),
                       json_source(json_member(wishes, "static_ips"), "[]"), text_at(wishes, "static_mac"),
                       text_at(call, "container_name"), json_source(json_member(wishes, "aliases"), "[]"),
-                      json_source(json_member(network, "labels"), "{}"),
+                      json_source(json_member(network, "options"), "{}"),
                       json_source(json_member(wishes, "options"), "{}")));
 }
 
@@ -218,6 +220,20 @@ static const char *fault_of(json network)
     return find_plugin(network, "bridge") ? NULL : missing("bridge");
 }
 
+/* netavark passes on a network's options, but not its labels. So starling's labels become options. */
+static const char *options_with_labels(json network)
+{
+    const char *options = json_source(json_member(network, "options"), "{}");
+    json labels = json_member(network, "labels");
+    for (json each = json_first(labels); each; each = json_next(each)) {
+        const char *key = json_text(each);
+        /* There is always the option bridge, so a member follows. */
+        if (strncasecmp(key, LABEL_PREFIX, strlen(LABEL_PREFIX)) == 0)
+            options = format("{\"%s\":\"%s\",%s", key, text_at(labels, key), options + 1);
+    }
+    return options;
+}
+
 static int create(json network)
 {
     const char *fault = fault_of(network);
@@ -227,7 +243,7 @@ static int create(json network)
     printf("{\"name\":\"%s\",\"id\":\"%s\",\"driver\":\"%s\",\"labels\":%s,\"options\":%s,\"ipv6_enabled\":%s,"
            "\"internal\":false,\"dns_enabled\":false,\"ipam_options\":{\"driver\":\"none\"}}\n",
            text_at(network, "name"), text_at(network, "id"), text_at(network, "driver"),
-           json_source(json_member(network, "labels"), "{}"), json_source(json_member(network, "options"), "{}"),
+           json_source(json_member(network, "labels"), "{}"), options_with_labels(network),
            json_source(json_member(network, "ipv6_enabled"), "false"));
     return 0;
 }

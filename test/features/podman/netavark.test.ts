@@ -29,6 +29,12 @@ beforeEach(() => {
 })
 after(() => rmSync(directory, { recursive: true }))
 
+test("starling's labels of a new network become options, because netavark passes on only those", () => {
+  const own = { 'Starling.Allow': 'ops, "blog"', 'starling.routes': '' }
+  const created = call('create', { ...network, labels: { ...network.labels, ...own } })
+  assert.deepEqual(created.options, { ...options, ...own })
+})
+
 test('a new network keeps its labels and options', () => {
   const { name, labels, options: kept } = call('create', network)
   assert.deepEqual([name, labels, kept], ['pods', network.labels, options])
@@ -76,15 +82,15 @@ test('more than 100 ports are refused before anything is done, but can be torn d
 test('the agent gets the names and labels of the container, and podman the resolver if there is one', () => {
   assert.deepEqual(Object.keys(call('setup', container)), ['interfaces'])
   fake('ipam', { dns: { nameservers: ['10.0.0.1'], search: ['a.test'] } })
-  const options = { 'starling.allow': 'ops' }
-  const wishes = { ...container.network_options, aliases: ['sql'], options }
+  const own = { 'starling.allow': 'ops' }
+  const wishes = { ...container.network_options, aliases: ['sql'], options: own }
   const status = call('setup', { ...container, container_name: 'db', network_options: wishes })
   assert.deepEqual([status.dns_server_ips, status.dns_search_domains], [['10.0.0.1'], ['a.test']])
   assert.deepEqual(JSON.parse(read('bridge.json')).args.starling, {
     name: 'db',
     aliases: ['sql'],
-    labels: network.labels,
-    options,
+    labels: options,
+    options: own,
   })
 })
 

@@ -21,7 +21,7 @@ export function namingIn(given: Arguments, json: JsonObject, id: string): Naming
   return namingOf([given.get('NERDCTL_CNI_DHCP_HOSTNAME') ?? (isPodman ? pod : '')])
 }
 
-/** Nomad passes labels as arguments. The plugin for netavark passes those of the network, and the container's options. */
+/** Nomad passes labels as arguments. The plugin for netavark passes the options of the network, and of the container. */
 export function workloadIn(given: Arguments, json: JsonObject): Workload {
   const { labels, options } = objectOf(objectOf(json.args).starling)
   const podUid = given.get('K8S_POD_UID')

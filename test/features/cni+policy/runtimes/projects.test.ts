@@ -119,6 +119,14 @@ test('projects', (t) =>
       await assertDropped(h1, 'docker exec blog-web-1', await addressOf(h1, 'shop_job_1'))
     })
 
+    await t.test("take the label of podman's network for its containers", async () => {
+      await h2.sh(guide('Admit others', 3))
+      await h2.sh(`podman run -d --network closed --name cache ${webImage} sh -c '${serving}'`)
+      const target = await addressOf(h2, 'cache')
+      await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target })
+      await assertDropped(h1, 'docker exec shop-web-1', target)
+    })
+
     await t.test('of Nomad are its jobs, with an argument as their label', async () => {
       await onBoth(pair, async (each) => {
         await configureNomad(each, h1.host.address)
