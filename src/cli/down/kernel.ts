@@ -8,6 +8,8 @@ import { reasonOf } from '../../ports/thrown.ts'
 import { CommandError } from '../session.ts'
 import type { Steps } from '../steps.ts'
 
+const unfiltered = ['nf_call_iptables', '0', 'nf_call_ip6tables', '0']
+
 /** A bridge with another name may be the operator's. */
 export const hasOwnBridge = ({ bridge }: Config): boolean => bridge.startsWith('starling')
 
@@ -43,18 +45,7 @@ export async function removeFromKernel(config: Config, steps: Steps): Promise<vo
   if (!hasAny) return
   if (isBridgeKept && filtersBridge)
     await steps.take('firewall', ['remove', `the netfilter flags of ${bridge}`], () =>
-      ip(
-        'link',
-        'set',
-        'dev',
-        bridge,
-        'type',
-        'bridge',
-        'nf_call_iptables',
-        '0',
-        'nf_call_ip6tables',
-        '0',
-      ),
+      ip('link', 'set', 'dev', bridge, 'type', 'bridge', ...unfiltered),
     )
   await steps.take('firewall', ['remove', "starling's rules"], () =>
     removeRules(name).catch((thrown) => {

@@ -155,10 +155,8 @@ export class Cluster implements ExtraWorld {
   ): NodeId | undefined {
     if (this.keepers.isEmpty) return holder
     const isHolderGone = holder !== undefined && isGone(holder)
-    return (
-      this.keepers.keeper(hostPrefix(address), holder, this.#context.config.self, isHolderGone) ??
-      holder
-    )
+    const { self } = this.#context.config
+    return this.keepers.keeper(hostPrefix(address), holder, self, isHolderGone) ?? holder
   }
 
   /** Returns announced prefixes that contain this one, without itself, and who announces them. */

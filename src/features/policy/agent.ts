@@ -80,14 +80,9 @@ async function refusalOf(
 ): Promise<string> {
   const until = clock.now() + startMsMax
   while (lease) {
-    const { isFinal, refusal } = judgeStart(policy, lease)
-    if ((isFinal && !conntrack.isBusy) || clock.now() >= until)
-      return refusal || conntrackRefusal(conntrack)
+    const { isFinal, refusal } = judgeStart(policy, lease, conntrack.error)
+    if ((isFinal && !conntrack.isBusy) || clock.now() >= until) return refusal
     await new Promise<void>((resolve) => clock.schedule(clock.now() + pollMs, resolve))
   }
   return ''
 }
-
-const conntrackRefusal = ({ error }: Conntrack): string =>
-  error &&
-  `network policy cannot end the old connections of this address (${error}): run modprobe nf_conntrack_netlink`

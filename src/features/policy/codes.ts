@@ -91,11 +91,11 @@ export const codes = {
     describe: ({ why, names }) =>
       why === 'no-lease'
         ? warn(
-            `network policy cuts off ${listed(names)} on the bridge, because no lease belongs to it`,
+            `network policy cuts off ${listed(names)} on the bridge, where every port needs a lease`,
             'restart its container, or lease its address with starling ip allocate NAME --address ADDRESS',
           )
         : warn(
-            `network policy cuts off ${listed(names)}, because its hardware address has changed`,
+            `network policy cuts off ${listed(names)}, after a change of hardware address`,
             'restart the container, and let its runtime set the hardware address',
           ),
     check: '`starling policy`; `bridge link`',

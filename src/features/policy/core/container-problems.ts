@@ -6,8 +6,10 @@ import type { Timer } from '../../../core/step/timer.ts'
 import type { LocalContainer } from './layout.ts'
 import type { SeenPort } from './ports.ts'
 
-/** A runtime may take this long to attach and describe a container. */
-const patienceMs = 10_000
+/** Docker describes a container once it has started. */
+const describedMs = 10_000
+/** Longer than the pause between two reads of the links, because a port may have gone with its lease. */
+const leasedMs = 15_000
 
 export class ContainerProblems {
   readonly #context: Context
@@ -44,7 +46,7 @@ export class ContainerProblems {
     const { now, wallMs, startedAt } = this.#context
     return containers.flatMap(({ name, identity, port, leases }) => {
       const since = Math.max(startedAt, now - (wallMs - leases[0].sinceMs))
-      return identity === undefined && port && this.#isOverdue(since) ? name : []
+      return identity === undefined && port && this.#hasPassed(since + describedMs) ? name : []
     })
   }
 
@@ -55,13 +57,15 @@ export class ContainerProblems {
         .filter(({ name, isVeth }) => isVeth && !leased.has(name))
         .map(({ name }) => [name, this.#unleasedSince.get(name) ?? this.#context.now]),
     )
-    return [...this.#unleasedSince].flatMap(([name, since]) => (this.#isOverdue(since) ? name : []))
+    return [...this.#unleasedSince].flatMap(([name, since]) =>
+      this.#hasPassed(since + leasedMs) ? name : [],
+    )
   }
 
-  #isOverdue(since: Millis): boolean {
+  #hasPassed(dueAt: Millis): boolean {
     // The wall clock of leases is rounded.
-    const isOverdue = since + patienceMs <= this.#context.now + 1
-    if (!isOverdue) this.#recheck.dueBy(since + patienceMs)
-    return isOverdue
+    const hasPassed = dueAt <= this.#context.now + 1
+    if (!hasPassed) this.#recheck.dueBy(dueAt)
+    return hasPassed
   }
 }

@@ -12,7 +12,8 @@ export interface Start {
   readonly refusal: string
 }
 
-export function judgeStart(policy: PolicyView, lease: Lease): Start {
+/** `conntrackError`: why the connections of the address's last holder could not be ended. */
+export function judgeStart(policy: PolicyView, lease: Lease, conntrackError: string): Start {
   const { containers, written, obstacle, isSourceKnown } = policy
   const isIt = ({ leases }: LocalContainer): boolean =>
     leases.some(
@@ -26,6 +27,10 @@ export function judgeStart(policy: PolicyView, lease: Lease): Start {
     // A Pod that is not known yet may turn out to be open.
     return { isFinal: wanted?.identity !== undefined || lease.attachment.door !== 'cni', refusal }
   }
+  if (conntrackError && !isOpen)
+    return waiting(
+      `network policy cannot end the old connections of this address (${conntrackError}): run modprobe nf_conntrack_netlink`,
+    )
   if (obstacle && !written) return { isFinal: true, refusal: '' }
   if (!written) {
     const cause = isSourceKnown ? 'try again' : "the agent still waits for Kubernetes' API server"

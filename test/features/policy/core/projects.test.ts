@@ -7,6 +7,7 @@ import { namingOf } from '../../../../src/core/addresses/naming.ts'
 import { recordIn } from '../../../../src/core/records/record.ts'
 import { rulesFor } from '../../../../src/features/policy/core/isolation.ts'
 import { createPart } from '../../../../src/features/policy/core/projects.ts'
+import { judgeStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import { requestOf, textOf } from '../../../core/addresses/desk.ts'
 import { type Host, Table } from '../../../core/agent/harness.ts'
@@ -201,10 +202,23 @@ test('a port without a lease, or with another hardware address, is a problem whi
     return host.problems('container-cut-off').map(({ code: _, ...facts }) => facts)
   }
   run([table, host], 'db.shop', { mac: 'first' })
-  assert.deepEqual(cutOffWith({ db: 'first', stray: 'x', tap: '' }, 9_000), [])
+  assert.deepEqual(cutOffWith({ db: 'first', stray: 'x', tap: '' }, 14_000), [])
   assert.deepEqual(cutOffWith({ db: 'first', stray: 'x', tap: '' }, 1_100), [
     { why: 'no-lease', names: ['stray'] },
   ])
   assert.deepEqual(cutOffWith({ db: 'second' }, 100), [{ why: 'other-mac', names: ['db.shop'] }])
   assert.deepEqual(cutOffWith({ db: 'first' }, 100), [])
+})
+
+test('only an open container starts if old connections of its address cannot be ended', () => {
+  const [table, host] = started()
+  const addresses = [run([table, host], 'db.shop'), run([table, host], 'free')]
+  table.pass(100)
+  const { policy = assert.fail(), ipam } = host.agent.view()
+  const [isolated, open] = addresses.map((text) => {
+    const lease = ipam.leases().find(({ address }) => address.text === text) ?? assert.fail()
+    return judgeStart(policy, lease, 'EINVAL').refusal
+  })
+  assert.match(isolated ?? '', /EINVAL.*modprobe/)
+  assert.equal(open, '')
 })
