@@ -17,6 +17,8 @@ import { reasonOf } from '../../ports/thrown.ts'
 import type { Links } from './core/ports.ts'
 
 const pauseMs = { min: 10, max: 10_000 }
+/** Containers seldom change their hardware addresses, and reading a hundred takes 10 ms. */
+const macsMs = 60_000
 /** A container's kernel answers at once. */
 const answerMs = 20
 const discardPort = 9
@@ -35,7 +37,7 @@ export function followLinks(context: DaemonContext): { read(): void; close(): Pr
     const from = clock.now()
     const leases = operator.view().ipam.leases()
     let ageMs = from - askedAt
-    if (from >= macs.readAt + pauseMs.max) macs = { byPort: new Map(), readAt: from }
+    if (from >= macs.readAt + macsMs) macs = { byPort: new Map(), readAt: from }
     try {
       const { links, unbound } = await readLinks(socket, config.bridge, leases, macs.byPort)
       deliver({ type: 'links-read', links })

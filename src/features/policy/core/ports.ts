@@ -15,7 +15,7 @@ export interface SeenPort {
   readonly name: string
   /** Only the operator attaches other kinds of links, such as the tap of a virtual machine. */
   readonly isVeth: boolean
-  /** The hardware address of its other end. It may be some seconds old if the port has a lease. */
+  /** The hardware address of its other end. It may be a minute old if the port has a lease. */
   readonly mac?: string
   /** The host's other links into the same network namespace. */
   readonly siblings: readonly string[]
