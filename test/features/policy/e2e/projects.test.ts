@@ -183,7 +183,7 @@ test('projects', (t) =>
       await assertPasses(blog, free, 'all')
     })
 
-    await t.test('cut off a port without a lease until it gets one', async () => {
+    await t.test('cut off and report a port until it gets a lease', async () => {
       const [subnet = ''] = await ownSubnets(h1)
       const { leases } = await h1.ask('AllocateLease', { id: 'find-a-free-one' })
       const address = leases[0]?.address ?? ''
@@ -198,8 +198,14 @@ test('projects', (t) =>
         assertPasses(free, { addresses: [address] }, 'none'),
       ])
       assert.doesNotMatch(await shell(free, `ip neigh show ${address}`), /lladdr/)
-      await h1.ask('AllocateLease', { id: 'manual', addresses: [address] })
+      const isReported = async () =>
+        (await h1.ask('Status')).problems.some(
+          ({ code, message }) => code === 'container-cut-off' && message.includes('needs a lease'),
+        )
+      await until('status names the port', isReported, 60_000)
+      await h1.cli('ip', 'allocate', 'manual', '--address', address)
       await assertPasses(manual, target, 'all')
+      assert.equal(await isReported(), false)
     })
 
     await t.test('keep no packet waiting for an address that has no container yet', async () => {
