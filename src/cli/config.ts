@@ -3,6 +3,7 @@
  * start would use.
  */
 
+import { storedPools } from '../adapters/store/store.ts'
 import { loadConfig, printProblems } from '../config/config.ts'
 import type { EffectiveSetting } from '../config/source.ts'
 import { type Column, table } from './layout.ts'
@@ -10,7 +11,7 @@ import { answerMs, exitCode, printJson } from './session.ts'
 
 export async function config(args: readonly string[]): Promise<number> {
   const json = args.includes('--json')
-  const result = loadConfig({ args, env: process.env, others: ['--json'] })
+  const result = loadConfig({ args, env: process.env, others: ['--json'], storedPools })
   if (!result.ok) {
     if (json) printJson({ problems: result.problems })
     console.error(printProblems(result.problems))

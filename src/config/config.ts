@@ -3,7 +3,8 @@
 import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { derive } from './derived.ts'
+import type { Pool } from '../core/ip/pool.ts'
+import { derive, zipPools } from './derived.ts'
 import { effectiveSettings, writtenSetting } from './effective.ts'
 import { type Environment, readEnvironment } from './environment.ts'
 import { defaultOf, type HostFacts } from './field.ts'
@@ -37,6 +38,8 @@ export function loadConfig(input: {
   readonly env: Environment
   readonly others?: readonly string[]
   readonly host?: HostFacts
+  /** Reads the pools of this host's last run. */
+  readonly storedPools?: (stateDir: string) => readonly Pool[]
 }): ConfigResult {
   const { args, others = [], host = { hostname: hostname() } } = input
   const env = writtenEnvironment(input.env)
@@ -45,7 +48,8 @@ export function loadConfig(input: {
   const namedBy = flags.file === undefined ? fileVariable : fileFlag
   const sources: Source[] = [flags, readEnvironment(env)]
   if (path) sources.push(readFile(path, namedBy))
-  sources.push(...installationSource(sources, host))
+  const installation = readInstallation(sources, host)
+  if (installation) sources.push(installation.source)
   const problems = sources.flatMap((source) => source.problems)
 
   const readings = new Map(fieldKeys.map((key) => [key, pick(key, sources, host)]))
@@ -73,7 +77,13 @@ export function loadConfig(input: {
   // Complete, because every setting that could not be parsed caused an error above.
   const complete = settings as Settings
   const isDefault = (key: string) => readings.get(key)?.from === 'default'
-  const config = freeze({ ...complete, ...derive(complete, { clusterKey, accepted }, isDefault) })
+  const lacksLength = complete.prefixLength.length < complete.pool.length
+  const stored = (lacksLength && input.storedPools?.(complete.stateDir)) || []
+  const former = [...stored, ...(installation?.pools ?? [])]
+  const config = freeze({
+    ...complete,
+    ...derive(complete, { clusterKey, accepted }, isDefault, former),
+  })
   const hasSecret = fieldKeys.some(
     (key) => fieldOf(key).secret && readings.get(key)?.where.startsWith(`${path}:`),
   )
@@ -92,19 +102,29 @@ export function loadConfig(input: {
 export const installationFile = 'kubernetes.yaml'
 
 /** These settings come last, and yield to related ones of the operator. */
-function installationSource(sources: readonly Source[], host: HostFacts): Source[] {
+function readInstallation(
+  sources: readonly Source[],
+  host: HostFacts,
+): { source: Source; pools: Pool[] } | undefined {
   const textOf = (key: string, among = sources): string =>
     pick(key, among, host)
       .values.map(({ text }) => text)
       .join()
   const path = join(textOf('stateDir'), installationFile)
-  if (textOf('kubernetes').toLowerCase() !== 'true' || !existsSync(path)) return []
+  if (textOf('kubernetes').toLowerCase() !== 'true' || !existsSync(path)) return undefined
   const source = readFile(path, 'kubernetes')
   const readings = new Map(source.readings)
   if (textOf('clusterKeyFile') !== '') readings.delete('clusterKey')
   if (textOf('pool', [...sources, source]) !== textOf('pool', [source]))
     readings.delete('prefixLength')
-  return [{ ...source, readings }]
+  const listOf = <K extends 'pool' | 'prefixLength'>(key: K) => {
+    const result = parse(key, pick(key, [source], host))
+    return (result.ok ? result.value : []) as Settings[K]
+  }
+  return {
+    source: { ...source, readings },
+    pools: zipPools(listOf('pool'), listOf('prefixLength')),
+  }
 }
 
 const isProblem = (keys: readonly string[] | Problem): keys is Problem => 'mend' in keys

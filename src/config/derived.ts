@@ -3,7 +3,7 @@
 import { defaultTiming, type FirewallConfig, type TunnelConfig } from '../core/config.ts'
 import type { Family } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
-import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
+import { contains, type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import type { WireguardOffer } from '../core/records/record.ts'
 import { tunnelDevice } from '../core/text/device-names.ts'
 import type { Settings } from './fields.ts'
@@ -13,11 +13,12 @@ export type Config = Readonly<Omit<Settings, keyof Derived> & Derived>
 
 type Derived = ReturnType<typeof derive>
 
-/** `keys`: in lower-case hex, from the settings or their files. */
+/** `keys`: in lower-case hex, from the settings or their files. `former`: as for `zipPools`. */
 export function derive(
   settings: Settings,
   keys: { readonly clusterKey: string | undefined; readonly accepted: readonly string[] },
   isDefault: (key: keyof Settings) => boolean,
+  former: readonly Pool[],
 ) {
   const { webCertFile: certificate, webKeyFile: key, webClientCaFile: clientCa } = settings
   const accepted = isDefault('acceptPrefixes') ? undefined : settings.acceptPrefixes
@@ -33,7 +34,7 @@ export function derive(
     /** Undefined if any node may join. */
     clusterKey: keys.clusterKey,
     clusterKeysAccepted: keys.accepted,
-    pools: zipPools(settings.pool, settings.prefixLength),
+    pools: zipPools(settings.pool, settings.prefixLength, former),
     accept: accepted ?? defaultAccept(settings.pool),
     /** Empty if no bridge is managed. */
     bridge: settings.bridge === 'none' ? '' : settings.bridge,
@@ -57,11 +58,21 @@ export function derive(
   }
 }
 
-/** Combines pools with subnet lengths in the written order. Missing lengths get the default. */
-export const zipPools = (prefixes: readonly Prefix[], lengths: readonly number[]): Pool[] =>
+/**
+ * Combines pools with subnet lengths in the written order. A pool without a length keeps that of the first `former` pool
+ * that it contains, because another length would cost the host its subnet.
+ */
+export const zipPools = (
+  prefixes: readonly Prefix[],
+  lengths: readonly number[],
+  former: readonly Pool[] = [],
+): Pool[] =>
   prefixes.map((prefix, index) => ({
     prefix,
-    subnetLength: lengths[index] ?? defaultSubnetLength(prefix),
+    subnetLength:
+      lengths[index] ??
+      former.find((pool) => contains(prefix, pool.prefix))?.subnetLength ??
+      defaultSubnetLength(prefix),
   }))
 
 function defaultSubnetLength({ family, length }: Prefix): number {

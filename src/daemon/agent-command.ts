@@ -1,5 +1,6 @@
 /** Runs `starling agent`: reads the settings and starts the agent or a dry run. */
 
+import { storedPools } from '../adapters/store/store.ts'
 import { loadConfig, printProblems } from '../config/config.ts'
 import { runAgent } from './daemon.ts'
 import type { Outcome } from './hooks.ts'
@@ -9,7 +10,7 @@ export async function agentCommand(args: readonly string[], stop: AbortSignal): 
   const isDry = args.includes('--dry-run')
   const options = isDry && args.includes('--json') ? ({ json: true } as const) : {}
   const others = isDry ? ['--dry-run', '--json'] : []
-  const load = () => loadConfig({ args, env: process.env, others })
+  const load = () => loadConfig({ args, env: process.env, others, storedPools })
   let result = load()
   for (const { prepare } of result.ok && !isDry ? (await loadFeatures(result.config)).hooks : []) {
     if (!prepare || !result.ok) continue

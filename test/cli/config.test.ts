@@ -39,7 +39,8 @@ test("the settings of a Kubernetes installation yield to the operator's", async 
     (await run(['config', '--state-dir', directory, ...args])).out
   assert.match(await shown(), /^pool +172/m)
   assert.match(await shown('--kubernetes', '--pool', '10.244.0.0/16'), /^prefixLength +24 +file/m)
-  assert.match(await shown('--kubernetes', '--pool', '10.0.0.0/8'), /^prefixLength +18 +default/m)
+  assert.match(await shown('--kubernetes', '--pool', '10.0.0.0/9'), /^prefixLength +19 +default/m)
+  assert.match(await shown('--kubernetes', '--pool', '10.0.0.0/8'), /^prefixLength +24 +default/m)
   assert.match(
     await shown('--kubernetes', '--cluster-key-file', file('key', key)),
     /^clusterKey +- /m,

@@ -159,6 +159,12 @@ describe('the settings', () => {
     })
   }
 
+  it('keep their prefix length when the pool in the file is widened', () => {
+    const { path = '', files } = applied()
+    writeFileSync(path, files.get(path)?.replace('10.48.0.0/12', '10.32.0.0/11') ?? '')
+    assert.deepEqual([poolOf(plan()), plan().config.pools[0]?.subnetLength], ['10.32.0.0/11', 22])
+  })
+
   it('get a pool that is clear of used networks, but not of default routes', () => {
     const among = (...texts: string[]) =>
       plan({ used: texts.flatMap((text) => parsePrefix(text) ?? []) })

@@ -81,7 +81,7 @@ test('a next hop off the link, an announced default route and different pools', 
     await until('and withdrawn', async () => !(await destinations(h1)).includes('192.168.77.0/24'))
   }))
 
-test('in a full pool, the third of three is told so, and takes the first free subnet', () =>
+test('in a full pool, the third of three is told so, and takes the first free subnet; the advised pool has room for all', () =>
   withLab('pool-full', async (lab) => {
     const pool = ['--pool', '10.200.0.0/23', '--prefix-length', '24']
     const [h1, h2] = await startHosts(lab, 2, pool)
@@ -97,6 +97,15 @@ test('in a full pool, the third of three is told so, and takes the first free su
     await h3.note('claim-confirmed')
     assert.equal(await subnetOf(h3), freed)
     await converged(h1, h3)
+
+    const [, wider = '', length = ''] =
+      /with pool (\S+) and prefixLength (\d+)/.exec(JSON.stringify(line)) ?? []
+    for (const host of [h1, h3, h2]) {
+      await host.stopAgent()
+      await host.startAgent(['--seed', h1.address, '--pool', wider, '--prefix-length', length])
+      await converged(host)
+    }
+    assert.deepEqual([await subnetOf(h3), await subnetOf(h2)], [freed, '10.200.2.0/24'])
   }))
 
 test('a seed that does not resolve, a wrong cluster key, a second agent, no capability', () =>

@@ -1,9 +1,10 @@
-/** Tests other pools, both address families, no bridge, and a host that never returns. */
+/** Tests other pools, a pool that grows, both address families, no bridge, and a host that never returns. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { converged, startHosts, subnetOf, until, withLab } from './lab.ts'
+import { allWell, reaches, sideOf, startPair } from './pair.ts'
 
 const pools = [
   ...['--pool', '10.64.0.0/10', '--prefix-length', '20'],
@@ -77,4 +78,35 @@ test('without a bridge only routes are created, and a dead host is evicted and i
     await converged(h1, h2, h3, h4)
     assert.notEqual(await subnetOf(h3), freed)
     assert.equal(await subnetOf(h4), freed)
+  }))
+
+test('both pools grow host by host without a lost packet, and keep their subnet lengths', () =>
+  withLab('widen', async (lab) => {
+    const [near, far] = await startPair(lab, { options: ['--masquerade'] })
+    const wider = ['--seed', '10.1.0.71', '--masquerade', '--pool', '172.0.0.0/11,fd00::/27']
+    const streams = [
+      await near.container.stream(far.at(4, 9)),
+      await near.container.stream(far.at(6, 9)),
+    ]
+    // At its second restart, a host's last record has the wider pool already.
+    for (const { host } of [near, far, near]) {
+      await host.stopAgent()
+      await host.startAgent(wider)
+      await converged(near.host, far.host)
+    }
+    await allWell(lab)
+    for (const stop of streams) {
+      const { sent, received } = await stop()
+      assert.equal(received, sent)
+    }
+
+    const host = await lab.addHost()
+    await lab.move(host, 1)
+    await host.startAgent([...wider, '--prefix-length', '22,58'])
+    await allWell(lab)
+    const added = await sideOf(host)
+    assert.deepEqual([added.at(4, 9), added.at(6, 9)], ['172.0.0.9', 'fd00::9'])
+    for (const from of [near, far])
+      for (const family of [4, 6] as const)
+        await until('the new host is reached', () => reaches(from, added, family))
   }))

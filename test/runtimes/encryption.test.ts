@@ -11,8 +11,10 @@ import { blockOf } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
 import { eventually, Machine } from './machine.ts'
 import { addressIn, assertConnected, startPrinted } from './pair.ts'
+import { assertAllAnswered } from './pings.ts'
 
 const found = blockOf('docs/encryption.md', 'Encryption and NAT')
+const runWeb = blockOf('README.md', 'Install and run', 1, { nginx: webImage })
 const exec = 'docker exec web'
 
 test('starling up --encrypt connects containers behind NAT, and the internet sees no plaintext', (t) =>
@@ -33,15 +35,32 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
       await startDockerd(machine, images)
     }
 
-    await t.test('all containers reach each other', async () => {
+    const joinLine = async () => /starling up --join \S+$/.exec(await server.sh(found))?.[0] ?? ''
+
+    await t.test('containers of a home and the server reach each other', async () => {
       await startPrinted(server, found)
-      const [join = ''] = /starling up --join \S+$/.exec(await server.sh(found)) ?? []
+      const join = await joinLine()
       await startPrinted(home, join)
       await home.sh(join)
-      await joinWithOlderInvitation(twin, join)
-      for (const machine of machines)
-        await machine.sh(blockOf('README.md', 'Install and run', 1, { nginx: webImage }))
+      for (const machine of [server, home]) await machine.sh(runWeb)
       await assertConnected([home, server], exec)
+    })
+
+    await t.test('no packet is lost while the pool is widened', async () => {
+      // Without this setting, the agent and its invitation must take the length from the host's state.
+      await server.sh(`sed -i '/^prefixLength:/,+1d' /etc/starling/starling.yaml`)
+      const inWeb = (script: string) => home.sh(`${exec} sh -c '${script}'`)
+      await assertAllAnswered(inWeb, [await addressIn(server, exec)], async () => {
+        for (const machine of [server, home]) await widenPool(machine)
+      })
+      await home.sh(runWeb.replace('--name web', '--name later'))
+    })
+
+    await t.test('another home joins in the added part, and all reach each other', async () => {
+      await joinWithOlderInvitation(twin, await joinLine())
+      await twin.sh(runWeb)
+      assert.match(await twin.sh('starling status --wait'), / has 10\.32\.0\.0\/22/)
+      await assertConnected([twin, server], exec)
       await assertConnected([home, twin], exec)
       assert.match(await home.sh('starling status --wait'), /encrypt +required.*behind NAT/s)
     })
@@ -69,6 +88,16 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
       },
     )
   }))
+
+/** These hosts have no systemd, so the test restarts the agent. */
+async function widenPool(machine: Machine): Promise<void> {
+  const block = blockOf('docs/operations.md', 'Widen the pool')
+  const [edit = '', wait = assert.fail(block)] = block.split('systemctl restart starling')
+  await machine.sh(edit)
+  await machine.stop('agent')
+  await startPrinted(machine, 'starling up')
+  await machine.sh(wait)
+}
 
 /** Joins with the invitation as it was before the cluster encrypted, and does what `up` then advises. */
 async function joinWithOlderInvitation(machine: Machine, join: string): Promise<void> {

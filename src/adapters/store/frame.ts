@@ -59,7 +59,7 @@ export function frame(file: {
 
 export function unframe(
   bytes: Buffer,
-  expected: { readonly kind: FileKind; readonly owner: NodeId },
+  expected: { readonly kind: FileKind; readonly owner: NodeId | 'any' },
 ): Unframed {
   if (bytes.length < bodyAt) return damaged('too short')
   if (!bytes.subarray(0, versionAt).equals(magic)) return damaged('not a starling file')
@@ -71,13 +71,13 @@ export function unframe(
 
 function unpackBody(
   body: Uint8Array,
-  expected: { readonly kind: FileKind; readonly owner: NodeId },
+  expected: { readonly kind: FileKind; readonly owner: NodeId | 'any' },
 ): Unframed {
   const fields = unpackQuietly(body)
   if (!Array.isArray(fields) || fields.length < 3) return damaged('contents')
   const [kind, owner, contents] = fields as unknown[]
   if (kind !== expected.kind) return damaged(`it is a file of another kind, ${String(kind)}`)
-  return owner === expected.owner
+  return expected.owner === 'any' || owner === expected.owner
     ? { ok: true, contents }
     : { ok: false, code: 'foreign-key', fact: String(owner) }
 }

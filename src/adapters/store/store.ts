@@ -3,8 +3,10 @@
  * version.
  */
 
+import { readFileSync } from 'node:fs'
 import type { StoredState } from '../../core/effect.ts'
-import type { NodeId } from '../../core/records/record.ts'
+import type { Pool } from '../../core/ip/pool.ts'
+import { type NodeId, recordIn } from '../../core/records/record.ts'
 import type { Store } from '../../ports/store.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import {
@@ -42,6 +44,18 @@ export async function readStored(
   return {
     own: own ?? { entry: undefined, incarnation: 0, announced: [], gateways: [] },
     known: (await read({ directory, name: 'known' }, self, knownFrom)) ?? [],
+  }
+}
+
+/** Returns the pools of the node's last record, or none. */
+export function storedPools(directory: string): readonly Pool[] {
+  try {
+    const bytes = readFileSync(pathOf({ directory, name: 'own' }))
+    const unframed = unframe(bytes, { kind: 'own', owner: 'any' })
+    return (unframed.ok && recordIn(ownFrom(unframed.contents).entry)?.pools) || []
+  } catch {
+    // A new host has no file. The agent reports every other failure when it opens the store.
+    return []
   }
 }
 

@@ -1,5 +1,6 @@
 /** Implements `starling doctor`, which checks the host and its view of the cluster, and says how to fix problems. */
 
+import { storedPools } from '../../adapters/store/store.ts'
 import { loadConfig, printProblems, writtenSetting } from '../../config/config.ts'
 import { takeOption } from '../../config/flags.ts'
 import { exitCode, fail, outputOf, print, printJson } from '../session.ts'
@@ -19,7 +20,7 @@ export async function doctor(args: readonly string[]): Promise<number> {
     return fail(wanted, 'usage', '--anonymize needs --bundle FILE.tar.gz')
   }
   const others = ['--json', '--all', '--anonymize', '--bundle']
-  const loaded = loadConfig({ args: rest, env: process.env, others })
+  const loaded = loadConfig({ args: rest, env: process.env, others, storedPools })
   if (!loaded.ok) {
     if (wanted.json) printJson({ problems: loaded.problems })
     console.error(printProblems(loaded.problems))

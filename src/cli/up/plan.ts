@@ -3,6 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
+import { storedPools } from '../../adapters/store/store.ts'
 import { type ConfigResult, isGiven, loadConfig, writtenSetting } from '../../config/config.ts'
 import { zipPools } from '../../config/derived.ts'
 import { shownValue } from '../../config/effective.ts'
@@ -133,6 +134,9 @@ function newSettings(
       )
     if (!hasPool && pool) values.set('pool', [pool.text])
   }
+  // With the length in the file, a wider pool keeps it even after the host has left or lost its state.
+  if (values.has('pool') && !isGiven(wished, 'prefixLength'))
+    values.set('prefixLength', valuesOf(load(values, serviceEnv), 'prefixLength'))
   const loaded = load(values, serviceEnv)
   const files = new Map<string, string>()
   if (values.delete('clusterKey')) {
@@ -216,7 +220,11 @@ function valuesIn(sources: readonly Source[]): Values {
 }
 
 const tryLoad = (values: Values, env: Environment): ConfigResult =>
-  loadConfig({ args: [...values].map(([key, all]) => `${flagOf(key)}=${all.join()}`), env })
+  loadConfig({
+    args: [...values].map(([key, all]) => `${flagOf(key)}=${all.join()}`),
+    env,
+    storedPools,
+  })
 
 function load(values: Values, env: Environment): LoadedConfig {
   const result = tryLoad(values, env)

@@ -1,6 +1,7 @@
 /** Manages this node's own claims: makes them, confirms them after the settling time, and replaces lost ones. */
 
 import type { Family } from '../ip/address.ts'
+import { widerPool } from '../ip/clear-pool.ts'
 import { isSubnet, type Pool, poolText } from '../ip/pool.ts'
 import { overlaps, type Prefix } from '../ip/prefix.ts'
 import type { OwnStore } from '../records/own-state.ts'
@@ -348,7 +349,13 @@ export class Claimant {
     this.#context.report(
       `claim/${family}`,
       isCovered && { code: 'exclusions-too-broad', pool: poolText(pool) },
-      !isCovered && this.#full.has(family) && { code: 'pool-full', pool: poolText(pool) },
+      !isCovered &&
+        this.#full.has(family) && {
+          code: 'pool-full',
+          pool: poolText(pool),
+          wider: widerPool(pool.prefix)?.text ?? '',
+          prefixLength: pool.subnetLength,
+        },
       chosen &&
         names.length > 0 && { code: 'exclusions-overridden', prefix: chosen.text, names: shown },
     )

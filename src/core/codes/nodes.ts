@@ -323,7 +323,7 @@ export const nodeCodes = {
         'configure the same pool and prefix length everywhere',
       ),
     check: '`starling config` on both hosts',
-    fix: 'Restart the wrong one with the right pool. During a [change of the pool](operations.md#change-the-pool) this ends with the last host.',
+    fix: 'Restart the wrong one with the right `pool` and `prefixLength`. While you [widen](operations.md#widen-the-pool) or change the pool, the problem lasts until the last host is done.',
   }),
   'clock-skew': problem<{
     /** Undefined for this node's own clock, compared with those of most peers. */

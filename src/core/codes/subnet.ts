@@ -67,17 +67,22 @@ export const subnetCodes = {
         'to claim one again, call AllocateSubnet for this node or restart the agent',
       ),
   }),
-  'pool-full': problem<{ pool: string }>({
-    meaning: 'Every subnet of the pool is claimed, so this host gets none.',
-    examples: [{ pool }],
-    describe: ({ pool }) =>
+  /** `wider`: the pool of twice the size. Empty if there is no private one. */
+  'pool-full': problem<{ pool: string; wider: string; prefixLength: number }>({
+    meaning:
+      'Every subnet of the pool is claimed, so this host gets none. It takes the first one that becomes free.',
+    examples: [
+      { pool: '10.48.0.0/12 divided into /22', wider: '10.32.0.0/11', prefixLength: 22 },
+      { pool, wider: '', prefixLength: 22 },
+    ],
+    describe: ({ pool, wider, prefixLength }) =>
       warn(
         // Clients of Stellar look for the first half of this text.
         `no available subnets in network configuration: pool ${pool} is fully claimed`,
-        'evict nodes that are gone for good (starling evict NODE) or configure a larger pool; this node takes the first subnet that becomes free',
+        `evict nodes that are gone for good (starling evict NODE), or ${wider === '' ? 'move to a larger pool elsewhere, because no wider private one contains this one' : `restart each agent with pool ${wider} and prefixLength ${prefixLength}, if no other network uses that range`}`,
       ),
     check: '`starling peers` shows hosts that are down',
-    fix: 'Run `starling evict NODE` for hosts that are gone for good, or [change the pool](operations.md#change-the-pool).',
+    fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](operations.md#widen-the-pool).',
   }),
   excluded: event<{ prefixes: readonly string[] }>({
     meaning: 'No node claims subnets that overlap networks of this host.',

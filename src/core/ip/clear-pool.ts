@@ -1,6 +1,6 @@
-/** Chooses the pool of a new cluster. */
+/** Chooses the pool of a new cluster, or of one that has outgrown its pool. */
 
-import { overlaps, type Prefix, parsePrefix } from './prefix.ts'
+import { contains, overlaps, type Prefix, parsePrefix, prefix } from './prefix.ts'
 
 /**
  * None touches the defaults of Docker (172.17 to 172.31, 192.168), Swarm (10.0), k3s (10.42), podman (10.88) or
@@ -22,3 +22,15 @@ export const clearPool = (
   preferred: readonly Prefix[] = [],
 ): Prefix | undefined =>
   [...preferred, ...candidates].find((pool) => !used.some((each) => clashesWith(pool, each)))
+
+/** Returns the pool of twice the size, unless that is too broad for a pool or would hide public addresses. */
+export function widerPool({ family, first, length }: Prefix): Prefix | undefined {
+  const wider = prefix(family, first, length - 1)
+  const isAllowed = family === 4 || wider.length >= 16
+  return isAllowed && nonPublic.some((space) => contains(space, wider)) ? wider : undefined
+}
+
+const nonPublic: readonly Prefix[] = [
+  ...['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16'],
+  ...['100.64.0.0/10', '198.18.0.0/15', 'fc00::/7'],
+].flatMap((text) => parsePrefix(text) ?? [])

@@ -5,6 +5,7 @@ import { until } from '../../../../simulations/lab/poll.ts'
 import type { StatusResponse } from '../../../../src/adapters/api/proto/starling.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
+import { assertAllAnswered } from '../../../runtimes/pings.ts'
 import type { KubernetesCluster, Worker } from './kubernetes-cluster.ts'
 
 const hostPort = 8080
@@ -157,18 +158,5 @@ export async function assertNoLoss(
   const [first, ...others] = cluster.workers
   assert.ok(first && others.length > 0)
   const addresses = (await Promise.all(others.map((each) => podAddresses(cluster, each)))).flat()
-  const forEach = (command: string) =>
-    inPod(cluster, first, `for to in ${addresses.join(' ')}; do ${command}\ndone`)
-  const oneMoreAnswer =
-    'n=$(grep -c seq= /tmp/$to); while [ $(grep -c seq= /tmp/$to) = $n ]; do sleep .1; done'
-  await forEach(': > /tmp/$to; ping -i 0.02 $to > /tmp/$to 2>&1 &')
-  await forEach(oneMoreAnswer)
-  await act()
-  await forEach(oneMoreAnswer)
-  await inPod(cluster, first, 'killall ping')
-  for (const address of addresses) {
-    const printed = await inPod(cluster, first, `cat /tmp/${address}`)
-    const answered = new Set(printed.match(/(?<=seq=)\d+/g)?.map(Number))
-    assert.equal(answered.size, Math.max(...answered) + 1, `pings that ${address} answered`)
-  }
+  await assertAllAnswered((script) => inPod(cluster, first, script), addresses, act)
 }

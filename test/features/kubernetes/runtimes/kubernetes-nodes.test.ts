@@ -5,7 +5,13 @@ import { after, before, describe, it } from 'node:test'
 import { blockOf } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { project } from '../../../tiers.ts'
-import { allWell, assertAllReachable, deployWeb, statusWhen } from './kubernetes-checks.ts'
+import {
+  allWell,
+  assertAllReachable,
+  assertNoLoss,
+  deployWeb,
+  statusWhen,
+} from './kubernetes-checks.ts'
 import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
 import { assertPoliciesHold } from './kubernetes-policies.ts'
 
@@ -45,6 +51,13 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
   it('enforces NetworkPolicies from the first moment of a Pod, also through Services', () =>
     assertPoliciesHold(cluster, { server: n1, remote: n3 }))
 
+  it('loses no packet while the pool is widened', () =>
+    assertNoLoss(cluster, async () => {
+      await cluster.control.sh(guide('Widen the pool', 0, { '"POOL"': '"172.0.0.0/11"' }))
+      for (const { claims } of await allWell(cluster))
+        assert.equal(claims[0]?.pool, '172.0.0.0/11 divided into /22')
+    }))
+
   it('keeps a new node from becoming an island after the first ones are gone', async () => {
     for (const worker of [n1, n2]) {
       await cluster.control.sh(guide('Remove a node', 0, { NODE: worker.name }))
@@ -60,6 +73,8 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
     await n4.machine.sh(`iptables -D ${block}`)
     await deployWeb(cluster)
     await assertAllReachable(cluster)
+    const { claims } = await statusWhen(n4, () => true)
+    assert.equal(claims[0]?.prefix, '172.0.0.0/22', 'a subnet in the added part of the pool')
   })
 
   it('evicts the deleted Nodes, although they were the majority', async () => {

@@ -1,0 +1,18 @@
+/** Tests which wider pool the agent advises. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { widerPool } from '../../../src/core/ip/clear-pool.ts'
+import { prefixOf } from '../specimens.ts'
+
+test('a wider pool has twice the size, and no public addresses', () => {
+  for (const [pool, wider] of [
+    ['10.48.0.0/12', '10.32.0.0/11'],
+    ['100.80.0.0/12', '100.64.0.0/11'],
+    ['fd00:5::/48', 'fd00:5::/47'],
+    ['172.16.0.0/12', undefined],
+    ['10.0.0.0/8', undefined],
+    ['fd00::/16', undefined],
+  ] as const)
+    assert.equal(widerPool(prefixOf(pool))?.text, wider, pool)
+})
