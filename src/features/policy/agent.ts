@@ -22,12 +22,12 @@ const startMsMax = 1_500
 const pollMs = 4
 
 export async function start(context: DaemonContext<Own>): Promise<Running> {
-  const { config, operator, clock, offers } = context
+  const { config, operator, clock, offers, log } = context
   const view = operator.view()
   const { policy } = view
   invariant(policy !== undefined, 'the part of a feature runs with its agent')
   const links = followLinks(context)
-  const conntrack = new Conntrack(config.pools)
+  const conntrack = new Conntrack(config.pools, (message) => log.warn(message))
   const kubernetes =
     config.isolate === 'policies'
       ? (await import('./kubernetes.ts')).followKubernetes(context)
@@ -40,6 +40,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
       const address = parseAddress(note.address)
       if (address) conntrack.forget(address, 'all')
     }
+    if (note.code === 'lease-released') conntrack.released(note.address)
     if (note.code !== 'policy-written') return
     const all = policy.written?.flatMap(({ side }) => side.addresses) ?? []
     const added = all.filter(({ text }) => !sides.has(text))
@@ -75,12 +76,14 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
 }
 
 async function refusalOf(
-  [lease]: readonly Lease[],
+  leases: readonly Lease[],
   { policy, conntrack, clock }: { policy: PolicyView; conntrack: Conntrack; clock: Clock },
 ): Promise<string> {
+  const [lease] = leases
+  const addresses = leases.map(({ address }) => address)
   const until = clock.now() + startMsMax
   while (lease) {
-    const { isFinal, refusal } = judgeStart(policy, lease, conntrack.error)
+    const { isFinal, refusal } = judgeStart(policy, lease, conntrack.errorOf(addresses))
     if ((isFinal && !conntrack.isBusy) || clock.now() >= until) return refusal
     await new Promise<void>((resolve) => clock.schedule(clock.now() + pollMs, resolve))
   }

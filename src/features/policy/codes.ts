@@ -99,7 +99,7 @@ export const codes = {
             'restart the container, and let its runtime set the hardware address',
           ),
     check: '`starling policy`; `bridge link`',
-    fix: 'Restart the container. An interface that you attached by hand needs `starling ip allocate`.',
+    fix: 'Restart the container. An interface or virtual machine that you attached by hand needs `starling ip allocate`. If the machine has given the address up, run `ip neigh flush to ADDRESS`.',
   }),
   'members-left-out': problem<{ names: number }>({
     meaning:

@@ -32,18 +32,29 @@ interface Entry {
 }
 
 export class Conntrack {
-  /** Why the last removal failed. Empty if it did not. */
-  error = ''
+  /** By leased address: why its earlier connections could not be removed. */
+  readonly #errors = new Map<string, string>()
+  readonly #warn: (message: string) => void
   readonly #socket = new RequestSocket(65_536, { protocol: protocolNetfilter })
   readonly #pools: readonly Pool[]
   #pending = 0
 
-  constructor(pools: readonly Pool[]) {
+  constructor(pools: readonly Pool[], warn: (message: string) => void) {
+    this.#warn = warn
     this.#pools = pools
   }
 
   get isBusy(): boolean {
     return this.#pending > 0
+  }
+
+  /** Returns why one of these addresses may still have connections of its last holder, or an empty text. */
+  errorOf(addresses: readonly Address[]): string {
+    return addresses.map(({ text }) => this.#errors.get(text)).find(Boolean) ?? ''
+  }
+
+  released(address: string): void {
+    this.#errors.delete(address)
   }
 
   /**
@@ -58,7 +69,9 @@ export class Conntrack {
     void this.#remove(from, isMeant)
       .then(() => '', reasonOf)
       .then((error) => {
-        this.error = error
+        if (error) this.#warn(`cannot end the old connections of ${from.text}: ${error}`)
+        if (which === 'all' && error) this.#errors.set(from.text, error)
+        else if (which === 'all') this.#errors.delete(from.text)
         this.#pending -= 1
       })
   }

@@ -5,11 +5,12 @@ import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { allOf, dump } from '../../adapters/netlink/dump.ts'
 import { type LinkFacts, readLink, writeLinkQuestion } from '../../adapters/netlink/link-message.ts'
-import { readNeighbour } from '../../adapters/netlink/neighbour-message.ts'
+import { type NeighbourTable, readNeighbour } from '../../adapters/netlink/neighbour-message.ts'
 import { messageType } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
-import type { Address } from '../../core/ip/address.ts'
+import { type Address, address } from '../../core/ip/address.ts'
+import { holds, type Prefix } from '../../core/ip/prefix.ts'
 import { isNameable } from '../../core/kernel/tables/table.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { sharedRun } from '../../ports/shared-run.ts'
@@ -35,11 +36,12 @@ export function followLinks(context: DaemonContext): { read(): void; close(): Pr
   const read = sharedRun(async () => {
     if (isClosed) return
     const from = clock.now()
-    const leases = operator.view().ipam.leases()
+    const { ipam } = operator.view()
+    const own = { leases: ipam.leases(), subnets: ipam.subnets.map(({ prefix }) => prefix) }
     let ageMs = from - askedAt
     if (from >= macs.readAt + macsMs) macs = { byPort: new Map(), readAt: from }
     try {
-      const { links, unbound } = await readLinks(socket, config.bridge, leases, macs.byPort)
+      const { links, unbound } = await readLinks(socket, config.bridge, own, macs.byPort)
       deliver({ type: 'links-read', links })
       if (links.bridge !== 'unfiltered') ageMs = Number.POSITIVE_INFINITY
       for (const { sinceMs } of unbound) ageMs = Math.min(ageMs, wallMs() - sinceMs, from - askedAt)
@@ -69,7 +71,7 @@ export function followLinks(context: DaemonContext): { read(): void; close(): Pr
 async function readLinks(
   socket: RequestSocket,
   name: string,
-  leases: readonly Lease[],
+  { leases, subnets }: { leases: readonly Lease[]; subnets: readonly Prefix[] },
   macs: Map<number, string>,
 ): Promise<{ links: Links; unbound: Lease[] }> {
   const all = await dump(
@@ -90,13 +92,17 @@ async function readLinks(
     (link) => link.peer && !present.has(link.name) && isNameable(link.name),
   )
   const siblings = Map.groupBy(elsewhere, ({ peer }) => peer?.namespaceId)
+  const others = attached.filter(({ kind }) => kind !== 'veth')
+  const behind = await addressesBehind(socket, others, subnets)
   const links: Links = {
     bridge: bridge ? (bridge.isFiltered ? 'filtered' : 'unfiltered') : 'absent',
     hasNetfilter: existsSync('/proc/sys/net/bridge/bridge-nf-call-iptables'),
     hasIpvs: all.some((link) => link.name === 'kube-ipvs0'),
     ports: attached.map((link) => {
       const mac = macs.get(link.ifindex)
+      const addresses = behind.get(link.ifindex)
       return {
+        ...(addresses && { addresses }),
         ...{ name: link.name, isVeth: link.kind === 'veth', ...(mac && { mac }) },
         siblings: siblings.get(link.peer?.namespaceId)?.map((each) => each.name) ?? [],
       }
@@ -142,11 +148,7 @@ async function askNeighbours(
     for (const { text } of asked) sender.send('', discardPort, text)
     await sleep(answerMs)
     sender.close()
-    const neighbours = await dump(
-      socket,
-      allOf(messageType.getNeighbour, family, 0, 0),
-      (message) => readNeighbour(message, family),
-    )
+    const neighbours = await neighboursIn(socket, family)
     const macs = new Map(
       neighbours.filter((each) => each.ifindex === ifindex).map(({ value, mac }) => [value, mac]),
     )
@@ -157,5 +159,28 @@ async function askNeighbours(
   }
   return answers
 }
+
+/** Returns the neighbours' addresses in `subnets`, by port. A machine becomes a neighbour when it looks for its gateway. */
+async function addressesBehind(
+  socket: RequestSocket,
+  ports: readonly LinkFacts[],
+  subnets: readonly Prefix[],
+): Promise<Map<number, string[]>> {
+  const found = new Map(ports.map(({ ifindex }) => [ifindex, [] as string[]]))
+  if (ports.length === 0) return found
+  const learned = await neighboursIn(socket, 'bridge')
+  const byMac = new Map(learned.map(({ mac, ifindex }) => [mac, found.get(ifindex)]))
+  for (const subnet of subnets)
+    for (const { value = 0n, mac } of await neighboursIn(socket, subnet.family)) {
+      const neighbour = address(subnet.family, value)
+      if (holds(subnet, neighbour)) byMac.get(mac)?.push(neighbour.text)
+    }
+  return found
+}
+
+const neighboursIn = (socket: RequestSocket, table: NeighbourTable) =>
+  dump(socket, allOf(messageType.getNeighbour, table, 0, 0), (message) =>
+    readNeighbour(message, table),
+  )
 
 const macText = (hex: string): string => hex.replace(/..(?!$)/g, '$&:')

@@ -53,6 +53,7 @@ export class Stage {
         bridge: 'pods',
         uplink: 'eth0',
         pools,
+        subnets: pools,
         containers,
         groups,
         trusted: [],

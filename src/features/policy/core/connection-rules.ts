@@ -4,7 +4,7 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import { outermost } from '../../../core/ip/prefix.ts'
+import { contains, outermost } from '../../../core/ip/prefix.ts'
 import {
   families,
   ip,
@@ -137,12 +137,20 @@ function filter(layout: Layout, direction: DirectionName, served: readonly Famil
   return { sets, chains: direction === 'ingress' || isolated.length > 0 ? chains : [] }
 }
 
-/** Such a packet would wait for ARP, and reach whichever container gets the address meanwhile. */
-const unleasedDrops = ({ bridge, pools }: Layout): string[] =>
-  pools.map(
-    ({ family: v, text }) =>
-      `oifname "${bridge}" meta pkttype host ${ip[v]} daddr ${text} ${ip[v]} daddr != @leased${v} drop`,
-  )
+/**
+ * Such a packet would wait for ARP, and reach whichever container gets the address meanwhile. A part of the subnet that
+ * a container routes has that container as its next hop.
+ */
+function unleasedDrops({ bridge, subnets, containers }: Layout): string[] {
+  const routed = containers.flatMap(({ routes = [] }) => routes)
+  return subnets.map((subnet) => {
+    const to = `${ip[subnet.family]} daddr`
+    const parts = routed.filter((each) => each.length > subnet.length && contains(subnet, each))
+    const spared = [`@leased${subnet.family}`, ...outermost(parts).map(({ text }) => text)]
+    const unless = spared.map((each) => `${to} != ${each}`).join(' ')
+    return `oifname "${bridge}" meta pkttype host ${to} ${subnet.text} ${unless} drop`
+  })
+}
 
 function matchesOf({ peers, ports }: Rule, direction: DirectionName, v: Family): string[] {
   const portMatches = ports === 'all' ? [''] : ports.map((port) => portMatch(port, v))

@@ -14,7 +14,7 @@ const leasedMs = 15_000
 export class ContainerProblems {
   readonly #context: Context
   readonly #recheck: Timer
-  /** When each port that has no lease was first seen without one. */
+  /** When each port or address that has no lease was first seen without one. */
   #unleasedSince = new Map<string, Millis>()
 
   /** `recheck` leads to another `report`. */
@@ -52,10 +52,15 @@ export class ContainerProblems {
 
   #unleased(containers: readonly LocalContainer[], ports: readonly SeenPort[]): string[] {
     const leased = new Set(containers.flatMap(({ leases }) => leases.map(({ port }) => port?.name)))
+    const granted = new Set(
+      containers.flatMap(({ addresses }) => addresses.map(({ text }) => text)),
+    )
+    const names = ports.flatMap(({ name, isVeth, addresses = [] }) => {
+      if (isVeth) return leased.has(name) ? [] : name
+      return addresses.flatMap((text) => (granted.has(text) ? [] : `${text} behind ${name}`))
+    })
     this.#unleasedSince = new Map(
-      ports
-        .filter(({ name, isVeth }) => isVeth && !leased.has(name))
-        .map(({ name }) => [name, this.#unleasedSince.get(name) ?? this.#context.now]),
+      names.map((name) => [name, this.#unleasedSince.get(name) ?? this.#context.now]),
     )
     return [...this.#unleasedSince].flatMap(([name, since]) =>
       this.#hasPassed(since + leasedMs) ? name : [],

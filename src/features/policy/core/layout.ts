@@ -10,6 +10,8 @@ export interface Layout {
   readonly bridge: string
   readonly uplink: string
   readonly pools: readonly Prefix[]
+  /** The subnets that this host claims. */
+  readonly subnets: readonly Prefix[]
   readonly containers: readonly Container[]
   readonly groups: readonly Group[]
   /** Ports of the bridge that lead to no container. */

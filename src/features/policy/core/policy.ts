@@ -8,7 +8,7 @@ import { parseAddress } from '../../../core/ip/address.ts'
 import { contains, outermost, type Prefix } from '../../../core/ip/prefix.ts'
 import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
 import { fullMeshMax } from '../../../core/records/peers.ts'
-import type { NodeRecord } from '../../../core/records/record.ts'
+import { type NodeRecord, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
@@ -210,11 +210,14 @@ export class Policy implements FeaturePart, PolicyView {
     const { name: uplink } = this.#base.own.uplink
     const hasSides = containers.some(({ side }) => side.addresses.length > 0)
     const reachable = hasSides && this.#base.kernel.router.reachableRevision
-    const inputs = [containers, source.groups.revision, uplink, reachable]
+    // A claim is in the record before it serves addresses, also after a restart.
+    const subnets = recordIn(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
+    const claimed = subnets.map(({ text }) => text).join()
+    const inputs = [containers, source.groups.revision, uplink, reachable, claimed]
     if (this.#state?.inputs.every((each, at) => each === inputs[at])) return this.#state.value
     const { bridge, pools } = this.#context.config
     const contents = contentsOf({
-      ...{ bridge, uplink, containers, groups: [...source.groups.all()] },
+      ...{ bridge, uplink, subnets, containers, groups: [...source.groups.all()] },
       pools: pools.map(({ prefix }) => prefix),
       trusted: links.ports.flatMap(({ name, isVeth }) => (isVeth ? [] : name)),
       remote: hasSides ? this.#remoteSubnets() : [],

@@ -17,6 +17,8 @@ export interface SeenPort {
   readonly isVeth: boolean
   /** The hardware address of its other end. It may be a minute old if the port has a lease. */
   readonly mac?: string
+  /** For a link other than a veth: the addresses of this host's subnets that neighbours behind it use. */
+  readonly addresses?: readonly string[]
   /** The host's other links into the same network namespace. */
   readonly siblings: readonly string[]
 }

@@ -23,7 +23,7 @@ test('projects', (t) =>
     for (const lan of [1, 2]) await lab.addLan(lan)
     const [h1, h2] = [await lab.addHost(), await lab.addHost()]
     const seed = await lab.move(h1, 1)
-    await lab.move(h2, 2)
+    const second = await lab.move(h2, 2)
     const plain = [
       '--seed',
       seed,
@@ -46,6 +46,11 @@ test('projects', (t) =>
     ]
     const [app, backup] = [await far.run('app.shop'), await far.run('backup.ops')]
     const [four = '', six = ''] = db.addresses
+    const unusedAddress = async (id: string) => {
+      const { leases } = await h1.ask('AllocateLease', { id })
+      await h1.ask('ReleaseLease', { id })
+      return leases[0]?.address ?? ''
+    }
     const restart = async (words: readonly string[]) => {
       await h1.stopAgent()
       await h1.startAgent(words)
@@ -185,10 +190,21 @@ test('projects', (t) =>
 
     await t.test('cut off and report a port until it gets a lease', async () => {
       const [subnet = ''] = await ownSubnets(h1)
-      const { leases } = await h1.ask('AllocateLease', { id: 'find-a-free-one' })
-      const address = leases[0]?.address ?? ''
-      await h1.ask('ReleaseLease', { id: 'find-a-free-one' })
-      const { namespace } = await h1.addContainer(`${address}/22`, subnet.replace(/0\/22/, '1'))
+      const gateway = subnet.replace(/0\/22/, '1')
+      const [address, ofMachine] = [await unusedAddress('a'), await unusedAddress('b')]
+      const { namespace } = await h1.addContainer(`${address}/22`, gateway)
+      // Like the tap of a virtual machine, a VXLAN link is no veth. The other host creates its far end.
+      const machine = { namespace: `${h2.namespace}-machine` }
+      const vxlan = 'type vxlan id 7 dstport 4789 remote'
+      await addNamespace(machine.namespace)
+      await h1.ip(`link add tap0 up master starling0 ${vxlan} ${second}`)
+      await h2.ip(`link add tap0 netns ${machine.namespace} ${vxlan} ${seed}`)
+      await shell(
+        machine,
+        `ip addr add ${ofMachine}/22 dev tap0; ip link set tap0 up; ip route add default via ${gateway}`,
+      )
+      const guest = { caller: await Caller.start(machine.namespace, ports) }
+      await assertPasses(guest, { addresses: backup.addresses.slice(0, 1) }, 'none')
       const [manual, target] = [
         { caller: await Caller.start(namespace, ports) },
         { addresses: free.addresses.slice(0, 1) },
@@ -198,11 +214,15 @@ test('projects', (t) =>
         assertPasses(free, { addresses: [address] }, 'none'),
       ])
       assert.doesNotMatch(await shell(free, `ip neigh show ${address}`), /lladdr/)
-      const isReported = async () =>
+      const isReported = async (text = 'needs a lease') =>
         (await h1.ask('Status')).problems.some(
-          ({ code, message }) => code === 'container-cut-off' && message.includes('needs a lease'),
+          ({ code, message }) => code === 'container-cut-off' && message.includes(text),
         )
-      await until('status names the port', isReported, 60_000)
+      await until('status names the machine', () => isReported(`${ofMachine} behind tap0`), 60_000)
+      await h1.cli('ip', 'allocate', 'machine', '--address', ofMachine)
+      assert.ok(await isAnswered(backup, { to: ofMachine, port: 80, protocol: 'tcp' }, true))
+      assert.equal(await isReported('tap0'), false)
+      await until('status names the port', () => isReported(), 60_000)
       await h1.cli('ip', 'allocate', 'manual', '--address', address)
       await assertPasses(manual, target, 'all')
       assert.equal(await isReported(), false)
@@ -226,6 +246,18 @@ test('projects', (t) =>
       await h1.ip(`route add 10.8.0.0/15 via ${router.addresses[0]}`)
       assert.ok(await isAnswered(web, { to: '10.8.0.1', port: 80, protocol: 'tcp' }, true))
       await assertPasses(web, { addresses: ['10.9.0.1'] }, 'none')
+      await router.stop()
+    })
+
+    await t.test("let it route parts of the pool too, also of its host's subnet", async () => {
+      const parts = ['172.30.0.1', await unusedAddress('c')]
+      const router = await near.run('inner', `starling.routes=${parts.join()}`)
+      for (const to of parts) {
+        await shell(router, `ip addr add ${to} dev lo`)
+        await h1.ip(`route add ${to} via ${router.addresses[0]}`)
+        assert.ok(await isAnswered(web, { to, port: 80, protocol: 'tcp' }, true), to)
+        await h1.ip(`route del ${to}`)
+      }
       await router.stop()
     })
 

@@ -1,0 +1,28 @@
+/** Tests what remains of a failure to clear the kernel's connection tracking. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { execute } from '../../../../simulations/lab/programs.ts'
+
+const source = (path: string): string => new URL(`../../../../src/${path}`, import.meta.url).href
+
+// The kernel refuses a process that is not root at the moment.
+const script = `
+  import { setImmediate } from 'node:timers/promises'
+  import { parseAddress } from '${source('core/ip/address.ts')}'
+  import { Conntrack } from '${source('features/policy/conntrack.ts')}'
+  const [four, six] = ['10.0.0.2', 'fd00::2'].map(parseAddress)
+  const conntrack = new Conntrack([], console.error)
+  for (const [user, address] of [[65534, four], [0, six], [0, four]]) {
+    process.seteuid(user)
+    conntrack.forget(address, 'all')
+    while (conntrack.isBusy) await setImmediate()
+    console.log([[six], [six, four]].map((each) => conntrack.errorOf(each) ? 'failed' : 'clear').join())
+  }
+  await conntrack.close()`
+
+test('a failure is logged, and stays with its address until that address is cleared', async () => {
+  const { stdout, stderr } = await execute(['unshare', '--net', process.execPath, '-e', script])
+  assert.equal(stdout, 'clear,failed\nclear,failed\nclear,clear\n', stderr)
+  assert.match(stderr, /^cannot end the old connections of 10\.0\.0\.2: .*EPERM/m)
+})
