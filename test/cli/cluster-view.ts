@@ -92,7 +92,7 @@ function nodeView(
     digestEqual: index === 0 ? undefined : true,
     liveness: state,
     sinceMs: state === 'alive' ? 0 : Date.now() - 754_000,
-    paths: [],
+    paths: index === 0 || state === 'host-down' ? [] : [pathTo(nextHopOf(index))],
     missedBy: state === 'alive' ? [] : ['node-7', 'node-9', 'node-12'],
   }
 }

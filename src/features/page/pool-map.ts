@@ -1,13 +1,13 @@
-/** Maps prefixes to a drawing of a pool with up to 4096 cells of equal size. */
+/** Maps prefixes to a drawing of the used part of a pool, with up to 4096 cells of equal size. */
 
 import { bitsOf } from '../../core/ip/address.ts'
-import type { Pool } from '../../core/ip/pool.ts'
-import { overlaps, type Prefix } from '../../core/ip/prefix.ts'
+import { type Pool, subnetCount } from '../../core/ip/pool.ts'
+import { contains, type Prefix, prefix as prefixOf } from '../../core/ip/prefix.ts'
 
 export interface PoolMessage {
   readonly prefix: string
   readonly family: 4 | 6
-  /** The first address in decimal. */
+  /** The first address of the drawing, in decimal. */
   readonly first: string
   readonly subnetLength: number
   /** The number of subnets in decimal, because IPv6 has more than a number can represent. */
@@ -25,33 +25,30 @@ export interface PlaceMessage {
   readonly span: number
 }
 
-/**
- * If a pool has more than 4096 subnets, the drawing ends at the last used one. If that is still too much, each cell
- * covers several subnets.
- */
+/** If the used part has more than 4096 subnets, each cell covers several. */
 export function poolMessage(pool: Pool, taken: readonly Prefix[]): PoolMessage {
   const { prefix, subnetLength } = pool
-  const bits = subnetLength - prefix.length
-  const shown =
-    bits <= cellBitsMax ? bits : Math.min(bits, Math.max(reach(pool, taken), cellBitsMax))
-  const cellBits = Math.min(shown, cellBitsMax)
+  const part = usedPart(pool, taken)
+  const cellBits = Math.min(subnetLength - part.length, cellBitsMax)
   return {
     prefix: prefix.text,
     family: prefix.family,
-    first: String(prefix.first),
+    first: String(part.first),
     subnetLength,
-    subnets: String(1n << BigInt(bits)),
+    subnets: String(subnetCount(pool)),
     cellBits,
-    cellLength: subnetLength - (shown - cellBits),
+    cellLength: part.length + cellBits,
   }
 }
 
-/** Returns how many bits are needed to number the subnets up to the last used one. */
-function reach(pool: Pool, taken: readonly Prefix[]): number {
-  const { first } = pool.prefix
-  let last = first
-  for (const each of taken) if (overlaps(each, pool.prefix) && each.last > last) last = each.last
-  return bitLength((last - first) >> BigInt(bitsOf(pool.prefix.family) - pool.subnetLength))
+/** Returns the smallest prefix that holds all taken subnets. It has at least 32 subnets, if the pool does. */
+function usedPart({ prefix, subnetLength }: Pool, taken: readonly Prefix[]): Prefix {
+  const inside = taken.filter((each) => contains(prefix, each))
+  const { family, first } = inside[0] ?? prefix
+  let part = prefixOf(family, first, Math.max(prefix.length, subnetLength - cellBitsMin))
+  for (const each of inside)
+    while (!contains(part, each)) part = prefixOf(family, first, part.length - 1)
+  return part
 }
 
 export function placeIn(pools: readonly PoolMessage[], prefix: Prefix): PlaceMessage {
@@ -68,6 +65,5 @@ export function placeIn(pools: readonly PoolMessage[], prefix: Prefix): PlaceMes
   return { pool: -1, at: 0, span: 0 }
 }
 
+const cellBitsMin = 5
 const cellBitsMax = 12
-
-const bitLength = (value: bigint): number => (value === 0n ? 0 : value.toString(2).length)

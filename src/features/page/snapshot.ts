@@ -96,7 +96,11 @@ export function snapshotMaker(): (live: AgentView, host: HostSide) => Snapshot {
         nodes: nodes.of(view.nodes, {}, { key: ({ record }) => record.origin, row: peerMessage }),
         claims: claims.of(
           view.claims,
-          { cells: pools.map(({ cellLength }) => cellLength) },
+          {
+            cells: pools.map(
+              ({ first, cellBits, cellLength }) => `${first} ${cellBits} ${cellLength}`,
+            ),
+          },
           {
             key: ({ claim, origin }) => `${claim.prefix.text} ${origin}`,
             row: (claim) => ({ ...claimMessage(claim), ...placeIn(pools, claim.claim.prefix) }),

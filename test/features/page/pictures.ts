@@ -1,6 +1,6 @@
 /**
  * `node test/features/page/pictures.ts` renews the pictures in docs/page.md. With a directory as its argument, it
- * writes other pictures there: a phone, and pools with 1,024 and 4,096 subnets in use.
+ * writes other pictures there: a phone, and pools with 4, 1,024 and 4,096 subnets in use.
  */
 
 import { join } from 'node:path'
@@ -123,6 +123,7 @@ try {
     await shoot(join(directory, 'huge.png'), { width: 2_560, height: 1_400 })
   })
   if (directory !== undefined) {
+    await show(clusterView({ nodes: 4 }), () => shoot(join(directory, '4.png'), wide))
     await show(thousand, () => shoot(join(directory, '1024.png'), wide))
     await show(many, () => shoot(join(directory, '4096.png'), { ...wide, colorScheme: 'dark' }))
   }

@@ -119,7 +119,7 @@ describe('the map', () => {
     tentative: [5],
     contested: [6],
     leaving: [7],
-    excluded: ['172.17.0.0/16'],
+    excluded: ['172.16.64.0/20', '172.17.0.0/16'],
   })
 
   test('shows the state of each subnet', () => {
@@ -128,10 +128,10 @@ describe('the map', () => {
       ...['own', 'host-down', 'agent-down', 'suspect', 'host-down'],
       ...['tentative', 'contested', 'left', 'confirmed', 'confirmed'],
     ])
-    assert.equal(states.length, 1_024)
-    assert.equal(states.filter((state) => state === 'excluded').length, 64)
-    assert.equal(states[64], 'excluded')
-    assert.equal(states[1_023], 'free')
+    assert.equal(states.length, 32)
+    assert.equal(states.filter((state) => state === 'excluded').length, 4)
+    assert.equal(states[16], 'excluded')
+    assert.equal(states[31], 'free')
   })
 
   test('describes each cell in words', () => {
@@ -141,8 +141,8 @@ describe('the map', () => {
     const text = (at: number) => pool && cells[at] && cellText(pool, at, cells[at])
     assert.equal(text(1), '172.16.4.0/22, host down, node-1')
     assert.equal(text(6), '172.16.24.0/22, contested, node-6, and 1 more')
-    assert.equal(text(64), '172.17.0.0/22, excluded, by node-0')
-    assert.equal(text(1_023), '172.31.252.0/22, free')
+    assert.equal(text(16), '172.16.64.0/22, excluded, by node-0')
+    assert.equal(text(31), '172.16.124.0/22, free')
   })
 
   test('remembers nodes that left while it was open, until the subnet is claimed again', () => {
@@ -157,12 +157,26 @@ describe('the map', () => {
     assert.equal(back.former.size, 0)
   })
 
-  test('of a huge pool has 4096 cells, as far as claims reach', () => {
+  test('shows the used part wherever it lies, and moves its cells when that grows', () => {
+    const all = clusterView({ nodes: 34 })
+    const snapshot = snapshotMaker()
+    const placeOfLast = (claims: View['claims']) => {
+      const { head, lists } = snapshot({ ...all, claims }, { links: new Map(), inabilities: [] })
+      return [
+        head.pools.map((pool) => cellPrefix(pool, 0)).join(),
+        [...lists.claims.values()].at(-1)?.at,
+      ]
+    }
+    assert.deepEqual(placeOfLast(all.claims.slice(32)), ['172.16.128.0/22', 1])
+    assert.deepEqual(placeOfLast(all.claims), ['172.16.0.0/22', 33])
+  })
+
+  test('of a huge pool has at most 4096 cells', () => {
     const pool = { prefix: prefixOf('fd00::/40'), subnetLength: 64 }
     const near = poolMessage(pool, [prefixOf('fd00:0:0:7::/64')])
-    assert.deepEqual([near.cellBits, near.cellLength, near.subnets], [12, 64, '16777216'])
+    assert.deepEqual([near.cellBits, near.cellLength, near.subnets], [5, 64, '16777216'])
     assert.equal(cellPrefix(near, 7), 'fd00:0:0:7::/64')
-    const far = poolMessage(pool, [prefixOf('fd00:0:0:ffff::/64')])
+    const far = poolMessage(pool, ['fd00::/64', 'fd00:0:0:ffff::/64'].map(prefixOf))
     assert.deepEqual([far.cellBits, far.cellLength], [12, 60])
     const last = placeIn([far], prefixOf('fd00:0:0:ffff::/64'))
     assert.deepEqual(last, { pool: 0, at: 4_095, span: 1 })
@@ -171,7 +185,7 @@ describe('the map', () => {
 
   test('clips what lies partly outside all pools, and leaves out the rest', () => {
     const pools = [poolMessage(defaultPool, [])]
-    assert.deepEqual(placeIn(pools, prefixOf('172.0.0.0/8')), { pool: 0, at: 0, span: 1_024 })
+    assert.deepEqual(placeIn(pools, prefixOf('172.0.0.0/8')), { pool: 0, at: 0, span: 32 })
     assert.deepEqual(placeIn(pools, prefixOf('10.0.0.0/8')).pool, -1)
     assert.deepEqual(placeIn(pools, prefixOf('172.32.0.0/22')).pool, -1)
   })

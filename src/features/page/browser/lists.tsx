@@ -7,6 +7,7 @@ import type {
   PeerMessage,
   RouteMessage,
 } from '../../../adapters/api/proto/starling.ts'
+import { pathText } from '../../../core/text/path.ts'
 import { durationText, livenessText } from '../../../messages/status/facts.ts'
 import { answerText, pathStateText, rttText } from '../../../messages/status/path.ts'
 import { peerText } from '../../../messages/status/peer.ts'
@@ -41,6 +42,7 @@ const nodeRows = computed(() =>
 
 const rank = (peer: PeerMessage): number => {
   if (!peer.self && peer.liveness !== 'alive') return 0
+  if (peer.paths.some(({ state }) => state === 'silent')) return 0
   return peer.digest === 'different' && !peer.self ? 1 : 2
 }
 
@@ -82,7 +84,7 @@ export function Nodes() {
         total={wanted === '' ? (head.value?.totals.nodes ?? 0) : rows.length}
         columns={nodeColumns}
         keyOf={({ node }) => node}
-        none="No node fits."
+        none="No node matches."
       />
     </section>
   )
@@ -112,14 +114,26 @@ const nodeColumns: readonly Column<PeerMessage>[] = [
     ),
   },
   { title: 'State', cell: (peer) => <State peer={peer} /> },
+  { title: 'Path', cell: (peer) => <Paths peer={peer} /> },
   {
     title: 'Subnet',
-    class: 'mono',
+    class: 'mono wide',
     cell: ({ subnets }) => subnets.map((each) => <Ask key={each} of={each} />),
   },
-  { title: 'Next hop', class: 'mono wide', cell: ({ nextHops }) => nextHops.join(' ') },
   { title: 'Version', class: 'wide', cell: ({ software }) => software },
 ]
+
+function Paths({ peer: { paths, nextHops } }: { readonly peer: PeerMessage }) {
+  if (paths.length === 0) return <small>{`at ${nextHops.join(' ')}`}</small>
+  return paths.map((path) => (
+    <div key={path.family}>
+      {`${paths.length > 1 ? `IPv${path.family} ` : ''}${pathText(path)}, `}
+      <span class={`state ${path.state === 'silent' ? 'bad' : 'quiet'}`}>
+        {pathStateText(path)}
+      </span>
+    </div>
+  ))
+}
 
 export function State({ peer }: { readonly peer: PeerMessage }) {
   const tone =
@@ -143,7 +157,7 @@ function Missed({ peer: { since, missedBy } }: { readonly peer: PeerMessage }) {
   return (
     <>
       {` ${durationText(agentNow.value - Date.parse(since))}`}
-      {by !== '' && <small>{` by ${by}`}</small>}
+      {by !== '' && <small class="by">{` by ${by}`}</small>}
     </>
   )
 }
@@ -242,7 +256,7 @@ export function Names({ domain }: { readonly domain: string }) {
         rows={rows}
         columns={nameColumns}
         keyOf={({ addresses }) => addresses.join()}
-        none={all.length === 0 ? 'No container has a name.' : 'No container in this list fits.'}
+        none={all.length === 0 ? 'No container has a name.' : 'No container in this list matches.'}
       />
     </section>
   )

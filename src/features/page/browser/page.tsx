@@ -1,4 +1,4 @@
-/** The page: verdict and problems at the top, then the map and explanations, then the lists. */
+/** The page: verdict and problems at the top, then the nodes with their paths, then the map and the other lists. */
 
 import { effect } from '@preact/signals'
 import { render } from 'preact'
@@ -50,7 +50,7 @@ function LinkState() {
   const { value } = link
   const text =
     value.state === 'lost'
-      ? `No word from the agent since ${timeText(value.at)}: what is shown is from then. It is asked again.`
+      ? `No word from the agent since ${timeText(value.at)}: the page shows the state at that time, and keeps trying.`
       : value.state === 'refused'
         ? value.problem
         : ''
@@ -66,26 +66,26 @@ function All({ head: known }: { readonly head: HeadMessage }) {
     <>
       <State head={known} />
       <div class="two">
-        <section aria-labelledby="map-of-pool">
-          <div class="head">
-            <h2 id="map-of-pool">Pool</h2>
-            <p>
-              {known.pools
-                .map(
-                  ({ prefix, subnets, subnetLength }) =>
-                    `${prefix} in ${grouped(subnets)} subnets of /${subnetLength}`,
-                )
-                .join('; ')}
-            </p>
-          </div>
-          {known.pools.map((pool, index) => (
-            <PoolMap key={pool.prefix} index={index} pool={pool} />
-          ))}
-          <Claims />
-        </section>
+        <Nodes />
         <div class="column">
+          <section aria-labelledby="map-of-pool">
+            <div class="head">
+              <h2 id="map-of-pool">Pool</h2>
+              <p>
+                {known.pools
+                  .map(
+                    ({ prefix, subnets, subnetLength }) =>
+                      `${prefix} in ${grouped(subnets)} subnets of /${subnetLength}`,
+                  )
+                  .join('; ')}
+              </p>
+            </div>
+            {known.pools.map((pool, index) => (
+              <PoolMap key={pool.prefix} index={index} pool={pool} />
+            ))}
+            <Claims />
+          </section>
           <Explanation />
-          <Nodes />
         </div>
       </div>
       <Routes />

@@ -31,6 +31,10 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
   const caption = useSignal('')
   const { columns, rows } = extentOf(pool.cellBits)
   const canvas = useCanvas(cells, pool.cellBits)
+  useEffect(() => {
+    // In another part of the pool, the same position is another subnet, or none.
+    cursor.value = undefined
+  }, [pool.first, pool.cellBits, pool.cellLength])
   const describe = (at: number): string => {
     const cell = cells[at]
     return cell ? cellText(pool, at, cell) : ''
@@ -64,9 +68,6 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
   const label = `Map of ${pool.prefix}, ${grouped(2 ** pool.cellBits)} cells`
   return (
     <div class="pool">
-      <p class="readout mono">
-        {cursor.value === undefined ? scopeText(pool) : describe(cursor.value)}
-      </p>
       <div
         class="map"
         role="application"
@@ -87,6 +88,9 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
         <canvas ref={canvas} />
         <Cursor at={cursor.value} bits={pool.cellBits} />
       </div>
+      <p class="readout mono">
+        {cursor.value === undefined ? scopeText(pool) : describe(cursor.value)}
+      </p>
       <p id={`keys-${index}`} class="hint">
         Arrow keys move, Page Up and Page Down jump between taken subnets, Enter explains.
       </p>
@@ -112,17 +116,22 @@ function Cursor({ at, bits }: { readonly at: number | undefined; readonly bits: 
   return <div class="cursor" style={place} />
 }
 
+const isClaimed = (state: CellState): boolean => state !== 'free' && state !== 'excluded'
+
+/** Free and excluded cells get no count, because the pool has more of them outside the map. */
 function Legend({ cells }: { readonly cells: readonly Cell[] }) {
   const counts = new Map<CellState, number>()
   for (const { state } of cells) counts.set(state, (counts.get(state) ?? 0) + 1)
   return (
     <ul class="legend" aria-label="Cells by state">
-      {cellStates.map((state) => (
-        <li key={state} class={counts.has(state) ? '' : 'none'}>
-          <Sample state={state} />
-          {stateWords[state]} <b>{grouped(counts.get(state) ?? 0)}</b>
-        </li>
-      ))}
+      {cellStates
+        .filter((state) => counts.has(state))
+        .map((state) => (
+          <li key={state}>
+            <Sample state={state} />
+            {stateWords[state]} {isClaimed(state) && <b>{grouped(counts.get(state) ?? 0)}</b>}
+          </li>
+        ))}
     </ul>
   )
 }
@@ -154,7 +163,7 @@ function useCanvas(cells: readonly Cell[], bits: number) {
     const room = element?.closest('.pool')?.clientWidth ?? 0
     if (!element || room === 0) return
     const { columns, rows } = extentOf(bits)
-    const side = Math.max(1, Math.floor((room * devicePixelRatio) / columns))
+    const side = Math.max(1, Math.floor(Math.min(room / columns, sideMax) * devicePixelRatio))
     const context = sized(element, { columns, rows, side })
     if (context) paintAll(context, latest.current, { bits, side })
   }
@@ -184,17 +193,11 @@ function paintAll(
     const { x, y } = pointAt(at, bits)
     const square = { x: x * side, y: y * side, size: side - gap }
     paintCell(context, square, { state, tint: tintOf(claims[0]?.node ?? ''), palette })
-    const name = state === 'confirmed' ? claims[0]?.name : undefined
-    if (name === undefined || side < namedFrom * devicePixelRatio) continue
-    const height = Math.round(11 * devicePixelRatio)
-    context.fillStyle = palette.ink
-    context.font = `${height}px ui-monospace, monospace`
-    context.fillText(name.slice(0, 8), square.x + height / 2, square.y + height * 1.5)
   }
 }
 
-/** The minimum width in px of a cell with a name. */
-const namedFrom = 56
+/** The largest width of a cell in px. */
+const sideMax = 24
 
 /** Sets the canvas to `side` pixels of the screen per cell. */
 function sized(
@@ -217,11 +220,10 @@ function onScheme(callback: () => void): () => void {
   return () => query.removeEventListener('change', callback)
 }
 
-function scopeText({ cellLength, cellBits, subnetLength, subnets }: PoolMessage): string {
-  const cells = `one cell for each /${cellLength}`
-  return cellLength === subnetLength && BigInt(subnets) === 1n << BigInt(cellBits)
-    ? cells
-    : `${cells}, the first ${grouped(2 ** (cellBits + subnetLength - cellLength))} of ${grouped(subnets)} subnets`
+function scopeText(pool: PoolMessage): string {
+  const { cellLength, cellBits } = pool
+  const shown = cellPrefix({ ...pool, cellLength: cellLength - cellBits }, 0)
+  return `${shown === pool.prefix ? '' : `used part ${shown}, `}one cell per /${cellLength}`
 }
 
 const firstTaken = (cells: readonly Cell[]): number =>
@@ -245,7 +247,7 @@ function moved(
       },
       bits,
     )
-  const isTaken = ({ state }: Cell): boolean => state !== 'free' && state !== 'excluded'
+  const isTaken = ({ state }: Cell): boolean => isClaimed(state)
   switch (key) {
     case 'ArrowLeft':
       return to({ x: x - 1, y })

@@ -46,6 +46,8 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
         await page.locator('.verdict').getByText('OK h1 has').waitFor()
         for (const { name } of hosts)
           await page.getByRole('link', { name, exact: true }).first().waitFor()
+        assert.equal(await page.getByRole('heading', { level: 2 }).first().textContent(), 'Nodes')
+        await page.getByRole('cell', { name: `direct to ${h2.address}, works` }).waitFor()
         assert.match(await page.title(), /^✓ h1 · starling$/)
       })
 
@@ -176,22 +178,22 @@ async function colour(page: Page, name: string): Promise<string> {
   )
 }
 
-/** Returns where a cell lies on the screen, in the map of the default pool. */
+/** Returns where a cell lies on the screen, in the smallest map. */
 async function cellBox(page: Page, index: number) {
   const box = await page.locator('.map canvas').boundingBox()
   assert.ok(box)
-  const side = box.width / 32
-  const { x, y } = pointAt(index, 10)
+  const side = box.width / 8
+  const { x, y } = pointAt(index, 5)
   return { x: box.x + x * side, y: box.y + y * side, width: side }
 }
 
 /** Returns the colour of a pixel in the corner of that cell. */
 async function corner(page: Page, index: number): Promise<string> {
-  const { x, y } = pointAt(index, 10)
+  const { x, y } = pointAt(index, 5)
   return String(
     await page.evaluate(`(() => {
       const canvas = document.querySelector('.map canvas')
-      const side = canvas.width / 32
+      const side = canvas.width / 8
       const [r, g, b] = canvas.getContext('2d').getImageData(${x} * side + 1, ${y} * side + 1, 1, 1).data
       return 'rgb(' + [r, g, b].join(', ') + ')'
     })()`),
