@@ -1,5 +1,5 @@
 # Runs a cluster of hosts on one machine: docker compose up -d --scale host=4
-# Works with docker-compose 1.29 and Compose v2. In production, each host runs one agent (docs/containers.md).
+# Works with docker-compose 1.29 and Compose v2. In production, each host runs one agent (docs/guides/containers.md).
 services:
   host:
     image: ${STARLING_IMAGE:-starling}

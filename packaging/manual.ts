@@ -86,7 +86,7 @@ export function manual(date: Date): string {
     'The documentation in',
     '.Pa /usr/share/doc/starling/docs ,',
     'of which',
-    '.Pa codes.md',
+    '.Pa reference/codes.md',
     'says what to do about each problem.',
   ]
   return `${lines.join('\n')}\n`

@@ -1,5 +1,5 @@
 # Runs an agent on each node of a Kubernetes cluster: kubectl apply -f starling.yaml
-# docs/kubernetes.md explains it, and how to change settings.
+# docs/guides/kubernetes.md explains it, and how to change settings.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -159,7 +159,7 @@ spec:
               value: /etc/cni/net.d
             - name: STARLING_CNI_BIN_DIR
               value: /opt/cni/bin
-            # The probes use this address. docs/metrics.md explains how to let Prometheus in.
+            # The probes use this address. docs/guides/monitoring.md explains how to let Prometheus in.
             - name: STARLING_METRICS_LISTEN
               value: 127.0.0.1:7872
           # The Pod is ready once its node has had a subnet and routes. There is no readiness probe, because a failure of other

@@ -1,5 +1,5 @@
 # Alerts for Prometheus. All nodes of one cluster are one job: what nodes believe is compared within it.
-# docs/metrics.md has how to scrape, and this list for people. Restarts and rollouts end well within each `for`.
+# docs/guides/monitoring.md shows how to scrape. Restarts and rollouts end well within each `for`.
 groups:
   - name: starling
     rules:
@@ -85,7 +85,7 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the {{ $labels.family }} pool of {{ $labels.job }} is taken."
           runbook: >-
             Run starling evict NODE for nodes that are gone for good (starling peers), or plan a larger pool
-            (docs/operations.md).
+            (docs/guides/operations.md).
 
       - alert: StarlingPoolExhausted
         expr: starling_problems{code="pool-full"} > 0

@@ -82,7 +82,7 @@ function eventText(name: string, message: Message): string[] {
       : []),
     ...(facts.length > 0 ? wrap('Facts in JSON: ', facts.join(', ')) : []),
     // Only problems have a heading there.
-    ...(isProblem(message) ? [`Documentation: docs/codes.md#${name}`] : []),
+    ...(isProblem(message) ? [`Documentation: docs/reference/codes.md#${name}`] : []),
   ]
 }
 

@@ -7,7 +7,7 @@ import type { FailureCode } from '../core/note.ts'
 import { printable } from '../core/text/printable.ts'
 import { CodedError } from '../ports/thrown.ts'
 
-/** The exit codes of all commands, as documented in docs/cli.md. */
+/** The exit codes of all commands, as documented in docs/reference/cli.md. */
 export const exitCode = {
   fine: 0,
   /** The agent refused, or reports a problem. */

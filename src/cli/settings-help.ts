@@ -34,7 +34,7 @@ function describe(command: Command): void {
   command.addHelpText(
     'after',
     '\nFlags go over variables (STARLING_SETTLE_MS) over the file (settleMs: 600).' +
-      '\ndocs/configuration.md says what each setting trades.',
+      '\ndocs/reference/configuration.md says what each setting trades.',
   )
 }
 

@@ -157,7 +157,7 @@ function discoveryText({ discovery }: StatusResponse): string {
 }
 
 const admissionWords: ReadonlyMap<string, string> = new Map([
-  ['open', 'open: whoever connects may join (docs/security.md)'],
+  ['open', 'open: whoever connects may join (docs/guides/security.md)'],
   ['key', 'by the cluster key'],
   ['signed', "by the operator's certificates"],
 ])

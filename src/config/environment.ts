@@ -42,6 +42,8 @@ function unknownVariable(variable: string, value: string): Problem {
   return {
     where: variable,
     message: 'is an unknown variable',
-    mend: known ? `did you mean ${known}?` : 'unset it; docs/configuration.md lists them all',
+    mend: known
+      ? `did you mean ${known}?`
+      : 'unset it; docs/reference/configuration.md lists them all',
   }
 }

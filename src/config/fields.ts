@@ -49,7 +49,7 @@ const cluster = grouped('Cluster', {
   }),
   kubernetes: onOff({
     about:
-      'Takes seeds, key and pool from the Kubernetes cluster in which the agent runs (docs/kubernetes.md).',
+      'Takes seeds, key and pool from the Kubernetes cluster in which the agent runs (docs/guides/kubernetes.md).',
     trade: "Needs the manifest's service account, and the Node's name as name.",
   }),
   dialNetworks: many(prefix, 64, {
@@ -155,7 +155,8 @@ const hostNetwork = grouped('Host network', {
     isPlace: true,
   }),
   masquerade: onOff({
-    about: "Sends containers' packets to the outside with the host's address (docs/firewall.md).",
+    about:
+      "Sends containers' packets to the outside with the host's address (docs/guides/firewall.md).",
     trade: 'Needs nft. If this is off, outsiders need a route to the containers.',
     suggested: 'true',
   }),

@@ -158,6 +158,6 @@ function unknownKey(name: string, where: string): Problem {
   return {
     where,
     message: `${JSON.stringify(name)} is an unknown key`,
-    mend: known ? `did you mean ${known}?` : 'docs/configuration.md lists them all',
+    mend: known ? `did you mean ${known}?` : 'docs/reference/configuration.md lists them all',
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Checks that docs/cli.md has a section for every command, and that commands print exactly the JSON described in
- * docs/json.md.
+ * Checks that docs/reference/cli.md has a section for every command, and that commands print exactly the JSON described in
+ * docs/reference/api.md.
  */
 
 import assert from 'node:assert/strict'
@@ -44,7 +44,7 @@ after(async () => {
 })
 
 test('every command has a section, and every section is a command', async () => {
-  const page = readFileSync(new URL('../../docs/cli.md', import.meta.url), 'utf8')
+  const page = readFileSync(new URL('../../docs/reference/cli.md', import.meta.url), 'utf8')
   const sections = [...page.matchAll(/^## ([a-z]+)$/gm)].map(([, name]) => name)
   const { out } = await run(['--help'])
   const commands = [...out.matchAll(/^ {2}([a-z]+)(?: |$)/gm)].map(([, name]) => name)

@@ -61,10 +61,10 @@ describe('starling help CODE', () => {
 
   test('links to the heading of a code, if it has one', async () => {
     const anchors = anchorsIn(
-      await readFile(new URL('../../docs/codes.md', import.meta.url), 'utf8'),
+      await readFile(new URL('../../docs/reference/codes.md', import.meta.url), 'utf8'),
     )
     for (const name of codeNames) {
-      const [, anchor] = /docs\/codes\.md#(\S+)/.exec(helpOf(name)) ?? []
+      const [, anchor] = /docs\/reference\/codes\.md#(\S+)/.exec(helpOf(name)) ?? []
       assert.equal(anchor, anchors.has(name) ? name : undefined, name)
     }
   })

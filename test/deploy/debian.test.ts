@@ -303,7 +303,7 @@ describe('the Debian package', () => {
       const words = ['starling', 'up', '--join', printInvitation(values)]
       assert.match((await machine.run(...words)).stderr, /differs in clusterKey and pool/)
       await done(
-        ['sh', '-ec', blockOf('docs/operations.md', 'Move a host to another cluster')],
+        ['sh', '-ec', blockOf('docs/guides/operations.md', 'Move a host to another cluster')],
         machine,
       )
       assert.match(await done(words, machine), / 1 of 1 path passed the test/)
@@ -313,10 +313,10 @@ describe('the Debian package', () => {
     it("encrypts within the unit's restrictions, also by wireguard-go", async () => {
       await debian.add(['wireguard-go'])
       await done(
-        ['sh', '-ec', blockOf('docs/operations.md', 'Move a host to another cluster')],
+        ['sh', '-ec', blockOf('docs/guides/operations.md', 'Move a host to another cluster')],
         machine,
       )
-      await done(['sh', '-ec', blockOf('docs/encryption.md', 'Encryption and NAT')], machine)
+      await done(['sh', '-ec', blockOf('docs/guides/encryption.md', 'Encryption and NAT')], machine)
       const other = await lab.addHost()
       const key = (await done(['cat', '/etc/starling/cluster.key'])).trim()
       await other.startAgent([
@@ -330,7 +330,7 @@ describe('the Debian package', () => {
           await done(['starling', 'status', '--wait', '--json'], machine),
         )?.[1]
       const before = await keyOf()
-      await done(['sh', '-ec', blockOf('docs/encryption.md', 'Replace a key')], machine)
+      await done(['sh', '-ec', blockOf('docs/guides/encryption.md', 'Replace a key')], machine)
       assert.notEqual(await keyOf(), before)
       await until('packets pass', works)
     })

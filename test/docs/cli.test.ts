@@ -1,4 +1,4 @@
-/** Checks that docs/json.md describes the JSON of every command as starling.proto and the code's types do. */
+/** Checks that docs/reference/api.md describes the JSON of every command as starling.proto and the code's types do. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -10,8 +10,8 @@ import { type Field, fieldsIn, type Shape } from './shape.ts'
 
 const all: readonly Shape[] = [...Object.values(answers), failure, wrongConfiguration]
 
-test('docs/json.md equals what starling.proto and the types generate', () => {
-  assertGenerated(new URL('../../docs/json.md', import.meta.url), `\n${reference()}\n`)
+test('docs/reference/api.md equals what starling.proto and the types generate', () => {
+  assertGenerated(new URL('../../docs/reference/api.md', import.meta.url), `\n${reference()}\n`)
 })
 
 test('every command with --json has a table, and no other', () => {

@@ -1,4 +1,4 @@
-/** Checks that docs/codes.md lists every code as its declaration explains it. */
+/** Checks that docs/reference/codes.md lists every code as its declaration explains it. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -6,8 +6,8 @@ import type { Message, ProblemMessage } from '../../src/core/codes/code.ts'
 import { factsOf, failures, isProblem, levelsOf, topics } from '../../src/messages/catalogue.ts'
 import { assertGenerated } from './generated.ts'
 
-test('docs/codes.md equals what the messages generate', () => {
-  assertGenerated(new URL('../../docs/codes.md', import.meta.url), `\n${reference()}\n`)
+test('docs/reference/codes.md equals what the messages generate', () => {
+  assertGenerated(new URL('../../docs/reference/codes.md', import.meta.url), `\n${reference()}\n`)
 })
 
 const reference = (): string =>

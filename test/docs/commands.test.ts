@@ -1,7 +1,7 @@
 /** Checks that commands, scripts and links in README.md and docs/ exist. */
 
 import assert from 'node:assert/strict'
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
@@ -10,10 +10,8 @@ import { leaves, takerOf } from '../cli/command-line.ts'
 import { anchorsIn, commandsIn, linksIn, scriptsIn } from './markdown.ts'
 
 const root = new URL('../../', import.meta.url).pathname
-const paths = ['README.md', ...readdirSync(join(root, 'docs')).map((name) => `docs/${name}`)]
-const pages = paths
-  .filter((path) => path.endsWith('.md'))
-  .map((path) => ({ path, text: readFileSync(join(root, path), 'utf8') }))
+const paths = ['README.md', ...globSync('docs/**/*.md', { cwd: root })]
+const pages = paths.map((path) => ({ path, text: readFileSync(join(root, path), 'utf8') }))
 
 /** A sentence may name a command or a group of commands without arguments. */
 const names = new Set(
@@ -51,6 +49,14 @@ for (const { path, text } of pages) {
     )
   })
 }
+
+test('the README links to every page', () => {
+  const linked = new Set(['README.md', ...linksIn(pages[0]?.text ?? '')])
+  assert.deepEqual(
+    paths.filter((path) => !linked.has(path)),
+    [],
+  )
+})
 
 /** Returns why no command takes `line`, or an empty string. Brackets and dots mark optional parts. */
 async function faultOf(line: string): Promise<string> {

@@ -1,4 +1,4 @@
-/** Checks that docs/configuration.md describes every setting as the table of settings does. */
+/** Checks that docs/reference/configuration.md describes every setting as the table of settings does. */
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -8,13 +8,13 @@ import { flagOf, variableOf } from '../../src/config/names.ts'
 import { fieldKeys, fieldOf } from '../../src/config/settings.ts'
 import { assertGenerated } from './generated.ts'
 
-const path = new URL('../../docs/configuration.md', import.meta.url)
+const path = new URL('../../docs/reference/configuration.md', import.meta.url)
 
-test('docs/configuration.md equals what the table of settings generates', () => {
+test('docs/reference/configuration.md equals what the table of settings generates', () => {
   assertGenerated(path, `\n${reference()}\n`)
 })
 
-test('docs/configuration.md names every setting in its three spellings', () => {
+test('docs/reference/configuration.md names every setting in its three spellings', () => {
   const text = readFileSync(path, 'utf8')
   for (const key of fieldKeys) {
     for (const name of [key, flagOf(key), variableOf(key)]) {

@@ -1,12 +1,12 @@
-/** Checks that docs/doctor.md lists every line of the doctor as the table of checks does. */
+/** Checks that docs/guides/troubleshooting.md lists every line of the doctor as the table of checks does. */
 
 import { test } from 'node:test'
 import { checks, groups } from '../../src/cli/doctor/checks.ts'
 import { assertGenerated } from './generated.ts'
 
-const path = new URL('../../docs/doctor.md', import.meta.url)
+const path = new URL('../../docs/guides/troubleshooting.md', import.meta.url)
 
-test('docs/doctor.md equals what the table of checks generates', () => {
+test('docs/guides/troubleshooting.md equals what the table of checks generates', () => {
   assertGenerated(path, tables())
 })
 

@@ -36,7 +36,9 @@ test('the commands of the manual run as written', () =>
 /** Commands without placeholders such as NODE or FILE. */
 async function commandLines(): Promise<readonly string[]> {
   const root = new URL('../../', import.meta.url).pathname
-  const pages = (await readdir(join(root, 'docs'))).filter((name) => name.endsWith('.md'))
+  const pages = (await readdir(join(root, 'docs'), { recursive: true })).filter((name) =>
+    name.endsWith('.md'),
+  )
   const found = new Set<string>()
   for (const page of ['README.md', ...pages.map((name) => join('docs', name))]) {
     const { typed, quoted } = commandsIn(await readFile(join(root, page), 'utf8'))

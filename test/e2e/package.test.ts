@@ -42,7 +42,7 @@ test('the tarball is installed elsewhere as one package beside netlink, and runs
     for (const file of [
       'README.md',
       'LICENSE',
-      'docs/cli.md',
+      'docs/reference/cli.md',
       'dist/page/page.js.gz',
       'dist/THIRD-PARTY-LICENSES.txt',
     ])

@@ -1,4 +1,4 @@
-/** Follows docs/by-hand.md: two hosts, a network namespace on each, and traffic between them. */
+/** Follows docs/guides/install.md: two hosts, a network namespace on each, and traffic between them. */
 
 import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
@@ -9,7 +9,7 @@ import { blockOf } from './guide.ts'
 import { eventually } from './machine.ts'
 import { onBoth, withPair } from './pair.ts'
 
-const page = 'docs/by-hand.md'
+const page = 'docs/guides/install.md'
 
 test('two containers reach each other without a runtime', () =>
   withPair('byhand', {}, async (pair) => {

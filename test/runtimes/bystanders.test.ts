@@ -1,4 +1,4 @@
-/** Follows docs/compose.md on hosts with systemd and Docker, and checks that what ran there before notices nothing. */
+/** Follows docs/guides/docker.md on hosts with systemd and Docker, and checks that what ran there before notices nothing. */
 
 import assert from 'node:assert/strict'
 import { mkdir } from 'node:fs/promises'
@@ -15,7 +15,7 @@ import { blockOf } from './guide.ts'
 import { eventually } from './machine.ts'
 import { whoIs } from './names.ts'
 
-const guide = blockOf.bind(null, 'docs/compose.md')
+const guide = blockOf.bind(null, 'docs/guides/docker.md')
 const indented = (text: string): string => text.replace(/^/gm, '    ')
 const nas = '192.0.2.50'
 const outside = '192.0.2.80'
@@ -145,7 +145,7 @@ test('starling is a guest', (t) =>
       const address = await h2.sh('docker exec shop-db-1 hostname -i')
       const lookUps = 'for name in shop-db-1 db.shop.starling.internal example.test'
       const script = `${lookUps}; do musl-lookup $name; getent hosts $name | cut -d " " -f 1; done`
-      const command = blockOf('docs/names.md', 'Docker').replace(/IMAGE.*/, 'nginx')
+      const command = blockOf('docs/guides/names.md', 'Docker').replace(/IMAGE.*/, 'nginx')
       assert.deepEqual((await h1.sh(`${command} sh -c '${script}'`)).split('\n'), [
         ...[address, address, address, address, outside, outside],
       ])

@@ -1,4 +1,4 @@
-/** Follows docs/encryption.md with Docker, on a server and in two homes with the same private address. */
+/** Follows docs/guides/encryption.md with Docker, on a server and in two homes with the same private address. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -13,7 +13,7 @@ import { eventually, Machine } from './machine.ts'
 import { addressIn, assertConnected, startPrinted } from './pair.ts'
 import { assertAllAnswered } from './pings.ts'
 
-const found = blockOf('docs/encryption.md', 'Encryption and NAT')
+const found = blockOf('docs/guides/encryption.md', 'Encryption and NAT')
 const runWeb = blockOf('README.md', 'Install and run', 1, { nginx: webImage })
 const exec = 'docker exec web'
 
@@ -91,7 +91,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
 
 /** These hosts have no systemd, so the test restarts the agent. */
 async function widenPool(machine: Machine): Promise<void> {
-  const block = blockOf('docs/operations.md', 'Widen the pool')
+  const block = blockOf('docs/guides/operations.md', 'Widen the pool')
   const [edit = '', wait = assert.fail(block)] = block.split('systemctl restart starling')
   await machine.sh(edit)
   await machine.stop('agent')

@@ -36,7 +36,7 @@ export const onBoth = <T>([a, b]: Pair, step: (machine: Machine) => Promise<T>):
   Promise.all([step(a), step(b)])
 
 export const prepareHost = (machine: Machine): Promise<string> =>
-  machine.sh(blockOf('docs/containers.md', 'Prepare the host'))
+  machine.sh(blockOf('docs/guides/containers.md', 'Prepare the host'))
 
 /** Checks that a container on each machine reaches the other with its own address. */
 export async function assertConnected(pair: Pair, exec: string): Promise<void> {

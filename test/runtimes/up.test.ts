@@ -14,7 +14,7 @@ const readme = blockOf.bind(null, 'README.md', 'Install and run')
 const [found = '', join = ''] = readme()
   .split('\n')
   .map((line) => line.replace(/ *#.*/, ''))
-const names = blockOf.bind(null, 'docs/names.md')
+const names = blockOf.bind(null, 'docs/guides/names.md')
 const written = 'find /etc/starling /etc/cni -type f -printf "%p %m %i %T@\\n" | sort'
 
 test('starling up connects the containers of two hosts', (t) =>

@@ -1,4 +1,4 @@
-# An application on two hosts, in which web finds db by name. docs/compose.md has the commands.
+# An application on two hosts, in which web finds db by name. docs/guides/docker.md has the commands.
 x-starling: &starling
   networks: [starling]
   dns: 169.254.83.53

@@ -16,7 +16,7 @@ export const downWireguard: Play = async ({ host }) => {
 export const blockWireguard: Play = ({ site, fault, host }) =>
   cut(site, fault.id, [`ether daddr ${host.mac} udp dport 7873 counter drop`])
 
-/** Follows docs/encryption.md. */
+/** Follows docs/guides/encryption.md. */
 export const newKey: Play = async (victims) => {
   const { host } = victims
   const before = (await host.ask('Status').catch(unanswered)).encryption?.publicKey

@@ -90,7 +90,7 @@ export function operatorHandlers(
     Policy: async () => {
       const containers = await policy?.()?.containers()
       if (containers) return { containers }
-      throw new Refused('isolation-off', 'this agent isolates nothing: see docs/policy.md')
+      throw new Refused('isolation-off', 'this agent isolates nothing: see docs/guides/policy.md')
     },
     FindContainers: async ({ name }) => ({ found: policy?.()?.find(name) ?? [] }),
     Announce: async (request) => command({ type: 'announce', prefix: prefixOf(request) }),

@@ -1,4 +1,4 @@
-/** The list of all checks. The output, docs/doctor.md and the tests are derived from it. */
+/** The list of all checks. The output, docs/guides/troubleshooting.md and the tests are derived from it. */
 
 import { features } from '../../features/features.ts'
 import type { Check, Facts, Group, Line, Verdict } from './check.ts'

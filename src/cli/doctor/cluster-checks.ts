@@ -56,7 +56,7 @@ export const clusterChecks: readonly Check[] = [
   },
   {
     code: 'problem',
-    wrong: '[codes.md](codes.md) explains each.',
+    wrong: '[codes.md](../reference/codes.md) explains each.',
     fix: 'As the line says.',
     judge: ({ agent }) => (agent ? judgeProblems(agent) : []),
   },
@@ -179,7 +179,7 @@ function judgeVersions({ peers, status }: AgentFacts, ownSoftware: string): Find
   if (counts.size > 1) {
     return warn(
       `versions differ: ${listed(text)}`,
-      'upgrade all nodes to the newest, one after the other (docs/operations.md, Upgrade)',
+      'upgrade all nodes to the newest, one after the other (docs/guides/operations.md, Upgrade)',
     )
   }
   if (status.software !== ownSoftware) {

@@ -109,7 +109,10 @@ function newSettings(
       'a join token is for signed admission: add --join with an invitation of such a cluster',
     )
   if (wished.config.kubernetes)
-    throw new CommandError('usage', 'on Kubernetes, apply the manifest instead: docs/kubernetes.md')
+    throw new CommandError(
+      'usage',
+      'on Kubernetes, apply the manifest instead: docs/guides/kubernetes.md',
+    )
   const hasPool = isGiven(wished, 'pool')
   const hasRun = exists(join(stateDir, 'own'))
   if (hasRun && !hasPool && seeds.length === 0) {
@@ -145,7 +148,7 @@ function newSettings(
   }
   files.set(
     path,
-    `# Written by starling up, which never changes it again. See docs/configuration.md.\n${printFile(values)}`,
+    `# Written by starling up, which never changes it again. See docs/reference/configuration.md.\n${printFile(values)}`,
   )
   const clashes = used.filter((each) =>
     loaded.config.pools.some(({ prefix }) => clashesWith(prefix, each)),
@@ -184,7 +187,7 @@ function refuseChanges(
   })
   if (differing.length === 0) return
   const fix = differing.includes('clusterKey')
-    ? 'see "Move a host to another cluster" in docs/operations.md'
+    ? 'see "Move a host to another cluster" in docs/guides/operations.md'
     : 'leave the setting out, or write it there and restart the agent'
   throw new CommandError(
     'settings-differ',

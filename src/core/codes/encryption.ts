@@ -53,7 +53,7 @@ export const encryptionCodes = {
   }),
   'encryption-in-userspace': event({
     meaning:
-      'The kernel has no WireGuard, so the agent started [wireguard-go](encryption.md#without-the-kernel-module).',
+      'The kernel has no WireGuard, so the agent started [wireguard-go](../guides/encryption.md#without-the-kernel-module).',
     examples: [{}],
     describe: () =>
       warn(
@@ -86,7 +86,7 @@ export const encryptionCodes = {
           ],
           'unproven-key': [
             'its WireGuard key is not its own',
-            `no genuine agent does that: remove ${name} from the cluster (docs/security.md)`,
+            `no genuine agent does that: remove ${name} from the cluster (docs/guides/security.md)`,
           ],
         } as const
       )[why]
@@ -115,7 +115,7 @@ export const encryptionCodes = {
   /** `outside`: the address at which other sites see this host. */
   'relay-missing': problem<{ node: NodeId; name: string; outside: string }>({
     meaning:
-      'Two hosts are behind NAT at different sites, and have no [relay](encryption.md#hosts-behind-nat) in common.',
+      'Two hosts are behind NAT at different sites, and have no [relay](../guides/encryption.md#hosts-behind-nat) in common.',
     examples: [{ node, name, outside: '203.0.113.7' }],
     describe: ({ name, outside }) =>
       warn(

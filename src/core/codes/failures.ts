@@ -51,7 +51,7 @@ export const failures = {
   },
   'isolation-off': {
     meaning: 'The setting isolate is off, so every container reaches every other.',
-    fix: 'See [network policy](policy.md).',
+    fix: 'See [network policy](../guides/policy.md).',
   },
   'invalid-port': {
     meaning: 'The port or its protocol is not valid.',
@@ -212,7 +212,7 @@ export const failures = {
   },
   'not-signed': {
     meaning: 'The agent has no operatorKey.',
-    fix: 'Set operatorKey on every node (docs/security.md).',
+    fix: 'Set operatorKey on every node (docs/guides/security.md).',
   },
   'not-up': {
     meaning: 'starling up found no working path in time. The agent keeps trying.',
@@ -263,7 +263,7 @@ export const failures = {
   },
   'too-many-revocations': {
     meaning: 'The agent can keep no more revocations.',
-    fix: "Change the operator's key (docs/security.md).",
+    fix: "Change the operator's key (docs/guides/security.md).",
   },
   'too-many-subnets': {
     meaning: 'The pool has more subnets than fit in one answer.',

@@ -59,7 +59,7 @@ export const hostCodes = {
         'the agent starts it again; dmesg may say what killed it',
       ),
     check: '`dmesg | tail`',
-    fix: 'Give the agent [more memory](operations.md#sizing) (`MemoryMax=`, `docker update --memory`).',
+    fix: 'Give the agent [more memory](../guides/operations.md#sizing) (`MemoryMax=`, `docker update --memory`).',
   }),
   'bridge-configured': event<{ name: string; addresses: readonly string[] }>({
     meaning: 'The bridge is up, with the gateway addresses.',
@@ -114,7 +114,7 @@ export const hostCodes = {
         'set net.ipv4.ip_forward=1 (and net.ipv6.conf.all.forwarding=1) on the host',
       ),
     check: '`sysctl net.ipv4.ip_forward`',
-    fix: '[Set it on the host](containers.md#prepare-the-host). The agent notices by itself.',
+    fix: '[Set it on the host](../guides/containers.md#prepare-the-host). The agent notices by itself.',
   }),
   /** `again`: another program had switched it off. */
   'forwarding-restored': event<{ settings: readonly string[]; how: 'first' | 'again' }>({
@@ -134,7 +134,7 @@ export const hostCodes = {
   }),
   'firewall-failed': problem<{ part: string; error: string; isProgramMissing?: true }>({
     meaning:
-      '`nft` or `iptables` is missing or fails, or [firewalld](firewall.md#firewalld) keeps its table to itself. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
+      '`nft` or `iptables` is missing or fails, or [firewalld](../guides/firewall.md#firewalld) keeps its table to itself. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
     examples: [
       { part: 'masquerade', error: 'nft is not there', isProgramMissing: true },
       { part: 'opening', error: 'iptables is not there', isProgramMissing: true },
@@ -152,7 +152,7 @@ export const hostCodes = {
   }),
   'forward-dropped': problem<{ bridge: string } & Blockage>({
     meaning:
-      "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [not reported](firewall.md#dropped-forwarding).",
+      "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [not reported](../guides/firewall.md#dropped-forwarding).",
     examples: [
       {
         family: 4,

@@ -180,7 +180,7 @@ export const nodeCodes = {
             `found by ${listed(note.by)}`,
           ),
     check: '`starling peers` says since when',
-    fix: 'Start the agent, or bring the host back. If it is [gone for good](operations.md#a-node-that-does-not-answer), run `starling evict NODE`.',
+    fix: 'Start the agent, or bring the host back. If it is [gone for good](../guides/troubleshooting.md#a-node-that-does-not-answer), run `starling evict NODE`.',
   }),
   /** `names`, and `nodes` in the same order: those that are due for eviction. `living` of the `known` nodes answer. */
   'reclaim-held': problem<{
@@ -237,7 +237,7 @@ export const nodeCodes = {
     yielding: boolean
   }>({
     meaning:
-      'Two hosts have one identity, because a state directory was copied, as with a cloned disk. One of them goes on, and the other takes no part in the cluster until it is mended. The host that the cluster [has long known](design.md#copied-identities) as the node goes on.',
+      'Two hosts have one identity, because a state directory was copied, as with a cloned disk. One of them goes on, and the other takes no part in the cluster until it is mended. The host that the cluster [has long known](../internals/design.md#copied-identities) as the node goes on.',
     examples: [
       { name, at: '10.0.1.79', here: '10.0.1.73', yielding: false },
       { name, at: '10.0.1.73', here: '10.0.1.79', yielding: true },
@@ -305,7 +305,7 @@ export const nodeCodes = {
   }),
   'entry-rejected': problem<{ from: NodeId; why: string }>({
     meaning:
-      "A record has another cluster's name, a subnet outside its own pool, or two subnets of one pool. It may be [forged](security.md). This node ignores it.",
+      "A record has another cluster's name, a subnet outside its own pool, or two subnets of one pool. It may be [forged](../guides/security.md). This node ignores it.",
     examples: [{ from: node, why: 'foreign-cluster' }],
     describe: ({ from, why }) =>
       warn(
@@ -323,7 +323,7 @@ export const nodeCodes = {
         'configure the same pool and prefix length everywhere',
       ),
     check: '`starling config` on both hosts',
-    fix: 'Restart the wrong one with the right `pool` and `prefixLength`. While you [widen](operations.md#widen-the-pool) or change the pool, the problem lasts until the last host is done.',
+    fix: 'Restart the wrong one with the right `pool` and `prefixLength`. While you [widen](../guides/operations.md#widen-the-pool) or change the pool, the problem lasts until the last host is done.',
   }),
   'clock-skew': problem<{
     /** Undefined for this node's own clock, compared with those of most peers. */

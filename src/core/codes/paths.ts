@@ -52,7 +52,7 @@ export const pathCodes = {
       return warn(`no packets pass to ${note.prefix} of ${note.name}: ${cause}`, fix)
     },
     check: '`starling peers` on both hosts',
-    fix: 'Let the pool or the tunnel pass: see [networks.md](networks.md).',
+    fix: 'Let the pool or the tunnel pass: see [networks.md](../guides/networks.md).',
   }),
   /** The route's `mtu` is too high. It comes from the setting, or is the least that the address family allows. */
   'path-mtu': problem<{ measured: number; mtu: number; isSetting: boolean } & PathSubject>({
@@ -113,7 +113,7 @@ export const pathCodes = {
       )
     },
     check: '`ip route get 192.0.2.9` names a gateway',
-    fix: 'Open UDP port 4790 between the hosts, in both directions. [networks.md](networks.md) covers NAT and the MTU.',
+    fix: 'Open UDP port 4790 between the hosts, in both directions. [networks.md](../guides/networks.md) covers NAT and the MTU.',
   }),
 }
 

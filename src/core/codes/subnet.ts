@@ -82,7 +82,7 @@ export const subnetCodes = {
         `evict nodes that are gone for good (starling evict NODE), or ${wider === '' ? 'move to a larger pool elsewhere, because no wider private one contains this one' : `restart each agent with pool ${wider} and prefixLength ${prefixLength}, if no other network uses that range`}`,
       ),
     check: '`starling peers` shows hosts that are down',
-    fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](operations.md#widen-the-pool).',
+    fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](../guides/operations.md#widen-the-pool).',
   }),
   excluded: event<{ prefixes: readonly string[] }>({
     meaning: 'No node claims subnets that overlap networks of this host.',

@@ -25,7 +25,7 @@ export const codes = {
         'fix that; the agent tries again every 30 s',
       ),
     check: '`ls -l /etc/cni/net.d /opt/cni/bin`',
-    fix: 'Mount the directories writable; with systemd, [allow them](systemd.md#what-the-service-may-do). Install `containernetworking-plugins`, or set `cniBinDir`.',
+    fix: 'Mount the directories writable; with systemd, [allow them](../guides/install.md#what-the-service-may-do). Install `containernetworking-plugins`, or set `cniBinDir`.',
   }),
   /** `reason`: the files that runtimes prefer. */
   'network-preceded': problem<Reported>({

@@ -53,7 +53,7 @@ export const codes = {
         `remove ${reason} from it and restart Docker; give --dns ${nameserver[4].text} to the containers that need names`,
       ),
     check: '`cat /etc/docker/daemon.json`',
-    fix: 'For Compose, see [compose.md](compose.md).',
+    fix: 'For Compose, see [docker.md](../guides/docker.md#compose-across-hosts).',
   }),
   'docker-names-missing': problem<Reported>({
     meaning:
@@ -70,7 +70,7 @@ export const codes = {
         "set dockerSocket to Docker's socket, and mount it if the agent runs in a container",
       ),
     check: '`starling config`; `starling ip list`',
-    fix: 'See [names.md](names.md#docker). With `dockerSocket: none` the agent does not ask.',
+    fix: 'See [names.md](../guides/names.md#docker). With `dockerSocket: none` the agent does not ask.',
   }),
   'bridge-in-use': {
     meaning: "Another Docker network already has this host's bridge or subnet.",

@@ -30,7 +30,7 @@ export const codes = {
         'set STARLING_ISOLATE=policies in the ConfigMap starling and restart the agents; STARLING_ISOLATE=off ends this warning',
       ),
     check: '`kubectl get networkpolicies --all-namespaces`',
-    fix: 'See [network policy](policy.md#kubernetes).',
+    fix: 'See [network policy](../guides/policy.md#kubernetes).',
   }),
   'bridge-netfilter-off': problem<Reported>({
     meaning:

@@ -47,7 +47,7 @@ export async function fetchSharedSettings(
   try {
     if (new ApiServer(stop).host === '') {
       log.error(
-        'kubernetes is set, but the agent is not in a Pod: unset it, or see docs/kubernetes.md',
+        'kubernetes is set, but the agent is not in a Pod: unset it, or see docs/guides/kubernetes.md',
       )
       return 2
     }
@@ -88,7 +88,7 @@ async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Pr
     }
   }
   if (shared && !shared.clusterKey && !loaded.config.clusterKey)
-    log.warn('this installation has no cluster key: docs/kubernetes.md shows how to add one')
+    log.warn('this installation has no cluster key: docs/guides/kubernetes.md shows how to add one')
   if (!shared?.pool || fileText(shared) === copy) return
   const text = fileText(shared)
   await mkdir(place.directory, { recursive: true, mode: 0o700 })

@@ -123,7 +123,7 @@ function unready({ phase, convergence, routes }: AgentView): HealthProblem {
 }
 
 /**
- * In the order of docs/metrics.md. Dashboards and alerts depend on these names, so a published metric is never removed
+ * In the order of docs/reference/metrics.md. Dashboards and alerts depend on these names, so a published metric is never removed
  * and never changes its meaning.
  */
 export const metricGroups: Readonly<Record<string, readonly Metric[]>> = {

@@ -25,7 +25,7 @@ export const codes = {
     describe: ({ why, error }) =>
       warn(`this host cannot isolate containers: ${obstacleText(why, error)}`, obstacles[why].fix),
     check: '`ls /proc/sys/net/bridge`; `nft list chains`',
-    fix: 'The message names it. See also [what a host needs](policy.md#before-you-switch-it-on).',
+    fix: 'The message names it. See also [what a host needs](../guides/policy.md#before-you-switch-it-on).',
   }),
   'label-wrong': problem<{ container: string; mistake: string }>({
     meaning:
@@ -39,7 +39,7 @@ export const codes = {
     describe: ({ container, mistake }) =>
       warn(
         `${container} stays closed, because its label ${mistake}`,
-        'correct the label and create the container again; docs/policy.md shows the forms',
+        'correct the label and create the container again; docs/guides/policy.md shows the forms',
       ),
     check: '`starling policy`',
   }),

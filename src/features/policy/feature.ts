@@ -11,7 +11,7 @@ const settings = grouped('Host network', {
   isolate: one(oneOf('off', 'projects', 'policies'), {
     default: ['off'],
     about:
-      "projects: a Compose project or Nomad job admits only itself, and whom its labels name. policies: enforces Kubernetes' NetworkPolicies (docs/policy.md).",
+      "projects: a Compose project or Nomad job admits only itself, and whom its labels name. policies: enforces Kubernetes' NetworkPolicies (docs/guides/policy.md).",
     trade:
       'Needs nft and the module br_netfilter. A container can send only from its own addresses.',
     bounds: 'off, projects or policies; policies only with kubernetes, projects only without',

@@ -1,4 +1,4 @@
-/** Checks that docs/metrics.md describes every metric and alert as the code and the rules do. */
+/** Checks that docs/reference/metrics.md describes every metric and alert as the code and the rules do. */
 
 import { test } from 'node:test'
 import type { Metric } from '../../../src/features/metrics/metric.ts'
@@ -6,7 +6,7 @@ import { metricGroups } from '../../../src/features/metrics/server.ts'
 import { alertRules } from '../../deploy/alert-rules.ts'
 import { assertGenerated } from '../../docs/generated.ts'
 
-const path = new URL('../../../docs/metrics.md', import.meta.url)
+const path = new URL('../../../docs/reference/metrics.md', import.meta.url)
 
 for (const [what, make] of [
   ['metrics', metricTables],

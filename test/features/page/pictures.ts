@@ -1,5 +1,5 @@
 /**
- * `node test/features/page/pictures.ts` renews the pictures in docs/page.md. With a directory as its argument, it
+ * `node test/features/page/pictures.ts` renews the pictures in docs/guides/monitoring.md. With a directory as its argument, it
  * writes other pictures there: a phone, and pools with 4, 1,024 and 4,096 subnets in use.
  */
 

@@ -1,4 +1,4 @@
-/** `npm run cyclonus -- FILE [--no-packets]` checks the compiler and the kernel against expected results. docs/testing.md has the format. */
+/** `npm run cyclonus -- FILE [--no-packets]` checks the compiler and the kernel against expected results. docs/internals/testing.md has the format. */
 
 import { readFile } from 'node:fs/promises'
 import { parseArgs } from 'node:util'

@@ -48,7 +48,7 @@ function dnsAdvice({ nameservers, addresses }: DnsMessage): string[] {
   const [address] = [...nameservers, ...addresses]
   return [
     `Docker's containers find each other by name with --dns ${address}.`,
-    'docs/compose.md has the lines for Compose.',
+    'docs/guides/docker.md has the lines for Compose.',
   ]
 }
 

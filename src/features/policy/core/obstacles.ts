@@ -3,7 +3,7 @@
 export const obstacles = {
   'no-netfilter': {
     cause: 'the module br_netfilter is not loaded',
-    fix: 'run modprobe br_netfilter, and add it to /etc/modules-load.d; read "Before you switch it on" in docs/policy.md if this host has other bridges',
+    fix: 'run modprobe br_netfilter, and add it to /etc/modules-load.d; read "Before you switch it on" in docs/guides/policy.md if this host has other bridges',
   },
   'no-nft': {
     cause: 'nft is not installed',

@@ -1,4 +1,4 @@
-/** Follows docs/policy.md on two hosts with Compose, podman and Nomad, and without DNS. */
+/** Follows docs/guides/policy.md on two hosts with Compose, podman and Nomad, and without DNS. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -11,7 +11,7 @@ import { onBoth, sourceSeen, startPrinted, withPair } from '../../../runtimes/pa
 import { configurePodman } from '../../../runtimes/podman.ts'
 import { configureNomad, startNomad, takeTurnWithNomad } from '../../cni/runtimes/nomad.ts'
 
-const guide = blockOf.bind(null, 'docs/policy.md')
+const guide = blockOf.bind(null, 'docs/guides/policy.md')
 const serving =
   'trap exit TERM; httpd -p 0.0.0.0:81 -h /www; httpd -p 0.0.0.0:5432 -h /www; httpd -f -p 0.0.0.0:80 -h /www & wait'
 /** Tries once, as the container's first act. */

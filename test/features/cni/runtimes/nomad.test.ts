@@ -1,4 +1,4 @@
-/** Follows docs/nomad.md on two clients that have only the image. The first is also the server. */
+/** Follows docs/guides/nomad.md on two clients that have only the image. The first is also the server. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -18,12 +18,12 @@ import {
 import { project } from '../../../tiers.ts'
 import { configureNomad, startNomad, takeTurnWithNomad } from './nomad.ts'
 
-const page = 'docs/nomad.md'
+const page = 'docs/guides/nomad.md'
 const inWeb = 'docker exec $(docker ps -q --filter name=^web-)'
 const agent = 'docker ps -q --filter name=^starling-'
 const status = `docker exec $(${agent}) starling status`
 const cni = (verb: string): string =>
-  blockOf('docs/cni.md', 'From the image', 0, {
+  blockOf('docs/guides/cni.md', 'From the image', 0, {
     'starling cni install': `${starlingImage} cni ${verb}`,
   })
 

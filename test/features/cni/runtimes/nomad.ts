@@ -47,7 +47,7 @@ client {
   const local = { 'config {': `config {\ninfra_image = "${pauseImage}"\ngc { image = false }` }
   await machine.write(
     '/etc/nomad.d/starling.hcl',
-    blockOf('docs/nomad.md', 'Prepare each client', 0, local),
+    blockOf('docs/guides/nomad.md', 'Prepare each client', 0, local),
   )
 }
 

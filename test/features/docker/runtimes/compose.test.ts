@@ -1,4 +1,4 @@
-/** Follows docs/containers.md on hosts that have only Docker and the image. */
+/** Follows docs/guides/containers.md on hosts that have only Docker and the image. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -15,7 +15,7 @@ import {
 } from '../../../runtimes/pair.ts'
 import { project } from '../../../tiers.ts'
 
-const page = 'docs/containers.md'
+const page = 'docs/guides/containers.md'
 const inWeb = 'docker exec web'
 const start = (index: number, words: Readonly<Record<string, string>> = {}): string =>
   blockOf(page, 'Start the agent', index, words)

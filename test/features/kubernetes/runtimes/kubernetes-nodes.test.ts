@@ -1,4 +1,4 @@
-/** Follows docs/kubernetes.md on a cluster without node CIDRs, whose nodes come and go. */
+/** Follows docs/guides/kubernetes.md on a cluster without node CIDRs, whose nodes come and go. */
 
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
@@ -15,7 +15,7 @@ import {
 import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
 import { assertPoliciesHold } from './kubernetes-policies.ts'
 
-const guide = blockOf.bind(null, 'docs/kubernetes.md')
+const guide = blockOf.bind(null, 'docs/guides/kubernetes.md')
 
 describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
   const cluster = new KubernetesCluster('nodes', { proxyMode: 'nftables' })

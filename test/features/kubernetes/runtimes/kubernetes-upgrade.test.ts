@@ -20,7 +20,7 @@ import {
 import { KubernetesCluster } from './kubernetes-cluster.ts'
 import { apply, closingWeb } from './kubernetes-policies.ts'
 
-const guide = blockOf.bind(null, 'docs/kubernetes.md')
+const guide = blockOf.bind(null, 'docs/guides/kubernetes.md')
 
 test('an open installation keeps its pool, subnets and admission, and takes a key later', async (t) => {
   const cluster = new KubernetesCluster('upgrade', {
@@ -61,7 +61,7 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   await assertAllReachable(cluster)
 
   // The restart for the key serves the new setting too.
-  const enforce = blockOf('docs/policy.md', 'Kubernetes').replace(/.*rollout restart.*/, '')
+  const enforce = blockOf('docs/guides/policy.md', 'Kubernetes').replace(/.*rollout restart.*/, '')
   const withKey = before.map((each) => ({ ...each, admission: 'key' }))
   await cluster.control.sh(`${enforce}\n${guide('Settings', 1)}`)
   await eventually(n1.machine, 'starling policy', /isolated.*NetworkPolicy default\/server/)

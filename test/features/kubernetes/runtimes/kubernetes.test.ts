@@ -1,4 +1,4 @@
-/** Follows docs/kubernetes.md on a cluster as kubeadm sets it up, from installation to removal. */
+/** Follows docs/guides/kubernetes.md on a cluster as kubeadm sets it up, from installation to removal. */
 
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
@@ -18,7 +18,7 @@ import {
 import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
 import { assertPoliciesHold } from './kubernetes-policies.ts'
 
-const guide = blockOf.bind(null, 'docs/kubernetes.md')
+const guide = blockOf.bind(null, 'docs/guides/kubernetes.md')
 
 describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptables', () => {
   const cluster = new KubernetesCluster('kubeadm', {

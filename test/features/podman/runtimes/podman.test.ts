@@ -1,4 +1,4 @@
-/** Follows docs/podman.md on a host with the command and Docker beside podman, and on one with only the image. */
+/** Follows docs/guides/podman.md on a host with the command and Docker beside podman, and on one with only the image. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -12,7 +12,7 @@ import { addressIn, onBoth, prepareHost, sourceSeen, withPair } from '../../../r
 import { configurePodman } from '../../../runtimes/podman.ts'
 import { project } from '../../../tiers.ts'
 
-const page = 'docs/podman.md'
+const page = 'docs/guides/podman.md'
 const pools = '--pool 172.16.0.0/12,fd00:10::/40'
 const exec = 'podman exec web'
 const run = 'podman run --network starling'
@@ -22,7 +22,7 @@ test('podman', (t) =>
   withPair('podman', { starling: project }, async (pair, images) => {
     const [h1, h2] = pair
     const seed = h1.host.address
-    const [agent, ...dockerSteps] = blockOf('docs/docker.md', 'Docker', 0, {
+    const [agent, ...dockerSteps] = blockOf('docs/guides/docker.md', 'Docker', 0, {
       '10.0.1.71,10.0.1.72': `${seed} ${pools}`,
       IMAGE: `-d ${named.IMAGE}`,
     }).split('\n')
@@ -46,7 +46,7 @@ test('podman', (t) =>
       await prepareHost(h2)
       await h2.sh('sysctl -w net.ipv6.conf.all.forwarding=1')
       const words = { 'docker run': 'podman run', '10.0.1.70': `${seed} ${pools}` }
-      await h2.sh(blockOf('docs/containers.md', 'Start the agent', 3, words))
+      await h2.sh(blockOf('docs/guides/containers.md', 'Start the agent', 3, words))
       await eventually(h2, 'podman exec starling starling status --wait')
       await h2.sh(`${blockOf(page, 'From the image')}; ${run} -d ${named.IMAGE}`)
     })

@@ -8,7 +8,7 @@ import { eventually, Machine } from '../../../runtimes/machine.ts'
 
 const state = 'nft list tables; ip -d link show type bridge'
 
-const byHand = blockOf('docs/firewall.md', 'How long the rules stay')
+const byHand = blockOf('docs/guides/firewall.md', 'How long the rules stay')
   .split('\n')
   .filter((line) => /starling-policy|nf_call/.test(line))
   .join('\n')
