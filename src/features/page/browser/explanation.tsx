@@ -1,6 +1,7 @@
 /** Shows the explanation of an address, prefix or node. */
 
 import type { ComponentChildren } from 'preact'
+import { useEffect, useRef } from 'preact/hooks'
 import type * as api from '../../../adapters/api/proto/starling.ts'
 import { dialText, fenceText, livenessText, standingText } from '../../../messages/status/facts.ts'
 import { lookupText, routeStateText, wantedText } from '../../../messages/status/route.ts'
@@ -38,8 +39,13 @@ export function Search() {
 
 export function Explanation() {
   const { value } = explained
+  const section = useRef<HTMLElement>(null)
+  useEffect(() => {
+    // The question may have been asked far away on the page.
+    if (value.kind !== 'nothing') section.current?.scrollIntoView({ block: 'nearest' })
+  }, [value])
   return (
-    <section aria-labelledby="explained" class="explanation">
+    <section ref={section} aria-labelledby="explained">
       <div class="head">
         <h2 id="explained">
           {value.kind === 'nothing' ? (
