@@ -19,7 +19,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has not been of use since its start: it has no confirmed subnet, or not all routes."
+          summary: "{{ $labels.instance }} has not been ready since its start: it has no confirmed subnet, or not all routes."
           runbook: >-
             On that host: starling status says what it waits for.
 
@@ -40,7 +40,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: Nodes of {{ $labels.job }} know different things, and do not tell each other.
+          summary: Nodes of {{ $labels.job }} have different records, and do not exchange them.
           runbook: >-
             The cluster is in parts, which starling_digest by instance shows. Open TCP 7871 between them, and compare
             clusterKey and cluster (starling config).
@@ -94,7 +94,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no subnet: the pool is full."
           runbook: >-
-            Run starling evict NODE for nodes that are gone for good (starling peers), or configure a larger pool.
+            Run starling evict NODE for nodes that are gone for good (starling peers), or set the wider pool that starling status names.
 
       - alert: StarlingAddressesNearlyExhausted
         expr: |
@@ -134,7 +134,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: Somebody changes what starling keeps on {{ $labels.instance }}, again and again.
+          summary: Another program changes routes, rules or forwarding on {{ $labels.instance }}, again and again.
           runbook: >-
             On that host: ip monitor route and starling watch. Look for systemd-networkd with ManageForeignRoutes,
             NetworkManager, another CNI plugin, and cron.

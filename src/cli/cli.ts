@@ -89,7 +89,9 @@ export function createProgram(outcome: { code: number }): Command {
     .helpGroup('Agent:')
   program
     .command('doctor')
-    .description('Check this host and its way to the others, and say how to fix what is wrong.')
+    .description(
+      'Check this host and its connection to the others, and say how to fix what is wrong.',
+    )
     .option('--json', 'print JSON')
     .option('--all', 'ask the gateways of all nodes, not only of 64')
     .option('--bundle <file>', 'write what a bug report needs, without secrets, to a new .tar.gz')

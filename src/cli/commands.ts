@@ -14,7 +14,7 @@ export function addSee({ program, run }: CommandRunner): void {
       '--wait',
       'wait until this host has converged; at the timeout exit with 1, or 3 without an agent',
     )
-    .option('--timeout <seconds>', 'with --wait: how long at most', seconds, 30)
+    .option('--timeout <seconds>', 'with --wait: the longest time to wait', seconds, 30)
     .action(run(() => import('./status-text.ts'), 'status'))
   withSocket(program.command('top'), 'Show the status and the latest events, live. q quits.')
     .helpGroup('See:')

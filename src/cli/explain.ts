@@ -48,7 +48,7 @@ export async function explain(
   const canonical = parseInterface(target)?.prefix.text
   if (canonical) return fail(shared, 'usage', `${target} has host bits set: write ${canonical}`)
   if (!isName(target)) {
-    const text = `${JSON.stringify(target)} is no address, prefix or name`
+    const text = `${JSON.stringify(target)} is not an address, prefix or name`
     return fail(shared, 'usage', `${text}: starling peers lists the nodes`)
   }
   return withAgent(shared, async (agent) => {
@@ -66,7 +66,7 @@ export async function explain(
 async function explainEnds(ends: readonly string[], shared: Options): Promise<number> {
   const wrong = ends.find((end) => !parseAddress(end) && !isName(end))
   if (wrong !== undefined) {
-    const message = `${JSON.stringify(wrong)} is no address or name: give two of those, or one subject`
+    const message = `${JSON.stringify(wrong)} is not an address or name: a path needs one at each end`
     return fail(shared, 'usage', message)
   }
   return withAgent(shared, async (agent) => {

@@ -25,7 +25,10 @@ export async function findNamed(agent: ApiClient, written: string): Promise<Name
   const member = isolate ? await findMember(agent, written) : undefined
   if (member) return member
   if (written.includes('/') && isolate !== 'policies')
-    return { code: 'usage', message: `${JSON.stringify(written)} is no address, prefix or name` }
+    return {
+      code: 'usage',
+      message: `${JSON.stringify(written)} is not an address, prefix or name`,
+    }
   if (!dns && isolate)
     return unknown(
       `no node or container is named ${written}: starling policy lists this host's containers`,

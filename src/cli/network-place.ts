@@ -48,7 +48,7 @@ export function printNetwork(
   const [runtime] = command.split(' ')
   const texts = {
     printed: command,
-    existed: `network ${name} already exists, as it should be`,
+    existed: `network ${name} already exists, with the right options`,
     created: `network ${name} gives containers addresses of ${subnets.join(' and ')}: ${runtime} run --network ${name} IMAGE`,
   }
   const json = {

@@ -33,8 +33,8 @@ function describe(command: Command): void {
   }
   command.addHelpText(
     'after',
-    '\nFlags go over variables (STARLING_SETTLE_MS) over the file (settleMs: 600).' +
-      '\ndocs/reference/configuration.md says what each setting trades.',
+    '\nFlags override variables (STARLING_SETTLE_MS), which override the file (settleMs: 600).' +
+      '\ndocs/reference/configuration.md explains each setting.',
   )
 }
 

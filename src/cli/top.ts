@@ -67,7 +67,7 @@ function frame(
   events: readonly string[],
   { rows }: Pick<Terminal, 'rows'>,
 ): string[] {
-  const lines = [...statusText(state), '', paint('dim', 'events since top runs; q quits')]
+  const lines = [...statusText(state), '', paint('dim', 'events since top started; q quits')]
   const room = rows - lines.length
   return room > 0 ? [...lines, ...events.slice(-room)] : lines.slice(0, rows)
 }

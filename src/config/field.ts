@@ -100,7 +100,7 @@ export const many = <T>(parser: Parser<T>, most: number, spec: Spec): Ungrouped<
   },
 })
 
-const otherEncoding = wrong('has letters in another encoding than UTF-8', 'save it as UTF-8')
+const otherEncoding = wrong('is not valid UTF-8', 'save it as UTF-8')
 
 export function maybe<T>(parser: Parser<T>, spec: Spec): Ungrouped<T | undefined> {
   // The sources refuse a second value.

@@ -50,7 +50,7 @@ const cluster = grouped('Cluster', {
   kubernetes: onOff({
     about:
       'Takes seeds, key and pool from the Kubernetes cluster in which the agent runs (docs/guides/kubernetes.md).',
-    trade: "Needs the manifest's service account, and the Node's name as name.",
+    trade: "Needs the manifest's service account, and the setting name must be the Node's name.",
   }),
   dialNetworks: many(prefix, 64, {
     defaultText:
@@ -134,7 +134,7 @@ const subnets = grouped('Subnets', {
   }),
   acceptPrefixes: many(prefix, 256, {
     defaultText: 'the pools, 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, fc00::/7',
-    about: 'Where to accept further prefixes of other nodes.',
+    about: 'Ranges in which this node accepts the prefixes that others announce.',
     trade: "Broader: a misconfigured node can draw more of this host's traffic.",
     shared: 'optional',
   }),
@@ -151,7 +151,7 @@ const hostNetwork = grouped('Host network', {
     default: ['starling0'],
     about:
       "Bridge for containers. It gets the gateway address of this host's subnet. `none`: no bridge.",
-    bounds: 'interface name, not that of interface',
+    bounds: 'an interface name that differs from the setting interface',
     isPlace: true,
   }),
   masquerade: onOff({
@@ -214,7 +214,7 @@ const hostNetwork = grouped('Host network', {
     value: 'name',
     defaultText: 'the interface that reaches the seeds',
     about: 'Interface whose addresses other hosts use as next hop.',
-    bounds: 'interface name, not that of bridge',
+    bounds: 'an interface name that differs from the setting bridge',
   }),
   nextHop: many(nextHopAddress, 2, {
     value: 'address',
@@ -335,13 +335,14 @@ const processes = grouped('Process', {
 const limits = grouped('Limits', {
   nodesMax: one(integer(16, 16_384), {
     default: [`${defaultLimits.nodes}`],
-    about: 'Most nodes that this one knows. It remembers twice as many that are gone.',
+    about: 'Maximum number of nodes that this one knows. It remembers twice as many that are gone.',
     trade: 'Higher: strangers in an open cluster can take more memory.',
     shared: 'optional',
   }),
   routesMax: one(integer(0, 65_536), {
     default: [`${defaultLimits.routes}`],
-    about: 'Most further prefixes of other nodes. The agent refuses the newest beyond that.',
+    about:
+      'Maximum number of prefixes that other nodes announce, besides their subnets. The agent refuses the newest beyond that.',
     shared: 'optional',
   }),
 })

@@ -47,7 +47,7 @@ export function readKeysFile(path: string, where: string): readonly string[] | P
   return {
     where: path,
     message: `does not hold up to ${acceptedMax} lines of exactly 64 hex digits`,
-    mend: 'write one key a line',
+    mend: 'write one key per line',
   }
 }
 
@@ -91,7 +91,7 @@ function readYaml(text: string, path: string): Source {
     return empty([{ where: path, message: 'is empty', mend: fix }])
   }
   if (text.includes('\0')) {
-    return empty([{ where: path, message: 'is no text', mend: 'save it as UTF-8' }])
+    return empty([{ where: path, message: 'is not text', mend: 'save it as UTF-8' }])
   }
   const lines = new LineCounter()
   // Scalars keep their written form: a key of 64 decimal digits is not a number, and `no` is not a boolean.
@@ -101,7 +101,7 @@ function readYaml(text: string, path: string): Source {
     return empty(
       document.errors.map((error) => ({
         where: at(error.pos[0]),
-        message: error.message.split(/ at line |\n/)[0] ?? 'is no YAML',
+        message: error.message.split(/ at line |\n/)[0] ?? 'is not YAML',
         mend: 'correct the YAML',
       })),
     )
@@ -109,7 +109,7 @@ function readYaml(text: string, path: string): Source {
   const root = document.contents
   if (root === null) return empty([])
   if (!isMap(root)) {
-    return empty([{ where: path, message: 'is no map', mend: 'write lines of key: value' }])
+    return empty([{ where: path, message: 'is not a map', mend: 'write lines of key: value' }])
   }
   const readings = new Map<string, Reading>()
   const problems: Problem[] = []
@@ -145,8 +145,8 @@ function valuesOf(
   for (const item of nodes) {
     if (!isScalar(item)) {
       return list
-        ? { message: 'is no list of plain values', mend: `write ${key}: [a, b]` }
-        : { message: 'is no plain value', mend: `write ${key}: VALUE` }
+        ? { message: 'is not a list of plain values', mend: `write ${key}: [a, b]` }
+        : { message: 'is not a plain value', mend: `write ${key}: VALUE` }
     }
     values.push({ text: String(item.value), where: at(item.range?.[0] ?? 0) })
   }

@@ -36,7 +36,7 @@ export const integer = (min: number, max: number): Parser<number> =>
   accepting({ value: 'number', bounds: `${min} to ${max}` }, (written) => {
     const value = /^[0-9]{1,15}$/.test(written) ? Number(written) : Number.NaN
     if (value >= min && value <= max) return { value }
-    return wrong('is out of bounds or no whole number', `write a number from ${min} to ${max}`)
+    return wrong('is out of bounds or not a whole number', `write a number from ${min} to ${max}`)
   })
 
 /** Accepts whole milliseconds or a number with a unit: `600`, `250ms`, `30s`, `5m`, `12h`, `7d`. */
@@ -44,7 +44,10 @@ export const duration = (minMs: number, maxMs: number): Parser<number> =>
   accepting({ value: 'duration', bounds: `${printMs(minMs)} to ${printMs(maxMs)}` }, (written) => {
     const [, amount, unit] = /^([0-9]{1,15})(ms|s|m|h|d)?$/.exec(written) ?? []
     if (amount === undefined) {
-      return wrong('is no duration', 'write milliseconds (600) or a unit: 250ms, 30s, 5m, 12h, 7d')
+      return wrong(
+        'is not a duration',
+        'write milliseconds (600) or a unit: 250ms, 30s, 5m, 12h, 7d',
+      )
     }
     const value = Number(amount) * unitsMs[(unit ?? 'ms') as keyof typeof unitsMs]
     if (value >= minMs && value <= maxMs) return { value }
@@ -77,7 +80,7 @@ const matching =
 export const label = (lengthMax: number): Parser<string> =>
   matching(
     new RegExp(`^[A-Za-z0-9][A-Za-z0-9._-]{0,${lengthMax - 1}}$`),
-    'is no usable name',
+    'is not a usable name',
     `write 1 to ${lengthMax} letters, digits, dots, dashes and underscores, a letter or digit first`,
   )
 
@@ -89,7 +92,7 @@ export const nodeName: Parser<string> = (written) => {
 /** Accepts names that the kernel allows for interfaces. */
 export const interfaceName: Parser<string> = matching(
   /^(?!\.{1,2}$)[^\s/:]{1,15}$/,
-  'is no name of a network interface',
+  'is not a valid interface name',
   'write 1 to 15 characters without spaces, slashes and colons',
 )
 
@@ -105,14 +108,14 @@ export const absolutePath = (bytesMax: number): Parser<string> =>
 /** Accepts an operator's key as printed by `starling admin init`. */
 export const operatorKey: Parser<string> = matching(
   /^starling-operator:[A-Za-z0-9_-]{43}$/,
-  'is no key of an operator',
+  'is not an operator key',
   'write what starling admin init printed',
 )
 
 /** Accepts a token as printed by `starling admin token`. */
 export const joinToken: Parser<string> = matching(
   /^starling-token:[A-Za-z0-9_-]{1,4096}$/,
-  'is no join token',
+  'is not a join token',
   'write what starling admin token printed; an invitation belongs to starling up --join',
 )
 
@@ -130,7 +133,7 @@ export const prefix: Parser<Prefix> = accepting({ value: 'prefix' }, (written) =
   if (value) return { value }
   const canonical = parseInterface(written)?.prefix
   if (canonical) return wrong('has host bits set', `write ${canonical.text}`)
-  return wrong('is no prefix', 'write address/length, such as 10.0.0.0/8 or fd00:10::/40')
+  return wrong('is not a prefix', 'write address/length, such as 10.0.0.0/8 or fd00:10::/40')
 })
 
 export const prefixWithin =
@@ -153,7 +156,7 @@ export const reserveText: Parser<WrittenReserve> = (written) => {
   return reserve
     ? { value: { ...reserve, text: written } }
     : wrong(
-        'is no range of addresses',
+        'is not a range of addresses',
         'write an address, a prefix, first-last, or offsets into the subnet: +10, +10-+20',
       )
 }
@@ -171,7 +174,7 @@ export const endpoint: Parser<Endpoint> = (written) => {
   const port = Number(portText)
   return host && port >= 1 && port <= 65_535
     ? { value: { host, port, text: written } }
-    : wrong('is no address with a port', 'write 127.0.0.1:9000 or [::1]:9000')
+    : wrong('is not an address with a port', 'write 127.0.0.1:9000 or [::1]:9000')
 }
 
 /** Accepts an address of this host, or 0.0.0.0 or :: for all. */
@@ -198,7 +201,7 @@ export const seedText: Parser<string> = (written) =>
   seedPlace(written)
     ? { value: written }
     : wrong(
-        'is no seed',
+        'is not a seed',
         'write host, host:port, [v6 address]:port or a multiaddr such as /ip4/10.0.1.70/tcp/7871',
       )
 

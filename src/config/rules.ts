@@ -53,7 +53,7 @@ export function checkRules(parsed: Parsed, whereOf: (key: string) => string): Pr
   if (isSet(parsed[accepting]) && !isSet(parsed.clusterKey) && !isSet(parsed.clusterKeyFile)) {
     refuse(
       accepting,
-      `${accepting} is set, and no cluster key is`,
+      `${accepting} is set without a cluster key`,
       'set clusterKeyFile, the key that this node offers',
     )
   }
@@ -123,7 +123,7 @@ function checkWeb(parsed: Parsed, refuse: Refuse): void {
   } else if (!hasPair && webClientCaFile !== undefined) {
     refuse(
       'webClientCaFile',
-      'webClientCaFile is set, and no certificate is',
+      'webClientCaFile is set without a certificate',
       'set webCertFile and webKeyFile',
     )
   } else if (hasPair && listeners.length === 0) {

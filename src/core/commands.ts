@@ -259,7 +259,7 @@ export class Commands {
     endings.evict(tombstoneOf(ended, { reason: 'evicted', author: self, ...trust.shown }))
     return agree(
       delayMs > 0
-        ? `${name} is evicted in ${Math.ceil(delayMs / 1000)} s, unless it answers before`
+        ? `${name} is evicted in ${Math.ceil(delayMs / 1000)} s, unless it answers first`
         : `evicted ${name}: its prefixes are free`,
     )
   }

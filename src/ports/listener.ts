@@ -15,7 +15,7 @@ export function unusable(
   return [
     `cannot listen on ${place} (${code ?? message})`,
     code === 'EADDRINUSE'
-      ? `stop what has the port, or set ${flag} to another one`
+      ? `stop the program that uses the port, or set ${flag} to another one`
       : `set ${flag} to an address of this host`,
   ]
 }

@@ -87,8 +87,8 @@ describe('explain', { concurrency: false }, () => {
     assert.match(nobody.err, /^starling: no node is named z.*: starling peers lists the nodes\n$/)
     for (const [words, says] of [
       [['172.16.0.9/22'], /has host bits set: write 172\.16\.0\.0\/22/],
-      [['172.16.0.999'], /is no address, prefix or name: starling peers/],
-      [['172.16.0.9', '10.0.0.0/8'], /"10.0.0.0\/8" is no address or name: give two/],
+      [['172.16.0.999'], /is not an address, prefix or name: starling peers/],
+      [['172.16.0.9', '10.0.0.0/8'], /"10.0.0.0\/8" is not an address or name: a path needs/],
     ] as const) {
       const { code, err } = await explain(...words)
       assert.equal(code, 2)
@@ -156,6 +156,6 @@ describe('explain', { concurrency: false }, () => {
   test('of two addresses outside the cluster says so', async () => {
     const { code, err } = await explain('8.8.8.8', '9.9.9.9')
     assert.equal(code, 1)
-    assert.match(err, /neither 8\.8\.8\.8 nor 9\.9\.9\.9 is of a node of this cluster/)
+    assert.match(err, /neither 8\.8\.8\.8 nor 9\.9\.9\.9 belongs to a node of this cluster/)
   })
 })

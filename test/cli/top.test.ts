@@ -81,7 +81,7 @@ describe('top', { concurrency: false }, () => {
 
   test('draws at most twice a second, however much arrives', async (t) => {
     const screen = new Screen(agent.socket, t)
-    await screen.shows('events since top runs')
+    await screen.shows('events since top started')
     const begun = performance.now()
     const draws = () => screen.shown.split('\x1b[H').length
     const before = draws()
@@ -100,7 +100,7 @@ describe('top', { concurrency: false }, () => {
   test('restores the terminal before it says that the agent ended', async (t) => {
     const other = await startFakeAgent()
     const screen = new Screen(other.socket, t)
-    await screen.shows('events since top runs')
+    await screen.shows('events since top started')
     await other.stop()
     assert.equal(await screen.end(), 3)
     assert.match(screen.shown.slice(screen.shown.indexOf(restored)), /starling: the agent .*ended/)

@@ -287,7 +287,7 @@ describe('a file that a person wrote', () => {
     assert.equal(configured(['--config', latin('# Größe\nport: 1')]).port, 1)
     assert.match(
       refused(['--config', latin('port: 1\nbridge: brücke')])[0] ?? '',
-      /:2: bridge .* another encoding than UTF-8; save it as UTF-8/,
+      /:2: bridge .* not valid UTF-8; save it as UTF-8/,
     )
   })
 
@@ -312,7 +312,7 @@ describe('a file that a person wrote', () => {
     assert.deepEqual(clusterKeysAccepted, [])
     assert.equal(configured(['--config', file('# port: 1')]).port, 7_871)
     assert.equal(configured(['--config', '/dev/null']).port, 7_871)
-    assert.match(refused(['--config', file(Buffer.alloc(8))])[0] ?? '', /is no text; save it/)
+    assert.match(refused(['--config', file(Buffer.alloc(8))])[0] ?? '', /is not text; save it/)
   })
 })
 
@@ -393,7 +393,7 @@ describe('refusals', () => {
       '--pool',
       /host bits set; write 10\.0\.0\.0\/8/,
     ],
-    ['text that is no prefix', ['--pool', 'ten'], '--pool', /is no prefix/],
+    ['text that is not a prefix', ['--pool', 'ten'], '--pool', /is not a prefix/],
     ['a pool that is too broad', ['--pool', '0.0.0.0/0'], '--pool', /too broad/],
     ['a pool that is too narrow', ['--pool', '10.0.0.0/30'], '--pool', /too narrow/],
     ['a broad IPv6 pool', ['--pool', 'fc00::/7'], '--pool', /too broad.*\/16 to \/125/],
@@ -418,13 +418,13 @@ describe('refusals', () => {
       'a port without an address',
       ['--grpc-listen', ':9000'],
       '--grpc-listen',
-      /no address with a port/,
+      /not an address with a port/,
     ],
-    ['a reserve that is none', ['--reserve', '+20-+10'], '--reserve', /no range of addresses/],
+    ['a reserve that is none', ['--reserve', '+20-+10'], '--reserve', /not a range of addresses/],
     ['a broad announcement', ['--announce', '0.0.0.0/0'], '--announce', /too broad.*\/8/],
     ['a broad IPv6 announcement', ['--announce', 'fc00::/7'], '--announce', /too broad.*\/16/],
     ['a port out of bounds', ['--port', '65536'], '--port', /1 to 65535/],
-    ['hex where a number goes', ['--port', '0x10'], '--port', /no whole number/],
+    ['hex where a number goes', ['--port', '0x10'], '--port', /not a whole number/],
     ['the local table', ['--table', '255'], '--table', /local/],
     ['a protocol number in use', ['--protocol', '12'], '--protocol', /BIRD/],
     ["one of FRR's numbers", ['--protocol', '190'], '--protocol', /FRR/],
@@ -454,11 +454,11 @@ describe('refusals', () => {
     ],
     ['plugins without a network', ['--cni-bin-dir', '/bin'], '--cni-bin-dir', /cniConfDir is not/],
     ['a long socket path', ['--socket', `/${'s'.repeat(107)}`], '--socket', /108 bytes.*107/],
-    ['a bad seed', ['--seed', 'a:b:c'], '--seed', /is no seed/],
-    ['a seed without a port number', ['--seed', 'a:70000'], '--seed', /is no seed/],
-    ['half an address as seed', ['--seed', '10.0.1'], '--seed', /is no seed/],
+    ['a bad seed', ['--seed', 'a:b:c'], '--seed', /is not a seed/],
+    ['a seed without a port number', ['--seed', 'a:70000'], '--seed', /is not a seed/],
+    ['half an address as seed', ['--seed', '10.0.1'], '--seed', /is not a seed/],
     ['an unknown level', ['--log-level', 'loud'], '--log-level', /trace, debug/],
-    ['a unit nobody knows', ['--settle-ms', '3w'], '--settle-ms', /no duration/],
+    ['a unit nobody knows', ['--settle-ms', '3w'], '--settle-ms', /not a duration/],
     ['settling after the join timeout', ['--settle-ms', '31s'], '--settle-ms', /not below join/],
     ['short tombstones', ['--tombstone-ms', '49s'], '--tombstone-ms', /ten times antiEntropyMs/],
     ['a flag without value', ['--port'], '--port', /has no value/],
@@ -470,7 +470,7 @@ describe('refusals', () => {
       'keys that are accepted and none that is offered',
       ['--cluster-key-accept', 'ab'.repeat(32)],
       '--cluster-key-accept',
-      /no cluster key is; set clusterKeyFile/,
+      /without a cluster key; set clusterKeyFile/,
     ],
     [
       'a token twice',
@@ -502,10 +502,10 @@ describe('refusals', () => {
         '--pol: is an unknown flag; did you mean --pool?',
         'STARLING_POLL: is an unknown variable; did you mean STARLING_POOL?',
         'FILE:1: "sede" is an unknown key; did you mean seed?',
-        'FILE:3: bridge is no plain value; write bridge: VALUE',
+        'FILE:3: bridge is not a plain value; write bridge: VALUE',
         'FILE:4: name has no value; write one or remove the line',
-        '--metric: metric "-1" is out of bounds or no whole number; write a number from 0 to 4294967295',
-        'FILE:2: port "0" is out of bounds or no whole number; write a number from 1 to 65535',
+        '--metric: metric "-1" is out of bounds or not a whole number; write a number from 0 to 4294967295',
+        'FILE:2: port "0" is out of bounds or not a whole number; write a number from 1 to 65535',
         'STARLING_SETTLE_MS: settleMs (3600000) is not below joinTimeoutMs (30000); lower settleMs or raise joinTimeoutMs',
       ],
     )

@@ -45,7 +45,7 @@ tests:
           - exp_labels: { job: c, instance: a, severity: critical }
             exp_annotations:
               {
-                summary: "a has not been of use since its start: it has no confirmed subnet, or not all routes.",
+                summary: "a has not been ready since its start: it has no confirmed subnet, or not all routes.",
               }
 
   - name: StarlingNotConverged
@@ -97,7 +97,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: halves, severity: critical }
             exp_annotations:
-              { summary: "Nodes of halves know different things, and do not tell each other." }
+              { summary: "Nodes of halves have different records, and do not exchange them." }
       - alertname: StarlingDigestsDiffer
         eval_time: 5m
         exp_alerts: []
@@ -275,7 +275,9 @@ tests:
         exp_alerts:
           - exp_labels: { job: c, instance: a, severity: warning }
             exp_annotations:
-              { summary: "Somebody changes what starling keeps on a, again and again." }
+              {
+                summary: "Another program changes routes, rules or forwarding on a, again and again.",
+              }
 
   - name: StarlingVersionSkew
     interval: 1m

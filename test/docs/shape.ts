@@ -21,7 +21,7 @@ export interface Field {
 
 /** Returns the differences between `value` and `shape`. Adds each field of `value` to `seen`. */
 export function mismatches(shape: Shape, value: unknown, seen: Set<Field>, at = ''): string[] {
-  if (typeof value !== 'object' || value === null) return [`${at} is no object`]
+  if (typeof value !== 'object' || value === null) return [`${at} is not an object`]
   const names = new Set(shape.fields.map(({ name }) => name))
   const unknown = Object.keys(value).filter((name) => !names.has(name))
   return [

@@ -237,9 +237,9 @@ test('without an agent, each line describes the real host, whatever is wrong wit
     })
     says(blind, {
       kernel: ['unknown', /bridges, veth pairs/],
-      networkd: ['unknown', /not to be seen from this container/],
-      'network-manager': ['unknown', /not to be seen/],
-      'docker-pools': ['unknown', /not to be seen/],
+      networkd: ['unknown', /not visible from this container/],
+      'network-manager': ['unknown', /not visible/],
+      'docker-pools': ['unknown', /not visible/],
       'pool-overlap': ['warn', /Docker's 172.17.0.0.*56.2 % of it/],
       'forward-policy': ['unknown', /iptables.* is not there -> apt-get install iptables/],
       'forward-chain': ['unknown', /the program nft is not there -> apt-get install nftables/],

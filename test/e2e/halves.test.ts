@@ -85,7 +85,7 @@ test('two halves with the same subnets converge to distinct ones, and containers
     }
     const refused = await a1.cli('ip', 'allocate', 'thief', '--address', kept.address)
     assert.equal(refused.exitCode, 1)
-    assert.match(refused.stderr, /172\.16\.0\.20 is a container's of another node/)
+    assert.match(refused.stderr, /172\.16\.0\.20 belongs to a container on a node that held/)
 
     // The loser of the subnet also loses addresses that both have granted, and says so.
     assert.ok((await problems(b1)).has('addresses-lost'))

@@ -74,7 +74,7 @@ function nodeNamed(view: AgentView, named: string): NodeView {
   if (byId) return byId
   const [match, ...more] = nodes.filter(({ record }) => record.name === nodeNameOf(named))
   if (!match) {
-    const message = `no node is named ${named}, and it is no address or prefix: starling peers lists the nodes`
+    const message = `no node is named ${named}, and it is not an address or prefix: starling peers lists the nodes`
     throw new Refused('unknown-node', message)
   }
   if (more.length === 0) return match

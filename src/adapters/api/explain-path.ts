@@ -20,12 +20,12 @@ export async function explainPath(
 ): Promise<ExplainPathResponse> {
   const { from, to } = ends
   if (from.family !== to.family) {
-    const message = `${from.text} and ${to.text} are of two families: none leads to the other`
+    const message = `${from.text} and ${to.text} are in different address families`
     throw new Refused('invalid-address', message)
   }
   const [near, far] = [ownerOf(view, from), ownerOf(view, to)]
   if (!near && !far) {
-    const message = `neither ${from.text} nor ${to.text} is of a node of this cluster: name an address of a container or of a host (starling claims)`
+    const message = `neither ${from.text} nor ${to.text} belongs to a node of this cluster: give the address of a container or host (starling claims)`
     throw new Refused('unknown-address', message)
   }
   const isOne = near !== undefined && near.origin === far?.origin
@@ -50,7 +50,7 @@ async function toldBy(
 ): Promise<Told> {
   const nothing = { there: [], back: [] }
   if (!node) {
-    const unanswered = `no node of the cluster has ${address.text}: nobody here can tell what its network does`
+    const unanswered = `no node of the cluster has ${address.text}: starling cannot check its network`
     return { name: address.text, node: '', unanswered, ...nothing }
   }
   const host = { name: node.name, node: node.origin }
@@ -60,7 +60,7 @@ async function toldBy(
     const { status, message } = asRefused(thrown)
     const isOld = status === grpc.status.UNIMPLEMENTED
     const unanswered = isOld
-      ? `${node.name} runs ${node.software}, which cannot tell: update its agent`
+      ? `${node.name} runs ${node.software}, which lacks this check: update its agent`
       : message
     return { ...host, unanswered, ...nothing }
   }

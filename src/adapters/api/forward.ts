@@ -87,7 +87,8 @@ export function answerForwarded(
       const end = request.indexOf(10)
       const name = Buffer.from(request.subarray(0, end)).toString()
       const [service, perform] = calls.get(name) ?? []
-      if (!service || !perform) throw new Refused('unsupported', 'no call of this name is answered')
+      if (!service || !perform)
+        throw new Refused('unsupported', 'this agent does not support that call')
       const codec = service.codec(name)
       const response = await perform(codec.decodeRequest(request.subarray(end + 1)) as never)
       return Buffer.concat([Buffer.from([success]), codec.encodeResponse(response)])
@@ -133,6 +134,6 @@ function refusedBy(node: NodeRecord, text: string): Refused {
     )
   } catch {
     // The peer has an incompatible version or is broken.
-    return new Refused('node-unreachable', `node ${node.name} gave no answer that is understood`)
+    return new Refused('node-unreachable', `node ${node.name} sent an unreadable answer`)
   }
 }

@@ -174,7 +174,7 @@ export const readingOnly = (handlers: UntypedServiceImplementation): UntypedServ
   )
 
 function refuse(_call: ServerUnaryCall<unknown, unknown>, reply: sendUnaryData<unknown>): void {
-  const message = 'this socket is for reading: use the one of the agent, as root or in socketGroup'
+  const message = 'this socket is read-only: use the main socket, as root or in socketGroup'
   reply(serviceError(new Refused('read-only', message)))
 }
 

@@ -32,7 +32,10 @@ export async function inspectHost(
   // Copied, because each property is computed when it is read.
   const view = { ...live }
   if (from.family !== to.family) {
-    throw new Refused('invalid-address', `${from.text} and ${to.text} are of two families`)
+    throw new Refused(
+      'invalid-address',
+      `${from.text} and ${to.text} are in different address families`,
+    )
   }
   const source = arrivingSource(view, { from, to })
   const [there, back] = await Promise.all([

@@ -49,7 +49,8 @@ export function leaseHandlers(operator: Operator) {
 const unwitnessed = { witness: { bootId: '', path: '', inode: '' }, mac: '' } as const
 
 function manual(id: string): Attachment {
-  if (id === '') throw new Refused('invalid-id', 'the id is empty: name what gets the address')
+  if (id === '')
+    throw new Refused('invalid-id', 'the id is empty: give a name for the holder of the address')
   if (Buffer.byteLength(id) > idBytesMax) throw new Refused('invalid-id', 'the id is too long')
   return { door: 'manual', network: '', id, ifname: '' }
 }
@@ -70,7 +71,7 @@ function heldOf(lease: LeaseMessage): HeldAddress {
   if (!door)
     throw new Refused(
       'invalid-door',
-      `${JSON.stringify(lease.door)} is no door: ${doors.join(', ')}`,
+      `${JSON.stringify(lease.door)} is not one of ${doors.join(', ')}`,
     )
   return {
     attachment: { door, network: lease.network, id: lease.id, ifname: lease.interface },
@@ -90,5 +91,5 @@ export function addressOf(text: string): Address {
 
 function familyOf(number: number): Family {
   if (number === 4 || number === 6) return number
-  throw new Refused('invalid-family', `${number} is no family: 4 or 6`)
+  throw new Refused('invalid-family', `${number} is not an address family: give 4 or 6`)
 }

@@ -58,7 +58,8 @@ function fileAnswer(name: string): object {
   const bytes = new Map(Object.entries(files))
   const wanted = name === 'network.proto' ? [name, 'google/protobuf/empty.proto'] : [name]
   const found = wanted.flatMap((each) => bytes.get(each) ?? [])
-  if (found.length === 0) return failure(grpc.status.NOT_FOUND, 'it is in no file of this server')
+  if (found.length === 0)
+    return failure(grpc.status.NOT_FOUND, 'no .proto file of this server defines it')
   const fileDescriptorProto = found.map((text) => Buffer.from(text, 'base64'))
   return { fileDescriptorResponse: { fileDescriptorProto } }
 }

@@ -48,7 +48,7 @@ export async function clearSocket(path: string): Promise<void> {
   if (!stats.isSocket()) {
     throw new SocketError(
       'not-a-socket',
-      `${path} exists and is no socket`,
+      `${path} exists and is not a socket`,
       'remove it or set --socket to another path',
     )
   }

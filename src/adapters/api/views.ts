@@ -281,10 +281,13 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
       return nothingWrong
     case 'missing':
       return phase === 'purged'
-        ? { message: 'nothing is written since the purge', fix: 'starling resync' }
+        ? { message: 'routes are purged until starling resync', fix: 'starling resync' }
         : { message: `route ${prefix} is not in the kernel yet`, fix: '' }
     case 'leftover':
-      return { message: `route ${prefix} is of a former run and is removed once in sync`, fix: '' }
+      return {
+        message: `route ${prefix} is from an earlier run, and will be removed once the agent is in sync`,
+        fix: '',
+      }
     case 'alien':
       return origin ? describe({ code: 'route-alien', prefix, origin }) : nothingWrong
     case 'not-on-link': {

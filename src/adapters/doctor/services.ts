@@ -70,7 +70,7 @@ export async function readDocker(links: ReadonlyMap<string, number>): Promise<Fa
   const parsed = parseJson(text.value || '{}')
   if ('faultAt' in parsed) {
     return unknown(
-      `/etc/docker/daemon.json is no JSON: ${parsed.faultAt}`,
+      `/etc/docker/daemon.json is not JSON: ${parsed.faultAt}`,
       'correct it: dockerd does not start with it',
     )
   }
@@ -87,7 +87,7 @@ async function runs(trace: string, name: string): Promise<Fact<boolean>> {
 }
 
 const elsewhere = (what: string): Fact<never> =>
-  unknown(`${what} is not to be seen from this container`, 'run starling doctor on the host itself')
+  unknown(`${what} is not visible from this container`, 'run starling doctor on the host itself')
 
 /** Kernel threads are visible only if all of the host's processes are. */
 const seesHost = async (): Promise<boolean> => (await textOf('/proc/2/comm')) === 'kthreadd'

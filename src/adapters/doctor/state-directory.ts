@@ -23,7 +23,7 @@ export async function readStateDirectory(wanted: string): Promise<Fact<StateDire
     } catch (thrown) {
       const code = codeOf(thrown)
       if (code !== 'ENOENT' || path === dirname(path)) {
-        return unknown(`${path} cannot be looked at (${code})`, 'run it as root')
+        return unknown(`${path} cannot be inspected (${code})`, 'run it as root')
       }
     }
   }

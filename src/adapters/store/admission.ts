@@ -70,7 +70,7 @@ async function selfCertified(
   if (!token) return `${where} holds no join token: write what starling admin token printed`
   const { grant } = token
   if (grant.cluster !== cluster) {
-    return `the join token is for cluster ${grant.cluster}, and this node is of ${cluster}: take another token, or set --cluster`
+    return `the join token is for cluster ${grant.cluster}, but this node is in ${cluster}: take another token, or set --cluster`
   }
   if (!matches(name, grant.names)) {
     return `the join token is for names like ${grant.names}, and this node is ${name}: set --name`

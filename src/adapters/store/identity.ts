@@ -60,9 +60,9 @@ function parse(text: string, file: string): KeyPair {
   if (found === undefined) throw contentError('damaged', file, 'not an identity file')
   if (Number(found) > version) throw contentError('newer-version', file, `identity format ${found}`)
   const seed = /^seed ([0-9a-f]{64})$/m.exec(text)?.[1]
-  if (seed === undefined) throw contentError('damaged', file, 'it has no whole key')
+  if (seed === undefined) throw contentError('damaged', file, 'its key is incomplete')
   const keys = keyPairFromSeed(Buffer.from(seed, 'hex'))
-  if (print(keys) !== text) throw contentError('damaged', file, 'key and id do not fit')
+  if (print(keys) !== text) throw contentError('damaged', file, 'key and id do not match')
   return keys
 }
 

@@ -244,7 +244,7 @@ const isEmpty = (database: DatabaseSync): boolean =>
 function check(database: DatabaseSync, { file, owner }: LeaseSetup): void {
   const pragma = (name: string) => Object.values(database.prepare(`PRAGMA ${name}`).get() ?? {})[0]
   if (pragma('application_id') !== application) {
-    throw leaseFileError('damaged', file, 'it is not a file of starling')
+    throw leaseFileError('damaged', file, 'it is not a starling file')
   }
   const version = Number(pragma('user_version'))
   if (version > format) throw leaseFileError('newer-version', file, `format ${version}`)

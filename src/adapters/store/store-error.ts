@@ -68,7 +68,8 @@ const leaseProblems: Readonly<Record<LeaseFileCode, (fact: string) => string>> =
   unreadable: (why) => `cannot be read (${why})`,
 }
 
-const rebuild = 'restore it from a backup, or rebuild it from what runs: starling ip adopt'
+const rebuild =
+  'restore it from a backup, or rebuild it from the running containers: starling ip adopt'
 
 const leaseFixes: Readonly<Record<LeaseFileCode, string>> = {
   damaged: rebuild,

@@ -57,7 +57,7 @@ export const clusterChecks: readonly Check[] = [
   {
     code: 'problem',
     wrong: '[codes.md](../reference/codes.md) explains each.',
-    fix: 'As the line says.',
+    fix: 'Follow the advice in the message.',
     judge: ({ agent }) => (agent ? judgeProblems(agent) : []),
   },
   {
@@ -164,7 +164,7 @@ function seedText({ seed, addresses, answer }: SeedFacts): string {
   if (!answer) return `${seed} was not asked`
   const words = {
     answered: 'answers',
-    refused: 'answers, and no agent listens there',
+    refused: 'answers, but no agent listens there',
     unreachable: `is unreachable (${answer.error})`,
     silent: 'is silent',
     'no-source': 'cannot be asked',

@@ -170,7 +170,7 @@ function judgeAdvertisements({ sysctls, setup, uplink, agent }: Facts): Findings
       'give the containers a bridge of their own: --bridge starling0',
     )
   }
-  if (!agent) return ok(`${bridge} believes router advertisements until the agent starts`)
+  if (!agent) return ok(`${bridge} accepts router advertisements until the agent starts`)
   return fail(
     `a container on ${bridge} can give this host a default route (${nameOf(setting)} is ${value})`,
     `sysctl -w ${nameOf(setting)}=0 (on the host)`,
@@ -198,7 +198,7 @@ function judgeReversePath({ sysctls, uplink, routes, agent }: Facts): Findings {
   )
   const others = [...new Set([...beside.map(({ link }) => link), ...elsewhere])]
   if (others.length === 0) {
-    return ok(`${uplink} is strict (1), and the one way to other hosts`)
+    return ok(`${uplink} is strict (1), and is the only interface to other hosts`)
   }
   return warn(
     `${uplink} drops packets whose answers leave by ${listed(others)} (strict, 1)`,

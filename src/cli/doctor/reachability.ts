@@ -16,7 +16,7 @@ export async function probeGateways(
   all: boolean,
 ): Promise<Reachability | string> {
   const own = status.claims.filter(({ state }) => state === 'confirmed')
-  if (own.length === 0) return 'this node has no confirmed subnet to ask from'
+  if (own.length === 0) return 'this node has no confirmed subnet to send tests from'
   // Nodes whose hosts should answer. A host without a running agent refuses, which also counts as an answer.
   const there = new Set(
     peers

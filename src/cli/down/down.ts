@@ -24,7 +24,8 @@ export async function down(args: readonly string[]): Promise<number> {
   if (args.includes('--delete-settings')) await removeSettings(installation, steps)
   else if (installation.path)
     steps.say('settings', `kept ${installation.path}; --delete-settings removes it and the keys`)
-  if (steps.all.length === 0) steps.say('cluster', 'this host is in none; nothing to remove')
+  if (steps.all.length === 0)
+    steps.say('cluster', 'this host is not in a cluster; nothing to remove')
   if (outputOf(args).json) printJson({ steps: steps.all })
   return exitCode.fine
 }

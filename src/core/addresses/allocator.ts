@@ -100,7 +100,7 @@ export class Allocator {
       return refuse('address-outside', `${asked.text} is not in this node's subnet ${subnets}`)
     }
     if (free.isWithheld(asked)) {
-      const message = `${asked.text} is a container's of another node, which had it before this node had the subnet: ask for another one`
+      const message = `${asked.text} belongs to a container on a node that held this subnet earlier: ask for another one`
       return refuse('address-taken', message)
     }
     if (!free.isUsable(asked)) {

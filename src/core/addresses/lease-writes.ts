@@ -173,5 +173,5 @@ export const addressesOf = (leases: readonly Lease[]): string =>
 
 export const slow = refuse(
   'leases-slow',
-  'the disk of the state directory does not answer: try again, and look at it if this stays',
+  'the disk of the state directory does not answer: try again, and check the disk if this persists',
 )

@@ -17,7 +17,7 @@ export interface ServiceProblem {
 export function serviceProblem(view: AgentView): ServiceProblem | undefined {
   if (view.phase === 'left') return { reason: 'this node has left the cluster', isTemporary: false }
   if (isBlind(view))
-    return { reason: 'leases cannot be kept (leases-unreadable)', isTemporary: false }
+    return { reason: 'the stored leases cannot be read (leases-unreadable)', isTemporary: false }
   if (view.ipam.subnets.length === 0) {
     return {
       reason: 'this node has no confirmed subnet yet',

@@ -60,7 +60,7 @@ export const addressCodes = {
       'Containers run whose leases were lost. They keep their addresses, and `starling ip list` shows them as `found-ADDRESS`. Such a lease ends when nobody answers for the address any more.',
     examples: [{ addresses: 3 }],
     describe: ({ addresses }) =>
-      info(`${counted(addresses, 'container')} without a lease found: their addresses are theirs`),
+      info(`${counted(addresses, 'container')} without a lease found: they keep their addresses`),
   }),
   'leaks-held-back': problem<{ leases: number }>({
     meaning:
@@ -91,7 +91,7 @@ export const addressCodes = {
     examples: [
       {
         reason:
-          '/var/lib/starling/leases is gone, though addresses were granted: restore it from a backup, or rebuild it from what runs: starling ip adopt',
+          '/var/lib/starling/leases is gone, though addresses were granted: restore it from a backup, or rebuild it from the running containers: starling ip adopt',
       },
     ],
     describe: ({ reason }) =>

@@ -112,7 +112,7 @@ export const failures = {
   },
   'invalid-address': { meaning: 'The request names no IP address.', fix: asked },
   'invalid-door': {
-    meaning: 'The door is none of `cni`, `docker`, `grpc` and `manual`.',
+    meaning: 'The field `door` is not one of `cni`, `docker`, `grpc` and `manual`.',
     fix: asked,
   },
   'invalid-family': {
@@ -147,7 +147,7 @@ export const failures = {
     fix: 'Start the agent again.',
   },
   malformed: {
-    meaning: 'A line is no certificate, revocation or token.',
+    meaning: 'A line is not a certificate, revocation or token.',
     fix: 'Copy it again, whole.',
   },
   'missing-identity': {

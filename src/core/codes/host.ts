@@ -36,7 +36,7 @@ export const hostCodes = {
     describe: ({ reason }) =>
       warn(
         `cannot read the kernel's routes: ${reason}`,
-        'the agent tries again; if this stays, restart it',
+        'the agent tries again; if this persists, restart it',
       ),
     check: '`dmesg | tail`',
   }),

@@ -102,7 +102,7 @@ export const nodeCodes = {
         `no handshake with ${subject}: ${reason}`,
         keysDiffer
           ? 'give both hosts the same cluster key, and restart the agent that had the wrong one; if no agent belongs there, remove the seed'
-          : 'the agent tries again; if this stays, run starling status there, or remove the seed',
+          : 'the agent tries again; if this persists, run starling status there, or remove the seed',
       ),
     check: '`starling status` and `sha256sum /etc/starling/cluster.key` on both hosts',
     fix: 'If the message names the cluster key, give both hosts the same one. If no agent belongs there, remove the seed.',
@@ -237,7 +237,7 @@ export const nodeCodes = {
     yielding: boolean
   }>({
     meaning:
-      'Two hosts have one identity, because a state directory was copied, as with a cloned disk. One of them goes on, and the other takes no part in the cluster until it is mended. The host that the cluster [has long known](../internals/design.md#copied-identities) as the node goes on.',
+      'Two hosts have one identity, because a state directory was copied, as with a cloned disk. One of them continues, and the other takes no part in the cluster until you remove its state. The host that the cluster [has long known](../internals/design.md#copied-identities) as the node is the one that continues.',
     examples: [
       { name, at: '10.0.1.79', here: '10.0.1.73', yielding: false },
       { name, at: '10.0.1.73', here: '10.0.1.79', yielding: true },
@@ -271,7 +271,7 @@ export const nodeCodes = {
     examples: [{ most: 4096, node, from: other, via }],
     describe: ({ most, node, from, via }) =>
       warn(
-        `${most} nodes are known, as many as nodesMax allows: further ones are ignored, the first of them ${node} (told by ${from}${via === '' ? '' : ` at ${via}`})`,
+        `${most} nodes are known, as many as nodesMax allows: further ones are ignored, the first of them ${node} (reported by ${from}${via === '' ? '' : ` at ${via}`})`,
         'evict those that are not yours (starling peers) and change the cluster key, or raise nodesMax',
       ),
     check: '`starling peers | wc -l`',
@@ -288,7 +288,7 @@ export const nodeCodes = {
     examples: [{ node, name, author: other, inMs: 59_000, via: '' }],
     describe: ({ name, author, inMs, via }) =>
       warn(
-        `${author}${via === '' ? '' : ` (told at ${via})`} evicted node ${name}, which is down: this takes effect ${Math.ceil(inMs / 1000)} s after the first report, unless the node answers`,
+        `${author}${via === '' ? '' : ` (reported from ${via})`} evicted node ${name}, which is down: this takes effect ${Math.ceil(inMs / 1000)} s after the first report, unless the node answers`,
         `if its host is up, start its agent; if you did not evict it, find out who ${author} is (starling peers)`,
       ),
     check: '`starling peers`',
@@ -298,7 +298,7 @@ export const nodeCodes = {
     examples: [{ node, author: other, via }],
     describe: ({ node, author, via }) =>
       warn(
-        `eviction of ${node} by ${author}${via === '' ? '' : ` (told at ${via})`} is refused: it is alive`,
+        `eviction of ${node} by ${author}${via === '' ? '' : ` (reported from ${via})`} is refused: it is alive`,
         `to end it, run starling leave on that node; if you did not evict it, find out who ${author} is (starling peers)`,
       ),
     check: '`starling peers`',

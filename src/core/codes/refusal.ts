@@ -43,7 +43,7 @@ export function refusalText(why: Refusal, by = ''): string {
     case 'inside-pool':
       return `it lies in pool ${by}, and not in the subnet of its node`
     case 'inside-extra':
-      return `it would take a part of ${by}, which goes before`
+      return `it would take a part of ${by}, which takes precedence`
     case 'inside-network':
       return "it would take a part of a network of this host's interfaces"
     case 'no-room':

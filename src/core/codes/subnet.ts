@@ -54,7 +54,7 @@ export const subnetCodes = {
     describe: ({ prefix, name, rival, rivalName, via }) =>
       warn(
         `${rivalName} (${rival}${via === '' ? '' : `, by way of ${via}`}) says that it had ${prefix} before ${name}, to which this node has long routed it`,
-        `the one that most nodes saw hold it keeps it. If ${rivalName} is not your host: starling evict ${rival}, and change the cluster key or use operatorKey`,
+        `the holder that most nodes witnessed keeps it. If ${rivalName} is not your host: starling evict ${rival}, and change the cluster key or use operatorKey`,
       ),
     check: '`starling claims`',
   }),

@@ -293,7 +293,7 @@ async function refuseForeign(path: string): Promise<void> {
   if (ownName(text) !== undefined) return
   const parsed = parseJson(text)
   const fault =
-    'faultAt' in parsed ? `is no JSON (${parsed.faultAt})` : "is not a network of starling's"
+    'faultAt' in parsed ? `is not JSON (${parsed.faultAt})` : "is not a network of starling's"
   throw new InstallationError('foreign', `${path} ${fault}: rename or remove it`)
 }
 

@@ -22,7 +22,7 @@ export const codes = {
         `docker start ${reason}`,
       ),
     check: "`docker inspect --format '{{.State.Error}}' NAME`",
-    fix: 'Remove a container that is no longer needed.',
+    fix: 'Run the `docker start` command in the message, or remove the containers that you no longer need.',
   }),
   /** `subject`: the network's name. `reason`: `removed`, or the subnets that it has in place of the host's. */
   'docker-network-missing': problem<Reported>({
@@ -40,7 +40,7 @@ export const codes = {
             `docker network rm ${subject} && starling docker network ${subject}`,
           ),
     check: '`docker network ls`',
-    fix: 'Stop its containers first, and create them again afterwards. If Docker needs no network any more, remove the setting `dockerPlugin`.',
+    fix: 'Run `starling docker network NAME`. If the network has an old subnet, first remove it and its containers. If Docker needs no network any more, remove the setting `dockerPlugin`.',
   }),
   /** `subject`: Docker's settings file. `reason`: the agent's addresses in it. */
   'docker-dns-global': problem<Reported>({
@@ -61,7 +61,7 @@ export const codes = {
     examples: [
       {
         subject: 'Docker',
-        reason: 'cannot talk to the Docker of /run/docker.sock: connect ENOENT',
+        reason: 'cannot talk to Docker at /run/docker.sock: connect ENOENT',
       },
     ],
     describe: ({ subject, reason }) =>

@@ -81,7 +81,7 @@ class Driver {
     const pool = textIn(body, 'Pool')
     if (pool === '') {
       // Docker would reject a pool that overlaps a network of the host, as ours must, and ask again forever.
-      const message = `this driver serves the host's own subnet alone, which is to be named: ${instead}`
+      const message = `this driver needs --subnet with the host's subnet: ${instead}`
       throw new Refused(message)
     }
     if (textIn(body, 'SubPool') !== '') {
@@ -89,7 +89,7 @@ class Driver {
     }
     const { prefix, gateway } = await this.#served(pool)
     const family = body.get('V6') === true ? 6 : 4
-    if (prefix.family !== family) throw new Refused(`${pool} is no subnet of IPv${family}`)
+    if (prefix.family !== family) throw new Refused(`${pool} is not a subnet of IPv${family}`)
     return {
       // Contains everything about the pool, so that it is still valid after a restart of the agent.
       PoolID: prefix.text,
@@ -198,7 +198,7 @@ class Driver {
   /** Returns this host's subnet that `pool` names. Waits if the agent has just started. */
   async #served(pool: string): Promise<SubnetView> {
     const wanted = parsePrefix(pool)
-    if (!wanted) throw new Refused(`${JSON.stringify(pool)} is no subnet: ${instead}`)
+    if (!wanted) throw new Refused(`${JSON.stringify(pool)} is not a subnet: ${instead}`)
     await this.#claimed(wanted.family)
     const { subnets } = this.#operator.view().ipam
     const found = subnets.find(({ prefix }) => prefix.text === wanted.text)
@@ -238,14 +238,14 @@ function addressIn(body: Body): Address | undefined {
   const [text = ''] = textIn(body, 'Address').split('/')
   if (text === '') return undefined
   const address = parseAddress(text)
-  if (!address) throw new Refused(`${JSON.stringify(text)} is no address`)
+  if (!address) throw new Refused(`${JSON.stringify(text)} is not an address`)
   return address
 }
 
 function macIn(options: Body): string {
   const mac = textIn(options, option.mac).toLowerCase()
   if (mac === '' || /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(mac)) return mac
-  throw new Refused(`${JSON.stringify(mac)} is no MAC address`)
+  throw new Refused(`${JSON.stringify(mac)} is not a MAC address`)
 }
 
 function leasesOf(result: CommandResult): readonly Lease[] {
@@ -262,14 +262,14 @@ export type Body = ReadonlyMap<string, unknown>
 export function parseBody(text: string): Body {
   if (text.trim() === '') return new Map()
   const parsed = parseJson(text)
-  if ('faultAt' in parsed) throw new Refused('the request is no JSON')
+  if ('faultAt' in parsed) throw new Refused('the request is not JSON')
   return objectOf(parsed.value, 'the request')
 }
 
 /** Returns an empty text if the field is missing. Throws Refused. */
 export function textIn(body: Body, name: string): string {
   const value = body.get(name) ?? ''
-  if (typeof value !== 'string') throw new Refused(`${name} is no text`)
+  if (typeof value !== 'string') throw new Refused(`${name} is not text`)
   if (value.length > textLengthMax)
     throw new Refused(`${name} has more than ${textLengthMax} characters`)
   return value
@@ -284,6 +284,6 @@ const textLengthMax = 256
 
 function objectOf(value: unknown, name: string): Body {
   const object = asObject(value)
-  if (!object) throw new Refused(`${name} is no JSON object`)
+  if (!object) throw new Refused(`${name} is not a JSON object`)
   return new Map(Object.entries(object))
 }

@@ -123,7 +123,10 @@ async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable
   // Whoever reads the events gets the error.
   answer.on('error', () => {})
   if (answer.statusCode !== 200)
-    throw new EngineError('docker-refused', `Docker tells no events: status ${answer.statusCode}`)
+    throw new EngineError(
+      'docker-refused',
+      `Docker refuses to send events: status ${answer.statusCode}`,
+    )
   return changedIn(answer.setEncoding('utf8'))
 }
 
@@ -199,11 +202,11 @@ function transfer(asked: Exchange): Promise<{ status: number; text: string }> {
 function unreachable({ code = '', message }: NodeJS.ErrnoException, path: string): EngineError {
   const texts: Readonly<Record<string, string>> = {
     ENOENT: `no Docker runs on ${path}: start it, or name its socket (--docker-host unix://PATH)`,
-    ECONNREFUSED: `the Docker of ${path} is gone: start it again`,
+    ECONNREFUSED: `Docker at ${path} is gone: start it again`,
     EACCES: `no permission to use ${path}: be root or in its group`,
-    ABORT_ERR: `the Docker of ${path} does not answer within ${answerMs / 1_000} s`,
+    ABORT_ERR: `Docker at ${path} does not answer within ${answerMs / 1_000} s`,
   }
-  const text = texts[code] ?? `cannot talk to the Docker of ${path}: ${message}`
+  const text = texts[code] ?? `cannot talk to Docker at ${path}: ${message}`
   return new EngineError('docker-unreachable', text)
 }
 
@@ -211,7 +214,10 @@ function parse(text: string): unknown {
   try {
     return text.trim() === '' ? {} : JSON.parse(text)
   } catch {
-    throw new EngineError('docker-unreachable', `what answers is no Docker: ${text.slice(0, 80)}`)
+    throw new EngineError(
+      'docker-unreachable',
+      `the server on that socket is not Docker: ${text.slice(0, 80)}`,
+    )
   }
 }
 

@@ -208,7 +208,7 @@ async function list<T extends ApiObject, Facts>(
     const next = encodeURIComponent(page.continue)
     page = await server.list(`${path}?limit=${pageSize}&continue=${next}`, take)
   }
-  if (!page.resourceVersion) throw new Error(`the answer for ${path} is no list`)
+  if (!page.resourceVersion) throw new Error(`the answer for ${path} is not a list`)
   return { objects, version: page.resourceVersion }
 }
 

@@ -50,7 +50,7 @@ export const clusterMetrics: readonly Metric[] = [
     read: ({ isReady }) => Number(isReady),
   }),
   gauge('starling_converged', {
-    help: 'Whether all three parts of convergence hold now.',
+    help: 'Whether all parts of convergence hold now.',
     read: ({ convergence }) => Number(convergence.converged),
   }),
   gauge('starling_converged_parts', {
@@ -133,7 +133,7 @@ export const clusterMetrics: readonly Metric[] = [
   }),
   gauge('starling_pool_subnets', {
     labels: { family: families, state: ['claimed', 'excluded', 'free'] },
-    help: 'Of those, by state; excluded are networks of hosts.',
+    help: 'Subnets of the pool, by state. Excluded ones overlap networks of hosts.',
     read: poolSubnets,
   }),
 ]

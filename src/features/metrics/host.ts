@@ -108,7 +108,7 @@ export const hostMetrics: readonly Metric[] = [
   }),
   gauge('starling_addresses', {
     labels: { family: families, state: Object.keys(addressStates) },
-    help: 'Of those, by state: resting after a release, withheld for containers of other nodes, or reserved for explicit requests.',
+    help: 'Addresses of the subnet, by state: resting after a release, withheld for containers of other nodes, or reserved for explicit requests.',
     read: (scrape) =>
       Object.entries(addressStates).flatMap(([state, count]) =>
         ofSubnets(scrape, count).map(({ labels, value }) => ({
@@ -129,7 +129,7 @@ export const hostMetrics: readonly Metric[] = [
     },
   }),
   gauge('starling_leases_kept', {
-    help: 'Of those, the ones in a subnet that this node has lost.',
+    help: 'Leases in a subnet that this node has lost.',
     read: ({ kept }) => kept.length,
   }),
   counter('starling_leases_leaked_total', {

@@ -112,14 +112,14 @@ export function readiness(view: () => AgentView): () => HealthProblem {
 }
 
 function unready({ phase, convergence, routes }: AgentView): HealthProblem {
-  if (phase === 'joining') return 'it joins: no peer has told it yet what there is'
+  if (phase === 'joining') return 'it is joining, and has not compared its records with a peer yet'
   if (!convergence.claimed) return 'it has no confirmed subnet'
   if (convergence.kernelEqual) return ''
   const wanted = routes.filter((route) => route.wanted)
   const missing = wanted.filter(({ state }) => state !== 'installed').length
   return missing > 0
-    ? `its kernel is not as it should be yet: ${missing} of ${wanted.length} routes are not in use`
-    : 'its kernel is not as it should be yet: it has routes that are not wanted'
+    ? `its routes have not converged yet: ${missing} of ${wanted.length} routes are not in use`
+    : 'its routes have not converged yet: it has routes that are not wanted'
 }
 
 /**

@@ -16,7 +16,7 @@ export const trafficMetrics: readonly Metric[] = [
   }),
   counter('starling_gossip_bytes_total', {
     labels: { direction: directions },
-    help: 'Bytes of those, without what encryption adds.',
+    help: 'Bytes of these messages, before encryption.',
     read: (scrape) => gossip(scrape, 'bytes'),
   }),
   counter('starling_gossip_verdicts_total', {
@@ -32,11 +32,11 @@ export const trafficMetrics: readonly Metric[] = [
   }),
   counter('starling_sync_bytes_total', {
     labels: { direction: directions, type: words },
-    help: 'Bytes of those, without what encryption adds.',
+    help: 'Bytes of these messages, before encryption.',
     read: (scrape) => sync(scrape, 'bytes'),
   }),
   counter('starling_event_loop_busy_seconds_total', {
-    help: 'Busy time of the event loop. With a rate near 1, all that the agent does is late.',
+    help: 'Busy time of the event loop. A rate near 1 means that the agent is overloaded.',
     read: () => performance.eventLoopUtilization().active / 1_000,
   }),
   counter('starling_process_cpu_seconds_total', {
@@ -51,7 +51,7 @@ export const trafficMetrics: readonly Metric[] = [
     read: () => process.memoryUsage.rss(),
   }),
   gauge('starling_process_heap_bytes', {
-    help: 'Of that, what JavaScript objects take.',
+    help: 'Memory that JavaScript objects take.',
     read: () => process.memoryUsage().heapUsed,
   }),
   gauge('starling_process_start_time_seconds', {

@@ -21,7 +21,7 @@ export const codes = {
         'ss -tulpn sport 7853 shows who has the port; bind that program to its own addresses, or set dns to false',
       ),
     check: '`ss -tulpn sport 7853`',
-    fix: 'The agent tries again every second. Restart the containers that started meanwhile.',
+    fix: 'Free the port; the agent tries again every second. Restart the containers that started meanwhile.',
   }),
   /** `subject`: where the resolvers are listed. */
   'dns-no-resolver': problem<Reported>({
@@ -36,7 +36,7 @@ export const codes = {
         'repair the resolver, or set dnsResolver to one that works (none if this host has none)',
       ),
     check: '`dig @ADDRESS example.com`',
-    fix: 'The agent tries again every few seconds. In a container it sees the copy of `/etc/resolv.conf` that its runtime made.',
+    fix: 'Repair the resolver, or set `dnsResolver`. The agent tries again every few seconds. In a container it sees the copy of `/etc/resolv.conf` that its runtime made.',
   }),
   'dns-dropped': problem<{ bridge: string } & Pick<Blockage, 'family' | 'rule'>>({
     meaning:
@@ -50,7 +50,7 @@ export const codes = {
         `accept UDP and TCP port 53 from ${bridge} before that rule; with ufw: ufw allow in on ${bridge} to any port 53`,
       ),
     check: '`iptables -S INPUT`; `nft list ruleset`',
-    fix: 'With firewalld, add the service `dns` to the zone of the bridge. A container with several networks asks through that of its default route.',
+    fix: 'Accept UDP and TCP port 53 from the bridge. With firewalld, add the service `dns` to the zone of the bridge. A container with several networks sends its queries through the one with its default route.',
   }),
   'names-left-out': problem<{ containers: number }>({
     meaning:

@@ -32,7 +32,8 @@ export async function openPage(options: PageOptions): Promise<Listener> {
       if (file) sendFile(request, response, file)
       else if (!pathname.startsWith('/api/')) notFound(response)
       // Pages of other sites could not read the answer, but would use up resources.
-      else if (isForeign(request)) answer(response, 403, { problem: 'This is for the page alone.' })
+      else if (isForeign(request))
+        answer(response, 403, { problem: 'Only the page itself may request this.' })
       else if (pathname === '/api/watch') watch(stream, request, response)
       else if (pathname === '/api/explain') void explain(searchParams.get('of') ?? '', response)
       else notFound(response)
@@ -92,7 +93,7 @@ function watch(stream: PageStream, request: IncomingMessage, response: ServerRes
   else stream.join(response)
 }
 
-const full = `${viewersMax} viewers look at this agent already: close one of them.`
+const full = `${viewersMax} viewers are already connected: close one of them.`
 
 function explainer({
   explainAddress,
@@ -120,8 +121,8 @@ function explainer({
 }
 
 const notUnderstood =
-  'This is no address, no prefix and no known node. A prefix is written with zero host bits: 172.16.4.0/22.'
-const busy = 'Too much is asked at once: try again.'
+  'This is not an address, a prefix or a known node. A prefix is written with zero host bits: 172.16.4.0/22.'
+const busy = 'Too many requests at once: try again.'
 /** Each search may wait for another node. */
 const explainsMax = 8
 

@@ -79,7 +79,7 @@ export const codes = {
         "for Docker, let the agent reach its API (dockerSocket); restart other runtimes' containers",
       ),
     check: '`starling policy`',
-    fix: 'This also happens to containers of CNI and podman after the agent has lost its state.',
+    fix: 'For Docker, let the agent reach `dockerSocket`. Restart containers of CNI and podman: the agent forgets their labels if it loses its state.',
   }),
   'container-cut-off': problem<{ why: 'no-lease' | 'other-mac'; names: readonly string[] }>({
     meaning:

@@ -48,7 +48,7 @@ export const policy = feature({
     if (bridge === 'none')
       refuse('isolate', 'isolate is on, and bridge is none', 'set isolate to off')
     else if (isolate === 'projects' && kubernetes)
-      refuse('isolate', 'isolate is projects, and Pods have none', 'write policies')
+      refuse('isolate', 'isolate is projects, but Kubernetes has no projects', 'write policies')
     else if (isolate === 'policies' && kubernetes === false)
       refuse('isolate', 'isolate is policies, which only Kubernetes has', 'write projects')
   },

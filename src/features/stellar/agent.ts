@@ -34,7 +34,7 @@ export function stellarService(
     carry(remote, node, { method, codec: loaded.codec(method), request }),
   )
   const forAgents = new StellarNetwork(operator, async (node) => {
-    const message = `this node knows of ${node.name} what the one that asks does not yet: try again`
+    const message = `the two nodes do not agree yet about ${node.name}: try again`
     throw new Refused('moved', message)
   })
   return {

@@ -142,7 +142,7 @@ export class StellarNetwork {
     const node = hop && this.#at(hop)
     if (!node) {
       const what = JSON.stringify(target)
-      const message = `${what} is no address by which a node is reached: Routes lists them`
+      const message = `${what} is not the next hop of any node: Routes lists them`
       throw new Refused('unknown-target', message)
     }
     const holders = this.#holders(prefix)
@@ -158,7 +158,7 @@ export class StellarNetwork {
   async DeleteRoute(request: Route): Promise<Empty> {
     const prefix = prefixOf(request.cidr)
     if (this.#claimants(prefix).length > 0) {
-      const message = `${prefix.text} is the subnet of a node, and goes with it: starling leave or evict`
+      const message = `${prefix.text} is the subnet of a node, and is removed only with that node: starling leave or evict`
       throw new Refused('is-claimed', message)
     }
     for (const node of this.#holders(prefix)) {
@@ -292,6 +292,6 @@ function prefixOf(cidr: string): Prefix {
   if (prefix) return prefix
   throw new Refused(
     'invalid-prefix',
-    `${JSON.stringify(cidr.slice(0, 64))} is no subnet: write address/length, without host bits`,
+    `${JSON.stringify(cidr.slice(0, 64))} is not a subnet: write address/length, without host bits`,
   )
 }

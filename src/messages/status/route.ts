@@ -36,7 +36,7 @@ const stateTexts: ReadonlyMap<string, string> = new Map([
 /** `takes 172.16.4.0/22 via 10.0.1.72 dev eth0 (ours); 10.0.1.72 answers on eth0` */
 export function lookupText(kernel: api.LookupMessage, address: string): string {
   const { route, owned, down, error, nextHop, neighbour } = kernel
-  if (error !== '') return `has no way to it: ${[route, error].filter(Boolean).join(', ')}`
+  if (error !== '') return `has no route to it: ${[route, error].filter(Boolean).join(', ')}`
   const who = neighbourTexts.get(neighbour)
   const beside = who === undefined ? '' : `; ${nextHop || address} ${who} on ${kernel.interface}`
   return `takes ${route}${owned ? ' (ours)' : ''}${down ? ', whose link is down' : ''}${beside}`

@@ -78,12 +78,12 @@ describe('the path between two addresses', () => {
   })
 
   test('is unknown if an agent is too old to answer, and names its version', async () => {
-    const old = askWho(Buffer.from('-[12,"unsupported","no call of this name is answered"]'))
+    const old = askWho(Buffer.from('-[12,"unsupported","this agent does not support that call"]'))
     const { hops, verdict } = await explainPath(healthyView(), { from, to }, async (node, asked) =>
       node.origin === nodeB ? old(node, asked) : { there: [], back: [] },
     )
     assert.equal(verdict, 'unknown')
-    assert.match(hops[0]?.unanswered ?? '', /^b runs 0\.1\.0, which cannot tell/)
+    assert.match(hops[0]?.unanswered ?? '', /^b runs 0\.1\.0, which lacks this check/)
   })
 
   test('accepts only a limited number of steps from a peer, and only known verdicts', async () => {

@@ -92,9 +92,12 @@ describe('the socket', () => {
     try {
       await api.call('Status', { wait: false, timeoutMs: 0 }, 5_000)
       await api.call('Claims', {}, 5_000)
-      await assert.rejects(api.call('Purge', {}, 5_000), /for reading/)
-      await assert.rejects(api.call('Evict', { node: 'x' }, 5_000), /for reading/)
-      await assert.rejects(api.call('ReleaseLease', { id: 'x', address: '' }, 5_000), /for reading/)
+      await assert.rejects(api.call('Purge', {}, 5_000), /is read-only/)
+      await assert.rejects(api.call('Evict', { node: 'x' }, 5_000), /is read-only/)
+      await assert.rejects(
+        api.call('ReleaseLease', { id: 'x', address: '' }, 5_000),
+        /is read-only/,
+      )
     } finally {
       api.close()
       await server.close()
@@ -139,7 +142,7 @@ describe('the socket', () => {
   test('never replaces a file that is not a socket', async () => {
     await serve().then((server) => server.close())
     writeFileSync(socket, 'precious')
-    await assert.rejects(serve(), refusal('not-a-socket', /is no socket/))
+    await assert.rejects(serve(), refusal('not-a-socket', /is not a socket/))
     assert.equal(readFileSync(socket, 'utf8'), 'precious')
   })
 

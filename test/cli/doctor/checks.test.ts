@@ -185,7 +185,7 @@ const cases: readonly Case<Facts>[] = [
     /carries the LAN/,
     { ...sysctls(['ipv6/conf/starling0/accept_ra', '2']), uplink: 'starling0' },
   ],
-  ['rp-filter', 'ok', /the one way/, sysctls(['ipv4/conf/eth0/rp_filter', '1'])],
+  ['rp-filter', 'ok', /the only interface/, sysctls(['ipv4/conf/eth0/rp_filter', '1'])],
   [
     'rp-filter',
     'ok',
@@ -557,7 +557,7 @@ const cases: readonly Case<Facts>[] = [
     'reachability',
     'unknown',
     /no confirmed subnet/,
-    { reachability: undefined, unprobed: 'this node has no confirmed subnet to ask from' },
+    { reachability: undefined, unprobed: 'this node has no confirmed subnet to send tests from' },
   ],
 ]
 

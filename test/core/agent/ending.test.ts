@@ -229,7 +229,7 @@ describe('an eviction', () => {
     table.settle()
     assert.equal(
       first.replies.get(id)?.message,
-      `${b.name} is evicted in 40 s, unless it answers before`,
+      `${b.name} is evicted in 40 s, unless it answers first`,
     )
     const pending = (host: Host) =>
       host.agent.view().problems.flatMap((note) => (note.code === 'eviction-pending' ? [note] : []))

@@ -290,7 +290,7 @@ describe('a network that drops pool addresses', () => {
     assert.ok(a.agent.view().convergence.converged)
   })
 
-  it('is a problem without a tunnel, until it is mended', () => {
+  it('is a problem without a tunnel, until you remove its state', () => {
     const { table, a, b, assertBoth } = pair({ checksSources: true }, {
       tunnel: undefined,
     } as never)

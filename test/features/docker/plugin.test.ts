@@ -143,9 +143,9 @@ describe('the driver', () => {
       /10\.0\.0\.0\/24 is not this host's subnet, which is 172\.16\.8\.0\/22, fd00.*starling docker network/,
     )
     await refused('RequestPool', { Pool: '172.16.8.0/23' }, /is not this host's subnet/)
-    await refused('RequestPool', { Pool: '172.16.8.1/22' }, /is no subnet/)
-    await refused('RequestPool', { Pool: pool6, V6: false }, /no subnet of IPv4/)
-    await refused('RequestPool', { Pool: pool, V6: true }, /no subnet of IPv6/)
+    await refused('RequestPool', { Pool: '172.16.8.1/22' }, /is not a subnet/)
+    await refused('RequestPool', { Pool: pool6, V6: false }, /not a subnet of IPv4/)
+    await refused('RequestPool', { Pool: pool, V6: true }, /not a subnet of IPv6/)
     await refused('RequestPool', { Pool: pool, SubPool: '172.16.9.0/24' }, /leave --ip-range out/)
   })
 
@@ -290,29 +290,34 @@ describe('bad input gets an answer, and nothing is lost:', () => {
   beforeEach(() => open())
 
   const cases: readonly (readonly [string, string, unknown, RegExp])[] = [
-    ['no JSON', 'RequestPool', '{"Pool":', /no JSON/],
-    ['a list', 'RequestPool', '[]', /the request is no JSON object/],
-    ['null', 'RequestAddress', 'null', /the request is no JSON object/],
-    ['a number for a text', 'RequestPool', { Pool: 4 }, /Pool is no text/],
+    ['no JSON', 'RequestPool', '{"Pool":', /not JSON/],
+    ['a list', 'RequestPool', '[]', /the request is not a JSON object/],
+    ['null', 'RequestAddress', 'null', /the request is not a JSON object/],
+    ['a number for a text', 'RequestPool', { Pool: 4 }, /Pool is not text/],
     ['a long text', 'RequestPool', { Pool: '1'.repeat(300) }, /Pool has more than 256/],
     [
       'a text for an object',
       'RequestAddress',
       { PoolID: pool, Options: 'x' },
-      /Options is no JSON/,
+      /Options is not a JSON/,
     ],
-    ['no pool', 'RequestAddress', { Options: macOption(mac) }, /"" is no subnet/],
-    ['a foreign pool', 'RequestAddress', { PoolID: 'local/1' }, /"local\/1" is no subnet/],
+    ['no pool', 'RequestAddress', { Options: macOption(mac) }, /"" is not a subnet/],
+    ['a foreign pool', 'RequestAddress', { PoolID: 'local/1' }, /"local\/1" is not a subnet/],
     ['neither MAC address nor address', 'RequestAddress', { PoolID: pool }, /neither a MAC/],
     [
       'no MAC address',
       'RequestAddress',
       { PoolID: pool, Options: macOption('x') },
-      /no MAC address/,
+      /not a MAC address/,
     ],
-    ['no address', 'RequestAddress', { PoolID: pool, Address: 'a.b' }, /"a\.b" is no address/],
+    ['no address', 'RequestAddress', { PoolID: pool, Address: 'a.b' }, /"a\.b" is not an address/],
     ['nothing to release', 'ReleaseAddress', { PoolID: pool }, /no address is given/],
-    ['an address that is none', 'ReleaseAddress', { PoolID: pool, Address: '1' }, /"1" is no add/],
+    [
+      'an address that is none',
+      'ReleaseAddress',
+      { PoolID: pool, Address: '1' },
+      /"1" is not an add/,
+    ],
     ['too much', 'RequestPool', `"${'x'.repeat(100_000)}"`, /more than 65536 bytes/],
   ]
   for (const [name, call, body, why] of cases) {

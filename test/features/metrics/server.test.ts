@@ -246,7 +246,7 @@ describe('/readyz', () => {
     const unequal = { ...convergence, kernelEqual: false }
     const leftovers = troubledView().routes.filter(({ state }) => state === 'leftover')
     const stages: [Partial<AgentView>, RegExp][] = [
-      [{ phase: 'joining' }, /it joins/],
+      [{ phase: 'joining' }, /it is joining/],
       [{ convergence: { ...unequal, claimed: false } }, /no confirmed subnet/],
       [{ ...troubledView(), convergence: unequal }, /4 of 5 routes/],
       [{ routes: leftovers, convergence: unequal }, /routes that are not wanted/],

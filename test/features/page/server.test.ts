@@ -109,7 +109,7 @@ describe('a question', () => {
   test('that is not understood is not repeated', async () => {
     const { status, answer } = await explain('<img src=x>')
     assert.equal(status, 200)
-    assert.match(String(answer.problem), /^This is no address/)
+    assert.match(String(answer.problem), /^This is not an address/)
     assert.doesNotMatch(String(answer.problem), /img/)
   })
 

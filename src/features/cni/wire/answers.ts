@@ -64,13 +64,13 @@ export type PreviousAddresses = readonly Address[] | undefined
 export function previousAddresses({ prevResult }: JsonObject): PreviousAddresses | Failure {
   if (prevResult === undefined || prevResult === null) return undefined
   const ips = asObject(prevResult)?.ips ?? []
-  if (!Array.isArray(ips)) return new Failure('config', 'prevResult.ips is no list')
+  if (!Array.isArray(ips)) return new Failure('config', 'prevResult.ips is not a list')
   const addresses: Address[] = []
   for (const each of ips) {
     const text = asObject(each)?.address
     const address =
       typeof text === 'string' ? (parseInterface(text)?.address ?? parseAddress(text)) : undefined
-    if (!address) return new Failure('config', `prevResult.ips: ${quoted(each)} is no address`)
+    if (!address) return new Failure('config', `prevResult.ips: ${quoted(each)} is not an address`)
     addresses.push(address)
   }
   return addresses
@@ -133,7 +133,7 @@ export function validAttachments(json: JsonObject): ValidAttachments | Failure {
   const valid = new Set<string>()
   for (const key of present) {
     const list = json[key] ?? []
-    if (!Array.isArray(list)) return new Failure('config', `${key} is no list`)
+    if (!Array.isArray(list)) return new Failure('config', `${key} is not a list`)
     for (const each of list) {
       const { containerID, ifname } = asObject(each) ?? {}
       if (typeof containerID !== 'string' || typeof ifname !== 'string') {

@@ -30,7 +30,7 @@ export function askedAddresses(json: JsonObject, given: Arguments): readonly Ask
     const wrong = (what: unknown) =>
       new Failure(
         source.startsWith('CNI_ARGS') ? 'environment' : 'config',
-        `${source}: ${quoted(what)} is no address`,
+        `${source}: ${quoted(what)} is not an address`,
       )
     const texts = textsIn(value)
     if (!texts) return wrong(value)
@@ -41,7 +41,10 @@ export function askedAddresses(json: JsonObject, given: Arguments): readonly Ask
     }
   }
   if (found.size > askedMax) {
-    return new Failure('config', `${found.size} addresses are asked for, and ${askedMax} is most`)
+    return new Failure(
+      'config',
+      `${found.size} addresses are asked for, and ${askedMax} is the limit`,
+    )
   }
   return [...found.values()]
 }

@@ -61,7 +61,7 @@ export function conflistText(network: Network): string {
 /** Explains why runtimes cannot read a file. They need JSON in UTF-8 without a byte-order mark. */
 export function unreadable(file: Uint8Array): string | undefined {
   const parsed = parseJson(writtenText(file))
-  if ('faultAt' in parsed) return `it is no JSON: ${parsed.faultAt}`
+  if ('faultAt' in parsed) return `it is not JSON: ${parsed.faultAt}`
   const strict = parseJson(new TextDecoder('utf-8', { ignoreBOM: true }).decode(file))
   return 'faultAt' in strict ? `it is not plain UTF-8: ${strict.faultAt}` : undefined
 }

@@ -46,10 +46,10 @@ export function parseNetconf(config: string): Netconf | Failure {
   if (version instanceof Failure) return version
   const network = json.name ?? ''
   if (typeof network !== 'string' || (network !== '' && !isName(network))) {
-    return new Failure('config', `the network's name ${quoted(network)} is none: ${nameRule}`)
+    return new Failure('config', `the network's name ${quoted(network)} is invalid: ${nameRule}`)
   }
   const ipam = json.ipam === undefined ? {} : asObject(json.ipam)
-  if (!ipam) return new Failure('config', 'ipam in the configuration is no object')
+  if (!ipam) return new Failure('config', 'ipam in the configuration is not an object')
   const unsupported = unsupportedIn(ipam)
   if (unsupported) return unsupported
   const dns = dnsOf(json.dns)
@@ -68,10 +68,10 @@ export const isName = (text: string): boolean =>
 function jsonIn(config: string): JsonObject | Failure {
   const parsed = parseJson(config)
   if ('faultAt' in parsed) {
-    return new Failure('decoding', `the configuration on stdin is no JSON: ${parsed.faultAt}`)
+    return new Failure('decoding', `the configuration on stdin is not JSON: ${parsed.faultAt}`)
   }
   const json = asObject(parsed.value)
-  return json ?? new Failure('decoding', 'the configuration on stdin is no JSON object')
+  return json ?? new Failure('decoding', 'the configuration on stdin is not a JSON object')
 }
 
 function versionOf({ cniVersion }: JsonObject): Version | Failure {
@@ -90,7 +90,7 @@ const foreign = [
 ] as const
 
 const instead = new Map<string, string>([
-  ['resolvConf', "write the configuration's own dns"],
+  ['resolvConf', 'set dns at the top level of the configuration'],
   ['dataDir', 'the agent keeps the leases'],
 ])
 
@@ -121,7 +121,7 @@ function dnsOf(value: unknown): Dns | Failure {
 
 function routesOf(value: unknown): readonly RouteSpec[] | undefined | Failure {
   if (value === undefined || value === null) return undefined
-  if (!Array.isArray(value)) return new Failure('config', 'ipam.routes is no list')
+  if (!Array.isArray(value)) return new Failure('config', 'ipam.routes is not a list')
   const routes: RouteSpec[] = []
   for (const each of value) {
     const { dst, gw, ...others } = asObject(each) ?? {}

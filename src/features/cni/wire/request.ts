@@ -84,7 +84,7 @@ const protocol = '1'
 
 function parse(command: string, call: Call): Request | Failure {
   if (call.entries.get('STARLING_PROTOCOL') !== protocol) {
-    const message = 'the plugin starling-ipam is of another version than the agent'
+    const message = 'the plugin starling-ipam has a different version from the agent'
     return new Failure('environment', `${message}: starling cni install replaces it`)
   }
   const needed = variables.get(command)
@@ -139,10 +139,10 @@ function attachmentOf({ entries }: Call, { network }: Netconf): Attachment | Fai
   const id = entries.get('CNI_CONTAINERID') ?? ''
   const ifname = entries.get('CNI_IFNAME') ?? ''
   if (!isName(id)) {
-    return new Failure('environment', `CNI_CONTAINERID ${quoted(id)} is none: ${nameRule}`)
+    return new Failure('environment', `CNI_CONTAINERID ${quoted(id)} is invalid: ${nameRule}`)
   }
   if (!isInterface(ifname)) {
-    const message = `CNI_IFNAME ${quoted(ifname)} is none: 1 to 15 characters without /, : and blanks`
+    const message = `CNI_IFNAME ${quoted(ifname)} is invalid: use 1 to 15 characters without /, : and blanks`
     return new Failure('environment', message)
   }
   return { door: 'cni', network, id, ifname }

@@ -41,7 +41,7 @@ export function addressText(answer: api.ExplainResponse): string {
     case 'free':
       return `${address} is free, in the subnet of ${node}.`
     case 'resting':
-      return `${address} is free, and rests since its release at ${timeText(answer.released)}.`
+      return `${address} is free, and was released at ${timeText(answer.released)}.`
     case 'network':
     case 'gateway':
     case 'broadcast':

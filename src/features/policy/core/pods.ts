@@ -154,7 +154,7 @@ function withoutPod(lease: Lease): Isolation {
   const isUndescribed = !lease.workload && !lease.naming
   const mayBePod = key || (isUndescribed && (lease.attachment.door === 'cni' || isFound(lease)))
   const direction = mayBePod
-    ? { rules: [], reason: 'the API server has not told of its Pod' }
-    : open('it is no Pod')
+    ? { rules: [], reason: 'the API server has not reported its Pod' }
+    : open('it is not a Pod')
   return { name, identity: mayBePod ? undefined : '', ingress: direction, egress: direction }
 }

@@ -103,11 +103,11 @@ describe('a host on the path', () => {
       {
         ...near,
         ahead: look({ type: 'none', route: '', error: 'ENETUNREACH', ifindex: 0 }),
-        routing: { reason: 'nothing is written since the purge', mend: 'starling resync' },
+        routing: { reason: 'routes are purged until starling resync', mend: 'starling resync' },
       },
       'route',
       'wrong',
-      /no route leads to 172\.16\.4\.7: nothing is written/,
+      /no route leads to 172\.16\.4\.7: routes are purged/,
       /^starling resync$/,
     ],
     [

@@ -30,12 +30,12 @@ const cases: readonly Case<CniFacts>[] = [
   [
     'cni-network',
     'warn',
-    /cannot read \/c\/1: it is no JSON/,
+    /cannot read \/c\/1: it is not JSON/,
     {
       cni: known({
         files: ['/c/1'],
         ours: [],
-        unread: [{ path: '/c/1', why: 'it is no JSON: line 1, column 5' }],
+        unread: [{ path: '/c/1', why: 'it is not JSON: line 1, column 5' }],
         versions: [],
         lack: '',
         plugin: 'unknown',

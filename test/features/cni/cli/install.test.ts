@@ -206,7 +206,7 @@ describe('starling cni install', () => {
     assert.equal(code, 1)
     assert.match(
       err,
-      /10-starling\.conflist is no JSON \(line 2, column \d+\): rename or remove it/,
+      /10-starling\.conflist is not JSON \(line 2, column \d+\): rename or remove it/,
     )
   })
 
@@ -263,7 +263,7 @@ describe('the format of a network', () => {
 
   it('is explained if runtimes cannot read it', () => {
     assert.equal(unreadable(Buffer.from('{"name": "ü"}\r\n')), undefined)
-    assert.equal(unreadable(Buffer.from('{"a"}')), 'it is no JSON: line 1, column 5')
+    assert.equal(unreadable(Buffer.from('{"a"}')), 'it is not JSON: line 1, column 5')
     for (const file of [Buffer.from('\uFEFF{}'), Buffer.from('{}', 'utf16le')])
       assert.match(unreadable(file) ?? '', /not plain UTF-8: line 1, column \d$/)
   })

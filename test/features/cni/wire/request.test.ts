@@ -197,9 +197,9 @@ describe('the other commands', () => {
 
 describe('a wrong call', () => {
   const cases: readonly (readonly [string, Parameters<typeof failureOf>, number, RegExp])[] = [
-    ['malformed JSON', ['ADD', '{"cniVersion":'], 6, /no JSON: line 1, column 15$/],
-    ['no object', ['ADD', '[]'], 6, /no JSON object/],
-    ['nothing', ['DEL', ''], 6, /no JSON/],
+    ['malformed JSON', ['ADD', '{"cniVersion":'], 6, /not JSON: line 1, column 15$/],
+    ['no object', ['ADD', '[]'], 6, /not a JSON object/],
+    ['nothing', ['DEL', ''], 6, /not JSON/],
     [
       'a version of another time',
       ['ADD', conf({ cniVersion: '2.0.0' })],
@@ -268,7 +268,7 @@ describe('a wrong call', () => {
       'valid attachments that are none',
       ['GC', conf({ 'cni.dev/valid-attachments': 'x' })],
       7,
-      /no list/,
+      /not a list/,
     ],
     [
       'one that names no interface',

@@ -74,7 +74,7 @@ describe('starling docker network', () => {
     assert.deepEqual(engine.networks, [wanted])
     const again = await cli('pods')
     assert.deepEqual([again.code, again.err], [0, ''])
-    assert.match(again.out, /^network pods already exists, as it should be/)
+    assert.match(again.out, /^network pods already exists, with the right options/)
     assert.equal(engine.networks.length, 1)
   })
 
@@ -194,7 +194,7 @@ describe('starling docker network', () => {
     await fails(cli('pods', '--docker-host', 'tcp://10.0.0.1:2375'), 2, /is not on this host/)
     await fails(cli('a/b'), 2, /"a\/b" is not a network name/)
     engine.raw = '<html>'
-    await fails(cli('pods'), 1, /what answers is no Docker: <html>/)
+    await fails(cli('pods'), 1, /the server on that socket is not Docker: <html>/)
   })
 
   test("passes on Docker's refusal, and says where the driver comes from", async () => {

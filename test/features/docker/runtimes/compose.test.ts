@@ -71,7 +71,7 @@ test('hosts with only the image', (t) =>
       await h2.sh(start(3, { '10.0.1.70': `${seed} --cluster-key ${key}` }))
       await eventually(h2, `${starling} status --wait`)
       await h1.sh(blockOf(page, 'Connect containers', 0))
-      assert.match(await h1.sh(blockOf(page, 'Connect containers', 1)), /as it should be/)
+      assert.match(await h1.sh(blockOf(page, 'Connect containers', 1)), /with the right options/)
       await h2.sh(blockOf(page, 'Connect containers', 1))
       await onBoth(pair, (each) =>
         each.sh(`docker run -d --name web --restart always --network starling ${webImage}`),

@@ -67,7 +67,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
         await search(page, 'h3')
         await page.getByText(`h3 is alive and has ${subnets[2]}.`).waitFor()
         await search(page, '<b>nonsense</b>')
-        await page.getByText('This is no address, no prefix and no known node.').waitFor()
+        await page.getByText('This is not an address, a prefix or a known node.').waitFor()
       })
 
       await t.test('the map can be used by keyboard and with a screen reader', async () => {
@@ -114,6 +114,13 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
         await page.setViewportSize({ width: 390, height: 844 })
         const width = () => page.evaluate('document.documentElement.scrollWidth')
         await until('the page is as wide as the phone', async () => (await width()) === 390)
+        await page.evaluate('scrollTo(0, 0)')
+        await search(page, 'h2')
+        const answer = page.getByText('h2 is alive')
+        await until(
+          'the answer is in view',
+          async () => ((await answer.boundingBox())?.y ?? 844) < 844,
+        )
         assert.deepEqual(await violations(page), [])
       })
 

@@ -70,7 +70,7 @@ test('Pods', (t) =>
     })
 
     await t.test('do not start under the rules of a namesake', async () => {
-      await assert.rejects(run('other', 'a-later-one'), /API server has not told of its Pod/)
+      await assert.rejects(run('other', 'a-later-one'), /API server has not reported its Pod/)
     })
 
     await t.test('start only if they are open, while the host cannot isolate', async () => {
