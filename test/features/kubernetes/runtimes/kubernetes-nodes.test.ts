@@ -55,7 +55,7 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
     assertNoLoss(cluster, async () => {
       await cluster.control.sh(guide('Widen the pool', 0, { '"POOL"': '"172.0.0.0/11"' }))
       for (const { claims } of await allWell(cluster))
-        assert.equal(claims[0]?.pool, '172.0.0.0/11 divided into /22')
+        assert.deepEqual([claims[0]?.pool, claims[0]?.prefix.slice(-3)], ['172.0.0.0/11', '/22'])
     }))
 
   it('keeps a new node from becoming an island after the first ones are gone', async () => {
