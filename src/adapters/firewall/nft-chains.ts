@@ -103,7 +103,7 @@ function objectsIn(listed: string): readonly Listed[] {
     return (JSON.parse(listed) as { nftables?: readonly Listed[] }).nftables ?? []
   } catch {
     // nft 1.0 prints invalid JSON for flags of tables.
-    throw new ProgramError('what nft prints is no JSON', false)
+    throw new ProgramError('nft did not print JSON', false)
   }
 }
 

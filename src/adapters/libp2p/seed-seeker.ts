@@ -78,7 +78,7 @@ export class SeedSeeker implements RedialTask {
     }
     const { addresses } = resolution
     if (!addresses.every((ip) => this.#host.mayDial(ip))) {
-      const reason = 'it lies on no network that dialNetworks names'
+      const reason = 'it is outside dialNetworks'
       this.#failed({ code: 'dial-forbidden', reason }, Number.NEGATIVE_INFINITY)
       return true
     }

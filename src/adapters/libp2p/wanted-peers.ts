@@ -16,7 +16,7 @@ export function wanting(parts: SeekerParts & { readonly self: NodeId; readonly r
   const tellForbidden = (address: string | undefined): void => {
     if (address === forbidden) return
     const report = (subject: string, active: boolean) => {
-      const reason = 'it lies on no network that records may name'
+      const reason = 'it is outside the networks that this agent may dial'
       const report = { code: 'dial-forbidden', subject, reason, active } as const
       deliver({ type: 'problem-reported', report })
     }

@@ -17,7 +17,7 @@ export async function configureTunnel(
   try {
     let links = await editor.links()
     const found = links.find((link) => link.name === name)
-    if (found && found.kind !== 'vxlan') return wanted ? `${name} exists and is no tunnel` : ''
+    if (found && found.kind !== 'vxlan') return wanted ? `${name} exists and is not a tunnel` : ''
     if (found && found.udpPort !== wanted?.port) {
       await editor.write(`cannot remove ${name}`, { type: 'remove', ifindex: found.ifindex })
     }

@@ -110,7 +110,9 @@ export const nodeCodes = {
   'dial-forbidden': problem<Reported>({
     meaning:
       "A node's record names an address outside `dialNetworks`. That node can still connect to this one.",
-    examples: [{ subject: '203.0.113.9', reason: 'it lies on no network that records may name' }],
+    examples: [
+      { subject: '203.0.113.9', reason: 'it is outside the networks that this agent may dial' },
+    ],
     describe: ({ subject, reason }) =>
       warn(
         `this node does not dial the node at ${subject}: ${reason}`,

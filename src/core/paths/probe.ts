@@ -26,7 +26,7 @@ export type Readiness = 'ready' | 'unready' | 'unable'
 /** `unrouted`: the other host has no route back. `unreached`: its agent's port does not answer either. */
 export type Silence = 'dropped' | 'unrouted' | 'unreached'
 
-/** docs/protocol.md explains each step. */
+/** docs/internals/protocol.md explains each step. */
 export const pathSteps = [
   'check',
   'try',

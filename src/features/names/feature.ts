@@ -18,7 +18,7 @@ const addressOrNone: Parser<Address | 'none'> = (written) => {
 const settings = grouped('Host network', {
   dns: onOff({
     about:
-      "Publishes the names of this host's containers, and answers their DNS queries (docs/names.md).",
+      "Publishes the names of this host's containers, and answers their DNS queries (docs/guides/names.md).",
     trade: 'Needs nft, and port 7853 of the gateway.',
     bounds: 'true or false; not with kubernetes or bridge none',
     suggested: 'true',

@@ -31,7 +31,7 @@ export class WireguardDevice {
     const privateKey = this.#privateKey
     let link = await this.#find()
     if (link && link.kind !== 'wireguard' && link.kind !== 'tun')
-      return { error: `${this.#name} exists and is no WireGuard device` }
+      return { error: `${this.#name} exists and is not a WireGuard device` }
     // wireguard-go ends with its device. One without a socket can never be configured again.
     if (link && (!wanted || (link.kind === 'tun' && !this.#userspace.hasSocket))) {
       await this.#editor.write(`cannot remove ${this.#name}`, {

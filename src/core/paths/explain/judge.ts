@@ -187,7 +187,7 @@ function firewallStep({ firewall }: HostFacts): Step {
         `the firewall drops it: ${firewall.by}`,
         firewall.isOpenable
           ? 'start the agent there with --open-forward, or accept packets from and to the bridge'
-          : 'let it pass there: docs/firewall.md',
+          : 'let it pass there: docs/guides/firewall.md',
       )
     default:
       return step('firewall', 'unknown', `cannot tell what the firewall does: ${firewall.by}`)
@@ -207,7 +207,7 @@ function replyStep(to: Address, reply: Reply): Step {
     'reply',
     'wrong',
     `${to.text} answers its gateway, but not ${asker.text}: its default route is missing, or is on another network and a strict rp_filter drops the packets`,
-    `docs/networks.md has lasting fixes; until the container restarts, with its PID: nsenter -n -t PID ip route add ${missing.text} via ${gateway.text}`,
+    `docs/guides/networks.md has lasting fixes; until the container restarts, with its PID: nsenter -n -t PID ip route add ${missing.text} via ${gateway.text}`,
   )
 }
 
