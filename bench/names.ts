@@ -28,7 +28,7 @@ export const names: Benchmark = async ({ quick, say, hosts = quick ? 2 : 16 }) =
   const rates = alone.rates.map(({ asked, ours, theirs }) =>
     figure(`queries for ${asked} names`, '/s', ours, {
       against: { what: 'dnsmasq', samples: theirs },
-      goal: { ratioMin: 0.5 },
+      goal: { ratioMin: 0.7 },
     }),
   )
   return {

@@ -25,8 +25,6 @@ export interface DockerContainers {
 export interface DockerContainer {
   /** One of its addresses on starling's network. */
   readonly leased: Address | undefined
-  /** Identifies its other networks. */
-  readonly networks: string
-  /** Looks a name up on those networks, as Docker would. */
+  /** Looks a name up on its other networks, as Docker would. */
   resolve(name: string): readonly Address[]
 }

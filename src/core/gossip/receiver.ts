@@ -29,10 +29,13 @@ import type { Farewell } from './farewell.ts'
 import type { Identity } from './identity.ts'
 import type { Sponsor } from './sponsor.ts'
 
-/** Limit on news passed on individually per second. */
-const newsMax = 16
-/** The part of it that changed names cannot use up. */
-const newsForRoutes = 8
+/**
+ * Limits on the entries that are passed on individually per second. Changed names have their own, above the pace that
+ * their authors keep, so they neither wait for comparisons nor delay routes.
+ */
+const perSecond = { news: 16, names: 64 }
+/** A longer record of names counts as several. */
+const namesBytesEach = 6_000
 /** Limit on remembered untrusted nodes, so that strangers cannot fill the list. */
 const distrustedMax = 64
 /** A node that stays sends its record again with each comparison. */
@@ -63,7 +66,7 @@ export class Receiver {
   readonly #context: Context
   readonly #world: ReceiverWorld
   /** How many more entries may be passed on, and when that was calculated. */
-  #credit = { news: 0, at: 0 }
+  readonly #credits = { news: { left: 0, at: 0 }, names: { left: 0, at: 0 } }
   /** The last eviction that each connected node was told about. */
   readonly #evictionsTold = new Map<NodeId, string>()
   /** Each timer ends the report about a node. */
@@ -85,8 +88,11 @@ export class Receiver {
     })
     const { tombstoneMs } = this.#context.config.timing
     const { verdict } = this.hear({ entry, remainMs: tombstoneMs }, from)
-    const isPassedOn =
-      verdict === 'accept' && isForwarded && !this.isBurst(isOfNames ? newsForRoutes : 0)
+    const isBurst = () =>
+      isOfNames
+        ? this.isBurst('names', Math.max(1, entry.envelope.length / namesBytesEach))
+        : this.isBurst()
+    const isPassedOn = verdict === 'accept' && isForwarded && !isBurst()
     const judged = verdict === 'accept' && !isPassedOn ? 'ignore' : verdict
     this.#context.emitLast({ type: 'verdict', id, verdict: judged })
   }
@@ -136,15 +142,15 @@ export class Receiver {
 
   /**
    * True if comparing is the cheaper way to spread this much news. In a cluster that is not fully meshed, gossip
-   * delivers each entry several times, a comparison only once. `reserve`: the credit that must be left.
+   * delivers each entry several times, a comparison only once.
    */
-  isBurst(reserve = 0): boolean {
+  isBurst(kind: keyof typeof perSecond = 'news', cost = 1): boolean {
     if (this.#world.records.size <= fullMeshMax) return false
     const { now } = this.#context
-    const { news, at } = this.#credit
-    const credit = Math.min(newsMax, news + ((now - at) / 1_000) * newsMax)
-    const isSpent = credit < 1 + reserve
-    this.#credit = { news: isSpent ? credit : credit - 1, at: now }
+    const { left, at } = this.#credits[kind]
+    const credit = Math.min(perSecond[kind], left + ((now - at) / 1_000) * perSecond[kind])
+    const isSpent = credit < cost
+    this.#credits[kind] = { left: isSpent ? credit : credit - cost, at: now }
     if (isSpent) this.#world.spreadSoon()
     return isSpent
   }

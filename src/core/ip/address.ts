@@ -1,6 +1,6 @@
 /** One IPv4 or IPv6 address: parsed strictly, printed canonically (RFC 5952), compared as an integer. */
 
-import { IPv4, IPv6 } from 'ip-num'
+import { IPv6 } from 'ip-num'
 
 export type Family = 4 | 6
 
@@ -17,7 +17,7 @@ export const bitsOf = (family: Family): number => (family === 4 ? 32 : 128)
 export function parseAddress(text: string): Address | undefined {
   if (text.length > 45) return undefined
   try {
-    return text.includes(':') ? parseV6(text) : address(4, new IPv4(text).getValue())
+    return text.includes(':') ? parseV6(text) : parseV4(text)
   } catch {
     // ip-num throws on malformed text, which is an expected failure here.
     return undefined
@@ -70,6 +70,21 @@ const privateV4: readonly (readonly [bigint, number])[] = [
   [0xc0a8n, 16],
   [0x6440n >> 6n, 10],
 ]
+
+const dottedQuad = /^(?:(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)(?:\.(?!$)|$)){4}$/
+
+/** Each DNS answer needs this, and ip-num takes longer than all the rest of one. */
+function parseV4(text: string): Address | undefined {
+  if (!dottedQuad.test(text)) return undefined
+  let value = 0
+  let octet = 0
+  for (let at = 0; at < text.length; at += 1) {
+    const isDot = text[at] === '.'
+    if (isDot) value = (value + octet) * 256
+    octet = isDot ? 0 : octet * 10 + text.charCodeAt(at) - 48
+  }
+  return address(4, BigInt(value + octet))
+}
 
 function parseV6(text: string): Address | undefined {
   if (text.includes('%') || text.includes('/')) return undefined

@@ -46,7 +46,10 @@ export function parseInterface(text: string): { address: Address; prefix: Prefix
   return { address: parsed, prefix: prefix(parsed.family, parsed.value, length) }
 }
 
-export const hostPrefix = (a: Address): Prefix => prefix(a.family, a.value, bitsOf(a.family))
+export function hostPrefix({ family, value, text }: Address): Prefix {
+  const length = bitsOf(family)
+  return { family, first: value, last: value, length, text: `${text}/${length}` }
+}
 
 export const contains = (outer: Range, inner: Range): boolean =>
   outer.family === inner.family && outer.first <= inner.first && inner.last <= outer.last

@@ -9,7 +9,7 @@ import type { RecordMap } from './record-map.ts'
 /** A container's changes often come in several steps. */
 const gatherMs = 10
 /** This many changes are published at once. Later ones are spaced. */
-const burst = 5
+const burst = { urgent: 5, 'can-wait': 2 }
 
 export class PacedField {
   /** The value for this node's next record. */
@@ -34,8 +34,11 @@ export class PacedField {
     this.#timer = context.timer(field, () => this.#publish())
   }
 
-  /** Takes the first lines that fit into a record, and returns how many are left out. */
-  set(lines: readonly string[]): number {
+  /**
+   * Takes the first lines that fit into a record, and returns how many are left out. A change that `can-wait` leaves
+   * most of the burst to later ones.
+   */
+  set(lines: readonly string[], urgency: keyof typeof burst = 'urgent'): number {
     const { now, isReady } = this.#context
     let bytes = -1
     const fitting = lines.filter((line) => {
@@ -45,7 +48,9 @@ export class PacedField {
     const before = this.text
     this.text = fitting.join('\n')
     if (this.text !== before && isReady)
-      this.#timer.dueBy(Math.max(now + gatherMs, this.#restedAt - (burst - 1) * this.#spacingMs()))
+      this.#timer.dueBy(
+        Math.max(now + gatherMs, this.#restedAt - (burst[urgency] - 1) * this.#spacingMs()),
+      )
     return lines.length - fitting.length
   }
 

@@ -86,7 +86,6 @@ export class ContainerIndex {
       const networks = others.map(({ network }) => network)
       const container: DockerContainer = {
         leased: endpoints.map(this.#leased).find(Boolean),
-        networks: networks.join(),
         resolve: (asked) => networks.map((id) => byName.get(`${id} ${asked}`)).find(Boolean) ?? [],
       }
       for (const { text } of endpoints.flatMap(addressesOf)) byAddress.set(text, container)

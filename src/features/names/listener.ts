@@ -1,6 +1,6 @@
 /** Receives queries at one address, over UDP and TCP. */
 
-import { createSocket } from 'node:dgram'
+import { createSocket, type RemoteInfo } from 'node:dgram'
 import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
@@ -42,14 +42,24 @@ export async function listen(
     // The default takes a turn of the event loop for each response.
     lookup: (address, _, found) => found(null, address, family),
   })
-  udp.on('message', (query, { address: client, port: clientPort }) => {
-    if (clientPort === 0 || udp.getSendQueueCount() > unsentMax) return
-    const send = (response: Buffer | undefined) => {
-      if (response && isOpen) udp.send(response, clientPort, client)
+  const arrived: { readonly query: Buffer; readonly from: RemoteInfo }[] = []
+  const send = (response: Buffer | undefined, to: RemoteInfo): void => {
+    if (response && isOpen) udp.send(response, to.port, to.address)
+  }
+  // A turn of the event loop brings up to 32 queries. Taking each step for all of them keeps the CPU's caches warm.
+  const answerAll = (): void => {
+    const all = arrived
+      .splice(0)
+      .filter(() => isOpen)
+      .map(({ query, from }) => ({ from, response: responder.respond(query, from.address, 'udp') }))
+    for (const { from, response } of all) {
+      if (response instanceof Promise) void response.then((late) => send(late, from))
+      else send(response, from)
     }
-    const response = responder.respond(query, client, 'udp')
-    if (response instanceof Promise) void response.then(send)
-    else send(response)
+  }
+  udp.on('message', (query, from) => {
+    if (from.port === 0 || udp.getSendQueueCount() > unsentMax) return
+    if (arrived.push({ query, from }) === 1) setImmediate(answerAll)
   })
   const connections = new Set<Socket>()
   const shares = new Shares({ each: 32, all: 256 })

@@ -1,13 +1,16 @@
 /** Decodes queries and encodes responses. */
 
 import packet, { type Answer, type Question } from 'dns-packet'
-import { type Data, type Finding, soa, ttlSeconds } from './zone.ts'
+import { domain } from '../../core/addresses/naming.ts'
+import type { Address } from '../../core/ip/address.ts'
+import { type Data, type Finding, type OtherData, soa, ttlSeconds } from './zone.ts'
 
 export type Transport = 'udp' | 'tcp'
 
 export interface Query {
-  /** The header and the question. Responses repeat these bytes, because the library reads labels as text. */
-  readonly start: Buffer
+  readonly bytes: Buffer
+  /** Where the question ends. Responses repeat the bytes up to here, because the library reads labels as text. */
+  readonly end: number
   readonly question: Question
   /** Undefined without EDNS. */
   readonly edns: { readonly udpBytes: number; readonly flags: number } | undefined
@@ -25,6 +28,9 @@ export const rcode = {
 
 export const headerBytes = 12
 
+const addressType = { 4: 1, 6: 28 } as const
+const optType = 41
+const internet = 1
 const responseFlag = 0x8000
 const opcodeMask = 0x7800
 const labelBytesMax = 63
@@ -62,16 +68,53 @@ export function decodeQuery(bytes: Buffer): Query | Buffer {
   // The library makes room for as many records as the header claims.
   const isPlain =
     bytes.readUInt16BE(4) === 1 && bytes.readUInt32BE(6) === 0 && bytes.readUInt16BE(10) <= 2
+  const usual = isPlain && end && usualQuery(bytes, end)
+  if (usual) return usual
   try {
     const { questions: [question] = [], additionals = [] } = isPlain ? packet.decode(bytes) : {}
     const [opt, another] = additionals.filter((each) => each.type === 'OPT')
     if (!question || !end || another) return refuse(rcode.formErr)
     const edns = opt && { udpBytes: opt.udpPayloadSize, flags: opt.flags & packet.DNSSEC_OK }
-    const query = { start: bytes.subarray(0, end), question, edns }
+    const query = { bytes, end, question, edns }
     return opt && opt.ednsVersion > 0 ? encodeFailure(query, rcode.badVers) : query
   } catch {
     // The library throws on malformed input.
     return refuse(rcode.formErr)
+  }
+}
+
+/** Reads a question for an address, without options. Nearly all are such, and the library takes several times as long. */
+function usualQuery(bytes: Buffer, end: number): Query | undefined {
+  const code = bytes.readUInt16BE(end - 4)
+  const type = code === addressType[4] ? 'A' : code === addressType[6] ? 'AAAA' : undefined
+  const additionals = bytes.readUInt16BE(10)
+  if (!type || bytes.readUInt16BE(end - 2) !== internet || bytes[headerBytes] === 0)
+    return undefined
+  if (additionals > 1 || bytes.length !== end + additionals * optBytes) return undefined
+  const edns = additionals === 1 ? bareOpt(bytes, end) : undefined
+  if (additionals === 1 && !edns) return undefined
+  for (let at = headerBytes, dotAt = at; at < end - 5; at += 1) {
+    const byte = bytes[at] ?? 0
+    dotted[at] = at === dotAt ? 0x2e : byte
+    if (at === dotAt) dotAt += byte + 1
+  }
+  const name = dotted.toString('utf8', headerBytes + 1, end - 5)
+  return { bytes, end, question: { name, type, class: 'IN' }, edns }
+}
+
+const dotted = Buffer.alloc(headerBytes + nameBytesMax)
+
+/** Returns undefined for another record, another version, or options. */
+function bareOpt(bytes: Buffer, at: number): Query['edns'] {
+  if (
+    bytes.readUIntBE(at, 3) !== optType ||
+    bytes[at + 6] !== 0 ||
+    bytes.readUInt16BE(at + 9) !== 0
+  )
+    return undefined
+  return {
+    udpBytes: bytes.readUInt16BE(at + 3),
+    flags: bytes.readUInt16BE(at + 7) & packet.DNSSEC_OK,
   }
 }
 
@@ -88,10 +131,14 @@ export function encodeFinding(
   const [first] = records
   if (!first) {
     const code = answers ? rcode.noError : rcode.nxDomain
-    return encode(query, { code, flags, authorities: [recordOf(zone, soa)] })
+    return encode(query, {
+      code,
+      flags,
+      authorities: [zone === domain ? ownSoa : recordOf(zone, soa)],
+    })
   }
   const udpBytes = Math.min(udpBytesMax, Math.max(plainUdpBytes, query.edns?.udpBytes ?? 0))
-  const emptyBytes = query.start.length + (query.edns ? optBytes : 0)
+  const emptyBytes = query.end + (query.edns ? optBytes : 0)
   const room = Math.floor(
     ((transport === 'udp' ? udpBytes : tcpBytesMax) - emptyBytes) / first.length,
   )
@@ -106,12 +153,17 @@ interface Contents {
   readonly authorities?: readonly Buffer[]
 }
 
-function encode({ start, edns }: Query, contents: Contents): Buffer {
+function encode({ bytes, end, edns }: Query, contents: Contents): Buffer {
   const { code, flags = 0, answers = [], authorities = [] } = contents
-  const opt = { type: 'OPT', name: '.', udpPayloadSize: udpBytesMax, extendedRcode: code >> 4 }
-  const additionals = edns ? [bytesOf({ ...opt, flags: edns.flags } as Answer)] : []
-  const response = Buffer.concat([start, ...answers, ...authorities, ...additionals])
-  const repeated = start.readUInt16BE(2) & (packet.RECURSION_DESIRED | packet.CHECKING_DISABLED)
+  const additionals = edns ? [optRecord(code, edns.flags)] : []
+  const records = [...answers, ...authorities, ...additionals]
+  const response = Buffer.allocUnsafe(records.reduce((sum, { length }) => sum + length, end))
+  let at = bytes.copy(response, 0, 0, end)
+  for (const record of records) {
+    response.set(record, at)
+    at += record.length
+  }
+  const repeated = bytes.readUInt16BE(2) & (packet.RECURSION_DESIRED | packet.CHECKING_DISABLED)
   response.writeUInt16BE(
     responseFlag | packet.RECURSION_AVAILABLE | repeated | flags | (code & 0xf),
     2,
@@ -124,14 +176,38 @@ function encode({ start, edns }: Query, contents: Contents): Buffer {
 
 /** The library does not compress, so a pointer to the question's name takes the place of the root. */
 const answerOf = (data: Data): Buffer =>
-  Buffer.concat([toQuestion, recordOf('.', data).subarray(1)])
+  'family' in data
+    ? addressRecord(data)
+    : Buffer.concat([toQuestion, recordOf('.', data).subarray(1)])
 const toQuestion = Buffer.from([0xc0, headerBytes])
 
-const recordOf = (name: string, data: Data): Buffer =>
-  bytesOf({ name, ttl: ttlSeconds, ...data } as Answer)
+function addressRecord({ family, value }: Address): Buffer {
+  const length = family === 4 ? 4 : 16
+  const record = Buffer.allocUnsafe(12 + length)
+  record.set(toQuestion)
+  record.writeUInt16BE(addressType[family], 2)
+  record.writeUInt16BE(internet, 4)
+  record.writeUInt32BE(ttlSeconds, 6)
+  record.writeUInt16BE(length, 10)
+  if (family === 4) record.writeUInt32BE(Number(value), 12)
+  else record.write(value.toString(16).padStart(32, '0'), 12, 'hex')
+  return record
+}
 
-const bytesOf = (record: Answer): Buffer =>
-  packet.encode({ answers: [record] }).subarray(headerBytes)
+function optRecord(code: number, flags: number): Buffer {
+  const record = Buffer.alloc(optBytes)
+  record.writeUInt16BE(optType, 1)
+  record.writeUInt16BE(udpBytesMax, 3)
+  record.writeUInt8(code >> 4, 5)
+  record.writeUInt16BE(flags, 7)
+  return record
+}
+
+const recordOf = (name: string, data: OtherData): Buffer =>
+  packet.encode({ answers: [{ name, ttl: ttlSeconds, ...data } as Answer] }).subarray(headerBytes)
+
+/** Clients ask for both families, so with one pool every second answer has this. */
+const ownSoa = recordOf(domain, soa)
 
 /** Over TCP, each message follows its length. */
 export function framed(message: Buffer): Buffer {

@@ -34,19 +34,14 @@ interface Client {
   /** It belongs to a project, and asks through Docker's own resolver. */
   readonly isOfCompose: boolean
   readonly container: DockerContainer | undefined
-  /** Equal for clients that get the same answers. */
-  readonly kind: string
 }
 
-const projectless: Client = { project: '', isOfCompose: false, container: undefined, kind: '' }
+const projectless: Client = { project: '', isOfCompose: false, container: undefined }
 
 /** How long after a start lookups wait for other nodes, rather than get what the last run stored. */
 const joiningMs = 3_000
 const recheckMs = 20
 const cachedMax = 4_096
-/** How long a full cache stays as it is. */
-const fullMs = 5_000
-const cachedQueryBytesMax = 128
 
 export class NameResponder implements Responder {
   readonly #parts: ResponderParts
@@ -59,9 +54,6 @@ export class NameResponder implements Responder {
   readonly #clients = new Map<string, Client>()
   /** The services and aliases of this host's Compose containers. */
   #composeAliases: ReadonlySet<string> | undefined
-  /** By kind of client and query without its id. */
-  readonly #responses = new Map<string, Buffer>()
-  #emptiedAt: Millis = Number.NEGATIVE_INFINITY
   #turn = 0
 
   constructor(parts: ResponderParts) {
@@ -78,11 +70,6 @@ export class NameResponder implements Responder {
     if (!isQuery(bytes)) return undefined
     const known = this.#clientAt(client)
     const isEarly = this.#isEarly(client)
-    const isCacheable = known && !isEarly && bytes.length <= cachedQueryBytesMax
-    const key = isCacheable ? `${known.kind}\n${bytes.toString('latin1', 2)}` : ''
-    const cached = this.#responses.get(key)
-    if (cached) return withIdOf(bytes, cached)
-
     const query = decodeQuery(bytes)
     if (Buffer.isBuffer(query)) return query
     if (known ? isEarly && mayBeOurs(query.question) : this.#isPending(client))
@@ -97,21 +84,7 @@ export class NameResponder implements Responder {
       isOthersInDocker: (name) => known.isOfCompose && this.#isComposeAlias(name),
     })
     if (!found) return this.#forward(query, bytes, client, transport)
-    const response = encodeFinding(query, found, transport)
-    // Several answers come in a new order each time.
-    if (isCacheable && (found.answers?.length ?? 0) <= 1) this.#keep(key, response)
-    return response
-  }
-
-  /** A client that asks for ever new names would otherwise keep the garbage collector busy. */
-  #keep(key: string, response: Buffer): void {
-    if (this.#responses.size >= cachedMax) {
-      const now = this.#parts.clock.now()
-      if (now < this.#emptiedAt + fullMs) return
-      this.#emptiedAt = now
-      this.#responses.clear()
-    }
-    this.#responses.set(key, response)
+    return encodeFinding(query, found, transport)
   }
 
   /** Returns undefined for a client that is neither this host nor one of its containers. */
@@ -122,7 +95,6 @@ export class NameResponder implements Responder {
       this.#revision = revision
       this.#clients.clear()
       this.#composeAliases = undefined
-      this.#responses.clear()
     }
     const known = this.#clients.get(client)
     if (known) return known
@@ -133,9 +105,7 @@ export class NameResponder implements Responder {
     if (!lease && !container && names.ownerOf(address) !== view.self)
       return this.#networks.includes(address, clock.now()) ? projectless : undefined
     const { project = '' } = lease?.naming ?? {}
-    const facts = { project, isOfCompose: lease !== undefined && isOfCompose(lease) }
-    const kind = `${project} ${facts.isOfCompose} ${container?.networks ?? ''}`
-    const found = { ...facts, container, kind }
+    const found = { project, isOfCompose: lease !== undefined && isOfCompose(lease), container }
     if (this.#clients.size < cachedMax) this.#clients.set(client, found)
     return found
   }
@@ -190,10 +160,4 @@ function aliasesOf({ naming }: Lease): string[] {
   return (naming?.names ?? []).flatMap((name) =>
     name.endsWith(end) ? name.slice(0, -end.length) : [],
   )
-}
-
-function withIdOf(query: Buffer, cached: Buffer): Buffer {
-  const response = Buffer.from(cached)
-  response.writeUInt16BE(query.readUInt16BE(0))
-  return response
 }

@@ -6,7 +6,8 @@ import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { NamesView } from '../../core/view.ts'
 
 /** An answer's owner is always the name in the question. */
-export type Data = Pick<Answer & { type: 'A' | 'AAAA' | 'PTR' | 'SOA' }, 'type' | 'data'>
+export type Data = Address | OtherData
+export type OtherData = Pick<Answer & { type: 'PTR' | 'SOA' }, 'type' | 'data'>
 
 export interface Finding {
   /** Undefined if the name does not exist. */
@@ -29,7 +30,7 @@ export interface Asker {
 export const ttlSeconds = 1
 
 /** Tells caches how long a missing name stays missing. */
-export const soa: Data = {
+export const soa: OtherData = {
   type: 'SOA',
   data: { mname: domain, rname: domain, serial: 1, minimum: ttlSeconds },
 }
@@ -75,9 +76,11 @@ export function lookUp(names: NamesView, question: Question, asker: Asker): Find
 /** RFC 8482 lets a server choose one type for ANY. */
 const isAsked = (type: string, asked: string): boolean => asked === type || asked === 'ANY'
 
+const inDomain = `.${domain}`
+
 function relativeOf(name: string): string | undefined {
   if (name === domain) return ''
-  return name.endsWith(`.${domain}`) ? name.slice(0, -domain.length - 1) : undefined
+  return name.endsWith(inDomain) ? name.slice(0, -inDomain.length) : undefined
 }
 
 /** Docker passes `db` on as it is, and musl then tries no search domain. */
@@ -95,7 +98,7 @@ function addressRecords(
   const type = asked === 'AAAA' ? 'AAAA' : 'A'
   if (!isAsked(type, asked)) return []
   const ofFamily = all.filter(({ family }) => family === (type === 'A' ? 4 : 6))
-  return shuffled(ofFamily).map(({ text }) => ({ type, data: text }))
+  return ofFamily.length > 1 ? shuffled(ofFamily) : ofFamily
 }
 
 function addressesOf(names: NamesView, name: string, asker: Asker): readonly Address[] {

@@ -36,27 +36,56 @@ function parentsOf(name: string): string[] {
   return parents
 }
 
-export const containersIn = (list: string): NamedContainer[] => list.split('\n').map(parseLine)
-
-/** Yields the containers that have this name, or the address with this text. `.shop` finds the names below `shop`. */
-export function* containersWith(list: string, word: string): Generator<NamedContainer> {
+/** Returns the lines that have this name, or the address with this text. `.shop` finds the names below `shop`. */
+export function linesWith(list: string, word: string): string[] {
+  const lines: string[] = []
   for (let at = list.indexOf(word); at >= 0; at = list.indexOf(word, at + 1)) {
     const isStart = word.startsWith('.') || isBorder(list[at - 1])
     if (!isStart || !isBorder(list[at + word.length])) continue
     const start = list.lastIndexOf('\n', at) + 1
     const end = list.indexOf('\n', at)
     at = end < 0 ? list.length : end
-    yield parseLine(list.slice(start, at))
+    lines.push(list.slice(start, at))
   }
+  return lines
 }
 
 const isBorder = (character = ' '): boolean => ' ,\n'.includes(character)
 
 /** Skips what it does not understand, which later versions may add. */
-function parseLine(line: string): NamedContainer {
-  const [addresses = '', ...names] = line.split(' ', wordsMax + 1)
-  return {
-    addresses: addresses.split(',', wordsMax).flatMap((text) => parseAddress(text) ?? []),
-    names: names.filter(isName),
+export const containerOn = (line: string): NamedContainer => ({
+  addresses: addressesOn(line),
+  names: line
+    .split(' ', wordsMax + 1)
+    .slice(1)
+    .filter(isName),
+})
+
+// Every lookup runs the next two, so they avoid `split`, which takes longer than all the rest.
+
+export function addressesOn(line: string): Address[] {
+  const end = endOf(line, ' ', 0)
+  const addresses: Address[] = []
+  for (let at = 0, count = 0; at < end && count < wordsMax; count += 1) {
+    const until = Math.min(end, endOf(line, ',', at))
+    const address = parseAddress(line.slice(at, until))
+    if (address) addresses.push(address)
+    at = until + 1
   }
+  return addresses
+}
+
+export function hasName(line: string, name: string): boolean {
+  let at = endOf(line, ' ', 0) + 1
+  for (let count = 0; at < line.length && count < wordsMax; count += 1) {
+    const until = endOf(line, ' ', at)
+    if (until - at === name.length && line.indexOf(name, at) === at) return true
+    at = until + 1
+  }
+  return false
+}
+
+function endOf(line: string, separator: string, from: number): number {
+  const at = line.indexOf(separator, from)
+  return at < 0 ? line.length : at
 }

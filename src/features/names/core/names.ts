@@ -3,7 +3,8 @@
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import type { Prefix } from '../../../core/ip/prefix.ts'
+import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
+import { holds } from '../../../core/ip/prefix.ts'
 import { isGone } from '../../../core/liveness/observations.ts'
 import { PacedField } from '../../../core/records/paced-field.ts'
 import { type NodeId, recordIn } from '../../../core/records/record.ts'
@@ -12,12 +13,12 @@ import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { AskedName, NamesView, NameView } from '../../../core/view.ts'
 import { Directory } from './directory.ts'
-import { containersIn, containersWith, linesOf } from './name-list.ts'
+import { addressesOn, containerOn, hasName, linesOf, linesWith } from './name-list.ts'
 import { Redirect } from './redirect.ts'
 
 const spacingMsMin = 1_000
 /** Limits on what the cluster sends per second if every host changes names all the time. */
-const perSecond = { records: 50, bytes: 200_000 }
+const perSecond = { records: 50, bytes: 300_000 }
 /** Limits what one lookup costs. */
 const containersMax = 128
 
@@ -30,8 +31,8 @@ class Names implements FeaturePart, NamesView {
   readonly #redirect: Redirect
   readonly #list: PacedField
   readonly #directory = new Directory()
-  /** Caches the holders of subnets until the next revision. */
-  readonly #holders = new Map<string, NodeId>()
+  /** Caches the holders by the numbers of their subnets. */
+  readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
   #revision = 0
   #leasesRevision = -1
   #containers = { named: 0, leftOut: 0 }
@@ -75,7 +76,7 @@ class Names implements FeaturePart, NamesView {
 
   touched(): void {
     this.#revision += 1
-    this.#holders.clear()
+    for (const holders of Object.values(this.#holders)) holders.clear()
   }
 
   flush(): void {
@@ -84,8 +85,12 @@ class Names implements FeaturePart, NamesView {
     this.#leasesRevision = ipam.revision
     this.touched()
     const lines = linesOf(ipam.view().leases())
-    this.#directory.update(this.#context.config.self, lines.join('\n'))
-    this.#containers = { named: lines.length, leftOut: this.#list.set(lines) }
+    const { self } = this.#context.config
+    const before = new Set(this.#directory.listOf(self).split('\n'))
+    // Clients wait for a new name, so containers that end must not use up its turn.
+    const urgency = lines.every((line) => before.has(line)) ? 'can-wait' : 'urgent'
+    this.#directory.update(self, lines.join('\n'))
+    this.#containers = { named: lines.length, leftOut: this.#list.set(lines, urgency) }
     this.#report()
   }
 
@@ -99,10 +104,11 @@ class Names implements FeaturePart, NamesView {
 
   hasBelow(asked: AskedName): boolean {
     for (const name of scoped(asked)) {
-      for (const node of this.#directory.candidates(name)) {
-        if (this.#isGone(node)) continue
-        for (const { addresses } of containersWith(this.#listOf(node), `.${name}`))
-          if (this.#routedTo(node, addresses).length > 0) return true
+      for (const place of this.#directory.placesOf(name)) {
+        const list = this.#directory.at(place)
+        if (!list || this.#isGone(list.node)) continue
+        for (const line of linesWith(list.lines, `.${name}`))
+          if (this.#routedTo(list.node, addressesOn(line)).length > 0) return true
       }
     }
     return false
@@ -111,22 +117,22 @@ class Names implements FeaturePart, NamesView {
   nameOf(address: Address): string | undefined {
     const node = this.ownerOf(address)
     if (node === undefined || this.#isGone(node)) return undefined
-    for (const { addresses, names } of containersWith(this.#listOf(node), address.text)) {
+    for (const line of linesWith(this.#directory.listOf(node), address.text)) {
+      const { addresses, names } = containerOn(line)
       if (addresses.some(({ text }) => text === address.text)) return names[0]
     }
     return undefined
   }
 
   ownerOf(address: Address): NodeId | undefined {
-    const { cluster } = this.#world
-    const subnet = cluster.subnetOf(address)
-    return subnet && cluster.ownerOf(address, this.#holderOf(subnet), (node) => this.#isGone(node))
+    const pool = this.#context.config.pools.find(({ prefix }) => holds(prefix, address))
+    return pool && this.#world.cluster.ownerOf(address, this.#holderOf(pool, address), this.#isGone)
   }
 
   *all(): Generator<NameView> {
-    for (const [node, list] of this.#directory.lists) {
+    for (const { node, lines } of this.#directory.lists) {
       if (this.#isGone(node)) continue
-      for (const container of containersIn(list)) {
+      for (const container of lines.split('\n').map(containerOn)) {
         const addresses = this.#routedTo(node, container.addresses)
         if (addresses.length > 0) yield { ...container, addresses, node }
       }
@@ -138,17 +144,18 @@ class Names implements FeaturePart, NamesView {
    * name outside its project.
    */
   #find(name: string, turn: number): Address[] | undefined {
-    const nodes = this.#directory.candidates(name)
+    const places = this.#directory.placesOf(name)
     const found: Address[] = []
     let isKnown = false
     let containers = 0
-    for (let at = 0; at < nodes.length; at += 1) {
-      const node = nodes[(at + turn) % nodes.length]
-      if (node === undefined || (isKnown && this.#isGone(node))) continue
-      for (const { addresses, names } of containersWith(this.#listOf(node), name)) {
-        isKnown ||= names.includes(name)
-        if (this.#isGone(node)) break
-        if (names.includes(name)) found.push(...this.#routedTo(node, addresses))
+    for (let at = 0; at < places.length; at += 1) {
+      const list = this.#directory.at(places[(at + turn) % places.length] ?? 0)
+      if (!list || (isKnown && this.#isGone(list.node))) continue
+      for (const line of linesWith(list.lines, name)) {
+        const isNamed = hasName(line, name)
+        isKnown ||= isNamed
+        if (this.#isGone(list.node)) break
+        if (isNamed) found.push(...this.#routedTo(list.node, addressesOn(line)))
         containers += 1
         if (containers === containersMax) return found
       }
@@ -156,11 +163,12 @@ class Names implements FeaturePart, NamesView {
     return isKnown ? found : undefined
   }
 
-  #holderOf(subnet: Prefix): NodeId | undefined {
-    const known = this.#holders.get(subnet.text)
+  #holderOf(pool: Pool, { family, value }: Address): NodeId | undefined {
+    const index = subnetIndex(pool, value)
+    const known = this.#holders[family].get(index)
     if (known) return known
-    const holder = this.#world.cluster.holder(subnet)?.origin
-    if (holder) this.#holders.set(subnet.text, holder)
+    const holder = this.#world.cluster.holder(subnetAt(pool, index))?.origin
+    if (holder) this.#holders[family].set(index, holder)
     return holder
   }
 
@@ -169,14 +177,8 @@ class Names implements FeaturePart, NamesView {
     return addresses.filter((address) => this.ownerOf(address) === node)
   }
 
-  #listOf(node: NodeId): string {
-    return this.#directory.lists.get(node) ?? ''
-  }
-
   /** Containers outlive their agent, so only the end of the host counts. */
-  #isGone(node: NodeId): boolean {
-    return isGone(this.#world.liveness.of(node))
-  }
+  readonly #isGone = (node: NodeId): boolean => isGone(this.#world.liveness.of(node))
 
   get #spacingMs(): Millis {
     const seconds = Math.max(1 / perSecond.records, this.#list.text.length / perSecond.bytes)
@@ -192,6 +194,7 @@ class Names implements FeaturePart, NamesView {
 
 /** Returns the name in the asker's project, then in those around it. */
 function scoped({ name, project }: AskedName): string[] {
-  const labels = project === '' ? [] : project.split('.')
+  if (project === '') return [name]
+  const labels = project.split('.')
   return [...labels.map((_, skipped) => [name, ...labels.slice(skipped)].join('.')), name]
 }

@@ -5,24 +5,33 @@ import { it } from 'node:test'
 import fc from 'fast-check'
 import type { NodeId } from '../../../../src/core/records/record.ts'
 import { Directory } from '../../../../src/features/names/core/directory.ts'
+import { linesWith } from '../../../../src/features/names/core/name-list.ts'
 
-const names = ['db', 'db.shop', 'web', 'd']
+/** Lines after two with the longest lie beyond what a place can point to. */
+const names = ['db', 'db.shop', 'web', 'd', 'x'.repeat(9_000)]
+const lineOf = (all: readonly string[]): string => `10.0.0.2 ${all.join(' ')}`
 const update = fc.tuple(
   fc.constantFrom(...(['a', 'b', 'c'] as NodeId[])),
   fc.array(fc.subarray(names, { minLength: 1 }), { maxLength: 3 }),
 )
 
-it('after any updates, the candidates for a name are the nodes that have it', () => {
+it('after any updates, the places of a name lead to all lines that have it', () => {
   fc.assert(
     fc.property(fc.array(update), (updates) => {
       const directory = new Directory()
       for (const [node, containers] of updates)
-        directory.update(node, containers.map((each) => `10.0.0.2 ${each.join(' ')}`).join('\n'))
+        directory.update(node, containers.map(lineOf).join('\n'))
       const last = [...new Map(updates)].filter(([, containers]) => containers.length > 0)
-      assert.equal(directory.lists.size, last.length)
+      assert.equal(directory.lists.length, last.length)
       for (const name of names) {
         const having = last.filter(([, containers]) => containers.flat().includes(name))
-        assert.deepEqual(directory.candidates(name).toSorted(), having.map(([node]) => node).sort())
+        const found = directory.placesOf(name).flatMap((place) => directory.at(place) ?? [])
+        assert.deepEqual(
+          found.map(({ node, lines }) => [node, linesWith(lines, name)]).sort(),
+          having
+            .map(([node, all]) => [node, all.filter((each) => each.includes(name)).map(lineOf)])
+            .sort(),
+        )
       }
     }),
   )

@@ -166,7 +166,7 @@ describe('publishing', () => {
     assert.deepEqual(host.problems('names-left-out'), [{ code: 'names-left-out', containers: 20 }])
   })
 
-  it('in a large cluster, forwards a new route at once while names change all the time', () => {
+  it('in a large cluster, forwards 64 changed names a second, fewer long ones, and a new route at once', () => {
     const [table, host] = started()
     const others = nodesInOrder(44).filter((node) => node !== a)
     const hearAll = (nodes: readonly Specimen[], seqno: number, more: Partial<NodeRecord>) => {
@@ -180,8 +180,37 @@ describe('publishing', () => {
     }
     hearAll(others, 1, {})
     table.pass(2_000)
-    assert.equal(hearAll(others, 2, { names: '172.20.0.2 db' }), 8)
-    assert.equal(hearAll([b], 3, { extras: [prefixOf('10.9.0.0/16')] }), 1)
+    assert.equal(hearAll(others, 2, { names: '172.20.0.2 db' }), 43)
+    assert.equal(hearAll(others, 3, { names: '172.20.0.3 db' }), 21)
+    assert.equal(hearAll([b], 4, { extras: [prefixOf('10.9.0.0/16')] }), 1)
+    table.pass(2_000)
+    const long = { names: `172.20.0.2 ${'n'.repeat(11_800)}` }
+    assert.equal(
+      hearAll(
+        others.filter((node) => node !== b),
+        5,
+        long,
+      ),
+      31,
+    )
+  })
+
+  it('among 1,000 nodes, publishes a container a minute at once, although its list is long and others end', () => {
+    const [table, host] = started()
+    const others = nodesInOrder(1_000).filter((node) => node !== a)
+    host.hear(...others.map((node) => node.seal(recordOf(node, { addresses: [] }))))
+    const long = (count: number) => `${'n'.repeat(55)}${count}`
+    for (let count = 0; count < 160; count += 1) run(table, host, `c${count}`, long(count))
+    table.pass(60_000)
+    for (let minute = 0; minute < 8; minute += 1) {
+      stop(host, `c${minute}`)
+      table.pass(30_000)
+      run(table, host, `new${minute}`, long(1_000 + minute))
+      table.pass(50)
+      assert.ok(published(host)?.names?.includes(long(1_000 + minute)), `minute ${minute}`)
+      assert.ok(!published(host)?.names?.includes(`${long(minute)}\n`))
+      table.pass(30_000)
+    }
   })
 
   it("stores other nodes' records once a minute while only names change", () => {
