@@ -95,7 +95,7 @@ function readEntry(
     parsed: verified.parsed,
     ended: (bytes) => {
       const read = readEntry(bytes, verified)
-      if (!read || !isRecord(read.entry)) return fail('what it ends is no record')
+      if (!read || !isRecord(read.entry)) return fail('it does not end a record')
       inside = read.unchecked
       return read.entry
     },
@@ -162,6 +162,23 @@ export function decodeMessage(
       : { ok: false, code: 'unsupported', reason: 'a message of a newer version' }
   } catch (thrown) {
     return malformed(reasonOf(thrown))
+  }
+}
+
+/** Cuts a longer delta into deltas of `entries` each, without checking any. Returns any other message as it is. */
+export function splitDelta(packed: Uint8Array, entries: number): Uint8Array[] {
+  try {
+    const [type, carried, want, last, ...rest] = row(unpack(packed), 16, 'the message')
+    const all = type === 'delta' ? row(carried, syncLimits.stamps, 'entries') : []
+    if (all.length <= entries) return [packed]
+    return Array.from({ length: Math.ceil(all.length / entries) }, (_, at) => {
+      const end = (at + 1) * entries
+      const ending = end < all.length ? [[], false] : [want, last]
+      return pack([type, all.slice(end - entries, end), ...ending, ...rest])
+    })
+  } catch {
+    // `decodeMessage` says what is wrong with it.
+    return [packed]
   }
 }
 

@@ -7,5 +7,8 @@ const packr = new Packr({ useRecords: false })
 // Copied because msgpackr reuses its buffer.
 export const pack = (value: unknown): Uint8Array => new Uint8Array(packr.pack(value))
 
+export const packBehind = (header: Uint8Array, value: unknown): Buffer =>
+  Buffer.concat([header, packr.pack(value)])
+
 /** Throws whatever msgpackr throws. Binary fields are views of `packed`. */
 export const unpack = (packed: Uint8Array): unknown => packr.unpack(packed)

@@ -19,6 +19,7 @@ import { count, type Traffic } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeEntry } from '../../wire/codec.ts'
 import type { SignatureLimit, Verified } from '../../wire/verified.ts'
+import type { Inbox } from './inbox.ts'
 
 /** The protocol that all agents of this version support. */
 export const gossipProtocol = multicodec
@@ -139,6 +140,7 @@ const limited = (topic: string) =>
 export interface GossipHost {
   readonly clock: Clock
   readonly topic: string
+  readonly inbox: Inbox
   readonly verified: Verified
   readonly deliver: (event: TransportEvent) => void
   readonly met: (peer: NodeId) => boolean
@@ -217,24 +219,26 @@ export class Gossip {
   async #judged(from: NodeId, data: Uint8Array): Promise<TopicValidatorResult> {
     const { gossip, verdicts } = this.#host.traffic
     count(gossip.received, data.length)
-    const verdict = await this.#validate(from, data)
+    const verdict = await new Promise<Verdict>((settle) =>
+      this.#host.inbox.gossiped(data.length, () => this.#validate(from, data, settle)),
+    )
     verdicts[verdict] += 1
     return resultOf[verdict]
   }
 
-  #validate(from: NodeId, data: Uint8Array): Verdict | Promise<Verdict> {
+  #validate(from: NodeId, data: Uint8Array, settle: Pending['settle']): void {
     this.#expire()
     const decoded = decodeEntry(data, this.#host.verified, this.#host.limitOf(from))
     if (!decoded.ok) {
-      return decoded.code === 'unsupported' || decoded.code === 'overdrawn' ? 'ignore' : 'reject'
+      return settle(
+        decoded.code === 'unsupported' || decoded.code === 'overdrawn' ? 'ignore' : 'reject',
+      )
     }
-    if (this.#pending.size >= pendingMax || !this.#host.met(from)) return 'ignore'
-    const { promise, resolve } = Promise.withResolvers<Verdict>()
+    if (this.#pending.size >= pendingMax || !this.#host.met(from)) return settle('ignore')
     this.#lastId += 1
     const id = this.#lastId
-    this.#pending.set(id, { settle: resolve, since: this.#host.clock.now() })
+    this.#pending.set(id, { settle, since: this.#host.clock.now() })
     this.#host.deliver({ type: 'gossip-received', id, from, entry: decoded.value })
-    return promise
   }
 
   #expire(): void {

@@ -10,10 +10,11 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { count, type SyncKind, type Traffic } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
-import { decodeMessage } from '../../wire/codec.ts'
+import { decodeMessage, splitDelta } from '../../wire/codec.ts'
 import type { Verified } from '../../wire/verified.ts'
 import type { Account } from './accounts.ts'
 import { handshakeMs } from './handshake-limit.ts'
+import { entriesPerTurn, type Inbox, type Reading, weightOf } from './inbox.ts'
 import { remoteAddress } from './remote-address.ts'
 import { beatBytes, decodeBeat, Outbox, readFrames } from './sync-stream.ts'
 
@@ -30,6 +31,8 @@ export interface LinksHost {
   readonly gossips: (peer: NodeId, connections: Iterable<Connection>) => boolean
   readonly account: (connection: Connection) => Account
   readonly traffic: Traffic
+  readonly inbox: Inbox
+  readonly joins: () => boolean
 }
 
 interface Link {
@@ -261,16 +264,29 @@ export class Links {
       if (beat.asks) this.#beat(lane, 'answer')
       return this.#host.deliver({ type: 'digest-heard', peer, root: beat.root })
     }
-    link.spokenOn = lane
-    const account = this.#host.account(connection)
-    const decoded = decodeMessage(frame, this.#host.verified, account)
-    count(received[decoded.ok ? decoded.value.type : 'broken'], frame.length)
-    if (account.isDisgraced) return this.#drop(link, 'the peer forges')
-    if (!decoded.ok) return
-    const message = decoded.value
-    // The core checks the signatures. Dropped credentials are offered again at the next comparison.
-    if (message.type === 'papers' && !account.mayBringSigned(message.credentials.length)) return
-    this.#host.deliver({ type: 'sync-received', peer, message })
+    this.#host.inbox.push(this.#reading(link, lane, frame), frame.length)
+  }
+
+  *#reading(link: Link, lane: Lane, frame: Uint8Array): Reading {
+    const { peer } = link
+    const { verified, traffic, deliver } = this.#host
+    // A joining node has nothing more urgent to do, and would ask other peers for the same entries during a pause.
+    const pauses = !this.#host.joins()
+    for (const [at, part] of (pauses ? splitDelta(frame, entriesPerTurn) : [frame]).entries()) {
+      if (this.#links.get(peer) !== link) return
+      link.spokenOn = lane
+      const account = this.#host.account(lane.connection)
+      const decoded = decodeMessage(part, verified, account)
+      if (at === 0)
+        count(traffic.sync.received[decoded.ok ? decoded.value.type : 'broken'], frame.length)
+      if (account.isDisgraced) return this.#drop(link, 'the peer forges')
+      if (!decoded.ok) return
+      const message = decoded.value
+      // The core checks the signatures. Dropped credentials are offered again at the next comparison.
+      if (message.type === 'papers' && !account.mayBringSigned(message.credentials.length)) return
+      deliver({ type: 'sync-received', peer, message })
+      if (pauses) yield weightOf(message)
+    }
   }
 
   async #openStream(link: Link, lane: Lane): Promise<void> {

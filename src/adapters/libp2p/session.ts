@@ -14,6 +14,7 @@ import { DialNetworks } from './dial-networks.ts'
 import { addressKey, Gate } from './gate.ts'
 import { Gossip } from './gossip.ts'
 import { HandshakeLimit } from './handshake-limit.ts'
+import { Inbox } from './inbox.ts'
 import { Links } from './links.ts'
 import { createNode, type Node, startNode } from './node.ts'
 import type { Libp2pOptions } from './options.ts'
@@ -66,6 +67,7 @@ export async function openSession(
   }
   const redial = new Redial(clock, setting.rng)
   const verified = new Verified()
+  const inbox = new Inbox()
   const accounts = new Accounts({
     ...setting,
     report: (report) => deliver({ type: 'problem-reported', report }),
@@ -76,6 +78,7 @@ export async function openSession(
     clock,
     watchMs: setting.watchMs,
     syncProtocol,
+    inbox,
     verified,
     deliver,
     lost(peer, livedMs) {
@@ -88,6 +91,7 @@ export async function openSession(
     recovered: (peer) => dialler.recovered(peer),
     gossips: (peer, connections) => gossip.reaches(peer, connections),
     account: accountOf,
+    joins: setting.joins,
     traffic: setting.traffic,
   })
   const sentinels = new Sentinels({ clock, limitMs: () => handshakeLimit.ms })
@@ -126,6 +130,7 @@ export async function openSession(
   const gossip: Gossip = new Gossip(node.services.gossip, {
     clock,
     topic,
+    inbox,
     verified,
     deliver,
     met: (peer) => links.met(peer),

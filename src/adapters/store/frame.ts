@@ -8,7 +8,7 @@ import type { Detour } from '../../core/paths/path.ts'
 import { type NodeId, recordLimits } from '../../core/records/record.ts'
 import type { Carried } from '../../core/sync-message.ts'
 import { carriedFrom, decodeEntry, packCarried } from '../../wire/codec.ts'
-import { pack, unpack } from '../../wire/packing.ts'
+import { packBehind, unpack } from '../../wire/packing.ts'
 import {
   bytes,
   canonicalAddress,
@@ -48,11 +48,9 @@ export function frame(file: {
   readonly owner: NodeId
   readonly contents: unknown
 }): Uint8Array {
-  const body = pack([file.kind, file.owner, file.contents])
-  const framed = Buffer.alloc(bodyAt + body.length)
+  const framed = packBehind(Buffer.alloc(bodyAt), [file.kind, file.owner, file.contents])
   magic.copy(framed)
   framed.writeUInt32BE(version, versionAt)
-  framed.set(body, bodyAt)
   framed.writeUInt32BE(checksum(framed), checksumAt)
   return framed
 }

@@ -305,7 +305,7 @@ export class Admission {
       const why = remainMs > 0 && body.origin !== config.self && this.refuses(body, remainMs)
       if (!why || !records.forget(body.origin)) continue
       this.#context.emit({ type: 'disconnect', peer: body.origin })
-      this.#world.cache.storeIn(0)
+      this.#world.cache.storeSoon(0)
       this.#world.expelled()
       if (body.kind !== 'record') continue
       this.#context.note({ code: 'node-expelled', node: body.origin, name: body.name, why })

@@ -26,13 +26,13 @@ const burstMs = 100
 export function neighbours(
   self: NodeId,
   members: Iterable<NodeId>,
-  meshMax = fullMeshMax,
+  { meshMax = fullMeshMax, hashOf = (other: NodeId) => pairHash(self, other) } = {},
 ): NodeId[] {
   const ring = [...new Set([...members, self])].sort()
   const nearest = spanOf(self, ring, () => true)
   const bound = (2 ** 32 * chords) / 2 ** Math.ceil(Math.log2(ring.length))
   const isWanted = (other: NodeId): boolean =>
-    ring.length <= meshMax || nearest.has(other) || pairHash(self, other) < bound
+    ring.length <= meshMax || nearest.has(other) || hashOf(other) < bound
   return ring.filter((other) => other !== self && isWanted(other))
 }
 
@@ -63,6 +63,8 @@ export class Overlay {
   readonly #timer: Timer
   /** Connected nodes that are not neighbours, and since when. */
   readonly #unneededSince = new Map<NodeId, Millis>()
+  /** Cached, because hashing thousands of ids would stall each draw. */
+  readonly #hashes = new Map<NodeId, number>()
   /** The neighbours that the transport has been given. */
   #drawn: ReadonlySet<NodeId> = new Set()
   /** The peer that last spoke as a sponsor, while it is connected. */
@@ -83,7 +85,8 @@ export class Overlay {
     this.#timer.dueIn(delayMs)
   }
 
-  changed({ before, after }: RecordChange): void {
+  changed({ node, before, after }: RecordChange): void {
+    if (!recordIn(after)) this.#hashes.delete(node)
     if (dialledAt(before) !== dialledAt(after))
       this.drawIn(this.#world.records.size <= fullMeshMax ? 0 : burstMs)
   }
@@ -102,6 +105,12 @@ export class Overlay {
   /** Called for each message that a peer sends as a sponsor. */
   sponsored(peer: NodeId): void {
     this.#sponsor = { peer, at: this.#context.now }
+  }
+
+  readonly #hashOf = (node: NodeId): number => {
+    const hash = this.#hashes.get(node) ?? pairHash(this.#context.config.self, node)
+    this.#hashes.set(node, hash)
+    return hash
   }
 
   get #sponsoredAt(): Millis {
@@ -153,7 +162,7 @@ export class Overlay {
       if (living.length <= growing.meshMax || grownAt <= this.#context.now)
         return neighbours(self, possible)
       this.#timer.dueBy(grownAt)
-      const sparse = new Set(neighbours(self, possible, growing.meshMax))
+      const sparse = new Set(neighbours(self, possible, growing))
       const isWanted = (node: NodeId) =>
         sparse.has(node) || watched.span.has(node) || this.#world.peers.has(node)
       return possible.filter(isWanted)
@@ -165,7 +174,7 @@ export class Overlay {
     const isSplit = alike.some((node) => sites.isHidden(node) && !sites.canConnect(node))
     const relays = (isSplit && this.#world.records.record(self)?.wireguard?.relays) || []
     const isWanted = (node: NodeId) => watched.span.has(node) || relays.includes(node)
-    return [...neighbours(self, alike), ...others.filter(isWanted)]
+    return [...neighbours(self, alike, { hashOf: this.#hashOf }), ...others.filter(isWanted)]
   }
 
   /** A node that joined through a hidden neighbour learns about itself only by dialling out. */

@@ -142,9 +142,20 @@ export class Endings {
       this.#settle(node)
       if (distrust || peers.isHeard(node)) continue
       this.#context.from = from
+      this.#tellHolders(carried)
       records.merge(carried, now)
     }
     this.#schedule()
+  }
+
+  /** A holder that missed the eviction of its rival would lose its subnet once the witnesses fall silent. */
+  #tellHolders(carried: Carried): void {
+    const { records, peers } = this.#world
+    const { claims = [] } = records.record(carried.entry.body.origin) ?? {}
+    for (const { prefix, holder } of records.record(this.#context.config.self)?.witnessed ?? []) {
+      if (peers.has(holder) && claims.some((claim) => claim.prefix.text === prefix.text))
+        this.#context.send(holder, { type: 'delta', carried: [carried], want: [], last: false })
+    }
   }
 
   evict(tombstone: Tombstone): void {
@@ -154,7 +165,7 @@ export class Endings {
     if (this.delayFor(tombstone.origin) > 0) this.wait(carried, undefined)
     else this.#world.records.merge(carried, now)
     this.#context.emit({ type: 'publish', entry })
-    this.#world.cache.storeIn(0)
+    this.#world.cache.storeSoon(0)
   }
 
   /**

@@ -6,7 +6,7 @@
 import { addressesIn } from '../ip/address-list.ts'
 import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import type { OwnRecord } from '../records/own-record.ts'
-import type { Peers } from '../records/peers.ts'
+import { fullMeshMax, type Peers } from '../records/peers.ts'
 import {
   dialAddresses,
   hasMoved,
@@ -38,7 +38,7 @@ const freshShare = 2
 const rememberMs = 100
 /** Withdrawing a report is not urgent, because no route depends on it. */
 const retractMs = 4_000
-/** The hosts of a site change their records together. */
+/** The hosts of a site change their records together, and those of a rack fail together. */
 const redrawMs = 100
 /** Minimum time between two answers to nodes that miss this one: initially, and after repeated reports. */
 const refuteBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
@@ -308,9 +308,9 @@ export class LivenessJudge {
     if (isDown(is) || isDown(was)) this.#world.reclaimSoon()
     if (record) this.#tell(record, is, was)
     else context.report(`missed/${node}`)
-    if (isDown(is) !== isDown(was)) this.#world.redrawIn(0)
+    if (isDown(is) !== isDown(was)) this.#world.redrawIn(records.size <= fullMeshMax ? 0 : redrawMs)
     if (record && isGone(is) !== isGone(was)) {
-      this.#world.cache.storeIn(rememberMs)
+      this.#world.cache.storeSoon(rememberMs)
       const kept = record.kept.flatMap((list) => [...addressesIn(list)]).map(hostPrefix)
       const claimed = record.claims.map(({ prefix }) => prefix)
       this.#world.reselect([...claimed, ...record.extras, ...kept])

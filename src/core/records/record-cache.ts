@@ -49,16 +49,17 @@ export class RecordCache {
     if (before?.body.kind === 'tombstone' || after?.body.kind === 'tombstone')
       this.#tombstoneTimer.dueAt(this.#records.nextExpiry())
     if (node === self && fences.length === 0) return
-    const share = Math.max(1, this.#records.size / recordsPerWrite)
-    this.storeIn(isRenamed(change) ? namesStoreMs : timing.rememberMs * share)
+    if (isRenamed(change)) this.#storeTimer.dueIn(namesStoreMs)
+    else this.storeSoon(timing.rememberMs)
   }
 
   reported({ code, active }: ProblemReport): void {
-    if (active && code === 'store-unwritable') this.storeIn(retryMs)
+    if (active && code === 'store-unwritable') this.#storeTimer.dueIn(retryMs)
   }
 
-  storeIn(delayMs: Millis): void {
-    this.#storeTimer.dueIn(delayMs)
+  /** `delayMs` holds for a small cluster. */
+  storeSoon(delayMs: Millis): void {
+    this.#storeTimer.dueIn(delayMs * Math.max(1, this.#records.size / recordsPerWrite))
   }
 
   /** This node's record is stored separately. Its tombstones are kept for their fences. */

@@ -197,7 +197,8 @@ export const recordIn = (entry: Entry | undefined): NodeRecord | undefined =>
   entry?.body.kind === 'record' ? entry.body : undefined
 
 /** True if two records of a node lead to the same paths. */
-export const isSamePlace = (a: NodeRecord, b: NodeRecord): boolean => placeText(a) === placeText(b)
+export const isSamePlace = (a: NodeRecord, b: NodeRecord): boolean =>
+  a === b || placeText(a) === placeText(b)
 
 /** True if the node has come, gone or changed its place. */
 export function hasMoved({

@@ -5,6 +5,7 @@ import { lpStream, streamPair } from '@libp2p/utils'
 import { multiaddr } from '@multiformats/multiaddr'
 import { until } from '../../../simulations/lab/poll.ts'
 import { Accounts } from '../../../src/adapters/libp2p/accounts.ts'
+import { Inbox } from '../../../src/adapters/libp2p/inbox.ts'
 import { Links } from '../../../src/adapters/libp2p/links.ts'
 import { encodeBeat } from '../../../src/adapters/libp2p/sync-stream.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
@@ -35,6 +36,8 @@ function world(gossips = () => true) {
     report: () => undefined,
   })
   const links = new Links({
+    inbox: new Inbox(),
+    joins: () => false,
     clock,
     watchMs: 1_000,
     syncProtocol: '/sync',

@@ -87,6 +87,26 @@ describe('a claim that pretends to be first', () => {
     for (const host of hosts) assert.equal(winnerOf(host, subnet[0] ?? ''), victim.node.id)
   })
 
+  it('is made known to the holder as ended, before the witnesses fall silent', () => {
+    const table = new Table()
+    const [victim, witness] = cluster(table, nodesInOrder(3), minute) as [Host, Host]
+    const claim = thief(stranger, victim)
+    witness.hear(claim)
+    table.pass(decidedMs)
+    witness.command({ type: 'evict', node: stranger.id })
+    table.pass(2 * minute)
+    const { effects = [] } =
+      witness.steps.find((step) =>
+        step.effects.some((each) => each.type === 'note' && each.note.code === 'node-evicted'),
+      ) ?? {}
+    const told = effects.flatMap((each) =>
+      each.type === 'send' && each.message.type === 'delta'
+        ? each.message.carried.map(({ entry: { body } }) => [each.peer, body.kind, body.origin])
+        : [],
+    )
+    assert.deepEqual(told, [[victim.node.id, 'tombstone', stranger.id]])
+  })
+
   it('takes nothing even if others support it, while those are fewer than the hosts', () => {
     const table = new Table()
     const hosts = cluster(table, nodesInOrder(5), minute)

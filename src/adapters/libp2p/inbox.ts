@@ -1,0 +1,62 @@
+/** Works through the messages of all peers in order, a few milliseconds at a time, so that containers are served meanwhile. */
+
+import type { SyncMessage } from '../../core/sync-message.ts'
+
+/** Each step returns the weight of what it has read. */
+export type Reading = Iterator<number, void>
+
+/** An entry takes a third of a millisecond, half of it for its signature. */
+export const entriesPerTurn = 4
+/** Beyond this, messages are read without a pause, which makes their senders wait. */
+const waitingBytesMax = 8 * 2 ** 20
+/** What a waiting message takes beside its bytes. */
+const overheadBytes = 512
+
+/** Returns the number of entries that take as long as the message and its answer. */
+export function weightOf(message: SyncMessage): number {
+  if (message.type === 'delta') return message.carried.length
+  if (message.type === 'summary') return message.stamps.length / 64
+  return message.type === 'buckets' ? entriesPerTurn : 0
+}
+
+export class Inbox {
+  readonly #waiting: { readonly reading: Reading; readonly bytes: number }[] = []
+  #bytes = 0
+  /** The entries checked in this turn of the event loop. */
+  #entries = 0
+
+  /** Reads at once, unless this turn has had its share. */
+  push(reading: Reading, bytes: number): void {
+    this.#waiting.push({ reading, bytes: bytes + overheadBytes })
+    this.#bytes += bytes + overheadBytes
+    this.#read()
+  }
+
+  /** Runs `read` for one entry. Forwarding it takes as long as checking another. */
+  gossiped(bytes: number, read: () => void): void {
+    function* reading(): Reading {
+      read()
+      yield 2
+    }
+    this.push(reading(), bytes)
+  }
+
+  #read(): void {
+    for (let [first] = this.#waiting; first; [first] = this.#waiting) {
+      if (this.#entries >= entriesPerTurn && this.#bytes <= waitingBytesMax) return
+      const step = first.reading.next()
+      if (step.done) this.#bytes -= this.#waiting.shift()?.bytes ?? 0
+      else this.#count(step.value)
+    }
+  }
+
+  #count(entries: number): void {
+    if (this.#entries === 0 && entries > 0) {
+      setImmediate(() => {
+        this.#entries = 0
+        this.#read()
+      })
+    }
+    this.#entries += entries
+  }
+}

@@ -1,0 +1,43 @@
+/** Tests that a burst of entries is read in order, with pauses, and in bounded memory. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { Inbox } from '../../../src/adapters/libp2p/inbox.ts'
+import { decodeMessage, encodeMessage, splitDelta } from '../../../src/wire/codec.ts'
+import { nodesInOrder, recordOf } from '../../core/specimens.ts'
+
+function readAtOnce(count: number, bytes: number): number[] {
+  const inbox = new Inbox()
+  const read: number[] = []
+  for (let at = 0; at < count; at += 1) inbox.gossiped(bytes, () => read.push(at))
+  return read
+}
+
+test('a burst is read in order, a little in each turn of the event loop', async () => {
+  const read = readAtOnce(5, 100)
+  assert.deepEqual(read, [0, 1])
+  await nextTurn()
+  assert.deepEqual(read, [0, 1, 2, 3])
+  await nextTurn()
+  assert.deepEqual(read, [0, 1, 2, 3, 4])
+})
+
+test('less than 8 MiB wait', () => {
+  assert.equal(readAtOnce(20, 2 ** 20).length, 13)
+})
+
+test('only the last part of a delta asks for entries and ends the comparison', () => {
+  const carried = nodesInOrder(5).map((node) => ({
+    entry: node.seal(recordOf(node)),
+    remainMs: Number.POSITIVE_INFINITY,
+  }))
+  const delta = { type: 'delta', carried, want: ['x'], last: true, isSponsored: true } as const
+  const parts = [
+    { ...delta, carried: carried.slice(0, 4), want: [], last: false },
+    { ...delta, carried: carried.slice(4) },
+  ]
+  assert.deepEqual(splitDelta(encodeMessage(delta), 4), parts.map(encodeMessage))
+  const [scrap] = splitDelta(encodeMessage(delta).subarray(0, 100), 4)
+  assert.equal(scrap && decodeMessage(scrap).ok, false)
+})
