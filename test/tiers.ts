@@ -27,7 +27,7 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
       'test/adapters/firewall/firewall.test.ts',
       'test/adapters/host/{abilities,containers}.test.ts',
       'test/adapters/libp2p/sentinels.test.ts',
-      'test/adapters/netlink/{conformance,host,monitor,neighbours,routes}.test.ts',
+      'test/adapters/netlink/{activity,conformance,host,monitor,neighbours,routes}.test.ts',
       'test/adapters/store/faults.test.ts',
       'test/cli/doctor/bundle.test.ts',
       'test/setup/**',

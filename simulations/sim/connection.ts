@@ -8,6 +8,8 @@ interface End<Self extends End<Self>> {
 }
 
 export class Connection<E extends End<E>> {
+  /** Gossip is forwarded over it, in both directions. */
+  isInMesh = false
   readonly #ends: readonly [E, E]
   readonly #open: Set<E>
   /** Ends that receive no heartbeats. */

@@ -42,6 +42,7 @@ export function hostPorts(
       configureTunnel: (tunnel) => call('tunnel', () => kernel.configureTunnel(tunnel)),
       configureWireguard: (wanted) => call('tunnel', () => configureWireguard(wanted)),
       checkForwarding: () => call('forwarding', () => kernel.checkForwarding()),
+      readActivity: () => call('firewall', () => kernel.activity),
       forgetNeighbours: () => call('neighbours', () => undefined),
       scanBridge: (all) => call('neighbours', () => kernel.scanBridge(all)),
       probeNeighbours: () => call('neighbours', () => ({ silent: [], answering: [] })),

@@ -29,6 +29,7 @@ import type {
 } from '../../src/core/kernel/route.ts'
 import { type BridgeAnswers, noAnswers } from '../../src/core/kernel/route.ts'
 import { routeText } from '../../src/core/kernel/route-text.ts'
+import type { Activity } from '../../src/core/kernel/tables/activity.ts'
 import type { OwnTables } from '../../src/core/kernel/tables/tables.ts'
 import type { Uplink } from '../../src/core/kernel/uplink.ts'
 import { tunnelDevice } from '../../src/core/text/device-names.ts'
@@ -61,6 +62,8 @@ export class FakeKernel {
   readonly #rules = new Set<number>()
   /** Why forwarding cannot be switched on. Empty if it can. */
   forwardingError = ''
+  /** What the activity table has collected. */
+  activity: Activity = { sent: [], heard: [] }
   conditions: Conditions = {}
   firewall: OwnTables & Partial<Pick<Resources, 'opening'>> = {}
   /** The addresses of running containers, each behind its own port of the bridge. */

@@ -41,8 +41,6 @@ export interface Traffic {
   probes: number
 }
 
-/** Gossipsub forwards to the neighbours in its mesh, not to all connected nodes. */
-const meshDegree = 6
 /**
  * In multiples of `watchMs`: when watching nodes notice a silent peer, when the nodes that they alert do, and how long
  * a dial takes then.
@@ -323,10 +321,8 @@ export class Network {
 
   /** Only entries that the receiver's core has accepted are forwarded. */
   forward(from: Station, gossip: { readonly entry: Entry; readonly from: NodeId }): void {
-    const others = from.connections().filter(({ other }) => other(from).id !== gossip.from)
-    for (const connection of this.#random.sample(others, meshDegree)) {
-      this.#gossip(from, connection.other(from), gossip.entry)
-    }
+    for (const { other } of from.mesh())
+      if (other(from).id !== gossip.from) this.#gossip(from, other(from), gossip.entry)
   }
 
   send(from: Station, to: NodeId, message: SyncMessage): void {

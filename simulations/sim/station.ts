@@ -48,6 +48,9 @@ interface Target {
 /** How long gossipsub remembers message ids. */
 const seenMs = 120_000
 
+/** The fewest peers in a gossip mesh, as `Dlo` in the transport. */
+const meshMin = 3
+
 export class Station {
   location: Location
   readonly id: NodeId
@@ -155,6 +158,7 @@ export class Station {
     for (const one of [address, ...connection.other(this).addresses.slice(0, 1)])
       this.#found.set(one, peer)
     this.#connections.set(peer, connection)
+    this.#graft()
     this.deliver({
       type: 'peer-connected',
       peer,
@@ -166,8 +170,23 @@ export class Station {
   closed(connection: Connection<Station>): void {
     const peer = connection.other(this)
     this.#connections.delete(peer.id)
+    this.#graft()
     this.deliver({ type: 'peer-disconnected', peer: peer.id })
     for (const address of peer.addresses) this.#dialLater(address)
+  }
+
+  mesh(): Connection<Station>[] {
+    return this.connections().filter(({ isInMesh }) => isInMesh)
+  }
+
+  /** Unlike gossipsub, it never prunes, and does not offer messages outside the mesh. */
+  #graft(): void {
+    const lacking = meshMin - this.mesh().length
+    if (lacking <= 0) return
+    const load = ({ other }: Connection<Station>) => other(this).mesh().length
+    const others = this.connections().filter(({ isInMesh }) => !isInMesh)
+    for (const connection of others.sort((a, b) => load(a) - load(b)).slice(0, lacking))
+      connection.isInMesh = true
   }
 
   /** Explains why it refuses that peer, and informs its agent. Returns an empty text if it does not refuse. */

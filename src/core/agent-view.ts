@@ -46,11 +46,12 @@ export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
       return claims(context, cluster)
     },
     get routes() {
-      return kernel.router.view()
+      return [...kernel.router.view()]
     },
     get nodes() {
-      return nodes(context, world)
+      return [...nodes(context, world)]
     },
+    lazily: () => ({ routes: kernel.router.view(), nodes: nodes(context, world) }),
     get problems() {
       return [...problemsIn(reported), ...problems(context, world)]
     },
@@ -90,16 +91,17 @@ function claims({ config }: Context, { ownership, records }: Cluster): ClaimView
   })
 }
 
-function nodes(
+function* nodes(
   { config, now, wallMs }: Context,
   { cluster, peers, comparison, liveness, finder }: Parts,
-): NodeView[] {
+): Generator<NodeView> {
   const { records } = cluster
-  return records.records().map((record) => {
-    const node = record.origin
+  for (const node of [...records.members]) {
+    const record = records.record(node)
+    if (!record) continue
     const peer = peers.get(node)
     const { state = 'alive', since } = liveness.missed.get(node) ?? {}
-    return {
+    yield {
       record,
       self: node === config.self,
       connected: peer !== undefined,
@@ -110,7 +112,7 @@ function nodes(
       missedBy: state === 'alive' ? [] : liveness.missersOf(node),
       paths: finder.paths.to(node).flatMap((path) => pathView(path, state, config, records) ?? []),
     }
-  })
+  }
 }
 
 function problems(context: Context, world: Parts): Problem[] {

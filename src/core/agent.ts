@@ -120,6 +120,8 @@ export class Agent {
       case 'reconciled':
       case 'firewall-changed':
         return kernel.heard(event)
+      case 'activity-read':
+        return kernel.activity.read(event)
       case 'probe-echoed':
         return finder.prober.echoed(event)
       case 'probes-blocked':

@@ -2,7 +2,7 @@
 
 import type { ContainerQuestion, Lease, LeaseChange, StoredLeases } from './addresses/lease.ts'
 import type { Neighbour } from './event.ts'
-import type { Address } from './ip/address.ts'
+import type { Address, Family } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { ResourceRequest } from './kernel/resources.ts'
 import type {
@@ -138,6 +138,8 @@ export type Effect =
   | ({ readonly type: 'reconcile' } & ResourceRequest)
   /** Answered by one `probe-echoed` for each that returns, or by `probes-blocked`. From now on `from` answers too. */
   | ({ readonly type: 'send-probes' } & Probes)
+  /** Answered by `activity-read`. */
+  | { readonly type: 'read-activity'; readonly families: readonly Family[] }
   | { readonly type: 'reply'; readonly id: number; readonly result: CommandResult }
   | { readonly type: 'note'; readonly note: Note }
   /** Ends the process after all earlier effects: with 0 after a leave, otherwise a note says why. */

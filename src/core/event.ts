@@ -19,6 +19,7 @@ import type {
   RouteResult,
   UsageAnswer,
 } from './kernel/route.ts'
+import type { Activity } from './kernel/tables/activity.ts'
 import type { Uplink } from './kernel/uplink.ts'
 import type { ProbeAnswer } from './liveness/watch.ts'
 import type { Problem } from './note.ts'
@@ -135,6 +136,7 @@ export type Event =
   | { readonly type: 'probes-blocked'; readonly probes: Probes; readonly error: string }
   /** Datagrams arrive faster than the agent reads them, so the kernel may have dropped probes and echoes. */
   | { readonly type: 'probes-overrun' }
+  | ({ readonly type: 'activity-read' } & Activity)
   /** Another program changed the host's firewall and may have removed our part. */
   | { readonly type: 'firewall-changed' }
   /** The last `persist-own` is stored, unless there is an `error`. */

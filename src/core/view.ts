@@ -34,6 +34,8 @@ export interface AgentView {
   readonly claims: readonly ClaimView[]
   readonly routes: readonly RouteView[]
   readonly nodes: readonly NodeView[]
+  /** The same two lists. Each item is computed when it is read. */
+  lazily?(): { readonly routes: Iterable<RouteView>; readonly nodes: Iterable<NodeView> }
   readonly problems: readonly Problem[]
   /** Digest of all records. Nodes with equal digests have equal records. */
   readonly root: string

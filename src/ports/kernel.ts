@@ -22,6 +22,7 @@ import type {
   UsageAnswer,
   UsageQuestion,
 } from '../core/kernel/route.ts'
+import type { Activity } from '../core/kernel/tables/activity.ts'
 import type { Uplink } from '../core/kernel/uplink.ts'
 import type { Answer } from './answer.ts'
 
@@ -76,5 +77,7 @@ export interface Kernel {
   probeNeighbours(questions: readonly NeighbourQuestion[]): Answer<NeighbourAnswers>
   /** Finds out which addresses answer, and behind which ports. Takes milliseconds if one answers behind each port. */
   scanBridge(questions: readonly NeighbourQuestion[]): Answer<BridgeScan>
+  /** Reads what the activity table has collected. */
+  readActivity(families: readonly (4 | 6)[]): Answer<Activity>
   stop(): Promise<void>
 }

@@ -149,6 +149,13 @@ export class EffectRunner {
         return this.#reconcile(effect)
       case 'send-probes':
         return this.#options.probes.send(effect)
+      case 'read-activity':
+        return this.#ask(
+          kernel.readActivity(effect.families),
+          (activity) => ({ type: 'activity-read', ...activity }),
+          // The reconciler restores a missing table.
+          () => ({ type: 'activity-read', sent: [], heard: [] }),
+        )
       case 'reply':
         return this.#options.reply(effect.id, effect.result)
       case 'note':

@@ -80,10 +80,12 @@ export class EventLoop {
     const { machine, clock } = this.#options
     const effects: Effect[] = []
     for (const event of this.#waiting.splice(0)) effects.push(...machine.step(event, clock.now()))
-    for (let steps = 0; machine.nextDeadline().at <= clock.now(); steps += 1) {
+    // Deadlines that fall due meanwhile wait for the timer, so that sockets are read between the batches of a long task.
+    const now = clock.now()
+    for (let steps = 0; machine.nextDeadline().at <= now; steps += 1) {
       const { reason } = machine.nextDeadline()
       invariant(steps < deadlineStepsMax, `a due deadline is satisfied: ${reason}`)
-      effects.push(...machine.step({ type: 'deadline' }, clock.now()))
+      effects.push(...machine.step({ type: 'deadline' }, now))
     }
     return effects
   }

@@ -78,6 +78,7 @@ class Ports {
       lookUpUsage: () => this.#asked('usage', []),
       scanBridge: () => this.#asked('scan', { answering: [], silentPorts: [] }),
       probeNeighbours: () => this.#asked('probe', { silent: [], answering: [] }),
+      readActivity: () => Promise.resolve({ sent: [], heard: [] }),
       forgetNeighbours: (addresses) => this.#asked(`forget ${addresses.length}`, undefined),
       checkForwarding: () => this.#asked('forwarding', { restored: [], error: '' }),
     }

@@ -71,6 +71,21 @@ describe('the event loop', () => {
     assert.deepEqual(batches, [['a', 'b', 'c']])
   })
 
+  it('leaves a deadline that falls due during a slow step to the timer', async () => {
+    const { machine, clock, loop } = looped()
+    const step = machine.step.bind(machine)
+    machine.deadline = 0
+    machine.step = (event) => {
+      machine.next = clock.now() + 1
+      clock.pass(5)
+      return step(event)
+    }
+    loop.push(overrun('a'))
+    await quiet()
+    assert.deepEqual(machine.steps, ['a', 'deadline'])
+    assert.deepEqual(clock.armed, [6])
+  })
+
   it('collects the next batch while one is performed', async () => {
     const { batches, performing, loop } = looped()
     performing.now = () => {

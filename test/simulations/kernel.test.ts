@@ -101,6 +101,7 @@ function portOf(kernel: FakeKernel): Kernel {
     scanBridge: async (questions) => kernel.scanBridge(questions),
     probeNeighbours: async () => ({ silent: [], answering: [] }),
     forgetNeighbours: async () => undefined,
+    readActivity: () => Promise.resolve({ sent: [], heard: [] }),
     stop: async () => kernel.unwatch(),
   }
 }

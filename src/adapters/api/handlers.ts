@@ -27,6 +27,7 @@ import {
   peerMessage,
   routeMessage,
   statusMessage,
+  statusView,
 } from './views.ts'
 import { convergenceWaits } from './wait.ts'
 import { streamNotes } from './watchers.ts'
@@ -53,8 +54,7 @@ export function operatorHandlers(
       await waits.converged(Math.min(timeoutMs || 30_000, 3_600_000), controller.signal)
       controller.abort()
     }
-    // Copied, because the view that ended the wait is the answer and may change at any moment.
-    const view = { ...operator.view() }
+    const view = await statusView(operator.view())
     const [links, lacks] = await Promise.all([
       // Names of links appear only in routes that differ.
       view.convergence.kernelEqual ? (new Map() as LinkNames) : readLinkNames(),

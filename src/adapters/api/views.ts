@@ -13,10 +13,22 @@ import type { NodeRecord } from '../../core/records/record.ts'
 import { unreachable } from '../../core/step/invariant.ts'
 import type { AgentView, ClaimView, NodeView, RouteState, RouteView } from '../../core/view.ts'
 import { describe } from '../../messages/catalogue.ts'
+import { inTurns } from './in-turns.ts'
 import { keptMessages, subnetUseMessage, timeText } from './lease-views.ts'
 import type * as api from './proto/starling.ts'
 
 export type LinkNames = ReadonlyMap<number, string>
+
+/** The verdict is that of this moment, which may have ended a wait. Only long lists are finished later. */
+export async function statusView(view: AgentView): Promise<AgentView> {
+  const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))
+  const rest = Object.fromEntries(names.map((name) => [name, Reflect.get(view, name)]))
+  // A status needs claims only to name the holders of lost subnets.
+  const claims = view.kept.length > 0 ? view.claims : []
+  const lists = view.lazily?.() ?? view
+  const [routes, nodes] = await Promise.all([inTurns(lists.routes), inTurns(lists.nodes)])
+  return { ...(rest as AgentView), claims, routes, nodes }
+}
 
 export function statusMessage(
   view: AgentView,
@@ -237,6 +249,7 @@ function problemMessages({
   const problems = unordered
     .map((problem) => ({ problem, text: describe(problem) }))
     .sort((a, b) => gravity.indexOf(a.text.level) - gravity.indexOf(b.text.level))
+  if (problems.length === 0) return []
   const addresses = new Map(nodes.map(({ record }) => [record.origin, record.addresses]))
   const causes = causesOf(
     problems.map(({ problem }) => problem),

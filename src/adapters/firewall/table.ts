@@ -51,7 +51,8 @@ export class KeptTable {
   }
 }
 
-const expiringElements = /(\n\t\ttimeout \w+)\n\t\telements = \{[^}]*\}/g
+/** Later versions of nft also print their number. */
+const expiringElements = /(\n\t\ttimeout \w+)\n\t\telements = \{[^}]*\}|\s+# count \d+/g
 
 /** `table`: its family and name. Returns undefined if it does not exist. Rejects with a ProgramError. */
 export async function listTable(table: string, flags: string): Promise<string | undefined> {

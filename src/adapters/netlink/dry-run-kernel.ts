@@ -149,6 +149,8 @@ export class DryRunKernel implements Kernel {
   }
 
   /** No address is granted in a dry run. */
+  readActivity: Kernel['readActivity'] = async () => ({ sent: [], heard: [] })
+
   forgetNeighbours(): Promise<void> {
     return Promise.resolve()
   }

@@ -11,6 +11,7 @@ import type {
   RouteKey,
 } from '../../core/kernel/route.ts'
 import type { Kernel, KernelEvent, KernelScope } from '../../ports/kernel.ts'
+import { ActivityReader } from './activity.ts'
 import { BridgeKeeper } from './bridge.ts'
 import { BridgePorts } from './bridge-ports.ts'
 import { checkForwarding } from './forwarding.ts'
@@ -66,6 +67,7 @@ export class NetlinkKernel implements Kernel {
   readonly #unread = new Map<string, RouteKey>()
   #deliver: ((event: KernelEvent) => void) | undefined
   #located = 0
+  #activity: ActivityReader | undefined
   readonly #wireguardKey: Uint8Array | undefined
   #wireguard: WireguardDevice | undefined
 
@@ -176,10 +178,20 @@ export class NetlinkKernel implements Kernel {
       forget: async (addresses) => this.forgetNeighbours(addresses),
     })
 
+  readActivity: Kernel['readActivity'] = async (families) => {
+    this.#activity ??= new ActivityReader(this.#scope.protocol)
+    return this.#activity.read(families)
+  }
+
   async stop(): Promise<void> {
     this.#deliver = undefined
     await this.#monitor.stop()
-    await Promise.all([this.#routeSocket.close(), this.#socket.close(), this.#wireguard?.close()])
+    await Promise.all([
+      this.#routeSocket.close(),
+      this.#socket.close(),
+      this.#wireguard?.close(),
+      this.#activity?.close(),
+    ])
   }
 
   #takeIn(news: News): void {

@@ -222,6 +222,7 @@ const rules: Readonly<Record<string, string>> = {
   opening: 'the rule that opens the firewall',
   tunnel: 'the rules that keep strangers out of the tunnel',
   'kill-switch': 'the rules that drop plaintext',
+  paths: 'the rules that show which paths carry traffic',
   dns: 'the rules that lead DNS queries to the agent',
 }
 

@@ -24,6 +24,7 @@ import { isEqual } from '../step/equal.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import { PathActivity } from './activity.ts'
 import { Bridge } from './bridge.ts'
 import { guardResource, masqueradeResource, openingResource, tableResource } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
@@ -49,6 +50,7 @@ export interface HostWorld extends RouterWorld {
 export class HostKernel {
   readonly router: Router
   readonly survey: FirewallSurvey
+  readonly activity: PathActivity
   readonly #context: Context
   readonly #world: HostWorld
   readonly #staleness: Staleness
@@ -90,6 +92,7 @@ export class HostKernel {
       extras: () => world.own.extras,
       mayHaveContainers: () => this.#mayHaveContainers,
     }
+    this.activity = new PathActivity(context, own)
     // The table of a feature that is off is swept.
     const ofFeatures = (context.config.tables ?? []).map((table) => [
       table.name,
@@ -104,6 +107,7 @@ export class HostKernel {
       tunnel: tunnelResource(context, own),
       killSwitch: killSwitchResource(context, own),
       wireguard: wireguardResource(context, own),
+      activity: this.activity.resource,
       ...Object.fromEntries(ofFeatures),
       survey: this.survey,
     })
@@ -334,7 +338,7 @@ export class HostKernel {
   #dumped(dump: KernelDump): void {
     const isFirst = !this.#isKnown
     this.#context.markMet('kernel')
-    this.router.dumped(dump)
+    this.router.dumped(dump, isFirst ? 'first' : 'later')
     this.#staleness.settle('fib')
     this.#staleness.raise('dumped')
     this.#bridge.dumped()

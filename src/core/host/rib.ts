@@ -18,7 +18,7 @@ import { offLinkOf } from '../paths/diagnosis.ts'
 import type { OffLink } from '../paths/findings.ts'
 import { type Hop, hopsOf } from '../paths/next-hops.ts'
 import type { Paths } from '../paths/paths.ts'
-import type { NodeId, NodeRecord } from '../records/record.ts'
+import type { NodeId, NodeRecord, Underlay } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 
 /** The parts of the route policy that depend on this host. */
@@ -90,6 +90,12 @@ export class Rib {
     return [...this.#selected.values()]
   }
 
+  prefixes(which: (selected: Selected) => boolean = () => true): Prefix[] {
+    return this.all()
+      .filter(which)
+      .map(({ prefix }) => prefix)
+  }
+
   /** One report for all routes beyond the limit. */
   get problem(): Extract<Note, { code: 'routes-full' }> | undefined {
     const [first] = this.#leftOut.values()
@@ -118,6 +124,10 @@ export const isLeftOut = ({ outcome }: Selected): boolean =>
 export const isPermitted = (selected: Selected | undefined): boolean =>
   selected !== undefined &&
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
+
+/** True if more than records and the host decide: a refusal depends on other routes, a path across NAT on connections. */
+export const isVolatile = ({ outcome }: Selected, here: Underlay | undefined): boolean =>
+  !('record' in outcome) || !!(here?.nat ?? outcome.record.nat)
 
 interface Reached {
   readonly hop: Hop

@@ -11,6 +11,9 @@ import { isLeftOut, type Selected } from './rib.ts'
 import type { Bypass } from './usage.ts'
 
 export interface RouteFacts {
+  selected(text: string): Selected | undefined
+  /** True if the kernel has said whether it uses the route. */
+  isChecked(key: RouteKey): boolean
   keyOf(prefix: Prefix): RouteKey
   wanted(key: RouteKey): Wanted | undefined
   owned(key: RouteKey): KernelRoute | undefined
@@ -28,9 +31,54 @@ export interface RouteFacts {
 export class RouteStates {
   readonly #facts: RouteFacts
   readonly #reported = new Map<string, RouteState>()
+  readonly #changed = new Set<string>()
+  /** The routes that were not known to be in use after their last change. */
+  readonly #unused = new Set<string>()
 
   constructor(facts: RouteFacts) {
     this.#facts = facts
+  }
+
+  /** The routes that may have a problem. A status need not look at the thousands of others. */
+  get open(): Selected[] {
+    const texts = new Set([...this.#unused, ...this.#changed])
+    return [...texts].flatMap((text) => this.#facts.selected(text) ?? [])
+  }
+
+  /** True if the kernel uses every route that is not refused. */
+  get areInUse(): boolean {
+    return this.open.every((selected) => {
+      const state = this.of(selected)
+      if (state === 'refused') return true
+      if (!this.#isChecked(selected)) return false
+      const bypass = this.#bypass(selected.prefix)
+      // More specific routes rightly take their part of a prefix. That is reported, but is no fault.
+      return state === 'installed' || (bypass?.type === 'shadowed' && bypass.part === 'some')
+    })
+  }
+
+  /** Must be called whenever one of the facts about a route may have changed. */
+  changed({ text }: Prefix): void {
+    this.#changed.add(text)
+  }
+
+  /** Returns the problems of the routes that have entered a bad state since the last call. */
+  takeNews(): Problem[] {
+    const news: Problem[] = []
+    for (const text of this.#changed) {
+      this.#unused.delete(text)
+      const selected = this.#facts.selected(text)
+      if (!selected) continue
+      const state = this.of(selected)
+      if (state !== 'installed' || !this.#isChecked(selected)) this.#unused.add(text)
+      // A retry that fails again is not reported.
+      if (state === 'missing' || this.#reported.get(text) === state) continue
+      this.#reported.set(text, state)
+      const problem = this.problem(selected)
+      if (problem) news.push(problem)
+    }
+    this.#changed.clear()
+    return news
   }
 
   of({ prefix, outcome }: Selected): RouteState {
@@ -47,16 +95,6 @@ export class RouteStates {
     const failure = facts.failure(key)
     // Until a dump shows what blocks it, the route only counts as missing.
     return failure && failure.outcome !== 'alien' ? failure.outcome : 'missing'
-  }
-
-  /** Returns a problem when the route enters a bad state for the first time. */
-  report(selected: Selected): Problem | undefined {
-    const state = this.of(selected)
-    // A retry that fails again is not reported.
-    if (state === 'missing') return undefined
-    if (this.#reported.get(selected.prefix.text) === state) return undefined
-    this.#reported.set(selected.prefix.text, state)
-    return this.problem(selected)
   }
 
   /** Called when the route is no longer wanted. Its next problem is reported again. */
@@ -104,6 +142,7 @@ export class RouteStates {
     const { prefix, origin, name, kind, outcome } = selected
     const key = this.#facts.keyOf(prefix)
     const path = this.#facts.path(prefix)
+    const state = this.of(selected)
     return {
       prefix,
       origin,
@@ -111,12 +150,12 @@ export class RouteStates {
       kind,
       wanted: this.#facts.wanted(key)?.target,
       kernel: this.#facts.owned(key) ?? this.#facts.alien(key),
-      state: this.of(selected),
+      state,
       refusal: 'refusal' in outcome ? outcome.refusal : undefined,
       refusedFor: this.#refusedFor(selected) ?? '',
       wrapped: path?.wrapped,
       path,
-      offLink: this.of(selected) === 'not-on-link' ? this.#offLink(selected) : undefined,
+      offLink: state === 'not-on-link' ? this.#offLink(selected) : undefined,
       shadow: this.#bypass(prefix),
       error: this.#errorOf(prefix),
     }
@@ -138,6 +177,10 @@ export class RouteStates {
     if (bypass?.type !== 'shadowed') return undefined
     const { type: _, ...shadow } = bypass
     return { code: 'route-shadowed', prefix: prefix.text, name, ...shadow }
+  }
+
+  #isChecked({ prefix }: Selected): boolean {
+    return this.#facts.isChecked(this.#facts.keyOf(prefix))
   }
 
   #bypass(prefix: Prefix): Bypass | undefined {

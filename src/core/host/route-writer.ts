@@ -34,10 +34,6 @@ export class RouteWriter {
     return this.#dirty.size === 0 && this.#kernel.still
   }
 
-  giveUpBlocked(): void {
-    this.#kernel.giveUpBlocked((text) => this.#dirty.get(text))
-  }
-
   mark(key: RouteKey): void {
     this.#dirty.set(keyText(key), { prefix: key.prefix, metric: key.metric })
     this.#marked(key.prefix)

@@ -12,6 +12,7 @@ import type {
   KernelDump,
   Link,
   NextHopAnswer,
+  RouteKey,
   RouteResult,
   RouteTarget,
 } from '../kernel/route.ts'
@@ -27,10 +28,11 @@ import type { Paths } from '../paths/paths.ts'
 import type { Readiness } from '../paths/probe.ts'
 import type { Peers } from '../records/peers.ts'
 import type { Underlay } from '../records/record.ts'
+import { Backlog } from '../step/backlog.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { RouteView } from '../view.ts'
-import { isPermitted, Rib, type RouterMode, WantedFib } from './rib.ts'
+import { isPermitted, isVolatile, Rib, type RouterMode, WantedFib } from './rib.ts'
 import { leftoverView, RouteStates } from './route-states.ts'
 import { type Drift, RouteWriter } from './route-writer.ts'
 import { type Belief, causesOf, concerns, type Situation, type Staleness } from './staleness.ts'
@@ -66,7 +68,10 @@ export class Router {
     seeksLinks: () => this.#nextHops.anyOffLink(),
     anyObstacle: () => this.#kernel.anyObstacle,
   }
-  readonly #unreported = new Set<string>()
+  /** Prefixes to judge again, because the host has changed. */
+  readonly #backlog: Backlog<Prefix>
+  /** A link or an address has changed since all prefixes were last judged. */
+  #isOutdated = false
   /** Undefined until the kernel has said which interface it is. */
   #uplink: number | undefined
   #reachableRevision = 0
@@ -83,6 +88,13 @@ export class Router {
     this.#context = context
     this.#config = config
     this.#staleness = staleness
+    this.#backlog = new Backlog(
+      (run) => context.timer('routes', run),
+      (prefixes) => {
+        this.reselect(prefixes)
+        context.wake('kernel', 'host')
+      },
+    )
     this.host = host
     this.paths = finder.paths
     this.#nextHops = finder.nextHops
@@ -99,13 +111,15 @@ export class Router {
       isGone: (node) => isGone(liveness.of(node)),
     })
     this.#wanted = new WantedFib(config, { rib: this.#rib, host: this.host, paths: this.paths })
-    const changed = ({ text }: Prefix) => void this.#unreported.add(text)
+    const changed = (prefix: Prefix) => this.#states.changed(prefix)
     this.#writer = new RouteWriter(this.#kernel, this.#wanted, changed)
     this.checks = new UsageChecks(context, {
       ...{ host, staleness, ownPrefixes, changed, locals: this.locals, paths: this.paths },
       ...{ rib: this.#rib, wanted: this.#wanted, kernel: this.#kernel },
     })
     this.#states = new RouteStates({
+      selected: (text) => this.#rib.get({ text }),
+      isChecked: (key) => this.checks.usage.isKnown(key),
       keyOf: this.#wanted.keyOf,
       wanted: this.#wanted.of,
       owned: (key) => this.#kernel.fib.owned(key),
@@ -124,7 +138,7 @@ export class Router {
 
   /** Nothing is wanted, due or in progress: every route is as it should be or is known to be impossible. */
   get settled(): boolean {
-    return this.#writer.isSettled
+    return this.#writer.isSettled && this.#backlog.isIdle
   }
 
   /** Sets where tunnels start, and the link of link-local next hops without an IPv4 next hop beside them. */
@@ -133,7 +147,8 @@ export class Router {
     this.#nextHops.uplink = ifindex
     if (isEqual(here, this.paths.here)) return
     this.paths.here = here
-    this.#reselectAll()
+    // At once, because a guard for only some of the paths would cut off the others.
+    this.reselect(this.#rib.prefixes())
   }
 
   get reachableRevision(): number {
@@ -142,10 +157,7 @@ export class Router {
 
   /** Prefixes of other nodes that this node's policy lets it route to. */
   get reachable(): Prefix[] {
-    return this.#rib
-      .all()
-      .filter(isPermitted)
-      .map(({ prefix }) => prefix)
+    return this.#rib.prefixes(isPermitted)
   }
 
   /** Prefixes to which owned routes in the kernel lead, whether or not anybody announces them. */
@@ -224,22 +236,26 @@ export class Router {
     if (belief === 'fib') this.#kernel.needDump()
     if (belief === 'next-hops') {
       this.#nextHops.markStale()
-      this.#kernel.retryAll(({ outcome }) => outcome !== 'alien')
-      this.#touchAll()
+      for (const { key, outcome } of this.#kernel.failures)
+        if (outcome !== 'alien') this.#retry(key)
+      if (this.#isOutdated) this.#reselectAll()
     }
     if (belief === 'usage') this.checks.markAllStale()
   }
 
-  dumped(dump: KernelDump): void {
+  /** Judges only what the dump shows to be different, unless it is the first. */
+  dumped(dump: KernelDump, which: 'first' | 'later'): void {
+    // A dump may overtake a notification, which then seems to change nothing.
+    if (which === 'later') for (const change of this.host.changesTo(dump)) this.#raise(change)
     this.host.replace(dump)
     this.#findSubnets()
-    this.#writer.markOwned()
-    this.#kernel.dumped(dump.routes)
-    this.#writer.markOwned()
+    const { keys, hasOtherAliens } = this.#kernel.dumped(dump.routes)
+    for (const key of keys) this.#writer.mark(key)
     this.#markUnannounced()
-    this.ask('usage')
-    this.#reselectAll()
-    this.#writer.giveUpBlocked()
+    if (which === 'first') this.reselect(this.#rib.prefixes())
+    else if (this.#isOutdated || hasOtherAliens) this.#reselectAll()
+    else this.#backlog.add(this.#rib.prefixes((selected) => isVolatile(selected, this.paths.here)))
+    this.#kernel.giveUpBlocked((key) => this.#wanted.isSelected(key))
   }
 
   dumpFailed(): void {
@@ -348,40 +364,28 @@ export class Router {
     const full = this.#rib.problem
     if (full && !this.#isFull) this.#context.note(full)
     this.#isFull = full !== undefined
-    for (const text of this.#unreported) {
-      const selected = this.#rib.get({ text })
-      const problem = selected && this.#states.report(selected)
-      if (problem) this.#context.note(problem)
-    }
-    this.#unreported.clear()
+    for (const problem of this.#states.takeNews()) this.#context.note(problem)
   }
 
   problems(): Problem[] {
     const full = this.#rib.problem
-    const ofRoutes = this.#rib.all().flatMap((selected) => this.#states.problem(selected) ?? [])
+    const ofRoutes = this.#states.open.flatMap((selected) => this.#states.problem(selected) ?? [])
     return full ? [full, ...ofRoutes] : ofRoutes
   }
 
-  view(): RouteView[] {
-    const views = this.#rib.all().map((selected) => this.#states.view(selected))
-    for (const kernel of this.#kernel.fib.allOwned()) {
-      if (!this.#wanted.isSelected(kernel)) views.push(leftoverView(kernel))
+  *view(): Generator<RouteView> {
+    for (const prefix of this.#rib.prefixes()) {
+      const selected = this.#rib.get(prefix)
+      if (selected) yield this.#states.view(selected)
     }
-    return views
+    for (const kernel of [...this.#kernel.fib.allOwned()]) {
+      if (!this.#wanted.isSelected(kernel)) yield leftoverView(kernel)
+    }
   }
 
   /** True if the kernel has and uses exactly the wanted routes. */
   get kernelEqual(): boolean {
-    if (!this.settled || this.leftovers > 0) return false
-    return this.#rib.all().every((selected) => {
-      const state = this.#states.of(selected)
-      if (state === 'refused') return true
-      const key = this.#wanted.keyOf(selected.prefix)
-      if (!this.checks.usage.isKnown(key)) return false
-      const bypass = this.checks.usage.bypass(key)
-      // More specific routes rightly take their part of a prefix. That is reported, but is no fault.
-      return state === 'installed' || (bypass?.type === 'shadowed' && bypass.part === 'some')
-    })
+    return this.settled && this.#states.areInUse && this.leftovers === 0
   }
 
   #reselect(prefix: Prefix): void {
@@ -399,7 +403,14 @@ export class Router {
   }
 
   #reselectAll(): void {
-    for (const { prefix } of this.#rib.all()) this.#reselect(prefix)
+    this.#isOutdated = false
+    this.#markUnannounced()
+    this.#backlog.add(this.#rib.prefixes())
+  }
+
+  #retry(key: RouteKey): void {
+    this.#kernel.retry(key)
+    this.#writer.mark(key)
   }
 
   #touchUsersOf(addresses: readonly Address[]): void {
@@ -438,9 +449,16 @@ export class Router {
     for (const prefix of this.paths.testRoutes) this.#writer.mark(this.#wanted.keyOf(prefix))
   }
 
-  #change(change: KernelChange, drifted: Drift[]): void {
+  #raise(change: KernelChange): void {
     const count = change.type === 'foreign-routes-changed' ? change.count : 1
-    for (const cause of causesOf(change, this.#situation)) this.#staleness.raise(cause, count)
+    for (const cause of causesOf(change, this.#situation)) {
+      this.#staleness.raise(cause, count)
+      this.#isOutdated ||= /^(link|address)-/.test(cause)
+    }
+  }
+
+  #change(change: KernelChange, drifted: Drift[]): void {
+    this.#raise(change)
     switch (change.type) {
       case 'route-added':
       case 'route-removed':

@@ -7,6 +7,7 @@ import type { Host, LocalNetworks } from '../kernel/networks.ts'
 import type { RouteKey, UsageAnswer } from '../kernel/route.ts'
 import { routeText } from '../kernel/route-text.ts'
 import type { Paths } from '../paths/paths.ts'
+import { batchSize } from '../step/backlog.ts'
 import type { Context } from '../step/context.ts'
 import { OwnRoutes } from './own-routes.ts'
 import type { Rib, WantedFib } from './rib.ts'
@@ -54,6 +55,7 @@ export class UsageChecks {
     })
     this.usage = new Usage({
       table: config.table,
+      changed: world.changed,
       aliensWithin: (prefix) => this.#insiders(prefix),
       isApart,
       poolOf,
@@ -114,13 +116,15 @@ export class UsageChecks {
         this.#world.staleness.raise('route-missing')
         continue
       }
-      if (this.usage.answer(answer)) this.#world.changed(answer.question.key.prefix)
+      this.usage.answer(answer)
     }
+    if (answers.length >= batchSize) this.ask()
   }
 
   /** The kernel does not say which route rejects a packet, and a bridge without containers has no carrier. */
   #asWanted(answer: UsageAnswer): UsageAnswer {
     const { question, use } = answer
+    if (use.type === 'ours') return answer
     const wanted = this.#world.wanted.of(question.key)?.target.type
     const saysNo = use.type === 'none' && use.error === 'EHOSTUNREACH'
     const isOurs =

@@ -4,6 +4,7 @@ import { type Address, address } from '../ip/address.ts'
 import { contains, holds, type Prefix } from '../ip/prefix.ts'
 import { keyText } from '../kernel/kernel-routes.ts'
 import type { RouteKey, UsageAnswer, UsageQuestion } from '../kernel/route.ts'
+import { batchSize } from '../step/backlog.ts'
 
 /** Why some packets to a prefix do not take our route. */
 export type Bypass =
@@ -32,6 +33,8 @@ interface UsageSurroundings {
   /** Returns the known alien routes inside a prefix. */
   aliensWithin(prefix: Prefix): Iterable<Insider>
   isApart(address: Address): boolean
+  /** Called when something else is known about the use of a route. */
+  changed(prefix: Prefix): void
   /** Returns the pool that holds the prefix. All alien routes are known there. */
   poolOf(prefix: Prefix): string | undefined
 }
@@ -59,30 +62,37 @@ export class Usage {
     this.#due.delete(keyText(key))
   }
 
-  /** Returns the lookups to request, and marks them as requested. */
+  /** Returns the next batch of lookups to request, and marks them as requested. */
   ask(isThere: (key: RouteKey) => boolean): UsageQuestion[] {
     const questions: UsageQuestion[] = []
     for (const [text, key] of this.#due) {
+      if (questions.length >= batchSize) break
+      this.#due.delete(text)
       if (!isThere(key)) {
         this.#answers.delete(text)
         continue
       }
       const before = this.#answers.get(text)
       const destinations = this.#destinations(key.prefix)
-      this.#answers.set(text, new Map(destinations.map((to) => [to.text, before?.get(to.text)])))
+      const isSame =
+        before?.size === destinations.length && destinations.every((to) => before.has(to.text))
+      if (!isSame) {
+        this.#surroundings.changed(key.prefix)
+        this.#answers.set(text, new Map(destinations.map((to) => [to.text, before?.get(to.text)])))
+      }
       for (const destination of destinations) questions.push({ key, destination })
     }
-    this.#due.clear()
     return questions
   }
 
-  answer({ question, use }: UsageAnswer): boolean {
+  answer({ question, use }: UsageAnswer): void {
     const answers = this.#answers.get(keyText(question.key))
     const { text } = question.destination
-    if (!answers?.has(text)) return false
+    if (!answers?.has(text)) return
     const before = answers.get(text)
+    if (before && useText(before) === useText(use)) return
     answers.set(text, use)
-    return before === undefined || useText(before) !== useText(use)
+    this.#surroundings.changed(question.key.prefix)
   }
 
   /** True if the kernel has answered for all of the route's addresses. */

@@ -8,6 +8,7 @@ import type { KernelRoute, RouteChange, RouteKey, RouteResult, RouteTarget } fro
 
 /** Why a write failed. `alien`: the key is taken, and only a dump shows by what. */
 export interface Failure {
+  readonly key: RouteKey
   readonly outcome: 'alien' | 'not-on-link' | 'failed'
   readonly error: string
   /** The target that could not be written. Undefined for a removal. */
@@ -23,7 +24,7 @@ export class KernelRoutes {
   #fib = new FibView()
   readonly #inFlight = new Set<string>()
   readonly #failures = new Map<string, Failure>()
-  readonly #blockedTries = new Map<string, number>()
+  readonly #blockedTries = new Map<string, { readonly key: RouteKey; readonly tries: number }>()
   /** `outdated`: a dump is in progress, but something has happened since that requires another one. */
   #dump: 'idle' | 'wanted' | 'under-way' | 'outdated' = 'idle'
 
@@ -65,10 +66,19 @@ export class KernelRoutes {
     return true
   }
 
-  dumped(routes: readonly KernelRoute[]): void {
+  /** Returns the keys to compare again: those that differ from what was known, and those that could not be written. */
+  dumped(routes: readonly KernelRoute[]): { keys: RouteKey[]; hasOtherAliens: boolean } {
+    const [before, after] = [this.#fib, FibView.of(routes)]
+    const keys = [...this.#failures.values(), ...this.#blockedTries.values()].map(({ key }) => key)
+    for (const route of before.allOwned()) if (!after.owned(route)) keys.push(route)
+    for (const route of after.allOwned()) {
+      const known = before.owned(route)
+      if (!known || !sameTarget(known.target, route.target)) keys.push(route)
+    }
     this.dumpEnded()
-    this.#fib = FibView.of(routes)
+    this.#fib = after
     this.#failures.clear()
+    return { keys, hasOtherAliens: !isEqual([...before.allAliens()], [...after.allAliens()]) }
   }
 
   dumpEnded(): void {
@@ -91,8 +101,8 @@ export class KernelRoutes {
     this.#failures.delete(keyText(key))
   }
 
-  retryAll(which: (failure: Failure) => boolean): void {
-    for (const [text, failure] of this.#failures) if (which(failure)) this.#failures.delete(text)
+  get failures(): Failure[] {
+    return [...this.#failures.values()]
   }
 
   changed(route: KernelRoute, type: 'route-added' | 'route-removed'): void {
@@ -128,12 +138,16 @@ export class KernelRoutes {
         return
       case 'exists':
         // Only a dump shows whether an alien route exists or a late notification was misleading.
-        this.#failures.set(key, { outcome: 'alien', error, target })
-        this.#blockedTries.set(key, (this.#blockedTries.get(key) ?? 0) + 1)
+        this.#failures.set(key, { key: change.key, outcome: 'alien', error, target })
+        this.#blockedTries.set(key, {
+          key: change.key,
+          tries: (this.#blockedTries.get(key)?.tries ?? 0) + 1,
+        })
         this.needDump()
         return
       default:
         this.#failures.set(key, {
+          key: change.key,
           outcome: outcome === 'not-on-link' ? 'not-on-link' : 'failed',
           error,
           target,
@@ -142,12 +156,12 @@ export class KernelRoutes {
   }
 
   /** A key that the kernel reports as taken, although no route is visible, is not retried forever. */
-  giveUpBlocked(isWanted: (key: string) => RouteKey | undefined): void {
-    for (const [text, tries] of this.#blockedTries) {
-      const key = isWanted(text)
-      if (!key || this.#fib.alien(key) || this.#fib.owned(key)) this.#blockedTries.delete(text)
+  giveUpBlocked(isWanted: (key: RouteKey) => boolean): void {
+    for (const [text, { key, tries }] of this.#blockedTries) {
+      if (!isWanted(key) || this.#fib.alien(key) || this.#fib.owned(key))
+        this.#blockedTries.delete(text)
       else if (tries >= blockedTriesMax)
-        this.#failures.set(text, { outcome: 'failed', error: 'EEXIST', target: undefined })
+        this.#failures.set(text, { key, outcome: 'failed', error: 'EEXIST', target: undefined })
     }
   }
 
@@ -217,7 +231,9 @@ export class FibView {
   }
 }
 
-export const keyText = (key: RouteKey): string => `${key.prefix.text}#${key.metric}`
+/** Leaves out the kernel's default metric, because building and hashing a new string costs more than a lookup. */
+export const keyText = ({ prefix, metric }: RouteKey): string =>
+  metric === (prefix.family === 4 ? 0 : 1_024) ? prefix.text : `${prefix.text}#${metric}`
 
 const alienText = ({ otherTable, metric }: Pick<KernelRoute, 'otherTable' | 'metric'>): string =>
   `${otherTable ?? ''}#${metric}`

@@ -5,9 +5,11 @@ import { type Address, isLinkLocal } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, holds, hostPrefix, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
+import { isEqual } from '../step/equal.ts'
 import type { FibView } from './kernel-routes.ts'
 import {
   type HostAddress,
+  type KernelChange,
   type KernelDump,
   type Link,
   mainTable,
@@ -19,6 +21,8 @@ export class Host {
   readonly #links = new Map<number, Link>()
   /** By address, then by interface, since several interfaces may have the same address. */
   readonly #addresses = new PrefixTrie<Map<number, HostAddress>>()
+  /** Cached, because each route is checked against it. Undefined after a change. */
+  #listed: readonly HostAddress[] | undefined
 
   link(ifindex: number): Link | undefined {
     return this.#links.get(ifindex)
@@ -33,8 +37,27 @@ export class Host {
     return undefined
   }
 
+  /** Returns the notifications that would lead to the links and addresses of the dump. */
+  changesTo({ links, addresses }: KernelDump): KernelChange[] {
+    const placeOf = ({ ifindex, address }: HostAddress) => `${address.text}%${ifindex}`
+    const indexes = new Set(links.map(({ ifindex }) => ifindex))
+    const held = new Map(addresses.map((address) => [placeOf(address), address]))
+    const changes: KernelChange[] = []
+    for (const link of links)
+      if (!isEqual(link, this.link(link.ifindex))) changes.push({ type: 'link-changed', link })
+    for (const { ifindex, name } of this.links())
+      if (!indexes.has(ifindex)) changes.push({ type: 'link-removed', ifindex, name })
+    for (const address of held.values()) {
+      const known = this.#addresses.get(hostPrefix(address.address))?.get(address.ifindex)
+      if (!isEqual(address, known)) changes.push({ type: 'address-added', address })
+    }
+    for (const address of this.addresses())
+      if (!held.has(placeOf(address))) changes.push({ type: 'address-removed', address })
+    return changes
+  }
+
   replace(dump: KernelDump): void {
-    for (const held of [...this.addresses()]) this.dropAddress(held)
+    for (const held of this.addresses()) this.dropAddress(held)
     for (const link of [...this.links()]) this.dropLink(link.ifindex)
     for (const link of dump.links) this.putLink(link)
     for (const held of dump.addresses) this.putAddress(held)
@@ -42,11 +65,13 @@ export class Host {
 
   putLink(link: Link): void {
     this.#links.set(link.ifindex, link)
+    this.#listed = undefined
   }
 
   dropLink(ifindex: number): void {
     this.#links.delete(ifindex)
-    for (const held of [...this.addresses()]) if (held.ifindex === ifindex) this.dropAddress(held)
+    this.#listed = undefined
+    for (const held of this.addresses()) if (held.ifindex === ifindex) this.dropAddress(held)
   }
 
   putAddress(held: HostAddress): void {
@@ -54,6 +79,7 @@ export class Host {
     const holders = this.#addresses.get(key) ?? new Map<number, HostAddress>()
     holders.set(held.ifindex, held)
     this.#addresses.set(key, holders)
+    this.#listed = undefined
   }
 
   dropAddress({ address, ifindex }: HostAddress): void {
@@ -61,6 +87,7 @@ export class Host {
     const holders = this.#addresses.get(key)
     holders?.delete(ifindex)
     if (holders?.size === 0) this.#addresses.delete(key)
+    this.#listed = undefined
   }
 
   has(address: Address): boolean {
@@ -72,11 +99,11 @@ export class Host {
   }
 
   /** Leaves out those of tunnel devices, which only repeat what the bridge has. */
-  *addresses(): Generator<HostAddress> {
-    for (const holders of this.#addresses.values()) {
-      for (const held of holders.values())
-        if (!isTunnelDevice(this.nameOf(held.ifindex))) yield held
-    }
+  addresses(): readonly HostAddress[] {
+    this.#listed ??= [...this.#addresses.values()]
+      .flatMap((holders) => [...holders.values()])
+      .filter(({ ifindex }) => !isTunnelDevice(this.nameOf(ifindex)))
+    return this.#listed
   }
 
   nameOf = (ifindex: number): string => this.#links.get(ifindex)?.name ?? `if${ifindex}`
@@ -96,7 +123,7 @@ export class LocalNetworks {
   /** Container subnets for which the bridge is the gateway. */
   get subnets(): Prefix[] {
     const bridge = this.#bridge()
-    return [...this.#host.addresses()].flatMap(({ ifindex, address, length }) => {
+    return this.#host.addresses().flatMap(({ ifindex, address, length }) => {
       const network = networkOf(address, length)
       const isGateway = ifindex === bridge?.ifindex && gatewayOf(network).text === address.text
       return isGateway && this.isInPools(network) ? [network] : []
@@ -185,7 +212,7 @@ export class LocalNetworks {
 
   /** The interfaces whose networks hold the whole prefix. */
   linksOf(inner: Prefix): Link[] {
-    return [...this.#host.addresses()].flatMap(({ ifindex, address, length }) => {
+    return this.#host.addresses().flatMap(({ ifindex, address, length }) => {
       const mayHold = address.family === inner.family && length <= inner.length
       return (
         (mayHold && contains(networkOf(address, length), inner) && this.#host.link(ifindex)) || []
@@ -203,7 +230,8 @@ export class LocalNetworks {
 
   /** The networks of all interfaces. */
   get all(): Prefix[] {
-    return [...this.#host.addresses()]
+    return this.#host
+      .addresses()
       .filter(({ address }) => !isLinkLocal(address))
       .map(({ address, length }) => networkOf(address, length))
   }

@@ -4,6 +4,7 @@ import { type Address, isLinkLocal } from '../ip/address.ts'
 import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NextHopAnswer, NextHopQuestion } from '../kernel/route.ts'
+import { batchSize } from '../step/backlog.ts'
 
 /** `unknown`: the kernel has not answered yet. */
 export type Reach = { readonly ifindex: number } | 'off-link' | 'unknown'
@@ -122,13 +123,15 @@ export class NextHops {
   }
 
   /**
-   * Returns the lookups to request, and marks them as requested. `lost`: link-local next hops that are no longer on a
+   * Returns the next batch of lookups, and marks them as requested. `lost`: link-local next hops that are no longer on a
    * link, because the IPv4 next hop beside them is not.
    */
   ask(): { readonly questions: readonly NextHopQuestion[]; readonly lost: readonly Address[] } {
     const questions = new Map<string, NextHopQuestion>()
     const lost: Address[] = []
     for (const text of this.#due) {
+      if (questions.size >= batchSize) break
+      this.#due.delete(text)
       const hop = this.#hops.get(text)
       if (!hop) continue
       const ifindex = this.#scopeOf(hop)
@@ -141,7 +144,6 @@ export class NextHops {
       const question = { nextHop: hop.address, ifindex }
       questions.set(questionText(question), question)
     }
-    this.#due.clear()
     return { questions: [...questions.values()], lost }
   }
 

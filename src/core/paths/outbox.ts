@@ -54,8 +54,10 @@ export class Outbox {
     const mayRelay = isOfRelay || test.dial === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
     if (isAsked) this.tell(test, purpose === 'try' ? 'try' : 'check')
-    if (peers.has(path.node)) return 'asked'
-    const mayDial = !isOfRelay && sites.mayDial(path.node) && (!isRoutine || now >= this.#mayDialAt)
+    // The connection may have broken with the path, which it takes 25 s to notice.
+    if (peers.has(path.node) && occasion !== 'unanswered') return 'asked'
+    const isWorthIt = isRoutine ? now >= this.#mayDialAt : occasion !== 'traffic'
+    const mayDial = !isOfRelay && sites.mayDial(path.node) && isWorthIt
     if (!mayDial) return isAsked ? 'asked' : 'declined'
     if (isRoutine) this.#mayDialAt = now + dialMs
     const isEarly = (isAsked || records.size <= fullMeshMax) && now < test.startedAt + waitMs

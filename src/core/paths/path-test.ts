@@ -37,6 +37,8 @@ const roundMs = 100
 const askAgainMs = 2 * roundMs
 /** The pause between questions doubles up to this while the other agent is slow, because each makes it slower. */
 const pauseMsMax = 1_600
+/** A healthy agent admits a new candidate within this time. */
+const guardMs = 1_500
 /** How long a test waits for the other agent, or for this host's own kernel. */
 const patienceMs = 6_000
 /** Unanswered rounds before the other agent is asked, and then before the path counts as silent. */
@@ -105,6 +107,9 @@ export class PathTest {
     else if (!isReady) {
       const isLate = this.#waitedMs >= patienceMs
       this.#waitedMs += this.#pauseMs
+      // Packets are being lost, and the other host's guard is about to follow.
+      if (path.isSilent && this.#waitedMs < guardMs)
+        this.#pauseMs = Math.min(this.#pauseMs, askAgainMs)
       if (!isLate) return
       this.result = theirs === 'unready' ? 'unrouted' : 'unable'
     } else if (this.#misses >= missesMax[isOptional ? 'alone' : 'together']) this.result = 'dropped'

@@ -59,7 +59,7 @@ export class Paths {
   readonly indirect = new Set<Path>()
   readonly #context: Context
   readonly #around: PathSurroundings
-  readonly #paths = new Map<string, Path>()
+  readonly #paths = { 4: new Map<NodeId, Path>(), 6: new Map<NodeId, Path>() }
   readonly #byPrefix = new Map<string, Path>()
   /** Paths that need the tunnel device. */
   readonly #tunnelled = new Set<Path>()
@@ -83,14 +83,14 @@ export class Paths {
   /** The prefixes of the paths for which either end lists this relay. */
   prefixesThrough(relay: NodeId): Prefix[] {
     const lists = (host: Underlay | undefined) => host?.wireguard?.relays.includes(relay)
-    const paths = [...this.#paths.values()].filter(
+    const paths = [...this.#paths[4].values(), ...this.#paths[6].values()].filter(
       ({ record }) => lists(record) || lists(this.here),
     )
     return paths.flatMap(({ prefixes }) => [...prefixes.values()])
   }
 
   get(node: NodeId, family: Family): Path | undefined {
-    return this.#paths.get(node + family)
+    return this.#paths[family].get(node)
   }
 
   to(node: NodeId): Path[] {
@@ -166,7 +166,7 @@ export class Paths {
     const path =
       this.get(record.origin, prefix.family) ??
       new Path(record, prefix.family, this.#context.config.mtu)
-    this.#paths.set(record.origin + prefix.family, path)
+    this.#paths[prefix.family].set(record.origin, path)
     this.#byPrefix.set(prefix.text, path)
     // The usual announcement changes nothing but its own route.
     const isAdded = before !== path && !isSubnet && path.current && isSamePlace(path.record, record)
@@ -269,7 +269,7 @@ export class Paths {
       if (path.prefixes.size > 0) return
       path.choose(undefined)
       path.refusal = undefined
-      this.#paths.delete(path.node + path.family)
+      this.#paths[path.family].delete(path.node)
     })
   }
 

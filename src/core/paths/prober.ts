@@ -13,7 +13,7 @@ import { Outbox } from './outbox.ts'
 import type { Path } from './path.ts'
 import type { ProbeEcho } from './probe.ts'
 import { Responder } from './responder.ts'
-import { TestSchedule } from './test-schedule.ts'
+import { type Flow, TestSchedule } from './test-schedule.ts'
 import { Tester, type TesterWorld } from './tester.ts'
 
 const testsMax = 32
@@ -90,6 +90,12 @@ export class Prober {
       else if (path.state !== 'works') this.#schedule.add(path, 'news')
       this.#context.wake('paths')
     }
+  }
+
+  /** Called every few seconds for each path on which this host sends packets. */
+  carries(path: Path, flow: Flow): void {
+    if (!this.tester.tests.has(path)) this.#schedule.carries(path, flow)
+    this.#context.wake('paths')
   }
 
   dialled(peer: NodeId, { type }: ProbeAnswer): void {

@@ -1,4 +1,4 @@
-/** Decides which path to test next. While nothing changes, the rate is the same in a cluster of any size. */
+/** Decides which path to test next. Without traffic or changes, the rate is the same in a cluster of any size. */
 
 import type { Peers } from '../records/peers.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
@@ -7,9 +7,19 @@ import type { Millis } from '../step/rng.ts'
 import type { Path } from './path.ts'
 import type { Paths } from './paths.ts'
 
-/** `sample`: the routine. `retry`: a path that could be better. `news`: something has changed. */
-export type Occasion = 'sample' | 'retry' | 'news'
+/**
+ * `sample`: the routine. `retry`: a path that could be better. `news`: something has changed. `traffic`: packets take
+ * the path. `unanswered`: neither they nor the last test got an answer.
+ */
+export type Occasion = 'sample' | 'retry' | 'news' | 'traffic' | 'unanswered'
 
+/** `one-way`: no packet comes back, which may also be normal for the application. */
+export type Flow = 'one-way' | 'both-ways'
+
+/** A path with traffic is tested again after this time. One that answers can still lose its large packets. */
+const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
+/** A test that began longer ago says nothing about the present traffic. */
+const missedMs = 12_000
 const sampleMs = 4_000
 /** A path to a peer is not tested again this soon for the same cause. */
 const restMs = 1_500
@@ -69,6 +79,16 @@ export class TestSchedule {
 
   add(path: Path, occasion: Occasion): void {
     if (this.#testedAt.has(path) && this.#due.get(path) !== 'retry') this.#due.set(path, occasion)
+  }
+
+  /** Only a second miss is worth a connection. Otherwise all clients of a host would dial it when its agent restarts. */
+  carries(path: Path, flow: Flow): void {
+    const testedAt = this.#testedAt.get(path)
+    if (testedAt === undefined || path.isSilent || this.#due.has(path)) return
+    const ageMs = this.#context.now - testedAt
+    const isMissed = (path.answeredAt ?? Number.NEGATIVE_INFINITY) < testedAt
+    if (flow === 'one-way' && isMissed && ageMs < missedMs) this.add(path, 'unanswered')
+    else if (ageMs >= trafficMs[flow]) this.add(path, 'traffic')
   }
 
   /** Returns the paths that probably share the fate of this one: all to peers, and those to the nearest addresses. */

@@ -101,7 +101,7 @@ export class Tester {
     if (purpose === 'try' && result === 'works') return this.use(path, candidate)
     this.end(path)
     if (result === 'works') this.#passed(test, occasion)
-    else if (purpose === 'check') this.#failed(test, result)
+    else if (purpose === 'check') this.#failed(test, result, occasion)
     else if (purpose === 'try' && result !== 'unknown') {
       if (candidate.kind === 'wireguard' && result === 'dropped')
         this.change(path, { failures: path.failures + 1 })
@@ -202,13 +202,13 @@ export class Tester {
     }
   }
 
-  #failed(test: PathTest, result: Exclude<TestResult, 'works'>): void {
+  #failed(test: PathTest, result: Exclude<TestResult, 'works'>, occasion: Occasion): void {
     const { path, candidate } = test.plan
     this.change(path, { blockedBy: this.refusal(path) ?? '' })
     if (result === 'unknown') return
     if (result === 'unable') return this.change(path, { state: 'untested' })
     // If the host is down, its watchers say so before a second test ends.
-    if (result === 'unreached' && !this.#unreached.has(path)) {
+    if (result === 'unreached' && occasion !== 'unanswered' && !this.#unreached.has(path)) {
       this.#unreached.add(path)
       return this.#schedule.add(path, 'news')
     }

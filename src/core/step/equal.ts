@@ -3,9 +3,11 @@
 export function isEqual(a: unknown, b: unknown): boolean {
   if (a === b) return true
   if (typeof a !== 'object' || typeof b !== 'object' || !a || !b) return false
-  const fields = Object.entries(a)
+  if (Array.isArray(a) && Array.isArray(b))
+    return a.length === b.length && a.every((value, at) => isEqual(value, b[at]))
+  const names = Object.keys(a)
   return (
-    fields.length === Object.keys(b).length &&
-    fields.every(([name, value]) => isEqual(value, Reflect.get(b, name)))
+    names.length === Object.keys(b).length &&
+    names.every((name) => isEqual(Reflect.get(a, name), Reflect.get(b, name)))
   )
 }

@@ -136,6 +136,15 @@ function judge(host: Host): void {
     )
     if (route.state === 'shadowed' || route.state === 'dead') assert.ok(isThere, route.state)
     if (route.state !== 'installed') assert.ok(view.problems.length > 0, `${route.state}: silence`)
+    // Problems come from an index, and the state of each route is found afresh.
+    assert.equal(
+      view.problems.some(
+        (each) =>
+          /^route-/.test(each.code) && 'prefix' in each && each.prefix === route.prefix.text,
+      ),
+      route.state !== 'installed' && route.state !== 'missing',
+      `${route.prefix.text} is ${route.state} ${facts}`,
+    )
     if (route.wanted?.type === 'via') {
       const question = { nextHop: route.wanted.nextHop, ifindex: 0 }
       const [answer] = kernel.lookUpNextHops([question])

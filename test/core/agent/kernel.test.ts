@@ -5,6 +5,7 @@ import { describe, it } from 'node:test'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
 import { describe as describeNote } from '../../../src/messages/catalogue.ts'
+import type { KernelEvent } from '../../../src/ports/kernel.ts'
 import {
   addressOf,
   claimOf,
@@ -539,6 +540,18 @@ describe('the bridge', () => {
 })
 
 describe('a dump', () => {
+  it("that overtakes the notification of the uplink's new MTU does not hide it", () => {
+    const { table, host } = settled()
+    const late: KernelEvent[] = []
+    host.kernel.watch((event) => late.push(event))
+    host.kernel.setMtu('eth0', 1_350)
+    host.push({ type: 'kernel-dumped', dump: host.kernel.dump() })
+    table.settle()
+    for (const event of late) host.push(event)
+    table.pass(doubtMs)
+    assert.equal(host.agent.view().own.paths?.mtu, 1_350)
+  })
+
   it('taken before a change does not hide the change', () => {
     const { table, host } = settled()
     const { kernel } = host

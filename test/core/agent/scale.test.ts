@@ -34,6 +34,8 @@ function milliseconds(work: () => void): number {
 describe(`an agent among ${count} others`, () => {
   const table = new Table()
   const host: Host = table.running(nodeOf(9_000), { pools, seeded: true })
+  // The invented nodes have no hosts that could be dialled.
+  table.answers = () => 'unknown'
   let id = 0
   const hear = (entry: Entry): void => {
     id += 1
@@ -66,6 +68,36 @@ describe(`an agent among ${count} others`, () => {
       '172.16.7.0/24',
       '172.16.7.9/32',
     ])
+  })
+
+  it('answers a resync in one step, and checks every route and next hop in small batches', () => {
+    const before = host.effects.length
+    const asked = host.command({ type: 'resync' })
+    table.settle()
+    assert.ok(host.replies.get(asked)?.ok)
+    table.pass(2_000)
+    const sizesOf = (type: 'look-up-usage' | 'look-up-next-hops') =>
+      host.effects
+        .slice(before)
+        .flatMap((each) => (each.type === type ? each.questions.length : []))
+    for (const sizes of [sizesOf('look-up-usage'), sizesOf('look-up-next-hops')]) {
+      assert.ok(sizes.reduce((sum, size) => sum + size) >= count)
+      assert.ok(Math.max(...sizes) < 140, `${sizes}`)
+    }
+  })
+
+  it('judges its routes in batches after a change of the host, and has not converged before the last', () => {
+    const held = { ifindex: 2, address: addressOf('10.0.16.254'), length: 16 }
+    host.kernel.addAddress(held)
+    table.settle()
+    assert.equal(host.problems('route-refused').length, 0)
+    assert.equal(host.agent.view().convergence.kernelEqual, false)
+    table.pass(40)
+    assert.equal(host.problems('route-refused').length, 1)
+    host.kernel.removeAddress(held)
+    table.pass(3_000)
+    assert.equal(host.problems('route-refused').length, 0)
+    assert.equal(host.agent.view().convergence.kernelEqual, true)
   })
 
   it('processes a changed record in less than a five-hundredth of the time for all', (t) => {

@@ -1,0 +1,11 @@
+/** Builds long lists a few milliseconds at a time, so that containers and peers are served meanwhile. */
+
+import { setImmediate as nextTurn } from 'node:timers/promises'
+
+const itemsPerTurn = 128
+
+export async function inTurns<T>(items: Iterable<T>): Promise<T[]> {
+  const all: T[] = []
+  for (const item of items) if (all.push(item) % itemsPerTurn === 0) await nextTurn()
+  return all
+}

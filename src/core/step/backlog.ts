@@ -1,0 +1,37 @@
+/** Spreads work on thousands of items over several steps, so that containers' requests are served in between. */
+
+import type { Timer } from './timer.ts'
+
+/** This many routes or lookups take a few milliseconds. */
+export const batchSize = 128
+
+export class Backlog<Item extends { readonly text: string }> {
+  readonly #items = new Map<string, Item>()
+  readonly #work: (batch: readonly Item[]) => void
+  readonly #timer: Timer
+
+  constructor(timer: (run: () => void) => Timer, work: (batch: readonly Item[]) => void) {
+    this.#work = work
+    this.#timer = timer(() => this.#next())
+  }
+
+  get isIdle(): boolean {
+    return !this.#timer.isSet
+  }
+
+  /** The first batch runs at once. An item that is already waiting keeps its place. */
+  add(items: Iterable<Item>): void {
+    for (const item of items) this.#items.set(item.text, item)
+    if (this.#items.size > 0 && this.isIdle) this.#next()
+  }
+
+  #next(): void {
+    const batch: Item[] = []
+    for (const [text, item] of this.#items) {
+      this.#items.delete(text)
+      if (batch.push(item) === batchSize) break
+    }
+    if (this.#items.size > 0) this.#timer.dueIn(1)
+    this.#work(batch)
+  }
+}

@@ -1,0 +1,90 @@
+/** Tests that a broken path is found soon if it carries traffic. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { prefixOf } from '../../simulations/literal.ts'
+import type { Host } from '../../simulations/sim/host.ts'
+import { wide } from '../../simulations/sim/scenario.ts'
+import { Swarm } from '../../simulations/sim/swarm.ts'
+import { World } from '../../simulations/sim/world.ts'
+import { address } from '../../src/core/ip/address.ts'
+import { spanOf } from '../../src/core/records/ring.ts'
+import { codesOf, nodeOf } from './stories.ts'
+
+const world = new World(1)
+const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
+const swarm = new Swarm({ world, nodes: 40, faults, pool: wide(), seeds: [0] })
+swarm.start(swarm.hosts, 500)
+swarm.settle('start')
+world.runFor(60_000)
+
+const strangersOf = (host: Host): Host[] =>
+  swarm.hosts.filter((other) => other !== host && !nodeOf(host, other)?.connected)
+
+const subnetsOf = (hosts: readonly Host[]) =>
+  hosts.map((host) => address(4, prefixOf(swarm.subnetOf(host) ?? '').first))
+
+function talk(host: Host, to: readonly Host[], answering = to): void {
+  host.kernel.activity = { sent: subnetsOf(to), heard: subnetsOf(answering) }
+}
+
+test('a path with traffic gets three probes a minute, and more while no packet comes back', () => {
+  const host = swarm.host(1)
+  const others = strangersOf(host).slice(0, 10)
+  const probesInTwoMinutes = (): number => {
+    world.runFor(10_000)
+    const before = host.probesSent
+    world.runFor(120_000)
+    return host.probesSent - before
+  }
+  assert.equal(probesInTwoMinutes(), 30)
+  // The routine tests reach these paths too, and shift their rounds.
+  const addedPerPath = () => Math.round((probesInTwoMinutes() - 30) / others.length)
+  talk(host, others)
+  assert.equal(addedPerPath(), 6)
+  talk(host, others, [])
+  assert.equal(addedPerPath(), 15)
+  talk(host, [])
+})
+
+test('a host whose packets arrive is not dialled, although its firewall drops the probes', () => {
+  const server = swarm.host(2)
+  const clients = strangersOf(server)
+  for (const client of clients) talk(client, [server])
+  world.runFor(10_000)
+  server.kernel.conditions = { dropsInput: true }
+  const until = { withinMs: 60_000, everyMs: 1_000 }
+  assert.ok(!world.runUntil(() => strangersOf(server).length < clients.length, until))
+  server.kernel.conditions = {}
+  for (const client of clients) talk(client, [])
+})
+
+/** Leaves out the neighbours on the ring, which watch each other anyway. */
+function peersOf(host: Host): Host[] {
+  const ring = swarm.hosts.map(({ config }) => config.self).sort()
+  const watched = spanOf(host.config.self, ring, () => true)
+  return swarm.hosts.filter(
+    (other) => nodeOf(host, other)?.connected && !watched.has(other.config.self),
+  )
+}
+
+for (const [at, laterMs] of [0, 0, 5_000, 5_000, 10_000, 10_000, 15_000, 15_000].entries()) {
+  const [whom, choose] = at % 2 ? ['a peer', peersOf] : ['a host without a connection', strangersOf]
+  test(`a host that talks to all others reports a cut to ${whom} within 30 s, ${laterMs} ms into a round`, () => {
+    const host = swarm.hosts.filter((each) => choose(each).length > 0)[3 + at] as Host
+    const [other] = choose(host) as [Host]
+    const rest = swarm.hosts.filter((each) => each !== host && each !== other)
+    talk(host, [other, ...rest])
+    world.runFor(4_000 + laterMs)
+    swarm.network.mute([host.config.self], [other.config.self])
+    // The kernel remembers the last answer for this long.
+    world.runFor(5_000)
+    talk(host, [other, ...rest], rest)
+    world.runFor(25_000)
+    assert.deepEqual(codesOf(host), ['path-silent'])
+    swarm.network.unmute()
+    talk(host, [])
+    world.runFor(30_000)
+    assert.deepEqual(codesOf(host), [])
+  })
+}
