@@ -59,6 +59,10 @@ async function sweep(): Promise<void> {
   }
 }
 
+/** Three seeds, as the manual recommends. */
+export const seedOptions = (hosts: readonly LabHost[]): string[] =>
+  hosts.slice(0, 3).flatMap(({ address }) => ['--seed', address])
+
 /** Starts all agents at once. Resolves when every kernel has a route to every other host's subnet. */
 export async function startAgents(
   { hosts, observer }: Cluster,
@@ -68,8 +72,7 @@ export async function startAgents(
   const wanted = { places: hosts.length, routes: hosts.length - 1, protocol: owned }
   const complete = completion(observer, wanted)
   const startedAt = now()
-  const seed = hosts[0]?.address ?? ''
-  for (const host of hosts) await host.startAgent(['--seed', seed, ...options], which)
+  for (const host of hosts) await host.startAgent([...seedOptions(hosts), ...options], which)
   const ended = Promise.race(hosts.map((host) => agentEnded(host)))
   try {
     return { startedAt, completeAt: await Promise.race([complete, ended]) }

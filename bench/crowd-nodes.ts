@@ -1,6 +1,7 @@
 /** Invents the nodes of a large cluster. Every process that asks gets the same ones, byte for byte. */
 
 import { addressOf, prefixOf } from '../simulations/literal.ts'
+import { neighbours } from '../src/core/gossip/overlay.ts'
 import { type Pool, subnetAt } from '../src/core/ip/pool.ts'
 import type { Entry, NodeRecord } from '../src/core/records/record.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../src/wire/signature.ts'
@@ -10,44 +11,99 @@ export const port = 7_871
 /** Contains the addresses of all played nodes, inside the lab's LAN. */
 export const network = '10.0.16.0/20'
 
-export class CrowdNodes {
-  readonly pool: Pool
-  /** The real agent has the lowest id. So it dials all its neighbours, which is the costlier side. */
-  readonly real: KeyPair
-  readonly played: readonly KeyPair[]
+export interface CrowdShape {
+  /** A power of two, so that the nodes fill the pool. */
+  readonly size: number
+  /** How many nodes have real agents. Default: 1. */
+  readonly real?: number
+  /** Containers with a name on each played node. */
+  readonly names?: number
+  /** How often a tenth of the hosts can be lost and return. */
+  readonly outages?: number
+}
 
-  /** `size` is a power of two, so that the nodes fill the pool. */
-  constructor(size: number) {
+export class CrowdNodes {
+  readonly shape: CrowdShape
+  readonly pool: Pool
+  /**
+   * The first has the lowest id. So it dials all its neighbours, which is the costlier side. The others are just too far
+   * along the ring to be among them.
+   */
+  readonly real: readonly KeyPair[]
+  readonly played: readonly KeyPair[]
+  /** Indexes of the played nodes to which real agents connect. */
+  readonly neighbours: readonly number[]
+  /** Indexes of the played nodes that an outage takes. */
+  readonly lost: readonly number[]
+
+  constructor(shape: CrowdShape) {
+    const { size, real = 1 } = shape
+    this.shape = shape
     this.pool = { prefix: prefixOf('172.16.0.0/12'), subnetLength: 12 + Math.log2(size) }
-    const [real, ...played] = Array.from({ length: size }, (_, at) =>
-      keyPairFromSeed(seedOf(at)),
-    ).sort((a, b) => (a.id < b.id ? -1 : 1))
-    if (!real) throw new Error('a cluster has a node')
-    this.real = real
-    this.played = played
+    const all = Array.from({ length: size }, (_, at) => keyPairFromSeed(seedOf(at))).sort((a, b) =>
+      a.id < b.id ? -1 : 1,
+    )
+    this.real = all.filter((_, at) => at % 3 === 0 && at / 3 < real)
+    this.played = all.filter((keys) => !this.real.includes(keys))
+    const ids = all.map(({ id }) => id)
+    const near = new Set(this.real.flatMap(({ id }) => neighbours(id, ids)))
+    this.neighbours = this.played.flatMap(({ id }, at) => (near.has(id) ? at : []))
+    this.lost = this.played.flatMap(({ id }, at) => (at % 10 === 5 && !near.has(id) ? at : []))
   }
 
-  /** The record of a played node. Each of its versions but the first announces another prefix. */
-  entry(index: number, seqno = 1): Entry<NodeRecord> {
-    const keys = this.played[index]
-    if (!keys) throw new Error(`no node ${index}`)
+  /** The four watchers of each lost host report it. Then it refutes that, and they withdraw their reports. */
+  outage(incarnation: number): [loss: Entry[], recovery: Entry[]] {
+    const watchers = (index: number, seqno: number, observed: NodeRecord['observed']) =>
+      [-2, -1, 1, 2].map((by) =>
+        this.entry(index + by, { version: { incarnation: 1, seqno }, observed }),
+      )
+    return [
+      this.lost.flatMap((index) => {
+        const node = this.#keysOf(index).id
+        return watchers(index, 2 * incarnation, [
+          { node, incarnation, observer: 1, state: 'host-down' },
+        ])
+      }),
+      this.lost.flatMap((index) => [
+        this.entry(index, { version: { incarnation: incarnation + 1, seqno: 1 } }),
+        ...watchers(index, 2 * incarnation + 1, []),
+      ]),
+    ]
+  }
+
+  /** The record of a played node. */
+  entry(index: number, more: Partial<NodeRecord> = {}): Entry<NodeRecord> {
+    const keys = this.#keysOf(index)
     const address = playedAddress(index)
     const prefix = subnetAt(this.pool, BigInt(index))
+    const names = Array.from(
+      { length: this.shape.names ?? 0 },
+      (_, at) => `${prefix.text.replace(/0\/\d+$/, `${at + 2}`)} ${nameOf(index, at)}`,
+    ).join('\n')
     const record = recordOf(index, {
       origin: keys.id,
-      version: { incarnation: 1, seqno },
       nextHops: [addressOf(address)],
       addresses: [`/ip4/${address}/tcp/${port}`],
       pools: [this.pool],
       claims: [{ prefix, fence: 0, state: 'confirmed', used: true, confirmedAtMs: 1.7e12 }],
-      extras: seqno > 1 ? [prefixOf(`192.168.${seqno >> 8}.${seqno & 255}/32`)] : [],
       bootedAtMs: 1.7e12,
       moves: 0,
       tunnel: { port: 4_790, isAlways: false, hasGateway: true },
       paths: { probePort: port, mtu: 1_500, publicAddresses: [], alternates: [] },
+      ...(names && { names }),
+      ...more,
     })
     return sealer(keys)(record)
   }
+
+  #keysOf(index: number): KeyPair {
+    const keys = this.played[index]
+    if (!keys) throw new Error(`no node ${index}`)
+    return keys
+  }
 }
+
+export const nameOf = (host: number, container: number): string =>
+  `project${host}-service-${container}`
 
 export const playedAddress = (index: number): string => `10.0.${16 + (index >> 8)}.${index & 255}`

@@ -1,23 +1,25 @@
 /**
- * Plays a share of a large cluster for one real agent: its neighbours, each with a libp2p node of its own.
+ * Plays a share of a large cluster for real agents: their neighbours, each with a libp2p node of its own.
  *
- *     crowd-player.ts SIZE PLAYERS PLAYER
+ *     crowd-player.ts SHAPE PLAYERS PLAYER
  *
- * The line `AT COUNT GAP` changes COUNT records, one every GAP ms from the time AT on. Ends with its input.
+ * The line `AT COUNT GAP` changes COUNT records, one every GAP ms from the time AT on. Each line `outage` begins or
+ * ends one. Ends with its input.
  */
 
 import { createSocket } from 'node:dgram'
 import { createInterface } from 'node:readline'
 import { setTimeout as pause } from 'node:timers/promises'
 import { now } from '../simulations/lab/observer.ts'
+import { prefixOf } from '../simulations/literal.ts'
 import { libp2pTransport } from '../src/adapters/libp2p/transport.ts'
 import {
   answerBuckets,
   answerProbe,
   answerSummary,
   answerWant,
+  probe,
 } from '../src/core/gossip/anti-entropy.ts'
-import { neighbours } from '../src/core/gossip/overlay.ts'
 import type { Entry, NodeId } from '../src/core/records/record.ts'
 import { RecordMap } from '../src/core/records/record-map.ts'
 import type { SyncMessage } from '../src/core/sync-message.ts'
@@ -31,16 +33,20 @@ import { cluster } from './records.ts'
 /** As many neighbours pass each change on as an agent's gossip mesh has. */
 const forwarders = 4
 
-const [size = 0, players = 0, player = 0] = process.argv.slice(2).map(Number)
-const nodes = new CrowdNodes(size)
+/** Agents pass on this much of a burst by gossip, and the rest by comparisons. */
+const gossipedMax = 16
+
+const nodes = new CrowdNodes(JSON.parse(process.argv[2] ?? ''))
+const [players = 0, player = 0] = process.argv.slice(3).map(Number)
+const { size, outages = 0 } = nodes.shape
+/** Signed ahead, because the players share the cores with the agent. */
+const bursts = Array.from({ length: outages }, (_, at) => nodes.outage(at + 1)).flat()
 const records = new RecordMap(0)
 /** By their place among all neighbours. */
 const transports = new Map<number, Transport>()
 
-const ids = nodes.played.map(({ id }) => id)
-for (const index of ids.keys()) merge(nodes.entry(index))
-for (const [place, id] of neighbours(nodes.real.id, ids).entries()) {
-  const index = ids.indexOf(id)
+for (const index of nodes.played.keys()) merge(nodes.entry(index))
+for (const [place, index] of nodes.neighbours.entries()) {
   const keys = nodes.played[index]
   if (keys && place % players === player) transports.set(place, await play(keys, index))
 }
@@ -48,15 +54,29 @@ if (player === 0) echoProbes()
 console.log('ready')
 
 for await (const line of createInterface({ input: process.stdin })) {
-  const [at = 0, count = 0, gapMs = 0] = line.split(' ').map(Number)
-  for (let change = 0; change < count; change += 1) {
-    await pause(Math.max(0, at + change * gapMs - now()))
-    const entry = nodes.entry((change * 37) % ids.length, change + 2)
-    merge(entry)
-    for (const [place, transport] of transports) if (place < forwarders) transport.publish(entry)
-  }
+  if (line === 'outage') spread(bursts.shift() ?? [])
+  else await announce(line.split(' ').map(Number))
 }
 process.exit()
+
+async function announce([at = 0, count = 0, gapMs = 0]: readonly number[]): Promise<void> {
+  for (let change = 0; change < count; change += 1) {
+    await pause(Math.max(0, at + change * gapMs - now()))
+    const version = { incarnation: 1, seqno: change + 2 }
+    const extras = [prefixOf(`192.168.${version.seqno >> 8}.${version.seqno & 255}/32`)]
+    spread([nodes.entry((change * 37) % nodes.played.length, { version, extras })])
+  }
+}
+
+function spread(entries: readonly Entry[]): void {
+  for (const entry of entries) merge(entry)
+  for (const [place, transport] of transports) {
+    if (place < forwarders)
+      for (const entry of entries.slice(0, gossipedMax)) transport.publish(entry)
+    if (place === 0 && entries.length > gossipedMax)
+      for (const { id } of nodes.real) transport.send(id, probe(records))
+  }
+}
 
 function merge(entry: Entry): void {
   records.merge({ entry, remainMs: Number.POSITIVE_INFINITY }, 0)
@@ -101,7 +121,7 @@ function answers(message: SyncMessage): SyncMessage[] {
   }
 }
 
-/** Answers for all gateways, as docs/protocol.md describes. */
+/** Answers for all gateways, as docs/internals/protocol.md describes. */
 function echoProbes(): void {
   const socket = createSocket('udp4').bind(port)
   socket.on('message', (probe, from) =>

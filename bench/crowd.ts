@@ -1,21 +1,17 @@
 /** Measures one real agent with its real kernel among thousands of nodes that a few processes play. */
 
-import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { env } from '../simulations/lab/agent-host.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { LineProgram } from '../simulations/lab/line-program.ts'
 import { now } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { childrenOf, cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
 import { run } from '../simulations/lab/programs.ts'
-import { openIdentity } from '../src/adapters/store/identity.ts'
-import { subnetAt } from '../src/core/ip/pool.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, completion, noObserver, owned, wipe, withCluster } from './cluster.ts'
-import { CrowdNodes, network, playedAddress } from './crowd-nodes.ts'
+import { CrowdNodes } from './crowd-nodes.ts'
+import { enlist, type Players, startPlayers, wellOff } from './crowd-stage.ts'
 
-const player = new URL('./crowd-player.ts', import.meta.url).pathname
 const players = 3
 const changeMs = 100
 /** Four times the nodes may cost five times as much. */
@@ -55,7 +51,9 @@ export const crowd: Benchmark = async ({ quick, say, program }) => {
   let smaller: { readonly nodes: number; readonly taken: Taken } | undefined
   for (const { nodes, goals } of quick ? [{ nodes: 64, goals: {} } as Size] : sizes) {
     say(`one agent among ${nodes} nodes`)
-    const taken = await withCluster(2, (cluster) => measure(cluster, new CrowdNodes(nodes), plan))
+    const taken = await withCluster(2, (cluster) =>
+      measure(cluster, new CrowdNodes({ size: nodes }), plan),
+    )
     if (!taken) return { figures: [], notes: [noObserver] }
     for (const row of Object.keys(rows) as Row[]) {
       const [what, unit] = rows[row]
@@ -75,31 +73,16 @@ export const crowd: Benchmark = async ({ quick, say, program }) => {
 }
 
 async function measure(cluster: Cluster, nodes: CrowdNodes, plan: Plan): Promise<Taken> {
-  const [host, stage] = cluster.hosts
-  if (!host || !stage) throw new Error('the cluster has two hosts')
-  const size = nodes.played.length + 1
-  // The last subnet is the only free one.
-  const subnet = subnetAt(nodes.pool, BigInt(size - 1))
-  for (const local of [network, nodes.pool.prefix.text])
-    await stage.ip(`route add local ${local} dev lo`)
-  await stage.ip(`route add ${subnet.text} via ${host.address}`)
+  const [host] = cluster.hosts
+  if (!host) throw new Error('the cluster has two hosts')
   const table: number[] = []
   for (;;) {
-    const playing = await Promise.all(
-      Array.from({ length: players }, (_, at) =>
-        LineProgram.startIn(stage.namespace, [
-          process.execPath,
-          player,
-          ...[size, players, at].map(String),
-        ]),
-      ),
-    )
+    await using playing = await startPlayers(cluster.hosts, nodes, players)
     try {
       table.push(await joined(cluster, host, nodes, plan.program))
       if (table.length === plan.starts) return { table, ...(await running(host, playing, plan)) }
     } finally {
       await wipe({ hosts: [host] })
-      await Promise.all(playing.map((each) => each.stop()))
     }
   }
 }
@@ -107,21 +90,19 @@ async function measure(cluster: Cluster, nodes: CrowdNodes, plan: Plan): Promise
 async function joined(
   { observer }: Cluster,
   host: LabHost,
-  { real, played, pool }: CrowdNodes,
+  nodes: CrowdNodes,
   program: string,
 ): Promise<number> {
-  await openIdentity(join(host.directory, 'state'), () => real.seed)
-  const complete = completion(observer, { places: 1, routes: played.length, protocol: owned })
-  const pools = ['--pool', pool.prefix.text, '--prefix-length', `${pool.subnetLength}`]
+  const options = await enlist(host, nodes)
+  const complete = completion(observer, { places: 1, routes: nodes.played.length, protocol: owned })
   const startedAt = now()
-  // The seed is its neighbour on the ring.
-  await host.startAgent(['--seed', playedAddress(0), ...pools], program)
+  await host.startAgent(options, program)
   return (await complete) - startedAt
 }
 
 async function running(
   host: LabHost,
-  playing: readonly LineProgram[],
+  playing: Players,
   { program, restMs, changes }: Plan,
 ): Promise<Omit<Taken, 'table'>> {
   const { agentPid = 0 } = host
@@ -132,7 +113,7 @@ async function running(
   const afterStart = rss()
   await pause(restMs)
   const [before, startedAt] = [total(cpuMsExact), now()]
-  for (const each of playing) each.say(`${startedAt + changeMs} ${changes} ${changeMs}`)
+  playing.say(`${startedAt + changeMs} ${changes} ${changeMs}`)
   await pause((changes + 1) * changeMs)
   const cpu = (100 * (total(cpuMsExact) - before)) / (now() - startedAt)
   const memory = Math.max(afterStart, rss())
@@ -150,13 +131,4 @@ async function running(
     status.push(now() - askedAt)
   }
   return { memory: [memory], cpu: [cpu], status }
-}
-
-/** Figures count only for an agent that takes the played nodes for a healthy cluster. */
-async function wellOff(host: LabHost): Promise<void> {
-  const isWell = async () => {
-    const { convergence, problems } = await host.ask('Status')
-    return convergence.converged && problems.length === 0
-  }
-  await until(() => `the agent is well\n${host.tail()}`, isWell)
 }

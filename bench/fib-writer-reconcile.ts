@@ -3,6 +3,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { canCompile } from '../simulations/lab/compiler.ts'
 import { now, Observer } from '../simulations/lab/observer.ts'
+import { until } from '../simulations/lab/poll.ts'
 import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { NetlinkKernel } from '../src/adapters/netlink/kernel.ts'
 import { Agent } from '../src/core/agent.ts'
@@ -17,12 +18,14 @@ import { cluster, pools, recordOf, unsigned } from './records.ts'
 
 /** The limit per record. */
 const extrasPerRecord = 64
-const settlingMs = 200
+/** Longer than the agent waits between two checks of the routes' use. */
+const aftermathMs = 600
 
 interface Counted {
   readonly kernel: Kernel
   dumps: number
   writes: number
+  lookups: number
 }
 
 export async function reconcile({
@@ -54,21 +57,31 @@ export async function reconcile({
     await installed(operator, routes)
     // A bulk of writes is followed by reads, which the observer reports later.
     for (let warmUp = 0; warmUp < 3; warmUp += 1) await operator.command({ type: 'resync' })
-    await pause(settlingMs)
+    await pause(2 * aftermathMs)
     counted.dumps = 0
     counted.writes = 0
     let seen = 0
     observer?.listen(() => {
       seen += 1
     })
-    const ms: number[] = []
+    const [ms, cpuMs]: [number[], number[]] = [[], []]
     for (let round = 0; round < rounds; round += 1) {
-      const startedAt = now()
+      const [startedAt, before, looked] = [now(), process.cpuUsage(), counted.lookups]
       const answer = await operator.command({ type: 'resync' })
       ms.push(now() - startedAt)
       if (!answer.ok) throw new Error(answer.message)
+      await until('the use of each route is checked', () => counted.lookups >= looked + routes)
+      await pause(aftermathMs)
+      const { user, system } = process.cpuUsage(before)
+      cpuMs.push((user + system) / 1_000)
     }
-    return { ms, dumps: counted.dumps, writes: counted.writes, seen: observer ? seen : undefined }
+    return {
+      ms,
+      cpuMs,
+      dumps: counted.dumps,
+      writes: counted.writes,
+      seen: observer ? seen : undefined,
+    }
   } finally {
     loop.close()
     await observer?.stop()
@@ -80,6 +93,7 @@ function count(kernel: Kernel): Counted {
   const counted: Counted = {
     dumps: 0,
     writes: 0,
+    lookups: 0,
     kernel: {
       start: (deliver) => kernel.start(deliver),
       dump: () => {
@@ -91,7 +105,10 @@ function count(kernel: Kernel): Counted {
         return kernel.apply(changes)
       },
       lookUpNextHops: (questions) => kernel.lookUpNextHops(questions),
-      lookUpUsage: (questions) => kernel.lookUpUsage(questions),
+      lookUpUsage: (questions) => {
+        counted.lookups += questions.length
+        return kernel.lookUpUsage(questions)
+      },
       locateUplink: (subnets) => kernel.locateUplink(subnets),
       configureBridge: (bridge) => kernel.configureBridge(bridge),
       configureTunnel: (tunnel) => kernel.configureTunnel(tunnel),
@@ -100,6 +117,7 @@ function count(kernel: Kernel): Counted {
       scanBridge: (questions) => kernel.scanBridge(questions),
       probeNeighbours: (questions) => kernel.probeNeighbours(questions),
       forgetNeighbours: (addresses) => kernel.forgetNeighbours(addresses),
+      readActivity: (families) => kernel.readActivity(families),
       stop: () => kernel.stop(),
     },
   }

@@ -22,6 +22,8 @@ export interface Writes {
 /** Results of an agent that reads its kernel again. */
 export interface Reconcile {
   readonly ms: readonly number[]
+  /** Includes the checks that follow the answer. */
+  readonly cpuMs: readonly number[]
   readonly dumps: number
   readonly writes: number
   /** Changes that another process observed. Undefined without an observer. */
@@ -50,9 +52,10 @@ export const fibWriter: Benchmark = async ({ quick, say }) => {
       figure(`${verb} ${routes} routes`, 'ms', ours, { against: c, goal: { ratioMin: 1 } }),
     )
   }
-  const { ms, dumps, writes, seen } = taken.reconcile
+  const { ms, cpuMs, dumps, writes, seen } = taken.reconcile
   figures.push(
-    figure(`no-op reconcile of ${routes} routes`, 'ms', ms),
+    figure(`no-op reconcile of ${routes} routes`, 'ms', ms, { goal: { medianMax: 100 } }),
+    figure('  its CPU, with the checks that follow', 'ms', cpuMs),
     figure('reads of the kernel per reconcile', 'count', [dumps / ms.length], {
       goal: { medianMax: 1 },
     }),

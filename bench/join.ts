@@ -4,7 +4,15 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { now } from '../simulations/lab/observer.ts'
 import { type Benchmark, figure } from './benchmark.ts'
-import { type Cluster, everywhere, noObserver, startAgents, wipe, withCluster } from './cluster.ts'
+import {
+  type Cluster,
+  everywhere,
+  noObserver,
+  seedOptions,
+  startAgents,
+  wipe,
+  withCluster,
+} from './cluster.ts'
 import { since, steps } from './milestones.ts'
 
 interface Round {
@@ -51,10 +59,15 @@ async function joined(
   program: string,
 ): Promise<Round> {
   // The lowest free subnet of the default pool.
-  const destination = `172.${16 + (hosts.length >> 6)}.${(hosts.length & 63) * 4}.0/22`
+  const taken = new Set((await hosts[0]?.ask('Claims'))?.claims.map(({ prefix }) => prefix))
+  const subnets = Array.from(
+    { length: 1_024 },
+    (_, at) => `172.${16 + (at >> 6)}.${(at & 63) * 4}.0/22`,
+  )
+  const destination = subnets.find((subnet) => !taken.has(subnet)) ?? ''
   const routed = everywhere(observer, { type: 'added', destination, places: hosts.length })
   const [startedAt, wallMs] = [now(), Date.now()]
-  await newcomer.startAgent(['--seed', hosts[0]?.address ?? ''], program)
+  await newcomer.startAgent(seedOptions(hosts), program)
   const routedMs = Math.max(...(await routed).values()) - startedAt
   await newcomer.note('claim-confirmed')
   return { routedMs, steps: steps.map(([code]) => since(wallMs, newcomer, code)) }

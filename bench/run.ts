@@ -16,6 +16,8 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   join: async () => (await import('./join.ts')).join,
   scale: async () => (await import('./scale.ts')).scale,
   crowd: async () => (await import('./crowd.ts')).crowd,
+  stalls: async () => (await import('./stalls.ts')).stalls,
+  'broken-path': async () => (await import('./broken-path.ts')).brokenPath,
   liveness: async () => (await import('./liveness.ts')).liveness,
   repair: async () => (await import('./repair.ts')).repair,
   core: async () => (await import('./core.ts')).core,
@@ -26,6 +28,7 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   allocate: async () => (await import('./allocate.ts')).allocate,
   cni: async () => (await import('./cni.ts')).cni,
   names: async () => (await import('./names.ts')).names,
+  'name-spread': async () => (await import('./name-spread.ts')).nameSpread,
   policy: async () => (await import('./policy.ts')).policy,
   busy: async () => (await import('./busy.ts')).busy,
   page: async () => (await import('./page.ts')).page,
@@ -73,8 +76,9 @@ async function main(): Promise<number> {
     return 2
   }
   const hosts = values.hosts === undefined ? undefined : Number(values.hosts)
-  if (hosts !== undefined && !(Number.isInteger(hosts) && hosts >= 2 && hosts <= 256)) {
-    console.error(`--hosts ${values.hosts}: write a number from 2 to 256`)
+  const hostsMax = chosen.every((name) => name === 'name-spread') ? 1_024 : 256
+  if (hosts !== undefined && !(Number.isInteger(hosts) && hosts >= 2 && hosts <= hostsMax)) {
+    console.error(`--hosts ${values.hosts}: write a number from 2 to ${hostsMax}`)
     return 2
   }
   if (process.getuid?.() !== 0) {

@@ -24,12 +24,37 @@ interface Kind {
   readonly name: string
   readonly options: readonly string[]
   readonly megabytes: number
+  /** The rules that all hosts have before. */
+  readonly firewall?: string
+  /** Idle nodes. With three, the kernel also collects which paths carry traffic. */
+  readonly others?: number
   /** Creates the device `hand` on both hosts. */
   connect(ends: Pair<End>): Promise<void>
 }
 
+/** As on a host with Docker, these rules make the kernel track all connections. */
+const tracking = `table ip runtime {
+  chain postrouting { type nat hook postrouting priority 100; ip saddr 192.168.200.0/24 masquerade; }
+  chain forward { type filter hook forward priority 0; ct state established,related accept; }
+}`
+
 const kinds: readonly Kind[] = [
   { name: 'VXLAN', options: [], megabytes: 1_000, connect: connectVxlan },
+  {
+    name: 'VXLAN between hosts that track connections',
+    options: [],
+    megabytes: 1_000,
+    firewall: tracking,
+    connect: connectVxlan,
+  },
+  {
+    name: 'the same among five nodes',
+    options: [],
+    megabytes: 1_000,
+    firewall: tracking,
+    others: 3,
+    connect: connectVxlan,
+  },
   {
     name: 'WireGuard',
     options: ['--encrypt', 'required'],
@@ -58,7 +83,10 @@ async function compare(kind: Kind, { quick, say }: BenchmarkOptions): Promise<Re
     await lab.up()
     for (const lan of [1, 2]) await lab.addLan(lan)
     const [ends, bare] = [await addEnds(lab), await addEnds(lab)]
+    for (const { namespace } of lab.hosts)
+      if (kind.firewall) await runIn(namespace, 'nft', kind.firewall)
     const pairs = { ours: await withAgents(ends, kind), hand: await byHand(bare, kind) }
+    if (kind.others) await addOthers(lab, ends, kind.others)
     const rates = { ours: [] as number[], hand: [] as number[] }
     const trips = { ours: [] as number[], hand: [] as number[] }
     for (const [from, to] of Object.values(pairs))
@@ -72,8 +100,8 @@ async function compare(kind: Kind, { quick, say }: BenchmarkOptions): Promise<Re
       }
     }
     const beside = (samples: readonly number[]) => ({
-      against: { what: `${kind.name} by hand`, samples },
-      goal: { ratioMin: 0.95 },
+      against: { what: 'by hand', samples },
+      goal: { ratioMin: 0.97 },
     })
     const { encryption } = await ends[0].host.ask('Status')
     return {
@@ -107,6 +135,18 @@ async function withAgents(ends: Pair<End>, { options }: Kind): Promise<Pair<Cont
     return addContainer(host, subnets[0]?.gateway ?? '')
   }
   return [await attach(ends[0]), await attach(ends[1])]
+}
+
+async function addOthers(lab: Lab, ends: Pair<End>, count: number): Promise<void> {
+  for (let added = 0; added < count; added += 1) {
+    const host = await lab.addHost()
+    await lab.move(host, 1)
+    await host.startAgent(['--seed', ends[0].address], program)
+  }
+  for (const { host } of ends)
+    await until('the table is there', async () =>
+      (await runIn(host.namespace, 'nft', 'list', 'tables')).includes('starling-paths'),
+    )
 }
 
 /** The first host has the subnet 10.99.0.0/22, and the second 10.99.4.0/22. */

@@ -16,7 +16,17 @@ interface Output {
   readonly benchmarks: Readonly<Record<string, Report>>
 }
 
-const names = ['fib-writer', 'repair', 'core', 'allocate', 'busy', 'join', 'scale', 'crowd']
+const names = [
+  'broken-path',
+  'fib-writer',
+  'repair',
+  'core',
+  'allocate',
+  'busy',
+  'join',
+  'scale',
+  'crowd',
+]
 
 // The results do not matter here and each benchmark mostly waits, so two run at a time.
 describe('npm run bench', { concurrency: 2 }, () => {

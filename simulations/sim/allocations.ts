@@ -1,8 +1,8 @@
 /** Simulated containers that request addresses. The answers are remembered and checked. */
 
+import type { LeaseRequest } from '../../src/core/addresses/lease.ts'
 import { namingOf } from '../../src/core/addresses/naming.ts'
 import type { CommandResult } from '../../src/core/effect.ts'
-import type { Command } from '../../src/core/event.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Host } from './host.ts'
 import { Grants } from './lease-checkers.ts'
@@ -17,7 +17,8 @@ export class Allocations {
   /** Requests an address for a new container, one of `addresses` or any. Returns the command's id. */
   ask(host: Host, addresses: readonly Address[] = []): number {
     this.#containers += 1
-    const id = host.command(allocation(`c${this.#containers}`, addresses))
+    const request = leaseRequest(`c${this.#containers}`, addresses)
+    const id = host.command({ type: 'allocate', request })
     this.#open.add(keyOf(host, id))
     return id
   }
@@ -31,16 +32,13 @@ export class Allocations {
 
 const keyOf = (host: Host, id: number): string => `${host.name} ${id}`
 
-const allocation = (id: string, addresses: readonly Address[]): Command => ({
-  type: 'allocate',
-  request: {
-    attachment: { door: 'grpc', network: '', id, ifname: '' },
-    name: '',
-    // Many containers share the second name.
-    naming: namingOf([id, `service${id.at(-1)}`]),
-    addresses,
-    families: 'served',
-    witness: { bootId: '', path: '', inode: '' },
-    mac: '',
-  },
+export const leaseRequest = (id: string, addresses: readonly Address[] = []): LeaseRequest => ({
+  attachment: { door: 'grpc', network: '', id, ifname: '' },
+  name: '',
+  // Many containers share the second name.
+  naming: namingOf([id, `service${id.at(-1)}`]),
+  addresses,
+  families: 'served',
+  witness: { bootId: '', path: '', inode: '' },
+  mac: '',
 })

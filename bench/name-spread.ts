@@ -1,0 +1,22 @@
+/** Simulates how long a new name takes to the last host of a large cluster. */
+
+import { spreadTimes } from '../simulations/sim/spread.ts'
+import { type Benchmark, figure } from './benchmark.ts'
+
+export const nameSpread: Benchmark = async ({ quick, say, hosts = quick ? 4 : 128 }) => {
+  say(`${hosts} simulated hosts, each of which starts a container a minute`)
+  const takenMs = spreadTimes({
+    nodes: hosts,
+    samples: quick ? 2 : 200,
+    knows: ({ names }, { naming }) =>
+      names?.resolve({ name: naming?.names[0] ?? '', project: '' }, 0).length === 1,
+  })
+  return {
+    figures: [
+      figure(`lease to answer on the last of ${hosts} hosts`, 'ms', takenMs, {
+        goal: { p99Max: 2_000 },
+      }),
+    ],
+    notes: [`messages take 1 to 5 ms, and agents no time; the slowest: ${Math.max(...takenMs)} ms`],
+  }
+}

@@ -1,0 +1,127 @@
+/** Measures how long containers wait for names and addresses while the agent is busy with a large cluster. */
+
+import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
+import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
+import { startDnsAgent } from '../simulations/lab/dns.ts'
+import type { LabHost } from '../simulations/lab/host.ts'
+import { LineProgram } from '../simulations/lab/line-program.ts'
+import { now } from '../simulations/lab/observer.ts'
+import { until } from '../simulations/lab/poll.ts'
+import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
+import { type Cluster, noObserver, owned, withCluster } from './cluster.ts'
+import { CrowdNodes, nameOf } from './crowd-nodes.ts'
+import { enlist, startPlayers, wellOff } from './crowd-stage.ts'
+
+const client = new URL('./stalls-client.ts', import.meta.url).pathname
+/** The agent goes on after its answer or its last route: it checks the routes' use, and stores the records. */
+const aftermathMs = 300
+const p99Max = { lookup: 20, ADD: 50 }
+
+type Span = Readonly<Record<'from' | 'ms', number>>
+
+export const stalls: Benchmark = async (options) => {
+  const figures = await withCluster(2, (cluster) => measure(cluster, options))
+  return { figures: figures ?? [], notes: figures ? [] : [noObserver] }
+}
+
+async function measure(
+  { hosts, observer }: Cluster,
+  { quick, say, program }: BenchmarkOptions,
+): Promise<Figure[]> {
+  const [host] = hosts
+  if (!host) throw new Error('the cluster has two hosts')
+  const [size, outages] = quick ? [64, 1] : [4_096, 5]
+  const nodes = new CrowdNodes({ size, names: 25, outages })
+  say(`one agent among ${size} nodes, with 200 lookups and 25 ADDs a second`)
+  await using players = await startPlayers(hosts, nodes, 1)
+  const settings = ['--dns-resolver', 'none', '--masquerade']
+  await startDnsAgent(host, [...(await enlist(host, nodes)), ...settings], program)
+  await host.note('claim-confirmed', { timeoutMs: 120_000 })
+  await wellOff(host)
+  await using requests = await startClients(host, nodes)
+  await pause(quick ? 0 : 10_000)
+
+  const phases = new Map<string, Span[]>()
+  const during = async (what: string, work: () => Promise<unknown>): Promise<void> => {
+    const from = now()
+    await work()
+    phases.set(what, [...(phases.get(what) ?? []), { from, ms: now() - from }])
+  }
+  const turned = async (): Promise<void> => {
+    const routes = new Set<string>()
+    const stop = observer.listen((change) => {
+      if (change.protocol === owned && change.type === 'added') routes.add(change.destination)
+    })
+    players.say('outage')
+    await until('the routes have changed', () => routes.size >= nodes.lost.length).finally(stop)
+    await pause(aftermathMs)
+  }
+  await during('rest', () => pause(1_000 * outages))
+  for (let round = 0; round < 3 * outages; round += 1) {
+    await during('a resync', () => host.ask('Resync').then(() => pause(aftermathMs)))
+    await pause(aftermathMs)
+  }
+  await host.withApi(async (api) => {
+    for (let round = 0; round < 30 * outages; round += 1) {
+      await during('a status', () => api.call('Status', { wait: false, timeoutMs: 0 }, 10_000))
+      await pause(50)
+    }
+  })
+  for (let round = 0; round < outages; round += 1) {
+    await during('the loss of a tenth', turned)
+    await pause(quick ? 0 : 2_000)
+    await during('their return', turned)
+    await pause(quick ? 0 : 2_000)
+  }
+  await wellOff(host)
+  return [...phases].flatMap(([what, spans]) => [
+    figure(
+      what,
+      'ms',
+      spans.map(({ ms }) => ms),
+    ),
+    ...(['lookup', 'ADD'] as const).map((kind) => {
+      const taken = requests[kind].filter((one) => spans.some((span) => overlap(one, span)))
+      const goal = { p99Max: p99Max[kind] }
+      return figure(
+        `  ${kind} during ${what}`,
+        'ms',
+        taken.map(({ ms }) => ms),
+        { goal },
+      )
+    }),
+  ])
+}
+
+const overlap = (a: Span, b: Span): boolean => a.from <= b.from + b.ms && b.from <= a.from + a.ms
+
+async function startClients(host: LabHost, nodes: CrowdNodes) {
+  const { gateway = '' } = (await host.ask('Status')).claims[0] ?? {}
+  const container = await host.addContainer(gateway.replace(/1$/, '9/24'), gateway)
+  const runtime = new CniRuntime(host)
+  await runtime.install()
+  const names = [...nodes.played.keys()]
+    .filter((index) => !nodes.lost.includes(index))
+    .map((index) => `${nameOf(index, 0)}.starling.internal`)
+  const taken = { lookup: [] as Span[], ADD: [] as Span[] }
+  const start = (namespace: string, into: Span[], words: readonly string[]) =>
+    LineProgram.startIn(namespace, [process.execPath, client, ...words], ([from, ms]) =>
+      into.push({ from: Number(from), ms: Number(ms) }),
+    )
+  const clients = [
+    await start(container.namespace, taken.lookup, ['lookup', gateway, ...names]),
+    await start(host.namespace, taken.ADD, [
+      ...['add', join(runtime.binDir, 'starling-ipam')],
+      JSON.stringify(runtime.bridgeConf({ ipam: { type: 'starling-ipam' } })),
+      `/run/netns/${container.namespace}`,
+    ]),
+  ]
+  return {
+    ...taken,
+    async [Symbol.asyncDispose]() {
+      await Promise.all(clients.map((each) => each.stop()))
+      if (clients.some(({ child }) => child.exitCode !== 0)) throw new Error('a request failed')
+    },
+  }
+}

@@ -1,0 +1,59 @@
+/** Measures how long all hosts take to learn of a new container, while each starts one a minute. */
+
+import type { Lease } from '../../src/core/addresses/lease.ts'
+import { containerNaming } from '../../src/core/addresses/naming.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
+import type { AgentView } from '../../src/core/view.ts'
+import { leaseRequest } from './allocations.ts'
+import type { Host } from './host.ts'
+import { wide } from './scenario.ts'
+import { Swarm, type SwarmOptions } from './swarm.ts'
+import { World } from './world.ts'
+
+export interface SpreadOptions extends Pick<SwarmOptions, 'nodes' | 'parts'> {
+  readonly samples: number
+  knows(view: AgentView, lease: Lease): boolean
+}
+
+const stepMs = 20
+const faults = { lossRate: 0, duplicateRate: 0, latencyMs: [1, 5] } as const
+
+/** Returns the time that the last host took for each container. */
+export function spreadTimes({ samples, knows, ...options }: SpreadOptions): Millis[] {
+  const world = new World(1)
+  const swarm = new Swarm({ ...options, world, faults, pool: wide(), seeds: [0] })
+  swarm.start(swarm.hosts, 500)
+  swarm.settle('cold start')
+
+  let containers = 0
+  /** Returns a function that says whether all hosts know the new container. */
+  const run = (host: Host): (() => boolean) => {
+    containers += 1
+    const name = `shop-web-${containers}`
+    const naming = containerNaming({ id: '', name, aliases: ['web'], project: 'shop' })
+    const request = { ...leaseRequest(name), naming, workload: {} }
+    host.command({ type: 'allocate', request })
+    return () => {
+      const [lease] = host.agent?.view().ipam.of(request.attachment) ?? []
+      return swarm.hosts.every(({ agent }) => agent && lease && knows(agent.view(), lease))
+    }
+  }
+  for (const isKnown of swarm.hosts.map(run)) while (!isKnown()) world.runFor(500)
+  // Until it has closed the connections of the start, the seed is a shortcut between all hosts.
+  world.runFor(45_000)
+
+  const waiting = new Map<() => boolean, { readonly at: Millis; readonly isSample: boolean }>()
+  const takenMs: Millis[] = []
+  for (let [started, nextAt] = [0, world.now]; takenMs.length < samples; world.runFor(stepMs)) {
+    if (world.now >= nextAt) {
+      const host = swarm.host(world.random.below(options.nodes))
+      // Later containers keep the load up until the slowest sample has arrived.
+      waiting.set(run(host), { at: world.now, isSample: started < samples })
+      started += 1
+      nextAt += 60_000 / options.nodes
+    }
+    for (const [isKnown, { at, isSample }] of waiting)
+      if (isKnown() && waiting.delete(isKnown) && isSample) takenMs.push(Math.round(world.now - at))
+  }
+  return takenMs
+}
