@@ -1,12 +1,16 @@
 /** Works through the messages of all peers in order, a few milliseconds at a time, so that containers are served meanwhile. */
 
+import type { Millis } from '../../core/step/rng.ts'
 import type { SyncMessage } from '../../core/sync-message.ts'
+import type { Clock } from '../../ports/clock.ts'
 
 /** Each step returns the weight of what it has read. */
 export type Reading = Iterator<number, void>
 
 /** An entry takes a third of a millisecond, half of it for its signature. */
 export const entriesPerTurn = 4
+/** After a longer pause, a turn may check one entry for each such time. */
+const pauseMsPerEntry = 2
 /** Beyond this, messages are read without a pause, which makes their senders wait. */
 const waitingBytesMax = 8 * 2 ** 20
 /** What a waiting message takes beside its bytes. */
@@ -21,9 +25,15 @@ export function weightOf(message: SyncMessage): number {
 
 export class Inbox {
   readonly #waiting: { readonly reading: Reading; readonly bytes: number }[] = []
+  readonly #clock: Pick<Clock, 'now'>
   #bytes = 0
-  /** The entries checked in this turn of the event loop. */
-  #entries = 0
+  /** The entries checked in this turn of the event loop, and their limit. */
+  #turn = { entries: 0, entriesMax: entriesPerTurn }
+  #pausedAt: Millis = 0
+
+  constructor(clock: Pick<Clock, 'now'>) {
+    this.#clock = clock
+  }
 
   /** Reads at once, unless this turn has had its share. */
   push(reading: Reading, bytes: number): void {
@@ -43,7 +53,7 @@ export class Inbox {
 
   #read(): void {
     for (let [first] = this.#waiting; first; [first] = this.#waiting) {
-      if (this.#entries >= entriesPerTurn && this.#bytes <= waitingBytesMax) return
+      if (this.#turn.entries >= this.#turn.entriesMax && this.#bytes <= waitingBytesMax) return
       const step = first.reading.next()
       if (step.done) this.#bytes -= this.#waiting.shift()?.bytes ?? 0
       else this.#count(step.value)
@@ -51,12 +61,16 @@ export class Inbox {
   }
 
   #count(entries: number): void {
-    if (this.#entries === 0 && entries > 0) {
-      setImmediate(() => {
-        this.#entries = 0
-        this.#read()
-      })
-    }
-    this.#entries += entries
+    if (this.#turn.entries === 0 && entries > 0) setImmediate(() => this.#resume())
+    this.#turn.entries += entries
+    this.#pausedAt = this.#clock.now()
+  }
+
+  /** On an overloaded host turns are long, and a fixed share of each would leave messages waiting for seconds. */
+  #resume(): void {
+    const earned =
+      this.#waiting.length > 0 ? (this.#clock.now() - this.#pausedAt) / pauseMsPerEntry : 0
+    this.#turn = { entries: 0, entriesMax: Math.max(entriesPerTurn, earned) }
+    this.#read()
   }
 }

@@ -67,7 +67,7 @@ export async function openSession(
   }
   const redial = new Redial(clock, setting.rng)
   const verified = new Verified()
-  const inbox = new Inbox()
+  const inbox = new Inbox(clock)
   const accounts = new Accounts({
     ...setting,
     report: (report) => deliver({ type: 'problem-reported', report }),

@@ -18,6 +18,8 @@ export interface Responder {
   ): Buffer | undefined | Promise<Buffer | undefined>
 }
 
+/** The first queries of a turn do not wait for its end, before which the agent may do other work. */
+const promptMax = 3
 const idleMs = 10_000
 /** Responses wait in the process if the kernel cannot find their receiver. */
 const unsentMax = 1_024
@@ -57,9 +59,17 @@ export async function listen(
       else send(response, from)
     }
   }
+  let inTurn = 0
+  const endTurn = (): void => {
+    inTurn = 0
+    answerAll()
+  }
   udp.on('message', (query, from) => {
     if (from.port === 0 || udp.getSendQueueCount() > unsentMax) return
-    if (arrived.push({ query, from }) === 1) setImmediate(answerAll)
+    arrived.push({ query, from })
+    inTurn += 1
+    if (inTurn === 1) setImmediate(endTurn)
+    if (inTurn <= promptMax) answerAll()
   })
   const connections = new Set<Socket>()
   const shares = new Shares({ each: 32, all: 256 })

@@ -6,9 +6,12 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Inbox } from '../../../src/adapters/libp2p/inbox.ts'
 import { decodeMessage, encodeMessage, splitDelta } from '../../../src/wire/codec.ts'
 import { nodesInOrder, recordOf } from '../../core/specimens.ts'
+import { ManualClock } from '../../runtime/manual-clock.ts'
+
+const clock = new ManualClock()
 
 function readAtOnce(count: number, bytes: number): number[] {
-  const inbox = new Inbox()
+  const inbox = new Inbox(clock)
   const read: number[] = []
   for (let at = 0; at < count; at += 1) inbox.gossiped(bytes, () => read.push(at))
   return read
@@ -21,6 +24,13 @@ test('a burst is read in order, a little in each turn of the event loop', async 
   assert.deepEqual(read, [0, 1, 2, 3])
   await nextTurn()
   assert.deepEqual(read, [0, 1, 2, 3, 4])
+})
+
+test('more is read after a long turn, so that other work cannot starve the peers', async () => {
+  const read = readAtOnce(100, 100)
+  clock.pass(200)
+  await nextTurn()
+  assert.equal(read.length, 52)
 })
 
 test('less than 8 MiB wait', () => {

@@ -36,7 +36,7 @@ function world(gossips = () => true) {
     report: () => undefined,
   })
   const links = new Links({
-    inbox: new Inbox(),
+    inbox: new Inbox(clock),
     joins: () => false,
     clock,
     watchMs: 1_000,

@@ -202,9 +202,11 @@ describe('publishing', () => {
     const long = (count: number) => `${'n'.repeat(55)}${count}`
     for (let count = 0; count < 160; count += 1) run(table, host, `c${count}`, long(count))
     table.pass(60_000)
-    for (let minute = 0; minute < 8; minute += 1) {
-      stop(host, `c${minute}`)
-      table.pass(30_000)
+    for (let minute = 0; minute < 4; minute += 1) {
+      for (const ended of [minute, 10 + minute, 20 + minute]) {
+        stop(host, `c${ended}`)
+        table.pass(10_000)
+      }
       run(table, host, `new${minute}`, long(1_000 + minute))
       table.pass(50)
       assert.ok(published(host)?.names?.includes(long(1_000 + minute)), `minute ${minute}`)
