@@ -133,7 +133,7 @@ async function measureAlone({ hosts }: Cluster, { policies, quick }: Size): Prom
     figure('more memory in the agent', 'MB', [on.agentMb - off.agentMb], {
       goal: { medianMax: 60 },
     }),
-    figure('more memory, with nft monitor', 'MB', [on.megabytes - off.megabytes], {
+    figure('more memory, with its monitors', 'MB', [on.megabytes - off.megabytes], {
       goal: { medianMax: 60 },
     }),
   ]

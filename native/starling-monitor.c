@@ -1,5 +1,5 @@
 /*
- * Copies this host's rtnetlink notifications to standard output, where the agent reads them.
+ * Copies this host's notifications about `routes` or `nftables` to standard output, where the agent reads them.
  *
  * It only counts routes that the agent does not need. Between the kernel's messages it adds its own, which are netlink
  * messages with only a header:
@@ -9,11 +9,14 @@
  *   RTM_NEWROUTE    from the agent's port: its own writes up to this sequence number were seen
  *
  * Orders come on standard input, and each replaces the one before. The end of that input ends this program.
- * src/adapters/netlink/monitor-child.ts does the same job where this program cannot run.
+ * For nftables an order is the size of the receive buffer, and of a run of similar messages only the first is copied.
+ * src/adapters/netlink/monitor-child.ts and monitor-nftables-child.ts do the same jobs where this program cannot run.
  */
 
 #define _GNU_SOURCE
 #include <errno.h>
+#include <linux/netfilter/nf_tables.h>
+#include <linux/netfilter/nfnetlink.h>
 #include <linux/rtnetlink.h>
 #include <poll.h>
 #include <signal.h>
@@ -28,7 +31,7 @@
 
 #define RECEIVE_BYTES (4 << 20)
 /* Only messages about links may be longer, and their beginning is enough. */
-#define MESSAGE_BYTES 4096
+#define MESSAGE_BYTES 8192
 #define PREFIXES_MAX 8192
 #define OWN_UNTOLD_MAX 64
 #define FOREIGN_UNTOLD_MS 25
@@ -46,7 +49,7 @@ static struct {
 static struct prefix prefixes[PREFIXES_MAX];
 
 static int netlink;
-static bool reads_routes;
+static bool is_nftables, reads_routes;
 static _Alignas(struct nlmsghdr) char output[64 * 1024];
 static size_t waiting;
 static struct nlmsghdr own;
@@ -137,6 +140,27 @@ static void take(const struct nlmsghdr *message, size_t length, bool is_lost) {
     }
 }
 
+/* The head of the last message about nftables: its family, and two attributes that name the table and an object in it. */
+static struct {
+    uint16_t type;
+    size_t length;
+    char head[sizeof(struct nfgenmsg) + 2 * (NLA_HDRLEN + NFT_NAME_MAXLEN)];
+} last;
+
+static void take_nftables(const struct nlmsghdr *message, size_t length) {
+    const char *head = NLMSG_DATA(message);
+    size_t head_length = sizeof(struct nfgenmsg);
+    for (int i = 0; i < 2 && NLMSG_LENGTH(head_length + NLA_HDRLEN) <= length; i++)
+        head_length += NLA_ALIGN(((const struct nlattr *)(head + head_length))->nla_len);
+    if (head_length > sizeof last.head || NLMSG_LENGTH(head_length) > length) head_length = 0;
+    bool is_similar = message->nlmsg_type == last.type && head_length == last.length && head_length > 0;
+    if (is_similar && memcmp(head, last.head, head_length) == 0) return;
+    last.type = message->nlmsg_type;
+    last.length = head_length;
+    memcpy(last.head, head, head_length);
+    put(message, length);
+}
+
 /* Reads until the buffer is empty. After an overrun, the kernel adds messages only from then on. */
 static void drain(void) {
     static _Alignas(struct nlmsghdr) char input[MESSAGE_BYTES];
@@ -150,11 +174,14 @@ static void drain(void) {
             const struct nlmsghdr *message = (void *)(input + at);
             size_t length = message->nlmsg_len, rest = got - at;
             if (length < NLMSG_HDRLEN) break;
-            take(message, length < rest ? length : rest, is_lost);
+            if (!is_nftables) take(message, length < rest ? length : rest, is_lost);
+            else if (!is_lost) take_nftables(message, length < rest ? length : rest);
             at += NLMSG_ALIGN(length);
         }
     }
-    if (is_lost) say(NLMSG_OVERRUN, 0, 0);
+    if (!is_lost) return;
+    say(NLMSG_OVERRUN, 0, 0);
+    last.type = NLMSG_OVERRUN;
 }
 
 static void join(int group, bool is_wanted) {
@@ -171,7 +198,7 @@ static void read_whole(void *to, size_t length) {
     }
 }
 
-static void obey(void) {
+static void read_routes_order(void) {
     read_whole(&order, sizeof order);
     errno = EMSGSIZE;
     check(order.wide <= PREFIXES_MAX && order.exact <= PREFIXES_MAX - order.wide, "too many prefixes");
@@ -182,26 +209,41 @@ static void obey(void) {
         join(RTNLGRP_IPV4_ROUTE, reads_routes);
         join(RTNLGRP_IPV6_ROUTE, reads_routes);
     }
+}
+
+static void size_buffer(int wanted) {
+    /* Exceeds net.core.rmem_max if that is allowed. */
+    if (setsockopt(netlink, SOL_SOCKET, SO_RCVBUFFORCE, &wanted, sizeof wanted) != 0)
+        setsockopt(netlink, SOL_SOCKET, SO_RCVBUF, &wanted, sizeof wanted);
+}
+
+static void obey(void) {
+    if (is_nftables) {
+        int wanted;
+        read_whole(&wanted, sizeof wanted);
+        size_buffer(wanted);
+    } else {
+        read_routes_order();
+    }
     int granted;
     check(getsockopt(netlink, SOL_SOCKET, SO_RCVBUF, &granted, &(socklen_t){sizeof granted}) == 0, "no receive buffer");
     say(NLMSG_DONE, 0, granted);
 }
 
-int main(void) {
+int main(int count, char **words) {
     static const int groups[] = {RTNLGRP_LINK,        RTNLGRP_IPV4_IFADDR,  RTNLGRP_IPV6_IFADDR,  RTNLGRP_IPV4_RULE,
                                  RTNLGRP_IPV6_RULE,   RTNLGRP_IPV4_NETCONF, RTNLGRP_IPV6_NETCONF, RTNLGRP_NEXTHOP};
     /* Ctrl-C in a terminal reaches the whole group, but this program must run as long as the agent does. */
     for (int i = 0; i < 3; i++) signal((int[]){SIGINT, SIGTERM, SIGHUP}[i], SIG_IGN);
-    netlink = socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC, NETLINK_ROUTE);
+    is_nftables = count > 1 && strcmp(words[1], "nftables") == 0;
+    netlink = socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC, is_nftables ? NETLINK_NETFILTER : NETLINK_ROUTE);
     check(netlink >= 0, "cannot open a netlink socket");
     /* An unbound socket receives nothing. */
     const struct sockaddr_nl any = {.nl_family = AF_NETLINK};
     check(bind(netlink, (const struct sockaddr *)&any, sizeof any) == 0, "cannot bind a netlink socket");
-    const int wanted = RECEIVE_BYTES;
-    /* Exceeds net.core.rmem_max if that is allowed. */
-    if (setsockopt(netlink, SOL_SOCKET, SO_RCVBUFFORCE, &wanted, sizeof wanted) != 0)
-        setsockopt(netlink, SOL_SOCKET, SO_RCVBUF, &wanted, sizeof wanted);
-    for (size_t i = 0; i < sizeof groups / sizeof *groups; i++) join(groups[i], true);
+    size_buffer(RECEIVE_BYTES);
+    if (is_nftables) join(NFNLGRP_NFTABLES, true);
+    else for (size_t i = 0; i < sizeof groups / sizeof *groups; i++) join(groups[i], true);
 
     for (;;) {
         struct pollfd sources[] = {{.fd = STDIN_FILENO, .events = POLLIN}, {.fd = netlink, .events = POLLIN}};

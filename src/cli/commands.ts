@@ -72,9 +72,10 @@ export function addChange({ program, run }: CommandRunner): void {
   change('purge', 'Remove all routes of starling from the kernel; resync brings them back.').action(
     run(actions, 'purge'),
   )
-  change('resync', "Read the kernel's routes again and repair what differs.").action(
-    run(actions, 'resync'),
-  )
+  change(
+    'resync',
+    "Read the kernel's routes again, repair what differs, and refill the nftables tables.",
+  ).action(run(actions, 'resync'))
 }
 
 const leases = () => import('./ip.ts')

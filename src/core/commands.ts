@@ -324,6 +324,7 @@ export class Commands {
     }
     this.#context.note({ code: 'kernel-resync', reason: 'asked for' })
     kernel.resync()
+    kernel.resyncFirewall()
   }
 }
 

@@ -15,6 +15,7 @@ import { UdpProbes } from '../adapters/host/udp-probes.ts'
 import { libp2pTransport } from '../adapters/libp2p/transport.ts'
 import { inspectKernel, type KernelInspection } from '../adapters/netlink/inspection.ts'
 import { NetlinkKernel } from '../adapters/netlink/kernel.ts'
+import { NftablesListener } from '../adapters/netlink/nftables-listener.ts'
 import { openAdmission } from '../adapters/store/admission.ts'
 import { openIdentity } from '../adapters/store/identity.ts'
 import { type OpenedLeases, openLeases } from '../adapters/store/leases.ts'
@@ -148,7 +149,11 @@ class Daemon {
     const netlink = netlinkOptions(config, keys.id)
     this.#inspection = inspectKernel(netlink.scope)
     this.#kernel = new NetlinkKernel({ ...netlink, wireguardKey: parts.wireguardKey?.privateKey })
-    this.#firewall = programFirewall({ name: firewallName(config.protocol), clock: systemClock })
+    this.#firewall = programFirewall({
+      name: firewallName(config.protocol),
+      clock: systemClock,
+      listen: (handlers) => new NftablesListener(handlers),
+    })
     this.#probes = new UdpProbes(config.port, this.#deliver)
     const agent = new Agent(coreConfig(parts), snapshot, Math.random, systemClock.now())
     const options = transportOptions(parts, agent, this.#traffic)

@@ -3,91 +3,83 @@
  */
 
 import type { FirewallRequest, ResourceOutcome, Survey } from '../../core/kernel/resources.ts'
-import { isNameable, type Table } from '../../core/kernel/tables/table.ts'
+import { isNameable } from '../../core/kernel/tables/table.ts'
 import type { OwnTables } from '../../core/kernel/tables/tables.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Firewall } from '../../ports/firewall.ts'
+import type { ListenToNftables, NftChange, NftListener } from '../../ports/nftables.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import { BusyTable } from './busy-table.ts'
 import { HostRules } from './host-rules.ts'
-import { type NftWatch, trustMs, watchNftables } from './monitor.ts'
+import { KeptTables } from './kept-tables.ts'
 import { OpeningRule } from './opening.ts'
 import { ProgramError, run, type Write } from './program.ts'
 import { type Remains, remainsOf } from './remains.ts'
 import { survey } from './survey.ts'
-import { AbsentTable, KeptTable, kernelNames, removeTable, type TableOutcome } from './table.ts'
+import { AbsentTable, kernelNames, removeTable, type TableOutcome } from './table.ts'
 
 export interface FirewallOptions {
   readonly name: string
   readonly clock: Clock
+  /** Without it, every request writes a whole table. */
+  readonly listen?: ListenToNftables
   /** Runs the programs that change the firewall. A dry run only records them. */
   readonly write?: Write
 }
 
 type Outcome = TableOutcome | 'removed'
 
-/** A busy table is listed no more often than this, even if the monitor may have missed a change. */
-const busyListingMs = 20_000
-
-export function programFirewall({ name, clock, write = run }: FirewallOptions): Firewall {
-  const rules = new HostRules(clock, () => changed?.())
+export function programFirewall({ name, clock, listen, write = run }: FirewallOptions): Firewall {
+  let changed = (): void => {}
+  let listener: NftListener | undefined
+  let isStopped = false
+  const catchUp = async (): Promise<boolean> => {
+    if (!isStopped) listener ??= listen?.({ committed, missed: (n) => keptTables.missed(n) })
+    return (await listener?.catchUp()) ?? false
+  }
+  const rules = new HostRules(clock, () => changed())
+  const keptTables = new KeptTables({
+    ...{ clock, write, catchUp },
+    changed: () => changed(),
+    missed() {
+      rules.markDirty()
+      changed()
+    },
+  })
   // Legacy iptables sends no notification of our own writes either.
   const opening = new OpeningRule(name, (...args) =>
     write(...args).finally(() => rules.markDirty()),
   )
-  const keepers = new Map<Table, KeptTable | BusyTable>()
   /** The resources that this run may have written. */
   const kept = new Set<string>()
-  /** When each large table was last listed, unless nft has reported a change since. */
-  const listedAt = new Map<Table, number>()
   let listing: Promise<Remains> | undefined
-  let changed: (() => void) | undefined
-  let monitor: NftWatch | undefined
   let isSurveying = false
   let tables: OwnTables = {}
-  const watchedSince = () => monitor?.since() ?? Number.POSITIVE_INFINITY
-  const concerns = (line: string): boolean => {
-    for (const keeper of keepers.values()) {
-      if (!(keeper instanceof BusyTable)) continue
-      const isAltered = keeper.heard(line)
-      if (isAltered || keeper.isNamedIn(line)) return isAltered
-    }
-    for (const table of listedAt.keys())
-      if (line.includes(name + table.suffix)) listedAt.delete(table)
-    if (isSurveying && rules.concerns(line)) {
-      rules.markDirty()
-      return true
-    }
-    return line.includes(` inet ${name}`) || /\bip6? filter\b/.test(line) || opening.concerns(line)
+  const committed = (changes: readonly NftChange[]): void => {
+    // Elements change no verdict, because named sets are not read.
+    const others = keptTables.committed(changes).filter(({ of }) => of !== 'elements')
+    const isSurveyed = isSurveying && others.some((change) => rules.concerns(change))
+    if (isSurveyed) rules.markDirty()
+    // A saved rule set that is restored may bring back a table that is switched off.
+    const isOurs = ({ table }: NftChange) => table.startsWith(`inet ${name}`)
+    if (isSurveyed || others.some((change) => isOurs(change) || opening.concerns(change))) changed()
   }
-  const isWatching = (): boolean => kept.size > 0 || isSurveying
-  const watch = (): void => {
-    if (isWatching() && changed) monitor ??= watchNftables({ concerns, changed, clock })
-  }
-  const stop = async (): Promise<void> => {
-    const stopping = monitor?.stop()
-    monitor = undefined
+  const stopListening = async (): Promise<void> => {
+    const stopping = listener?.stop()
+    listener = undefined
     await stopping
+  }
+  const stopIfIdle = async (): Promise<void> => {
+    if (kept.size === 0 && !isSurveying) await stopListening()
   }
   const inspect = async (asked: Survey | undefined): Promise<ResourceOutcome> => {
     isSurveying = asked !== undefined
     if (!asked) {
       rules.markDirty()
-      if (!isWatching()) await stop()
+      await stopIfIdle()
       return { error: '' }
     }
-    watch()
-    await rules.refresh(watchedSince())
+    await rules.refresh({ isWatched: await catchUp() })
     return { error: '', findings: await survey(rules, asked) }
-  }
-  const keeperOf = (table: Table): KeptTable | BusyTable => {
-    const keeper =
-      keepers.get(table) ??
-      (table.isBusy
-        ? new BusyTable(kernelNames(name, table), write)
-        : new KeptTable(name + table.suffix, write))
-    keepers.set(table, keeper)
-    return keeper
   }
   const remove = async ({ resource, table }: FirewallRequest): Promise<Outcome> => {
     // Requests that come together share one run of nft.
@@ -96,32 +88,23 @@ export function programFirewall({ name, clock, write = run }: FirewallOptions): 
     })
     const remains = await listing
     const isThere = kept.has(resource) || (table ? remains.hasTable(table) : remains.hasOpening)
-    if (table) keepers.delete(table)
+    if (table) keptTables.forget(kernelNames(name, table))
     if (isThere) await (table ? removeTable(name, table, write) : opening.remove())
     kept.delete(resource)
-    if (!isWatching()) await stop()
+    await stopIfIdle()
     return isThere && table?.filtersBridge ? 'removed' : 'as it was'
   }
-  const keepTable = (table: Table, desired: unknown): Promise<TableOutcome> => {
-    const contents = checked(table.contents(desired))
-    const at = listedAt.get(table) ?? Number.NEGATIVE_INFINITY
-    const isWatched = watchedSince() <= at && clock.now() < at + trustMs
-    const isUntouched = isWatched || (table.isBusy === true && clock.now() < at + busyListingMs)
-    if (table.isLarge && !isUntouched) listedAt.set(table, clock.now())
-    return keeperOf(table)
-      .keep(contents, { isUntouched })
-      .catch((thrown) => {
-        listedAt.delete(table)
-        throw thrown
-      })
-  }
-  const apply = (request: Exclude<FirewallRequest, { resource: 'survey' }>): Promise<Outcome> => {
+  const apply = async (
+    request: Exclude<FirewallRequest, { resource: 'survey' }>,
+  ): Promise<Outcome> => {
     if (!request.desired) return remove(request)
     kept.add(request.resource)
-    watch()
-    return request.table
-      ? keepTable(request.table, request.desired)
-      : opening.keep(checked(request.desired))
+    if (request.table) {
+      const contents = checked(request.table.contents(request.desired))
+      return keptTables.keep(kernelNames(name, request.table), contents, request)
+    }
+    await catchUp()
+    return opening.keep(checked(request.desired))
   }
   return {
     async reconcile(request) {
@@ -140,12 +123,15 @@ export function programFirewall({ name, clock, write = run }: FirewallOptions): 
         }
       }
     },
-    watch(listener) {
-      changed = listener
-      watch()
+    watch(callback) {
+      changed = callback
     },
     tables: () => tables,
-    stop,
+    stop() {
+      isStopped = true
+      keptTables.stop()
+      return stopListening()
+    },
   }
 }
 

@@ -2,9 +2,9 @@
 
 import type { Family } from '../../core/ip/address.ts'
 import type { Clock } from '../../ports/clock.ts'
+import type { NftChange } from '../../ports/nftables.ts'
 import { legacyTables } from './flavours.ts'
 import { chainsOf, charactersMax, type Read } from './forwarded.ts'
-import { trustMs } from './monitor.ts'
 import { isOwnTable } from './own-tables.ts'
 import { ProgramError, run } from './program.ts'
 import type { BaseChain } from './verdict.ts'
@@ -23,8 +23,6 @@ export class HostRules {
   #legacy = ''
   #isDirty = true
   #polledAt = 0
-  /** When all commands last ran. */
-  #listedAt = 0
 
   /** `changed` is called for changes that only polling finds. */
   constructor(clock: Clock, changed: () => void) {
@@ -32,7 +30,7 @@ export class HostRules {
     this.#changed = changed
   }
 
-  /** True if the cache is up to date, and `nft monitor` would tell of a change. */
+  /** True if the cache is up to date, and the kernel would report a change. */
   get isCurrent(): boolean {
     return !this.#isDirty && !this.#legacy.includes('filter')
   }
@@ -41,16 +39,16 @@ export class HostRules {
     this.#isDirty = true
   }
 
-  /** True if a line of `nft monitor` may change a verdict. Elements cannot, because named sets are not read. */
-  concerns(line: string): boolean {
-    const [, family, table] = /^\w+ (?:table|chain|rule) (ip6?|inet) (\S+)/.exec(line) ?? []
-    if (table === undefined || isOwnTable(table)) return false
-    const isRead = this.#listings.has(`nft --json list table ${family} ${table}`)
-    return table !== 'nat' || isRead || line.includes('type filter')
+  /** True if it may change a verdict. */
+  concerns({ table, of }: NftChange): boolean {
+    const [, name] = /^(?:ip6?|inet) (.*)/.exec(table) ?? []
+    if (name === undefined || isOwnTable(name)) return false
+    const isRead = this.#listings.has(`nft --json list table ${table}`)
+    return name !== 'nat' || isRead || of === 'base chain'
   }
 
-  /** Drops the cache if the rules have changed. `watchedSince`: from when `nft monitor` has seen every change. */
-  async refresh(watchedSince: number): Promise<void> {
+  /** Drops the cache if the rules have changed. `isWatched`: every change of nftables is reported. */
+  async refresh({ isWatched }: { readonly isWatched: boolean }): Promise<void> {
     const now = this.#clock.now()
     const legacy = (await Promise.all([legacyTables(4), legacyTables(6)])).join(';')
     let hasChanged = !this.#isDirty && legacy !== this.#legacy
@@ -58,14 +56,13 @@ export class HostRules {
     const characters = this.#listings.values().reduce((sum, each) => sum + sizeOf(each), 0)
     const isRested = now >= this.#polledAt + restMsOf(characters)
     if (isRested && !this.#isDirty && now >= this.#polledAt + pollMs) {
-      hasChanged ||= await this.#poll(watchedSince, now)
+      hasChanged ||= await this.#poll(isWatched, now)
     }
     this.#isDirty ||= hasChanged
     if (hasChanged) this.#changed()
     if (!this.#isDirty || !isRested) return
     this.#isDirty = false
     this.#polledAt = now
-    this.#listedAt = now
     this.#listings.clear()
     this.#chains.clear()
   }
@@ -80,12 +77,12 @@ export class HostRules {
   }
 
   /** Repeats the commands that failed or whose output may have changed unnoticed. Returns true if one differs. */
-  async #poll(watchedSince: number, now: number): Promise<boolean> {
-    const isWatched = watchedSince <= this.#listedAt && now < this.#listedAt + trustMs
-    if (!isWatched) this.#listedAt = now
+  async #poll(isWatched: boolean, now: number): Promise<boolean> {
     for (const [command, before] of this.#listings) {
       const isSettled =
-        typeof before === 'string' ? command.includes('nft') : before.isAbsent || isTooLong(before)
+        typeof before === 'string'
+          ? command.includes('nft') && !hasFlags(before)
+          : before.isAbsent || isTooLong(before)
       if (isWatched && isSettled) continue
       this.#polledAt = now
       if (essenceOf(await list(command)) !== essenceOf(before)) return true
@@ -108,6 +105,9 @@ function list(command: string): Promise<string | ProgramError> {
   const [program = '', ...args] = command.split(' ')
   return run([program, ...args], '', charactersMax).catch(asValue)
 }
+
+/** A table with the flag `owner` goes with its program, without a notification. */
+const hasFlags = (listing: string): boolean => /"table": \{[^}]*"flags"/.test(listing)
 
 function asValue(thrown: unknown): ProgramError {
   if (thrown instanceof ProgramError) return thrown

@@ -6,6 +6,7 @@
 import { type Family, parseAddress } from '../../core/ip/address.ts'
 import type { Opening } from '../../core/kernel/resources.ts'
 import type { Packet } from '../../core/paths/explain/lookup.ts'
+import type { NftChange } from '../../ports/nftables.ts'
 import { ownRulesOf } from './filter.ts'
 import {
   basesIn,
@@ -16,6 +17,7 @@ import {
   tableIn,
   tablesWith,
 } from './nft-chains.ts'
+import { isOwnTable } from './own-tables.ts'
 import { attempt, ProgramError, run, type Write } from './program.ts'
 import type { TableOutcome } from './table.ts'
 
@@ -39,7 +41,7 @@ export class NftOpening {
   readonly #write: Write
   /** By table, the chains that led to ours at the last check. */
   readonly #opened = new Map<string, readonly string[]>()
-  #watched: readonly string[] = []
+  #watched: ReadonlySet<string> = new Set()
 
   constructor(name: string, write: Write = run) {
     this.#name = name
@@ -58,9 +60,9 @@ export class NftOpening {
     const bases = families.flatMap((family) => basesIn(listed, family, known))
     // kube-proxy drops only what it must, and its table can take megabytes.
     const forwarding = bases.filter(
-      ({ hook, table }) => hook === 'forward' && table !== 'kube-proxy',
+      ({ hook, table }) => hook === 'forward' && table !== 'kube-proxy' && !isOwnTable(table),
     )
-    this.#watched = forwarding.map(({ family, table, name }) => `${family} ${table} ${name}`)
+    this.#watched = placesOf(forwarding)
     const wanted = {
       rules: rulesOf(opening),
       known,
@@ -104,11 +106,9 @@ export class NftOpening {
     return wasTaken ? 'restored' : 'written'
   }
 
-  /** True if a line of `nft monitor` is about a chain that may drop packets. */
-  concerns(line: string): boolean {
-    return (
-      line.includes(' hook forward ') || this.#watched.some((chain) => line.includes(` ${chain} `))
-    )
+  /** True if it is about a table that may drop forwarded packets. */
+  concerns({ table, of }: NftChange): boolean {
+    return of === 'base chain' || this.#watched.has(table)
   }
 
   /**

@@ -1,6 +1,7 @@
 /** Keeps rules of ours in other programs' chains, through all variants of iptables in use or through nft. */
 
 import type { Opening } from '../../core/kernel/resources.ts'
+import type { NftChange } from '../../ports/nftables.ts'
 import {
   closingLines,
   isOpened,
@@ -63,9 +64,9 @@ export class OpeningRule {
     await this.#inNftables.remove(tablesSeenBy(flavours)).catch(unlessMissing)
   }
 
-  /** True if a line of `nft monitor` is about chains that iptables does not show. */
-  concerns(line: string): boolean {
-    return this.#inNftables.concerns(line)
+  /** True if it may drop packets that passed, or the reverse. */
+  concerns(change: NftChange): boolean {
+    return /^ip6? filter$/.test(change.table) || this.#inNftables.concerns(change)
   }
 
   #restore(program: string, input: string): Promise<unknown> {

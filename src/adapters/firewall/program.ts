@@ -12,6 +12,13 @@ export class ProgramError extends Error {
   }
 }
 
+/** The program ran to its end, and reported an error. */
+export class Refusal extends ProgramError {
+  constructor(message: string) {
+    super(message, false)
+  }
+}
+
 export interface Outcome {
   readonly exitCode: number
   readonly stdout: string
@@ -68,7 +75,9 @@ export async function run(
     outcome = await attempt(['sh', '-c', 'cat | "$@"', 'sh', ...words], input, charactersMax)
   }
   if (outcome.exitCode === 0) return outcome.stdout
-  throw new ProgramError(`${words.join(' ')}: ${complaint(outcome)}`, false)
+  const message = `${words.join(' ')}: ${complaint(outcome)}`
+  // A shell reports a signal as such an exit code.
+  throw outcome.exitCode > 128 ? new ProgramError(message, false) : new Refusal(message)
 }
 
 /** Includes the directories of system programs, and the language that the parsers expect. */

@@ -1,6 +1,7 @@
 /** Writes the commands that give an nftables table its contents. `table` is always its family and name. */
 
 import type { TableObjects } from '../../core/kernel/tables/table.ts'
+import { isEqual } from '../../core/step/equal.ts'
 
 type TableSet = TableObjects['sets'][number]
 
@@ -9,10 +10,21 @@ export const replacingTable = (table: string, contents: TableObjects): string =>
   `table ${table}\ndelete table ${table}\n${declaration(table, contents)}`
 
 /**
- * Takes over the table of an earlier run. Its sets must remain the same objects: a packet that is amid the old rules
- * when a transaction commits finds a deleted set empty, and would be dropped or let through wrongly.
+ * Takes over a table with any contents. Its sets must remain the same objects: a packet that is amid the old rules when
+ * a transaction commits finds a deleted set empty, and would be dropped or let through wrongly. `intact`: sets
+ * that the table is known to have, which are left alone if they stay the same.
  */
-export function refillingTable(table: string, listing: string, contents: TableObjects): string {
+export function refillingTable(
+  table: string,
+  listing: string,
+  contents: TableObjects,
+  intact: readonly TableSet[],
+): string {
+  const known = new Map(intact.map((set) => [set.name, set]))
+  const same = new Set(
+    contents.sets.filter((set) => kindOf(set) === 'set' && isEqual(set, known.get(set.name))),
+  )
+  const unwritten = contents.sets.map((set) => (same.has(set) ? { ...set, elements: [] } : set))
   const found = [...listing.matchAll(/^\t(chain|set|map) (\S+) \{$/gm)]
   const sets = found.filter(([, kind]) => kind !== 'chain')
   const chains = found.filter(([, kind]) => kind === 'chain')
@@ -24,14 +36,28 @@ export function refillingTable(table: string, listing: string, contents: TableOb
   }
   return [
     `flush table ${table}\n`,
-    ...commands('flush', sets, []),
+    ...commands('flush', sets, [...same]),
     ...commands('delete', sets, contents.sets),
     ...commands('delete', chains, contents.chains),
-    declaration(table, contents),
+    declaration(table, { ...contents, sets: unwritten }),
   ].join('')
 }
 
-/** Returns one transaction. A chain must exist for as long as an element leads to it, and a set while a rule reads it. */
+/** Gives elements the counters that they have in `listings`, which are by the name of their set. */
+export const withCounts = (
+  { sets, chains }: TableObjects,
+  listings: ReadonlyMap<string, string>,
+): TableObjects => ({
+  chains,
+  sets: sets.map((set) => {
+    const listed = listings.get(set.name)?.matchAll(/(\S+) counter packets \d+ bytes \d+/g)
+    if (!listed) return set
+    const counted = new Map(listed.map(([whole, element]) => [element, whole]))
+    return { ...set, elements: set.elements.map((element) => counted.get(element) ?? element) }
+  }),
+})
+
+/** Returns one transaction. A chain must exist for as long as a rule or element leads to it, and a set while a rule reads it. */
 export function changesOf(table: string, before: TableObjects, after: TableObjects): string {
   const setsLeft = new Map(before.sets.map((set) => [set.name, set]))
   const chainsLeft = new Map(before.chains.map((chain) => [chain.name, chain.rules.join()]))
@@ -41,26 +67,27 @@ export function changesOf(table: string, before: TableObjects, after: TableObjec
     const old = setsLeft.get(set.name)
     setsLeft.delete(set.name)
     if (!old) declared.push(`add ${kindOf(set)} ${table} ${set.name} { ${set.type}; }`)
-    elements.push(...changedElements(`${table} ${set.name}`, old?.elements ?? [], set.elements))
+    elements.push(...changedElements(table, old?.elements ?? [], set))
   }
   const written = after.chains.flatMap(({ name: chain, base, rules }) => {
     const old = chainsLeft.get(chain)
     chainsLeft.delete(chain)
     if (old === rules.join()) return []
+    if (old === undefined)
+      declared.push(`add chain ${table} ${chain}${base ? ` { ${base}; policy accept; }` : ''}`)
     return [
-      old === undefined
-        ? `add chain ${table} ${chain}${base ? ` { ${base}; policy accept; }` : ''}`
-        : `flush chain ${table} ${chain}`,
+      ...(old === undefined ? [] : [`flush chain ${table} ${chain}`]),
       ...rules.map((rule) => `add rule ${table} ${chain} ${rule}`),
     ]
   })
+  const goneChains = [...chainsLeft.keys()].map((chain) => `chain ${table} ${chain}`)
+  const goneSets = [...setsLeft.values()].map((set) => `${kindOf(set)} ${table} ${set.name}`)
+  // Before Linux 6.4, a deleted map holds on to its chains until the transaction ends.
+  const referring = [...goneChains, ...goneSets.filter((set) => set.startsWith('map'))]
   return [
     ...[...declared, ...written, ...elements],
-    // One of them may lead to another.
-    ...['flush', 'delete'].flatMap((verb) =>
-      [...chainsLeft.keys()].map((chain) => `${verb} chain ${table} ${chain}`),
-    ),
-    ...setsLeft.values().map((set) => `delete ${kindOf(set)} ${table} ${set.name}`),
+    ...referring.map((object) => `flush ${object}`),
+    ...[...goneSets, ...goneChains].map((object) => `delete ${object}`),
     '',
   ].join('\n')
 }
@@ -86,11 +113,8 @@ function declaration(table: string, { sets, chains }: TableObjects): string {
 }
 
 /** Often one element in 100,000 changes, so what both lists begin and end with is not looked at again. */
-function changedElements(
-  set: string,
-  before: readonly string[],
-  after: readonly string[],
-): string[] {
+function changedElements(table: string, before: readonly string[], set: TableSet): string[] {
+  const after = set.elements
   if (before === after) return []
   const shared = Math.min(before.length, after.length)
   let head = 0
@@ -100,9 +124,15 @@ function changedElements(
   const old = new Set(before.slice(head, before.length - tail))
   const added = after.slice(head, after.length - tail).filter((element) => !old.delete(element))
   const gone = [...old].map((each) => each.split(' : ')[0])
+  const name = `${table} ${set.name}`
+  // For `add element`, nft 1.0.6 reads all interval sets of the host, which takes a second for 100,000 prefixes.
+  const adding =
+    before.length > 0 && set.type.includes('interval')
+      ? `add element ${name} { ${added.join(', ')} }`
+      : `add ${kindOf(set)} ${name} { ${set.type}; elements = { ${added.join(', ')} }; }`
   // Removals come first, because a new element may overlap an old one.
   return [
-    ...(gone.length > 0 ? [`delete element ${set} { ${gone.join(', ')} }`] : []),
-    ...(added.length > 0 ? [`add element ${set} { ${added.join(', ')} }`] : []),
+    ...(gone.length > 0 ? [`delete element ${name} { ${gone.join(', ')} }`] : []),
+    ...(added.length > 0 ? [adding] : []),
   ]
 }

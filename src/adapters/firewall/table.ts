@@ -1,9 +1,9 @@
-/** Keeps one nftables table in its wanted state. */
+/** Keeps one nftables table in its wanted state. It trusts its last write until it is told of a foreign change. */
 
-import type { Table, TableContents } from '../../core/kernel/tables/table.ts'
+import type { Table, TableContents, TableObjects } from '../../core/kernel/tables/table.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import { attempt, complaint, ProgramError, run, unlessMissing, type Write } from './program.ts'
-import { changesOf, refillingTable, replacingTable } from './table-script.ts'
+import { attempt, complaint, Refusal, run, unlessMissing, type Write } from './program.ts'
+import { changesOf, refillingTable, replacingTable, withCounts } from './table-script.ts'
 
 export type TableOutcome = 'as it was' | 'written' | 'restored'
 
@@ -11,55 +11,167 @@ export type TableOutcome = 'as it was' | 'written' | 'restored'
 export class AbsentTable extends Error {}
 
 export class KeptTable {
-  readonly #name: string
+  /** The families and names of the table and of its `frames`. */
+  readonly #names: readonly string[]
   readonly #write: Write
-  /** The last written contents, and how nft lists them. */
-  #written: { readonly contents: TableContents; readonly listing: string } | undefined
+  /** What the kernel has for each name, unless another program has changed it. */
+  #written: readonly TableObjects[] | undefined
+  #isInDoubt = false
+  /** Set after a foreign change, to the sets that it has touched. */
+  #altered: Set<string> | undefined
 
-  constructor(name: string, write: Write = run) {
-    this.#name = `inet ${name}`
+  constructor(names: readonly string[], write: Write = run) {
+    this.#names = names
     this.#write = write
   }
 
-  /** `isUntouched`: nobody has changed the table since the last call. Rejects with a ProgramError or an AbsentTable. */
-  async keep(contents: TableContents, { isUntouched = false } = {}): Promise<TableOutcome> {
-    const before = this.#written
-    const listing = before && isUntouched ? before.listing : await this.#list()
-    const isIntact = before !== undefined && listing === before.listing
-    const changes = isIntact
-      ? changesOf(this.#name, before.contents, contents)
-      : !before && listing !== undefined && refillingTable(this.#name, listing, contents)
-    if (changes === '') return 'as it was'
-    // If this fails, the next call writes the whole table.
-    this.#written = undefined
-    const write = (input: string) => this.#write(['nft', '-f', '-'], input)
-    const replace = () => write(replacingTable(this.#name, contents))
-    // Old versions of nft refuse an interval that overlaps one which the same transaction deletes, and an earlier run
-    // may have declared a set or chain differently.
-    await (changes ? write(changes).catch(replace) : replace()).catch((thrown) => {
-      throw contents.sign.test(listing ?? '') ? thrown : new AbsentTable(reasonOf(thrown))
-    })
-    const stands = await this.#list()
-    // If another program removes the table right now, the next call writes it again.
-    this.#written = stands === undefined ? undefined : { contents, listing: stands }
-    return before === undefined || isIntact ? 'written' : 'restored'
+  /** True if the next call of `keep` writes the whole table again. */
+  get needsRepair(): boolean {
+    return (this.#isInDoubt || this.#altered !== undefined) && this.#written !== undefined
   }
 
-  /** Without what packets change. Undefined if the table does not exist. */
-  async #list(): Promise<string | undefined> {
-    return (await listTable(this.#name, '-s'))?.replaceAll(expiringElements, '$1')
+  /** Called when another program may have changed anything in the table. */
+  markInDoubt(): void {
+    this.#isInDoubt = true
+  }
+
+  /** Called when another program has changed the table, but no other sets than these. */
+  markAltered(sets: readonly string[]): void {
+    this.#altered = new Set([...(this.#altered ?? []), ...sets])
+  }
+
+  /** Rejects with a ProgramError or an AbsentTable. */
+  async keep(contents: TableContents): Promise<TableOutcome> {
+    const wanted = contents.frames ? [contents, contents.frames] : [contents]
+    const before = this.#written
+    if (before && !this.needsRepair) {
+      const changes = this.#script(wanted, (name, after, at) =>
+        changesOf(name, before[at] ?? after, after),
+      )
+      if (changes === '') return 'as it was'
+      if (!readsManyIntervals(changes, before)) {
+        if (await this.#commit(changes, wanted).then(() => true, unlessRefused)) return 'written'
+        // Old versions of nft refuse an interval that overlaps one which the same transaction deletes.
+        this.#isInDoubt = true
+      }
+    }
+    const altered = this.#altered
+    // A set of 100,000 elements takes seconds to refill.
+    const intact = (this.#isInDoubt ? undefined : before)?.map(({ sets }) =>
+      sets.filter(({ name }) => !altered?.has(name)),
+    )
+    // From here on, a change by another program needs another repair.
+    this.#isInDoubt = false
+    this.#altered = undefined
+    await this.#writeWhole(wanted, intact ?? [], contents.sign).catch((thrown) => {
+      this.#isInDoubt = true
+      this.#altered ??= altered
+      throw thrown
+    })
+    return before && altered ? 'restored' : 'written'
+  }
+
+  /** `intact`: for each name, the sets that the kernel is known to have. */
+  async #writeWhole(
+    wanted: readonly TableObjects[],
+    intact: readonly TableObjects['sets'][],
+    sign: RegExp,
+  ): Promise<void> {
+    const listings = await Promise.all(this.#names.map(listObjects))
+    const counts = await Promise.all(wanted.map((objects, at) => this.#countsIn(objects, at)))
+    const refill = this.#script(wanted, (name, objects, at) => {
+      const listing = listings[at]
+      if (listing === undefined) return replacingTable(name, objects)
+      return refillingTable(
+        name,
+        listing,
+        withCounts(objects, counts[at] ?? new Map()),
+        intact[at] ?? [],
+      )
+    })
+    await this.#commit(refill, wanted)
+      .catch((thrown) => {
+        unlessRefused(thrown)
+        const replace = this.#script(wanted, replacingTable)
+        if (replace === refill) throw thrown
+        // Another program or an earlier run may have declared a set or chain differently.
+        return this.#commit(replace, wanted)
+      })
+      .catch(async (thrown) => {
+        const isAbsent = await listTable(this.#names[0] ?? '').then(
+          (listing) => !sign.test(listing ?? ''),
+          () => false,
+        )
+        throw isAbsent ? new AbsentTable(reasonOf(thrown)) : thrown
+      })
+  }
+
+  /** Lists the sets whose elements count packets, by name. Each run of the agent counts from zero. */
+  async #countsIn({ sets }: TableObjects, at: number): Promise<Map<string, string>> {
+    if (!this.#written) return new Map()
+    const table = this.#names[at]?.split(' ') ?? []
+    const listings = sets
+      .filter(({ type, elements }) => type.endsWith('; counter') && elements.length > 0)
+      .map(async ({ name }) => {
+        const { stdout } = await attempt(['nft', 'list', 'set', ...table, name])
+        return [name, stdout] as const
+      })
+    return new Map(await Promise.all(listings))
+  }
+
+  async #commit(script: string, wanted: readonly TableObjects[]): Promise<void> {
+    await this.#write(['nft', '-f', '-'], script)
+    this.#written = wanted
+  }
+
+  #script(
+    wanted: readonly TableObjects[],
+    commands: (name: string, objects: TableObjects, at: number) => string,
+  ): string {
+    return wanted.map((objects, at) => commands(this.#names[at] ?? '', objects, at)).join('')
   }
 }
 
-/** Later versions of nft also print their number. */
-const expiringElements = /(\n\t\ttimeout \w+)\n\t\telements = \{[^}]*\}|\s+# count \d+/g
+const intervalsMax = 10_000
 
-/** `table`: its family and name. Returns undefined if it does not exist. Rejects with a ProgramError. */
-export async function listTable(table: string, flags: string): Promise<string | undefined> {
-  const outcome = await attempt(['nft', flags, 'list', 'table', ...table.split(' ')])
+/**
+ * For a command about elements, nft 1.0.6 first reads all interval sets. That takes 60 ms for `intervalsMax` elements,
+ * and starts again whenever another program commits meanwhile. A refill has no such command.
+ */
+const readsManyIntervals = (script: string, tables: readonly TableObjects[]): boolean =>
+  /^\w+ element /m.test(script) &&
+  tables
+    .flatMap(({ sets }) => sets)
+    .reduce(
+      (sum, { type, elements }) => sum + (type.includes('interval') ? elements.length : 0),
+      0,
+    ) > intervalsMax
+
+/** Another script may succeed where nft refused one. If nft was killed or took too long, a longer one fares no better. */
+function unlessRefused(thrown: unknown): false {
+  if (thrown instanceof Refusal) return false
+  throw thrown
+}
+
+/**
+ * Lists the sets, maps and chains of a table, or returns undefined. For `list table`, nft 1.0.6 reads all elements, and
+ * starts again whenever another program commits meanwhile.
+ */
+async function listObjects(table: string): Promise<string | undefined> {
+  const commands = ['sets', 'maps', 'chains'].map((kind) => `list ${kind} ${table.split(' ')[0]}`)
+  // nft can crash on a set that a later version has made.
+  const listed = await run(['nft', '-t', commands.join('; ')]).catch(() => undefined)
+  if (listed === undefined) return listTable(table)
+  const parts = listed.split(/^table /m).filter((part) => part.startsWith(`${table} {`))
+  return parts.length > 0 ? parts.join('') : undefined
+}
+
+/** Without elements. `table`: its family and name. Undefined if it does not exist. Rejects with a ProgramError. */
+async function listTable(table: string): Promise<string | undefined> {
+  const outcome = await attempt(['nft', '-st', 'list', 'table', ...table.split(' ')])
   if (outcome.exitCode === 0) return outcome.stdout
   if (outcome.stderr.includes('No such file or directory')) return undefined
-  throw new ProgramError(`nft list table ${table}: ${complaint(outcome)}`, false)
+  throw new Refusal(`nft list table ${table}: ${complaint(outcome)}`)
 }
 
 /** Returns the family and name of each table in the kernel. */
@@ -69,7 +181,7 @@ export const kernelNames = (name: string, { suffix, filtersBridge }: Table): str
 /** Rejects with a ProgramError. Without nft there is nothing to remove. */
 export async function removeTable(name: string, table: Table, write: Write = run): Promise<void> {
   for (const each of kernelNames(name, table)) {
-    if ((await listTable(each, '-t').catch(unlessMissing)) !== undefined)
+    if ((await listTable(each).catch(unlessMissing)) !== undefined)
       await write(['nft', 'delete', 'table', ...each.split(' ')])
   }
 }

@@ -6,11 +6,10 @@ import { firewallName } from '../../core/text/device-names.ts'
 import { dump } from './dump.ts'
 import { valueAt } from './interner.ts'
 import { type Message, walkAttributes } from './message.ts'
-import { headerBytes, messageFlag } from './rtnetlink.ts'
+import { headerBytes, messageFlag, protocolNetfilter } from './rtnetlink.ts'
 import { RequestSocket } from './socket.ts'
 
 // From linux/netfilter/nf_tables.h.
-const protocolNetfilter = 12
 const familyInet = 1
 const getElements = 0xa0d
 const attribute = { table: 1, set: 2 } as const

@@ -1,15 +1,14 @@
-/** Runs one monitor process: native/starling-monitor.c, or monitor-child.ts in its place. */
+/** Runs one monitor process: native/starling-monitor.c, or a Node program in its place. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { extname } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { type Message, walkMessages } from './message.ts'
-import { encodeOrder, type Order } from './monitor-order.ts'
 import { headerBytes, messageType } from './rtnetlink.ts'
 
 export interface ProcessHandlers {
   /** Returns the latest order. Called when one is sent. */
-  readonly order: () => Order
+  readonly order: () => Buffer
   /** Messages were lost, and this process delivers no more. */
   readonly overrun: () => void
   readonly message: (message: Message) => void
@@ -27,8 +26,12 @@ export interface End {
 
 type Obeyed = PromiseWithResolvers<number | undefined>
 
+const children = { routes: 'monitor-child', nftables: 'monitor-nftables-child' } as const
+type Subject = keyof typeof children
+
 /** `.ts` in the sources, `.js` when compiled. */
-const child = fileURLToPath(new URL(`./monitor-child${extname(import.meta.url)}`, import.meta.url))
+const childFor = (subject: Subject): string =>
+  fileURLToPath(new URL(`./${children[subject]}${extname(import.meta.url)}`, import.meta.url))
 const childFlags = [
   '--max-old-space-size=64',
   '--max-semi-space-size=1',
@@ -48,9 +51,11 @@ export class MonitorProcess {
   #next: Obeyed | undefined
 
   /** `program`: the native monitor. Empty to use Node instead. */
-  constructor(program: string, handlers: ProcessHandlers) {
+  constructor(program: string, handlers: ProcessHandlers, subject: Subject = 'routes') {
     this.#handlers = handlers
-    const [file, words] = program ? [program, []] : [process.execPath, [...childFlags, child]]
+    const [file, words] = program
+      ? [program, [subject]]
+      : [process.execPath, [...childFlags, childFor(subject)]]
     this.#process = spawn(file, words, { stdio: ['pipe', 'pipe', 'pipe'] })
     this.#listen()
   }
@@ -94,7 +99,7 @@ export class MonitorProcess {
   #tell(): void {
     this.#pending = this.#next
     this.#next = undefined
-    this.#process.stdin?.write(encodeOrder(this.#handlers.order()))
+    this.#process.stdin?.write(this.#handlers.order())
   }
 
   #receive(bytes: Buffer): void {

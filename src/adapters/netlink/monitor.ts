@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { ProblemReport } from '../../core/event.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import type { Order } from './monitor-order.ts'
+import { encodeOrder, type Order } from './monitor-order.ts'
 import { type End, MonitorProcess, type ProcessHandlers } from './monitor-process.ts'
 import { MonitorQueue, type News } from './monitor-queue.ts'
 
@@ -114,7 +114,7 @@ export class Monitor {
     this.#queue.clear()
     this.#readsRoutes = true
     const handlers: ProcessHandlers = {
-      order: () => ({ ...this.#handlers.setup().order, readsRoutes: this.#readsRoutes }),
+      order: () => encodeOrder({ ...this.#handlers.setup().order, readsRoutes: this.#readsRoutes }),
       message: (message) => this.#queue.offer(message),
       rest: () => this.#announce(),
       overrun: () => {

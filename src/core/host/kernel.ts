@@ -175,6 +175,11 @@ export class HostKernel {
     this.#resyncTimer.dueIn(this.#context.config.timing.resyncMs)
   }
 
+  /** Not part of the periodic check, because a large table takes a second to write. */
+  resyncFirewall(): void {
+    this.#reconciler.resyncFirewall()
+  }
+
   /**
    * Called in sync, from when outdated routes may be removed. Those of an earlier run go once the kernel has been read.
    */

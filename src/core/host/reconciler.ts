@@ -60,6 +60,8 @@ interface Slot {
   /** False while this run only sweeps what an earlier one may have left. */
   wasDesired: boolean
   wasPresent: boolean
+  /** The next request is for `starling resync`. */
+  isResync: boolean
 }
 
 const never = Number.POSITIVE_INFINITY
@@ -83,6 +85,7 @@ export class Reconciler {
       failures: 0,
       wasDesired: false,
       wasPresent: false,
+      isResync: false,
     }))
   }
 
@@ -123,6 +126,12 @@ export class Reconciler {
     // A saved rule set that is restored may also bring back parts that are off.
     if (rules.some(({ desired }) => typeof desired === 'object'))
       for (const { name } of rules) this.markDirty(name)
+  }
+
+  /** Writes all tables again, whatever the adapter believes them to hold. */
+  resyncFirewall(): void {
+    for (const slot of this.#slots) slot.isResync = slot.resource.table !== undefined
+    this.firewallChanged()
   }
 
   /** Called when a resource may have changed behind the agent's back. */
@@ -179,13 +188,15 @@ export class Reconciler {
 
   #request(slot: Slot): void {
     const { now } = this.#context
-    const { name: resource, desired } = slot
+    const { name: resource, desired, isResync } = slot
     const { table, spacingMs = 0, recheckMs = never } = slot.resource
     slot.pending = { desired }
+    slot.isResync = false
     slot.wasDesired ||= desired !== undefined
     slot.readyAt = now + spacingMs
     slot.dirtyAt = desired ? now + recheckMs : never
-    this.#context.emit({ type: 'reconcile', ...({ resource, desired, table } as ResourceRequest) })
+    const request = { resource, desired, table, ...(isResync && { isResync }) }
+    this.#context.emit({ type: 'reconcile', ...(request as ResourceRequest) })
   }
 
   #conclude(slot: Slot, outcome: ResourceOutcome): void {

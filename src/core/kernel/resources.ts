@@ -20,9 +20,15 @@ export type ResourceName = keyof Resources
 /** Asks an adapter to read a resource and to write what differs. */
 export type ResourceRequest<Names extends ResourceName = ResourceName> =
   | { [Name in Names]: Request<Name, Resources[Name]> & { readonly table?: undefined } }[Names]
-  | (Request<string, unknown> & { readonly table: Table })
+  | TableRequest
 
 export type FirewallRequest = ResourceRequest<'opening' | 'survey'>
+
+interface TableRequest extends Request<string, unknown> {
+  readonly table: Table
+  /** Asks to write everything, even if no change of the table is known. */
+  readonly isResync?: true
+}
 
 interface Request<Name, State> {
   readonly resource: Name

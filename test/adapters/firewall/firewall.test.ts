@@ -12,15 +12,17 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { programFirewall } from '../../../src/adapters/firewall/firewall.ts'
-import { attempt, ProgramError, run } from '../../../src/adapters/firewall/program.ts'
+import { attempt, ProgramError, run, type Write } from '../../../src/adapters/firewall/program.ts'
 import { remainsOf } from '../../../src/adapters/firewall/remains.ts'
 import { KeptTable } from '../../../src/adapters/firewall/table.ts'
+import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
 import type { Resources } from '../../../src/core/kernel/resources.ts'
 import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
 import type { Masquerade } from '../../../src/core/kernel/tables/masquerade.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import type { OwnTables } from '../../../src/core/kernel/tables/tables.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
+import type { ListenToNftables } from '../../../src/ports/nftables.ts'
 import { addressOf, prefixOf, realClock } from '../../cli/fake-agent.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
 
@@ -41,7 +43,7 @@ async function configure(wanted: HostFirewall, port: Firewall = firewall) {
 
 async function restartWith(wanted: HostFirewall): Promise<void> {
   await firewall.stop()
-  firewall = programFirewall({ name: 'starling', clock: realClock })
+  firewall = started()
   assert.deepEqual(await configure(wanted), fine)
 }
 
@@ -79,13 +81,22 @@ const pools = ['172.16.0.0/12', 'fd00:10::/40']
 let directory = ''
 let firewall: Firewall
 
+const firewalls: Firewall[] = []
+
+function started(write: Write = run): Firewall {
+  const listen: ListenToNftables = (handlers) => new NftablesListener(handlers)
+  const port = programFirewall({ name: 'starling', clock: realClock, listen, write })
+  firewalls.push(port)
+  return port
+}
+
 function setUp(): void {
   directory = mkdtempSync(join(tmpdir(), 'starling-firewall-'))
-  firewall = programFirewall({ name: 'starling', clock: realClock })
+  firewall = started()
 }
 
 async function tearDown(): Promise<void> {
-  await firewall.stop()
+  await Promise.all(firewalls.splice(0).map((each) => each.stop()))
   rmSync(directory, { recursive: true })
   sh('nft flush ruleset')
 }
@@ -151,11 +162,7 @@ function guard(): void {
 
   test('that cannot be written counts as absent only if nft shows that', async () => {
     const wanted = letting(['10.9.0.1', '172.16.4.0/22'])
-    const broken = programFirewall({
-      name: 'starling',
-      clock: realClock,
-      write: () => run(['false']),
-    })
+    const broken = started(() => run(['false']))
     const absences = async () =>
       (await configure(wanted, broken)).failed.map(({ isAbsent }) => isAbsent)
     assert.deepEqual(await absences(), [true])
@@ -184,7 +191,7 @@ function guard(): void {
     sh('nft flush chain inet starling-tunnel input')
     const answer = await configure(letting(['10.9.0.1', '172.16.4.0/22']))
     assert.deepEqual(answer, { restored: ['guard'], failed: [] })
-    const restarted = programFirewall({ name: 'starling', clock: realClock })
+    const restarted = started()
     assert.deepEqual(await configure(nothing, restarted), fine)
     assert.equal(sh('nft list tables'), '')
   })
@@ -220,7 +227,7 @@ function table(): void {
 
   test('is not told again about unchanged elements', async () => {
     const written: string[] = []
-    const table = new KeptTable('starling', (words, input = '') => {
+    const table = new KeptTable(['inet starling'], (words, input = '') => {
       written.push(input)
       return run(words, input)
     })
@@ -260,9 +267,9 @@ function table(): void {
 
   test('left by an earlier run is taken over, or removed if it is not wanted', async () => {
     await configure(masquerade(pools))
-    const other = programFirewall({ name: 'starling', clock: realClock })
+    const other = started()
     assert.deepEqual(await configure(masquerade(pools), other), fine)
-    const third = programFirewall({ name: 'starling', clock: realClock })
+    const third = started()
     assert.deepEqual(await configure(nothing, third), fine)
     assert.equal(sh('nft list ruleset'), '')
   })
@@ -298,7 +305,7 @@ function table(): void {
       assert.equal(await mayExist(), false)
       sh(`nft -f ${directory}/saved`)
       assert.equal(await mayExist(), true)
-      await configure(nothing, programFirewall({ name: 'starling', clock: realClock }))
+      await configure(nothing, started())
       assert.equal(await mayExist(), false)
     }
   })
@@ -522,22 +529,10 @@ function changes(): void {
       times += 1
       told.resolve()
     })
-    // The monitor misses changes until it listens, so the test makes changes until one is heard.
-    for (let heard = false; !heard; heard = times > 0) {
-      sh('nft add element inet starling inside4 { 192.0.2.0/24 }; sleep 0.1')
-      sh('nft delete element inet starling inside4 { 192.0.2.0/24 }; sleep 0.1')
-      await new Promise((resolve) => setImmediate(resolve))
-    }
-    let quiet = -1
-    // Output about the last change may still be on its way.
-    while (quiet !== times) {
-      quiet = times
-      sh('sleep 0.5')
-      await new Promise((resolve) => setImmediate(resolve))
-    }
-    sh('nft add table inet other; nft add table ip nat; sleep 0.3')
-    await new Promise((resolve) => setImmediate(resolve))
-    assert.equal(times, quiet)
+    sh('nft add table inet other; nft add table ip nat')
+    // Each request first reads what the kernel has reported.
+    await configure(masquerade(pools))
+    assert.equal(times, 0)
     for (const harm of ['iptables-nft -P FORWARD DROP', 'nft flush ruleset']) {
       told = Promise.withResolvers<void>()
       sh(harm)

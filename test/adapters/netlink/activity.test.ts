@@ -49,7 +49,7 @@ if (await inNamespace(import.meta.url)) {
     const reader = new ActivityReader(83)
     t.after(() => reader.close())
     await assert.rejects(reader.read([4]), /ENOENT/)
-    const table = new KeptTable('starling-paths')
+    const table = new KeptTable(['inet starling-paths'])
     await table.keep(contents)
     const seen = new Set<string>()
     for (const [from, to, port] of [
@@ -66,7 +66,6 @@ if (await inNamespace(import.meta.url)) {
       ...['heard 172.16.4.0', 'heard fd00:10:0:1::'],
       ...['sent 172.16.8.0', 'sent 192.168.7.0', 'sent fd00:10:0:2::'],
     ])
-    assert.equal(await table.keep(contents), 'as it was')
     await until('all have expired', async () => (await reader.read([4, 6])).sent.length === 0)
   })
 }

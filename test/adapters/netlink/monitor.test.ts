@@ -13,6 +13,7 @@ import { afterEach, beforeEach, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { nativeReader } from '../../../src/adapters/netlink/monitor.ts'
 import type { Order } from '../../../src/adapters/netlink/monitor-order.ts'
+import { encodeOrder } from '../../../src/adapters/netlink/monitor-order.ts'
 import { MonitorProcess } from '../../../src/adapters/netlink/monitor-process.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
 import { byteScope, watchKey } from '../../../src/adapters/netlink/scope.ts'
@@ -221,7 +222,7 @@ function readers(): void {
     const processes = said.map(
       ({ program, texts }) =>
         new MonitorProcess(program, {
-          order: () => order,
+          order: () => encodeOrder(order),
           message: (message) => {
             const { type, seq, data, start, end } = message
             const isForeign = type === messageType.noop

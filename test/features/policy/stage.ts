@@ -7,8 +7,8 @@ import { Caller } from '../../../simulations/lab/caller.ts'
 import type { LabHost } from '../../../simulations/lab/host.ts'
 import { addNamespace } from '../../../simulations/lab/iproute.ts'
 import type { Lab } from '../../../simulations/lab/topology.ts'
-import { BusyTable } from '../../../src/adapters/firewall/busy-table.ts'
 import { run } from '../../../src/adapters/firewall/program.ts'
+import { KeptTable } from '../../../src/adapters/firewall/table.ts'
 import { contentsOf } from '../../../src/features/policy/core/connection-rules.ts'
 import { addressOf, prefixOf } from '../../core/specimens.ts'
 import { shell } from '../../e2e/lab.ts'
@@ -19,7 +19,7 @@ export type Place = Pick<ScenePod, 'addresses' | 'node'>
 interface StageHost {
   readonly host: LabHost
   readonly node: CompilingNode
-  readonly table: BusyTable
+  readonly table: KeptTable
 }
 
 const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
@@ -59,7 +59,7 @@ export class Stage {
         trusted: [],
         remote: [],
       }
-      return table.keep(contentsOf(layout), { isUntouched: true })
+      return table.keep(contentsOf(layout))
     })
     await Promise.all(writes)
   }
@@ -87,7 +87,7 @@ export class Stage {
       for each in ${gateways.join(' ')}; do ip addr add $each dev pods; done
       ip addr add fd00:3::${index + 1}/64 dev eth0 nodad`,
     )
-    const table = new BusyTable(['inet stage', 'bridge stage'], (words, script = '') => {
+    const table = new KeptTable(['inet stage', 'bridge stage'], (words, script = '') => {
       if (/^(flush|delete) table/m.test(script)) this.wholeWrites += 1
       return run(['ip', 'netns', 'exec', host.namespace, ...words], script)
     })

@@ -23,7 +23,6 @@ export const activityTable: Table<ActivityWatch> = {
   name: 'activity',
   suffix: '-paths',
   part: 'paths',
-  isLarge: true,
   contents: contentsOf,
 }
 

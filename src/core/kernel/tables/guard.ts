@@ -24,8 +24,6 @@ export const guardTable: Table<TunnelGuard> = {
   name: 'guard',
   suffix: '-tunnel',
   part: 'tunnel',
-  // nft needs 150 ms to list the chains of 1,000 senders.
-  isLarge: true,
   contents: contentsOf,
 }
 

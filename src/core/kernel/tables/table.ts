@@ -9,11 +9,7 @@ export interface Table<State = unknown> {
   readonly suffix: string
   /** The fact `part` of the firewall's codes. */
   readonly part: string
-  /** Listing it takes long, so it counts as intact while nft reports no change. */
-  readonly isLarge?: true
-  /** It is also written too often to list it after each change. */
-  readonly isBusy?: true
-  /** It sees the packets between the bridge's ports. It must be busy, and its contents have `frames`. */
+  /** It sees the packets between the bridge's ports. Its contents have `frames`. */
   readonly filtersBridge?: true
   contents(state: State): TableContents
 }

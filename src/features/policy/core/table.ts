@@ -12,8 +12,6 @@ export const policyTable: Table<PolicyState> = {
   name: 'policy',
   suffix: '-policy',
   part: 'network policy',
-  isLarge: true,
-  isBusy: true,
   filtersBridge: true,
   contents: ({ contents }) => contents,
 }

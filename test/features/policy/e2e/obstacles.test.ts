@@ -1,11 +1,11 @@
-/** Hides what network policy needs from a real agent, and fills its record and its monitor. */
+/** Hides what network policy needs from a real agent, and fills its record. */
 
 import assert from 'node:assert/strict'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { executable } from '../../../../simulations/lab/host.ts'
-import { leases, problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
+import { leases, problems, ready, until, withLab } from '../../../e2e/lab.ts'
 import { Runtime } from './containers.ts'
 
 const hidden = {
@@ -48,17 +48,5 @@ test('obstacles', (t) =>
         await host.ask('AllocateLease', { id: `${at}`, name })
       }
       assert.match(await problem('members-left-out'), /cannot admit \d+ names/)
-    })
-
-    await t.test('nft monitor, which forgets no element, is replaced after many', async () => {
-      const monitor = () => shell(host, `pgrep -xP ${host.agentPid} -f 'nft monitor' || true`)
-      const first = await until('it runs', monitor)
-      const elements = `{ ${Array.from({ length: 1_000 }, (_, at) => at + 1)} }`
-      const churn = `nft 'flush set inet t s; add element inet t s ${elements}'`
-      await shell(host, "nft 'table inet t { set s { type inet_service; }; }'")
-      await until('another runs', async () => {
-        await shell(host, `for i in $(seq 10); do ${churn}; done`)
-        return ![first, ''].includes(await monitor())
-      })
     })
   }))

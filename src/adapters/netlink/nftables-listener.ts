@@ -1,0 +1,210 @@
+/**
+ * Reports the transactions of nftables from the kernel's notifications. The kernel numbers them as generations, so the
+ * number of lost ones is known.
+ */
+
+import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
+import type { NftChange, NftHandlers, NftListener } from '../../ports/nftables.ts'
+import { type Message, walkAttributes } from './message.ts'
+import { nativeReader } from './monitor.ts'
+import { MonitorProcess } from './monitor-process.ts'
+import { headerBytes, protocolNetfilter } from './rtnetlink.ts'
+import { RequestSocket } from './socket.ts'
+
+// From linux/netfilter/nf_tables.h.
+const messageType = { newChain: 0xa03, newGeneration: 0xa0f, getGeneration: 0xa10 } as const
+const elementTypes: ReadonlySet<number> = new Set([0xa0c, 0xa0e, 0xa1e])
+const setTypes: ReadonlySet<number> = new Set([0xa09, 0xa0b, 0xa1d, ...elementTypes])
+/** The first attribute of every object names its table. */
+const attribute = { table: 1, set: 2, generation: 1, chainHook: 4 } as const
+const familyNames: ReadonlyMap<number, string> = new Map([
+  [1, 'inet'],
+  [2, 'ip'],
+  [7, 'bridge'],
+  [10, 'ip6'],
+])
+
+/** Holds a transaction of 100,000 prefixes. The kernel uses this memory only until they are read. */
+const receiveBytesDefault = 32 * 1024 * 1024
+const restartBackoff: Backoff = { minMs: 50, maxMs: 60_000 }
+/** A monitor that takes longer to answer is replaced. Node needs longer to start on a busy host. */
+const patienceMs = { running: 1_000, starting: 5_000 } as const
+
+export class NftablesListener implements NftListener {
+  readonly #handlers: NftHandlers
+  readonly #order = Buffer.alloc(4)
+  #program: string
+  #monitor: MonitorProcess | undefined
+  #socket: RequestSocket | undefined
+  /** The changes of the transaction that is being read, each once. */
+  readonly #changes = new Map<string, NftChange>()
+  /** The last transaction that was reported. */
+  #generation: number | 'none yet' | 'unknown' = 'none yet'
+  /** Set from a loss of notifications until it has been counted. Each loss has its own object. */
+  #loss: object | undefined = {}
+  #hasAnswered = false
+  #hasWorked = false
+  #deaths = 0
+  #timer: NodeJS.Timeout | undefined
+  #stopped: (() => void) | undefined
+
+  /** `program`: the native monitor. Empty to use Node instead. */
+  constructor(
+    handlers: NftHandlers,
+    { program = nativeReader(), receiveBytes = receiveBytesDefault } = {},
+  ) {
+    this.#order.writeUInt32LE(receiveBytes)
+    this.#handlers = handlers
+    this.#program = program
+    this.#spawn()
+  }
+
+  async catchUp(): Promise<boolean> {
+    const monitor = this.#monitor
+    const isListening = monitor !== undefined && (await this.#drain(monitor))
+    const loss = this.#loss
+    if (!loss) return true
+    const generation = await this.#readGeneration()
+    if (generation === undefined) {
+      this.#generation = 'unknown'
+      return false
+    }
+    this.#advance(generation)
+    if (isListening && this.#loss === loss) this.#loss = undefined
+    return true
+  }
+
+  async stop(): Promise<void> {
+    clearTimeout(this.#timer)
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.#stopped = resolve
+    if (this.#monitor) this.#monitor.kill()
+    else resolve()
+    await Promise.all([promise, this.#socket?.close()])
+  }
+
+  #spawn(): void {
+    this.#hasAnswered = false
+    const handlers = {
+      order: () => this.#order,
+      message: (message: Message) => this.#receive(message),
+      rest: () => {},
+      overrun: () => this.#lose(),
+      ended: () => this.#ended(),
+    }
+    try {
+      this.#monitor = new MonitorProcess(this.#program, handlers, 'nftables')
+    } catch {
+      // Node throws some errors of a failed start and reports others later.
+      return this.#ended()
+    }
+    this.#lose()
+  }
+
+  /** Returns false if the monitor has ended. */
+  async #drain(monitor: MonitorProcess): Promise<boolean> {
+    let isWaiting = true
+    // After a stall of this process, the timer fires before a waiting answer is read.
+    const timer = setTimeout(
+      () => setImmediate(() => isWaiting && monitor.kill()),
+      patienceMs[this.#hasAnswered ? 'running' : 'starting'],
+    )
+    const answer = await monitor.order()
+    isWaiting = false
+    clearTimeout(timer)
+    if (answer === undefined) return false
+    this.#hasAnswered = true
+    this.#hasWorked = true
+    this.#deaths = 0
+    return true
+  }
+
+  #ended(): void {
+    this.#monitor = undefined
+    this.#loss = {}
+    if (this.#stopped) return this.#stopped()
+    // The native monitor may be unable to run here, for example because its disk does not allow programs.
+    if (!this.#hasWorked) this.#program = ''
+    this.#deaths += 1
+    this.#timer = setTimeout(() => this.#spawn(), backoffMs(restartBackoff, this.#deaths))
+  }
+
+  #lose(): void {
+    this.#loss = {}
+    this.#changes.clear()
+    void this.catchUp()
+  }
+
+  #receive(message: Message): void {
+    if (message.type !== messageType.newGeneration) {
+      const change = changeIn(message)
+      return void this.#changes.set(`${change.of} ${change.table} ${change.set}`, change)
+    }
+    const generation = generationIn(message)
+    const changes = [...this.#changes.values()]
+    const isWhole = !this.#loss && generation === Number(this.#generation) + 1
+    this.#changes.clear()
+    this.#loss = undefined
+    if (!isWhole) return this.#advance(generation)
+    this.#generation = generation
+    this.#handlers.committed(changes)
+  }
+
+  /** Reports the transactions up to this one as missed. */
+  #advance(generation: number): void {
+    const last = this.#generation
+    // The number wraps, and the kernel raises it before it sends the notifications.
+    const count = typeof last === 'number' ? (generation - last) | 0 : Number.POSITIVE_INFINITY
+    if (count <= 0) return
+    this.#generation = generation
+    if (last !== 'none yet') this.#handlers.missed(count)
+  }
+
+  /** Undefined if the kernel has no nftables, or this process may not use them. */
+  async #readGeneration(): Promise<number | undefined> {
+    if (this.#stopped) return undefined
+    let generation: number | undefined
+    try {
+      this.#socket ??= new RequestSocket(4_096, { protocol: protocolNetfilter })
+      await this.#socket.ask(
+        1,
+        (writer, seq) => {
+          writer.begin(messageType.getGeneration, 0, seq)
+          writer.u32(0)
+          writer.end()
+        },
+        (message) => {
+          if (message.type === messageType.newGeneration) generation = generationIn(message)
+        },
+      )
+      return generation
+    } catch {
+      return undefined
+    }
+  }
+}
+
+const attributesOf = ({ start, end }: Message) => ({ from: start + headerBytes + 4, end })
+
+function generationIn(message: Message): number {
+  let generation = 0
+  walkAttributes(message.view, attributesOf(message), (type, at) => {
+    if (type === attribute.generation) generation = message.view.getUint32(at)
+  })
+  return generation
+}
+
+function changeIn(message: Message): NftChange {
+  const { data, view, start } = message
+  const family = view.getUint8(start + headerBytes)
+  let name = ''
+  let set = ''
+  let of: NftChange['of'] = elementTypes.has(message.type) ? 'elements' : 'other'
+  walkAttributes(view, attributesOf(message), (type, at, end) => {
+    if (type === attribute.table) name = data.toString('utf8', at, end - 1)
+    if (type === attribute.set && setTypes.has(message.type))
+      set = data.toString('utf8', at, end - 1)
+    if (type === attribute.chainHook && message.type === messageType.newChain) of = 'base chain'
+  })
+  return { table: `${familyNames.get(family) ?? family} ${name}`, of, set }
+}

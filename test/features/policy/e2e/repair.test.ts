@@ -1,0 +1,33 @@
+/** Damages the table of network policy in an agent's first run. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ready, shell, until, withLab } from '../../../e2e/lab.ts'
+import { assertPasses, policyOf, Runtime } from './containers.ts'
+
+test('the rules of network policy', (t) =>
+  withLab('repair', async (lab) => {
+    const host = await lab.addHost()
+    await host.startAgent(['--isolate', 'projects'])
+    await ready([host])
+    const runtime = await Runtime.on(host)
+    const db = await runtime.run('db.shop')
+    const [web, blog] = [await runtime.run('web.shop'), await runtime.run('web.blog')]
+
+    await t.test('come back after a flush of one set', async () => {
+      const after = host.lines.length
+      await shell(host, 'nft flush set inet starling-policy ingress_isolated4')
+      await host.note('firewall-restored', { after })
+      await Promise.all([assertPasses(blog, db, 'none'), assertPasses(web, db, 'all')])
+    })
+
+    await t.test('are written again by resync, which keeps the count of drops', async () => {
+      const handles = () => shell(host, 'nft -as list chain inet starling-policy ingress')
+      const dropped = async () => (await policyOf(host, 'db.shop'))?.ingress?.droppedPackets ?? 0
+      const [before, count] = [await handles(), await dropped()]
+      assert.ok(count > 0)
+      await host.cli('resync')
+      await until('the rules are new', async () => (await handles()) !== before)
+      assert.ok((await dropped()) >= count)
+    })
+  }))
