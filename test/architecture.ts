@@ -115,7 +115,7 @@ const bordered: readonly Rule[] = [
       '^src/adapters/api/(client|socket|proto/starling)[.]ts$',
       '^src/adapters/host/(mtu|probe)[.]ts$',
       '^src/adapters/firewall/(flavours|iptables-chains|program|remains|verdict)[.]ts$',
-      '^src/adapters/store/(identity|store)[.]ts$',
+      '^src/adapters/store/(identity|state-files|store)[.]ts$',
       featureList,
     ],
   },

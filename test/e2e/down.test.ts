@@ -53,6 +53,37 @@ test('down removes only what belongs to its agent', (t) =>
         assert.equal(await machine.sh(state), before)
       })
 
+      await t.test(
+        'a settings file that does not exist is refused, whatever names it',
+        async () => {
+          for (const command of [
+            'starling down --config /no/such.yaml',
+            'STARLING_CONFIG=/no/such.yaml starling down',
+            `STARLING_CONFIG='"/no/such.yaml"' starling down --delete-settings`,
+          ]) {
+            assert.match(
+              await machine.sh(`${command} 2>&1 || echo exit $?`),
+              /\/no\/such\.yaml.*exit 2$/s,
+            )
+          }
+          assert.equal(await machine.sh(state), before)
+        },
+      )
+
+      await t.test("the operator's files stay in the directories that it empties", async () => {
+        const theirs = 'cluster.key identity.pem known-hosts leases.bak own.1.tmp.txt x.1.tmp'
+        await machine.sh(`mkdir -p /var/lib/second; cd /var/lib/second
+          touch ${theirs} kubernetes.yaml firewall docker-network wireguard-secret .doctor-1-2
+          touch leases-wal leases.unreadable-1 leases.unreadable-1-wal own.0a1b2c3d.7.tmp
+          touch leases.0a1b2c3d.7.tmp-journal kubernetes.yaml.0a1b2c3d.7.tmp
+          echo 'logLevel: info' > second.yaml`)
+        await down(`${second} --config /var/lib/second/second.yaml`)
+        assert.equal(
+          await machine.sh('echo $(ls -A /var/lib/second); rm -r /var/lib/second'),
+          theirs,
+        )
+      })
+
       await t.test("the key beside both agents' settings stays", async () => {
         await machine.sh(`mkdir /etc/starling; cd /etc/starling; touch cluster.key
           echo 'logLevel: info' | tee starling.yaml second.yaml`)
@@ -68,6 +99,7 @@ test('down removes only what belongs to its agent', (t) =>
         await down('')
         assert.equal(await machine.sh(files), installed)
         await down(socket)
+        assert.equal(await machine.sh('ls -A /var/lib/second'), '')
         const left = await machine.sh(files)
         assert.doesNotMatch(left, /starling/)
         assert.match(left, /removed-pods/)

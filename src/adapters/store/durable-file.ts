@@ -8,6 +8,7 @@ import { link, open, readdir, readFile, rename, rm, stat, writeFile } from 'node
 import { join } from 'node:path'
 import { sharedRun } from '../../ports/shared-run.ts'
 import { codeOf } from '../../ports/thrown.ts'
+import { writerOf } from './state-files.ts'
 import { unreadable, unwritable } from './store-error.ts'
 
 export class DurableFile {
@@ -72,7 +73,7 @@ export async function createFile(place: FileLocation, contents: Uint8Array): Pro
 /** Removes temporary files of dead processes. */
 export async function removeLeftovers(directory: string): Promise<void> {
   for (const name of await namesIn(directory)) {
-    const writer = Number(/\.([0-9]+)\.tmp$/.exec(name)?.[1])
+    const writer = writerOf(name)
     if (writer && !isRunning(writer)) await discard(join(directory, name))
   }
 }

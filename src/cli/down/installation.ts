@@ -4,9 +4,11 @@ import { existsSync } from 'node:fs'
 import { readdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { ApiError, talkTo } from '../../adapters/api/client.ts'
+import { isStateFile } from '../../adapters/store/state-files.ts'
 import { loadConfig } from '../../config/config.ts'
 import type { Config } from '../../config/derived.ts'
 import type { Environment } from '../../config/environment.ts'
+import { writtenEnvironment } from '../../config/files/text.ts'
 import { readFlags } from '../../config/flags.ts'
 import { fileVariable, flagOf } from '../../config/names.ts'
 import { keysWhere } from '../../config/settings.ts'
@@ -37,11 +39,15 @@ export async function findInstallation(
     throw new CommandError('usage', loaded.problems.map(problemText).join('. '))
   }
   const settingsOf = (words: readonly string[], variables: Environment, usual = '') => {
-    const named = readFlags(words, others).file ?? variables[fileVariable]
+    const named = readFlags(words, others).file ?? writtenEnvironment(variables)[fileVariable]
     const path = [named || usual].find((each) => existsSync(each))
     const env = { ...variables, [fileVariable]: path ?? '' }
     return { config: load(words, env), args, env, path }
   }
+  // The service may name a file that is gone. If the operator does, the defaults would be those of another agent.
+  const own = writtenEnvironment(process.env)[fileVariable]
+  if (own && !existsSync(own) && readFlags(args, others).file === undefined)
+    load([], { [fileVariable]: own })
   const service = await readService()
   const usual = settingsOf(args, { ...service, ...process.env }, usualSettings)
   // With another socket, the operator means a second agent on this host.
@@ -83,19 +89,19 @@ function refuseShared(second: Config, first: Config): void {
   )
 }
 
-/** The directories may be ones that the operator uses for other things, too. */
-const stateFile = /^(identity|wireguard-secret|own|known|leases|lock|reserve|docker-network)\b/
-
 export async function removeSettings(
-  { config: { stateDir }, path, isUsual, hasService }: Installation,
+  { config: { stateDir, clusterKeyFile }, path, isUsual, hasService }: Installation,
   steps: Steps,
 ): Promise<void> {
   const key = join(dirname(path ?? ''), 'cluster.key')
-  const isKeyShared =
-    !isUsual && resolve(dirname(key)) === dirname(usualSettings) && existsSync(usualSettings)
-  const written = path ? [path, ...(isKeyShared ? [] : [key])].filter(existsSync) : []
+  // In any directory but starling's, the key may be another program's.
+  const isOwnKey =
+    resolve(dirname(key)) === dirname(usualSettings)
+      ? isUsual || !existsSync(usualSettings)
+      : clusterKeyFile === resolve(key)
+  const written = path ? [path, ...(isOwnKey ? [key] : [])].filter(existsSync) : []
   const names = existsSync(stateDir) ? await readdir(stateDir) : []
-  const state = names.filter((name) => stateFile.test(name)).map((name) => join(stateDir, name))
+  const state = names.filter(isStateFile).map((name) => join(stateDir, name))
   const variables =
     hasService && existsSync(variablesFile) ? await readFile(variablesFile, 'utf8') : ''
   const without = variables.replace(/^\s*STARLING_.*\n?/gm, '')

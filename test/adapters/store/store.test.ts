@@ -131,8 +131,12 @@ describe('state files', () => {
   it('keeps the temporary file of a running process', () =>
     inScratch(async (directory) => {
       await writeFile(join(directory, `own.0011.${process.ppid}.tmp`), 'half a fi')
+      await writeFile(join(directory, 'report.99999999.tmp'), "the operator's")
       await openStore(directory, selfKeys.id)
-      assert.deepEqual(await readdir(directory), [`own.0011.${process.ppid}.tmp`])
+      assert.deepEqual(await readdir(directory), [
+        `own.0011.${process.ppid}.tmp`,
+        'report.99999999.tmp',
+      ])
     }))
 
   it('writes again after a failed write', () =>

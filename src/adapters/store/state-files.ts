@@ -1,0 +1,16 @@
+/** Recognizes the files that this and earlier versions write into the state directory, which may hold an operator's too. */
+
+const names =
+  /identity|wireguard-secret|own|known|leases|lock|reserve|docker-network|firewall|kubernetes\.yaml/
+    .source
+const ofSqlite = '(?:-wal|-shm|-journal)?'
+
+const temporary = new RegExp(`^(?:${names})(?:\\.[0-9a-f]+)?\\.(\\d+)\\.tmp${ofSqlite}$`)
+const lasting = new RegExp(
+  `^(?:${names}|leases(?:\\.unreadable-\\d+)?${ofSqlite}|\\.doctor-\\d+-\\d+)$`,
+)
+
+export const isStateFile = (name: string): boolean => lasting.test(name) || temporary.test(name)
+
+/** Returns the id of the process that has created this temporary file, or NaN for any other file. */
+export const writerOf = (name: string): number => Number(temporary.exec(name)?.[1])
