@@ -33,24 +33,27 @@ export function openingLines(filter: Filter, ours: OwnRules, { bridge, relay }: 
   const { chain, jump } = ours
   const accepts = [`-i ${bridge} -j ACCEPT`, `-o ${bridge} -j ACCEPT`]
   if (relay) accepts.push(`-i ${relay} -o ${relay} -j ACCEPT`)
-  const parent = parentIn(filter)
-  const others = rulesIn(filter, parent).filter((rule) => !leadsTo(ours, rule))
-  const last = lastPlaceAmong(others)
-  const first = parent === 'FORWARD' ? firstPlaceAmong(others) : 0
-  const place = rulesIn(filter, parent).indexOf(jump)
+  const places = parentsIn(filter, ours).map((parent) => {
+    const others = rulesIn(filter, parent).filter((rule) => !leadsTo(ours, rule))
+    const first = firstPlaceAmong(others, parent === 'FORWARD' ? precedesInForward : isOperators)
+    return {
+      parent,
+      first,
+      last: lastPlaceAmong(others),
+      found: rulesIn(filter, parent).indexOf(jump),
+    }
+  })
   const isRight =
     rulesIn(filter, chain).join('\n') === accepts.join('\n') &&
-    jumpsIn(filter, ours).join() === `${parent} ${jump}` &&
-    first <= place &&
-    place <= last
+    jumpsIn(filter, ours).length === places.length &&
+    places.every(({ first, found, last }) => first <= found && found <= last)
   if (isRight) return ''
   return lines([
     // With `--noflush` this line creates or empties the chain.
     `:${chain} - [0:0]`,
     ...accepts.map((rule) => `-A ${chain} ${rule}`),
     ...jumpsIn(filter, ours).map((each) => `-D ${each}`),
-    // In DOCKER-USER, the operator's own rules come first.
-    `-I ${parent} ${(parent === 'FORWARD' ? first : last) + 1} ${jump}`,
+    ...places.map(({ parent, first }) => `-I ${parent} ${first + 1} ${jump}`),
   ])
 }
 
@@ -64,18 +67,28 @@ export function closingLines(filter: Filter, ours: OwnRules): string {
   ])
 }
 
-/** Docker leaves this chain to operators and applies it first, which may be before kube-proxy's chains. */
-function parentIn(filter: Filter): string {
+/** Docker leaves DOCKER-USER to operators and applies it first, which may be before kube-proxy's chains. */
+function parentsIn(filter: Filter, ours: OwnRules): string[] {
   const forward = rulesIn(filter, 'FORWARD')
   const isAsked = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
-  return isAsked && !forward.some((rule) => /-j KUBE-/.test(rule)) ? 'DOCKER-USER' : 'FORWARD'
+  if (!isAsked || forward.some((rule) => /-j KUBE-/.test(rule))) return ['FORWARD']
+  const user = rulesIn(filter, 'DOCKER-USER').filter((rule) => !leadsTo(ours, rule))
+  // Some packets leave the chain before our rule, as with the usual rules for ufw.
+  const isLeftEarly = user
+    .slice(0, lastPlaceAmong(user))
+    .some((rule) => /-j RETURN$|-g \S+$/.test(rule))
+  return isLeftEarly ? ['DOCKER-USER', 'FORWARD'] : ['DOCKER-USER']
 }
 
-/** Counts the rules that must come before ours: kube-proxy enforces source ranges, and rejects empty Services. */
-const firstPlaceAmong = (others: readonly string[]): number =>
-  others
-    .slice(0, lastPlaceAmong(others))
-    .findLastIndex((rule) => /-j (KUBE-|DOCKER-USER$)/.test(rule)) + 1
+/** kube-proxy enforces source ranges, and rejects empty Services. */
+const precedesInForward = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.test(rule)
+
+/** Two agents must not compete for the last place. */
+const isOperators = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
+
+/** Counts the rules that must come before ours. */
+const firstPlaceAmong = (others: readonly string[], precedes: (rule: string) => boolean): number =>
+  others.slice(0, lastPlaceAmong(others)).findLastIndex(precedes) + 1
 
 /**
  * Counts the rules before the first one that ends the chain. If other programs insert rules before ours, they stay

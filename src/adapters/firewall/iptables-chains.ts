@@ -4,9 +4,11 @@ import { savedTable } from './flavours.ts'
 import {
   type Action,
   all,
+  any,
   type BaseChain,
   type Chain,
   type Flow,
+  hasAddressType,
   isForwarding,
   isWithin,
   type Rule,
@@ -47,8 +49,7 @@ export const parseSaved = (saved: string, isWanted = isForwarding): BaseChain[] 
   asked.flatMap(([table, chain, hook]): BaseChain[] => {
     if (!isWanted({ hook })) return []
     const { chains, rules } = savedTable(saved, table)
-    const rulesOf = (name: string) =>
-      (rules.get(name) ?? []).map((rule) => ruleOf(rule, `-A ${name} ${rule}`))
+    const rulesOf = (name: string) => (rules.get(name) ?? []).map((rule) => ruleOf(name, rule))
     const given = chains.get(chain)
     if (given === undefined) return []
     const others = new Map<string, Chain>(
@@ -67,14 +68,14 @@ export const parseSaved = (saved: string, isWanted = isForwarding): BaseChain[] 
   })
 
 /** Parsed on first use, because most rules of a large firewall are never applied. */
-function ruleOf(text: string, line: string): Rule {
+function ruleOf(chain: string, text: string): Rule {
   let parsed: Parsed | undefined
   const read = () => {
-    parsed ??= parse(text)
+    parsed ??= parse(chain, text)
     return parsed
   }
   return {
-    text: `iptables ${line}`,
+    text: `iptables -A ${chain} ${text}`,
     matches: (packet) => all(read().conditions.map((condition) => condition(packet))),
     readsConntrack: /-m (conn|state|helper)/.test(text),
     get action() {
@@ -91,10 +92,13 @@ interface Parsed {
 }
 
 const unknown: Condition = () => undefined
+const never: Condition = () => false
 
-function parse(text: string): Parsed {
+function parse(chain: string, text: string): Parsed {
   const words = text.match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? []
-  const conditions: Condition[] = []
+  // kube-proxy marks only packets that it translates, and no flow is such a one.
+  const needsKubeMark = chain.startsWith('KUBE-') && text.includes('-m mark --mark ')
+  const conditions: Condition[] = needsKubeMark ? [never] : []
   let action: Action = { type: 'pass-on' }
   let isNot = false
   for (let at = 0; at < words.length; at += 1) {
@@ -104,27 +108,28 @@ function parse(text: string): Parsed {
       isNot = true
       continue
     }
-    const condition = conditionOf(word, value)
+    const condition = conditionOf(word, words.slice(at + 1))
     if (word === '-j' || word === '-g') {
       action = actionOf(word, value)
       // Everything else consists of options of the target.
       break
     }
     if (condition !== undefined) conditions.push(isNot ? negated(condition) : condition)
-    if (valued.has(word)) at += 1
+    if (valued.has(word)) at += word === '--tcp-flags' ? 2 : 1
     isNot = false
   }
   return { conditions, action }
 }
 
-/** Options with one value that are supported or can be ignored. */
+/** Options with values that are supported or can be ignored. */
 const valued: ReadonlySet<string> = new Set([
   ...['-i', '-o', '-s', '-d', '-m', '--comment', '--ctstate', '--state', '-p'],
-  ...['--dport', '--dports'],
+  ...['--dport', '--dports', '--src-type', '--dst-type', '--tcp-flags'],
 ])
 
 /** Returns undefined if the option is not a condition. */
-function conditionOf(word: string, value: string): Condition | undefined {
+function conditionOf(word: string, rest: readonly string[]): Condition | undefined {
+  const [value = '', second = ''] = rest
   switch (word) {
     case '-i':
       return ({ iif }) => isNamed(iif, value)
@@ -142,7 +147,24 @@ function conditionOf(word: string, value: string): Condition | undefined {
     case '--dport':
     case '--dports':
       return ({ port }) => (port === undefined ? undefined : isListed(port, value))
+    case '--src-type':
+    case '--dst-type':
+      // With these options the type depends on an interface.
+      if (rest.some((each) => each.startsWith('--limit-iface'))) return unknown
+      return (flow) =>
+        any(
+          value
+            .toLowerCase()
+            .split(',')
+            .map((type) => hasAddressType(flow, word === '--src-type' ? 'from' : 'to', type)),
+        )
+    case '--tcp-flags':
+      // A connection begins with SYN alone.
+      return ({ isReply }) =>
+        isReply ? undefined : second === (value.includes('SYN') ? 'SYN' : 'NONE')
     case '-m':
+      // No flow has a routing header.
+      if (value === 'rt') return never
       return known.has(value) ? undefined : unknown
     case '--comment':
       return undefined
@@ -153,6 +175,7 @@ function conditionOf(word: string, value: string): Condition | undefined {
 
 /** Match modules whose options are supported. */
 const known: ReadonlySet<string> = new Set([
+  'addrtype',
   'comment',
   'conntrack',
   'state',

@@ -7,10 +7,12 @@ import { ProgramError } from './program.ts'
 import {
   type Action,
   all,
+  any,
   type BaseChain,
   type Chain,
   type Flow,
   type Hook,
+  hasAddressType,
   hooks,
   isForwarding,
   isWithin,
@@ -172,9 +174,19 @@ const lacksHeader = ({ family, protocol = 'tcp' }: Flow, header: unknown): boole
 function isOneOf(left: Fields, right: unknown, packet: Flow): boolean | undefined {
   const set = (right as Fields | null)?.set
   const values = Array.isArray(set) ? set : Array.isArray(right) ? right : [right]
-  const answers = values.map((value) => isOne(left, value, packet))
-  if (answers.includes(true)) return true
-  return answers.includes(undefined) ? undefined : false
+  const { fib } = left
+  return any(
+    values.map((value) =>
+      fib ? isOfType(fib as Fields, value, packet) : isOne(left, value, packet),
+    ),
+  )
+}
+
+/** With more flags than the address, the type depends on an interface or a mark. */
+function isOfType({ result, flags }: Fields, value: unknown, packet: Flow): boolean | undefined {
+  const field = String(flags)
+  if (result !== 'type' || !/^[sd]addr$/.test(field) || !isWord(value)) return undefined
+  return hasAddressType(packet, field === 'saddr' ? 'from' : 'to', value)
 }
 
 function isOne({ meta, payload, ct }: Fields, value: unknown, packet: Flow): boolean | undefined {

@@ -42,7 +42,15 @@ export function dnsBlockageOf(
 ): SurveyFindings['dnsBlockage'] {
   const { family } = to
   const arriving = chains.filter(({ hook }) => hook === 'prerouting' || hook === 'input')
-  const flow = { family, from, to, iif: bridge, port: 53, isReply: false }
+  const flow = {
+    family,
+    from,
+    to,
+    iif: bridge,
+    port: 53,
+    isReply: false,
+    way: 'to this host',
+  } as const
   const drop = (['udp', 'tcp'] as const)
     .map((protocol) => judge(arriving, { ...flow, protocol }))
     .find(({ verdict }) => verdict === 'drop')
@@ -58,36 +66,48 @@ export function blockageOf(
   { pool, bridge, link }: { readonly pool: Prefix; readonly bridge: string; readonly link: string },
 ): Blockage | undefined {
   const flow = { family: pool.family, from: pool, to: pool, isReply: false }
-  const directions = [
+  const verdictOf = (chain: BaseChain, links: { readonly iif: string; readonly oif: string }) => {
+    const tcp = judge([chain], { ...flow, ...links })
+    const udp = judge([chain], { ...flow, ...links, protocol: 'udp' })
+    return tcp.verdict === udp.verdict && tcp.verdict !== 'unknown' ? tcp : undefined
+  }
+  const [out, back] = [
     { iif: bridge, oif: link },
     { iif: link, oif: bridge },
   ]
-  for (const chain of chains.filter(isForwarding).map(withoutServices)) {
-    const verdicts = directions.map((links) => {
-      const tcp = judge([chain], { ...flow, ...links })
-      const udp = judge([chain], { ...flow, ...links, protocol: 'udp' })
-      return tcp.verdict === udp.verdict && tcp.verdict !== 'unknown' ? tcp : undefined
-    })
-    const drop = verdicts.find((each) => each?.verdict === 'drop')
-    if (drop && !verdicts.includes(undefined)) {
+  for (const whole of chains.filter(isForwarding)) {
+    // The runtimes' rules are no operator's list. Docker accepts the packets to each published port, and CNI's plugin
+    // `firewall` those from each container of this host.
+    const chain = without(whole, 'DOCKER', / --dport .*-j ACCEPT$/)
+    const bare = without(chain, 'CNI-FORWARD', / -j ACCEPT$/)
+    const arriving = verdictOf(bare, back)
+    const drop = [verdictOf(chain, out), arriving].find((each) => each?.verdict === 'drop')
+    if (drop && arriving && verdictOf(bare, out)) {
       return { family: pool.family, link, rule: drop.by, isOpenable: chain.isOpenable }
     }
   }
   return undefined
 }
 
-/** kube-proxy accepts the packets to Services that it has marked. That lets no Pod call another. */
-function withoutServices(base: BaseChain): BaseChain {
-  const chain = base.others.get('KUBE-FORWARD')
+function without(base: BaseChain, name: string, omitted: RegExp): BaseChain {
+  const chain = base.others.get(name)
   if (!chain) return base
-  const rules = chain.rules.filter(({ text }) => !text.includes('--mark'))
-  return { ...base, others: new Map(base.others).set('KUBE-FORWARD', { ...chain, rules }) }
+  const rules = chain.rules.filter(({ text }) => !omitted.test(text))
+  return { ...base, others: new Map(base.others).set(name, { ...chain, rules }) }
 }
 
 /** True if a chain may drop an untracked outer packet that it would pass as a new one. */
 export function needsTracking(chains: readonly BaseChain[], family: Family, port: number): boolean {
   const anywhere = prefix(family, 0n, 0)
-  const flow: Flow = { family, from: anywhere, to: anywhere, protocol: 'udp', port, isReply: false }
+  const flow: Flow = {
+    family,
+    from: anywhere,
+    to: anywhere,
+    protocol: 'udp',
+    port,
+    isReply: false,
+    way: 'any',
+  }
   return chains.some(
     (chain) =>
       chain.hook !== 'forward' &&

@@ -19,6 +19,8 @@ export interface Flow {
   readonly oif?: string
   readonly isReply: boolean
   readonly isUntracked?: boolean
+  /** Forwarded between other machines if absent. */
+  readonly way?: 'to this host' | 'any'
   /** TCP if absent. */
   readonly protocol?: 'tcp' | 'udp'
   /** The destination port. */
@@ -69,30 +71,24 @@ export function judge(chains: readonly BaseChain[], packet: Flow): FirewallVerdi
   let uncertain: FirewallVerdict | undefined
   let pass = 'it has no rules for what is forwarded'
   for (const chain of chains) {
-    const asked: Asked = { others: chain.others, packet, known: new Map() }
-    const outcomes = outcomesOf(chain, asked).map((outcome) =>
-      outcome.type === 'return' ? policyOf(chain) : outcome,
-    )
-    const drop = outcomes.find(({ type }) => type === 'drop')
-    const accept = outcomes.find(({ type }) => type === 'accept')
-    if (drop && !accept) return { verdict: 'drop', by: drop.by, isOpenable: chain.isOpenable }
-    if (drop) uncertain ??= { verdict: 'unknown', by: `it depends on ${outcomes[0]?.by}` }
-    else if (accept && chain.hook === 'forward') pass = accept.by
+    const usual = usualEndOf(chain, packet)
+    const exception = endsOf(chain, packet, undefined).find(({ type }) => type !== usual.type)
+    if (exception) uncertain ??= { verdict: 'unknown', by: `it depends on ${exception.by}` }
+    else if (usual.type === 'drop')
+      return { verdict: 'drop', by: usual.by, isOpenable: chain.isOpenable }
+    else if (chain.hook === 'forward') pass = usual.by
   }
   return uncertain ?? { verdict: 'pass', by: pass }
 }
 
-/** Leaves out the rules that may concern only some packets of a flow, or do something unknown. */
-export function withoutExceptions(base: BaseChain): BaseChain {
-  const certain = ({ name, rules }: Chain): Chain => ({
-    name,
-    rules: rules
-      .filter(({ action }) => action.type !== 'unknown')
-      .map((rule) => ({ ...rule, matches: (packet) => rule.matches(packet) ?? false })),
-  })
-  const others = new Map([...base.others].map(([name, chain]) => [name, certain(chain)]))
-  return { ...base, ...certain(base), others }
-}
+/** The result without the rules that may concern only some packets of a flow, or do something unknown. */
+export const usualEndOf = (chain: BaseChain, packet: Flow): Outcome =>
+  endsOf(chain, packet, false)[0] ?? policyOf(chain)
+
+const endsOf = (chain: BaseChain, packet: Flow, assumed: Asked['assumed']): Outcome[] =>
+  outcomesOf(chain, { others: chain.others, packet, assumed, known: new Map() }).map((outcome) =>
+    outcome.type === 'return' ? policyOf(chain) : outcome,
+  )
 
 const policyOf = ({ name, policy }: BaseChain): Outcome => ({
   type: policy,
@@ -105,6 +101,8 @@ const depthMax = 16
 interface Asked {
   readonly others: ReadonlyMap<string, Chain>
   readonly packet: Flow
+  /** False skips the rules of which something is unknown. */
+  readonly assumed: false | undefined
   /** Cached results, because many rules may lead to the same chain. */
   readonly known: Map<Chain, readonly Outcome[]>
 }
@@ -121,8 +119,8 @@ function outcomesOf(chain: Chain, asked: Asked, depth = 0): readonly Outcome[] {
   }
   let isOver = false
   for (const { text, matches, action } of chain.rules) {
-    const isMet = matches(asked.packet)
-    if (isMet === false) continue
+    const isMet = matches(asked.packet) ?? asked.assumed
+    if (isMet === false || (action.type === 'unknown' && asked.assumed === false)) continue
     const { ends, goesOn } = consequences(action, text, asked, depth)
     for (const end of ends) add(end)
     isOver = isMet === true && !goesOn
@@ -174,6 +172,16 @@ export function stateOf({ isReply, isUntracked }: Flow): string {
   return isReply ? 'established' : 'new'
 }
 
+/** `type`: what the kernel's routes say of the address, such as `local` or `broadcast`. */
+export function hasAddressType(
+  { way }: Flow,
+  end: 'from' | 'to',
+  type: string,
+): boolean | undefined {
+  if (way === 'any') return undefined
+  return type === (way === 'to this host' && end === 'to' ? 'local' : 'unicast')
+}
+
 /** `text`: the address or prefix that a rule names. */
 export function isWithin(text: string, end: Flow['from']): boolean | undefined {
   const single = parseAddress(text)
@@ -187,4 +195,9 @@ export function isWithin(text: string, end: Flow['from']): boolean | undefined {
 export function all(conditions: readonly (boolean | undefined)[]): boolean | undefined {
   if (conditions.includes(false)) return false
   return conditions.includes(undefined) ? undefined : true
+}
+
+export function any(conditions: readonly (boolean | undefined)[]): boolean | undefined {
+  if (conditions.includes(true)) return true
+  return conditions.includes(undefined) ? undefined : false
 }

@@ -3,7 +3,7 @@
 import { type ForwardingChain, packetsIn } from '../../adapters/doctor/forwarding.ts'
 import { type Flavour, savedTable } from '../../adapters/firewall/flavours.ts'
 import { parseSaved } from '../../adapters/firewall/iptables-chains.ts'
-import { judge, withoutExceptions } from '../../adapters/firewall/verdict.ts'
+import { usualEndOf } from '../../adapters/firewall/verdict.ts'
 import { overlaps } from '../../core/ip/prefix.ts'
 import { listed } from '../../core/text/listed.ts'
 import { type Check, type Facts, type Findings, fail, judged, ok, unknown, warn } from './check.ts'
@@ -149,7 +149,9 @@ const closedFlavours = (all: readonly Flavour[], { setup, uplink }: Facts): read
     const packets = setup.pools
       .filter((pool) => pool.family === family)
       .flatMap((pool) => packetsIn(pool, { ...setup, uplink }))
-    return packets.some((packet) => judge(chains.map(withoutExceptions), packet).verdict === 'drop')
+    return packets.some((packet) =>
+      chains.some((chain) => usualEndOf(chain, packet).type === 'drop'),
+    )
   })
 
 const policyOf = (saved: string): string =>

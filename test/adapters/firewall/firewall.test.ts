@@ -408,6 +408,39 @@ function rule(): void {
     assert.doesNotMatch(sh('iptables-nft -S'), /starling/i)
   })
 
+  for (const program of ['iptables-nft', 'iptables-legacy']) {
+    test(`follows what the operator adds to Docker's chain later, with ${program}`, async () => {
+      const other = programFirewall({ name: 'starling-90', clock: realClock })
+      const after = async (change: string) => {
+        sh(`${program} ${change}`)
+        for (const port of [firewall, other, firewall])
+          assert.deepEqual(await configure(opening(4), port), fine)
+        return ['DOCKER-USER', 'FORWARD'].map((chain) =>
+          sh(`${program} -S ${chain}`)
+            .match(/(?<=-j )\S+/g)
+            ?.join(' '),
+        )
+      }
+      sh(`${program} -P FORWARD DROP; ${program} -N DOCKER-USER; ${program} -A FORWARD -j LOG`)
+      assert.deepEqual(await after('-I FORWARD -j DOCKER-USER'), [
+        'STARLING-90 STARLING',
+        'DOCKER-USER LOG',
+      ])
+      assert.deepEqual(await after('-A DOCKER-USER -s 192.0.2.1 -j DROP'), [
+        'DROP STARLING-90 STARLING',
+        'DOCKER-USER LOG',
+      ])
+      assert.deepEqual(await after('-I DOCKER-USER -s 10.0.0.0/8 -j RETURN'), [
+        'RETURN DROP STARLING-90 STARLING',
+        'DOCKER-USER STARLING-90 STARLING LOG',
+      ])
+      assert.deepEqual(await after('-D DOCKER-USER 1'), [
+        'DROP STARLING-90 STARLING',
+        'DOCKER-USER LOG',
+      ])
+    })
+  }
+
   test('disappears along with a saved and restored copy, whichever program restored it', async () => {
     sh('iptables-nft -P FORWARD DROP; iptables-nft -N THEIRS; iptables-nft -A THEIRS -j ACCEPT')
     // Afterwards the rules of others are there twice, which is not ours to fix.

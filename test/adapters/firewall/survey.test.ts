@@ -13,18 +13,29 @@ const kubeProxy = `:KUBE-FORWARD - [0:0]
 
 function dropping(chain: string, rules: string) {
   const all = ['-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT', ...rules.split('; ')]
-  const lines = all.map((rule) => `-A ${chain} ${rule}\n`).join('')
+  const lines = all
+    .map((rule) => `${rule.startsWith('-A') ? '' : `-A ${chain} `}${rule}\n`)
+    .join('')
   return parseSaved(
-    `*filter\n:${chain} DROP [0:0]\n:DOCKER - [0:0]\n${kubeProxy}${lines}COMMIT\n`,
+    `*filter\n:${chain} DROP [0:0]\n:DOCKER - [0:0]\n:CNI-FORWARD - [0:0]\n:not-local - [0:0]\n${kubeProxy}${lines}COMMIT\n`,
     () => true,
   )
 }
 
 test('only rules that let no connection begin count as closed', () => {
   const passage = { pool: prefixOf('172.16.0.0/12'), bridge: 'starling0', link: 'eth0' }
+  const docker = '-o starling0 -j DOCKER; -i starling0 ! -o starling0 -j ACCEPT'
+  const cni = '-j CNI-FORWARD; -A CNI-FORWARD -s 172.16.0.2/32 -j ACCEPT'
   for (const [isClosed, rules] of [
     [true, '-o docker0 -j DOCKER; -i docker0 ! -o docker0 -j ACCEPT'],
     [true, '-j KUBE-FORWARD'],
+    [
+      true,
+      `${docker}; -A DOCKER -d 172.16.0.2/32 ! -i starling0 -o starling0 -p tcp -m tcp --dport 80 -j ACCEPT`,
+    ],
+    [false, `${docker}; -A DOCKER ! -i starling0 -o starling0 -j ACCEPT`],
+    [true, cni],
+    [false, `${cni}; -o starling0 -j ACCEPT`],
     [true, '-p icmp -m icmp --icmp-type 8 -j ACCEPT'],
     [true, '-s 192.168.122.0/24 -j ACCEPT'],
     [true, '-i starling0 -j ACCEPT'],
@@ -77,4 +88,16 @@ test('DNS counts as dropped only if no rule may accept it', () => {
     })
     assert.equal(found !== undefined, isDropped, rules)
   }
+})
+
+test('dropped DNS is blamed on the rule that drops it, behind a chain like that of ufw', () => {
+  const subnet = prefixOf('172.16.8.0/22')
+  const queries = { bridge: 'starling0', from: subnet, to: gatewayOf(subnet) }
+  const local =
+    '-j not-local; -A not-local -m addrtype --dst-type LOCAL -j RETURN; -A not-local -j DROP'
+  const blamed = (rules: string) => dnsBlockageOf(dropping('INPUT', rules), queries)?.rule
+  assert.match(blamed(local) ?? '', /^policy drop of INPUT/)
+  assert.match(blamed(`${local}; -p udp -j REJECT`) ?? '', /-p udp -j REJECT$/)
+  assert.equal(blamed(`${local}; -i starling0 -j ACCEPT`), undefined)
+  assert.match(blamed('-m addrtype ! --src-type LOCAL -j DROP; -j ACCEPT') ?? '', /--src-type/)
 })

@@ -24,9 +24,19 @@ const saved = (policy: 'ACCEPT' | 'DROP', ...rules: readonly string[]): string =
     `:FORWARD ${policy} [0:0]`,
     ':OTHER - [0:0]',
     ':ISOLATE - [0:0]',
+    ':KUBE-FORWARD - [0:0]',
     ...rules,
     'COMMIT',
   ].join('\n')
+
+/** With a NodePort that has no endpoints. */
+const kubeProxy = [
+  '-A FORWARD -j KUBE-FORWARD',
+  '-A FORWARD -p tcp -m addrtype --dst-type LOCAL -m tcp --dport 30000 -j REJECT',
+  '-A KUBE-FORWARD -m conntrack --ctstate INVALID -m nfacct --nfacct-name invalid -j DROP',
+  '-A KUBE-FORWARD -m comment --comment "forwarding" -m mark --mark 0x4000/0x4000 -j ACCEPT',
+  '-A KUBE-FORWARD -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT',
+]
 
 describe('iptables', () => {
   const cases: readonly [string, Packet, string, 'pass' | 'drop' | 'unknown', RegExp][] = [
@@ -36,6 +46,79 @@ describe('iptables', () => {
       saved('DROP'),
       'drop',
       /policy drop of FORWARD/,
+    ],
+    ["kube-proxy's rules", packet, saved('ACCEPT', ...kubeProxy), 'pass', /policy accept/],
+    [
+      "kube-proxy's rules before a policy",
+      packet,
+      saved('DROP', ...kubeProxy),
+      'drop',
+      /policy drop/,
+    ],
+    [
+      "another program's mark",
+      packet,
+      saved('DROP', '-A FORWARD -m mark --mark 0x1 -j ACCEPT'),
+      'unknown',
+      /--mark 0x1/,
+    ],
+    [
+      'a possible drop before a certain one',
+      packet,
+      saved('DROP', '-A FORWARD -m set --match-set foes src -j DROP'),
+      'drop',
+      /policy drop/,
+    ],
+    [
+      'a possible drop behind a rule that changes nothing',
+      packet,
+      saved(
+        'ACCEPT',
+        ...['friends src -j ACCEPT', 'foes src -j DROP'].map(
+          (each) => `-A FORWARD -m set --match-set ${each}`,
+        ),
+      ),
+      'unknown',
+      /foes/,
+    ],
+    [
+      'types of addresses',
+      packet,
+      saved(
+        'ACCEPT',
+        '-A FORWARD -m addrtype --src-type LOCAL,UNICAST ! --dst-type BROADCAST -j DROP',
+      ),
+      'drop',
+      /addrtype/,
+    ],
+    [
+      'the type of an address on one interface',
+      packet,
+      saved('ACCEPT', '-A FORWARD -m addrtype ! --dst-type UNICAST --limit-iface-in -j DROP'),
+      'unknown',
+      /addrtype/,
+    ],
+    [
+      'routing headers and odd flags',
+      packet,
+      saved(
+        'ACCEPT',
+        '-A FORWARD -m rt --rt-type 0 -j DROP',
+        ...[
+          '! --tcp-flags FIN,SYN,RST,ACK SYN',
+          '--tcp-flags FIN,SYN FIN,SYN',
+          '--tcp-flags FIN,SYN,RST,PSH,ACK,URG NONE',
+        ].map((each) => `-A FORWARD -p tcp -m tcp ${each} -j DROP`),
+      ),
+      'pass',
+      /policy/,
+    ],
+    [
+      'a drop of first packets',
+      packet,
+      saved('ACCEPT', '-A FORWARD -p tcp -m tcp --tcp-flags FIN,SYN,RST,ACK SYN -j DROP'),
+      'drop',
+      /SYN/,
     ],
     ['nothing drops', packet, saved('ACCEPT'), 'pass', /policy accept/],
     [
@@ -189,6 +272,14 @@ describe('nft', () => {
     for (const left of [saddr, protocol, { ct: { key: 'state' } }]) {
       assert.equal(verdict([match(left, '@banned'), { drop: null }]).verdict, 'unknown')
     }
+  })
+
+  test('knows that the addresses of a forwarded packet are not local', () => {
+    const type = (value: string, ...flags: string[]) =>
+      verdict([match({ fib: { result: 'type', flags } }, value), { drop: null }]).verdict
+    assert.equal(type('local', 'daddr'), 'pass')
+    assert.equal(type('unicast', 'saddr'), 'drop')
+    assert.equal(type('local', 'daddr', 'iif'), 'unknown')
   })
 
   test('recognises TCP by its number, too', () => {

@@ -179,7 +179,8 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
       assert.match(await shell(h1, 'iptables -S FORWARD'), /-P FORWARD DROP/)
       await makeNetwork(h1, d1)
       await makeNetwork(h2, d2)
-      const here = await d1.run('here', ...onPods, ...sleeps)
+      // A published port must not hide the drop.
+      const here = await d1.run('here', '--publish', '8080:80', ...onPods, ...sleeps)
       const there = await d2.run('there', ...onPods, ...sleeps)
       assert.equal((await here.ping(there)).received, 0)
       await shell({ namespace: h1.switch }, sourceCheck())
@@ -196,6 +197,15 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
       )
       assert.equal((await here.ping(there)).received, 3)
       assert.equal((await there.ping(here)).received, 3)
+      // The usual rules for ufw let private sources leave the chain early.
+      await shell(h1, 'iptables -I DOCKER-USER -s 172.16.0.0/12 -j RETURN')
+      await until('FORWARD has the rule too', async () =>
+        (await shell(h1, 'iptables -S FORWARD')).includes('--comment starling'),
+      )
+      assert.equal((await there.ping(here)).received, 3)
+      await shell(h1, `iptables -I DOCKER-USER -s ${there.address} -j DROP`)
+      assert.equal((await there.ping(here)).received, 0)
+      await shell(h1, 'iptables -D DOCKER-USER 1')
       await d1.stop()
       await d1.start()
       assert.equal((await there.ping(here)).received, 3)
