@@ -140,7 +140,7 @@ static void take(const struct nlmsghdr *message, size_t length, bool is_lost) {
     }
 }
 
-/* The head of the last message about nftables: its family, and two attributes that name the table and an object in it. */
+/* The head of the last message about nftables: its family, and the attributes that name a table and an object. */
 static struct {
     uint16_t type;
     size_t length;

@@ -57,7 +57,7 @@ export const withCounts = (
   }),
 })
 
-/** Returns one transaction. A chain must exist for as long as a rule or element leads to it, and a set while a rule reads it. */
+/** Returns one transaction. A chain or set must exist for as long as a rule or element refers to it. */
 export function changesOf(table: string, before: TableObjects, after: TableObjects): string {
   const setsLeft = new Map(before.sets.map((set) => [set.name, set]))
   const chainsLeft = new Map(before.chains.map((chain) => [chain.name, chain.rules.join()]))

@@ -147,7 +147,7 @@ const readsManyIntervals = (script: string, tables: readonly TableObjects[]): bo
       0,
     ) > intervalsMax
 
-/** Another script may succeed where nft refused one. If nft was killed or took too long, a longer one fares no better. */
+/** Another script may succeed where nft refused one. If nft was killed or timed out, a longer one fares no better. */
 function unlessRefused(thrown: unknown): false {
   if (thrown instanceof Refusal) return false
   throw thrown

@@ -1,4 +1,4 @@
-/** Recognizes the files that this and earlier versions write into the state directory, which may hold an operator's too. */
+/** Tells the files that this and earlier versions write into the state directory from an operator's. */
 
 const names =
   /identity|wireguard-secret|own|known|leases|lock|reserve|docker-network|firewall|kubernetes\.yaml/
