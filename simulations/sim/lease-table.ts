@@ -45,9 +45,8 @@ export class LeaseTable {
         return
       }
       case 'details': {
-        const { address, naming } = change.lease
-        const lease = this.#leases.get(address.text)
-        if (lease && naming) this.#leases.set(address.text, { ...lease, naming })
+        const { text } = change.lease.address
+        if (this.#leases.has(text)) this.#leases.set(text, change.lease)
         return
       }
       case 'forget':

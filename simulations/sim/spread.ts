@@ -30,8 +30,8 @@ export function spreadTimes({ samples, knows, ...options }: SpreadOptions): Mill
   const run = (host: Host): (() => boolean) => {
     containers += 1
     const name = `shop-web-${containers}`
-    const naming = containerNaming({ id: '', name, aliases: ['web'], project: 'shop' })
-    const request = { ...leaseRequest(name), naming, workload: {} }
+    const workload = { name, aliases: ['web'], project: 'shop', service: 'web' }
+    const request = { ...leaseRequest(name), naming: containerNaming(workload), workload }
     host.command({ type: 'allocate', request })
     return () => {
       const [lease] = host.agent?.view().ipam.of(request.attachment) ?? []

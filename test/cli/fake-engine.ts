@@ -1,4 +1,4 @@
-/** Implements the part of dockerd's API that the command line calls, on a Unix socket. */
+/** Implements the part of dockerd's API that the command line and the agent call, on a Unix socket. */
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -16,6 +16,8 @@ export interface FakeEngine {
   refusal: string
   /** If set, every request gets this answer. */
   raw: string
+  /** Further answers by path. Each is given once, apart from the last. */
+  readonly answers: Map<string, (readonly [status: number, body: object])[]>
   stop(): Promise<void>
 }
 
@@ -26,6 +28,10 @@ export async function startFakeEngine(): Promise<FakeEngine> {
     const answer = (status: number, body: object) =>
       response.writeHead(status, { connection: 'close' }).end(engine.raw || JSON.stringify(body))
     void text(request).then((body) => {
+      const [next, another] = engine.answers.get(request.url ?? '') ?? []
+      if (another) engine.answers.get(request.url ?? '')?.shift()
+      if (next) return answer(...next)
+      if (request.url?.startsWith('/events')) return response.flushHeaders()
       if (request.url === '/version') return answer(200, { Version: engine.version })
       if (request.url === '/networks') return answer(200, engine.networks)
       if (request.url !== '/networks/create') return answer(404, { message: 'page not found' })
@@ -41,6 +47,7 @@ export async function startFakeEngine(): Promise<FakeEngine> {
     networks: [],
     refusal: '',
     raw: '',
+    answers: new Map(),
     stop: async () => {
       await new Promise((resolve) => server.close(resolve))
       rmSync(directory, { recursive: true, force: true })

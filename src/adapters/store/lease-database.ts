@@ -3,20 +3,18 @@
 import { chmodSync, closeSync, fsyncSync, openSync, renameSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
 import { DatabaseSync, type StatementSync } from 'node:sqlite'
-import { objectIn } from '../../config/files/foreign-json.ts'
 import type {
   Door,
   Lease,
   LeaseChange,
-  LeaseDetails,
   RestingAddress,
   StoredLeases,
 } from '../../core/addresses/lease.ts'
-import { namingOf } from '../../core/addresses/naming.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import { unreachable } from '../../core/step/invariant.ts'
 import { temporaryOf } from './durable-file.ts'
+import { type DetailTexts, detailKinds, detailTexts, withDetails } from './lease-details.ts'
 import { LeaseFileError, leaseFileError, shortReasonOf } from './store-error.ts'
 
 /** "STLG" */
@@ -117,7 +115,11 @@ export class LeaseDatabase {
     for (const row of rows) {
       const plain = leaseOf(row)
       const lease =
-        plain && described(named(plain, meta.get(namesKey(plain))), meta.get(detailsKey(plain)))
+        plain &&
+        withDetails(plain, {
+          names: meta.get(keyOf('names', plain)),
+          details: meta.get(keyOf('details', plain)),
+        })
       if (!lease)
         throw leaseFileError(
           'damaged',
@@ -159,8 +161,7 @@ export class LeaseDatabase {
         return
       case 'forget':
         this.#forget.run(change.address.text)
-        this.#deleteMeta.run(namesKey(change))
-        this.#deleteMeta.run(detailsKey(change))
+        for (const kind of detailKinds) this.#deleteMeta.run(keyOf(kind, change))
         return
       default:
         return unreachable(change)
@@ -168,33 +169,17 @@ export class LeaseDatabase {
   }
 
   #storeDetails(lease: Lease): void {
-    const { sinceMs, naming, workload, port } = lease
-    if (naming)
-      this.#setMeta.run(namesKey(lease), [sinceMs, naming.project, ...naming.names].join(' '))
-    else this.#deleteMeta.run(namesKey(lease))
-    if (workload || port)
-      this.#setMeta.run(detailsKey(lease), `${sinceMs} ${JSON.stringify({ workload, port })}`)
-    else this.#deleteMeta.run(detailsKey(lease))
+    const texts = detailTexts(lease)
+    for (const kind of detailKinds) {
+      const text = texts[kind]
+      if (text) this.#setMeta.run(keyOf(kind, lease), text)
+      else this.#deleteMeta.run(keyOf(kind, lease))
+    }
   }
 }
 
-/** Names and other details are in the table `meta`, so that earlier versions can still write the file. */
-const namesKey = ({ address }: Pick<Lease, 'address'>): string => `names ${address.text}`
-const detailsKey = ({ address }: Pick<Lease, 'address'>): string => `details ${address.text}`
-
-/** An earlier version leaves the names in place when it grants the address again, which the time shows. */
-function named(lease: Lease, stored = ''): Lease {
-  const [sinceMs, project, ...names] = stored.split(' ')
-  const naming = sinceMs === String(lease.sinceMs) ? namingOf(names, project) : undefined
-  return naming ? { ...lease, naming } : lease
-}
-
-function described(lease: Lease, stored = ''): Lease {
-  const start = `${lease.sinceMs} `
-  const details = stored.startsWith(start) && objectIn(stored.slice(start.length))
-  const { workload, port } = (details || {}) as LeaseDetails
-  return { ...lease, ...(workload && { workload }), ...(port && { port }) }
-}
+const keyOf = (kind: keyof DetailTexts, { address }: Pick<Lease, 'address'>): string =>
+  `${kind} ${address.text}`
 
 function connect(file: string): DatabaseSync {
   const database = new DatabaseSync(file, { timeout: busyMs })

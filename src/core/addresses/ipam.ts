@@ -13,11 +13,13 @@ import type { TakenAddress } from './free-addresses.ts'
 import {
   type Attachment,
   attachmentKey,
+  type FormerHolder,
   foundAt,
   type HeldAddress,
   type Lease,
   type LeaseDetails,
   type LeaseRequest,
+  type RestingAddress,
   type StoredLeases,
 } from './lease.ts'
 import { byAddress, LeaseBook } from './lease-book.ts'
@@ -41,6 +43,10 @@ const retryMs = 10_000
 
 export class Ipam {
   readonly allocator: Allocator
+  /** Set by network policy. The result is stored with the grant, so that no crash can separate the two. */
+  formerOf:
+    | ((address: Address, rest: RestingAddress | undefined) => FormerHolder | undefined)
+    | undefined
   readonly #context: Context
   /** Why the stored leases cannot be read. Empty if they can. */
   #unreadable: string
@@ -279,11 +285,19 @@ export class Ipam {
     }: { request: LeaseRequest; held: readonly Lease[]; takes: readonly TakenAddress[] },
   ): void {
     const sinceMs = this.#wallMs
-    const leases = takes.flatMap(({ address }): Lease[] => {
+    const leases = takes.flatMap(({ address, rest }): Lease[] => {
       const subnet = this.allocator.free(address)?.subnet
       if (!subnet) return []
       const lease = { attachment, address, subnet, name, sinceMs, witness, seenBy: '', mac }
-      return [{ ...lease, ...(naming && { naming }), ...(workload && { workload }) }]
+      const former = this.formerOf?.(address, rest)
+      return [
+        {
+          ...lease,
+          ...(naming && { naming }),
+          ...(workload && { workload }),
+          ...(former && { former }),
+        },
+      ]
     })
     for (const lease of leases) this.#book.beginGrant(lease)
     const holds = [...held, ...leases].sort(byAddress)

@@ -3,6 +3,7 @@
 import type { Address, Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Naming } from './naming.ts'
+import type { Workload } from './workload.ts'
 
 export type Door = 'cni' | 'docker' | 'grpc' | 'manual'
 
@@ -39,23 +40,22 @@ export interface Lease {
   readonly seenBy: string
   /** Hardware address of the container's interface. Empty if unknown. */
   readonly mac: string
-  readonly naming?: Naming
-  /** Absent until the runtime has told it, and if an earlier version attached the container. */
+  /** Its names in DNS. */
+  readonly naming?: Naming | undefined
+  /** Absent until the runtime has described the container. */
   readonly workload?: Workload
   /** Where network policy has found the container. */
   readonly port?: BridgePort
+  /** Set until network policy finds that other hosts have heard of its release. */
+  readonly former?: FormerHolder | undefined
 }
 
-/** A runtime's description of a container, apart from its names. */
-export interface Workload {
-  /** Its labels that begin with `starling.`, each with its value. */
-  readonly labels?: readonly Label[]
-  readonly podUid?: string
-  /** Its addresses on the runtime's other networks. */
-  readonly sideAddresses?: readonly string[]
+/** An earlier holder of an address, for which other hosts may still take the present one. */
+export interface FormerHolder {
+  /** Equal for containers that other hosts admit alike. */
+  readonly identity: string
+  readonly releasedAtMs: number
 }
-
-export type Label = readonly [key: string, value: string]
 
 /** A port of the bridge, and the hardware address of the container behind it. */
 export interface BridgePort {
@@ -64,15 +64,7 @@ export interface BridgePort {
 }
 
 /** The facts that a lease may get after its grant. */
-export type LeaseDetails = Pick<Lease, 'naming' | 'workload' | 'port'>
-
-/** Leaves out other programs' labels. Keys are put into lower case. */
-export function workloadOf(labels: Iterable<readonly [string, unknown]>): Workload {
-  const own = [...labels]
-    .map(([key, value]): Label => [key.trim().toLowerCase(), String(value ?? '')])
-    .filter(([key]) => key.startsWith('starling.'))
-  return own.length > 0 ? { labels: own } : {}
-}
+export type LeaseDetails = Pick<Lease, 'naming' | 'workload' | 'port' | 'former'>
 
 export interface LeaseRequest {
   readonly attachment: Attachment

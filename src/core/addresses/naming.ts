@@ -1,6 +1,7 @@
 /** Turns what a runtime calls a container into DNS names. */
 
 import { type Address, address, type Family } from '../ip/address.ts'
+import type { Workload } from './workload.ts'
 
 export const domain = 'starling.internal'
 
@@ -18,7 +19,7 @@ export interface Naming {
   readonly project: string
 }
 
-const namesMax = 16
+export const namesMax = 16
 const labelLengthMax = 63
 /** Leaves room for the domain. */
 export const nameLengthMax = 200
@@ -30,20 +31,23 @@ export function namingOf(texts: readonly string[], project = ''): Naming | undef
 }
 
 /** Aliases, among which Compose puts the service, count only inside the project. */
-export function containerNaming(container: {
-  readonly id: string
-  readonly name: string
-  readonly aliases: readonly string[]
-  readonly project: string
-}): Naming | undefined {
-  const { id, name, aliases, project } = container
-  // Runtimes add the short id and the name. A name that Compose has not made up may be that of the service too.
-  const added = [
-    id.slice(0, 12),
-    ...(['-', '_'].some((mark) => name.startsWith(project + mark)) ? [name] : []),
-  ]
-  const chosen = aliases.filter((alias) => !added.includes(alias) && dnsName(alias) !== '')
-  return namingOf([name, ...chosen.map((alias) => `${alias}.${project}`)], project)
+export function containerNaming({
+  name = '',
+  aliases = [],
+  project = '',
+}: Workload): Naming | undefined {
+  const usable = aliases.filter((alias) => dnsName(alias) !== '')
+  return namingOf([name, ...usable.map((alias) => `${alias}.${project}`)], project)
+}
+
+/** Each launch of a Nomad job has names of its own, so that its groups find each other and not those of another launch. */
+export function jobNaming({
+  name = '',
+  namespace = '',
+  service = '',
+}: Workload): Naming | undefined {
+  const job = `${name}.${namespace}`
+  return namingOf([`${service}.${job}`, job], job)
 }
 
 export const isName = (text: string): boolean =>

@@ -14,6 +14,7 @@ import type { Operator } from '../../ports/operator.ts'
 import type { NetworkPolicy } from '../../ports/policy.ts'
 import type { Answer, Caller } from './caller.ts'
 import { DelQueue } from './del-queue.ts'
+import { withPodmanLabels } from './podman-labels.ts'
 import { difference, lossAmong, resultText, unusedLeases, withDnsText } from './wire/answers.ts'
 import { wrongLength } from './wire/asked.ts'
 import { type Call, parseCall } from './wire/call.ts'
@@ -166,7 +167,10 @@ export class CallHandler {
 
   /** `former`: existing leases, whose addresses are used again. */
   async #allocate(request: AddRequest, former: readonly Lease[], call: Call): Promise<Answer> {
-    const { attachment, name, naming, workload, witness, mac, conf } = request
+    const needsLabels = request.isPodman && this.#host.policy
+    const described = needsLabels ? await withPodmanLabels(request, request.attachment.id) : request
+    if (described instanceof Failure) return failed(described, call)
+    const { attachment, name, naming, workload, witness, mac, conf } = described
     const subnets = this.#host.operator.view().ipam.subnets.map(({ prefix }) => prefix)
     const wrong = wrongLength(request.asked, subnets)
     if (wrong) return failed(wrong, call)

@@ -72,6 +72,18 @@ export const codes = {
     check: '`starling config`; `starling ip list`',
     fix: 'See [names.md](../guides/names.md#docker). With `dockerSocket: none` the agent does not ask.',
   }),
+  /** `reason`: the names of the containers, separated by spaces. */
+  'label-on-shared-network': problem<Reported>({
+    meaning:
+      "A container that uses another one's network, as with `network_mode: service:NAME`, has a label of starling. Both have one address, for which only the labels of the network's owner count.",
+    examples: [{ subject: 'Docker', reason: 'shop-exporter-1' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `starling ignores its labels on ${listed(reason.split(' '))}, which ${subject} runs in the network of another container`,
+        'move the labels to the container that owns the network, and create both again',
+      ),
+    check: "`docker inspect --format '{{.HostConfig.NetworkMode}}' NAME`",
+  }),
   'bridge-in-use': {
     meaning: "Another Docker network already has this host's bridge or subnet.",
     fix: 'Use that network, or remove it first.',

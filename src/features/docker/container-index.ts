@@ -34,6 +34,10 @@ export class ContainerIndex {
     return this.#tables.byAddress.get(address)
   }
 
+  of(id: string): Container | undefined {
+    return this.#containers.get(id)
+  }
+
   sideAddresses(): Address[] {
     return [...this.#containers.values()]
       .filter(({ resolvers }) => resolvers.some((text) => commonAddresses.includes(text)))

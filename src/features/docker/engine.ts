@@ -2,10 +2,14 @@
 
 import { type IncomingMessage, request } from 'node:http'
 import { objectOf } from '../../config/files/foreign-json.ts'
-import { type Workload, workloadOf } from '../../core/addresses/lease.ts'
 import { CodedError } from '../../ports/thrown.ts'
 
 export class EngineError extends CodedError<'usage' | 'docker-unreachable' | 'docker-refused'> {}
+
+/** Docker does not have the thing that was asked for. Any other refusal says nothing about that. */
+class NotFound extends EngineError {}
+
+export type Labels = ReadonlyMap<string, string>
 
 export interface Network {
   readonly name: string
@@ -19,9 +23,12 @@ export interface Network {
 export interface Container {
   readonly id: string
   readonly name: string
-  /** Its Compose project, or an empty text. */
-  readonly project: string
-  readonly workload: Workload
+  /** The id of its image. */
+  readonly image: string
+  /** Includes those of its image. */
+  readonly labels: Labels
+  /** The id of the container whose network it uses, or an empty text. */
+  readonly networkOwner: string
   readonly endpoints: readonly Endpoint[]
   /** From `--dns`. */
   readonly resolvers: readonly string[]
@@ -47,7 +54,7 @@ export type Change =
   /** It started, joined a network or was renamed. */
   | { readonly type: 'container'; readonly id: string }
   | { readonly type: 'disconnected'; readonly id: string; readonly network: string }
-  | { readonly type: 'removed'; readonly id: string }
+  | { readonly type: 'stopped' | 'removed'; readonly id: string }
   /** A network was created or removed. */
   | { readonly type: 'networks' }
 
@@ -60,10 +67,11 @@ export interface Engine {
   /** The network's containers, including those that are still starting. */
   attached(network: string): Promise<readonly { name: string; addresses: readonly string[] }[]>
   /** The running containers. The list lacks their aliases. */
-  containers(): Promise<readonly Pick<Container, 'id' | 'endpoints'>[]>
+  containers(): Promise<readonly Pick<Container, 'id' | 'endpoints' | 'networkOwner'>[]>
   /** The ids of the network's containers that do not run. */
   stopped(network: string): Promise<readonly string[]>
   container(id: string): Promise<Container>
+  imageLabels(id: string): Promise<Labels>
   /** The changes from a few seconds ago on. */
   changes(signal: AbortSignal): Promise<AsyncIterable<Change>>
 }
@@ -71,9 +79,13 @@ export interface Engine {
 /** Resolves with undefined if Docker has removed the thing meanwhile. */
 export const unlessGone = <T>(answer: Promise<T>): Promise<T | undefined> =>
   answer.catch((thrown) => {
-    if (thrown instanceof EngineError && thrown.code === 'docker-refused') return undefined
+    if (thrown instanceof NotFound) return undefined
     throw thrown
   })
+
+/** True if Docker has answered, so that it may well answer other requests. */
+export const isRefusal = (thrown: unknown): boolean =>
+  thrown instanceof EngineError && thrown.code === 'docker-refused'
 
 /** `host` has the format of DOCKER_HOST. Throws an EngineError if it is not a unix socket. */
 export function engineAt(host: string, withinMs = answerMs): Engine {
@@ -102,6 +114,7 @@ export function engineAt(host: string, withinMs = answerMs): Engine {
     },
     containers: async () => listOf(await call('GET', '/containers/json')).map(containerOf),
     container: async (id) => containerOf(await call('GET', `/containers/${id}/json`)),
+    imageLabels: async (id) => labelsOf(await call('GET', `/images/${id}/json`)),
     changes: (signal) => changes(path, signal),
   }
 }
@@ -111,7 +124,7 @@ async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable
     since: String(Math.floor(Date.now() / 1_000) - 5),
     filters: JSON.stringify({
       type: ['container', 'network'],
-      event: ['start', 'rename', 'connect', 'disconnect', 'create', 'destroy'],
+      event: ['start', 'die', 'rename', 'connect', 'disconnect', 'create', 'destroy'],
     }),
   })
   const answer = await new Promise<IncomingMessage>((resolve, reject) => {
@@ -142,6 +155,7 @@ async function* changedIn(events: AsyncIterable<string>): AsyncGenerator<Change>
 function changeOf(event: unknown): Change | undefined {
   const { Type, Action, Actor } = objectOf(event)
   const { ID, Attributes } = objectOf(Actor)
+  if (Type === 'container' && Action === 'die') return { type: 'stopped', id: textOf(ID) }
   if (Type === 'container' && Action !== 'create')
     return { type: Action === 'destroy' ? 'removed' : 'container', id: textOf(ID) }
   if (Type !== 'network') return undefined
@@ -166,7 +180,8 @@ async function exchange(asked: Exchange): Promise<unknown> {
   const { status, text } = await transfer(asked)
   const answer = parse(text)
   if (status < 300) return answer
-  throw new EngineError('docker-refused', textOf(objectOf(answer).message) || `status ${status}`)
+  const message = textOf(objectOf(answer).message) || `status ${status}`
+  throw new (status === 404 ? NotFound : EngineError)('docker-refused', message)
 }
 
 function transfer(asked: Exchange): Promise<{ status: number; text: string }> {
@@ -248,14 +263,14 @@ const attachedTo = (network: unknown) =>
     }))
 
 function containerOf(value: unknown): Container {
-  const { Id, Name, Config, HostConfig, State, NetworkSettings } = objectOf(value)
+  const { Id, Name, Image, HostConfig, State, NetworkSettings } = objectOf(value)
   const networks = Object.entries(objectOf(objectOf(NetworkSettings).Networks))
-  const labels = objectOf(objectOf(Config).Labels)
   return {
     id: textOf(Id),
     name: textOf(Name).replace(/^\//, ''),
-    project: textOf(labels['com.docker.compose.project']),
-    workload: workloadOf(Object.entries(labels)),
+    image: textOf(Image),
+    labels: labelsOf(value),
+    networkOwner: /^container:(.*)/.exec(textOf(objectOf(HostConfig).NetworkMode))?.[1] ?? '',
     endpoints: networks.map(([name, endpoint]) => {
       const { NetworkID, IPAddress, GlobalIPv6Address, MacAddress, Aliases } = objectOf(endpoint)
       return {
@@ -271,6 +286,11 @@ function containerOf(value: unknown): Container {
     restarts: !['', 'no'].includes(textOf(objectOf(objectOf(HostConfig).RestartPolicy).Name)),
     error: textOf(objectOf(State).Error),
   }
+}
+
+function labelsOf(inspected: unknown): Labels {
+  const labels = Object.entries(objectOf(objectOf(objectOf(inspected).Config).Labels))
+  return new Map(labels.map(([key, value]) => [key, textOf(value)]))
 }
 
 const bodyOf = (network: Network): object => ({

@@ -5,7 +5,7 @@ import type { ProblemReport } from '../../core/event.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { daemonJson, globalDns, networkMemo } from './dockerd.ts'
-import { type Engine, type Network, unlessGone } from './engine.ts'
+import { type Engine, isRefusal, type Network } from './engine.ts'
 
 export interface HealthParts {
   readonly engine: Pick<Engine, 'networks' | 'stopped' | 'container'>
@@ -45,7 +45,11 @@ export class DockerHealth {
     this.#rename((await readFile(networkMemo(stateDir), 'utf8').catch(() => this.#name)).trim())
     await this.readNetworks()
     for (const id of this.#name === '' ? [] : await engine.stopped(this.#name)) {
-      const { name = '', restarts, error = '' } = (await unlessGone(engine.container(id))) ?? {}
+      // One damaged container that does not run must not keep the agent from following the others.
+      const container = await engine.container(id).catch((thrown) => {
+        if (!isRefusal(thrown)) throw thrown
+      })
+      const { name = '', restarts, error = '' } = container ?? {}
       if (restarts && (error.includes(driver) || /ipam/i.test(error))) this.#down.set(id, name)
     }
     this.#tellDown()

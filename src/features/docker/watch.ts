@@ -1,7 +1,6 @@
 /** Follows Docker through its API for as long as dockerd runs, and compares its state with the agent's. */
 
-import { isFound, type Lease } from '../../core/addresses/lease.ts'
-import { containerNaming } from '../../core/addresses/naming.ts'
+import type { Lease } from '../../core/addresses/lease.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
@@ -10,9 +9,10 @@ import { repeat } from '../../ports/clock.ts'
 import type { DockerContainer, DockerContainers } from '../../ports/dns.ts'
 import type { Listener } from '../../ports/listener.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import { ContainerIndex } from './container-index.ts'
+import type { ContainerIndex } from './container-index.ts'
+import { Descriptions, mayBeDockers } from './descriptions.ts'
 import type { FindSilent } from './driver.ts'
-import { type Change, type Container, type Endpoint, type Engine, unlessGone } from './engine.ts'
+import type { Change, Engine } from './engine.ts'
 import { DockerHealth } from './health.ts'
 import { releaseStale } from './stale-leases.ts'
 
@@ -39,7 +39,8 @@ const patienceMs = 10_000
  */
 export class DockerWatch implements Listener, DockerContainers {
   readonly #parts: DockerWatchParts
-  readonly #index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
+  readonly #descriptions: Descriptions
+  readonly #index: ContainerIndex
   readonly #health: DockerHealth
   readonly #reportProblem: (thrown: unknown) => void
   readonly #stopWatching: () => void
@@ -60,6 +61,11 @@ export class DockerWatch implements Listener, DockerContainers {
   constructor(parts: DockerWatchParts) {
     const { operator, clock, tell } = parts
     this.#parts = parts
+    this.#descriptions = new Descriptions({
+      ...parts,
+      described: (address) => this.#unnamed.delete(address),
+    })
+    this.#index = this.#descriptions.index
     this.#health = new DockerHealth(parts)
     // Without DNS the names are only shown.
     this.#reportProblem = problemReporter(operator.view().names ? tell : () => undefined, {
@@ -127,7 +133,7 @@ export class DockerWatch implements Listener, DockerContainers {
   }
 
   async #check(): Promise<void> {
-    if (this.#isConnected) return
+    if (this.#isConnected) return this.#askAgain()
     const instance = await this.#parts.instance()
     if (this.#unnamed.size === 0) {
       this.#isExpected = false
@@ -140,6 +146,13 @@ export class DockerWatch implements Listener, DockerContainers {
     this.#tried = { instance, againAt: 0 }
     this.#hasListed = false
     this.#follow(connection).catch((thrown) => this.#failed(connection, thrown))
+  }
+
+  #askAgain(): void {
+    const connection = this.#connection
+    if (!connection) return
+    for (const id of [...this.#descriptions.refused])
+      this.#descriptions.read(id).catch((thrown) => this.#failed(connection, thrown))
   }
 
   async #follow(connection: AbortController): Promise<never> {
@@ -159,25 +172,22 @@ export class DockerWatch implements Listener, DockerContainers {
 
   /** Reads the running containers, and returns the changes from then on. */
   async #list(signal: AbortSignal): Promise<AsyncIterable<Change>> {
-    const { engine, operator } = this.#parts
-    const changes = await engine.changes(signal)
-    const running = await engine.containers()
-    this.#index.keepOnly(running.map(({ id }) => id))
-    for (const { id, endpoints } of running) {
-      const isOurs = endpoints.some((each) => this.#leasesOf(each).length > 0)
-      if (isOurs || operator.view().names) await this.#inspect(id)
-    }
+    const changes = await this.#parts.engine.changes(signal)
+    await this.#descriptions.readAll()
     return changes
   }
 
   async #changed(change: Change): Promise<void> {
     switch (change.type) {
       case 'container':
-        return this.#asking(() => this.#inspect(change.id))
+        return this.#read(change.id)
       case 'disconnected':
-        return this.#describe(this.#index.disconnect(change.id, change.network))
+        return this.#descriptions.disconnected(change.id, change.network)
+      case 'stopped':
+        return this.#descriptions.stopped(change.id)
       case 'removed':
         this.#index.remove(change.id)
+        this.#descriptions.stopped(change.id)
         return this.#health.recovered(change.id)
       case 'networks':
         return this.#health.readNetworks()
@@ -203,39 +213,9 @@ export class DockerWatch implements Listener, DockerContainers {
     if (this.#failures > 1 && this.#unnamed.size > 0) this.#reportProblem(thrown)
   }
 
-  async #inspect(id: string): Promise<void> {
-    const container = await unlessGone(this.#parts.engine.container(id))
-    if (!container) return
-    this.#index.set(container)
-    if (container.isRunning) this.#health.recovered(id)
-    await this.#describe(container)
-  }
-
-  async #describe(container: Container | undefined): Promise<void> {
-    if (!container) return
-    const { operator } = this.#parts
-    for (const endpoint of container.endpoints) {
-      const naming = containerNaming({ ...container, aliases: endpoint.aliases })
-      const others = container.endpoints.filter((each) => this.#leasesOf(each).length === 0)
-      const sideAddresses = others.flatMap(({ addresses }) => addresses.filter(Boolean))
-      const workload = { ...container.workload, ...(sideAddresses.length > 0 && { sideAddresses }) }
-      const details = { workload, ...(naming && { naming }) }
-      for (const { attachment, address } of this.#leasesOf(endpoint)) {
-        await operator.command({ type: 'describe', attachment, address, details })
-        this.#unnamed.delete(address.text)
-      }
-    }
-  }
-
-  /** The hardware address tells a container from an earlier one with the same address. */
-  #leasesOf({ addresses, mac }: Endpoint): Lease[] {
-    const { ipam } = this.#parts.operator.view()
-    return addresses
-      .flatMap((text) => parseAddress(text) ?? [])
-      .flatMap((address) => ipam.at(address) ?? [])
-      .filter((lease) => mayBeDockers(lease) && (lease.mac === '' || lease.mac === mac))
+  #read(id: string): Promise<void> {
+    return this.#asking(async () => {
+      if (await this.#descriptions.read(id)) this.#health.recovered(id)
+    })
   }
 }
-
-const mayBeDockers = (lease: Pick<Lease, 'attachment'>): boolean =>
-  lease.attachment.door === 'docker' || isFound(lease)

@@ -9,6 +9,8 @@ import { DatabaseSync } from 'node:sqlite'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import { type OpenedLeases, openLeases } from '../../../src/adapters/store/leases.ts'
 import type { Lease, LeaseChange, StoredLeases } from '../../../src/core/addresses/lease.ts'
+import { type Naming, namingOf } from '../../../src/core/addresses/naming.ts'
+import type { Workload } from '../../../src/core/addresses/workload.ts'
 import { addressOf, nodeOf, prefixOf } from '../../core/specimens.ts'
 
 const owner = nodeOf(1).id
@@ -74,8 +76,17 @@ describe('the file of the leases', () => {
   it('keeps names with their lease, also if an earlier version grants the address again', async () => {
     const { store } = await opened()
     const [a, b] = ['172.16.8.2', '172.16.8.3'].map(leaseOf) as [Lease, Lease]
-    const first = { ...a, naming: { names: ['db'], project: '' } }
-    const second = { ...b, naming: { names: ['shop-db-1', 'db.shop'], project: 'shop' } }
+    const first = {
+      ...a,
+      naming: { names: ['db'], project: '' },
+      workload: { name: 'DB' },
+      former: { identity: 'web', releasedAtMs: 7 },
+    }
+    const second = {
+      ...b,
+      naming: { names: ['shop-db-1', 'db.shop'], project: 'shop' },
+      workload: { name: 'shop-db-1', project: 'shop-' },
+    }
     await store.commit([first, b].map((lease) => ({ type: 'grant', lease })))
     await store.commit([{ type: 'details', lease: second }])
     assert.deepEqual(await readBack(), { leases: [first, second], resting: [] })
@@ -85,6 +96,54 @@ describe('the file of the leases', () => {
     file.exec(`UPDATE leases SET since_ms = 99 WHERE address = '${b.address.text}'`)
     file.close()
     assert.deepEqual(await readBack(), { leases: [a, { ...b, sinceMs: 99 }], resting: [] })
+  })
+
+  it('finds the exact project of a container that a released version attached', async () => {
+    const job = (name: string, project: string, more = {}) => ({
+      name,
+      project,
+      service: 'db',
+      ...more,
+    })
+    const rows: readonly (readonly [string, Naming | undefined, Workload])[] = [
+      [
+        'default/Billing/db',
+        namingOf(['db.billing', 'billing'], 'billing'),
+        job('Billing', 'Billing'),
+      ],
+      [
+        'prod/shop/db',
+        namingOf(['db.shop.prod', 'shop.prod'], 'shop.prod'),
+        job('shop', 'shop', { namespace: 'prod' }),
+      ],
+      ['default/касса/веб', undefined, job('касса', 'касса', { service: 'веб' })],
+      [
+        'default/a/periodic-1/db',
+        namingOf(['db.a-periodic-1', 'a-periodic-1'], 'a-periodic-1'),
+        job('a/periodic-1', 'a'),
+      ],
+      ['default/a/b/c', namingOf(['b-c.a', 'a'], 'a'), job('a', 'a', { service: 'b/c' })],
+      [
+        '',
+        namingOf(['shop-_db_1', 'db.shop'], 'shop'),
+        job('shop-_db_1', 'shop-', { aliases: ['db'] }),
+      ],
+      ['', namingOf(['db', 'sql']), { name: 'db', aliases: ['sql'] }],
+      ['shop/pod', undefined, {}],
+    ]
+    const labels = [['starling.allow', 'ops']] as const
+    const leases = rows.map(([name, naming], at) => ({
+      ...leaseOf(`172.16.8.${at + 2}`),
+      name,
+      naming,
+      workload: { labels },
+    }))
+    await (await opened()).store.commit(leases.map((lease) => ({ type: 'grant', lease })))
+    const stored = await readBack()
+    assert.deepEqual(
+      typeof stored === 'object' && stored.leases.map(({ workload }) => workload),
+      rows.map(([, , workload]) => ({ ...workload, labels })),
+    )
   })
 
   it('is not started empty if leases were granted before', async () => {

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import fc from 'fast-check'
 import { containerNaming, domain, namingOf } from '../../../src/core/addresses/naming.ts'
+import { chosenAliases } from '../../../src/core/addresses/workload.ts'
 
 for (const [text, name] of [
   ['Web', 'web'],
@@ -36,14 +37,17 @@ it('any text gives a name that fits into DNS and into a list, and stays as it is
 })
 
 it('aliases belong to the project, and the short id is no name', () => {
-  const container = { id: '4f2a9c0011223344', name: 'shop-db-1' }
   const aliases = ['shop-db-1', 'db', 'SQL', '4f2a9c001122', '???']
-  assert.deepEqual(containerNaming({ ...container, aliases, project: 'shop' }), {
+  const naming = (name: string, given: readonly string[], project: string) =>
+    containerNaming({
+      name,
+      project,
+      aliases: chosenAliases(given, { id: '4f2a9c0011223344', name, project }),
+    })
+  assert.deepEqual(naming('shop-db-1', aliases, 'shop'), {
     names: ['shop-db-1', 'db.shop', 'sql.shop'],
     project: 'shop',
   })
-  const fixed = containerNaming({ ...container, name: 'db', aliases: ['db'], project: 'shop' })
-  assert.deepEqual(fixed?.names, ['db', 'db.shop'])
-  const plain = containerNaming({ ...container, aliases, project: '' })
-  assert.deepEqual(plain?.names, ['shop-db-1', 'db', 'sql'])
+  assert.deepEqual(naming('db', ['db'], 'shop')?.names, ['db', 'db.shop'])
+  assert.deepEqual(naming('shop-db-1', aliases, '')?.names, ['shop-db-1', 'db', 'sql'])
 })

@@ -26,8 +26,9 @@ function withDocker(names: string) {
     index.set({
       id: name,
       name,
-      workload: {},
-      project: '',
+      image: '',
+      labels: new Map(),
+      networkOwner: '',
       endpoints,
       resolvers: [],
       isRunning: true,

@@ -1,8 +1,7 @@
 /** Checks a CNI call as far as that is possible without the agent. */
 
 import { asObject, type JsonObject, quoted } from '../../../config/files/foreign-json.ts'
-import type { Attachment, Witness, Workload } from '../../../core/addresses/lease.ts'
-import type { Naming } from '../../../core/addresses/naming.ts'
+import type { Attachment, Witness } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
   type PreviousAddresses,
@@ -13,17 +12,15 @@ import {
 import { type Arguments, type Asked, askedAddresses, nameIn, parseArguments } from './asked.ts'
 import type { Call } from './call.ts'
 import type { CallTime } from './call-time.ts'
+import { type Description, descriptionIn } from './description.ts'
 import { Failure, withoutSwallowedWords } from './failure.ts'
-import { namingIn, workloadIn } from './naming.ts'
 import { isAtLeast, isName, type Netconf, nameRule, parseNetconf } from './netconf.ts'
 
-export interface AddRequest {
+export interface AddRequest extends Description {
   readonly type: 'add'
   readonly conf: Netconf
   readonly attachment: Attachment
   readonly name: string
-  readonly naming: Naming | undefined
-  readonly workload: Workload
   /** Empty if the plugin could not read it. */
   readonly mac: string
   readonly asked: readonly Asked[]
@@ -169,8 +166,7 @@ function add(call: Call, conf: Netconf, attachment: Attachment): AddRequest | Fa
     conf,
     attachment,
     name: nameIn(given, attachment.ifname),
-    naming: namingIn(given, conf.json, attachment.id),
-    workload: workloadIn(given, conf.json),
+    ...descriptionIn(given, conf.json, attachment.id),
     mac: /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.exec(call.entries.get('STARLING_MAC') ?? '')?.[0] ?? '',
     asked,
     witness: {

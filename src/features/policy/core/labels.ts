@@ -1,7 +1,7 @@
 /** Reads a container's labels as people write them. */
 
-import type { Label } from '../../../core/addresses/lease.ts'
 import { domain, isName } from '../../../core/addresses/naming.ts'
+import type { Label } from '../../../core/addresses/workload.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { hostPrefix, type Prefix, parseInterface } from '../../../core/ip/prefix.ts'
 import type { PortRange, Protocol } from './isolation.ts'

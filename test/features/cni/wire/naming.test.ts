@@ -23,9 +23,15 @@ for (const [name, aliases, names, project] of [
   ['db-1', ['sql'], ['db-1', 'sql'], ''],
   ['my-shop-db-2', ['my-shop-db-2', 'db'], ['my-shop-db-2', 'db.my-shop'], 'my-shop'],
   ['shop_db_1', ['db', 'sql'], ['shop_db_1', 'db.shop', 'sql.shop'], 'shop'],
+  ['shop_db_tmp417', ['db'], ['shop_db_tmp417', 'db.shop'], 'shop'],
 ] as const) {
   it(`netavark gives ${names}`, () => {
     const { naming } = requestOf('add', conf({ args: { starling: { name, aliases } } }))
     assert.deepEqual(naming, { names, project })
   })
 }
+
+it('an allocation whose job Nomad does not name is a project of its own', () => {
+  const CNI_ARGS = 'NOMAD_ALLOC_ID=5f1c;NOMAD_GROUP_NAME=db;NOMAD_NAMESPACE=default'
+  assert.equal(requestOf('add', conf(), { CNI_ARGS }).workload.project, '5f1c')
+})

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { workloadOf } from '../../../../src/core/addresses/lease.ts'
+import { starlingLabels } from '../../../../src/core/addresses/workload.ts'
 import { portsText } from '../../../../src/features/policy/core/isolation.ts'
 import { parseLabels } from '../../../../src/features/policy/core/labels.ts'
 
 function read(value: string, key = 'starling.allow'): string {
-  const labels = parseLabels(workloadOf([[key, value]]).labels ?? [])
+  const labels = parseLabels(starlingLabels([[key, value]]))
   if ('mistake' in labels) return labels.mistake
   const entries = labels.allowed?.map(({ caller, ports }) =>
     `${typeof caller === 'string' ? caller : caller.text} ${portsText(ports)}`.trim(),

@@ -1,0 +1,67 @@
+/** Converts what a lease has beyond its row. It is in the table `meta`, so that earlier versions can still write the file. */
+
+import { objectIn } from '../../config/files/foreign-json.ts'
+import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
+import { jobNaming, type Naming, namingOf } from '../../core/addresses/naming.ts'
+import {
+  nomadWorkload,
+  projectInName,
+  type Workload,
+  workloadOf,
+} from '../../core/addresses/workload.ts'
+import { isEqual } from '../../core/step/equal.ts'
+
+/** The key of each in `meta` is its name, a space and the address. */
+export const detailKinds = ['names', 'details'] as const
+
+export type DetailTexts = Readonly<Record<(typeof detailKinds)[number], string | undefined>>
+
+/** An earlier version leaves the texts in place when it grants the address again, which the time shows. */
+export function detailTexts({ sinceMs, naming, workload, port, former }: Lease): DetailTexts {
+  return {
+    names: naming && [sinceMs, naming.project, ...naming.names].join(' '),
+    details:
+      (workload || port || former) && `${sinceMs} ${JSON.stringify({ workload, port, former })}`,
+  }
+}
+
+export function withDetails(lease: Lease, { names = '', details = '' }: DetailTexts): Lease {
+  const start = `${lease.sinceMs} `
+  const [, project, ...rest] = names.split(' ')
+  const naming = names.startsWith(start) ? namingOf(rest, project) : undefined
+  const stored: LeaseDetails = details.startsWith(start)
+    ? objectIn(details.slice(start.length))
+    : {}
+  const { port, former } = stored
+  const workload = completed({ ...lease, ...(naming && { naming }) }, stored.workload)
+  return {
+    ...lease,
+    ...(naming && { naming }),
+    ...(workload && { workload }),
+    ...(port && { port }),
+    ...(former && { former }),
+  }
+}
+
+/** Released versions stored a container's project only as a DNS name. Before 2a62183, CNI's containers had no workload. */
+function completed(lease: Lease, stored: Workload | undefined): Workload | undefined {
+  const { naming, attachment } = lease
+  const isCni = attachment.door === 'cni'
+  if (stored?.name !== undefined || !(stored || (isCni && naming))) return stored
+  return { ...stored, ...((isCni && jobOf(lease)) || (naming && containerOf(naming))) }
+}
+
+/** The lease of a Nomad group is called NAMESPACE/JOB/GROUP, where job and group may have slashes too. */
+function jobOf({ name, naming, attachment: { ifname } }: Lease): Workload | undefined {
+  const [namespace = '', ...parts] = name.split('/').slice(0, ifname === 'eth0' ? undefined : -1)
+  const readings = parts.slice(1).map((_, at) => {
+    const [job, group] = [parts.slice(0, at + 1).join('/'), parts.slice(at + 1).join('/')]
+    return nomadWorkload({ namespace, job, group })
+  })
+  return readings.findLast((each) => isEqual(jobNaming(each), naming))
+}
+
+function containerOf({ names: [name = '', ...others], project }: Naming): Workload {
+  const aliases = others.map((each) => (project ? each.slice(0, -project.length - 1) : each))
+  return workloadOf({ name, aliases, project, ...(project && projectInName(name, aliases)) })
+}

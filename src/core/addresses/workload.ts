@@ -1,0 +1,65 @@
+/** A container as its runtime describes it. The texts are exact: names for DNS and members of projects follow from them. */
+
+export interface Workload {
+  /** Its own name. For Nomad: the id of its job, which differs for each launch of a periodic or dispatched one. */
+  readonly name?: string
+  /** Its further names. They count only inside its project, if it has one. */
+  readonly aliases?: readonly string[]
+  /** Its Compose project or Nomad job. */
+  readonly project?: string
+  /** Nomad's namespace, unless it is the default. It is part of the project. */
+  readonly namespace?: string
+  /** Its Compose service or Nomad group. */
+  readonly service?: string
+  /** The labels that begin with `starling.`, as the operator has set them. */
+  readonly labels?: readonly Label[]
+  /** Such labels that it has in common with its image, so that they may not be the operator's. */
+  readonly imageLabels?: readonly Label[]
+  readonly podUid?: string
+  /** Its addresses on the runtime's other networks. */
+  readonly sideAddresses?: readonly string[]
+}
+
+export type Label = readonly [key: string, value: string]
+
+/** Leaves out what is empty. */
+export const workloadOf = (
+  facts: { [Key in keyof Workload]?: Workload[Key] | undefined },
+): Workload => Object.fromEntries(Object.entries(facts).filter(([, value]) => value?.length))
+
+/** Leaves out other programs' labels. Keys are put into lower case. */
+export const starlingLabels = (labels: Iterable<readonly [string, unknown]>): Label[] =>
+  [...labels]
+    .map(([key, value]): Label => [key.trim().toLowerCase(), String(value ?? '')])
+    .filter(([key]) => key.startsWith('starling.'))
+
+/** Nomad gives each launch the id of its job, and an ending of its own. */
+export function nomadWorkload(given: Record<'namespace' | 'job' | 'group', string>): Workload {
+  const { namespace, job, group } = given
+  const launch = /(?<=.)\/(periodic-\d+|dispatch-(.*-)?\d+-[0-9a-f]{8}(\/periodic-\d+)?)$/
+  return workloadOf({
+    name: job,
+    project: job.replace(launch, ''),
+    namespace: namespace === 'default' ? '' : namespace,
+    service: group,
+  })
+}
+
+/** Compose calls a container PROJECT-SERVICE-1, and gives it the service as an alias. `podman-compose run` puts `tmp` before the number. */
+export function projectInName(
+  name: string,
+  aliases: readonly string[],
+): Pick<Workload, 'project' | 'service'> {
+  const [, start = '', separator = ''] = /^(.+)([-_])(?:tmp)?\d+$/.exec(name) ?? []
+  const service = aliases.find((alias) => start.endsWith(`${separator}${alias}`))
+  return service ? workloadOf({ project: start.slice(0, -service.length - 1), service }) : {}
+}
+
+/** Leaves out the short id and the name, which runtimes add. A name that Compose has not made up may be that of the service too. */
+export function chosenAliases(
+  aliases: readonly string[],
+  { id, name, project = '' }: Record<'id' | 'name', string> & Pick<Workload, 'project'>,
+): string[] {
+  const isMadeUp = ['-', '_'].some((mark) => name.startsWith(project + mark))
+  return aliases.filter((alias) => alias !== id.slice(0, 12) && !(isMadeUp && alias === name))
+}

@@ -1,0 +1,57 @@
+/** Finds a container's description in the calls of different runtimes. */
+
+import { asTexts, type JsonObject, objectOf } from '../../../config/files/foreign-json.ts'
+import { containerNaming, jobNaming, type Naming } from '../../../core/addresses/naming.ts'
+import {
+  chosenAliases,
+  nomadWorkload,
+  projectInName,
+  starlingLabels,
+  type Workload,
+  workloadOf,
+} from '../../../core/addresses/workload.ts'
+import type { Arguments } from './asked.ts'
+
+export interface Description {
+  readonly workload: Workload
+  readonly naming: Naming | undefined
+  /** The call comes from the plugin for netavark. */
+  readonly isPodman: boolean
+}
+
+/** Nomad passes labels as arguments. The plugin for netavark passes the options of the network, and of the container. */
+export function descriptionIn(given: Arguments, json: JsonObject, id: string): Description {
+  const ofPodman = objectOf(objectOf(json.args).starling)
+  const options = Object.entries({ ...objectOf(ofPodman.labels), ...objectOf(ofPodman.options) })
+  const labels = starlingLabels([...given, ...options])
+  const isPodman = typeof ofPodman.name === 'string'
+  const job = isPodman ? undefined : jobIn(given)
+  const workload = workloadOf({
+    ...(job ?? containerIn(given, ofPodman, id)),
+    labels,
+    podUid: given.get('K8S_POD_UID'),
+  })
+  return { workload, naming: (job ? jobNaming : containerNaming)(workload), isPodman }
+}
+
+/** Nomad leaves out the id of a job that has a semicolon. The allocation is then a project of its own, and not open. */
+function jobIn(given: Arguments): Workload | undefined {
+  const job = given.get('NOMAD_JOB_ID') || given.get('NOMAD_ALLOC_ID')
+  const namespace = given.get('NOMAD_NAMESPACE') ?? 'default'
+  return job
+    ? nomadWorkload({ namespace, job, group: given.get('NOMAD_GROUP_NAME') ?? '' })
+    : undefined
+}
+
+function containerIn(given: Arguments, ofPodman: JsonObject, id: string): Workload {
+  const { name } = ofPodman
+  if (typeof name === 'string') {
+    const aliases = asTexts(ofPodman.aliases) ?? []
+    const place = projectInName(name, aliases)
+    return { name, ...place, aliases: chosenAliases(aliases, { id, name, ...place }) }
+  }
+  // podman with its CNI backend passes the container's name as that of a Pod. Real Pods have their own DNS.
+  const pod = given.get('K8S_POD_NAME') ?? ''
+  const isPodman = (given.get('K8S_POD_NAMESPACE') ?? pod) === pod && !given.has('K8S_POD_UID')
+  return { name: given.get('NERDCTL_CNI_DHCP_HOSTNAME') ?? (isPodman ? pod : '') }
+}

@@ -1,0 +1,129 @@
+/** Asks Docker about containers, and passes what it says on to their leases. */
+
+import { isFound, type Lease } from '../../core/addresses/lease.ts'
+import { containerNaming } from '../../core/addresses/naming.ts'
+import type { Label } from '../../core/addresses/workload.ts'
+import { parseAddress } from '../../core/ip/address.ts'
+import type { DaemonContext } from '../../daemon/hooks.ts'
+import { ContainerIndex } from './container-index.ts'
+import { type Container, type Endpoint, type Engine, isRefusal, unlessGone } from './engine.ts'
+import { SharedNetworks } from './shared-networks.ts'
+import { dockerWorkload, type Labelled, labelledOf } from './workload.ts'
+
+export interface DescriptionParts extends Pick<DaemonContext, 'operator' | 'tell'> {
+  readonly engine: Pick<Engine, 'containers' | 'container' | 'imageLabels'>
+  /** Called with the address of each lease that has got its description. */
+  readonly described: (address: string) => void
+}
+
+export class Descriptions {
+  readonly index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
+  /** The containers about which Docker gave an error. It may answer next time. */
+  readonly refused = new Set<string>()
+  readonly #parts: DescriptionParts
+  /** Undefined unless projects are isolated. */
+  readonly #shared: SharedNetworks | undefined
+
+  constructor(parts: DescriptionParts) {
+    this.#parts = parts
+    const isolates = parts.operator.view().isolate === 'projects'
+    this.#shared = isolates ? new SharedNetworks(parts.tell, (id) => this.#labelsOf(id)) : undefined
+  }
+
+  async readAll(): Promise<void> {
+    const { engine, operator } = this.#parts
+    const running = await engine.containers()
+    const ids = running.map(({ id }) => id)
+    this.index.keepOnly(ids)
+    this.#shared?.keepOnly(ids)
+    this.refused.clear()
+    for (const { id, endpoints, networkOwner } of running) {
+      const isOurs = endpoints.some((each) => this.#leasesOf(each).length > 0)
+      if (isOurs || operator.view().names || (networkOwner && this.#shared)) await this.read(id)
+    }
+  }
+
+  /** Resolves with true if the container runs. */
+  async read(id: string): Promise<boolean> {
+    this.refused.delete(id)
+    try {
+      return await this.#read(id)
+    } catch (thrown) {
+      if (!isRefusal(thrown)) throw thrown
+      this.refused.add(id)
+      return false
+    }
+  }
+
+  async disconnected(id: string, network: string): Promise<void> {
+    const container = this.index.disconnect(id, network)
+    const labelled = container && this.#storedFor(container)
+    if (labelled) await this.#describe(container, labelled)
+  }
+
+  /** A question would make systemd start a dockerd that is just stopping. */
+  stopped(id: string): void {
+    this.refused.delete(id)
+    this.#shared?.set(id, undefined)
+  }
+
+  async #read(id: string): Promise<boolean> {
+    const container = await unlessGone(this.#parts.engine.container(id))
+    if (!container) return false
+    this.index.set(container)
+    const { name, networkOwner, isRunning, endpoints } = container
+    if (endpoints.some((each) => this.#leasesOf(each).length > 0))
+      await this.#describe(container, await this.#labelled(container))
+    else if (networkOwner && this.#shared) {
+      const { labels = [] } = await this.#labelled(container)
+      this.#shared.set(id, isRunning ? { name, networkOwner, labels } : undefined)
+    }
+    return isRunning
+  }
+
+  /** Docker can drop an image while its containers run. */
+  async #labelled(container: Container): Promise<Labelled> {
+    const keys = [...container.labels.keys()]
+    if (!keys.some((key) => /^\s*(starling|com\.docker\.compose)\./i.test(key))) return {}
+    const image = await unlessGone(this.#parts.engine.imageLabels(container.image))
+    return (!image && this.#storedFor(container)) || labelledOf(container, image)
+  }
+
+  async #describe(container: Container, labelled: Labelled): Promise<void> {
+    const { operator, described } = this.#parts
+    const others = container.endpoints.filter((each) => this.#leasesOf(each).length === 0)
+    const sideAddresses = others.flatMap(({ addresses }) => addresses.filter(Boolean))
+    for (const endpoint of container.endpoints) {
+      const workload = dockerWorkload(container, labelled, { ...endpoint, sideAddresses })
+      const details = { workload, naming: containerNaming(workload) }
+      for (const { attachment, address } of this.#leasesOf(endpoint)) {
+        await operator.command({ type: 'describe', attachment, address, details })
+        described(address.text)
+      }
+    }
+    this.#shared?.judge()
+  }
+
+  #labelsOf(id: string): readonly Label[] | undefined {
+    const container = this.index.of(id)
+    const labelled = container && this.#storedFor(container)
+    return labelled && (labelled.labels ?? [])
+  }
+
+  #storedFor({ endpoints }: Container): Labelled | undefined {
+    return endpoints.flatMap((each) => this.#leasesOf(each)).find(({ workload }) => workload)
+      ?.workload
+  }
+
+  /** The hardware address tells a container from an earlier one with the same address. */
+  #leasesOf({ addresses, mac }: Endpoint): Lease[] {
+    const { ipam } = this.#parts.operator.view()
+    return addresses
+      .flatMap((text) => parseAddress(text) ?? [])
+      .flatMap((address) => ipam.at(address) ?? [])
+      .filter((lease) => mayBeDockers(lease) && (lease.mac === '' || lease.mac === mac))
+  }
+}
+
+export const mayBeDockers = (lease: Pick<Lease, 'attachment'>): boolean =>
+  lease.attachment.door === 'docker' || isFound(lease)

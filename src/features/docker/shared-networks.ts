@@ -1,0 +1,48 @@
+/** Reports the labels of containers that use another one's network. They have no address of their own to isolate. */
+
+import type { Label } from '../../core/addresses/workload.ts'
+import type { ProblemReport } from '../../core/event.ts'
+import { isEqual } from '../../core/step/equal.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
+
+interface Sharer {
+  readonly name: string
+  readonly networkOwner: string
+  readonly labels: readonly Label[]
+}
+
+export class SharedNetworks {
+  /** The running ones, by id. */
+  readonly #sharers = new Map<string, Sharer>()
+  readonly #labelsOf: (id: string) => readonly Label[] | undefined
+  readonly #report: (reason: string) => void
+
+  /** `labelsOf` returns undefined for a container that is not on starling's network. */
+  constructor(
+    tell: (report: ProblemReport) => void,
+    labelsOf: (id: string) => readonly Label[] | undefined,
+  ) {
+    this.#labelsOf = labelsOf
+    this.#report = problemReporter(tell, { code: 'label-on-shared-network', subject: 'Docker' })
+  }
+
+  set(id: string, sharer: Sharer | undefined): void {
+    if (sharer) this.#sharers.set(id, sharer)
+    else this.#sharers.delete(id)
+    this.judge()
+  }
+
+  keepOnly(ids: readonly string[]): void {
+    for (const id of this.#sharers.keys()) if (!ids.includes(id)) this.#sharers.delete(id)
+    this.judge()
+  }
+
+  judge(): void {
+    const names = [...this.#sharers.values()].flatMap(({ name, networkOwner, labels }) => {
+      const counting = this.#labelsOf(networkOwner)
+      const counts = (label: Label) => counting?.some((each) => isEqual(each, label))
+      return counting && !labels.every(counts) ? name : []
+    })
+    this.#report(names.sort().join(' '))
+  }
+}

@@ -1,0 +1,52 @@
+/** Describes a container of Docker, which merges the labels of an image into those of its containers. */
+
+import {
+  chosenAliases,
+  starlingLabels,
+  type Workload,
+  workloadOf,
+} from '../../core/addresses/workload.ts'
+import type { Container, Labels } from './engine.ts'
+
+/** The part of a workload that follows from labels. */
+export type Labelled = Pick<Workload, 'project' | 'service' | 'labels' | 'imageLabels'>
+
+const compose = (key: string): string => `com.docker.compose.${key}`
+
+/** `image`: the labels of its image, or undefined if Docker no longer has that. */
+export function labelledOf(container: Container, image: Labels | undefined): Labelled {
+  const { labels } = container
+  const isOwn = (key: string): boolean => image !== undefined && labels.get(key) !== image.get(key)
+  // An image that Compose has built has the project and service too. A committed one even has these two, but other values.
+  const isOfCompose = image
+    ? ['config-hash', 'image'].map(compose).some(isOwn)
+    : isNamedByCompose(container)
+  const [project, service] = ['project', 'service']
+    .map(compose)
+    .map((key) => (isOfCompose || isOwn(key) ? labels.get(key) : undefined))
+  return workloadOf({
+    project,
+    service: project && service,
+    labels: starlingLabels([...labels].filter(([key]) => isOwn(key))),
+    imageLabels: starlingLabels([...labels].filter(([key]) => !isOwn(key))),
+  })
+}
+
+/** No image can choose a container's name or aliases. */
+function isNamedByCompose({ name, labels, endpoints }: Container): boolean {
+  const [project, service = ''] = ['project', 'service'].map((key) => labels.get(compose(key)))
+  return (
+    ['-', '_'].some((mark) => name.startsWith([project, service, ''].join(mark))) ||
+    endpoints.some(({ aliases }) => aliases.includes(service))
+  )
+}
+
+/** `aliases`: those on starling's network. */
+export function dockerWorkload(
+  { id, name }: Container,
+  { project, service, labels, imageLabels }: Labelled,
+  { aliases, sideAddresses }: Record<'aliases' | 'sideAddresses', readonly string[]>,
+): Workload {
+  const chosen = chosenAliases(aliases, { id, name, project: project ?? '' })
+  return workloadOf({ name, aliases: chosen, project, service, labels, imageLabels, sideAddresses })
+}
