@@ -11,6 +11,7 @@ const needs = {
   mount: ['mount'],
   'docker.io': ['docker', 'dockerd'],
   'docker-compose': ['docker-compose'],
+  'podman-compose': ['podman-compose'],
   containerd: ['containerd', 'ctr'],
   nftables: ['nft'],
   iptables: ['iptables-nft', 'iptables-legacy'],

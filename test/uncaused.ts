@@ -9,6 +9,7 @@ const causedElsewhere: ReadonlyMap<string, string> = new Map([
   ['docker-containers-down', 'bystanders'],
   ['docker-dns-global', 'bystanders'],
   ['docker-network-missing', 'bystanders'],
+  ['image-label-ignored', 'projects of real runtimes'],
   ['label-on-shared-network', 'projects of real runtimes'],
   ['monitor-died', "netlink's monitor"],
   ['network-preceded', "CNI's kept network"],

@@ -2,7 +2,7 @@
 
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import type { ServerResponse } from 'node:http'
+import type { IncomingMessage, ServerResponse } from 'node:http'
 import { createServer } from 'node:https'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -25,6 +25,8 @@ const data = Object.fromEntries(
 )
 
 const collections = new Map<string, Collection>()
+/** The requests that wait, by the kinds that get no answer. */
+const ignored = new Map<string, (() => void)[]>()
 let version = 1
 
 function collectionOf(plural: string): Collection {
@@ -37,11 +39,14 @@ function collectionOf(plural: string): Collection {
   return collection
 }
 
-const server = createServer(certificate, (request, response) => {
+function serve(request: IncomingMessage, response: ServerResponse): unknown {
   const { pathname, searchParams } = new URL(request.resume().url ?? '', 'https://api')
   if (request.method !== 'GET' || pathname.includes('/secrets/'))
     return response.end(JSON.stringify({ data }))
-  const { objects, events, watches } = collectionOf(pathname.split('/').at(-1) ?? '')
+  const plural = pathname.split('/').at(-1) ?? ''
+  const waiting = ignored.get(plural)
+  if (waiting) return waiting.push(() => serve(request, response))
+  const { objects, events, watches } = collectionOf(plural)
   if (!searchParams.has('watch')) {
     const items = searchParams.has('fieldSelector') ? [] : [...objects.values()]
     return response.end(`{"metadata":{"resourceVersion":"${version}"},"items":[${items}]}`)
@@ -58,13 +63,21 @@ const server = createServer(certificate, (request, response) => {
     clearTimeout(ending)
     watches.delete(response)
   })
-})
+}
+
+const server = createServer(certificate, serve)
 await once(server.listen(6443, '127.0.0.1'), 'listening')
 console.log('ready')
 
 for await (const line of createInterface({ input: process.stdin })) {
   const [type, plural, changed] = JSON.parse(line) as [string, string, ApiObject[]]
   const { objects, events, watches } = collectionOf(plural)
+  if (type === 'IGNORE') ignored.set(plural, [])
+  if (type === 'ANSWER') {
+    const waiting = ignored.get(plural) ?? []
+    ignored.delete(plural)
+    for (const answer of waiting) answer()
+  }
   for (const { metadata, ...rest } of changed) {
     version += 1
     const object = JSON.stringify({

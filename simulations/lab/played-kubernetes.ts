@@ -48,6 +48,15 @@ export class PlayedKubernetes implements AsyncDisposable {
     return this.#tell(['DELETED', plural, objects])
   }
 
+  /** Leaves requests for the kind unanswered, until `answer`. */
+  ignore(plural: Plural): Promise<void> {
+    return this.#tell(['IGNORE', plural, []])
+  }
+
+  answer(plural: Plural): Promise<void> {
+    return this.#tell(['ANSWER', plural, []])
+  }
+
   /** Starts the host's agent as if it were in a Pod. `ip netns exec` gives it mounts of its own. */
   async startAgent(options: readonly string[] = [], program = executable): Promise<void> {
     const { directory } = this.#host

@@ -11,6 +11,8 @@ import {
   type Award,
   type Body,
   type Claim,
+  type ContainerList,
+  containerLists,
   type Entry,
   type Failing,
   type NodeId,
@@ -131,6 +133,7 @@ const packedRecord = (record: NodeRecord) => ({
   ...packedOffers(record),
   ...(record.names ? { names: record.names } : {}),
   ...(record.members === undefined ? {} : { members: record.members }),
+  ...(record.pods === undefined ? {} : { pods: record.pods }),
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
 
@@ -197,16 +200,14 @@ function recordFrom(fields: Record<string, unknown>, author: NodeId, parsed: Par
 }
 
 /** Earlier versions pass any value on, so a wrong one must not make this version refuse the record. */
-function containersFrom({
-  names,
-  members,
-}: Record<string, unknown>): Pick<NodeRecord, 'names' | 'members'> {
-  const fits = (value: unknown, most: number): value is string =>
-    typeof value === 'string' && value.length <= most
-  return {
-    ...(fits(names, recordLimits.namesBytes) && { names }),
-    ...(fits(members, recordLimits.membersBytes) && { members }),
+function containersFrom(fields: Record<string, unknown>): Pick<NodeRecord, ContainerList> {
+  const lists: { [Field in ContainerList]?: string } = {}
+  for (const field of containerLists) {
+    const value = fields[field]
+    if (typeof value === 'string' && value.length <= recordLimits[`${field}Bytes`])
+      lists[field] = value
   }
+  return lists
 }
 
 function placesFrom(

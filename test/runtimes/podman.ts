@@ -22,7 +22,7 @@ helper_binaries_dir = ["${runtimesDirectory}/lib/podman", "${runtimesDirectory}/
     await machine.write(`/etc/containers/${name}`, text)
   // Only a flag can put containers into the machine's control group, which is removed with it.
   const wrapper = `#!/bin/sh
-if [ "$1" = run ]; then shift; set -- run --cgroup-parent ${machine.controlGroup} "$@"; fi
+case $1 in run | create) verb=$1; shift; set -- $verb --cgroup-parent ${machine.controlGroup} "$@" ;; esac
 export CONTAINERS_CONF=/etc/containers/containers.conf PODMAN_IGNORE_CGROUPSV1_WARNING=1
 exec '${runtimesDirectory}/bin/podman' "$@"
 `

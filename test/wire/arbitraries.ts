@@ -91,6 +91,7 @@ const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
       alternates: fc.array(anyAddress, { maxLength: recordLimits.alternates }),
     }),
     names: fc.string({ minLength: 1 }),
+    pods: fc.string({ minLength: 1 }),
     nat: plainRecord({ outside: anyAddress, site: natural }),
     wireguard: plainRecord({
       port,

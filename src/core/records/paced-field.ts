@@ -3,7 +3,7 @@
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { recordLimits } from './record.ts'
+import { type ContainerList, recordLimits } from './record.ts'
 import type { RecordMap } from './record-map.ts'
 
 /** A container's changes often come in several steps. */
@@ -16,7 +16,7 @@ export class PacedField {
   text = ''
   readonly #context: Context
   readonly #records: RecordMap
-  readonly #field: 'names' | 'members'
+  readonly #field: ContainerList
   readonly #spacingMs: () => Millis
   readonly #timer: Timer
   /** When the whole burst is available again. */
@@ -25,7 +25,7 @@ export class PacedField {
   constructor(
     context: Context,
     records: RecordMap,
-    { field, spacingMs }: { readonly field: 'names' | 'members'; readonly spacingMs: () => Millis },
+    { field, spacingMs }: { readonly field: ContainerList; readonly spacingMs: () => Millis },
   ) {
     this.#context = context
     this.#records = records
@@ -42,7 +42,8 @@ export class PacedField {
     const { now, isReady } = this.#context
     let bytes = -1
     const fitting = lines.filter((line) => {
-      bytes += line.length + 1
+      // No character that is not ASCII takes more than three bytes.
+      bytes += line.length + 2 * line.replace(/\p{ASCII}+/gu, '').length + 1
       return bytes <= recordLimits[`${this.#field}Bytes`]
     })
     const before = this.text

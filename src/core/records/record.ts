@@ -157,6 +157,8 @@ export interface NodeRecord {
   readonly names?: string
   /** Its containers by project and name, in the format of `member-list.ts`. Absent unless it isolates projects. */
   readonly members?: string
+  /** The Pods at those of its addresses that the API server may show wrongly, in the format of `pod-list.ts`. */
+  readonly pods?: string
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
@@ -209,16 +211,21 @@ export function hasMoved({
   return !was || !is || !isSamePlace(was, is)
 }
 
+/** The fields that list a node's containers. */
+export const containerLists = ['names', 'members', 'pods'] as const
+export type ContainerList = (typeof containerLists)[number]
+
 /** True if only the lists of containers have changed. */
 export function isRenamed({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {
   const [was, is] = [recordIn(before), recordIn(after)]
-  if (!was || !is || (was.names === is.names && was.members === is.members)) return false
+  if (!was || !is || containerLists.every((field) => was[field] === is[field])) return false
   const rest = (record: NodeRecord) => ({
     ...record,
     names: '',
+    pods: '',
     members: record.members !== undefined,
     version: record.version.incarnation,
   })
@@ -281,6 +288,7 @@ export const recordLimits = {
   awardedBytes: 4_096,
   namesBytes: 12_288,
   membersBytes: 20_480,
+  podsBytes: 16_384,
 } as const
 
 /** Far below what the encoding can carry, so that an honest node can always answer with a higher number. */

@@ -1,6 +1,6 @@
 /** Codes about Kubernetes. */
 
-import { problem, type Reported, warn } from '../../core/codes/code.ts'
+import { error, problem, type Reported, warn } from '../../core/codes/code.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -11,13 +11,19 @@ declare module '../../core/note.ts' {
 export const codes = {
   'kubernetes-failed': problem<Reported>({
     meaning:
-      'Requests to the API server fail. Routing goes on, but deleted Nodes keep their subnets, and a new node waits.',
-    examples: [{ subject: 'read Nodes', reason: 'connect ECONNREFUSED 10.96.0.1:443' }],
-    describe: ({ subject, reason }) =>
-      warn(
-        `cannot ${subject} in Kubernetes: ${reason}; routes are not affected`,
-        "check the API server and this node's kube-proxy; if the request is forbidden, apply the manifest again",
-      ),
+      'Requests to the API server fail. Routing goes on, but deleted Nodes keep their subnets, and a new node waits. Network policy keeps its rules, and starts no Pod that it does not know.',
+    examples: [
+      { subject: 'read Nodes', reason: 'connect ECONNREFUSED 10.96.0.1:443' },
+      { subject: 'read Pods', reason: 'connect ECONNREFUSED 10.96.0.1:443' },
+    ],
+    describe({ subject, reason }) {
+      const cause = `cannot ${subject} in Kubernetes: ${reason}`
+      const fix =
+        "check the API server and this node's kube-proxy; if the request is forbidden, apply the manifest again"
+      return /Pods|namespaces|NetworkPolicies/.test(subject)
+        ? error(`${cause}; network policy misses changes, and new Pods may not start`, fix)
+        : warn(`${cause}; routes are not affected`, fix)
+    },
     check: '`kubectl auth can-i watch nodes --as system:serviceaccount:starling:starling`',
   }),
   'policies-ignored': problem<Reported>({

@@ -34,7 +34,7 @@ export interface ReflectorOptions<Facts> {
   /** Called after each list, and when facts change. */
   readonly changed: () => void
   /** Called before `changed`, for each object that has come, changed or gone. */
-  readonly each?: (key: string, before: Facts | undefined, after: Facts | undefined) => void
+  readonly each?: (key: string, after: Facts | undefined) => void
   /** Called before `changed`, for objects that a restore of etcd took away. Nobody deleted them. */
   readonly lost?: (objects: readonly Facts[]) => void
 }
@@ -110,12 +110,9 @@ export class Reflector<T extends ApiObject, Facts> {
       objects.has(key) ? [] : [facts],
     )
     const { each } = this.#options
-    for (const [key, { facts }] of this.#objects)
-      if (!objects.has(key)) each?.(key, facts, undefined)
-    for (const [key, { facts }] of objects) {
-      const before = this.#objects.get(key)?.facts
-      if (before !== facts) each?.(key, before, facts)
-    }
+    for (const key of this.#objects.keys()) if (!objects.has(key)) each?.(key, undefined)
+    for (const [key, { facts }] of objects)
+      if (this.#objects.get(key)?.facts !== facts) each?.(key, facts)
     this.#objects = objects
     this.#version = version
     this.#next = 'watch'
@@ -176,7 +173,7 @@ export class Reflector<T extends ApiObject, Facts> {
     if (facts === undefined) this.#objects.delete(key)
     else this.#objects.set(key, { facts, version })
     if (facts === before) return
-    this.#options.each?.(key, before, facts)
+    this.#options.each?.(key, facts)
     this.#options.changed()
   }
 }

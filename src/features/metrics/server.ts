@@ -117,9 +117,11 @@ function unready({ phase, convergence, routes }: AgentView): HealthProblem {
   if (convergence.kernelEqual) return ''
   const wanted = routes.filter((route) => route.wanted)
   const missing = wanted.filter(({ state }) => state !== 'installed').length
-  return missing > 0
-    ? `its routes have not converged yet: ${missing} of ${wanted.length} routes are not in use`
-    : 'its routes have not converged yet: it has routes that are not wanted'
+  if (missing > 0)
+    return `its routes have not converged yet: ${missing} of ${wanted.length} routes are not in use`
+  return routes.some(({ state }) => state === 'leftover')
+    ? 'its routes have not converged yet: it has routes that are not wanted'
+    : 'its bridge or its rules are not in place yet: starling status says why'
 }
 
 /**

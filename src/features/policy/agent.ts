@@ -20,6 +20,8 @@ import { containerLister } from './list.ts'
 /** The CNI plugin waits two seconds for its answer. */
 const startMsMax = 1_500
 const pollMs = 4
+/** A first packet that other hosts drop costs a second, so a shorter wait for them pays. */
+const admittedMsMax = 500
 
 export async function start(context: DaemonContext<Own>): Promise<Running> {
   const { config, operator, clock, offers, log } = context
@@ -81,10 +83,14 @@ async function refusalOf(
 ): Promise<string> {
   const [lease] = leases
   const addresses = leases.map(({ address }) => address)
-  const until = clock.now() + startMsMax
+  const from = clock.now()
   while (lease) {
     const { isFinal, refusal } = judgeStart(policy, lease, conntrack.errorOf(addresses))
-    if ((isFinal && !conntrack.isBusy) || clock.now() >= until) return refusal
+    const admittedAt = refusal
+      ? 0
+      : Math.min(policy.admittedAt(lease.address.text), from + admittedMsMax)
+    const isReady = isFinal && !conntrack.isBusy && clock.now() >= admittedAt
+    if (isReady || clock.now() >= from + startMsMax) return refusal
     await new Promise<void>((resolve) => clock.schedule(clock.now() + pollMs, resolve))
   }
   return ''

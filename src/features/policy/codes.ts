@@ -1,8 +1,9 @@
 /** Codes about network policy. */
 
-import { debug, event, problem, warn } from '../../core/codes/code.ts'
+import { debug, error, event, problem, type Reported, warn } from '../../core/codes/code.ts'
 import { counted, listed } from '../../core/text/listed.ts'
 import { type Obstacle, obstacles, obstacleText } from './core/obstacles.ts'
+import { policyLimits } from './core/policy-limits.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -22,10 +23,56 @@ export const codes = {
       { why: 'ipvs', error: '' },
       { why: 'lan-bridge', error: '' },
     ],
-    describe: ({ why, error }) =>
-      warn(`this host cannot isolate containers: ${obstacleText(why, error)}`, obstacles[why].fix),
+    describe: ({ why, error: detail }) =>
+      warn(`this host cannot isolate containers: ${obstacleText(why, detail)}`, obstacles[why].fix),
     check: '`ls /proc/sys/net/bridge`; `nft list chains`',
     fix: 'The message names it. See also [what a host needs](../guides/policy.md#before-you-switch-it-on).',
+  }),
+  /** `reason`: the kinds of objects. */
+  'policy-unlisted': problem<Reported>({
+    meaning:
+      "Since its start, the agent has not got all Pods, namespaces and NetworkPolicies. The rules of its last run stay, no Pod starts on this node, and the agent's Pod is not ready.",
+    examples: [{ subject: 'Kubernetes', reason: 'Pods, namespaces' }],
+    describe: ({ subject, reason }) =>
+      error(
+        `no Pod can start here, because network policy still waits for ${subject} to list its ${reason}`,
+        'check that this node reaches the API server; if the request is forbidden, apply the manifest again',
+      ),
+    check: '`kubectl auth can-i list namespaces --as system:serviceaccount:starling:starling`',
+  }),
+  'policy-too-large': problem<{ policy: string }>({
+    meaning:
+      "The NetworkPolicies of this node's Pods exceed a [limit](../guides/policy.md#kubernetes), so the largest is left out. It still isolates its Pods, but admits nobody.",
+    examples: [{ policy: 'shop/partners' }],
+    describe: ({ policy }) =>
+      error(
+        `NetworkPolicy ${policy} is too large for this node, so it admits nobody and its Pods stay closed`,
+        `shorten it: a node's policies may have ${policyLimits.entries} networks and ports, ${policyLimits.rules} rules, selectors and named ports, and ${policyLimits.members} selected addresses`,
+      ),
+    check: '`starling policy`',
+  }),
+  'names-collide': problem<{ name: string; projects: readonly string[] }>({
+    meaning:
+      'Several projects have the same name in DNS. They stay isolated from each other, so a lookup may give a container that does not admit the caller.',
+    examples: [{ name: 'billing', projects: ['Billing', 'billing'] }],
+    describe: ({ name, projects }) =>
+      warn(
+        `the projects ${listed(projects.map((each) => `"${each}"`))} share the DNS name ${name}, so lookups may give the wrong one's containers`,
+        'rename all but one of them',
+      ),
+    check: '`starling names`',
+    fix: 'See [how names are converted](../guides/names.md#what-a-container-is-called).',
+  }),
+  'image-label-ignored': problem<{ containers: readonly string[]; labels: readonly string[] }>({
+    meaning:
+      'A container has a label of starling with the same value as its image. Only the operator grants access, and Docker does not say who set it. A container without a project is still closed to those whom the label does not name.',
+    examples: [{ containers: ['shop-db-1'], labels: ['starling.allow'] }],
+    describe: ({ containers, labels }) =>
+      warn(
+        `starling ignores what ${listed(labels)} would grant on ${listed(containers)}, because the label comes from the image`,
+        "remove it from the image, or give the container the label with a value that is not the image's; a comma at the end is enough",
+      ),
+    check: "`docker image inspect --format '{{.Config.Labels}}' IMAGE`",
   }),
   'label-wrong': problem<{ container: string; mistake: string }>({
     meaning:

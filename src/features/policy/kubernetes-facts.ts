@@ -8,6 +8,7 @@ import { parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parseInterface } from '../../core/ip/prefix.ts'
 import { nodeNameOf } from '../../core/records/node-name.ts'
 import { protocols } from '../../ports/policy.ts'
+import type { Block } from './core/blocks.ts'
 import type { Protocol } from './core/isolation.ts'
 import {
   type NetworkPolicy,
@@ -16,6 +17,7 @@ import {
   type PolicyRule,
   type Profile,
   pairsOf,
+  type Selection,
   type Selector,
 } from './core/objects.ts'
 
@@ -26,6 +28,7 @@ export const namespaceFacts = ({ metadata }: core.Namespace): Pairs =>
 export function podReader(node: string): (pod: core.Pod) => Pod {
   // A list has the replicas of a workload one after the other.
   const profiles = new QuickLRU<string, Profile>({ maxSize: 4_096 })
+  const nodes = new QuickLRU<string, string>({ maxSize: 4_096 })
   return ({ metadata = {}, spec, status }) => {
     const { namespace = '', creationTimestamp = '', annotations, uid = '' } = metadata
     const labels = pairsOf(Object.entries(metadata.labels ?? {}))
@@ -38,12 +41,15 @@ export function podReader(node: string): (pod: core.Pod) => Pod {
     const addresses = (hasOwn ? (status?.podIPs ?? []) : [])
       .flatMap(({ ip = '' }) => canonical(ip))
       .join()
+    const { nodeName = '' } = spec ?? {}
+    nodes.set(nodeName, nodes.get(nodeName) ?? (nodeName && nodeNameOf(nodeName)))
     const pod = {
+      node: nodes.get(nodeName) ?? '',
       profile,
       addresses,
       createdSeconds: Math.floor(Date.parse(creationTimestamp) / 1_000) | 0,
     }
-    if (!spec?.nodeName || nodeNameOf(spec.nodeName) !== node) return pod
+    if (pod.node !== node) return pod
     // The runtime knows a static Pod by another uid than its mirror in the API.
     return { ...pod, uid: annotations?.['kubernetes.io/config.mirror'] ?? uid }
   }
@@ -88,24 +94,29 @@ const ruleOf = (
   peers: readonly networking.NetworkPolicyPeer[] | undefined,
   ports: readonly networking.NetworkPolicyPort[] | undefined,
 ): PolicyRule => ({
-  peers: peers?.length ? peers.flatMap((peer) => peerOf(namespace, peer)) : [{ kind: 'anyone' }],
+  peers: peers?.length ? peersOf(namespace, peers) : [{ kind: 'anyone' }],
   ports: ports?.length ? ports.flatMap(portOf) : 'all',
 })
 
-function peerOf(
+function peersOf(
   namespace: string,
-  { ipBlock, podSelector, namespaceSelector }: networking.NetworkPolicyPeer,
+  written: readonly networking.NetworkPolicyPeer[],
 ): PolicyRule['peers'] {
-  if (ipBlock) {
-    const texts = [ipBlock.cidr, ...(ipBlock.except ?? [])]
-    const [prefix, ...except] = texts.flatMap(
-      (text): Prefix | [] => parseInterface(text)?.prefix ?? [],
-    )
-    return prefix && except.length === texts.length - 1 ? [{ kind: 'block', prefix, except }] : []
-  }
-  if (!podSelector && !namespaceSelector) return []
-  const namespaces = namespaceSelector ? selectorOf(namespaceSelector) : namespace
-  return [{ kind: 'pods', namespaces, pods: selectorOf(podSelector) }]
+  const blocks = written.flatMap(({ ipBlock }) => (ipBlock ? blockOf(ipBlock) : []))
+  const selections = written.flatMap(({ ipBlock, podSelector, namespaceSelector }): Selection[] => {
+    if (ipBlock || (!podSelector && !namespaceSelector)) return []
+    const namespaces = namespaceSelector ? selectorOf(namespaceSelector) : namespace
+    return [{ kind: 'pods', namespaces, pods: selectorOf(podSelector) }]
+  })
+  return blocks.length > 0 ? [...selections, { kind: 'blocks', blocks }] : selections
+}
+
+function blockOf(ipBlock: networking.IPBlock): Block[] {
+  const texts = [ipBlock.cidr, ...(ipBlock.except ?? [])]
+  const [prefix, ...except] = texts.flatMap(
+    (text): Prefix | [] => parseInterface(text)?.prefix ?? [],
+  )
+  return prefix && except.length === texts.length - 1 ? [{ prefix, except }] : []
 }
 
 function portOf(written: networking.NetworkPolicyPort): Exclude<PolicyRule['ports'], 'all'> {

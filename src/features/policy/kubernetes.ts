@@ -4,11 +4,15 @@ import type { DaemonContext } from '../../daemon/hooks.ts'
 import { repeat } from '../../ports/clock.ts'
 import type { Listener } from '../../ports/listener.ts'
 import type { NetworkPolicy } from '../../ports/policy.ts'
+import { problemReporter } from '../../ports/problem-reporter.ts'
 import { ApiServer } from '../kubernetes/api-server.ts'
 import { type Kind, Reflector } from '../kubernetes/reflector.ts'
-import { addressesOf } from './core/pod-groups.ts'
+import { addressesOf } from './core/pod-index.ts'
 import type { ObjectChange } from './core/pods.ts'
 import { namespaceFacts, podReader, policyFacts } from './kubernetes-facts.ts'
+
+/** A healthy server has answered by then, unless the cluster is very large. */
+const listingMs = 5_000
 
 export function followKubernetes({
   config,
@@ -19,31 +23,48 @@ export function followKubernetes({
   const stop = new AbortController()
   const server = new ApiServer(stop.signal)
   const unlisted = new Set<string>()
+  /** Each returns all objects of one kind. */
+  const copies: (() => ObjectChange[])[] = []
   let changes: ObjectChange[] = []
+  const report = problemReporter(tell, { code: 'policy-unlisted', subject: 'Kubernetes' })
+  let isLate = false
+  const reportUnlisted = () => report(isLate ? [...unlisted].join(', ') : undefined)
+  const cancel = clock.schedule(clock.now() + listingMs, () => {
+    isLate = true
+    reportUnlisted()
+  })
   const reflect = <T extends object, Facts>(
     kind: Kind<T, Facts>,
-    changeOf: (key: string, before: Facts | undefined, after: Facts | undefined) => ObjectChange,
+    changeOf: (key: string, after: Facts | undefined) => ObjectChange,
   ): Reflector<T, Facts> => {
-    unlisted.add(kind.plural)
-    return new Reflector(server, kind, {
+    const reflector: Reflector<T, Facts> = new Reflector(server, kind, {
       ...{ clock, tell, rng: Math.random },
-      each: (...change) => changes.push(changeOf(...change)),
+      // Rules from only some kinds would be wrong. Until all are listed, the copies alone follow the changes.
+      each(key, after) {
+        if (unlisted.size === 0) changes.push(changeOf(key, after))
+      },
       changed() {
-        unlisted.delete(kind.plural)
-        // Rules from only some kinds would be wrong.
+        const isFirst = unlisted.delete(kind.plural)
+        if (isFirst) reportUnlisted()
         if (unlisted.size > 0) return
-        deliver({ type: 'objects-changed', changes })
+        deliver({
+          type: 'objects-changed',
+          changes: isFirst ? copies.flatMap((copy) => copy()) : changes,
+        })
         changes = []
       },
     })
+    unlisted.add(kind.plural)
+    copies.push(() => [...reflector.objects].map(([key, { facts }]) => changeOf(key, facts)))
+    return reflector
   }
   const pods = reflect(
     { plural: 'Pods', path: '/api/v1/pods', factsOf: podReader(config.name) },
-    (key, before, after) => ({ kind: 'pod', key, before, after }),
+    (key, after) => ({ kind: 'pod', key, after }),
   )
   const namespaces = reflect(
     { plural: 'namespaces', path: '/api/v1/namespaces', factsOf: namespaceFacts },
-    (key, _, after) => ({ kind: 'namespace', key, after }),
+    (key, after) => ({ kind: 'namespace', key, after }),
   )
   const policies = reflect(
     {
@@ -51,7 +72,7 @@ export function followKubernetes({
       path: '/apis/networking.k8s.io/v1/networkpolicies',
       factsOf: policyFacts,
     },
-    (key, _, after) => ({ kind: 'policy', key, after }),
+    (key, after) => ({ kind: 'policy', key, after }),
   )
   const tasks = [pods, namespaces, policies].map((each) => repeat(clock, () => each.round()))
   return {
@@ -60,6 +81,7 @@ export function followKubernetes({
         .map((key) => ({ name: key, addresses: addressesOf(pods.objects.get(key)?.facts) }))
         .filter(({ addresses }) => addresses.length > 0),
     async close() {
+      cancel()
       stop.abort()
       await Promise.all(tasks.map((task) => task.stop()))
     },

@@ -5,7 +5,7 @@ import { families } from '../../core/kernel/tables/table.ts'
 import type { DirectionPolicy, NetworkPolicy } from '../../ports/policy.ts'
 import { sharedRun } from '../../ports/shared-run.ts'
 import { type DirectionName, isolatedSet } from './core/connection-rules.ts'
-import { peerText, portsText } from './core/isolation.ts'
+import { peerTexts, portsText } from './core/isolation.ts'
 import type { LocalContainer } from './core/layout.ts'
 import type { PolicyView } from './core/policy.ts'
 
@@ -50,9 +50,10 @@ async function describer(
   return ({ addresses, [direction]: { rules, reason } }) => ({
     isolated: rules !== undefined,
     reason,
-    allowed: (rules ?? []).flatMap(({ peers, ports, by }) =>
-      peers.map((peer) => ({ peers: peerText(peer), ports: portsText(ports), by })),
-    ),
+    allowed: (rules ?? []).flatMap(({ peers, ports, by }) => {
+      const rest = { ports: portsText(ports), by }
+      return peers.flatMap(peerTexts).map((text) => ({ peers: text, ...rest }))
+    }),
     droppedPackets: addresses.reduce((sum, { text }) => sum + (dropped.get(text) ?? 0), 0),
   })
 }

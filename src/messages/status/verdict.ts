@@ -68,7 +68,9 @@ function lacks(state: State): string[] {
       open > 0 ? `${open} of ${routes.wanted} routes ${areOf(open)} not ${where}` : '',
       routes.leftover > 0 ? `leftover routes to remove: ${routes.leftover}` : '',
     ].filter((part) => part !== '')
-    missing.push(parts.join(', ') || 'the kernel does not have the wanted routes or the bridge yet')
+    missing.push(
+      parts.join(', ') || 'the kernel does not have the wanted routes, bridge or rules yet',
+    )
   }
   return missing.length > 0 ? missing : ['it is testing the paths to other hosts']
 }

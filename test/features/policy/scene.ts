@@ -2,6 +2,7 @@
 
 import type * as core from 'kubernetes-types/core/v1.d.ts'
 import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
+import type { BridgePort } from '../../../src/core/addresses/lease.ts'
 import { isEqual } from '../../../src/core/step/equal.ts'
 import {
   type Attached,
@@ -9,6 +10,7 @@ import {
   type Protocol,
   rulesFor,
 } from '../../../src/features/policy/core/isolation.ts'
+import type { Layout } from '../../../src/features/policy/core/layout.ts'
 import type { Pod } from '../../../src/features/policy/core/objects.ts'
 import { type ObjectChange, Pods } from '../../../src/features/policy/core/pods.ts'
 import {
@@ -41,6 +43,8 @@ export interface Probe {
   readonly protocol: Protocol
   readonly port: number
 }
+
+const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
 
 /** Gets only the differences from scene to scene, as from the API server. */
 export class CompilingNode {
@@ -84,6 +88,20 @@ export class CompilingNode {
       .map((isolation, at) => ({ ...isolation, pod: local[at] as ScenePod }))
   }
 
+  layout(portOf: (pod: ScenePod) => BridgePort | undefined): Layout {
+    const containers = this.containers.map(({ pod, ...isolation }) => ({
+      ...isolation,
+      addresses: pod.addresses.map(addressOf),
+      port: portOf(pod),
+      isHeld: false,
+      side: { addresses: [], ports: [] },
+    }))
+    return {
+      ...{ mode: 'policies', bridge: 'pods', uplink: 'eth0', pools, subnets: pools, containers },
+      ...{ groups: [...this.source.groups.all()], gateways: [], trusted: [], remote: [] },
+    }
+  }
+
   passes({ from, to, protocol, port: number }: Probe): boolean {
     const connection = { server: addressOf(to), port: { protocol, number } }
     const allows = (own: string, direction: 'ingress' | 'egress', peer: string): boolean => {
@@ -104,8 +122,8 @@ export class CompilingNode {
     )
     this.#known.set(kind, has)
     return [...new Set([...had.keys(), ...has.keys()])]
-      .map((key) => ({ kind, key, before: had.get(key), after: has.get(key) }))
-      .filter(({ before, after }) => before !== after)
+      .filter((key) => had.get(key) !== has.get(key))
+      .map((key) => ({ kind, key, after: has.get(key) }))
   }
 }
 

@@ -10,7 +10,7 @@ import type { Lab } from '../../../simulations/lab/topology.ts'
 import { run } from '../../../src/adapters/firewall/program.ts'
 import { KeptTable } from '../../../src/adapters/firewall/table.ts'
 import { contentsOf } from '../../../src/features/policy/core/connection-rules.ts'
-import { addressOf, prefixOf } from '../../core/specimens.ts'
+import type { Layout } from '../../../src/features/policy/core/layout.ts'
 import { shell } from '../../e2e/lab.ts'
 import { CompilingNode, type Probe, type Scene, type ScenePod } from './scene.ts'
 
@@ -22,7 +22,6 @@ interface StageHost {
   readonly table: KeptTable
 }
 
-const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
 const gateways = ['169.254.1.1', 'fd00:2::1']
 
 export class Stage {
@@ -39,27 +38,11 @@ export class Stage {
     return stage
   }
 
-  async show(scene: Scene): Promise<void> {
+  async show(scene: Scene, adjusted = (layout: Layout): Layout => layout): Promise<void> {
     const writes = this.#hosts.map(({ node, table }) => {
       node.show(scene)
-      const containers = node.containers.map(({ pod, ...isolation }) => ({
-        ...isolation,
-        addresses: pod.addresses.map(addressOf),
-        port: this.#pods.get(pod.addresses[0] ?? '')?.port,
-        side: { addresses: [], ports: [] },
-      }))
-      const groups = [...node.source.groups.all()]
-      const layout = {
-        bridge: 'pods',
-        uplink: 'eth0',
-        pools,
-        subnets: pools,
-        containers,
-        groups,
-        trusted: [],
-        remote: [],
-      }
-      return table.keep(contentsOf(layout))
+      const layout = node.layout(({ addresses }) => this.#pods.get(addresses[0] ?? '')?.port)
+      return table.keep(contentsOf(adjusted(layout)))
     })
     await Promise.all(writes)
   }

@@ -14,13 +14,10 @@ import {
   type TableContents,
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
+import { admittingRules, client, gatewaySet, server } from './admitting-rules.ts'
 import { framesOf, leasedSets } from './frame-rules.ts'
-import { type Peer, type Port, type Rule, rangeText } from './isolation.ts'
 import { type Container, checked, type Layout, linkControl, neighbourDiscovery } from './layout.ts'
-
-const client = (v: Family): string => `ct original ${ip[v]} saddr`
-const server = (v: Family): string => `ct reply ${ip[v]} saddr`
-const serverPort = 'ct reply proto-src'
+import { SharedObjects } from './shared-objects.ts'
 
 export const directions = ['ingress', 'egress'] as const
 export type DirectionName = (typeof directions)[number]
@@ -36,11 +33,14 @@ export const isolatedSet = (direction: DirectionName, v: Family): string =>
 
 export function contentsOf(layout: Layout): TableContents {
   const served = families.filter((v) => layout.pools.some(({ family }) => family === v))
-  const parts = [
-    sourceCheck(layout),
-    ...directions.map((direction) => filter(layout, direction, served)),
-    sideTranslation(layout),
-  ]
+  const shared = new SharedObjects()
+  const filters = directions.map((direction) => filter(layout, direction, served, shared))
+  const parts = [sourceCheck(layout), shared, ...filters, sideTranslation(layout)]
+  const gatewaySets = served.map((v) => ({
+    name: gatewaySet(v),
+    type: `type ipv${v}_addr`,
+    elements: layout.gateways.flatMap(({ gateway }) => (gateway.family === v ? gateway.text : [])),
+  }))
   const groupSets = layout.groups.flatMap((group) =>
     served.map((v) => ({
       name: `${group.name}_${v}`,
@@ -49,7 +49,12 @@ export function contentsOf(layout: Layout): TableContents {
     })),
   )
   return {
-    sets: [...groupSets, ...leasedSets(layout), ...parts.flatMap(({ sets }) => sets)],
+    sets: [
+      ...groupSets,
+      ...gatewaySets,
+      ...leasedSets(layout),
+      ...parts.flatMap(({ sets }) => sets),
+    ],
     chains: parts.flatMap(({ chains }) => chains),
     frames: framesOf(layout),
     sign: /goto from_bridge$/m,
@@ -87,8 +92,13 @@ function sourceCheck({ bridge, uplink, pools }: Layout): TableObjects {
   return { sets: [], chains }
 }
 
-function filter(layout: Layout, direction: DirectionName, served: readonly Family[]): TableObjects {
-  const { own, header } = ends[direction]
+function filter(
+  layout: Layout,
+  direction: DirectionName,
+  served: readonly Family[],
+  shared: SharedObjects,
+): TableObjects {
+  const { own, peer, header } = ends[direction]
   const isolated = layout.containers.filter((container) => container[direction].rules)
   const elementsOf = (v: Family, element: (address: string, container: Container) => string) =>
     isolated.flatMap((container) =>
@@ -109,15 +119,24 @@ function filter(layout: Layout, direction: DirectionName, served: readonly Famil
       elements: elementsOf(v, (address) => address),
     },
   ])
-  const ofContainers = isolated.flatMap((container) =>
-    container.addresses.map(({ family, text }): TableChain => {
-      const rules = container[direction].rules ?? []
-      const matches = rules.flatMap((rule) => matchesOf(rule, direction, family))
-      // A container may call itself through a Service.
-      const all = new Set([...matches, `${ends[direction].peer(family)} ${text}`])
-      return { name: chainOf(text), rules: [...all].map((match) => `${match} accept`.trim()) }
-    }),
-  )
+  const ofContainers = served.flatMap((v) => {
+    const own = isolated.flatMap((container) =>
+      container.addresses.flatMap(({ family, text }) => (family === v ? { container, text } : [])),
+    )
+    const gateways = direction === 'ingress' ? layout.gateways : []
+    const scope = { v, peer: peer(v), gateways, shared }
+    const admitting = admittingRules(
+      own.map(({ container }) => container[direction].rules ?? []),
+      scope,
+    )
+    // A container may call itself through a Service.
+    return own.map(
+      ({ text }, at): TableChain => ({
+        name: chainOf(text),
+        rules: [...(admitting[at] ?? []), `${peer(v)} ${text} accept`],
+      }),
+    )
+  })
   const untracked = {
     name: `${direction}_untracked`,
     rules: [
@@ -126,6 +145,7 @@ function filter(layout: Layout, direction: DirectionName, served: readonly Famil
     ],
   }
   const rules = [
+    ...(direction === 'ingress' ? heldDrops(layout) : []),
     ...served.map((v) => `${own(v)} vmap @${direction}${v}`),
     ...(direction === 'ingress' ? unleasedDrops(layout) : []),
     'ct state related accept',
@@ -152,28 +172,20 @@ function unleasedDrops({ bridge, subnets, containers }: Layout): string[] {
   })
 }
 
-function matchesOf({ peers, ports }: Rule, direction: DirectionName, v: Family): string[] {
-  const portMatches = ports === 'all' ? [''] : ports.map((port) => portMatch(port, v))
-  return peers
-    .flatMap((peer) => peerMatch(peer, ends[direction].peer(v), v) ?? [])
-    .flatMap((peer) => portMatches.map((port) => `${port} ${peer}`.trim()))
+/** A Pod must also not get to another node's Pods through a host port, which a project opens to everybody anyway. */
+function heldDrops({ mode, bridge, pools, containers }: Layout): string[] {
+  const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))
+  return pools.flatMap(({ family, text: pool }) => {
+    const texts = held.flatMap((each) => (each.family === family ? each.text : []))
+    const drop = (own: string, link: string, peer: string): string => {
+      const inPool = mode === 'projects' ? ` ${ip[family]} ${peer} ${pool}` : ''
+      return `${ip[family]} ${own} { ${texts.join(', ')} } ${link} != "${bridge}"${inPool} drop`
+    }
+    return texts.length > 0
+      ? [drop('saddr', 'oifname', 'daddr'), drop('daddr', 'iifname', 'saddr')]
+      : []
+  })
 }
-
-/** Returns undefined for a peer of the other family. */
-function peerMatch(peer: Peer, address: string, v: Family): string | undefined {
-  if (peer.kind === 'group') return `${address} @${peer.group.name}_${v}`
-  if (peer.kind !== 'block') return peer.kind === 'anyone' ? '' : 'ct status dnat'
-  if (peer.prefix.family !== v) return undefined
-  // An exception belongs to its own rule. As a drop, it would also block what other rules allow.
-  const except = outermost(peer.except.filter(({ family }) => family === v)).map(({ text }) => text)
-  return `${address} ${peer.prefix.text}${except.length > 0 ? ` ${address} != { ${except.join(', ')} }` : ''}`
-}
-
-/** Each range has its own rule, because nft lists a set of these ports in a form that it cannot read again. */
-const portMatch = (port: Port, v: Family): string =>
-  port.kind === 'range'
-    ? `meta l4proto ${port.protocol} ${serverPort} ${rangeText(port)}`
-    : `meta l4proto ${port.protocol} ${server(v)} . ${serverPort} @${port.group.name}_${v}`
 
 /**
  * A container whose default route is on another network would reach other hosts with this host's address, which they

@@ -27,6 +27,8 @@ export class ContainerProblems {
     const wrong = containers.flatMap(({ name: container, mistake }) =>
       mistake ? ({ code: 'label-wrong', container, mistake } as const) : [],
     )
+    const fromImages = containers.filter(({ ignored = [] }) => ignored.length > 0)
+    const labels = [...new Set(fromImages.flatMap(({ ignored = [] }) => ignored))].sort()
     const undescribed = this.#undescribed(containers)
     const unleased = this.#unleased(containers, ports)
     const macs = new Map(ports.map(({ name, mac }) => [name, mac]))
@@ -36,6 +38,11 @@ export class ContainerProblems {
     this.#context.report(
       'policy/containers',
       ...wrong,
+      labels.length > 0 && {
+        code: 'image-label-ignored',
+        containers: fromImages.map(({ name }) => name),
+        labels,
+      },
       undescribed.length > 0 && { code: 'container-unknown', containers: undescribed },
       unleased.length > 0 && { code: 'container-cut-off', why: 'no-lease', names: unleased },
       changed.length > 0 && { code: 'container-cut-off', why: 'other-mac', names: changed },

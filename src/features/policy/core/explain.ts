@@ -38,12 +38,21 @@ export function explainPolicy(view: PolicyView, question: Question): Step | unde
       'check that the container runs, and has its leased address',
     )
   }
+  if (container.isHeld)
+    return step(
+      'policy',
+      'unknown',
+      `${name} has a reused address, and waits until other hosts know that`,
+      'try again in a few seconds',
+    )
   if (!rules) return passes(`${name} is open for ${direction}: ${reason}`)
   if (isHost || isAmong(addresses, peer))
     return passes(`${name} never shuts out itself or its own host`)
   const verb = direction === 'ingress' ? 'admit' : 'call'
   const target = port ? `${peer.text} on port ${port.number}/${port.protocol}` : peer.text
-  const allowing = rulesFor(rules, question)
+  const gateways = direction === 'ingress' ? view.gateways : []
+  const node = gateways.find(({ gateway }) => gateway.text === peer.text)?.node
+  const allowing = rulesFor(rules, { ...question, node })
   if (allowing.length === 0) {
     const message = `nothing lets ${name} ${verb} ${target}; it is isolated because ${reason}`
     return step('policy', 'wrong', message, 'starling policy on that host lists what passes')

@@ -16,6 +16,10 @@ import { checked, type Layout, linkControl } from './layout.ts'
 
 const pass = `meta mark set meta mark | ${checked} accept`
 
+/** Docker starts a container as soon as its port exists. Until the agent has found that, the hardware address stands for it. */
+const isExpected = (end: 'saddr' | 'daddr'): string[] =>
+  families.map((v) => `ether ${end} . ${ip[v]} ${end} @expected${v}`)
+
 export function framesOf(layout: Layout): TableObjects {
   return {
     sets: [...setsOf(layout), ...leasedSets(layout)],
@@ -42,6 +46,9 @@ function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
     elements: [...new Set(elements)],
   })
   const ports = (all: typeof pinned) => all.map(({ port }) => port)
+  const expected = containers.flatMap(({ expectedMac, addresses }) =>
+    expectedMac ? addresses.map((address) => ({ ...address, mac: expectedMac })) : [],
+  )
   const others = trusted.map((name) => `"${name}"`)
   const ofFamily = (v: Family) => {
     const texts = (all: readonly { family: Family; text: string }[]) =>
@@ -65,6 +72,11 @@ function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
         `targets${v}`,
         `ifname . ${type}`,
         own.map(({ port, address }) => `${port} . ${address}`),
+      ),
+      set(
+        `expected${v}`,
+        `ether_addr . ${type}`,
+        expected.flatMap(({ family, mac, text }) => (family === v ? `${mac} . ${text}` : [])),
       ),
       set(`sides${v}`, type, texts(pinned.flatMap(({ side }) => side.addresses))),
       set(`side_sources${v}`, `ifname . ${type}`, sides),
@@ -135,6 +147,7 @@ function sending(layout: Layout): TableChain[] {
         `iifname . ether saddr . ip6 saddr @sources6 ${pass}`,
         'iifname @pinned goto other_source',
         `iifname @trusted meta protocol { ip, ip6 } ${pass}`,
+        ...isExpected('saddr').map((match) => `${match} ${pass}`),
         ...families.map(
           (v) =>
             `${ip[v]} saddr @sides${v} ${ip[v]} daddr @remote${v} iifname . ${ip[v]} saddr != @side_sources${v} drop`,
@@ -146,9 +159,28 @@ function sending(layout: Layout): TableChain[] {
 
 function delivering(layout: Layout): TableChain[] {
   const toOwner = families.map((v) => `oifname . ${ip[v]} daddr @targets${v} accept`)
+  const toExpected = isExpected('daddr')
   const unjudged = ['oifname @ingress_isolated drop', 'iifname @egress_isolated drop']
   return [
-    { name: 'unjudged', rules: unjudged },
+    { name: 'unjudged', rules: [...unjudged, ...toExpected.map((match) => `${match} drop`)] },
+    {
+      name: 'new_source',
+      rules: [
+        // Its own solicitations tell the others where it is.
+        'icmpv6 type { nd-neighbor-advert, nd-router-advert, nd-redirect } drop',
+        ...isExpected('saddr').map((match) => `${match} return`),
+        'ether saddr . arp saddr ip @expected4 return',
+        'drop',
+      ],
+    },
+    {
+      name: 'new_target',
+      rules: [
+        ...toExpected.map((match) => `${match} accept`),
+        'ether daddr . arp daddr ip @expected4 accept',
+        'drop',
+      ],
+    },
     {
       name: 'other_target',
       rules: [
@@ -170,10 +202,10 @@ function delivering(layout: Layout): TableChain[] {
       rules: [
         // The `inet` table clears the mark. It has not seen a frame with a VLAN tag, or any without br_netfilter.
         `meta mark & ${checked} != 0 jump unjudged`,
-        'iifname != @known oifname @known drop',
+        'iifname != @known oifname @known jump new_source',
         ...toOwner,
         'oifname @pinned goto other_target',
-        'iifname @known oifname != @known drop',
+        'iifname @known oifname != @known goto new_target',
       ],
     },
     {
@@ -183,6 +215,7 @@ function delivering(layout: Layout): TableChain[] {
         ...toOwner,
         'oifname @pinned goto other_target',
         'oifname @trusted accept',
+        ...toExpected.map((match) => `${match} accept`),
         `${linkControl} accept`,
         ...families.map((v) => `${ip[v]} daddr @leased${v} drop`),
       ],

@@ -1,6 +1,7 @@
 /** The sets of addresses that rules refer to. Only those that a container of this host needs exist. */
 
 import type { Family } from '../../../core/ip/address.ts'
+import { freeName, hashOf } from './object-names.ts'
 
 export class Groups {
   /** Increases when a group gains or loses an element. */
@@ -14,7 +15,7 @@ export class Groups {
     const group =
       this.#used.get(text) ??
       this.#byText.get(text) ??
-      new Group({ text, hasPorts, name: this.#nameFor(text) }, this)
+      new Group({ text, hasPorts, name: freeName('group', hashOf(text), this.#names) }, this)
     this.#used.set(text, group)
     return group
   }
@@ -28,6 +29,11 @@ export class Groups {
     return added
   }
 
+  /** The number of elements in all groups. */
+  get size(): number {
+    return [...this.all()].reduce((sum, { size }) => sum + size, 0)
+  }
+
   find(text: string): Group | undefined {
     return this.#byText.get(text)
   }
@@ -35,23 +41,12 @@ export class Groups {
   all(): Iterable<Group> {
     return this.#byText.values()
   }
-
-  /** A name follows from the text, so that a set means the same before and after a restart. */
-  #nameFor(text: string): string {
-    let hash = 0x811c9dc5
-    for (let at = 0; at < text.length; at += 1)
-      hash = Math.imul(hash ^ text.charCodeAt(at), 0x1000193)
-    for (; ; hash += 1) {
-      const name = `group_${(hash >>> 0).toString(16)}`
-      if (this.#names.has(name)) continue
-      this.#names.add(name)
-      return name
-    }
-  }
 }
 
 export class Group {
   readonly text: string
+  /** Describes it to people. */
+  title: string
   /** Its name in the kernel. */
   readonly name: string
   readonly hasPorts: boolean
@@ -61,9 +56,14 @@ export class Group {
 
   constructor(facts: Pick<Group, 'text' | 'name' | 'hasPorts'>, groups: Groups) {
     this.text = facts.text
+    this.title = facts.text
     this.name = facts.name
     this.hasPorts = facts.hasPorts
     this.#groups = groups
+  }
+
+  get size(): number {
+    return this.#sets[4].size + this.#sets[6].size
   }
 
   has(element: string): boolean {

@@ -2,7 +2,9 @@
 
 import type { Lease } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { holds, type Prefix } from '../../../core/ip/prefix.ts'
+import type { Prefix } from '../../../core/ip/prefix.ts'
+import { counted } from '../../../core/text/listed.ts'
+import { type Block, blocksAdmit, blockText } from './blocks.ts'
 import type { Group } from './groups.ts'
 
 /** The leases of one container. */
@@ -18,6 +20,8 @@ export interface Isolation {
   readonly routes?: readonly Prefix[]
   /** The first mistake in its labels. */
   readonly mistake?: string
+  /** The keys of its image's labels, which grant nothing. */
+  readonly ignored?: readonly string[]
 }
 
 export interface Direction {
@@ -39,7 +43,7 @@ export type Peer =
   /** Whoever comes through a port that the container's host forwards to it. */
   | { readonly kind: 'published' }
   | { readonly kind: 'group'; readonly group: Group }
-  | { readonly kind: 'block'; readonly prefix: Prefix; readonly except: readonly Prefix[] }
+  | { readonly kind: 'blocks'; readonly blocks: readonly Block[] }
 
 export type Protocol = 'tcp' | 'udp' | 'sctp'
 
@@ -58,6 +62,8 @@ export interface PortRange {
 export interface Connection {
   /** The end that is not the container. */
   readonly peer: Address
+  /** If the peer calls from another host's gateway: that host's own address. */
+  readonly node?: Address | undefined
   readonly server: Address
   /** Absent for any port. */
   readonly port?: { readonly protocol: Protocol; readonly number: number }
@@ -72,14 +78,15 @@ export const namedPortElement = (server: string, port: number | string): string 
 export const rulesFor = (rules: readonly Rule[], connection: Connection): Rule[] =>
   rules.filter(
     ({ peers, ports }) =>
-      peers.some((peer) => isPeer(peer, connection.peer)) &&
+      peers.some((peer) => isPeer(peer, connection)) &&
       (ports === 'all' || ports.some((port) => isPort(port, connection))),
   )
 
-function isPeer(peer: Peer, address: Address): boolean {
-  if (peer.kind === 'group') return peer.group.has(address.text)
-  if (peer.kind !== 'block') return peer.kind === 'anyone'
-  return holds(peer.prefix, address) && !peer.except.some((each) => holds(each, address))
+function isPeer(allowed: Peer, { peer, node }: Connection): boolean {
+  if (allowed.kind === 'group') return allowed.group.has(peer.text)
+  return allowed.kind === 'blocks'
+    ? blocksAdmit(allowed.blocks, peer, node)
+    : allowed.kind === 'anyone'
 }
 
 function isPort(allowed: Port, { server, port }: Connection): boolean {
@@ -92,22 +99,26 @@ function isPort(allowed: Port, { server, port }: Connection): boolean {
     : allowed.group.elements(server.family).some((each) => each.startsWith(element))
 }
 
-export function peerText(peer: Peer): string {
-  if (peer.kind === 'group') return peer.group.text
-  if (peer.kind !== 'block') return peer.kind === 'anyone' ? 'anyone' : 'clients of published ports'
-  const except = peer.except.map(({ text }) => text).join(' ')
-  return `${peer.prefix.text}${except && ` except ${except}`}`
+export function peerTexts(peer: Peer): string[] {
+  if (peer.kind === 'group') return [peer.group.title]
+  if (peer.kind === 'blocks') return shown(peer.blocks, blockText, 'network')
+  return [peer.kind === 'anyone' ? 'anyone' : 'clients of published ports']
 }
 
 /** Empty for all ports and protocols. */
 export const portsText = (ports: Rule['ports']): string =>
-  ports === 'all'
-    ? ''
-    : ports
-        .map((port) =>
-          port.kind === 'named' ? port.group.text : `${rangeText(port)}/${port.protocol}`,
-        )
-        .join(', ')
+  ports === 'all' ? '' : shown(ports, portText, 'port').join(', ')
 
-export const rangeText = ({ first, last }: PortRange): string =>
+const portText = (port: Port): string =>
+  port.kind === 'named' ? port.group.text : `${rangeText(port)}/${port.protocol}`
+
+/** A list is shown with each Pod that has it, and all must fit into one answer of the API. */
+const shownMax = 32
+
+const shown = <T>(all: readonly T[], textOf: (each: T) => string, noun: string): string[] => [
+  ...all.slice(0, shownMax).map(textOf),
+  ...(all.length > shownMax ? [counted(all.length - shownMax, `more ${noun}`)] : []),
+]
+
+export const rangeText = ({ first, last }: Pick<PortRange, 'first' | 'last'>): string =>
   first === last ? `${first}` : `${first}-${last}`

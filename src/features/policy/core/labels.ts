@@ -1,10 +1,11 @@
 /** Reads a container's labels as people write them. */
 
-import { domain, isName } from '../../../core/addresses/naming.ts'
+import { domain } from '../../../core/addresses/naming.ts'
 import type { Label } from '../../../core/addresses/workload.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { hostPrefix, type Prefix, parseInterface } from '../../../core/ip/prefix.ts'
 import type { PortRange, Protocol } from './isolation.ts'
+import { isWritable } from './member-words.ts'
 
 export interface Labels {
   /** Undefined without the label `starling.allow`. */
@@ -48,7 +49,6 @@ export function parseLabels(labels: readonly Label[]): Labels | Mistake {
 /** Quotes and brackets stay in the value if it was written as an item of a list, or as a list. */
 const entriesIn = (value: string): string[] =>
   value
-    .toLowerCase()
     .replace(/^\s*\[\s*(?=["'])|(?<=["'])\s*\]\s*$|["'“”‘’]/g, '')
     .replace(/\s+/g, ' ')
     .replace(/ ?\/ ?/g, '/')
@@ -61,7 +61,7 @@ const entriesIn = (value: string): string[] =>
 function addAllowed(allowed: Allowed[], entry: string): string | undefined {
   const last = allowed.at(-1)
   // `web:80,443` gives web two ports.
-  if (/^\d+(-\d+)?(\/[a-z]+)?$/.test(entry)) {
+  if (/^\d+(-\d+)?(\/[a-z]+)?$/i.test(entry)) {
     const port = parsePort(entry)
     if (!last || last.ports === 'all') return `a port needs a caller, as in web.shop:${entry}`
     if (typeof port === 'string') return port
@@ -96,10 +96,15 @@ function split(entry: string): readonly [caller: string, port: string | undefine
 
 function parseCaller(text: string): string | Prefix | Mistake {
   if (/[:/]|^[\d.]+$/.test(text)) return parseBlock(text)
-  const name = text.replace(/\.$/, '').replace(`.${domain}`, '')
-  return name === '*' || isName(name)
+  const name = withoutDomain(text)
+  return name === '*' || isWritable(name)
     ? name
     : { mistake: 'write a container, SERVICE.PROJECT, a project, a prefix or *, and then any port' }
+}
+
+export function withoutDomain(text: string): string {
+  const name = text.replace(/\.$/, '')
+  return name.toLowerCase().endsWith(`.${domain}`) ? name.slice(0, -domain.length - 1) : name
 }
 
 function parseBlock(text: string): Prefix | Mistake {
@@ -114,7 +119,7 @@ function parseBlock(text: string): Prefix | Mistake {
 /** Returns a text if it is wrong. */
 function parsePort(text: string): PortRange | string {
   const [, from, to = from, protocol = 'tcp'] =
-    /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/.exec(text) ?? []
+    /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/.exec(text.toLowerCase()) ?? []
   const [first, last] = [Number(from), Number(to)]
   if (from === undefined) return 'write a port such as 5432, 53/udp or 8000-8100'
   if (first < 1 || last > 65_535) return 'ports go from 1 to 65535'

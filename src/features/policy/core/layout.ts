@@ -3,10 +3,12 @@
 import type { BridgePort } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
+import type { NodeGateway } from './gateways.ts'
 import type { Group } from './groups.ts'
 import type { Attached, Isolation } from './isolation.ts'
 
 export interface Layout {
+  readonly mode: 'projects' | 'policies'
   readonly bridge: string
   readonly uplink: string
   readonly pools: readonly Prefix[]
@@ -14,6 +16,8 @@ export interface Layout {
   readonly subnets: readonly Prefix[]
   readonly containers: readonly Container[]
   readonly groups: readonly Group[]
+  /** Empty unless a container admits callers by their addresses. */
+  readonly gateways: readonly NodeGateway[]
   /** Ports of the bridge that lead to no container. */
   readonly trusted: readonly string[]
   /** The subnets of other hosts. Empty unless a container has side addresses. */
@@ -22,8 +26,12 @@ export interface Layout {
 
 export interface Container extends Isolation {
   readonly addresses: readonly Address[]
-  /** Without one, the container is cut off. */
+  /** Without one, the container is cut off, unless it is expected. */
   readonly port: BridgePort | undefined
+  /** Set until its port is found, if it may call anybody. Meanwhile it may do so from any new port. */
+  readonly expectedMac?: string
+  /** Other hosts may still take it for an earlier holder of its address, so it exchanges no packets with their containers. */
+  readonly isHeld: boolean
   /** Its addresses on the host's other bridges, and its ports there. */
   readonly side: { readonly addresses: readonly Address[]; readonly ports: readonly string[] }
 }

@@ -1,45 +1,85 @@
 /**
  * One node's containers by project and name, as its record carries them:
  *
- *     projects 172.16.8.2 fd00::a
+ *     workloads 172.16.8.2 fd00::a
+ *     =@Shop 1 1
  *     @shop 0,1 0,1
- *     db.shop 1 1
+ *     db.shop 0 0
  *
  * The first line has the lowest address in use of each subnet. Every other line has a column for each of those, with
  * the distances from it in hex.
+ *
+ * 2a62183 reads and writes only DNS names, and begins with `projects`. Most exact words are their own DNS names. The
+ * others follow a `=`, and replace the project or the names that plain lines give their addresses.
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
+import { isName } from '../../../core/addresses/naming.ts'
 import { type Address, address, parseAddress } from '../../../core/ip/address.ts'
+import { nameWords, projectWord } from './member-words.ts'
 
 /** One per family, and four lost subnets. */
 const basesMax = 6
 
-export const projectWord = (project: string): string => `@${project}`
+export type Line = readonly [word: string, addresses: readonly Address[]]
 
 /** `leases`: in ascending order. The lines that matter most come first: projects, then services, then containers. */
 export function memberLines(leases: readonly Lease[]): string[] {
-  const named = leases.filter(({ naming }) => naming)
+  const named = leases.filter(({ naming, workload }) => naming ?? workload?.name)
   const subnets = [...Map.groupBy(named, ({ subnet }) => subnet.text).values()].slice(0, basesMax)
   const bases = subnets.flatMap(([first]) => first?.address ?? [])
   const columnsByWord = new Map<string, string[][]>()
   for (const [at, base] of bases.entries()) {
-    for (const { address: own, naming } of subnets[at] ?? []) {
-      const { names = [], project = '' } = naming ?? {}
-      for (const word of project === '' ? names : [projectWord(project), ...names]) {
+    for (const lease of subnets[at] ?? []) {
+      for (const word of wordsOf(lease)) {
         const columns = columnsByWord.get(word) ?? bases.map(() => [])
         columnsByWord.set(word, columns)
-        columns[at]?.push((own.value - base.value).toString(16))
+        columns[at]?.push((lease.address.value - base.value).toString(16))
       }
     }
   }
   const lines = [...columnsByWord]
     .sort(([a], [b]) => rankOf(a) - rankOf(b))
     .map(([word, columns]) => [word, ...columns.map((each) => each.join())].join(' '))
-  return [['projects', ...bases.map(({ text }) => text)].join(' '), ...lines]
+  return [['workloads', ...bases.map(({ text }) => text)].join(' '), ...lines]
 }
 
-const rankOf = (word: string): number => (word.startsWith('@') ? 0 : word.includes('.') ? 1 : 2)
+/** The word by which 2a62183 knows the container's project. */
+export const dnsProjectWord = ({ naming }: Lease): string | undefined =>
+  naming?.project ? `@${naming.project}` : undefined
+
+const wordsByLease = new WeakMap<Lease, readonly string[]>()
+
+export function wordsOf(lease: Lease): readonly string[] {
+  const words = wordsByLease.get(lease) ?? [...projectWords(lease), ...namesOf(lease)]
+  wordsByLease.set(lease, words)
+  return words
+}
+
+function projectWords(lease: Lease): string[] {
+  const [exact, plain] = [projectWord(lease.workload ?? {}), dnsProjectWord(lease)]
+  return [...(exact && exact !== plain ? [`=${exact}`] : []), ...(plain ? [plain] : [])]
+}
+
+/** A lease without a workload was made by hand, with a DNS name. */
+function namesOf({ workload, naming }: Lease): readonly string[] {
+  const plain = naming?.names ?? []
+  const exact = workload?.name ? nameWords(workload) : plain
+  if (exact.every(isName) && plain.every((name) => exact.includes(name))) return exact
+  // Even a container without any exact name must disown its plain ones.
+  return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
+}
+
+/** A plain line must not be published without the exact one that corrects it. */
+function rankOf(word: string): number {
+  const isExact = word.startsWith('=')
+  const rest = isExact ? word.slice(1) : word
+  if (rest.startsWith('@')) return isExact ? 0 : 1
+  return isExact ? 2 : rest.includes('.') ? 3 : 4
+}
+
+/** False for the list of 2a62183, in which one word may stand for several projects. */
+export const isExact = (list: string): boolean => !list.startsWith('projects')
 
 /** An entry is undefined where the line has no address. */
 export const basesOf = (list: string): (Address | undefined)[] =>
@@ -48,18 +88,33 @@ export const basesOf = (list: string): (Address | undefined)[] =>
     .slice(1)
     .map(parseAddress)
 
-/** Yields the wanted words with their addresses. Skips what it does not understand, which later versions may add. */
-export function* membersIn(
-  list: string,
-  isWanted: (word: string) => boolean,
-): Generator<readonly [word: string, addresses: Address[]]> {
+/** Returns the wanted words without their `=`, each with the addresses that really have it. */
+export function membersIn(list: string, isWanted: (word: string) => boolean): Line[] {
+  const lines = linesIn(list, (word) => isWanted(word.replace(/^=/, '')))
+  if (lines.length === 0 || !list.includes('\n=')) return lines
+  const corrected = (pattern: RegExp) =>
+    new Set(
+      linesIn(list, (word) => pattern.test(word)).flatMap(([, all]) => all.map(({ text }) => text)),
+    )
+  const [projects, names] = [corrected(/^=@/), corrected(/^=(?!@)/)]
+  return lines.map(([word, addresses]): Line => {
+    if (word.startsWith('=')) return [word.slice(1), addresses]
+    const others = word.startsWith('@') ? projects : names
+    return [word, addresses.filter(({ text }) => !others.has(text))]
+  })
+}
+
+/** Returns the wanted lines as they stand. Skips what it does not understand, which later versions may add. */
+export function linesIn(list: string, isWanted: (word: string) => boolean): Line[] {
   const bases = basesOf(list)
+  const lines: Line[] = []
   for (const line of list.split('\n').slice(1)) {
     const word = line.slice(0, line.indexOf(' '))
     if (!isWanted(word)) continue
     const columns = line.split(' ', basesMax + 1).slice(1)
-    yield [word, columns.flatMap((column, at) => addressesIn(column, bases[at]))]
+    lines.push([word, columns.flatMap((column, at) => addressesIn(column, bases[at]))])
   }
+  return lines
 }
 
 function addressesIn(column: string, base: Address | undefined): Address[] {

@@ -3,10 +3,12 @@
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { holds, type Prefix } from '../../../core/ip/prefix.ts'
-import { isGone } from '../../../core/liveness/observations.ts'
 import type { NodeId } from '../../../core/records/record.ts'
+import { isEqual } from '../../../core/step/equal.ts'
 import { type Group, Groups } from './groups.ts'
-import { basesOf, membersIn } from './member-list.ts'
+import { ownerOf } from './lists.ts'
+import { basesOf, isExact, membersIn } from './member-list.ts'
+import { projectText, spellingOf } from './member-words.ts'
 
 interface Listed {
   readonly list: string
@@ -16,11 +18,28 @@ interface Listed {
   added: ReadonlyMap<Group, ReadonlySet<string>>
 }
 
+/**
+ * The groups that words belong to. A key is the word of a project, the same after `~` for an inexact list, or a name in
+ * lower case.
+ */
+type Wanted = Map<string, Set<Group>>
+
+/** The letter case of a name in a label. */
+interface Spelling {
+  /** The nodes on which somebody is called exactly so. */
+  readonly nodes: Set<NodeId>
+  /** The group leaves out other letter cases. */
+  isBinding: boolean
+}
+
 export class Members {
   readonly groups = new Groups()
   readonly #base: Base
   readonly #byNode = new Map<NodeId, Listed>()
   readonly #stale = new Set<NodeId>()
+  #wanted: Wanted = new Map()
+  #nextWanted: Wanted = new Map()
+  readonly #spellings = new WeakMap<Group, Spelling>()
   #isTouched = false
   #hadKeepers = false
 
@@ -28,14 +47,22 @@ export class Members {
     this.#base = base
   }
 
-  /** Only containers of the project, not those that have its name by chance. */
-  project(project: string): Group {
-    return this.groups.use(`project ${project}`)
+  /** Only containers of the project, not those that have its name by chance. `dnsWord`: what inexact lists call it. */
+  project(word: string, dnsWord: string | undefined): Group {
+    const group = this.groups.use(`project ${word.slice(1)}`)
+    group.title = `project ${projectText(word)}`
+    for (const key of dnsWord ? [word, `~${dnsWord}`] : [word]) this.#want(key, group)
+    return group
   }
 
-  /** The containers with this name, and the project. */
+  /** The containers with this name, and the project. Another letter case counts only while nobody has this one. */
   named(name: string): Group {
-    return this.groups.use(name)
+    const group = this.groups.use(name)
+    this.#want(name.toLowerCase(), group)
+    if (this.#spellings.has(group)) return group
+    this.#spellings.set(group, { nodes: new Set(), isBinding: false })
+    group.title = name.toLowerCase()
+    return group
   }
 
   update(node: NodeId, list = ''): void {
@@ -52,17 +79,63 @@ export class Members {
 
   /** Called when the rules have named all their groups. */
   settle(): void {
-    if (this.groups.settle().length === 0) return
-    for (const node of this.#byNode.keys()) this.#stale.add(node)
+    const keysOf = (wanted: Wanted) =>
+      [...wanted].flatMap(([key, groups]) => [...groups].map(({ text }) => `${key} ${text}`)).sort()
+    const isSame = isEqual(keysOf(this.#wanted), keysOf(this.#nextWanted))
+    this.#wanted = this.#nextWanted
+    this.#nextWanted = new Map()
+    this.groups.settle()
+    if (!isSame) this.#markAllStale()
   }
 
   flush(): void {
     if (this.#isTouched) this.#findMoved()
+    if (this.#stale.size === 0) return
+    this.#readStale()
+    const changed = [...this.groups.all()].flatMap((group) => {
+      const spelling = this.#spellings.get(group)
+      if (!spelling || spelling.isBinding === spelling.nodes.size > 0) return []
+      spelling.isBinding = !spelling.isBinding
+      group.title = spelling.isBinding ? group.text : group.text.toLowerCase()
+      return group
+    })
+    if (changed.length === 0) return
+    this.#markAllStale()
+    this.#readStale()
+  }
+
+  /** Returns the name itself if it exists, and otherwise that name in any letter case, or else in each project. */
+  find(name: string): { name: string; addresses: string[] }[] {
+    const found = new Map<string, string[]>()
+    const lower = name.toLowerCase()
+    const fits = (word: string) => `${word.toLowerCase()}.`.startsWith(`${lower}.`)
+    for (const [node, listed] of this.#byNode) {
+      for (const [word, addresses] of membersIn(listed.list, fits)) {
+        const texts = this.#routedTo(node, listed, addresses)
+        if (texts.length > 0) found.set(word, [...(found.get(word) ?? []), ...texts])
+      }
+    }
+    const all = [...found].map(([word, addresses]) => ({ name: word, addresses }))
+    const exact = all.filter((each) => each.name === name)
+    const alike = all.filter((each) => each.name.toLowerCase() === lower)
+    return [exact, alike].find(({ length }) => length > 0) ?? all
+  }
+
+  #want(key: string, group: Group): void {
+    this.#nextWanted.set(key, (this.#nextWanted.get(key) ?? new Set<Group>()).add(group))
+  }
+
+  #markAllStale(): void {
+    for (const node of this.#byNode.keys()) this.#stale.add(node)
+  }
+
+  #readStale(): void {
     const additions: [Group, ReadonlySet<string>][] = []
     for (const node of this.#stale) {
       const listed = this.#byNode.get(node)
       if (!listed) continue
       const before = listed.added
+      for (const group of before.keys()) this.#spellings.get(group)?.nodes.delete(node)
       listed.held = this.#heldBy(node, listed.list)
       listed.added = this.#read(node, listed)
       for (const [group, texts] of before)
@@ -73,21 +146,6 @@ export class Members {
     this.#stale.clear()
     // After all removals, because an address may go from one node to another.
     for (const [group, texts] of additions) for (const text of texts) group.add(text)
-  }
-
-  /** Returns the name itself if it exists, and otherwise that name in each project. */
-  find(name: string): { name: string; addresses: string[] }[] {
-    const found = new Map<string, string[]>()
-    const fits = (word: string) => word === name || word.startsWith(`${name}.`)
-    for (const [node, listed] of this.#byNode) {
-      for (const [word, addresses] of membersIn(listed.list, fits)) {
-        const texts = this.#routedTo(node, listed, addresses)
-        if (texts.length > 0) found.set(word, [...(found.get(word) ?? []), ...texts])
-      }
-    }
-    return [...found]
-      .filter(([word]) => word === name || !found.has(name))
-      .map(([word, addresses]) => ({ name: word, addresses }))
   }
 
   #findMoved(): void {
@@ -101,33 +159,31 @@ export class Members {
   }
 
   #read(node: NodeId, listed: Listed): Map<Group, Set<string>> {
+    const isListExact = isExact(listed.list)
+    const projectsOf = (word: string) =>
+      word.startsWith('@') ? this.#wanted.get(isListExact ? word : `~${word}`) : undefined
+    const namesOf = (word: string) => this.#wanted.get(spellingOf(word).toLowerCase())
+    const isWanted = (word: string) => Boolean(projectsOf(word) ?? namesOf(word))
     const added = new Map<Group, Set<string>>()
-    const isWanted = (word: string) => this.#groupsOf(word).length > 0
     for (const [word, addresses] of membersIn(listed.list, isWanted)) {
       const texts = this.#routedTo(node, listed, addresses)
-      for (const group of this.#groupsOf(word))
+      if (texts.length === 0) continue
+      for (const group of [...(projectsOf(word) ?? []), ...(namesOf(word) ?? [])]) {
+        const spelling = isListExact ? this.#spellings.get(group) : undefined
+        if (group.text === spellingOf(word)) spelling?.nodes.add(node)
+        else if (spelling?.isBinding) continue
         added.set(group, new Set([...(added.get(group) ?? []), ...texts]))
+      }
     }
     return added
   }
 
-  #groupsOf(word: string): Group[] {
-    const texts = word.startsWith('@') ? [word.slice(1), `project ${word.slice(1)}`] : [word]
-    return texts.flatMap((text) => this.groups.find(text) ?? [])
-  }
-
   /** A node can list only addresses whose packets go to it. */
   #routedTo(node: NodeId, { held }: Listed, addresses: readonly Address[]): string[] {
-    const { cluster, liveness } = this.#base
-    const ownerOf = (address: Address): NodeId | undefined => {
-      const subnet = cluster.subnetOf(address)
-      const holder = subnet && cluster.holder(subnet)?.origin
-      return cluster.ownerOf(address, holder, (each) => isGone(liveness.of(each)))
-    }
     const isOwn = (address: Address): boolean =>
-      cluster.keepers.isEmpty
+      this.#base.cluster.keepers.isEmpty
         ? held.some((subnet) => holds(subnet, address))
-        : ownerOf(address) === node
+        : ownerOf(this.#base, address) === node
     return addresses.filter(isOwn).map(({ text }) => text)
   }
 

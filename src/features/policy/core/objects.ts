@@ -18,6 +18,8 @@ export interface Pod {
   /** Separated by commas. Empty until kubelet has reported them. */
   readonly addresses: string
   readonly createdSeconds: number
+  /** The name of its node. Empty until it has one. */
+  readonly node: string
   /** Only for the Pods of this node. */
   readonly uid?: string
 }
@@ -39,7 +41,7 @@ export interface NetworkPolicy {
 }
 
 export interface PolicyRule {
-  readonly peers: readonly (Selection | Extract<Peer, { kind: 'anyone' | 'block' }>)[]
+  readonly peers: readonly (Selection | Extract<Peer, { kind: 'anyone' | 'blocks' }>)[]
   readonly ports: readonly (PortRange | PortName)[] | 'all'
 }
 

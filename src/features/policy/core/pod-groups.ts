@@ -12,22 +12,41 @@ import {
   selectionText,
   valuesIn,
 } from './objects.ts'
+import { PodIndex } from './pod-index.ts'
+
+type Meaning = Selection | PortName
 
 export class PodGroups {
   readonly groups = new Groups()
-  readonly #meanings = new WeakMap<Group, Selection | PortName>()
+  readonly index = new PodIndex((...change) => this.#move(...change))
+  readonly #meanings = new WeakMap<Group, Meaning>()
   readonly #namespaces = new Map<string, Pairs>()
-  /** By address, as the API server says. */
-  readonly #reported = new Map<string, Pod>()
-  /** By the addresses of this host's leases, which are known sooner and better. */
-  #leased: ReadonlyMap<string, Pod | undefined> = new Map()
+  /** How many addresses the Pods of each profile have, by namespace. */
+  readonly #addresses = new Map<string, Map<Profile, number>>()
 
-  use(meaning: Selection | PortName): Group {
-    const hasPorts = meaning.kind === 'name'
-    const text = hasPorts ? portKey(meaning) : selectionText(meaning)
-    const group = this.groups.use(text, { hasPorts })
+  use(meaning: Meaning): Group {
+    const group = this.groups.use(textOf(meaning), { hasPorts: meaning.kind === 'name' })
     this.#meanings.set(group, meaning)
     return group
+  }
+
+  /** Returns the text of the group, and how many elements it has or would have. */
+  sizeOf(meaning: Meaning): readonly [text: string, members: number] {
+    const text = textOf(meaning)
+    const known = this.groups.find(text)
+    if (known) return [text, known.size]
+    let size = 0
+    for (const [namespace, profiles] of this.#addresses) {
+      if (!this.#covers(meaning, namespace)) continue
+      for (const [profile, count] of profiles) {
+        const each =
+          meaning.kind === 'name'
+            ? valuesIn(profile.ports, text).length
+            : Number(selects(meaning, profile))
+        size += each * count
+      }
+    }
+    return [text, size]
   }
 
   /** Called when the rules have named all their groups. */
@@ -35,75 +54,56 @@ export class PodGroups {
     const added = this.groups.settle()
     if (added.length === 0) return
     const groupsOf = this.#matcher(added)
-    this.#forEach((address, { profile }) => {
+    this.index.forEach((address, { profile }) => {
       for (const group of groupsOf(profile))
         for (const element of this.#elements(group, address, profile)) group.add(element)
     })
   }
 
-  reportedAt(address: string): Pod | undefined {
-    return this.#reported.get(address)
-  }
-
-  podChanged(before: Pod | undefined, after: Pod | undefined): void {
-    const [had, has] = [addressesOf(before), addressesOf(after)]
-    for (const address of new Set([...had, ...has])) {
-      const was = this.#at(address)
-      const holder = this.#reported.get(address)
-      // The Pod that had the address before may still be listed, for example while its node is down.
-      const isNewest =
-        !holder || holder === before || (after?.createdSeconds ?? 0) >= holder.createdSeconds
-      if (after && has.includes(address) && isNewest) this.#reported.set(address, after)
-      else if (holder === before) this.#reported.delete(address)
-      this.#move(address, was, this.#at(address))
-    }
-  }
-
-  leased(pods: ReadonlyMap<string, Pod | undefined>): void {
-    const addresses = new Set([...this.#leased.keys(), ...pods.keys()])
-    const before = [...addresses].map((address) => [address, this.#at(address)] as const)
-    this.#leased = pods
-    for (const [address, was] of before) this.#move(address, was, this.#at(address))
-  }
-
   namespaceChanged(name: string, labels: Pairs | undefined): void {
     const covering = () =>
-      new Set([...this.groups.all()].filter((group) => this.#covers(group, name)))
+      new Set(
+        [...this.groups.all()].filter((group) => this.#covers(this.#meanings.get(group), name)),
+      )
     const before = covering()
     if (labels === undefined) this.#namespaces.delete(name)
     else this.#namespaces.set(name, labels)
     const after = covering()
     const changed = [...before, ...after].filter((group) => before.has(group) !== after.has(group))
     if (changed.length === 0) return
-    this.#forEach((address, { profile }) => {
+    this.index.forEach((address, { profile }) => {
       if (profile.namespace !== name) return
       for (const group of changed) {
-        if (after.has(group) && this.#selects(group, profile)) group.add(address)
+        if (after.has(group) && selects(this.#meanings.get(group), profile)) group.add(address)
         else group.delete(address)
       }
     })
   }
 
-  #at(address: string): Pod | undefined {
-    return (this.#leased.has(address) ? this.#leased : this.#reported).get(address)
-  }
-
-  #forEach(visit: (address: string, pod: Pod) => void): void {
-    for (const [address, pod] of this.#reported) if (!this.#leased.has(address)) visit(address, pod)
-    for (const [address, pod] of this.#leased) if (pod) visit(address, pod)
-  }
-
   #move(address: string, before: Pod | undefined, after: Pod | undefined): void {
     if (before?.profile === after?.profile) return
+    if (before) this.#count(before.profile, -1)
+    if (after) this.#count(after.profile, 1)
     for (const group of this.groups.all()) {
       const [had, has] = [before, after].map((pod) =>
-        pod && this.#covers(group, pod.profile.namespace) && this.#selects(group, pod.profile)
+        pod &&
+        this.#covers(this.#meanings.get(group), pod.profile.namespace) &&
+        selects(this.#meanings.get(group), pod.profile)
           ? this.#elements(group, address, pod.profile)
           : [],
       )
       for (const element of had ?? []) if (!has?.includes(element)) group.delete(element)
       for (const element of has ?? []) group.add(element)
     }
+  }
+
+  #count(profile: Profile, more: number): void {
+    const profiles = this.#addresses.get(profile.namespace) ?? new Map<Profile, number>()
+    const count = (profiles.get(profile) ?? 0) + more
+    if (count > 0) profiles.set(profile, count)
+    else profiles.delete(profile)
+    if (profiles.size > 0) this.#addresses.set(profile.namespace, profiles)
+    else this.#addresses.delete(profile.namespace)
   }
 
   /** Matches each namespace and each profile only once. */
@@ -113,9 +113,11 @@ export class PodGroups {
     return (profile) => {
       const { namespace } = profile
       const covering =
-        byNamespace.get(namespace) ?? groups.filter((group) => this.#covers(group, namespace))
+        byNamespace.get(namespace) ??
+        groups.filter((group) => this.#covers(this.#meanings.get(group), namespace))
       const found =
-        byProfile.get(profile) ?? covering.filter((group) => this.#selects(group, profile))
+        byProfile.get(profile) ??
+        covering.filter((group) => selects(this.#meanings.get(group), profile))
       byNamespace.set(namespace, covering)
       if (covering.length > 0) byProfile.set(profile, found)
       return found
@@ -123,17 +125,11 @@ export class PodGroups {
   }
 
   /** A namespace that is not known yet matches no selector, not even one that asks for a missing label. */
-  #covers(group: Group, namespace: string): boolean {
-    const meaning = this.#meanings.get(group)
+  #covers(meaning: Meaning | undefined, namespace: string): boolean {
     if (meaning?.kind !== 'pods') return true
     if (typeof meaning.namespaces === 'string') return meaning.namespaces === namespace
     const labels = this.#namespaces.get(namespace)
     return labels !== undefined && matches(meaning.namespaces, labels)
-  }
-
-  #selects(group: Group, { labels }: Profile): boolean {
-    const meaning = this.#meanings.get(group)
-    return meaning?.kind !== 'pods' || matches(meaning.pods, labels)
   }
 
   #elements(group: Group, address: string, { ports }: Profile): string[] {
@@ -142,8 +138,11 @@ export class PodGroups {
   }
 }
 
+const selects = (meaning: Meaning | undefined, { labels }: Profile): boolean =>
+  meaning?.kind !== 'pods' || matches(meaning.pods, labels)
+
+const textOf = (meaning: Meaning): string =>
+  meaning.kind === 'name' ? portKey(meaning) : selectionText(meaning)
+
 export const portKey = ({ name, protocol }: Pick<PortName, 'name' | 'protocol'>): string =>
   `${name}/${protocol}`
-
-export const addressesOf = (pod: Pod | undefined): string[] =>
-  pod?.addresses ? pod.addresses.split(',') : []

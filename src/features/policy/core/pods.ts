@@ -3,6 +3,9 @@
 import { isFound, type Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { CreatePart } from '../../../core/feature-part.ts'
+import type { Problem } from '../../../core/note.ts'
+import type { RecordChange } from '../../../core/records/record-map.ts'
+import type { Millis } from '../../../core/step/rng.ts'
 import { listed } from '../../../core/text/listed.ts'
 import type { Groups } from './groups.ts'
 import {
@@ -24,7 +27,11 @@ import {
   valuesIn,
 } from './objects.ts'
 import { PodGroups, portKey } from './pod-groups.ts'
+import { addressesOf, type PodIndex } from './pod-index.ts'
+import { PodList } from './pod-list.ts'
 import { Policy, type Source } from './policy.ts'
+import { oversized, policyLimits } from './policy-limits.ts'
+import { unknownIdentity } from './reuse.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
@@ -35,52 +42,109 @@ declare module '../../../core/event.ts' {
 
 /** `key`: NAMESPACE/NAME, or the name of a namespace. */
 export type ObjectChange = { readonly key: string } & (
-  | { readonly kind: 'pod'; readonly before: Pod | undefined; readonly after: Pod | undefined }
+  | { readonly kind: 'pod'; readonly after: Pod | undefined }
   | { readonly kind: 'namespace'; readonly after: Pairs | undefined }
   | { readonly kind: 'policy'; readonly after: NetworkPolicy | undefined }
 )
 
-export const createPart: CreatePart = (context, base) => new Policy(context, base, new Pods())
+const recountChanges = 100
+
+export const createPart: CreatePart = (context, base) =>
+  new Policy(context, base, new Pods((index) => new PodList(context, base, index)))
 
 export class Pods implements Source {
   readonly mode = 'policies'
   isKnown = false
   readonly #groups = new PodGroups()
+  readonly #list: PodList | undefined
   /** This node's, by key. */
   readonly #pods = new Map<string, Pod>()
   /** By namespace and key. */
   readonly #policies = new Map<string, Map<string, NetworkPolicy>>()
   /** The namespaces of this node's Pods. */
   #namespaces: ReadonlySet<string> = new Set()
+  #oversized: ReadonlySet<string> = new Set()
+  /** The changes since those were counted. */
+  #changes = 0
+  /** The Pods of one classification share their rules. The key of a variant is the named ports of its Pods. */
+  #rules = new Map<PolicyRule, Map<string, Rule>>()
+
+  /** Without a list, only the API server tells of other nodes' Pods. */
+  constructor(listOf?: (index: PodIndex) => PodList) {
+    this.#list = listOf?.(this.#groups.index)
+  }
 
   get groups(): Groups {
     return this.#groups.groups
   }
 
+  record(): { pods?: string } {
+    return this.#list?.text ? { pods: this.#list.text } : {}
+  }
+
   heard(event: FeatureEvent): boolean {
     if (event.type !== 'objects-changed') return false
+    const hadPolicies = this.#policies.size > 0
     let isConcerned = !this.isKnown
     for (const change of event.changes) isConcerned = this.#apply(change) || isConcerned
     this.isKnown = true
-    return isConcerned
+    // Other nodes' Pods can take the groups over their limit, and back. Counting a policy that is left out takes long.
+    if (this.#oversized.size > 0) this.#changes += event.changes.length
+    const isResized = this.groups.size > policyLimits.members || this.#changes >= recountChanges
+    return isConcerned || isResized || hadPolicies !== this.#policies.size > 0
+  }
+
+  changed(change: RecordChange): void {
+    this.#list?.changed(change)
+  }
+
+  touched(): void {
+    this.#list?.touched()
   }
 
   classify(containers: readonly Attached[]): Isolation[] {
     const pods = containers.map(([lease]) => this.#podOf(lease))
     const leased = containers.flatMap((leases, at) =>
-      leases.map(({ address }) => [address.text, pods[at]?.[1]] as const),
+      leases.map(({ address }) => [address.text, pods[at]] as const),
     )
-    this.#groups.leased(new Map(leased))
+    this.#groups.index.leased(new Map(leased.map(([address, found]) => [address, found?.[1]])))
+    const needed = this.#policies.size > 0 ? leased : []
+    this.#list?.set(new Map(needed.map(([address, found]) => [address, found?.[0] ?? ''])))
     this.#namespaces = new Set(pods.flatMap((found) => found?.[1].profile.namespace ?? []))
+    const selecting = pods.map((found) => (found ? this.#selecting(found[1].profile) : []))
+    this.#oversized = oversized(new Map(selecting.flat()), (meaning) =>
+      this.#groups.sizeOf(meaning),
+    )
+    this.#changes = 0
+    this.#rules = new Map()
     const isolations = containers.map(([lease], at): Isolation => {
       const [name, pod] = pods[at] ?? []
-      return name && pod ? this.#isolationOf(name, pod.profile) : withoutPod(lease)
+      return name && pod
+        ? this.#isolationOf(name, pod.profile, selecting[at] ?? [])
+        : withoutPod(lease)
     })
     this.#groups.settle()
     return isolations
   }
 
-  /** Returns true if the change may concern the rules of this node's Pods. */
+  /** The labels that a Pod had are not stored. */
+  identityOf(lease: Lease): string | undefined {
+    return podKeyOf(lease) && unknownIdentity
+  }
+
+  admittedAt(address: string): Millis {
+    return this.#list?.admittedAt(address) ?? 0
+  }
+
+  fill(): void {
+    this.#list?.flush()
+  }
+
+  problems(): Problem[] {
+    return [...this.#oversized].sort().map((policy) => ({ code: 'policy-too-large', policy }))
+  }
+
+  /** Returns true if the change may concern this node's Pods. */
   #apply(change: ObjectChange): boolean {
     const { key } = change
     if (change.kind === 'namespace') {
@@ -88,10 +152,10 @@ export class Pods implements Source {
       return false
     }
     if (change.kind === 'pod') {
-      this.#groups.podChanged(change.before, change.after)
+      const isAtLease = this.#groups.index.podChanged(key, change.after)
       const wasLocal = this.#pods.delete(key)
       if (change.after?.uid !== undefined) this.#pods.set(key, change.after)
-      return wasLocal || this.#pods.has(key)
+      return isAtLease || wasLocal || this.#pods.has(key)
     }
     const [namespace = ''] = key.split('/')
     const policies = this.#policies.get(namespace) ?? new Map<string, NetworkPolicy>()
@@ -104,28 +168,45 @@ export class Pods implements Source {
 
   /** A Pod of the same name with another uid is an earlier or later one. Without a name, the address must tell. */
   #podOf(lease: Lease): readonly [key: string, pod: Pod] | undefined {
-    const key = podKeyOf(lease)
-    const pod = key ? this.#pods.get(key) : this.#groups.reportedAt(lease.address.text)
-    if (!pod || pod.uid !== (lease.workload?.podUid ?? pod.uid)) return undefined
-    return key ? [key, pod] : [...this.#pods].find(([, each]) => each === pod)
+    const key = podKeyOf(lease) ?? this.#newestAt(lease.address.text) ?? ''
+    const pod = this.#pods.get(key)
+    return pod && pod.uid === (lease.workload?.podUid ?? pod.uid) ? [key, pod] : undefined
   }
 
-  #isolationOf(name: string, profile: Profile): Isolation {
-    const selecting = [...(this.#policies.get(profile.namespace) ?? [])].filter(([, { pods }]) =>
-      matches(pods, profile.labels),
+  #newestAt(address: string): string | undefined {
+    const showing = [...this.#pods].filter(([, pod]) => addressesOf(pod).includes(address))
+    return showing.sort(([, a], [, b]) => b.createdSeconds - a.createdSeconds)[0]?.[0]
+  }
+
+  #selecting({ namespace, labels }: Profile): Selecting {
+    return [...(this.#policies.get(namespace) ?? [])].filter(([, { pods }]) =>
+      matches(pods, labels),
     )
+  }
+
+  #isolationOf(name: string, profile: Profile, selecting: Selecting): Isolation {
     const directionOf = (direction: 'ingress' | 'egress'): Direction => {
       const covering = selecting.filter(([, policy]) => policy[direction])
       if (covering.length === 0) return open(`no NetworkPolicy selects it for ${direction}`)
       const server = direction === 'ingress' ? profile : undefined
-      const rules = covering.flatMap(([key, policy]) =>
-        (policy[direction] ?? []).map((rule) => this.#ruleOf(rule, `NetworkPolicy ${key}`, server)),
-      )
-      const keys = listed(covering.map(([key]) => key))
-      return { rules, reason: `it is selected by NetworkPolicy ${keys}` }
+      const rules = covering
+        .filter(([key]) => !this.#oversized.has(key))
+        .flatMap(([key, policy]) =>
+          (policy[direction] ?? []).map((rule) => this.#sharedRule(rule, key, server)),
+        )
+      const keys = covering.map(([key]) => (this.#oversized.has(key) ? `${key} (too large)` : key))
+      return { rules, reason: `it is selected by NetworkPolicy ${listed(keys)}` }
     }
     const identity = profile.namespace + profile.labels
     return { name, identity, ingress: directionOf('ingress'), egress: directionOf('egress') }
+  }
+
+  #sharedRule(written: PolicyRule, key: string, server: Profile | undefined): Rule {
+    const variants = this.#rules.get(written) ?? new Map<string, Rule>()
+    const rule =
+      variants.get(server?.ports ?? '') ?? this.#ruleOf(written, `NetworkPolicy ${key}`, server)
+    this.#rules.set(written, variants.set(server?.ports ?? '', rule))
+    return rule
   }
 
   /** `server`: the Pod whose ports the names mean. For egress it depends on the destination. */
@@ -143,6 +224,8 @@ export class Pods implements Source {
     return { peers: resolved.length > 0 ? peers.map(peerOf) : [], ports: resolved, by }
   }
 }
+
+type Selecting = readonly (readonly [key: string, policy: NetworkPolicy])[]
 
 /** Other runtimes give their containers names for DNS. */
 const podKeyOf = ({ attachment, naming, name }: Lease): string | undefined =>

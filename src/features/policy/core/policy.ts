@@ -7,14 +7,16 @@ import { tableResource } from '../../../core/host/firewall.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { contains, outermost, type Prefix } from '../../../core/ip/prefix.ts'
 import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
-import { fullMeshMax } from '../../../core/records/peers.ts'
-import { type NodeRecord, recordIn } from '../../../core/records/record.ts'
+import type { Problem } from '../../../core/note.ts'
+import { hasMoved, type NodeRecord, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
+import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import { contentsOf } from './connection-rules.ts'
 import { ContainerProblems } from './container-problems.ts'
+import { gatewaysOf, type NodeGateway } from './gateways.ts'
 import type { Groups } from './groups.ts'
 import type { Attached, Isolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
@@ -38,7 +40,7 @@ declare module '../../../core/view.ts' {
 }
 
 /** Where the rules come from: projects and labels, or Kubernetes. */
-export interface Source extends Partial<Pick<FeaturePart, 'record' | 'changed' | 'touched'>> {
+export interface Source extends Pick<FeaturePart, 'record' | 'changed' | 'touched'> {
   readonly mode: 'projects' | 'policies'
   readonly groups: Groups
   /** Until it is, the rules of the last run stay. */
@@ -47,10 +49,13 @@ export interface Source extends Partial<Pick<FeaturePart, 'record' | 'changed' |
   heard?(event: FeatureEvent): boolean
   /** Expects all containers, and returns one result for each. */
   classify(containers: readonly Attached[]): Isolation[]
+  /** Judges by the lease alone, which may be one of an earlier run. */
+  identityOf(lease: Lease): Isolation['identity']
   /** Brings the groups up to date. */
-  fill?(): void
-  report?(): void
+  fill(): void
+  problems(): Problem[]
   find?: PolicyView['find']
+  admittedAt?: PolicyView['admittedAt']
 }
 
 export interface PolicyView {
@@ -62,10 +67,11 @@ export interface PolicyView {
   /** Why this host cannot isolate. */
   readonly obstacle: { readonly why: Obstacle; readonly error: string } | undefined
   find(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
+  readonly gateways: readonly NodeGateway[]
+  /** Returns when other hosts can be expected to admit a new container, as far as waiting for that pays. */
+  admittedAt(address: string): Millis
 }
 
-/** How long other hosts may need to hear that an address was released. */
-const spreadMs = { fullMesh: 2_000, large: 10_000 }
 /** The changes that come meanwhile go into one transaction. */
 const spacingMs = 20
 
@@ -78,9 +84,12 @@ export class Policy implements FeaturePart, PolicyView {
   readonly #source: Source
   readonly #timer: Timer
   readonly #problems: ContainerProblems
-  readonly #reuse = new Reuse()
+  readonly #reuse: Reuse
   readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
   #links: Links | undefined
+  #gateways = { all: [] as readonly NodeGateway[], isStale: true }
+  /** A container admits callers by their addresses. */
+  #hasBlocks = false
   #readError = ''
   /** True if the bridge may lack its flags, and nobody has been asked to set them. */
   #needsFlags = true
@@ -96,6 +105,7 @@ export class Policy implements FeaturePart, PolicyView {
     this.#source = source
     this.#timer = context.timer('policy', () => this.#reclassify())
     this.#problems = new ContainerProblems(context, this.#timer)
+    this.#reuse = new Reuse(context, base, (lease) => source.identityOf(lease))
     const resource = tableResource(context, policyTable, () => this.#desired())
     base.kernel.keepTable({
       ...resource,
@@ -120,7 +130,20 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   get isPending(): boolean {
+    if (!this.#source.isKnown) return !this.#isPurged
     return this.#links !== undefined && this.#mayEnforce && !this.written && !this.obstacle
+  }
+
+  /** Stays the same list while nothing in it changes. */
+  get gateways(): readonly NodeGateway[] {
+    const { all, isStale } = this.#gateways
+    const fresh = isStale ? gatewaysOf(this.#base, this.#context.config.self) : all
+    this.#gateways = { all: isEqual(all, fresh) ? all : fresh, isStale: false }
+    return this.#gateways.all
+  }
+
+  admittedAt(address: string): Millis {
+    return this.#source.admittedAt?.(address) ?? 0
   }
 
   find(name: string): ReturnType<PolicyView['find']> {
@@ -128,7 +151,7 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   record(): Partial<NodeRecord> {
-    return this.#source.record?.() ?? {}
+    return this.#source.record()
   }
 
   heard(event: FeatureEvent): void {
@@ -140,25 +163,32 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   changed(change: RecordChange): void {
-    this.#source.changed?.(change)
+    this.#gateways.isStale ||= hasMoved(change)
+    this.#source.changed(change)
     this.#context.wake('host')
   }
 
   touched(): void {
-    this.#source.touched?.()
+    this.#gateways.isStale = true
+    this.#source.touched()
     this.#context.wake('host')
   }
 
   flush(): void {
+    if (this.#base.ipam.revision !== this.#leasesRevision) this.#classify()
+    this.#context.report('policy/source', ...this.#source.problems())
+  }
+
+  #classify(): void {
     const { ipam } = this.#base
-    this.#source.report?.()
-    if (ipam.revision === this.#leasesRevision) return
     const found = this.#links ? newPorts(ipam.view().leases(), this.#links) : []
     for (const [{ attachment, address }, port] of found)
       ipam.describe(attachment, address, { port })
     this.#leasesRevision = ipam.revision
     const attached = [...Map.groupBy(ipam.view().leases(), containerKey).values()] as [Lease][]
     const isolations = this.#source.classify(attached)
+    const rules = new Set(isolations.flatMap(({ ingress }) => ingress.rules ?? []))
+    this.#hasBlocks = [...rules].some(({ peers }) => peers.some(({ kind }) => kind === 'blocks'))
     this.#place(isolations.map((isolation, at) => [attached[at] as Attached, isolation]))
     const ports = (this.written && this.#links?.ports) ?? []
     this.#problems.report(this.#source.isKnown ? this.containers : [], ports)
@@ -178,26 +208,36 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   #place(all: readonly (readonly [Attached, Isolation])[]): void {
-    const { now } = this.#context
-    const isLarge = this.#base.cluster.records.size > fullMeshMax
-    this.#reuse.update(all, now + spreadMs[isLarge ? 'large' : 'fullMesh'], now)
+    this.#reuse.update(all)
     const seen = new Map(this.#links?.ports.map((port) => [port.name, port]))
     this.containers = all.map(([leases, isolation]) => {
       const waitsUntil = this.#reuse.waitsUntil(leases, isolation)
       if (waitsUntil !== undefined) this.#timer.dueBy(waitsUntil)
-      const bound = leases.map(({ port }) => port).find((port) => port && seen.has(port.name))
-      const port = waitsUntil === undefined ? bound : undefined
+      const isHeld = waitsUntil !== undefined
+      const port = leases.map(({ port }) => port).find((port) => port && seen.has(port.name))
       const sides = (port && leases[0].workload?.sideAddresses) ?? []
+      const [{ mac }] = leases
+      const isExpected = mac !== '' && !isolation.egress.rules && leases.every(({ port }) => !port)
       const side = {
         addresses: sides.flatMap((text) => parseAddress(text) ?? []),
         ports: seen.get(port?.name ?? '')?.siblings ?? [],
       }
-      return { ...isolation, leases, addresses: leases.map(({ address }) => address), port, side }
+      const addresses = leases.map(({ address }) => address)
+      return {
+        ...isolation,
+        leases,
+        addresses,
+        port,
+        side,
+        isHeld,
+        ...(isExpected && { expectedMac: mac }),
+      }
     })
   }
 
   #desired(): PolicyState | undefined | 'undecided' {
     const [links, source] = [this.#links, this.#source]
+    this.#reuse.noticeSync()
     if (!this.#context.isMet('uplink')) return 'undecided'
     if (this.#isPurged || this.#isLanBridge) return undefined
     if (this.#needsFlags) this.#base.kernel.filterBridge()
@@ -205,7 +245,7 @@ export class Policy implements FeaturePart, PolicyView {
     // Rules for a bridge that does not filter yet would cut its isolated containers off from one another.
     const isReady = links && (links.bridge !== 'unfiltered' || !links.hasNetfilter)
     if (!isReady || !this.#mayEnforce) return 'undecided'
-    source.fill?.()
+    source.fill()
     const { containers } = this
     const { name: uplink } = this.#base.own.uplink
     const hasSides = containers.some(({ side }) => side.addresses.length > 0)
@@ -213,11 +253,14 @@ export class Policy implements FeaturePart, PolicyView {
     // A claim is in the record before it serves addresses, also after a restart.
     const subnets = recordIn(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
     const claimed = subnets.map(({ text }) => text).join()
-    const inputs = [containers, source.groups.revision, uplink, reachable, claimed]
+    const gateways = this.#hasBlocks ? this.gateways : undefined
+    const inputs = [containers, source.groups.revision, uplink, reachable, claimed, gateways]
     if (this.#state?.inputs.every((each, at) => each === inputs[at])) return this.#state.value
     const { bridge, pools } = this.#context.config
     const contents = contentsOf({
       ...{ bridge, uplink, subnets, containers, groups: [...source.groups.all()] },
+      mode: source.mode,
+      gateways: gateways ?? [],
       pools: pools.map(({ prefix }) => prefix),
       trusted: links.ports.flatMap(({ name, isVeth }) => (isVeth ? [] : name)),
       remote: hasSides ? this.#remoteSubnets() : [],

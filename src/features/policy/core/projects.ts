@@ -1,22 +1,21 @@
 /** Isolates containers by their projects and labels, and tells other hosts who belongs where. */
 
-import { isFound } from '../../../core/addresses/lease.ts'
-import { domain } from '../../../core/addresses/naming.ts'
+import { isFound, type Lease } from '../../../core/addresses/lease.ts'
 import type { Base, CreatePart } from '../../../core/feature-part.ts'
-import { PacedField } from '../../../core/records/paced-field.ts'
+import type { Problem } from '../../../core/note.ts'
+import type { PacedField } from '../../../core/records/paced-field.ts'
 import { type NodeId, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Groups } from './groups.ts'
 import { type Attached, type Isolation, open, type Peer, type Rule } from './isolation.ts'
-import { type Allowed, parseLabels } from './labels.ts'
-import { memberLines } from './member-list.ts'
+import { type Allowed, parseLabels, withoutDomain } from './labels.ts'
+import { pacedList } from './lists.ts'
+import { dnsProjectWord, memberLines, wordsOf } from './member-list.ts'
+import { nameWords, projectText, projectWord } from './member-words.ts'
 import { Members } from './members.ts'
+import { NameCollisions } from './name-collisions.ts'
 import { Policy, type Source } from './policy.ts'
-
-const spacingMsMin = 200
-/** Keeps the cluster at 200 records a second if all hosts start containers without a pause. */
-const spacingMsPerNode = 5
 
 export const createPart: CreatePart = (context, base) =>
   new Policy(context, base, new Projects(context, base))
@@ -26,7 +25,9 @@ class Projects implements Source {
   readonly #context: Context
   readonly #base: Base
   readonly #members: Members
+  readonly #collisions = new NameCollisions()
   readonly #list: PacedField
+  #leftOut = 0
   /** The names of the nodes that do not isolate projects. */
   readonly #differing = new Map<NodeId, string>()
   readonly #firstRevision: number
@@ -35,9 +36,7 @@ class Projects implements Source {
     this.#context = context
     this.#base = base
     this.#members = new Members(base)
-    const { records } = base.cluster
-    const spacingMs = () => Math.max(spacingMsMin, spacingMsPerNode * records.size)
-    this.#list = new PacedField(context, records, { field: 'members', spacingMs })
+    this.#list = pacedList(context, base, 'members')
     this.#firstRevision = base.ipam.revision
   }
 
@@ -56,13 +55,14 @@ class Projects implements Source {
   }
 
   changed({ node, after }: RecordChange): void {
+    this.#context.wake('leases')
     // This host's own list comes from its leases, which may be newer and more.
     if (node === this.#context.config.self) return
     const record = recordIn(after)
     this.#members.update(node, record?.members)
+    this.#collisions.update(node, record?.members)
     if (record && record.members === undefined) this.#differing.set(node, record.name)
-    else if (!this.#differing.delete(node)) return
-    this.#context.wake('leases')
+    else this.#differing.delete(node)
   }
 
   touched(): void {
@@ -76,66 +76,94 @@ class Projects implements Source {
     return isolations
   }
 
+  identityOf(lease: Lease): string | undefined {
+    return isDescribed(lease) ? identityOf(lease) : undefined
+  }
+
   fill(): void {
     this.#members.flush()
   }
 
-  report(): void {
+  problems(): Problem[] {
     const nodes = [...this.#differing.values()].sort()
-    const problem = { code: 'isolation-differs', nodes, isOnHere: true } as const
-    this.#context.report('policy/differs', nodes.length > 0 && problem)
+    const hasDns = this.#base.cluster.records.record(this.#context.config.self)?.names !== undefined
+    return [
+      ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: true } as const] : []),
+      ...(this.#leftOut > 0 ? [{ code: 'members-left-out', names: this.#leftOut } as const] : []),
+      ...(hasDns ? this.#collisions.all() : []).map(
+        (each) => ({ code: 'names-collide', ...each }) as const,
+      ),
+    ]
   }
 
   find(name: string): ReturnType<Members['find']> {
-    return this.#members.find(name.toLowerCase().replace(/\.$/, '').replace(`.${domain}`, ''))
+    return this.#members.find(withoutDomain(name))
   }
 
   #listMembers(): void {
-    const lines = memberLines(this.#base.ipam.view().leases())
-    this.#members.update(this.#context.config.self, lines.join('\n'))
-    const names = this.#list.set(lines)
-    this.#context.report('policy/members', names > 0 && { code: 'members-left-out', names })
+    const leases = this.#base.ipam.view().leases()
+    const lines = memberLines(leases)
+    for (const each of [this.#members, this.#collisions])
+      each.update(this.#context.config.self, lines.join('\n'))
+    this.#collisions.leased(leases)
+    this.#leftOut = this.#list.set(lines)
   }
 }
 
 const egress = open('projects limit only who calls a container')
 
 function isolationOf(leases: Attached, members: Members): Isolation {
-  const [{ naming, workload, address }] = leases
-  const name = naming?.names[0] ?? address.text
+  const [lease] = leases
+  const { workload = {} } = lease
+  const name = displayName(lease)
   if (!leases.every(isDescribed)) {
     const ingress = { rules: [], reason: 'its runtime has not described it' }
     return { name, identity: undefined, ingress, egress }
   }
-  const { project = '', names = [] } = naming ?? {}
-  const facts = { name, identity: [project, ...names].join(' '), egress }
+  const project = projectWord(workload)
+  const { labels: own = [], imageLabels = [] } = workload
+  const ignored = imageLabels.map(([key]) => key)
+  const facts = { name, identity: identityOf(lease), egress, ignored }
   const rules: Rule[] = [{ peers: [{ kind: 'published' }], ports: 'all', by: 'its runtime' }]
-  if (project !== '') {
-    const peers = [{ kind: 'group', group: members.project(project) } as const]
+  if (project) {
+    const peers = [
+      { kind: 'group', group: members.project(project, dnsProjectWord(lease)) } as const,
+    ]
     rules.unshift({ peers, ports: 'all', by: 'its project' })
   }
-  const labels = parseLabels(workload?.labels ?? [])
+  // The operator may have set the same value. Where the container would be open without it, it grants nothing.
+  const closing = project ? [] : imageLabels.filter(([key]) => key === 'starling.allow')
+  const labels = parseLabels(
+    own.some(([key]) => key === 'starling.allow') ? own : [...own, ...closing],
+  )
   if ('mistake' in labels)
     return { ...facts, ...labels, ingress: { rules, reason: `its label ${labels.mistake}` } }
   const { allowed, routes } = labels
-  if (project === '' && !allowed)
+  if (!project && !allowed)
     return { ...facts, routes, ingress: open('it has no project, and no label starling.allow') }
   for (const { caller, ports } of allowed ?? [])
     rules.push({ peers: [peerOf(caller, members)], ports, by: 'its label starling.allow' })
   const reason = project
-    ? `it belongs to the project ${project}`
+    ? `it belongs to the project ${projectText(project)}`
     : 'it has the label starling.allow'
   return { ...facts, routes, ingress: { rules, reason } }
 }
 
-/** Docker may give a name with the request, and the rest later. For CNI, the last release stored only the names. */
+const identityOf = (lease: Lease): string => wordsOf(lease).join(' ')
+
+function displayName(lease: Lease): string {
+  const { naming, workload = {}, address } = lease
+  return nameWords(workload)[0] ?? naming?.names[0] ?? address.text
+}
+
+/** Docker may give a name with the request, and the rest later. */
 function isDescribed(lease: Attached[0]): boolean {
   const { door } = lease.attachment
-  if (lease.workload) return true
-  return door === 'cni' ? lease.naming !== undefined : door !== 'docker' && !isFound(lease)
+  return lease.workload !== undefined || (door !== 'cni' && door !== 'docker' && !isFound(lease))
 }
 
 function peerOf(caller: Allowed['caller'], members: Members): Peer {
-  if (typeof caller === 'object') return { kind: 'block', prefix: caller, except: [] }
+  if (typeof caller === 'object')
+    return { kind: 'blocks', blocks: [{ prefix: caller, except: [] }] }
   return caller === '*' ? { kind: 'anyone' } : { kind: 'group', group: members.named(caller) }
 }

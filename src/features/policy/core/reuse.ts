@@ -1,46 +1,129 @@
-/** Keeps a container cut off while other hosts may still take its address for that of an earlier one. */
+/** Holds a container back while other hosts may still take its address for that of an earlier one. */
 
+import type { FormerHolder, Lease, RestingAddress } from '../../../core/addresses/lease.ts'
+import type { Base } from '../../../core/feature-part.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import { fullMeshMax } from '../../../core/records/peers.ts'
+import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Attached, Isolation } from './isolation.ts'
 
 interface Holder {
-  readonly sinceMs: number
+  readonly lease: Lease
   readonly identity: Isolation['identity']
 }
 
-export class Reuse {
-  /** By address. */
-  #holders = new Map<string, Holder>()
-  readonly #former = new Map<string, Holder & { readonly until: Millis }>()
+/** How long other hosts may need to hear that an address was released. */
+const spreadMs = { fullMesh: 2_000, large: 10_000 }
+const recheckMs = 250
+/** Equal to the identity of no container. */
+export const unknownIdentity = '?'
 
-  /** Called with all containers. An address that has been released is remembered `until` then. */
-  update(
-    containers: readonly (readonly [Attached, Isolation])[],
-    until: Millis,
-    now: Millis,
-  ): void {
+export class Reuse {
+  readonly #context: Context
+  readonly #base: Base
+  readonly #identityOf: (lease: Lease) => Isolation['identity']
+  /** By address. Only the last run's holders are stored, and not those of reserved addresses. */
+  #holders: Map<string, Holder>
+  readonly #released = new Map<string, Holder & { readonly releasedAtMs: number }>()
+  #inSyncAt: Millis | undefined
+  /** The last run went on at least until then, by the wall clock. */
+  #lastRunMs: number | undefined
+
+  /** `identityOf` judges by the lease alone. */
+  constructor(context: Context, base: Base, identityOf: (lease: Lease) => Isolation['identity']) {
+    this.#context = context
+    this.#base = base
+    this.#identityOf = identityOf
+    const leases = base.ipam.view().leases()
+    this.#holders = new Map(
+      leases.map((lease) => [lease.address.text, { lease, identity: identityOf(lease) }]),
+    )
+    base.ipam.formerOf = (address, rest) => this.#formerOf(address, rest)
+  }
+
+  /** Called whenever the agent may have joined the cluster. */
+  noticeSync(): void {
+    if (this.#context.isInSync) this.#inSyncAt ??= this.#context.now
+  }
+
+  /** Called with all containers. */
+  update(containers: readonly (readonly [Attached, Isolation])[]): void {
     const holders = new Map(
       containers.flatMap(([leases, { identity }]) =>
-        leases.map(({ address, sinceMs }) => [address.text, { sinceMs, identity }] as const),
+        leases.map((lease) => [lease.address.text, { lease, identity }] as const),
       ),
     )
     for (const [address, holder] of this.#holders) {
       const present = holders.get(address)
       // A Pod may vanish from the API server before its address is released.
-      if (present?.sinceMs === holder.sinceMs)
-        holders.set(address, present.identity === undefined ? holder : present)
-      else if (holder.identity) this.#former.set(address, { ...holder, until })
+      if (present?.lease.sinceMs === holder.lease.sinceMs)
+        holders.set(address, { ...present, identity: present.identity ?? holder.identity })
+      else this.#released.set(address, { ...holder, releasedAtMs: this.#context.wallMs })
     }
-    for (const [address, former] of this.#former)
-      if (former.until <= now) this.#former.delete(address)
+    for (const [address, { releasedAtMs }] of this.#released)
+      if (this.#isHeard(releasedAtMs)) this.#released.delete(address)
     this.#holders = holders
   }
 
-  /** Returns when the container may use its addresses, or undefined if it may now. */
+  /** Returns when to ask again, or undefined if the container may use its addresses. Stores that it may. */
   waitsUntil(leases: Attached, { identity }: Isolation): Millis | undefined {
-    const untils = leases
-      .flatMap(({ address }) => this.#former.get(address.text) ?? [])
-      .flatMap((former) => (former.identity === identity ? [] : former.until))
+    const untils = leases.flatMap(({ attachment, address, former }) => {
+      if (!former) return []
+      if (former.identity !== identity && !this.#isHeard(former.releasedAtMs))
+        return this.#heardAt(former.releasedAtMs)
+      this.#base.ipam.describe(attachment, address, { former: undefined })
+      return []
+    })
     return untils.length > 0 ? Math.max(...untils) : undefined
+  }
+
+  #formerOf(address: Address, rest: RestingAddress | undefined): FormerHolder | undefined {
+    const { wallMs } = this.#context
+    const last = this.#holders.get(address.text)
+    const known = last ? { ...last, releasedAtMs: wallMs } : this.#released.get(address.text)
+    const { lease, releasedAtMs = 0 } = known ?? rest ?? {}
+    if (this.#isHeard(releasedAtMs)) return undefined
+    if (!lease) {
+      const isReserved = this.#base.ipam.allocator.free(address)?.isReserved(address)
+      return isReserved ? { identity: unknownIdentity, releasedAtMs } : undefined
+    }
+    if (!known && releasedAtMs + this.#spreadMs < this.#lastRunUntil()) return undefined
+    // The last holder may have been waiting for an earlier one itself.
+    const earlier =
+      lease.former && !this.#isHeard(lease.former.releasedAtMs) && lease.former.identity
+    const identities = new Set([known ? known.identity : this.#identityOf(lease), earlier])
+    const [identity, another] = [...identities].flatMap((each) => each || [])
+    return identity ? { identity: another ? unknownIdentity : identity, releasedAtMs } : undefined
+  }
+
+  #isHeard(releasedAtMs: number): boolean {
+    return this.#heardAt(releasedAtMs) <= this.#context.now
+  }
+
+  /** The last run may have ended before it sent the release, so that only this run's first record tells of it. */
+  #heardAt(releasedAtMs: number): Millis {
+    const { now, wallMs } = this.#context
+    this.noticeSync()
+    if (this.#inSyncAt === undefined) return now + recheckMs
+    // Stored times are rounded. A later one than that comes from a run with another clock.
+    const releasedAt = releasedAtMs > wallMs + 1 ? 0 : Math.floor(now - (wallMs - releasedAtMs))
+    return Math.max(releasedAt, this.#inSyncAt) + this.#spreadMs
+  }
+
+  #lastRunUntil(): number {
+    const { now, wallMs, startedAt } = this.#context
+    const ipam = this.#base.ipam.view()
+    this.#lastRunMs ??= [
+      ...ipam.leases().map(({ sinceMs }) => sinceMs),
+      ...ipam.resting().map(({ releasedAtMs }) => releasedAtMs),
+    ]
+      .filter((ms) => ms < wallMs - (now - startedAt))
+      .reduce((latest, ms) => Math.max(latest, ms), 0)
+    return this.#lastRunMs
+  }
+
+  get #spreadMs(): Millis {
+    return spreadMs[this.#base.cluster.records.size > fullMeshMax ? 'large' : 'fullMesh']
   }
 }

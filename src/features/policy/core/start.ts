@@ -36,7 +36,7 @@ export function judgeStart(policy: PolicyView, lease: Lease, conntrackError: str
     const cause = isSourceKnown ? 'try again' : "the agent still waits for Kubernetes' API server"
     return waiting(`the rules of network policy are not written yet: ${cause}`)
   }
-  // Docker creates the port and describes the container only after the answer. Until then it is cut off.
+  // Docker creates the port and describes the container only after the answer. Until then it can only call out.
   if (lease.attachment.door !== 'cni') return { isFinal: inKernel !== undefined, refusal: '' }
   if (wanted?.identity === undefined)
     return waiting(

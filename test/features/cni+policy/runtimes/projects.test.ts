@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { unusedBlock } from '../../../e2e/lab.ts'
+import { until, unusedBlock } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { blockOf } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually, type Machine } from '../../../runtimes/machine.ts'
-import { onBoth, sourceSeen, startPrinted, withPair } from '../../../runtimes/pair.ts'
+import { addressIn, onBoth, sourceSeen, startPrinted, withPair } from '../../../runtimes/pair.ts'
 import { configurePodman } from '../../../runtimes/podman.ts'
 import { configureNomad, startNomad, takeTurnWithNomad } from '../../cni/runtimes/nomad.ts'
 
@@ -25,6 +25,13 @@ const firstCall = (machine: Machine, exec: string): Promise<string> =>
 async function assertDropped(machine: Machine, exec: string, target: string): Promise<void> {
   const script = `${exec} sh -c 'timeout 1 wget -qO- http://${target}/cgi-bin/who; echo status $?'`
   assert.equal(await machine.sh(script), 'status 143')
+}
+
+async function problemsOf(machine: Machine): Promise<string> {
+  const { problems } = JSON.parse((await machine.attempt('starling status --json')).stdout)
+  return problems
+    .map(({ code, message }: Record<string, string>) => `${code} ${message}`)
+    .join('\n')
 }
 
 await takeTurnWithNomad()
@@ -103,6 +110,43 @@ test('projects', (t) =>
       },
     )
 
+    await t.test('take a one-off container of Compose for its service', async () => {
+      const run = `docker compose -p ops -f ops-backup.yml run --rm -T backup`
+      await sourceSeen(h1, { exec: run, target: `${db}:5432` })
+    })
+
+    await t.test("take nothing from an image's labels, and status says so", async () => {
+      await h1.sh(`docker commit --change 'LABEL starling.allow=*' shop-web-1 copy:1
+        docker run -d --network starling --name copy copy:1 sh -c '${serving}'`)
+      await sourceSeen(h2, { exec: 'docker exec blog-web-1', target: await addressOf(h1, 'copy') })
+      await assertDropped(h1, 'docker exec copy', db)
+      // Compose sets the same project and service as the image has.
+      await h1.sh(`docker rm -f copy; sed -i 's/image: .*/image: copy:1/' shop-web.yml
+        docker compose -p shop -f shop-web.yml up -d`)
+      await sourceSeen(h1, { exec: 'docker exec shop-web-1', target: db })
+      await assertDropped(h2, 'docker exec blog-web-1', await addressOf(h1, 'web.shop'))
+      assert.match(await problemsOf(h1), /image-label-ignored .*starling.allow.* shop-web-1/)
+      await h1.sh(`sed -i 's/image: .*/image: ${webImage}/' shop-web.yml
+        docker compose -p shop -f shop-web.yml up -d`)
+    })
+
+    await t.test(
+      "name a label on a container in another one's network, while that runs",
+      async () => {
+        await compose(
+          h2,
+          'shop',
+          'side',
+          "network_mode: container:shop-db-1\ncommand: [sleep, inf]\nlabels: ['starling.allow=blog']",
+        )
+        await until('status names it', async () =>
+          /label-on-shared-network .*shop-side-1/.test(await problemsOf(h2)),
+        )
+        await h2.sh('docker kill shop-side-1')
+        await until('the problem ends', async () => (await problemsOf(h2)) === '')
+      },
+    )
+
     await t.test("take podman's containers in, and its option as their label", async () => {
       await h2.sh(
         guide('Admit others', 2, {
@@ -126,6 +170,28 @@ test('projects', (t) =>
       await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target })
       await assertDropped(h1, 'docker exec shop-web-1', target)
     })
+
+    await t.test(
+      'of podman-compose are found, with their labels, whatever a container is called',
+      async () => {
+        const service = (name: string, more: string) =>
+          `  ${name}:\n    image: ${webImage}\n    networks: [starling]\n    ${command(serving)}\n    ${more}\n`
+        const named = "container_name: vault\n    labels: ['starling.allow=ops:81']"
+        await h2.write(
+          '/srv/files.yml',
+          `networks:\n  starling: { external: true }\nservices:\n${service('store', named)}${service('web', '')}`,
+        )
+        await h2.sh('podman-compose -p files -f files.yml up -d')
+        const target = await addressOf(h2, 'store.files')
+        await sourceSeen(h2, { exec: 'podman exec files_web_1', target })
+        await sourceSeen(h2, {
+          exec: 'podman exec vault',
+          target: await addressOf(h2, 'web.files'),
+        })
+        await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target: `${target}:81` })
+        await assertDropped(h1, 'docker exec ops-backup-1', target)
+      },
+    )
 
     await t.test('of Nomad are its jobs, with an argument as their label', async () => {
       await onBoth(pair, async (each) => {
@@ -152,6 +218,20 @@ test('projects', (t) =>
       await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target: `${target}:5432` })
       await assertDropped(h1, 'docker exec ops-backup-1', target)
       await assertDropped(h1, inFront, db)
+    })
+
+    await t.test('of Nomad include all launches of a job, whatever it is called', async () => {
+      const task = `task "t" {\ndriver = "docker"\nconfig {\nimage = "${webImage}"\nargs = ${JSON.stringify(['sh', '-c', serving])}\n}\n}`
+      const group = `group "run" {\nconstraint {\nattribute = "\${node.unique.name}"\nvalue = "h1"\n}\nnetwork { mode = "cni/starling" }\n${task}\n}`
+      await h1.write('/srv/job.hcl', `job "касса" {\ntype = "batch"\nparameterized {}\n${group}\n}`)
+      await h1.sh(`nomad job run -detach job.hcl
+        nomad job dispatch -detach касса; nomad job dispatch -detach -id-prefix-template late касса`)
+      const [first, second] = (await eventually(h1, 'docker ps -q --filter name=^t-', /\n/)).split(
+        '\n',
+      )
+      const target = await addressIn(h1, `docker exec ${first}`)
+      await sourceSeen(h1, { exec: `docker exec ${second}`, target })
+      await assertDropped(h1, 'docker exec blog-web-1', target)
     })
 
     await t.test('never answered the container that called them all the time', async () => {

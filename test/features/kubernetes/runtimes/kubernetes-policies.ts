@@ -47,7 +47,24 @@ export async function assertPoliciesHold(
     spec: {
       ...{ nodeName, terminationGracePeriodSeconds: 0 },
       containers: [
-        { name, image: webImage, args: ['sh', '-c', `${calls.join('\n')}\necho ended; sleep inf`] },
+        {
+          ...{ name, image: webImage },
+          args: ['sh', '-c', `${calls.join('\n')}\necho ended; sleep inf`],
+          // kubelet reports the Pod's address only after this hook.
+          ...(app === 'friend' && {
+            lifecycle: {
+              postStart: {
+                exec: {
+                  command: [
+                    'sh',
+                    '-c',
+                    `until wget -qO- http://${service}/big; do :; done > /dev/null`,
+                  ],
+                },
+              },
+            },
+          }),
+        },
       ],
     },
   })

@@ -18,7 +18,8 @@ function read(value: string, key = 'starling.allow'): string {
 
 const understood = [
   ['backup.ops:5432, 10.0.1.0/24:5432', 'backup.ops 5432/tcp; 10.0.1.0/24 5432/tcp'],
-  ['  Backup.OPS : 5432 / TCP ,', 'backup.ops 5432/tcp'],
+  ['  Backup.OPS : 5432 / TCP ,', 'Backup.OPS 5432/tcp'],
+  ['касса:80,443/UDP, shop-, DB.Starling.Internal', 'касса 80/tcp, 443/udp; shop-; DB'],
   ['ops\nblog;\twiki,,', 'ops; blog; wiki'],
   ['ops:53/udp, 8000 - 8100,9/sctp web', 'ops 53/udp, 8000-8100/tcp, 9/sctp; web'],
   ['"ops:80, shop_web_1"', 'ops 80/tcp; shop_web_1'],

@@ -2,68 +2,31 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
 import { namingOf } from '../../../../src/core/addresses/naming.ts'
 import { recordIn } from '../../../../src/core/records/record.ts'
-import { rulesFor } from '../../../../src/features/policy/core/isolation.ts'
-import { createPart } from '../../../../src/features/policy/core/projects.ts'
 import { judgeStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import { requestOf, textOf } from '../../../core/addresses/desk.ts'
-import { type Host, Table } from '../../../core/agent/harness.ts'
-import {
-  addressOf,
-  claimOf,
-  nodesInOrder,
-  recordOf,
-  type Specimen,
-  tombstoneOf,
-} from '../../../core/specimens.ts'
+import { Table } from '../../../core/agent/harness.ts'
+import { addressOf, tombstoneOf } from '../../../core/specimens.ts'
 import { linksRead } from '../links.ts'
-
-const [a, b, c] = nodesInOrder(3) as [Specimen, Specimen, Specimen]
-const options = { parts: [createPart], tables: [policyTable] }
-
-function started(): [Table, Host] {
-  const table = new Table()
-  const host = table.running(a, options).push(linksRead())
-  table.pass(5_000)
-  return [table, host]
-}
-
-/** `name`: SERVICE.PROJECT, or a name without a project. */
-function run([table, host]: [Table, Host], name: string, more: Partial<LeaseRequest> = {}): string {
-  const naming = namingOf([name], name.split('.')[1])
-  const asked = host.command({
-    type: 'allocate',
-    request: { ...requestOf(name, {}), naming, workload: {}, ...more },
-  })
-  table.settle()
-  return textOf(host.replies.get(asked))
-}
-
-const stop = (host: Host, name: string) =>
-  host.command({ type: 'release', attachment: requestOf(name, {}).attachment, address: undefined })
-
-const written = (host: Host, name: string) =>
-  host.agent.view().policy?.written?.find((each) => each.name === name)
-
-function admits(host: Host, name: string, from: string): boolean {
-  const { ingress, addresses } = written(host, name) ?? assert.fail(`no rules for ${name}`)
-  const connection = { peer: addressOf(from), server: addresses[0] ?? addressOf(from) }
-  return !ingress.rules || rulesFor(ingress.rules, connection).length > 0
-}
-
-const listing = (node: Specimen, subnet: string, members: string, seqno = 1) =>
-  node.seal(
-    recordOf(node, { claims: [claimOf(subnet)], version: { incarnation: 1, seqno }, members }),
-  )
+import {
+  a,
+  admits,
+  b,
+  c,
+  container,
+  listing,
+  options,
+  run,
+  started,
+  startedPair,
+  stop,
+  written,
+} from './hosts.ts'
 
 test('another host admits a container from its lease to its release, also after a crash', () => {
-  const [table, host] = started()
-  const other = table.running(b, { ...options, seeded: true }).push(linksRead())
-  table.connectAll()
-  table.pass(5_000)
+  const [table, host, other] = startedPair()
   run([table, other], 'db.shop')
   const [web, namesake] = [run([table, host], 'web.shop'), run([table, host], 'shop')]
   table.pass(100)
@@ -99,11 +62,12 @@ test('a node lists only addresses that are routed to it, and none once it has go
 test('a full subnet fits into the record by project, and a flood is published within a second', () => {
   const [table, host] = started()
   for (let at = 0; at < 1_000; at += 1) {
-    const naming = namingOf(
-      [`a-long-name-for-container-${at}`, `service${at % 20}.project`],
-      'project',
-    )
-    host.command({ type: 'allocate', request: { ...requestOf(`${at}`, {}), naming, workload: {} } })
+    const described = container({
+      name: `a-long-name-for-container-${at}`,
+      aliases: [`service${at % 20}`],
+      project: 'project',
+    })
+    host.command({ type: 'allocate', request: { ...requestOf(`${at}`, {}), ...described } })
   }
   table.pass(1_000)
   const lines = recordIn(host.of('publish').at(-1)?.entry)?.members?.split('\n') ?? []
@@ -127,27 +91,6 @@ test("Docker's container is closed until Docker has described it", () => {
   host.command({ type: 'describe', attachment, address, details: { workload: {} } })
   table.pass(100)
   assert.ok(admits(host, 'plain', '10.0.0.1'))
-})
-
-test('a reused address waits for the other hosts, unless its container is the same to them', () => {
-  const [table, host] = started()
-  const start = (name: string, mac: string, addresses: readonly string[] = []): string => {
-    table.settle()
-    const address = run([table, host], name, { mac, addresses: addresses.map(addressOf) })
-    host.push(linksRead({ ports: [{ name: mac, mac, isVeth: true, siblings: [] }] }))
-    table.pass(100)
-    return address
-  }
-  const address = start('web.shop', 'first')
-  stop(host, 'web.shop')
-  start('web.shop', 'second', [address])
-  assert.equal(written(host, 'web.shop')?.port?.name, 'second')
-  stop(host, 'web.shop')
-  start('web.blog', 'third', [address])
-  table.pass(1_500)
-  assert.equal(written(host, 'web.blog')?.port, undefined)
-  table.pass(500)
-  assert.equal(written(host, 'web.blog')?.port?.name, 'third')
 })
 
 test('the rules of the last run stay until the agent has read the links, and a purge removes them', () => {

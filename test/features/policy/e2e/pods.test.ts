@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { PlayedKubernetes } from '../../../../simulations/lab/played-kubernetes.ts'
-import { problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
+import { problems, ready, shell, statusOf, until, withLab } from '../../../e2e/lab.ts'
 import { assertPasses, eventually, isAnswered, Runtime } from './containers.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })
@@ -28,11 +28,15 @@ test('Pods', (t) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${uid}`)
     const [web, db] = [await run('web'), await run('db')]
     const problem = (code: string) => until(code, async () => (await problems(host)).get(code))
-    const restart = async (isolate: string) => {
+    const restart = async () => {
       await host.stopAgent()
-      await api.startAgent(['--isolate', isolate])
-      await ready([host])
+      const after = host.lines.length
+      await api.startAgent(['--isolate', 'policies', '--metrics-listen', '127.0.0.1:7872'])
+      await host.note('in-sync', { after })
+      await until('the agent listens', () => statusOf(host))
     }
+    const readiness = () =>
+      shell(host, 'busybox wget -qO- http://127.0.0.1:7872/readyz 2>&1 || true')
 
     await t.test(
       'of an earlier installation stay open, and status names the policies',
@@ -42,7 +46,23 @@ test('Pods', (t) =>
       },
     )
 
-    await restart('policies')
+    await t.test(
+      'do not start while a kind is not listed, and the agent is not ready',
+      async () => {
+        await api.ignore('namespaces')
+        await restart()
+        assert.equal((await host.ask('Status')).convergence.converged, false)
+        assert.match(await problem('policy-unlisted'), /no Pod can start .* list its namespaces$/)
+        assert.match(await readiness(), /503/)
+        await api.put('pods', [podOf('late')])
+        await api.answer('namespaces')
+        await ready([host])
+        assert.equal(await readiness(), 'ok\n')
+        assert.ok(!(await problems(host)).has('policy-unlisted'))
+        await run('late')
+      },
+    )
+
     const other = await run('other')
 
     await t.test('are isolated from the start, and explained by their names', async () => {
@@ -94,7 +114,7 @@ test('Pods', (t) =>
     await t.test('keep their rules when the agent starts without the API server', async () => {
       await api[Symbol.asyncDispose]()
       const before = await shell(host, 'nft -s list table inet starling-policy')
-      await restart('policies')
+      await restart()
       await assert.rejects(run('open'), /rules of network policy are not written yet/)
       assert.equal(await shell(host, 'nft -s list table inet starling-policy'), before)
       await Promise.all([assertPasses(other, db, 'all'), assertPasses(web, db, 'none')])

@@ -135,6 +135,16 @@ test('projects', (t) =>
       assert.deepEqual([...(await problems(h1))], [])
     })
 
+    await t.test('admit another host by its own address, also through the tunnel', async () => {
+      const host = { caller: await Caller.start(h2.namespace, []) }
+      const { nextHops } = await h2.ask('Status')
+      const named = await near.run('named', `starling.allow=${nextHops.join()}`)
+      const pooled = await near.run('pooled', 'starling.allow=172.16.0.0/12, fd00:10::/48')
+      await Promise.all([assertPasses(host, named, 'all'), assertPasses(app, named, 'none')])
+      await Promise.all([assertPasses(host, pooled, 'none'), assertPasses(app, pooled, 'all')])
+      await Promise.all([named.stop(), pooled.stop()])
+    })
+
     await t.test('stay closed with a wrong label, which status names', async () => {
       const wrong = await near.run('wrong', 'starling.allow=ops, blog:99999')
       await assertPasses(backup, wrong, 'none')

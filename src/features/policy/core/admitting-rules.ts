@@ -1,0 +1,157 @@
+/** Writes the rules that admit a container's peers. They grow with peers plus ports, and containers share what they have in common. */
+
+import { address, type Family } from '../../../core/ip/address.ts'
+import { ip } from '../../../core/kernel/tables/table.ts'
+import { type Block, type Interval, intervalsOf, isSingle, merged } from './blocks.ts'
+import type { NodeGateway } from './gateways.ts'
+import { type Peer, type Port, type Rule, rangeText } from './isolation.ts'
+import { type SetContents, type SharedObjects, setContents } from './shared-objects.ts'
+
+export const client = (v: Family): string => `ct original ${ip[v]} saddr`
+export const server = (v: Family): string => `ct reply ${ip[v]} saddr`
+const serverPort = 'ct reply proto-src'
+
+export interface Scope {
+  readonly v: Family
+  /** The expression for the peer's address. */
+  readonly peer: string
+  /** The gateways that stand for their hosts. */
+  readonly gateways: readonly NodeGateway[]
+  readonly shared: SharedObjects
+}
+
+export const gatewaySet = (v: Family): string => `gateways${v}`
+
+/** Expects the rules of each container, and returns the lines of its chain. */
+export function admittingRules(containers: readonly (readonly Rule[])[], scope: Scope): string[][] {
+  const linesByRule = new Map<Rule, readonly string[]>()
+  const usersByLine = new Map<string, number[]>()
+  for (const [user, rules] of containers.entries()) {
+    for (const rule of rules) {
+      const lines = linesByRule.get(rule) ?? linesOf(rule, scope)
+      linesByRule.set(rule, lines)
+      for (const line of lines) {
+        const users = usersByLine.get(line) ?? []
+        if (users.at(-1) !== user) users.push(user)
+        usersByLine.set(line, users)
+      }
+    }
+  }
+  const chains = containers.map((): string[] => [])
+  for (const common of Map.groupBy(usersByLine, ([, users]) => users.join()).values()) {
+    const [lines, users] = [common.map(([line]) => line), common[0]?.[1] ?? []]
+    const isShared = lines.length > 1 && users.length > 1
+    const own = isShared ? [`jump ${scope.shared.chain('shared', lines)}`] : lines
+    for (const user of users) chains[user]?.push(...own)
+  }
+  return chains
+}
+
+function linesOf({ peers, ports }: Rule, scope: Scope): string[] {
+  const accepting = peers
+    .flatMap((peer) => peerMatches(peer, scope))
+    .map((match) => `${match} accept`.trim())
+  if (ports === 'all' || accepting.length === 0) return accepting
+  const [only, another] = accepting
+  const then = another ? `jump ${scope.shared.chain('peers', accepting)}` : only
+  return portMatches(ports, scope).map((match) => `${match} ${then}`)
+}
+
+function peerMatches(peer: Peer, scope: Scope): string[] {
+  if (peer.kind === 'group') return [`${scope.peer} @${peer.group.name}_${scope.v}`]
+  if (peer.kind === 'blocks') return blockMatches(peer.blocks, scope)
+  return [peer.kind === 'anyone' ? '' : 'ct status dnat']
+}
+
+function blockMatches(blocks: readonly Block[], { v, peer, gateways, shared }: Scope): string[] {
+  const networks = networksOf(blocks, v)
+  const { contents } = networks
+  const [first, second] = contents.elements
+  if (!first) return []
+  const inside = `${peer} ${second ? `@${shared.set('networks', contents)}` : first}`
+  const { admitted, isAnyWrong } = judgeGateways(networks, gateways)
+  if (!isAnyWrong) return [inside]
+  const set = admitted.elements.length > 0 && shared.set('hosts', admitted)
+  return [`${inside} ${peer} != @${gatewaySet(v)}`, ...(set ? [`${peer} @${set}`] : [])]
+}
+
+interface Networks {
+  readonly v: Family
+  readonly intervals: readonly Interval<bigint>[]
+  /** The addresses that have a block of their own. */
+  readonly singles: ReadonlySet<bigint>
+  readonly contents: SetContents
+  judged?: Judged
+}
+
+interface Judged {
+  readonly gateways: readonly NodeGateway[]
+  readonly admitted: SetContents
+  /** The networks alone would admit other gateways than those. */
+  readonly isAnyWrong: boolean
+}
+
+/** The rules are written anew for each changed Pod, and a policy's blocks seldom change. */
+const knownNetworks = { 4: new WeakMap<object, Networks>(), 6: new WeakMap<object, Networks>() }
+
+function networksOf(blocks: readonly Block[], v: Family): Networks {
+  const known = knownNetworks[v].get(blocks)
+  if (known) return known
+  const intervals = intervalsOf(blocks, v)
+  const elements = intervals.map(({ first, last }) =>
+    [...new Set([first, last])].map((value) => address(v, value).text).join('-'),
+  )
+  const singles = blocks.filter((block) => block.prefix.family === v && isSingle(block))
+  const networks = {
+    ...{ v, intervals, singles: new Set(singles.map(({ prefix }) => prefix.first)) },
+    contents: setContents(`type ipv${v}_addr; flags interval`, elements),
+  }
+  knownNetworks[v].set(blocks, networks)
+  return networks
+}
+
+function judgeGateways(networks: Networks, gateways: readonly NodeGateway[]): Judged {
+  if (networks.judged?.gateways === gateways) return networks.judged
+  const { v, intervals, singles } = networks
+  const admitted: string[] = []
+  let isAnyWrong = false
+  for (const { gateway, node } of gateways) {
+    if (gateway.family !== v) continue
+    const isAdmitted = isWithin(intervals, node.value) || singles.has(gateway.value)
+    if (isAdmitted) admitted.push(gateway.text)
+    isAnyWrong ||= isAdmitted !== isWithin(intervals, gateway.value)
+  }
+  const contents = setContents(`type ipv${v}_addr`, isAnyWrong ? admitted : [])
+  networks.judged = { gateways, admitted: contents, isAnyWrong }
+  return networks.judged
+}
+
+function isWithin(intervals: readonly Interval<bigint>[], value: bigint): boolean {
+  let [low, high] = [0, intervals.length]
+  while (low < high) {
+    const middle = (low + high) >> 1
+    if ((intervals[middle]?.last ?? 0n) < value) low = middle + 1
+    else high = middle
+  }
+  const found = intervals[low]
+  return found !== undefined && found.first <= value
+}
+
+/** The set of ports has a name, because nft lists one without a name in a form that it cannot read again. */
+function portMatches(ports: readonly Port[], { v, shared }: Scope): string[] {
+  const ranges = ports.filter((port) => port.kind === 'range')
+  const numbered = [...Map.groupBy(ranges, ({ protocol }) => protocol)].map(([protocol, all]) => {
+    const texts = merged(all).map(rangeText)
+    const set =
+      texts.length > 1 &&
+      shared.set('ports', setContents('type inet_service; flags interval', texts))
+    return `meta l4proto ${protocol} ${serverPort} ${set ? `@${set}` : texts[0]}`
+  })
+  const named = ports
+    .filter((port) => port.kind === 'named')
+    .map(
+      ({ protocol, group }) =>
+        `meta l4proto ${protocol} ${server(v)} . ${serverPort} @${group.name}_${v}`,
+    )
+  return [...numbered, ...named]
+}

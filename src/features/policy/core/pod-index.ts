@@ -1,0 +1,101 @@
+/** Knows the Pod at each address. This node's leases count first, then the word of the address's node, then the API server's. */
+
+import type { Pod } from './objects.ts'
+
+/** A Pod as its node names it. A node can name only its own Pods, and a later one with the same key is another. */
+export interface PodPlace extends Pick<Pod, 'node' | 'createdSeconds'> {
+  readonly key: string
+}
+
+export type Moved = (address: string, before: Pod | undefined, after: Pod | undefined) => void
+
+export class PodIndex {
+  readonly #moved: Moved
+  readonly #pods = new Map<string, Pod>()
+  /** By address: the newest Pod that shows it. */
+  readonly #reported = new Map<string, Pod>()
+  /** By address: the other Pods that show it, the newest first. One may stay listed while its node is down. */
+  readonly #rivals = new Map<string, Pod[]>()
+  #published: ReadonlyMap<string, PodPlace> = new Map()
+  #publishedByKey = new Map<string, (readonly [string, PodPlace])[]>()
+  #leased: ReadonlyMap<string, Pod | undefined> = new Map()
+
+  constructor(moved: Moved) {
+    this.#moved = moved
+  }
+
+  pod(key: string): Pod | undefined {
+    return this.#pods.get(key)
+  }
+
+  reportedAt(address: string): Pod | undefined {
+    return this.#reported.get(address)
+  }
+
+  /** Returns true if the Pod shows, or has shown, an address of this node's leases. */
+  podChanged(key: string, after: Pod | undefined): boolean {
+    const before = this.#pods.get(key)
+    const [had, has] = [addressesOf(before), addressesOf(after)]
+    const published = this.#publishedByKey.get(key)?.map(([address]) => address) ?? []
+    this.#changing([...had, ...has, ...published], () => {
+      if (after) this.#pods.set(key, after)
+      else this.#pods.delete(key)
+      for (const address of new Set([...had, ...has]))
+        this.#replace(address, before, has.includes(address) ? after : undefined)
+    })
+    return [...had, ...has].some((address) => this.#leased.has(address))
+  }
+
+  published(places: ReadonlyMap<string, PodPlace>): void {
+    this.#changing([...this.#published.keys(), ...places.keys()], () => {
+      this.#published = places
+      this.#publishedByKey = Map.groupBy(places, ([, { key }]) => key)
+    })
+  }
+
+  leased(pods: ReadonlyMap<string, Pod | undefined>): void {
+    this.#changing([...this.#leased.keys(), ...pods.keys()], () => {
+      this.#leased = pods
+    })
+  }
+
+  forEach(visit: (address: string, pod: Pod) => void): void {
+    const known = new Set([...this.#leased.keys(), ...this.#published.keys()])
+    for (const [address, pod] of this.#reported) if (!known.has(address)) visit(address, pod)
+    for (const address of known) {
+      const pod = this.#at(address)
+      if (pod) visit(address, pod)
+    }
+  }
+
+  #at(address: string): Pod | undefined {
+    if (this.#leased.has(address)) return this.#leased.get(address)
+    const place = this.#published.get(address)
+    if (!place) return this.#reported.get(address)
+    const pod = this.#pods.get(place.key)
+    return pod?.node === place.node && pod.createdSeconds === place.createdSeconds ? pod : undefined
+  }
+
+  #replace(address: string, before: Pod | undefined, after: Pod | undefined): void {
+    const [newest, ...rivals] = [
+      after,
+      this.#reported.get(address),
+      ...(this.#rivals.get(address) ?? []),
+    ]
+      .flatMap((pod) => (pod && pod !== before ? pod : []))
+      .sort((a, b) => b.createdSeconds - a.createdSeconds)
+    if (newest) this.#reported.set(address, newest)
+    else this.#reported.delete(address)
+    if (rivals.length > 0) this.#rivals.set(address, rivals)
+    else this.#rivals.delete(address)
+  }
+
+  #changing(addresses: readonly string[], change: () => void): void {
+    const before = new Map(addresses.map((address) => [address, this.#at(address)]))
+    change()
+    for (const [address, was] of before) this.#moved(address, was, this.#at(address))
+  }
+}
+
+export const addressesOf = (pod: Pod | undefined): string[] =>
+  pod?.addresses ? pod.addresses.split(',') : []

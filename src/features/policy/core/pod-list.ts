@@ -1,0 +1,134 @@
+/**
+ * Tells other nodes who has this node's addresses, wherever the API server would mislead them: kubelet reports an address
+ * only when all containers of its Pod have started, and a Pod that is long gone may still show one. A line has the
+ * address, and unless that belongs to no Pod, the Pod's key and its time of creation:
+ *
+ *     172.16.8.2 shop/web-0 1798500000
+ */
+
+import type { Base } from '../../../core/feature-part.ts'
+import { parseAddress } from '../../../core/ip/address.ts'
+import type { PacedField } from '../../../core/records/paced-field.ts'
+import { type NodeId, recordIn } from '../../../core/records/record.ts'
+import type { RecordChange } from '../../../core/records/record-map.ts'
+import type { Context } from '../../../core/step/context.ts'
+import type { Millis } from '../../../core/step/rng.ts'
+import type { Timer } from '../../../core/step/timer.ts'
+import { ownerOf, pacedList } from './lists.ts'
+import type { PodIndex, PodPlace } from './pod-index.ts'
+
+/** Other nodes may get the API server's word later than this one. */
+const lingerMs = 30_000
+/** Other nodes have usually written their rules by then. */
+const admittedMs = 100
+
+interface Line {
+  readonly text: string
+  /** When the API server began to say the same. */
+  readonly agreedAt?: Millis
+  /** When it first was in this node's record. */
+  sentAt?: Millis | undefined
+}
+
+export class PodList {
+  readonly #context: Context
+  readonly #base: Base
+  readonly #index: PodIndex
+  readonly #field: PacedField
+  readonly #expiry: Timer
+  /** This node's lines, by address. */
+  #own = new Map<string, Line>()
+  /** The other nodes that have a list. */
+  readonly #listing = new Set<NodeId>()
+  #isStale = false
+
+  constructor(context: Context, base: Base, index: PodIndex) {
+    this.#context = context
+    this.#base = base
+    this.#index = index
+    this.#field = pacedList(context, base, 'pods')
+    this.#expiry = context.timer('pods-expiry', () => this.#publish('can-wait'))
+  }
+
+  get text(): string {
+    return this.#field.text
+  }
+
+  /** Returns when other nodes can be expected to admit the Pod at this address. */
+  admittedAt(address: string): Millis {
+    const line = this.#own.get(address)
+    if (!line || line.agreedAt !== undefined || this.#base.cluster.records.size < 2) return 0
+    return (line.sentAt ?? Number.POSITIVE_INFINITY) + admittedMs
+  }
+
+  /** `leased`: the keys of the Pods at this node's addresses, or an empty text for other containers. */
+  set(leased: ReadonlyMap<string, string>): void {
+    const before = this.#own
+    this.#own = new Map()
+    let isUrgent = false
+    for (const [address, key] of leased) {
+      const pod = this.#index.pod(key)
+      const text = pod ? `${address} ${key} ${pod.createdSeconds}` : address
+      const old = before.get(address)?.text === text ? before.get(address) : undefined
+      const isNeeded = this.#index.reportedAt(address) !== pod
+      isUrgent ||= isNeeded && !old
+      if (isNeeded) this.#own.set(address, { text, sentAt: old?.sentAt })
+      else if (old) this.#own.set(address, { agreedAt: this.#context.now, ...old })
+    }
+    this.#publish(isUrgent ? 'urgent' : 'can-wait')
+  }
+
+  changed({ node, before, after }: RecordChange): void {
+    const list = recordIn(after)?.pods
+    if (node === this.#context.config.self) return this.#sent(list)
+    if (list === recordIn(before)?.pods) return
+    if (list) this.#listing.add(node)
+    else this.#listing.delete(node)
+    this.#isStale = true
+  }
+
+  /** Called when addresses may be routed to other nodes than before. */
+  touched(): void {
+    this.#isStale ||= this.#listing.size > 0
+  }
+
+  /** Passes the other nodes' lists on to the index. */
+  flush(): void {
+    if (!this.#isStale) return
+    this.#isStale = false
+    this.#index.published(new Map([...this.#listing].flatMap((node) => this.#placesOf(node))))
+  }
+
+  #placesOf(node: NodeId): (readonly [string, PodPlace])[] {
+    const { pods = '', name = '' } = this.#base.cluster.records.record(node) ?? {}
+    return pods.split('\n').flatMap((line) => {
+      const [text = '', key = '', seconds] = line.split(' ', 3)
+      const address = parseAddress(text)
+      if (!address || ownerOf(this.#base, address) !== node) return []
+      return [[address.text, { key, node: name, createdSeconds: Number(seconds) }] as const]
+    })
+  }
+
+  #sent(list = ''): void {
+    const texts = new Set(list.split('\n'))
+    for (const line of this.#own.values())
+      if (texts.has(line.text)) line.sentAt ??= this.#context.now
+  }
+
+  /** The lines that are still needed come first, in case not all fit. */
+  #publish(urgency: 'urgent' | 'can-wait'): void {
+    const [needed, lingering]: [string[], string[]] = [[], []]
+    let endsAt: Millis | undefined
+    for (const [address, { text, agreedAt }] of this.#own) {
+      if (agreedAt === undefined) needed.push(text)
+      else if (agreedAt + lingerMs <= this.#context.now) this.#own.delete(address)
+      else {
+        lingering.push(text)
+        endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
+      }
+    }
+    // The end of the last one takes all along in one record.
+    this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
+    this.#field.set([...needed, ...lingering], urgency)
+  }
+}

@@ -1,0 +1,50 @@
+/** Collects the sets and chains that rules refer to. Those with equal contents exist once. */
+
+import type { TableChain, TableObjects } from '../../../core/kernel/tables/table.ts'
+import { freeName, hashOf } from './object-names.ts'
+
+/** Whoever has a large one should keep it, because hashing it takes long. */
+export interface SetContents {
+  readonly type: string
+  readonly elements: readonly string[]
+  readonly text: string
+  readonly hash: number
+}
+
+export function setContents(type: string, elements: readonly string[]): SetContents {
+  const text = [type, ...elements].join()
+  return { type, elements, text, hash: hashOf(text) }
+}
+
+export class SharedObjects implements TableObjects {
+  readonly sets: TableObjects['sets'][number][] = []
+  /** Each comes after those that it leads to. */
+  readonly chains: TableChain[] = []
+  readonly #byText = new Map<string, string>()
+  readonly #names = new Set<string>()
+
+  /** Returns its name. */
+  set(kind: string, { type, elements, text, hash }: SetContents): string {
+    const known = this.#byText.get(text)
+    if (known) return known
+    const name = this.#add(kind, text, hash)
+    this.sets.push({ name, type, elements })
+    return name
+  }
+
+  /** Returns its name. */
+  chain(kind: string, rules: readonly string[]): string {
+    const text = rules.join('\n')
+    const known = this.#byText.get(text)
+    if (known) return known
+    const name = this.#add(kind, text, hashOf(text))
+    this.chains.push({ name, rules })
+    return name
+  }
+
+  #add(kind: string, text: string, hash: number): string {
+    const name = freeName(kind, hash, this.#names)
+    this.#byText.set(text, name)
+    return name
+  }
+}

@@ -1,0 +1,120 @@
+/** Tests what nodes tell each other about their Pods, while the API server is late or wrong. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { recordIn } from '../../../../src/core/records/record.ts'
+import { createPart, type ObjectChange } from '../../../../src/features/policy/core/pods.ts'
+import { podReader, policyFacts } from '../../../../src/features/policy/kubernetes-facts.ts'
+import type { Host } from '../../../core/agent/harness.ts'
+import { claimOf, recordOf } from '../../../core/specimens.ts'
+import { admits, c, run, startedPair, stop } from './hosts.ts'
+
+const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
+const nameOf = (host: Host): string => host.agent.view().own.name
+
+/** The Pod `db` on `near` admits Pods with the label `web`. */
+function cluster() {
+  const [table, near, far] = startedPair({ parts: [createPart] })
+  const tell = (changeOf: (host: Host) => ObjectChange) => {
+    for (const host of [near, far])
+      host.push({ type: 'objects-changed', changes: [changeOf(host)] })
+    table.pass(100)
+  }
+  const put = (name: string, app: string, nodeName: string, { ip = '', day = 1 } = {}) => {
+    const metadata = {
+      namespace: 'shop',
+      labels: { app },
+      uid: name,
+      creationTimestamp: `2026-01-0${day}`,
+    }
+    const pod = {
+      metadata,
+      spec: { nodeName, containers: [] },
+      status: { podIPs: ip ? [{ ip }] : [] },
+    }
+    tell((host) => ({ kind: 'pod', key: `shop/${name}`, after: podReader(nameOf(host))(pod) }))
+  }
+  const start = (host: Host, name: string, app = name): string => {
+    put(name, app, nameOf(host))
+    const address = run([table, host], name, {
+      name: `shop/${name}`,
+      naming: undefined,
+      workload: { podUid: name },
+    })
+    table.pass(100)
+    return address
+  }
+  const spec = { ...selecting('db'), ingress: [{ from: [selecting('web')] }] }
+  tell(() => ({
+    kind: 'policy',
+    key: 'shop/db',
+    after: policyFacts({ metadata: { namespace: 'shop' }, spec }),
+  }))
+  start(near, 'db')
+  return {
+    ...{ table, near, far, put, start },
+    remove: (name: string) => tell(() => ({ kind: 'pod', key: `shop/${name}`, after: undefined })),
+    isAdmitted: (address: string) => admits(near, 'shop/db', address),
+  }
+}
+
+test('another node admits a Pod before the API server has its address, and the record forgets it afterwards', () => {
+  const { table, far, put, start, isAdmitted } = cluster()
+  const [web, blog] = [start(far, 'web'), start(far, 'blog')]
+  assert.deepEqual([web, blog].map(isAdmitted), [true, false])
+  put('web', 'other', nameOf(far))
+  assert.ok(!isAdmitted(web))
+  put('web', 'web', nameOf(far), { ip: web })
+  put('blog', 'blog', nameOf(far), { ip: blog })
+  table.pass(31_000)
+  assert.equal(recordIn(far.of('publish').at(-1)?.entry)?.pods, undefined)
+  assert.ok(isAdmitted(web))
+})
+
+test('a Pod that ends before the API server has its address is refused again', () => {
+  const { table, far, start, isAdmitted } = cluster()
+  const web = start(far, 'web')
+  stop(far, 'web')
+  table.pass(1_000)
+  assert.ok(!isAdmitted(web))
+})
+
+test("a stale Pod neither locks out an address's holder, nor lends it its labels", () => {
+  const { table, far, put, start, remove, isAdmitted } = cluster()
+  const [web, blog] = [start(far, 'web'), start(far, 'blog')]
+  put('web', 'web', nameOf(far), { ip: web })
+  put('blog', 'blog', nameOf(far), { ip: blog })
+  table.pass(60_000)
+  put('stale', 'blog', 'dead', { ip: web, day: 2 })
+  put('lender', 'web', 'dead', { ip: blog, day: 2 })
+  table.pass(60_000)
+  assert.deepEqual([web, blog].map(isAdmitted), [true, false])
+  remove('stale')
+  table.pass(60_000)
+  assert.ok(isAdmitted(web))
+})
+
+test('a node can list only its own Pods, at its own addresses', () => {
+  const { table, near, far, put, start, isAdmitted } = cluster()
+  const blog = start(far, 'blog')
+  const { name } = recordOf(c, {})
+  put('own', 'web', name)
+  put('foreign', 'web', nameOf(far))
+  const seconds = Date.parse('2026-01-01') / 1_000
+  const lines = [
+    `172.20.0.2 shop/own ${seconds}`,
+    `172.20.0.3 shop/foreign ${seconds}`,
+    '172.20.0.4 shop/own 7',
+    `${blog} shop/own ${seconds}`,
+  ]
+  near.hear(
+    c.seal(
+      recordOf(c, { claims: [claimOf('172.20.0.0/22')], pods: [...lines, 'junk', ''].join('\n') }),
+    ),
+  )
+  table.pass(100)
+  assert.deepEqual(
+    lines.map((line) => isAdmitted(line.split(' ')[0] ?? '')),
+    [true, false, false, false],
+  )
+})

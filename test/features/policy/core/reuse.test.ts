@@ -1,0 +1,88 @@
+/** Tests how long a container with a reused address is held back from other hosts. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { parseReserve } from '../../../../src/core/addresses/reserve.ts'
+import type { HostOptions } from '../../../core/agent/harness.ts'
+import { addressOf } from '../../../core/specimens.ts'
+import { linksRead } from '../links.ts'
+import { run, startedPair, stop, written } from './hosts.ts'
+
+/** `web.shop` has the address at first. */
+function reusing(more: HostOptions = {}) {
+  const [table, host] = startedPair(more)
+  const subnet = host.agent.view().ipam.subnets[0]?.prefix.text ?? ''
+  const address = subnet.replace(/0\/\d+$/, '9')
+  const start = (name: string) => {
+    run([table, host], name, { addresses: [addressOf(address)] })
+  }
+  start('web.shop')
+  table.pass(60_000)
+  return {
+    start,
+    stop(name = 'web.shop') {
+      stop(host, name)
+      table.settle()
+    },
+    restart(downMs = 0) {
+      host.end()
+      table.pass(downMs)
+      host.restart().push(linksRead())
+      table.connectAll()
+      table.pass(600)
+    },
+    isHeldAfter(ms: number) {
+      table.pass(ms)
+      return written(host, address)?.isHeld
+    },
+  }
+}
+
+const kinds = { usual: {}, reserved: { reserve: [parseReserve('+9') ?? assert.fail()] } }
+
+for (const [kind, more] of Object.entries(kinds)) {
+  test(`a ${kind} address waits for the other hosts, unless its container is the same to them`, () => {
+    const { start, stop, isHeldAfter } = reusing(more)
+    stop()
+    start('web.shop')
+    assert.equal(isHeldAfter(100), false)
+    stop()
+    start('web.blog')
+    assert.deepEqual([isHeldAfter(1_900), isHeldAfter(200)], [true, false])
+  })
+
+  test(`a restart does not end the wait for a ${kind} address, nor begin it again`, () => {
+    const { start, stop, restart, isHeldAfter } = reusing(more)
+    stop()
+    start('web.blog')
+    restart(60_000)
+    assert.deepEqual([isHeldAfter(1_000), isHeldAfter(2_000)], [true, false])
+    restart()
+    assert.equal(isHeldAfter(0), false)
+  })
+
+  test(`a ${kind} address waits if the last run has released it`, () => {
+    const { start, stop, restart, isHeldAfter } = reusing(more)
+    stop()
+    restart(60_000)
+    start('web.blog')
+    assert.deepEqual([isHeldAfter(1_000), isHeldAfter(2_000)], [true, false])
+  })
+}
+
+test('a short-lived holder does not end the wait for the one before it', () => {
+  const { start, stop, isHeldAfter } = reusing()
+  stop()
+  start('web.blog')
+  stop('web.blog')
+  start('web.blog')
+  assert.equal(isHeldAfter(100), true)
+})
+
+test('an address that has rested needs no wait', () => {
+  const { start, stop, isHeldAfter } = reusing()
+  stop()
+  isHeldAfter(2_100)
+  start('web.blog')
+  assert.equal(isHeldAfter(100), false)
+})

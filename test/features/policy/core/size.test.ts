@@ -1,0 +1,114 @@
+/** Tests how the rules grow with peers, ports and Pods, and what happens beyond the limit. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { NetworkPolicy, NetworkPolicyPeer } from 'kubernetes-types/networking/v1.d.ts'
+import { contentsOf } from '../../../../src/features/policy/core/connection-rules.ts'
+import { CompilingNode, type ScenePod } from '../scene.ts'
+import { networks, numbers, ports } from '../sizes.ts'
+
+const selectors = (count: number): NetworkPolicyPeer[] =>
+  numbers(count).map((at) => ({ podSelector: { matchLabels: { app: `caller${at}` } } }))
+
+const policyOf = (
+  name: string,
+  from: NetworkPolicyPeer[],
+  portCount: number,
+  matchLabels = {},
+): NetworkPolicy => ({
+  metadata: { namespace: 'x', name },
+  spec: { podSelector: { matchLabels }, ingress: [{ from, ports: ports(portCount) }] },
+})
+
+function compiled(podCount: number, policies: readonly NetworkPolicy[]): CompilingNode {
+  const pods = numbers(podCount).map(
+    (at): ScenePod => ({
+      name: `x/p${at}`,
+      labels: { app: `p${at}` },
+      addresses: [`192.168.0.${at + 2}`],
+      ports: [],
+      node: 0,
+    }),
+  )
+  const node = new CompilingNode(0)
+  node.show({ namespaces: { x: {} }, pods, policies })
+  return node
+}
+
+/** Counts rules and elements. */
+function sizeOf(podCount: number, policies: readonly NetworkPolicy[]): number {
+  const { sets, chains } = contentsOf(compiled(podCount, policies).layout(() => undefined))
+  return [...sets.map(({ elements }) => elements), ...chains.map(({ rules }) => rules)].flat()
+    .length
+}
+
+const cases = {
+  'one policy with many networks and ports': [5_020, [policyOf('a', networks(5_000), 20)]],
+  // A selector takes a rule for each family that has containers.
+  'one policy with many selectors and ports': [520, [policyOf('a', selectors(500), 20)]],
+  'many policies': [300, numbers(300).map((at) => policyOf(`a${at}`, networks(1, at), 1))],
+} as const
+
+for (const [name, [entries, policies]] of Object.entries(cases)) {
+  test(`${name}: the rules grow with their sum, and not with the Pods that share them`, () => {
+    // Each Pod has a policy of its own too, so that no two have the same rules.
+    const own = numbers(30).map((at) =>
+      policyOf(`own${at}`, networks(1, 10_000 + at), 1, { app: `p${at}` }),
+    )
+    const added = sizeOf(30, [...policies, ...own]) - sizeOf(30, own)
+    assert.ok(added <= entries + 2 * 30, `${added} rules and elements`)
+  })
+}
+
+for (const [what, peers] of Object.entries({
+  networks: networks(50_001),
+  selectors: selectors(5_000),
+})) {
+  test(`a policy with too many ${what} closes its Pods, and leaves the others alone`, () => {
+    const large = policyOf('large', [...networks(1), ...peers], 1, { app: 'p0' })
+    const node = compiled(3, [large, policyOf('small', networks(2), 1, { app: 'p1' })])
+    const verdicts = [2, 3, 4].map((last) =>
+      node.passes({ from: '11.0.0.1', to: `192.168.0.${last}`, protocol: 'tcp', port: 80 }),
+    )
+    assert.deepEqual(verdicts, [false, true, true])
+    assert.deepEqual(node.source.problems(), [{ code: 'policy-too-large', policy: 'x/large' }])
+  })
+}
+
+test('policies that are too large only together lose the largest', () => {
+  const policies = [20_000, 20_001, 19_999].map((count, at) =>
+    policyOf(`a${at}`, networks(count), 1),
+  )
+  assert.deepEqual(compiled(1, policies).source.problems(), [
+    { code: 'policy-too-large', policy: 'x/a1' },
+  ])
+})
+
+test('a policy gives way while its selectors match too many Pods, and those that share them count once', () => {
+  const [node, callers] = [new CompilingNode(0), 101]
+  const everybody = numbers(callers).map((at) => ({
+    podSelector: { matchExpressions: [{ key: `no${at}`, operator: 'DoesNotExist' }] },
+  }))
+  const policies = [
+    policyOf('wide', everybody, 1),
+    ...numbers(200).map((at) => policyOf(`a${at}`, everybody.slice(0, 1), 1)),
+  ]
+  const problemsAmong = (count: number) => {
+    const pods = numbers(count).map(
+      (at): ScenePod => ({
+        name: `x/p${at}`,
+        labels: {},
+        addresses: [`192.168.${at >> 8}.${at & 255}`],
+        ports: [],
+        node: at === 0 ? 0 : 1,
+      }),
+    )
+    node.show({ namespaces: { x: {} }, pods, policies })
+    return node.source.problems()
+  }
+  assert.deepEqual([2_400, 2_500, 2_400].map(problemsAmong), [
+    [],
+    [{ code: 'policy-too-large', policy: 'x/wide' }],
+    [],
+  ])
+})

@@ -1,0 +1,102 @@
+/** Upgrades a cluster that isolates projects, host by host. */
+
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { beforeExactProjects, buildEarlier } from '../../../../simulations/chaos/earlier-version.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
+import { assertPasses, eventually, isAnswered, Runtime, type Started } from './containers.ts'
+
+async function segmentsOf(container: Started): Promise<Record<'sent' | 'received', number>> {
+  const values = (await shell(container, 'grep ^Tcp: /proc/net/snmp | tail -1'))
+    .split(' ')
+    .map(Number)
+  const [received = 0, first = 0, again = 0] = values.slice(10)
+  return { received, sent: first + again }
+}
+
+test('a rolling upgrade drops no admitted packet, and then tells projects apart', (t) =>
+  withLab('upgrade', async (lab) => {
+    const released = await buildEarlier(join(lab.directory, 'released'), beforeExactProjects)
+    if (!released) return t.skip('the released version is not in the history of this clone')
+    const hosts = [await lab.addHost(), await lab.addHost()] as const
+    const options = [
+      '--seed',
+      hosts[0].address,
+      '--isolate',
+      'projects',
+      '--dns',
+      '--dns-resolver',
+      'none',
+      '--log-level',
+      'debug',
+    ]
+    for (const host of hosts) await host.startAgent(options, released)
+    await ready(hosts)
+    const runtimes = [await Runtime.on(hosts[0]), await Runtime.on(hosts[1])]
+    const onBoth = async (args: string) => {
+      const all = runtimes.map((each) => each.attach(`NOMAD_GROUP_NAME=web;${args}`))
+      return (await Promise.all(all)) as [Started, Started]
+    }
+    const billing = await onBoth('NOMAD_NAMESPACE=default;NOMAD_JOB_ID=Billing')
+    const launch = await onBoth('NOMAD_NAMESPACE=default;NOMAD_JOB_ID=backup/periodic-1798500000')
+    const shop = await onBoth('NOMAD_NAMESPACE=prod;NOMAD_JOB_ID=shop;starling.allow=web.billing')
+    const pairs = [
+      ...[billing, launch, shop].flatMap(([a, b]) => [[a, b] as const, [b, a] as const]),
+      [billing[0], shop[1]] as const,
+      [billing[1], shop[0]] as const,
+    ]
+    const callAll = () =>
+      Promise.all(
+        pairs.map(
+          ([
+            from,
+            {
+              addresses: [to = ''],
+            },
+          ]) => isAnswered(from, { to, port: 80, protocol: 'tcp', kept: to }, true),
+        ),
+      )
+    assert.ok((await callAll()).every(Boolean))
+    const lost = async () => {
+      const counts = await Promise.all([...billing, ...launch, ...shop].map(segmentsOf))
+      return counts.reduce((sum, { sent, received }) => sum + sent - received, 0)
+    }
+    // The first segments may have come before the rules. The count is exact once the last acknowledgements have arrived.
+    const lostBefore = await until('the connections rest', async () => {
+      const [one, two] = [await lost(), await lost()]
+      return one === two && { count: one }
+    })
+    const upgrade = async (host: LabHost) => {
+      await host.stopAgent()
+      const after = host.lines.length
+      await host.startAgent(options)
+      await host.note('policy-written', { after })
+      await ready(hosts)
+    }
+    for (const host of hosts) {
+      let isOver = false
+      const upgrading = upgrade(host).finally(() => {
+        isOver = true
+      })
+      do assert.ok((await callAll()).every(Boolean))
+      while (!isOver)
+      await upgrading
+    }
+    assert.ok((await callAll()).every(Boolean))
+    await eventually(async () => assert.equal(await lost(), lostBefore.count))
+
+    const [near, far] = runtimes as [Runtime, Runtime]
+    const [namesake, colleague] = [await far.run('web.billing'), await near.run('db.Billing')]
+    await eventually(() =>
+      Promise.all([
+        assertPasses(namesake, billing[0], 'none'),
+        assertPasses(colleague, billing[1], 'all'),
+      ]),
+    )
+    const problem = await until('status names both', async () =>
+      (await problems(hosts[0])).get('names-collide'),
+    )
+    assert.match(problem, /"Billing", "billing" share the DNS name billing/)
+  }))

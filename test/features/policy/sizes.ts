@@ -1,0 +1,15 @@
+/** Makes the parts of large NetworkPolicies. */
+
+import type { NetworkPolicyPeer, NetworkPolicyPort } from 'kubernetes-types/networking/v1.d.ts'
+
+export const numbers = (count: number): number[] => Array.from({ length: count }, (_, at) => at)
+
+/** The first is 11.0.0.0/25. None touches another. */
+export const networks = (count: number, from = 0): NetworkPolicyPeer[] =>
+  numbers(count).map((at) => ({
+    ipBlock: { cidr: `11.${(from + at) >> 8}.${(from + at) & 255}.0/25` },
+  }))
+
+/** The first is 80. */
+export const ports = (count: number): NetworkPolicyPort[] =>
+  numbers(count).map((at) => ({ port: 80 + 2 * at }))
