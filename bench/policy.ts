@@ -21,7 +21,7 @@ interface Size {
 
 const replicas = 100
 const policiesPerPod = 10
-const namespace = 'local'
+export const namespace = 'local'
 /** The last of the server's policies admits it. */
 const admitted = policiesPerPod - 1
 
@@ -45,13 +45,26 @@ export const policy: Benchmark = async ({ quick, say, hosts = quick ? 2 : 16 }) 
   }
 }
 
-const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
+export const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
 
-const podOf = (name: string, app: string, { ip = '', nodeName = 'elsewhere' } = {}) => ({
+export const podOf = (name: string, app: string, { ip = '', nodeName = 'elsewhere' } = {}) => ({
   metadata: { name, namespace, uid: name, labels: { app, 'pod-template-hash': '5d8f7c9b64' } },
   spec: { nodeName, containers: [{ name: app, ports: [{ name: 'http', containerPort: 80 }] }] },
   status: { phase: 'Running', podIPs: ip ? [{ ip }] : [] },
 })
+
+/** Expects the Pod's network namespace, which is called like its host's, followed by a hyphen and `name`. */
+export async function runPod(runtime: CniRuntime, name: string): Promise<Place> {
+  const place = `${runtime.host.namespace}-${name}`
+  const args = `IgnoreUnknown=1;K8S_POD_NAMESPACE=${namespace};K8S_POD_NAME=${name};K8S_POD_UID=${name}`
+  const { ips } = await runtime.add({
+    id: name,
+    ifname: 'eth0',
+    netns: `/run/netns/${place}`,
+    args,
+  })
+  return { namespace: place, address: ips[0]?.address.replace(/\/.*/, '') ?? '' }
+}
 
 async function fill(api: PlayedKubernetes, nodeName: string, policies: number): Promise<void> {
   const serverOf = (at: number) => `server${Math.floor(at / policiesPerPod)}`
@@ -97,16 +110,8 @@ async function measureAlone({ hosts }: Cluster, { policies, quick }: Size): Prom
   const runtime = new CniRuntime(host)
   await runtime.install()
   const run = async (name: string) => {
-    const place = `${host.namespace}-${name}`
-    await addNamespace(place)
-    const args = `IgnoreUnknown=1;K8S_POD_NAMESPACE=${namespace};K8S_POD_NAME=${name};K8S_POD_UID=${name}`
-    const { ips } = await runtime.add({
-      id: name,
-      ifname: 'eth0',
-      netns: `/run/netns/${place}`,
-      args,
-    })
-    return { namespace: place, address: ips[0]?.address.replace(/\/.*/, '') ?? '' }
+    await addNamespace(`${host.namespace}-${name}`)
+    return runPod(runtime, name)
   }
   const [first, last, server] = [await run('first'), await run('last'), await run('server0')]
   for (let at = 1; at < policies / policiesPerPod; at += 1) await run(`server${at}`)
@@ -117,7 +122,7 @@ async function measureAlone({ hosts }: Cluster, { policies, quick }: Size): Prom
   }
   const [off, on] = [await idle('off'), await idle('policies')]
   const changes = await measureChanges(api, { host, remote, server }, quick ? 2 : 40)
-  const rates = await measureRates(host, { first, last, server }, quick)
+  const rates = await measureRates(host, { first, last }, server, quick)
   return [
     ...(['first', 'last'] as const).map((which) =>
       figure(`megabytes, admitted by the ${which} policy`, '/s', rates[which], {
@@ -188,29 +193,30 @@ async function measureChanges(
 }
 
 /** The rules stay without the agent, which would undo their being switched off. */
-async function measureRates(
+export async function measureRates<Way extends string>(
   host: LabHost,
-  pods: Record<'first' | 'last' | 'server', Place>,
+  clients: Record<Way, Place>,
+  server: Place,
   quick: boolean,
-) {
+): Promise<Record<Way | 'bare', number[]>> {
   await host.stopAgent()
   const nft = (script: string) => runIn(host.namespace, 'nft', script)
   await nft(
     'table inet t { chain c { type filter hook forward priority 0; ct state new accept; }; }',
   )
-  const rates = { first: [] as number[], last: [] as number[], bare: [] as number[] }
-  const ways = ['first', 'last', 'bare'] as const
+  const named = Object.entries<Place>(clients)
+  const ways = [...named, ['bare', named[0]?.[1] ?? server] as const]
+  const rates = Object.fromEntries(ways.map(([way]) => [way, [] as number[]]))
   for (let round = 0; round < (quick ? 1 : 41); round += 1) {
-    for (const way of round % 2 ? ways : ways.toReversed()) {
+    for (const [way, client] of round % 2 ? ways : ways.toReversed()) {
       const flags = way === 'bare' ? '{ flags dormant; }' : ''
       await nft(
         `add table inet starling-policy ${flags}; add table bridge starling-policy ${flags}`,
       )
-      const client = way === 'last' ? pods.last : pods.first
-      rates[way].push(await throughput(client, pods.server, quick ? 10 : 800))
+      rates[way]?.push(await throughput(client, server, quick ? 10 : 800))
     }
   }
-  return rates
+  return rates as Record<Way | 'bare', number[]>
 }
 
 /** Each host has a container of one project already, so each must add the new one to its set. */

@@ -29,6 +29,7 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   cni: async () => (await import('./cni.ts')).cni,
   names: async () => (await import('./names.ts')).names,
   'name-spread': async () => (await import('./name-spread.ts')).nameSpread,
+  pods: async () => (await import('./pods.ts')).pods,
   policy: async () => (await import('./policy.ts')).policy,
   busy: async () => (await import('./busy.ts')).busy,
   page: async () => (await import('./page.ts')).page,
