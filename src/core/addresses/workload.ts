@@ -45,14 +45,19 @@ export function nomadWorkload(given: Record<'namespace' | 'job' | 'group', strin
   })
 }
 
-/** Compose calls a container PROJECT-SERVICE-1, and gives it the service as an alias. `podman-compose run` puts `tmp` before the number. */
+/**
+ * Compose calls a container PROJECT-SERVICE-1, and gives it the service as an alias. `podman-compose run` puts `tmp` before
+ * the number. Compose's projects are in lower case, which old versions of podman-compose do not enforce.
+ */
 export function projectInName(
   name: string,
   aliases: readonly string[],
 ): Pick<Workload, 'project' | 'service'> {
   const [, start = '', separator = ''] = /^(.+)([-_])(?:tmp)?\d+$/.exec(name) ?? []
   const service = aliases.find((alias) => start.endsWith(`${separator}${alias}`))
-  return service ? workloadOf({ project: start.slice(0, -service.length - 1), service }) : {}
+  return service
+    ? workloadOf({ project: start.slice(0, -service.length - 1).toLowerCase(), service })
+    : {}
 }
 
 /** Leaves out the short id and the name, which runtimes add. A name that Compose has not made up may be that of the service too. */
@@ -60,6 +65,8 @@ export function chosenAliases(
   aliases: readonly string[],
   { id, name, project = '' }: Record<'id' | 'name', string> & Pick<Workload, 'project'>,
 ): string[] {
-  const isMadeUp = ['-', '_'].some((mark) => name.startsWith(project + mark))
+  const isMadeUp = ['-', '_'].some((mark) =>
+    name.toLowerCase().startsWith(project.toLowerCase() + mark),
+  )
   return aliases.filter((alias) => alias !== id.slice(0, 12) && !(isMadeUp && alias === name))
 }

@@ -27,18 +27,20 @@ export async function withPodmanLabels<T extends Description>(
 ): Promise<T | Failure> {
   const config = await configOf(join(await graphRoot(), 'db.sql'), id)
   if (config instanceof Failure) return config
-  // The others may be the image's.
+  // podman merges the image's labels with those of the command.
   const command = asTexts(config.CreateCommand) ?? []
-  const own = new Map(
-    Object.entries(objectOf(config.labels))
-      .map(([key, value]) => [key, String(value)] as const)
-      .filter(([key, value]) => command.some((word) => isLabel(word, key, value))),
+  const all = Object.entries(objectOf(config.labels)).map(
+    ([key, value]) => [key, String(value)] as const,
   )
-  const project = own.get('com.docker.compose.project')
+  const own = new Map(
+    all.filter(([key, value]) => command.some((word) => isLabel(word, key, value))),
+  )
+  const project = own.get('com.docker.compose.project')?.toLowerCase()
   const workload = workloadOf({
     ...described.workload,
     ...(project && { project, service: own.get('com.docker.compose.service') }),
     labels: [...new Map([...(described.workload.labels ?? []), ...starlingLabels(own)])],
+    imageLabels: starlingLabels(all.filter(([key]) => !own.has(key))),
   })
   return { ...described, workload, naming: containerNaming(workload) }
 }

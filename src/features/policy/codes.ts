@@ -3,7 +3,6 @@
 import { debug, error, event, problem, type Reported, warn } from '../../core/codes/code.ts'
 import { counted, listed } from '../../core/text/listed.ts'
 import { type Obstacle, obstacles, obstacleText } from './core/obstacles.ts'
-import { policyLimits } from './core/policy-limits.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -40,14 +39,14 @@ export const codes = {
       ),
     check: '`kubectl auth can-i list namespaces --as system:serviceaccount:starling:starling`',
   }),
-  'policy-too-large': problem<{ policy: string }>({
+  'policy-too-large': problem<{ policy: string; limit: string }>({
     meaning:
       "The NetworkPolicies of this node's Pods exceed a [limit](../guides/policy.md#kubernetes), so the largest is left out. It still isolates its Pods, but admits nobody.",
-    examples: [{ policy: 'shop/partners' }],
-    describe: ({ policy }) =>
+    examples: [{ policy: 'shop/partners', limit: '50000 networks and ports' }],
+    describe: ({ policy, limit }) =>
       error(
         `NetworkPolicy ${policy} is too large for this node, so it admits nobody and its Pods stay closed`,
-        `shorten it: a node's policies may have ${policyLimits.entries} networks and ports, ${policyLimits.rules} rules, selectors and named ports, and ${policyLimits.members} selected addresses`,
+        `shorten it: the policies of a node's Pods may together have ${limit}`,
       ),
     check: '`starling policy`',
   }),
@@ -65,14 +64,15 @@ export const codes = {
   }),
   'image-label-ignored': problem<{ containers: readonly string[]; labels: readonly string[] }>({
     meaning:
-      'A container has a label of starling with the same value as its image. Only the operator grants access, and Docker does not say who set it. A container without a project is still closed to those whom the label does not name.',
+      'Only the operator grants access, and the agent cannot tell who set a label of starling: the image has the same value, Docker no longer has the image, or podman got the label otherwise than by `--label`. A container without a project is still closed to those whom the label does not name.',
     examples: [{ containers: ['shop-db-1'], labels: ['starling.allow'] }],
     describe: ({ containers, labels }) =>
       warn(
-        `starling ignores what ${listed(labels)} would grant on ${listed(containers)}, because the label comes from the image`,
+        `starling ignores what ${listed(labels)} would grant on ${listed(containers)}, because the label may come from the image`,
         "remove it from the image, or give the container the label with a value that is not the image's; a comma at the end is enough",
       ),
     check: "`docker image inspect --format '{{.Config.Labels}}' IMAGE`",
+    fix: 'If Docker no longer has the image, create the container again. With podman, use `--label`.',
   }),
   'label-wrong': problem<{ container: string; mistake: string }>({
     meaning:

@@ -4,11 +4,10 @@ import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { holds, type Prefix } from '../../../core/ip/prefix.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { isEqual } from '../../../core/step/equal.ts'
 import { type Group, Groups } from './groups.ts'
 import { ownerOf } from './lists.ts'
 import { basesOf, isExact, membersIn } from './member-list.ts'
-import { projectText, spellingOf } from './member-words.ts'
+import { isExactly, projectText, spellingOf } from './member-words.ts'
 
 interface Listed {
   readonly list: string
@@ -24,11 +23,11 @@ interface Listed {
  */
 type Wanted = Map<string, Set<Group>>
 
-/** The letter case of a name in a label. */
+/** How a label spells a name. */
 interface Spelling {
   /** The nodes on which somebody is called exactly so. */
   readonly nodes: Set<NodeId>
-  /** The group leaves out other letter cases. */
+  /** The group leaves out other spellings. */
   isBinding: boolean
 }
 
@@ -55,7 +54,7 @@ export class Members {
     return group
   }
 
-  /** The containers with this name, and the project. Another letter case counts only while nobody has this one. */
+  /** The containers with this name, and the project. Another spelling counts only while nobody has this one. */
   named(name: string): Group {
     const group = this.groups.use(name)
     this.#want(name.toLowerCase(), group)
@@ -79,13 +78,21 @@ export class Members {
 
   /** Called when the rules have named all their groups. */
   settle(): void {
-    const keysOf = (wanted: Wanted) =>
-      [...wanted].flatMap(([key, groups]) => [...groups].map(({ text }) => `${key} ${text}`)).sort()
-    const isSame = isEqual(keysOf(this.#wanted), keysOf(this.#nextWanted))
+    const [before, after] = [this.#wanted, this.#nextWanted].map(
+      (wanted) =>
+        new Set(
+          [...wanted].flatMap(([key, groups]) => [...groups].map(({ text }) => `${key} ${text}`)),
+        ),
+    ) as [Set<string>, Set<string>]
+    const changed = [...before, ...after].filter((each) => before.has(each) !== after.has(each))
     this.#wanted = this.#nextWanted
     this.#nextWanted = new Map()
     this.groups.settle()
-    if (!isSame) this.#markAllStale()
+    if (changed.length === 0) return
+    // Each launch of a job has a word of its own in inexact lists, and most clusters have none of those.
+    const concernsAll = changed.some((each) => !each.startsWith('~'))
+    for (const [node, { list }] of this.#byNode)
+      if (concernsAll || !isExact(list)) this.#stale.add(node)
   }
 
   flush(): void {
@@ -100,7 +107,7 @@ export class Members {
       return group
     })
     if (changed.length === 0) return
-    this.#markAllStale()
+    for (const node of this.#byNode.keys()) this.#stale.add(node)
     this.#readStale()
   }
 
@@ -108,11 +115,13 @@ export class Members {
   find(name: string): { name: string; addresses: string[] }[] {
     const found = new Map<string, string[]>()
     const lower = name.toLowerCase()
-    const fits = (word: string) => `${word.toLowerCase()}.`.startsWith(`${lower}.`)
+    const fits = (word: string) =>
+      !word.startsWith('@') && `${spellingOf(word).toLowerCase()}.`.startsWith(`${lower}.`)
     for (const [node, listed] of this.#byNode) {
       for (const [word, addresses] of membersIn(listed.list, fits)) {
         const texts = this.#routedTo(node, listed, addresses)
-        if (texts.length > 0) found.set(word, [...(found.get(word) ?? []), ...texts])
+        const spelling = spellingOf(word)
+        if (texts.length > 0) found.set(spelling, [...(found.get(spelling) ?? []), ...texts])
       }
     }
     const all = [...found].map(([word, addresses]) => ({ name: word, addresses }))
@@ -123,10 +132,6 @@ export class Members {
 
   #want(key: string, group: Group): void {
     this.#nextWanted.set(key, (this.#nextWanted.get(key) ?? new Set<Group>()).add(group))
-  }
-
-  #markAllStale(): void {
-    for (const node of this.#byNode.keys()) this.#stale.add(node)
   }
 
   #readStale(): void {
@@ -170,7 +175,7 @@ export class Members {
       if (texts.length === 0) continue
       for (const group of [...(projectsOf(word) ?? []), ...(namesOf(word) ?? [])]) {
         const spelling = isListExact ? this.#spellings.get(group) : undefined
-        if (group.text === spellingOf(word)) spelling?.nodes.add(node)
+        if (isExactly(word, group.text)) spelling?.nodes.add(node)
         else if (spelling?.isBinding) continue
         added.set(group, new Set([...(added.get(group) ?? []), ...texts]))
       }

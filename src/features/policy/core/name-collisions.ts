@@ -2,7 +2,6 @@
 
 import type { Lease } from '../../../core/addresses/lease.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { isEqual } from '../../../core/step/equal.ts'
 import { dnsProjectWord, isExact, linesIn, membersIn } from './member-list.ts'
 import { projectText, projectWord } from './member-words.ts'
 
@@ -17,7 +16,7 @@ type Holding = readonly [word: string, project: string]
 export class NameCollisions {
   readonly #lists = new Map<NodeId, string>()
   readonly #stale = new Set<NodeId>()
-  /** The first of this host's projects under each DNS word. */
+  /** One of this host's projects for each of their DNS words. */
   #own = new Map<string, string>()
   /** The nodes that have other projects under those words. */
   readonly #rivals = new Map<NodeId, readonly Holding[]>()
@@ -31,9 +30,14 @@ export class NameCollisions {
 
   leased(leases: readonly Lease[]): void {
     const own = new Map(leases.flatMap(holdingsOf).sort())
-    if (isEqual([...own], [...this.#own])) return
+    const words = new Set([...own.keys(), ...this.#own.keys()])
+    const starts = [...words].flatMap((word) =>
+      own.get(word) === this.#own.get(word) ? [] : `\n${word} `,
+    )
     this.#own = own
-    for (const node of this.#lists.keys()) this.#stale.add(node)
+    if (starts.length === 0) return
+    for (const [node, list] of this.#lists)
+      if (starts.some((start) => list.includes(start))) this.#stale.add(node)
   }
 
   all(): Collision[] {
@@ -66,7 +70,7 @@ export class NameCollisions {
   }
 }
 
-/** Nothing is left of some projects in DNS, so that the names of their services stand alone. */
+/** A project without a Latin letter or digit has no DNS name, so its services' own names can collide. */
 function holdingsOf(lease: Lease): Holding[] {
   const [project, word] = [projectWord(lease.workload ?? {}), dnsProjectWord(lease)]
   const words = word ? [word] : (lease.naming?.names ?? [])

@@ -1,5 +1,6 @@
 /** Knows the Pod at each address. This node's leases count first, then the word of the address's node, then the API server's. */
 
+import { isEqual } from '../../../core/step/equal.ts'
 import type { Pod } from './objects.ts'
 
 /** A Pod as its node names it. A node can name only its own Pods, and a later one with the same key is another. */
@@ -16,8 +17,9 @@ export class PodIndex {
   readonly #reported = new Map<string, Pod>()
   /** By address: the other Pods that show it, the newest first. One may stay listed while its node is down. */
   readonly #rivals = new Map<string, Pod[]>()
-  #published: ReadonlyMap<string, PodPlace> = new Map()
-  #publishedByKey = new Map<string, (readonly [string, PodPlace])[]>()
+  readonly #published = new Map<string, PodPlace>()
+  /** The addresses in `#published`, by the key of their Pod. */
+  readonly #publishedFor = new Map<string, readonly string[]>()
   #leased: ReadonlyMap<string, Pod | undefined> = new Map()
 
   constructor(moved: Moved) {
@@ -36,7 +38,7 @@ export class PodIndex {
   podChanged(key: string, after: Pod | undefined): boolean {
     const before = this.#pods.get(key)
     const [had, has] = [addressesOf(before), addressesOf(after)]
-    const published = this.#publishedByKey.get(key)?.map(([address]) => address) ?? []
+    const published = this.#publishedFor.get(key) ?? []
     this.#changing([...had, ...has, ...published], () => {
       if (after) this.#pods.set(key, after)
       else this.#pods.delete(key)
@@ -46,11 +48,19 @@ export class PodIndex {
     return [...had, ...has].some((address) => this.#leased.has(address))
   }
 
-  published(places: ReadonlyMap<string, PodPlace>): void {
-    this.#changing([...this.#published.keys(), ...places.keys()], () => {
-      this.#published = places
-      this.#publishedByKey = Map.groupBy(places, ([, { key }]) => key)
+  published(address: string, place: PodPlace | undefined): void {
+    const old = this.#published.get(address)
+    if (isEqual(old, place)) return
+    this.#changing([address], () => {
+      if (place) this.#published.set(address, place)
+      else this.#published.delete(address)
     })
+    for (const key of new Set([old?.key, place?.key].flatMap((each) => each || []))) {
+      const others = this.#publishedFor.get(key)?.filter((each) => each !== address) ?? []
+      const all = key === place?.key ? [...others, address] : others
+      if (all.length > 0) this.#publishedFor.set(key, all)
+      else this.#publishedFor.delete(key)
+    }
   }
 
   leased(pods: ReadonlyMap<string, Pod | undefined>): void {

@@ -9,7 +9,7 @@
 import type { Base } from '../../../core/feature-part.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import type { PacedField } from '../../../core/records/paced-field.ts'
-import { type NodeId, recordIn } from '../../../core/records/record.ts'
+import { type NodeId, type NodeRecord, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
@@ -30,6 +30,8 @@ interface Line {
   sentAt?: Millis | undefined
 }
 
+type Places = readonly (readonly [address: string, place: PodPlace])[]
+
 export class PodList {
   readonly #context: Context
   readonly #base: Base
@@ -38,9 +40,9 @@ export class PodList {
   readonly #expiry: Timer
   /** This node's lines, by address. */
   #own = new Map<string, Line>()
-  /** The other nodes that have a list. */
-  readonly #listing = new Set<NodeId>()
-  #isStale = false
+  /** The valid lines of each other node that has a list. */
+  readonly #places = new Map<NodeId, Places>()
+  readonly #stale = new Set<NodeId>()
 
   constructor(context: Context, base: Base, index: PodIndex) {
     this.#context = context
@@ -82,29 +84,37 @@ export class PodList {
     const list = recordIn(after)?.pods
     if (node === this.#context.config.self) return this.#sent(list)
     if (list === recordIn(before)?.pods) return
-    if (list) this.#listing.add(node)
-    else this.#listing.delete(node)
-    this.#isStale = true
+    this.#stale.add(node)
   }
 
   /** Called when addresses may be routed to other nodes than before. */
   touched(): void {
-    this.#isStale ||= this.#listing.size > 0
+    for (const node of this.#places.keys()) this.#stale.add(node)
   }
 
   /** Passes the other nodes' lists on to the index. */
   flush(): void {
-    if (!this.#isStale) return
-    this.#isStale = false
-    this.#index.published(new Map([...this.#listing].flatMap((node) => this.#placesOf(node))))
+    const nodes = [...this.#stale]
+    this.#stale.clear()
+    const changes = new Map<string, PodPlace | undefined>()
+    // Removals come first, because an address may go from one node to another.
+    for (const node of nodes)
+      for (const [address] of this.#places.get(node) ?? []) changes.set(address, undefined)
+    for (const node of nodes) {
+      const record = this.#base.cluster.records.record(node)
+      const places = record ? this.#placesIn(record) : []
+      if (record?.pods) this.#places.set(node, places)
+      else this.#places.delete(node)
+      for (const [address, place] of places) changes.set(address, place)
+    }
+    for (const [address, place] of changes) this.#index.published(address, place)
   }
 
-  #placesOf(node: NodeId): (readonly [string, PodPlace])[] {
-    const { pods = '', name = '' } = this.#base.cluster.records.record(node) ?? {}
+  #placesIn({ pods = '', name, origin }: NodeRecord): Places {
     return pods.split('\n').flatMap((line) => {
       const [text = '', key = '', seconds] = line.split(' ', 3)
       const address = parseAddress(text)
-      if (!address || ownerOf(this.#base, address) !== node) return []
+      if (!address || ownerOf(this.#base, address) !== origin) return []
       return [[address.text, { key, node: name, createdSeconds: Number(seconds) }] as const]
     })
   }
@@ -127,7 +137,7 @@ export class PodList {
         endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
       }
     }
-    // The end of the last one takes all along in one record.
+    // Waiting for the last line to expire lets one record remove them all.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
     this.#field.set([...needed, ...lingering], urgency)
   }

@@ -63,7 +63,8 @@ export class Pods implements Source {
   readonly #policies = new Map<string, Map<string, NetworkPolicy>>()
   /** The namespaces of this node's Pods. */
   #namespaces: ReadonlySet<string> = new Set()
-  #oversized: ReadonlySet<string> = new Set()
+  /** The policies that are left out, each with the limit that it exceeds. */
+  #oversized: ReadonlyMap<string, string> = new Map()
   /** The changes since those were counted. */
   #changes = 0
   /** The Pods of one classification share their rules. The key of a variant is the named ports of its Pods. */
@@ -90,12 +91,14 @@ export class Pods implements Source {
     this.isKnown = true
     // Other nodes' Pods can take the groups over their limit, and back. Counting a policy that is left out takes long.
     if (this.#oversized.size > 0) this.#changes += event.changes.length
-    const isResized = this.groups.size > policyLimits.members || this.#changes >= recountChanges
+    const isResized =
+      this.groups.size > policyLimits.members.most || this.#changes >= recountChanges
     return isConcerned || isResized || hadPolicies !== this.#policies.size > 0
   }
 
-  changed(change: RecordChange): void {
+  changed(change: RecordChange): boolean {
     this.#list?.changed(change)
+    return false
   }
 
   touched(): void {
@@ -112,9 +115,13 @@ export class Pods implements Source {
     this.#list?.set(new Map(needed.map(([address, found]) => [address, found?.[0] ?? ''])))
     this.#namespaces = new Set(pods.flatMap((found) => found?.[1].profile.namespace ?? []))
     const selecting = pods.map((found) => (found ? this.#selecting(found[1].profile) : []))
-    this.#oversized = oversized(new Map(selecting.flat()), (meaning) =>
-      this.#groups.sizeOf(meaning),
-    )
+    const inUse = new Map<string, { policy: NetworkPolicy; variants: Set<Pairs> }>()
+    for (const [at, found] of pods.entries())
+      for (const [key, policy] of selecting[at] ?? []) {
+        const variants = inUse.get(key)?.variants ?? new Set()
+        inUse.set(key, { policy, variants: variants.add(found?.[1].profile.ports ?? '') })
+      }
+    this.#oversized = oversized(inUse, (meaning) => this.#groups.sizeOf(meaning))
     this.#changes = 0
     this.#rules = new Map()
     const isolations = containers.map(([lease], at): Isolation => {
@@ -141,7 +148,9 @@ export class Pods implements Source {
   }
 
   problems(): Problem[] {
-    return [...this.#oversized].sort().map((policy) => ({ code: 'policy-too-large', policy }))
+    return [...this.#oversized]
+      .sort()
+      .map(([policy, limit]) => ({ code: 'policy-too-large', policy, limit }))
   }
 
   /** Returns true if the change may concern this node's Pods. */

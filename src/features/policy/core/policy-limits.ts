@@ -1,28 +1,40 @@
 /** Leaves out the policies that would make a node's rules too large to write, so that all others still work. */
 
-import type { NetworkPolicy, PolicyRule, PortName, Selection } from './objects.ts'
+import type { NetworkPolicy, Pairs, PolicyRule, PortName, Selection } from './objects.ts'
 
-/**
- * With nft 1.0.6, each of these takes at most a few seconds and 200 MB. `entries` are networks and numbered ports. `rules`
- * include selectors and named ports, since each may need a set. `members` are the addresses in those sets.
- */
-export const policyLimits = { entries: 50_000, rules: 5_000, members: 250_000 } as const
+interface Limit {
+  readonly most: number
+  readonly of: string
+}
+
+/** With nft 1.0.6, each takes at most four seconds and 100 MB. Rules, selectors and named ports may each need a set. */
+export const policyLimits = {
+  entries: { most: 50_000, of: 'networks and ports' },
+  rules: { most: 5_000, of: 'rules, selectors and named ports' },
+  members: { most: 250_000, of: 'selected addresses' },
+} as const satisfies Record<string, Limit>
 
 /** The elements that a policy needs. Several policies may need those with the same key, which then count once. */
 type Needs = ReadonlyMap<string, number>
 
+interface Selecting {
+  readonly policy: NetworkPolicy
+  /** The named ports of this node's Pods that it selects. An ingress rule that names a port exists once for each. */
+  readonly variants: ReadonlySet<Pairs>
+}
+
 /**
- * Expects the policies that select a Pod of this node, by key. The largest give way. `sizeOf` returns the text and the size
- * of a group.
+ * Expects the policies that select a Pod of this node, by key. Returns those that give way, which are the largest, with the
+ * limit that each exceeds. `sizeOf` returns the text and the size of a group.
  */
 export function oversized(
-  policies: ReadonlyMap<string, NetworkPolicy>,
+  policies: ReadonlyMap<string, Selecting>,
   sizeOf: (meaning: Selection | PortName) => readonly [text: string, members: number],
-): Set<string> {
-  const left = new Set<string>()
+): Map<string, string> {
+  const left = new Map<string, string>()
   const keepWithin = (
-    limit: number,
-    needsOf: (policy: NetworkPolicy, key: string) => Needs,
+    { most, of }: Limit,
+    needsOf: (selecting: Selecting, key: string) => Needs,
   ): void => {
     const sized = [...policies]
       .filter(([key]) => !left.has(key))
@@ -33,25 +45,31 @@ export function oversized(
     let total = 0
     for (const { key, needs } of sized) {
       const more = sum([...needs].map(([text, size]) => (counted.has(text) ? 0 : size)))
-      if (total + more > limit) left.add(key)
+      if (total + more > most) left.set(key, `${most} ${of}`)
       else {
         total += more
         for (const text of needs.keys()) counted.add(text)
       }
     }
   }
+  const summed =
+    (countOf: (rule: PolicyRule, copies: number) => number) =>
+    ({ policy, variants }: Selecting, key: string): Needs => {
+      const named = new Set(policy.ingress?.filter((rule) => portNamesOf(rule).length > 0))
+      return new Map([
+        [
+          key,
+          sum(rulesOf(policy).map((rule) => countOf(rule, named.has(rule) ? variants.size : 1))),
+        ],
+      ])
+    }
+  keepWithin(policyLimits.entries, summed(entriesOf))
   keepWithin(
-    policyLimits.entries,
-    (policy, key) => new Map([[key, sum(rulesOf(policy).map(entriesOf))]]),
+    policyLimits.rules,
+    summed((rule, copies) => copies + selectionsOf(rule).length + portNamesOf(rule).length),
   )
-  keepWithin(policyLimits.rules, (policy, key) => {
-    const rules = rulesOf(policy)
-    return new Map([
-      [key, rules.length + rules.flatMap(selectionsOf).length + rules.flatMap(portNamesOf).length],
-    ])
-  })
   // Only for egress does a named port need the Pods that have it.
-  keepWithin(policyLimits.members, (policy) => {
+  keepWithin(policyLimits.members, ({ policy }) => {
     const meanings = [
       ...rulesOf(policy).flatMap(selectionsOf),
       ...(policy.egress ?? []).flatMap(portNamesOf),
@@ -72,10 +90,10 @@ const selectionsOf = ({ peers }: PolicyRule): Selection[] =>
 const portNamesOf = ({ ports }: PolicyRule): PortName[] =>
   ports === 'all' ? [] : ports.filter((port) => port.kind === 'name')
 
-function entriesOf({ peers, ports }: PolicyRule): number {
+function entriesOf({ peers, ports }: PolicyRule, copies: number): number {
   const blocks = peers.flatMap((peer) => (peer.kind === 'blocks' ? peer.blocks : []))
   const numbered = ports === 'all' ? [] : ports.filter(({ kind }) => kind === 'range')
-  return sum(blocks.map(({ except }) => 1 + except.length)) + numbered.length
+  return sum(blocks.map(({ except }) => 1 + except.length)) + copies * numbered.length
 }
 
 const sum = (numbers: Iterable<number>): number => [...numbers].reduce((a, b) => a + b, 0)

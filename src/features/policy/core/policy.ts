@@ -40,13 +40,15 @@ declare module '../../../core/view.ts' {
 }
 
 /** Where the rules come from: projects and labels, or Kubernetes. */
-export interface Source extends Pick<FeaturePart, 'record' | 'changed' | 'touched'> {
+export interface Source extends Pick<FeaturePart, 'record' | 'touched'> {
   readonly mode: 'projects' | 'policies'
   readonly groups: Groups
   /** Until it is, the rules of the last run stay. */
   readonly isKnown: boolean
   /** Returns true if the containers must be classified again. */
   heard?(event: FeatureEvent): boolean
+  /** Returns the same. */
+  changed(change: RecordChange): boolean
   /** Expects all containers, and returns one result for each. */
   classify(containers: readonly Attached[]): Isolation[]
   /** Judges by the lease alone, which may be one of an earlier run. */
@@ -164,7 +166,7 @@ export class Policy implements FeaturePart, PolicyView {
 
   changed(change: RecordChange): void {
     this.#gateways.isStale ||= hasMoved(change)
-    this.#source.changed(change)
+    if (this.#source.changed(change)) this.#reclassify()
     this.#context.wake('host')
   }
 
@@ -215,7 +217,8 @@ export class Policy implements FeaturePart, PolicyView {
       if (waitsUntil !== undefined) this.#timer.dueBy(waitsUntil)
       const isHeld = waitsUntil !== undefined
       const port = leases.map(({ port }) => port).find((port) => port && seen.has(port.name))
-      const sides = (port && leases[0].workload?.sideAddresses) ?? []
+      // Its packets from a side address would get the held one.
+      const sides = (port && !isHeld ? leases[0].workload?.sideAddresses : undefined) ?? []
       const [{ mac }] = leases
       const isExpected = mac !== '' && !isolation.egress.rules && leases.every(({ port }) => !port)
       const side = {

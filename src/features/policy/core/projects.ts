@@ -7,12 +7,13 @@ import type { PacedField } from '../../../core/records/paced-field.ts'
 import { type NodeId, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
+import { EarlierHosts } from './earlier-hosts.ts'
 import type { Groups } from './groups.ts'
 import { type Attached, type Isolation, open, type Peer, type Rule } from './isolation.ts'
 import { type Allowed, parseLabels, withoutDomain } from './labels.ts'
 import { pacedList } from './lists.ts'
 import { dnsProjectWord, memberLines, wordsOf } from './member-list.ts'
-import { nameWords, projectText, projectWord } from './member-words.ts'
+import { projectText, projectWord } from './member-words.ts'
 import { Members } from './members.ts'
 import { NameCollisions } from './name-collisions.ts'
 import { Policy, type Source } from './policy.ts'
@@ -26,6 +27,7 @@ class Projects implements Source {
   readonly #base: Base
   readonly #members: Members
   readonly #collisions = new NameCollisions()
+  readonly #earlier = new EarlierHosts()
   readonly #list: PacedField
   #leftOut = 0
   /** The names of the nodes that do not isolate projects. */
@@ -54,15 +56,16 @@ class Projects implements Source {
     return { members: this.#list.text }
   }
 
-  changed({ node, after }: RecordChange): void {
+  changed({ node, after }: RecordChange): boolean {
     this.#context.wake('leases')
     // This host's own list comes from its leases, which may be newer and more.
-    if (node === this.#context.config.self) return
+    if (node === this.#context.config.self) return false
     const record = recordIn(after)
     this.#members.update(node, record?.members)
     this.#collisions.update(node, record?.members)
     if (record && record.members === undefined) this.#differing.set(node, record.name)
     else this.#differing.delete(node)
+    return this.#earlier.update(node, record)
   }
 
   touched(): void {
@@ -71,7 +74,7 @@ class Projects implements Source {
 
   classify(containers: readonly Attached[]): Isolation[] {
     this.#listMembers()
-    const isolations = containers.map((leases) => isolationOf(leases, this.#members))
+    const isolations = containers.map((leases) => isolationOf(leases, this.#members, this.#earlier))
     this.#members.settle()
     return isolations
   }
@@ -112,10 +115,10 @@ class Projects implements Source {
 
 const egress = open('projects limit only who calls a container')
 
-function isolationOf(leases: Attached, members: Members): Isolation {
+function isolationOf(leases: Attached, members: Members, earlier: EarlierHosts): Isolation {
   const [lease] = leases
   const { workload = {} } = lease
-  const name = displayName(lease)
+  const name = lease.naming?.names[0] ?? lease.address.text
   if (!leases.every(isDescribed)) {
     const ingress = { rules: [], reason: 'its runtime has not described it' }
     return { name, identity: undefined, ingress, egress }
@@ -130,6 +133,7 @@ function isolationOf(leases: Attached, members: Members): Isolation {
       { kind: 'group', group: members.project(project, dnsProjectWord(lease)) } as const,
     ]
     rules.unshift({ peers, ports: 'all', by: 'its project' })
+    if (!dnsProjectWord(lease)) rules.push(...earlier.rules)
   }
   // The operator may have set the same value. Where the container would be open without it, it grants nothing.
   const closing = project ? [] : imageLabels.filter(([key]) => key === 'starling.allow')
@@ -150,11 +154,6 @@ function isolationOf(leases: Attached, members: Members): Isolation {
 }
 
 const identityOf = (lease: Lease): string => wordsOf(lease).join(' ')
-
-function displayName(lease: Lease): string {
-  const { naming, workload = {}, address } = lease
-  return nameWords(workload)[0] ?? naming?.names[0] ?? address.text
-}
 
 /** Docker may give a name with the request, and the rest later. */
 function isDescribed(lease: Attached[0]): boolean {

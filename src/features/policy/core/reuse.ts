@@ -101,7 +101,7 @@ export class Reuse {
     return this.#heardAt(releasedAtMs) <= this.#context.now
   }
 
-  /** The last run may have ended before it sent the release, so that only this run's first record tells of it. */
+  /** The last run may have ended before it published a release. Other hosts then learn of it only when this run joins. */
   #heardAt(releasedAtMs: number): Millis {
     const { now, wallMs } = this.#context
     this.noticeSync()

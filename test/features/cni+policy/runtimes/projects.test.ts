@@ -169,6 +169,10 @@ test('projects', (t) =>
       const target = await addressOf(h2, 'cache')
       await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target })
       await assertDropped(h1, 'docker exec shop-web-1', target)
+      await h2.sh(`echo starling.allow=shop > labels
+        podman run -d --network closed --name filed --label-file labels ${webImage}`)
+      assert.match(await problemsOf(h2), /image-label-ignored .*starling.allow.* filed/)
+      await h2.sh('podman rm -f filed')
     })
 
     await t.test(

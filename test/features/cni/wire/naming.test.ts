@@ -31,6 +31,11 @@ for (const [name, aliases, names, project] of [
   })
 }
 
+it("podman's project is in lower case, as 2a62183 has stored it", () => {
+  const starling = { name: 'Shop_db_1', aliases: ['db'] }
+  assert.equal(requestOf('add', conf({ args: { starling } })).workload.project, 'shop')
+})
+
 it('an allocation whose job Nomad does not name is a project of its own', () => {
   const CNI_ARGS = 'NOMAD_ALLOC_ID=5f1c;NOMAD_GROUP_NAME=db;NOMAD_NAMESPACE=default'
   assert.equal(requestOf('add', conf(), { CNI_ARGS }).workload.project, '5f1c')

@@ -91,6 +91,8 @@ const callers: readonly (readonly [label: string, admitted: Described, refused: 
   ['web.billing', job('billing'), job('Billing')],
   ['BILLING', job('Billing'), job('shop')],
   ['web.shop', compose('shop'), compose('shop-')],
+  ['shop', job('shop'), job('(shop)')],
+  ['web.my-job', job('my-job'), job('my job')],
   ['shop-', compose('shop-'), compose('shop')],
   ['my-job.prod', job('my job', { namespace: 'prod' }), job('my job')],
   ['backup.ops', compose('ops', 'backup', { aliases: [] }), compose('ops')],
@@ -140,6 +142,20 @@ test('the list of 2a62183 counts for every project that it may mean', () => {
     [...servers, stranger].map((server) => admits(host, server, '172.20.0.2')),
     [true, true, true, false],
   )
+})
+
+test('a project that 2a62183 cannot name admits its containers without a project, until their host is upgraded', () => {
+  const [table, host] = started()
+  const db = run([table, host], 'db', job('касса'))
+  const verdicts = ['projects', 'workloads'].map((format, at) => {
+    host.hear(listing(c, '172.20.0.0/22', `${format} 172.20.0.2\n@blog 1\nweb 0`, at + 1))
+    table.pass(100)
+    return ['172.20.0.2', '172.20.0.3'].map((from) => admits(host, db, from))
+  })
+  assert.deepEqual(verdicts, [
+    [true, false],
+    [false, false],
+  ])
 })
 
 test("an image's labels grant nothing, and open nothing that they would close", () => {

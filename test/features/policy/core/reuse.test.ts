@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
 import { parseReserve } from '../../../../src/core/addresses/reserve.ts'
 import type { HostOptions } from '../../../core/agent/harness.ts'
 import { addressOf } from '../../../core/specimens.ts'
@@ -13,13 +14,15 @@ function reusing(more: HostOptions = {}) {
   const [table, host] = startedPair(more)
   const subnet = host.agent.view().ipam.subnets[0]?.prefix.text ?? ''
   const address = subnet.replace(/0\/\d+$/, '9')
-  const start = (name: string) => {
-    run([table, host], name, { addresses: [addressOf(address)] })
+  const start = (name: string, request: Partial<LeaseRequest> = {}) => {
+    run([table, host], name, { addresses: [addressOf(address)], ...request })
+    host.push(linksRead({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }))
   }
   start('web.shop')
   table.pass(60_000)
   return {
     start,
+    sides: () => written(host, address)?.side.addresses.length,
     stop(name = 'web.shop') {
       stop(host, name)
       table.settle()
@@ -85,4 +88,11 @@ test('an address that has rested needs no wait', () => {
   isHeldAfter(2_100)
   start('web.blog')
   assert.equal(isHeldAfter(100), false)
+})
+
+test('a held container does not get its address for calls from another network either', () => {
+  const { start, stop, isHeldAfter, sides } = reusing()
+  stop()
+  start('blog', { mac: 'm', workload: { name: 'blog', sideAddresses: ['192.168.9.2'] } })
+  assert.deepEqual([isHeldAfter(100), sides(), isHeldAfter(2_000), sides()], [true, 0, false, 1])
 })

@@ -20,13 +20,17 @@ const policyOf = (
   spec: { podSelector: { matchLabels }, ingress: [{ from, ports: ports(portCount) }] },
 })
 
-function compiled(podCount: number, policies: readonly NetworkPolicy[]): CompilingNode {
+function compiled(
+  podCount: number,
+  policies: readonly NetworkPolicy[],
+  portOf = (_: number) => 80,
+): CompilingNode {
   const pods = numbers(podCount).map(
     (at): ScenePod => ({
       name: `x/p${at}`,
       labels: { app: `p${at}` },
       addresses: [`192.168.0.${at + 2}`],
-      ports: [],
+      ports: [{ name: 'http', containerPort: portOf(at) }],
       node: 0,
     }),
   )
@@ -60,18 +64,20 @@ for (const [name, [entries, policies]] of Object.entries(cases)) {
   })
 }
 
-for (const [what, peers] of Object.entries({
-  networks: networks(50_001),
-  selectors: selectors(5_000),
+for (const [limit, peers] of Object.entries({
+  '50000 networks and ports': networks(50_001),
+  '5000 rules, selectors and named ports': selectors(5_000),
 })) {
-  test(`a policy with too many ${what} closes its Pods, and leaves the others alone`, () => {
+  test(`a policy with more than ${limit} closes its Pods, and leaves the others alone`, () => {
     const large = policyOf('large', [...networks(1), ...peers], 1, { app: 'p0' })
     const node = compiled(3, [large, policyOf('small', networks(2), 1, { app: 'p1' })])
     const verdicts = [2, 3, 4].map((last) =>
       node.passes({ from: '11.0.0.1', to: `192.168.0.${last}`, protocol: 'tcp', port: 80 }),
     )
     assert.deepEqual(verdicts, [false, true, true])
-    assert.deepEqual(node.source.problems(), [{ code: 'policy-too-large', policy: 'x/large' }])
+    assert.deepEqual(node.source.problems(), [
+      { code: 'policy-too-large', policy: 'x/large', limit },
+    ])
   })
 }
 
@@ -80,7 +86,7 @@ test('policies that are too large only together lose the largest', () => {
     policyOf(`a${at}`, networks(count), 1),
   )
   assert.deepEqual(compiled(1, policies).source.problems(), [
-    { code: 'policy-too-large', policy: 'x/a1' },
+    { code: 'policy-too-large', policy: 'x/a1', limit: '50000 networks and ports' },
   ])
 })
 
@@ -108,7 +114,17 @@ test('a policy gives way while its selectors match too many Pods, and those that
   }
   assert.deepEqual([2_400, 2_500, 2_400].map(problemsAmong), [
     [],
-    [{ code: 'policy-too-large', policy: 'x/wide' }],
+    [{ code: 'policy-too-large', policy: 'x/wide', limit: '250000 selected addresses' }],
     [],
   ])
+})
+
+test('a rule with a named port counts once for each number that Pods give the name', () => {
+  const ingress = networks(200).map((peer) => ({ from: [peer], ports: [{ port: 'http' }] }))
+  const policies = [
+    { metadata: { namespace: 'x', name: 'named' }, spec: { podSelector: {}, ingress } },
+  ]
+  const problemsWith = (portOf: (at: number) => number) =>
+    compiled(30, policies, portOf).source.problems().length
+  assert.deepEqual([problemsWith(() => 80), problemsWith((at) => 80 + at)], [0, 1])
 })

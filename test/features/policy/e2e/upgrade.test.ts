@@ -42,8 +42,10 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
     const billing = await onBoth('NOMAD_NAMESPACE=default;NOMAD_JOB_ID=Billing')
     const launch = await onBoth('NOMAD_NAMESPACE=default;NOMAD_JOB_ID=backup/periodic-1798500000')
     const shop = await onBoth('NOMAD_NAMESPACE=prod;NOMAD_JOB_ID=shop;starling.allow=web.billing')
+    const till = await onBoth('NOMAD_NAMESPACE=default;NOMAD_JOB_ID=касса')
+    const jobs = [billing, launch, shop, till]
     const pairs = [
-      ...[billing, launch, shop].flatMap(([a, b]) => [[a, b] as const, [b, a] as const]),
+      ...jobs.flatMap(([a, b]) => [[a, b] as const, [b, a] as const]),
       [billing[0], shop[1]] as const,
       [billing[1], shop[0]] as const,
     ]
@@ -60,7 +62,7 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
       )
     assert.ok((await callAll()).every(Boolean))
     const lost = async () => {
-      const counts = await Promise.all([...billing, ...launch, ...shop].map(segmentsOf))
+      const counts = await Promise.all(jobs.flat().map(segmentsOf))
       return counts.reduce((sum, { sent, received }) => sum + sent - received, 0)
     }
     // The first segments may have come before the rules. The count is exact once the last acknowledgements have arrived.
@@ -92,6 +94,7 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
     await eventually(() =>
       Promise.all([
         assertPasses(namesake, billing[0], 'none'),
+        assertPasses(namesake, till[0], 'none'),
         assertPasses(colleague, billing[1], 'all'),
       ]),
     )

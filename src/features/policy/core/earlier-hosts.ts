@@ -1,0 +1,43 @@
+/**
+ * Knows the hosts that still run 2a62183. To them, a project without a DNS name is no project, and its containers are open.
+ * So any of their containers without a project may belong to it.
+ */
+
+import { hostPrefix } from '../../../core/ip/prefix.ts'
+import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
+import type { Block } from './blocks.ts'
+import type { Rule } from './isolation.ts'
+import { isExact, linesIn } from './member-list.ts'
+
+export class EarlierHosts {
+  readonly #records = new Map<NodeId, NodeRecord>()
+  /** Undefined while no container has asked for them since the last change. */
+  #rules: readonly Rule[] | undefined
+
+  /** Returns true if rules that are in use have changed. */
+  update(node: NodeId, record: NodeRecord | undefined): boolean {
+    if (record?.members !== undefined && !isExact(record.members)) this.#records.set(node, record)
+    else if (!this.#records.delete(node)) return false
+    const wasUsed = this.#rules !== undefined
+    this.#rules = undefined
+    return wasUsed
+  }
+
+  /** Admits their containers that have no project. */
+  get rules(): readonly Rule[] {
+    if (this.#rules) return this.#rules
+    const blocks = [...this.#records.values()].flatMap(blocksOf)
+    const by = 'hosts of an earlier version, which cannot name its project'
+    this.#rules =
+      blocks.length > 0 ? [{ peers: [{ kind: 'blocks', blocks }], ports: 'all', by }] : []
+    return this.#rules
+  }
+}
+
+function blocksOf({ claims, members = '' }: NodeRecord): Block[] {
+  const inProjects = linesIn(members, (word) => word.startsWith('@')).flatMap(([, all]) => all)
+  return claims.map(({ prefix }) => ({
+    prefix,
+    except: inProjects.filter(({ family }) => family === prefix.family).map(hostPrefix),
+  }))
+}
