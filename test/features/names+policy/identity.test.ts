@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Label } from '../../../../src/core/addresses/workload.ts'
-import { createPart as createNames } from '../../../../src/features/names/core/names.ts'
-import { dnsTable } from '../../../../src/features/names/core/table.ts'
+import type { Label } from '../../../src/core/addresses/workload.ts'
+import { createPart as createNames } from '../../../src/features/names/core/names.ts'
+import { dnsTable } from '../../../src/features/names/core/table.ts'
 import {
   admits,
   c,
@@ -17,7 +17,7 @@ import {
   started,
   startedPair,
   stop,
-} from './hosts.ts'
+} from '../policy/core/hosts.ts'
 
 const compose = (project: string, service = 'web', more = {}): Described =>
   container({ name: `${project}-${service}-1`, aliases: [service], project, service, ...more })
