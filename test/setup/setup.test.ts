@@ -19,6 +19,7 @@ const needs: readonly (readonly [string, readonly string[]])[] = [
   ['mount', ['mount']],
   ['docker.io', ['docker', 'dockerd']],
   ['docker-compose', ['docker-compose']],
+  ['podman-compose', ['podman-compose']],
   ['containerd', ['containerd', 'ctr']],
   ['nftables', ['nft']],
   ['iptables', ['iptables-nft', 'iptables-legacy']],
