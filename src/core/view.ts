@@ -49,6 +49,8 @@ export interface AgentView {
   readonly names: NamesView | undefined
   /** The mode of network policy. Absent if it is off. */
   readonly isolate?: string
+  /** Returns why a feature lets no container start yet, or an empty text. */
+  readonly unready?: () => string
 }
 
 /** Knows only containers that packets reach: none on a host that is down, and none that has lost its address. */

@@ -111,10 +111,11 @@ export function readiness(view: () => AgentView): () => HealthProblem {
   }
 }
 
-function unready({ phase, convergence, routes }: AgentView): HealthProblem {
+function unready(view: AgentView): HealthProblem {
+  const { phase, convergence, routes } = view
   if (phase === 'joining') return 'it is joining, and has not compared its records with a peer yet'
   if (!convergence.claimed) return 'it has no confirmed subnet'
-  if (convergence.kernelEqual) return ''
+  if (convergence.kernelEqual) return view.unready?.() ?? ''
   const wanted = routes.filter((route) => route.wanted)
   const missing = wanted.filter(({ state }) => state !== 'installed').length
   if (missing > 0)

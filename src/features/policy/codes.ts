@@ -1,6 +1,6 @@
 /** Codes about network policy. */
 
-import { debug, error, event, problem, type Reported, warn } from '../../core/codes/code.ts'
+import { debug, error, event, problem, warn } from '../../core/codes/code.ts'
 import { counted, listed } from '../../core/text/listed.ts'
 import { type Obstacle, obstacles, obstacleText } from './core/obstacles.ts'
 
@@ -27,14 +27,13 @@ export const codes = {
     check: '`ls /proc/sys/net/bridge`; `nft list chains`',
     fix: 'The message names it. See also [what a host needs](../guides/policy.md#before-you-switch-it-on).',
   }),
-  /** `reason`: the kinds of objects. */
-  'policy-unlisted': problem<Reported>({
+  'policy-unlisted': problem<{ kinds: readonly string[] }>({
     meaning:
       "Since its start, the agent has not got all Pods, namespaces and NetworkPolicies. The rules of its last run stay, no Pod starts on this node, and the agent's Pod is not ready.",
-    examples: [{ subject: 'Kubernetes', reason: 'Pods, namespaces' }],
-    describe: ({ subject, reason }) =>
+    examples: [{ kinds: ['Pods', 'namespaces'] }],
+    describe: ({ kinds }) =>
       error(
-        `no Pod can start here, because network policy still waits for ${subject} to list its ${reason}`,
+        `no Pod can start here, because network policy still waits for Kubernetes to list its ${listed(kinds)}`,
         'check that this node reaches the API server; if the request is forbidden, apply the manifest again',
       ),
     check: '`kubectl auth can-i list namespaces --as system:serviceaccount:starling:starling`',

@@ -4,7 +4,6 @@ import type { DaemonContext } from '../../daemon/hooks.ts'
 import { repeat } from '../../ports/clock.ts'
 import type { Listener } from '../../ports/listener.ts'
 import type { NetworkPolicy } from '../../ports/policy.ts'
-import { problemReporter } from '../../ports/problem-reporter.ts'
 import { ApiServer } from '../kubernetes/api-server.ts'
 import { type Kind, Reflector } from '../kubernetes/reflector.ts'
 import { addressesOf } from './core/pod-index.ts'
@@ -26,9 +25,10 @@ export function followKubernetes({
   /** Each returns all objects of one kind. */
   const copies: (() => ObjectChange[])[] = []
   let changes: ObjectChange[] = []
-  const report = problemReporter(tell, { code: 'policy-unlisted', subject: 'Kubernetes' })
   let isLate = false
-  const reportUnlisted = () => report(isLate ? [...unlisted].join(', ') : undefined)
+  const reportUnlisted = () => {
+    if (isLate && unlisted.size > 0) deliver({ type: 'lists-late', kinds: [...unlisted] })
+  }
   const cancel = clock.schedule(clock.now() + listingMs, () => {
     isLate = true
     reportUnlisted()

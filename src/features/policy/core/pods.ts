@@ -35,8 +35,9 @@ import { unknownIdentity } from './reuse.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
-    /** The first one comes when all three kinds have been listed. */
-    pods: { readonly type: 'objects-changed'; readonly changes: readonly ObjectChange[] }
+    pods: /** The first one comes when all three kinds have been listed. */
+      | { readonly type: 'objects-changed'; readonly changes: readonly ObjectChange[] }
+      | { readonly type: 'lists-late'; readonly kinds: readonly string[] }
   }
 }
 
@@ -55,6 +56,8 @@ export const createPart: CreatePart = (context, base) =>
 export class Pods implements Source {
   readonly mode = 'policies'
   isKnown = false
+  /** The kinds that should have been listed by now. */
+  #late: readonly string[] = []
   readonly #groups = new PodGroups()
   readonly #list: PodList | undefined
   /** This node's, by key. */
@@ -79,12 +82,17 @@ export class Pods implements Source {
     return this.#groups.groups
   }
 
+  get isAwaited(): boolean {
+    return !this.isKnown && this.#late.length === 0
+  }
+
   record(): { pods?: string } {
     return this.#list?.text ? { pods: this.#list.text } : {}
   }
 
   heard(event: FeatureEvent): boolean {
-    if (event.type !== 'objects-changed') return false
+    if (event.type === 'lists-late') this.#late = event.kinds
+    if (event.type !== 'objects-changed') return event.type === 'lists-late'
     const hadPolicies = this.#policies.size > 0
     let isConcerned = !this.isKnown
     for (const change of event.changes) isConcerned = this.#apply(change) || isConcerned
@@ -148,6 +156,7 @@ export class Pods implements Source {
   }
 
   problems(): Problem[] {
+    if (!this.isKnown) return this.isAwaited ? [] : [{ code: 'policy-unlisted', kinds: this.#late }]
     return [...this.#oversized]
       .sort()
       .map(([policy, limit]) => ({ code: 'policy-too-large', policy, limit }))

@@ -45,6 +45,8 @@ export interface Source extends Pick<FeaturePart, 'record' | 'touched'> {
   readonly groups: Groups
   /** Until it is, the rules of the last run stay. */
   readonly isKnown: boolean
+  /** It is not known, and no problem says so yet. */
+  readonly isAwaited?: boolean
   /** Returns true if the containers must be classified again. */
   heard?(event: FeatureEvent): boolean
   /** Returns the same. */
@@ -101,7 +103,9 @@ export class Policy implements FeaturePart, PolicyView {
   #state: { readonly value: PolicyState; readonly inputs: readonly unknown[] } | undefined
 
   constructor(context: Context, base: Base, source: Source) {
-    this.view = { policy: this, isolate: source.mode }
+    const unready = () =>
+      source.isKnown ? '' : 'network policy cannot write its rules yet: starling status says why'
+    this.view = { policy: this, isolate: source.mode, unready }
     this.#context = context
     this.#base = base
     this.#source = source
@@ -132,7 +136,7 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   get isPending(): boolean {
-    if (!this.#source.isKnown) return !this.#isPurged
+    if (this.#source.isAwaited) return true
     return this.#links !== undefined && this.#mayEnforce && !this.written && !this.obstacle
   }
 
