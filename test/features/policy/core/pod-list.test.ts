@@ -94,6 +94,15 @@ test("a stale Pod neither locks out an address's holder, nor lends it its labels
   assert.ok(isAdmitted(web))
 })
 
+test('an older Pod counts again once the stale one is deleted, although its node lists nothing', () => {
+  const { put, remove, isAdmitted } = cluster()
+  const ip = '172.20.0.2'
+  put('web', 'web', 'earlier', { ip })
+  put('stale', 'blog', 'dead', { ip, day: 2 })
+  remove('stale')
+  assert.ok(isAdmitted(ip))
+})
+
 test('a node can list only its own Pods, at its own addresses', () => {
   const { table, near, far, put, start, isAdmitted } = cluster()
   const blog = start(far, 'blog')

@@ -52,6 +52,7 @@ test('Pods of two nodes', (t) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${name}`)
     const [db, api] = [await run(near, 'db'), await run(near, 'api')]
     const [web, other] = [await run(far, 'web'), await run(far, 'other')]
+    const rules = () => shell(h1, 'nft -s list table inet starling-policy | grep saddr')
     const node = { caller: await Caller.start(h2.namespace, []) }
 
     await t.test('admit each other before kubelet has reported them', async () => {
@@ -69,8 +70,10 @@ test('Pods of two nodes', (t) =>
         ] as const
         api.caller.heard.length = 0
         for (const [ipBlock, passing] of verdicts) {
+          const before = await rules()
           await put('networkpolicies', [policyOf('api', { from: [{ ipBlock }] })])
-          await eventually(() => assertPasses(node, api, passing))
+          await until('the rules change', async () => (await rules()) !== before)
+          await assertPasses(node, api, passing)
           const { stdout } = await h1.cli(
             'explain',
             api.caller.heard[0] ?? '',
@@ -91,8 +94,8 @@ test('Pods of two nodes', (t) =>
       await eventually(() =>
         Promise.all([assertPasses(other, api, '80/tcp'), assertPasses(web, api, 'none')]),
       )
-      const rules = await shell(h1, 'nft -t list table inet starling-policy')
-      assert.ok((rules.match(/ accept$/gm)?.length ?? 0) < 20, rules)
+      const listing = await shell(h1, 'nft -t list table inet starling-policy')
+      assert.ok((listing.match(/ accept$/gm)?.length ?? 0) < 20, listing)
       await shell(h1, '(echo flush ruleset; nft list ruleset) | nft -f -')
       assert.match((await h1.cli('policy')).stdout, /4968 more networks/)
     })
