@@ -1,7 +1,7 @@
 /** Knows the other hosts' gateways. A tunnel carries only sources of a node's own prefixes, so the host's packets come from there. */
 
 import type { Base } from '../../../core/feature-part.ts'
-import { type Address, compareAddresses } from '../../../core/ip/address.ts'
+import { type Address, compareAddresses, isLinkLocal } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 
@@ -11,13 +11,13 @@ export interface NodeGateway {
   readonly node: Address
 }
 
-/** Ascending by `node`. A gateway stands for itself if its host has no other address in that family. */
+/** Ascending by `node`. A gateway stands for itself if its host has only a link-local address in that family, or none. */
 export const gatewaysOf = ({ cluster }: Base, self: NodeId): NodeGateway[] =>
   cluster.records
     .records()
     .flatMap(({ origin, claims, nextHops }) =>
       claims.flatMap(({ prefix }) => {
-        const node = nextHops.find(({ family }) => family === prefix.family)
+        const node = nextHops.find((each) => each.family === prefix.family && !isLinkLocal(each))
         const isHeld = origin !== self && cluster.holder(prefix)?.origin === origin
         return node && isHeld ? { gateway: gatewayOf(prefix), node } : []
       }),

@@ -32,14 +32,15 @@ class Projects implements Source {
   #leftOut = 0
   /** The names of the nodes that do not isolate projects. */
   readonly #differing = new Map<NodeId, string>()
-  readonly #firstRevision: number
+  /** The leases of the last run. Undefined once one has come or gone. */
+  #firstLeases: string | undefined
 
   constructor(context: Context, base: Base) {
     this.#context = context
     this.#base = base
     this.#members = new Members(base)
     this.#list = pacedList(context, base, 'members')
-    this.#firstRevision = base.ipam.revision
+    this.#firstLeases = leasesText(base.ipam.view().leases())
   }
 
   get groups(): Groups {
@@ -48,8 +49,7 @@ class Projects implements Source {
 
   /** Stored records may be older than the rules of the last run, which therefore stay unless this host needs new ones. */
   get isKnown(): boolean {
-    const { ipam } = this.#base
-    return this.#context.isInSync || ipam.size === 0 || ipam.revision !== this.#firstRevision
+    return this.#context.isInSync || !this.#firstLeases
   }
 
   record(): { members: string } {
@@ -105,6 +105,7 @@ class Projects implements Source {
 
   #listMembers(): void {
     const leases = this.#base.ipam.view().leases()
+    if (this.#firstLeases && this.#firstLeases !== leasesText(leases)) this.#firstLeases = undefined
     const lines = memberLines(leases)
     for (const each of [this.#members, this.#collisions])
       each.update(this.#context.config.self, lines.join('\n'))
@@ -112,6 +113,9 @@ class Projects implements Source {
     this.#leftOut = this.#list.set(lines)
   }
 }
+
+const leasesText = (leases: readonly Lease[]): string =>
+  leases.map(({ address, sinceMs }) => `${address.text} ${sinceMs}`).join()
 
 const egress = open('projects limit only who calls a container')
 

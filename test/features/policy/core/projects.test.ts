@@ -8,7 +8,14 @@ import { judgeStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import { requestOf, textOf } from '../../../core/addresses/desk.ts'
 import { Table } from '../../../core/agent/harness.ts'
-import { addressOf, tombstoneOf } from '../../../core/specimens.ts'
+import {
+  addressOf,
+  claimOf,
+  defaultPool,
+  poolOf,
+  recordOf,
+  tombstoneOf,
+} from '../../../core/specimens.ts'
 import { linksRead } from '../links.ts'
 import {
   a,
@@ -106,6 +113,34 @@ test('the rules of the last run stay until the agent has read the links, and a p
   host.command({ type: 'purge' })
   table.pass(100)
   assert.equal(host.desired(policyTable).at(-1), undefined)
+})
+
+test('the rules of the last run stay until the agent has joined, even if a runtime describes a container anew', () => {
+  const [table, , host] = startedPair()
+  const address = addressOf(run([table, host], 'db.shop'))
+  host.restart().push(linksRead())
+  const before = host.desired(policyTable).length
+  const { attachment } = requestOf('db.shop', {})
+  host.command({ type: 'describe', attachment, address, details: container({ name: 'other' }) })
+  table.pass(100)
+  assert.equal(host.desired(policyTable).length, before)
+  run([table, host], 'web.shop')
+  table.pass(100)
+  assert.ok(written(host, 'web.shop'))
+})
+
+test('a host counts by its own address, unless that is link-local', () => {
+  const [table, host] = started({ pools: [defaultPool, poolOf('fd00::/48', 64)] })
+  const claims = ['172.20.0.0/22', 'fd00:0:0:7::/64'].map((text) => claimOf(text))
+  const { pools } = host.agent.view().own
+  host.hear(
+    b.seal(recordOf(b, { claims, pools, nextHops: ['10.0.1.72', 'fe80::72'].map(addressOf) })),
+  )
+  table.pass(100)
+  const gateways = host.agent
+    .view()
+    .policy?.gateways.map(({ gateway, node }) => `${gateway.text} ${node.text}`)
+  assert.deepEqual(gateways, ['172.20.0.1 10.0.1.72'])
 })
 
 test('the rules of the last run stay while the leases are unreadable', () => {
