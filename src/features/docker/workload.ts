@@ -17,9 +17,9 @@ const compose = (key: string): string => `com.docker.compose.${key}`
 export function labelledOf(container: Container, image: Labels | undefined): Labelled {
   const { labels } = container
   const isOwn = (key: string): boolean => image !== undefined && labels.get(key) !== image.get(key)
-  // An image that Compose has built has the project and service too. A committed one even has these two, but other values.
+  // An image that Compose has built has the project and service too. A committed one even has these, but with other values.
   const isOfCompose = image
-    ? ['config-hash', 'image'].map(compose).some(isOwn)
+    ? ['config-hash', 'image', 'slug'].map(compose).some(isOwn)
     : isNamedByCompose(container)
   const [project, service] = ['project', 'service']
     .map(compose)
