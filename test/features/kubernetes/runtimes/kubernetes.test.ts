@@ -13,6 +13,7 @@ import {
   assertNoLoss,
   deployWeb,
   inPod,
+  podAddresses,
   statusWhen,
 } from './kubernetes-checks.ts'
 import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
@@ -72,6 +73,11 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
   it('carries traffic to Pods, ClusterIPs, NodePorts and hostPorts', async () => {
     await deployWeb(cluster)
     assert.equal(await assertAllReachable(cluster), 120)
+  })
+
+  it("explains a packet through kube-proxy's rules", async () => {
+    const [[from], [to]] = [await podAddresses(cluster, n1), await podAddresses(cluster, n3)]
+    assert.doesNotMatch(await n1.machine.sh(`starling explain ${from} ${to}`), /unknown/i)
   })
 
   it('enforces NetworkPolicies from the first moment of a Pod, also through Services', () =>
