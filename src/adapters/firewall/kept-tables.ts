@@ -89,7 +89,7 @@ export class KeptTables {
         entry.presumedOwn = sets
         continue
       }
-      // Of two transactions during a write, either may be the foreign one.
+      // Two transactions came during one write, and either may be the foreign one.
       entry.table.markAltered([...sets, ...entry.presumedOwn])
       this.#world.changed()
     }

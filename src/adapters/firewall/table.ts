@@ -14,7 +14,7 @@ export class KeptTable {
   /** The families and names of the table and of its `frames`. */
   readonly #names: readonly string[]
   readonly #write: Write
-  /** What the kernel has for each name, unless another program has changed it. */
+  /** The last contents written under each name. Another program may have changed them since. */
   #written: readonly TableObjects[] | undefined
   #isInDoubt = false
   /** Set after a foreign change, to the sets that it has touched. */

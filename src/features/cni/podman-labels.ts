@@ -70,7 +70,7 @@ async function configOf(file: string, id: string): Promise<JsonObject | Failure>
       if (errcode !== sqlite.busy || tries === busy.tries)
         return new Failure(
           'tryLater',
-          `network policy cannot read the container's labels in ${file}: ${reasonOf(thrown)}`,
+          `network policy cannot read the container's labels in ${file} (${reasonOf(thrown)}): start it again, or let the agent read that file`,
         )
     }
     await sleep(busy.pauseMs)
