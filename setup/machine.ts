@@ -68,6 +68,8 @@ const needs = {
   zsh: ['zsh'],
   fish: ['fish'],
   systemd: ['systemd-analyze'],
+  // Unpacks other releases and architectures of Debian.
+  mmdebstrap: ['mmdebstrap'],
 } as const satisfies Readonly<Record<string, readonly string[]>>
 
 export type Package = keyof typeof needs

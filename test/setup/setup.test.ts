@@ -60,6 +60,7 @@ const needs: readonly (readonly [string, readonly string[]])[] = [
   ['zsh', ['zsh']],
   ['fish', ['fish']],
   ['systemd', ['systemd-analyze']],
+  ['mmdebstrap', ['mmdebstrap']],
 ]
 const sbin = ['mkfs.ext4', 'ip', 'dockerd', 'nft', 'iptables-nft', 'iptables-legacy']
 const files = needs.flatMap(([, names]) =>
