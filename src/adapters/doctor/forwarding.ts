@@ -3,6 +3,7 @@
 import { address } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
+import { nftCrashFix } from '../../core/text/nft-crash.ts'
 import { type Flavour, tablesSeenBy } from '../firewall/flavours.ts'
 import { nftChainsOf } from '../firewall/forwarded.ts'
 import { judgeIn, type NftBase, type NftBaseChain } from '../firewall/nft-chains.ts'
@@ -46,7 +47,8 @@ export async function readForwarding(
     )
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown
-    return unknown(thrown.message, thrown.isAbsent ? 'apt-get install nftables' : asRoot)
+    const fix = thrown.isAbsent ? 'apt-get install nftables' : nftCrashFix(thrown.message)
+    return unknown(thrown.message, fix ?? asRoot)
   }
 }
 

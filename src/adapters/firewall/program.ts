@@ -1,6 +1,7 @@
 /** Runs one of the host's firewall programs. */
 
 import { spawn } from 'node:child_process'
+import { attemptNft, crashExitCode, type Outcome, type Words } from './nft.ts'
 
 export class ProgramError extends Error {
   readonly isAbsent: boolean
@@ -19,21 +20,25 @@ export class Refusal extends ProgramError {
   }
 }
 
-export interface Outcome {
-  readonly exitCode: number
-  readonly stdout: string
-  readonly stderr: string
-}
-
 /**
  * Resolves whatever the exit code. Rejects with a ProgramError if the program cannot be run, does not end, or prints
  * too much.
  */
-export function attempt(
-  words: readonly [string, ...string[]],
+export async function attempt(
+  words: Words,
   input = '',
   charactersMax = Number.POSITIVE_INFINITY,
 ): Promise<Outcome> {
+  const [program, ...args] = words
+  const limited = (all: Words, text: string) => execute(all, text, charactersMax)
+  const outcome = await (program === 'nft'
+    ? attemptNft(limited, args, input)
+    : limited(words, input))
+  if (outcome.exitCode !== crashExitCode) return outcome
+  throw new ProgramError(outcome.stderr.trim() || `the program ${program} has crashed`, false)
+}
+
+function execute(words: Words, input: string, charactersMax: number): Promise<Outcome> {
   const [program, ...args] = words
   return new Promise((resolve, reject) => {
     const signal = AbortSignal.timeout(endsWithinMs)
@@ -53,6 +58,7 @@ export function attempt(
     })
     child.on('close', (exitCode, ending) => {
       if (exitCode !== null) return resolve({ exitCode, ...output })
+      if (ending === 'SIGSEGV') return resolve({ exitCode: crashExitCode, stdout: '', stderr: '' })
       reject(new ProgramError(`the program ${program} was ended by ${ending}`, false))
     })
     // The program may end without reading everything.
@@ -61,19 +67,11 @@ export function attempt(
   })
 }
 
-export type Write = (words: readonly [string, ...string[]], input?: string) => Promise<unknown>
+export type Write = (words: Words, input?: string) => Promise<unknown>
 
 /** Rejects with a ProgramError that contains the program's own message. */
-export async function run(
-  words: readonly [string, ...string[]],
-  input = '',
-  charactersMax?: number,
-): Promise<string> {
-  let outcome = await attempt(words, input, charactersMax)
-  // Old versions of nft open /dev/stdin by name. That works for a pipe, but Node gives its children sockets.
-  if (outcome.stderr.includes('Could not open file "/dev/stdin"')) {
-    outcome = await attempt(['sh', '-c', 'cat | "$@"', 'sh', ...words], input, charactersMax)
-  }
+export async function run(words: Words, input = '', charactersMax?: number): Promise<string> {
+  const outcome = await attempt(words, input, charactersMax)
   if (outcome.exitCode === 0) return outcome.stdout
   const message = `${words.join(' ')}: ${complaint(outcome)}`
   // A shell reports a signal as such an exit code.

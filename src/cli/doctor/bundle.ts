@@ -8,7 +8,8 @@ import { gzipSync } from 'node:zlib'
 import { createTar, type TarFileInput } from 'nanotar'
 import { ApiError, talkTo } from '../../adapters/api/client.ts'
 import type * as api from '../../adapters/api/proto/starling.ts'
-import { ask } from '../../adapters/doctor/fact.ts'
+import { ask, known } from '../../adapters/doctor/fact.ts'
+import { run } from '../../adapters/firewall/program.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { createPrivateFile } from '../private-file.ts'
 import { answerMs } from '../session.ts'
@@ -171,7 +172,10 @@ async function addHost(contents: Contents, facts: Facts, missing: string[]): Pro
     if (shown.isKnown) contents.objects[name] = JSON.parse(shown.value.trim() || '[]')
     else missing.push(`${name}: ${shown.why}; ${shown.fix}`)
   }
-  const ruleset = await ask('nft', 'list', 'ruleset')
+  // Only `run` knows which nft can read the rules.
+  const ruleset = await run(['nft', 'list', 'ruleset']).then(known, () =>
+    ask('nft', 'list', 'ruleset'),
+  )
   if (ruleset.isKnown) contents.texts['nft.txt'] = ruleset.value
   else missing.push(`nft.txt: ${ruleset.why}; ${ruleset.fix}`)
   if (facts.iptables.isKnown) {

@@ -4,6 +4,7 @@ import { ask } from '../../adapters/doctor/fact.ts'
 import { remainsOf, removeRules } from '../../adapters/firewall/remains.ts'
 import type { Config } from '../../config/derived.ts'
 import { firewallName, tunnelDevice, wireguardDevice } from '../../core/text/device-names.ts'
+import { nftCrashFix } from '../../core/text/nft-crash.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { CommandError } from '../session.ts'
 import type { Steps } from '../steps.ts'
@@ -49,7 +50,12 @@ export async function removeFromKernel(config: Config, steps: Steps): Promise<vo
     )
   await steps.take('firewall', ['remove', "starling's rules"], () =>
     removeRules(name).catch((thrown) => {
-      throw new CommandError('not-removed', `cannot remove the firewall rules: ${reasonOf(thrown)}`)
+      const parts = [
+        'cannot remove the firewall rules',
+        reasonOf(thrown),
+        nftCrashFix(reasonOf(thrown)),
+      ]
+      throw new CommandError('not-removed', parts.filter(Boolean).join(': '))
     }),
   )
 }

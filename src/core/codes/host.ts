@@ -4,6 +4,7 @@ import type { Blockage } from '../kernel/resources.ts'
 import type { UplinkLack } from '../kernel/uplink.ts'
 import { unreachable } from '../step/invariant.ts'
 import { listed } from '../text/listed.ts'
+import { nftCrashFix } from '../text/nft-crash.ts'
 import { type Description, error, event, info, problem, type Reported, warn } from './code.ts'
 
 export const hostCodes = {
@@ -145,7 +146,8 @@ export const hostCodes = {
         `cannot update ${rulesOf(part)}: ${error}`,
         isProgramMissing
           ? (firewallFixes[part] ?? installNft)
-          : 'the agent tries again; nft list ruleset shows which rules are in force',
+          : (nftCrashFix(error) ??
+              'the agent tries again; nft list ruleset shows which rules are in force'),
       ),
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
     fix: 'If the message says that a program is not there, install it or start without the setting. The agent tries again by itself.',

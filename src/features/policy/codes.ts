@@ -2,6 +2,7 @@
 
 import { debug, error, event, problem, warn } from '../../core/codes/code.ts'
 import { counted, listed } from '../../core/text/listed.ts'
+import { nftCrashFix } from '../../core/text/nft-crash.ts'
 import { type Obstacle, obstacles, obstacleText } from './core/obstacles.ts'
 
 declare module '../../core/note.ts' {
@@ -23,7 +24,10 @@ export const codes = {
       { why: 'lan-bridge', error: '' },
     ],
     describe: ({ why, error: detail }) =>
-      warn(`this host cannot isolate containers: ${obstacleText(why, detail)}`, obstacles[why].fix),
+      warn(
+        `this host cannot isolate containers: ${obstacleText(why, detail)}`,
+        nftCrashFix(detail) ?? obstacles[why].fix,
+      ),
     check: '`ls /proc/sys/net/bridge`; `nft list chains`',
     fix: 'The message names it. See also [what a host needs](../guides/policy.md#before-you-switch-it-on).',
   }),

@@ -1,0 +1,10 @@
+/** Words the failure of an nft that is too old for the host's sets, for every message that passes it on. */
+
+export const nftCrash = {
+  cause:
+    'nft crashes, as versions before 1.1.2 do once a later one has made a set, for example in a container',
+  fix: "upgrade the host's nftables, run the agent from starling's image, or delete that set with the nft that made it",
+} as const
+
+export const nftCrashFix = (error: string): string | undefined =>
+  error.includes(nftCrash.cause) ? nftCrash.fix : undefined

@@ -1,0 +1,65 @@
+/** Runs an agent with Debian 13's nft beside this machine's, which is too old for some of its sets, and the reverse. */
+
+import assert from 'node:assert/strict'
+import { mkdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { newerNft } from '../../../../setup/newer-nft.ts'
+import { executable } from '../../../../simulations/lab/host.ts'
+import { runIn } from '../../../../simulations/lab/iproute.ts'
+import { problems, ready, until, withLab } from '../../../e2e/lab.ts'
+import { allWell, pools } from '../../../e2e/pair.ts'
+import { assertPasses, Runtime } from '../../policy/e2e/containers.ts'
+
+const everyTable = [
+  ...pools,
+  '--masquerade',
+  '--tunnel',
+  'always',
+  '--dns',
+  '--dns-resolver',
+  'none',
+  '--isolate',
+  'projects',
+]
+
+test('versions of nft', (t) =>
+  withLab('nft-versions', async (lab) => {
+    const [old, recent] = [await lab.addHost(), await lab.addHost()]
+    const nft = await newerNft()
+    const programs = join(recent.directory, 'bin')
+    await mkdir(programs, { recursive: true })
+    const script = (name: string, command: string) =>
+      writeFile(join(programs, name), `#!/bin/sh\n${command} "$@"\n`, { mode: 0o755 })
+    await script('nft', `exec ${nft.join(' ')}`)
+    await script('starling', `PATH=${programs}:$PATH exec '${executable}'`)
+    await old.startAgent(everyTable)
+    await recent.startAgent([...everyTable, '--seed', old.address], join(programs, 'starling'))
+    await allWell(lab)
+
+    await t.test('a newer one isolates, and an older one still reads all sets', async () => {
+      const [here, there] = [await Runtime.on(recent), await Runtime.on(old)]
+      const db = await here.run('db.shop')
+      const [web, blog] = [await there.run('web.shop'), await here.run('web.blog')]
+      await assertPasses(web, db, 'all')
+      await assertPasses(db, blog, 'none')
+      const listing = await runIn(recent.namespace, 'nft', 'list', 'ruleset')
+      assert.match(listing, /^\t\ttypeof iifname \. ether saddr \. ip6 saddr$/m)
+      assert.doesNotMatch(listing, /^\t\ttype (?!filter|nat)/m)
+    })
+
+    await t.test(
+      'status names the cause if a newer one crashes it, until the set is gone',
+      async () => {
+        const foreign = 'add table inet host; add set inet host blocked { type ipv4_addr; }'
+        await runIn(old.namespace, ...nft, `${foreign}; delete table inet starling`)
+        await until('it is reported', async () => (await problems(old)).get('firewall-failed'))
+        const { stdout } = await old.cli('status')
+        assert.match(stdout, /nft crashes, as versions before 1\.1\.2 do once a later one has made/)
+        assert.match(stdout, /upgrade the host's nftables/)
+        await runIn(old.namespace, ...nft, 'delete table inet host')
+        await until('it ends', async () => (await problems(old)).size === 0)
+        await ready([old])
+      },
+    )
+  }))
