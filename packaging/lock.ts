@@ -4,7 +4,11 @@ import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 
 interface Entry {
+  readonly version?: string
+  readonly integrity?: string
+  readonly cpu?: string | readonly string[]
   readonly dev?: boolean
+  readonly optional?: boolean
   readonly dependencies?: Readonly<Record<string, string>>
   readonly optionalDependencies?: Readonly<Record<string, string>>
 }

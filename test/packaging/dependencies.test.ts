@@ -46,6 +46,21 @@ describe('the dependencies in package.json', () => {
     )
   })
 
+  it('can be installed on both processors, each with the same Node', () => {
+    const bound = [...lock].filter(([, { cpu }]) => cpu !== undefined)
+    assert.deepEqual(
+      bound.filter(([, { optional }]) => !optional),
+      [],
+      'npm ci would fail',
+    )
+    const versionsFor = (arch: string) =>
+      bound
+        .filter(([folder]) => folder.includes(`linux-${arch}`))
+        .map(([folder, { version }]) => `${folder.replace(arch, '')} ${version}`)
+    assert.match(versionsFor('arm64').join('\n'), /node-linux- 24\./)
+    assert.deepEqual(versionsFor('arm64'), versionsFor('x64'))
+  })
+
   it('are reduced in the published package to those that the bundle still loads', async () => {
     const loaded = Object.values(metafile.outputs)
       .flatMap(({ imports }) => imports)
