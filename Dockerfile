@@ -12,15 +12,38 @@ WORKDIR /opt/starling
 RUN [ -n "$PREPARED" ] || command -v cc > /dev/null || { apt-get update -qq \
     && apt-get install -qq --yes --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*; }
 COPY package.json package-lock.json ./
+# The pattern may match nothing, because a prepared context does not need these files.
+COPY LICENSE setu[p]/node/* setup/node/
 RUN [ -n "$PREPARED" ] || npm ci --no-audit --no-fund
 COPY . .
 # Keeps only the packages that are not in the bundle.
 RUN [ -n "$PREPARED" ] || { npm run build && npm run --silent manifest > /tmp/package.json \
     && mv /tmp/package.json . && npm prune --omit=dev --no-audit --no-fund; }
 
-# The settings masquerade and openForward need these programs.
-RUN [ -n "$PREPARED" ] || command -v nft > /dev/null || { apt-get update -qq \
-    && apt-get install -y -qq --no-install-recommends nftables iptables; }
+# The firewall needs nft and iptables, and some nodes lack the standard CNI plugins. This nft crashes on a host that has
+# sets of a newer one, so /newer gets that of Debian 13 (src/adapters/firewall/nft.ts).
+RUN [ -n "$PREPARED" ] || { apt-get update -qq \
+    && apt-get install -y -qq --no-install-recommends nftables iptables containernetworking-plugins mmdebstrap \
+    && mmdebstrap --quiet --variant=extract --mode=chrootless --include=nftables trixie /newer; }
+
+# Each of these folders gets its programs with their own loader and libraries. A prepared base may lack both.
+RUN set -eu; \
+    detach() { \
+        root=$1 folder=/image$2; shift 2; mkdir -p "$folder"; \
+        for loader in $root/lib/*-linux-gnu/ld-linux* $root/usr/lib/*-linux-gnu/ld-linux*; do [ ! -e "$loader" ] || break; done; \
+        cp -L "$loader" "$folder/ld.so"; \
+        for program; do \
+            cp -L "$program" $("$loader" --library-path "${loader%/*}" --list "$program" | grep -oP '=> \K/(?!.*ld-linux)\S+') "$folder"; \
+        done; \
+    }; \
+    [ ! -d /usr/lib/cni ] || detach '' /opt/starling/cni-plugins \
+        /usr/lib/cni/bridge /usr/lib/cni/loopback /usr/lib/cni/portmap /usr/lib/cni/bandwidth; \
+    [ -d /newer ] || exit 0; \
+    detach /newer /opt/nft-newer /newer/usr/sbin/nft; \
+    mkdir -p /image/usr/sbin; \
+    printf '%s\n' '#!/bin/sh' 'folder=/opt/nft-newer' \
+        'XTABLES_LIBDIR=$folder exec $folder/ld.so --library-path $folder $folder/nft "$@"' > /image/usr/sbin/nft-newer; \
+    chmod +x /image/usr/sbin/nft-newer
 
 # Copies everything that runs: node, a shell, nft and iptables if the base has them, their libraries, and starling.
 # With cat and /deploy, somebody who has only the image gets the files that start it.

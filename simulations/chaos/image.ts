@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { foldersNeeded, lockOf } from '../../packaging/lock.ts'
 import { printed as printedManifest, shippedManifest } from '../../packaging/manifest.ts'
+import { newerNftRoot } from '../../setup/newer-nft.ts'
 import type { Docker } from '../lab/docker.ts'
 import { execute, run } from '../lab/programs.ts'
 
@@ -13,7 +14,7 @@ const repository = new URL('../..', import.meta.url).pathname
 /** Programs that the Dockerfile uses in its build stage. */
 const programs = [
   ...['sh', 'bash', 'env', 'chroot', 'find', 'rm', 'mkdir', 'cp', 'ln', 'sort', 'grep', 'ldd'],
-  'cat',
+  ...['cat', 'chmod'],
   'nft',
   ...['iptables-nft', 'ip6tables-nft', 'iptables-legacy', 'ip6tables-legacy'].flatMap((name) => [
     name,
@@ -83,6 +84,11 @@ async function importBase(docker: Docker, tag: string, root: string): Promise<vo
   await copy(process.execPath, join(root, 'usr/local/bin/node'))
   for await (const extension of glob('/usr/lib/*/xtables/*.so'))
     await copy(extension, join(root, extension))
+  for (const plugin of ['bridge', 'loopback', 'portmap', 'bandwidth'])
+    await copy(`/usr/lib/cni/${plugin}`, join(root, 'usr/lib/cni', plugin))
+  for await (const loader of glob('/usr/lib/*-linux-gnu/ld-linux*'))
+    await copy(loader, join(root, loader))
+  await run(['cp', '--archive', await newerNftRoot(), join(root, 'newer')])
   // It exists already if a program was copied from there.
   await mkdir(join(root, 'tmp'), { recursive: true })
   await importRoot(docker, tag, root)

@@ -5,6 +5,7 @@ import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, it } from 'node:test'
+import { newerNft } from '../../setup/newer-nft.ts'
 import { Cluster, hostAt, volumes } from '../../simulations/chaos/cluster.ts'
 import { changes, type Footprint, footprint } from '../../simulations/chaos/footprint.ts'
 import { Host } from '../../simulations/chaos/host.ts'
@@ -14,7 +15,7 @@ import type { Docker } from '../../simulations/lab/docker.ts'
 import { Dockerd, removeDockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
 import { ip, requireLabMachine } from '../../simulations/lab/iproute.ts'
 import type { Observed } from '../../simulations/lab/observed.ts'
-import { execute, type Outcome } from '../../simulations/lab/programs.ts'
+import { execute, type Outcome, run } from '../../simulations/lab/programs.ts'
 import { prefixOf } from '../../simulations/literal.ts'
 import { overlaps } from '../../src/core/ip/prefix.ts'
 import { until } from '../e2e/lab.ts'
@@ -78,6 +79,33 @@ describe('the image', () => {
         const words = ['exec', id.trim(), 'nft', 'list', 'table', 'inet', 'starling']
         return (await docker.attempt(words)).stdout.includes('masquerade')
       })
+    } finally {
+      await docker.run('rm', '--force', '--volumes', id.trim())
+    }
+  })
+
+  it("follows a newer nft that appears on the host, and leaves the host's older one working", async () => {
+    const id = await docker.run(
+      ...['run', '--detach', ...network, ...rights, ...room, ...forwarding, image],
+      ...['agent', '--masquerade'],
+    )
+    const host = new Host(docker, id.trim(), 'guest')
+    try {
+      const onHost = ['nsenter', '--net', '--target', `${await host.pid()}`]
+      const nft = [...onHost, ...(await newerNft())]
+      const masquerades = async () =>
+        (await execute([...nft, 'list table inet starling'])).stdout.includes('masquerade')
+      await until('the table stands', masquerades)
+      assert.match(await run([...onHost, 'nft', 'list ruleset']), /^\t\ttype ipv4_addr$/m)
+      const foreign = 'add table inet host; add set inet host blocked { type ipv4_addr; }'
+      await run([...nft, `${foreign}; delete table inet starling`])
+      assert.notEqual((await execute([...onHost, 'nft', 'list ruleset'])).exitCode, 0)
+      await until('the table is back', masquerades)
+      const { exitCode, stdout } = await host.cli('status', '--wait')
+      assert.equal(exitCode, 0, stdout)
+      assert.doesNotMatch((await host.cli('doctor')).stdout, /crash/)
+      await run([...nft, 'delete table inet host'])
+      assert.match(await run([...onHost, 'nft', 'list ruleset']), /masquerade/)
     } finally {
       await docker.run('rm', '--force', '--volumes', id.trim())
     }

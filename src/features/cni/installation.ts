@@ -1,14 +1,15 @@
-/** Installs and removes the CNI plugin and its networks. Runtimes never see an incomplete file. */
+/** Installs and removes the CNI plugin and its networks. */
 
 import { execFile } from 'node:child_process'
-import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { chmod, mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { readdir, readFile, rm } from 'node:fs/promises'
 import { dirname, extname, join, resolve } from 'node:path'
 import { mtuOf } from '../../adapters/host/mtu.ts'
 import { parseJson } from '../../config/files/json.ts'
 import { writtenText } from '../../config/files/text.ts'
-import { CodedError, unlessAbsent } from '../../ports/thrown.ts'
+import { unlessAbsent } from '../../ports/thrown.ts'
+import { InstallationError, isDraft, replace, writing } from './installed-file.ts'
+import { addedFiles, addMissingPlugins, leadsOutOfImage } from './standard-plugins.ts'
 import {
   commonVersions,
   conflistText,
@@ -48,15 +49,11 @@ export interface Installed {
   readonly warnings: readonly string[]
 }
 
-/** Files that were already written remain, which does no harm. */
-export class InstallationError extends CodedError<
-  'no-plugin' | 'no-bridge-plugin' | 'no-common-version' | 'foreign' | 'unwritable'
-> {}
-
 /** Rejects with an InstallationError. Unchanged files are not written again. */
 export async function install(wanted: Wanted): Promise<Installed> {
   const warnings: string[] = []
   const { confDir, networks, bridge, dns } = wanted
+  if (wanted.binDir !== undefined) await addMissingPlugins(wanted.binDir)
   const { directory, versions, further, failsAtCheck } = await survey(wanted.binDir)
   for (const name of furtherPlugins) {
     if (further.includes(name)) continue
@@ -129,7 +126,7 @@ export function pluginSockets(
 export async function uninstall(places: Places): Promise<readonly string[]> {
   const ours = await installedFiles(places)
   await writing(async () => {
-    for (const path of ours) await rm(path)
+    for (const path of ours) await rm(path, { recursive: true })
   })
   return ours
 }
@@ -146,9 +143,10 @@ export async function installedFiles({ binDir, confDir }: Places): Promise<reado
   for (const directory of [confDir, ...binDirs]) {
     const names = existsSync(directory) ? await readdir(directory) : []
     const named = directory === confDir ? [] : [ipamPlugin, socketFileOf(ipamPlugin)]
-    const found = names.filter((name) => named.includes(name) || isTemporary(name))
+    const found = names.filter((name) => named.includes(name) || isDraft(name))
     ours.push(...found.map((name) => join(directory, name)))
   }
+  for (const directory of binDirs) ours.push(...(await addedFiles(directory)))
   return ours
 }
 
@@ -204,6 +202,9 @@ export async function precedingNetworks(conflist: string): Promise<readonly stri
 
 const usualDirs = ['/opt/cni/bin', '/usr/lib/cni', '/usr/libexec/cni']
 
+/** For a plugin that cannot be asked. Every release since 2019 knows them. */
+const safeVersions: readonly Version[] = ['0.3.1', '0.4.0']
+
 const purposes: Readonly<Record<FurtherPlugin, string>> = {
   portmap: 'published ports',
   bandwidth: 'limits of bandwidth',
@@ -254,7 +255,9 @@ async function findPlugin(
 > {
   for (const directory of directories) {
     const path = join(directory, name)
-    const versions = knownVersions(await printed(path, 'VERSION', 'stdout'))
+    const versions = leadsOutOfImage(path)
+      ? safeVersions
+      : knownVersions(await printed(path, 'VERSION', 'stdout'))
     if (versions.length > 0) return { directory, path, versions }
   }
   return undefined
@@ -282,11 +285,6 @@ const pluginFile = (): string => {
   return join(import.meta.dirname, dist, 'native', platform, ipamPlugin)
 }
 
-/** Runtimes ignore such names. The name is random because installers in different containers may have the same pid. */
-const temporaryName = (): string => `.${randomUUID()}.${ipamPlugin}`
-const isTemporary = (name: string): boolean =>
-  /^\.[0-9a-f-]{36}\.(.*)$/.exec(name)?.[1] === ipamPlugin
-
 async function refuseForeign(path: string): Promise<void> {
   if (!existsSync(path)) return
   const text = writtenText(await readFile(path))
@@ -295,36 +293,6 @@ async function refuseForeign(path: string): Promise<void> {
   const fault =
     'faultAt' in parsed ? `is not JSON (${parsed.faultAt})` : "is not a network of starling's"
   throw new InstallationError('foreign', `${path} ${fault}: rename or remove it`)
-}
-
-async function replace(path: string, contents: string | Buffer, mode: number): Promise<void> {
-  const temporary = join(dirname(path), temporaryName())
-  await writing(async () => {
-    await mkdir(dirname(path), { recursive: true })
-    if (existsSync(path)) {
-      const present = await readFile(path)
-      const isSame = present.equals(Buffer.from(contents))
-      if (isSame && ((await stat(path)).mode & 0o777) === mode) return
-    }
-    try {
-      await writeFile(temporary, contents, { flag: 'wx', flush: true })
-      // Independent of the process's umask.
-      await chmod(temporary, mode)
-      await rename(temporary, path)
-    } catch (thrown) {
-      await rm(temporary, { force: true })
-      throw thrown
-    }
-  })
-}
-
-async function writing(write: () => Promise<void>): Promise<void> {
-  try {
-    await write()
-  } catch (thrown) {
-    if (!(thrown instanceof Error && 'code' in thrown)) throw thrown
-    throw new InstallationError('unwritable', `${thrown.message}: let starling write there`)
-  }
 }
 
 /** Returns the files that runtimes read, in their order. */

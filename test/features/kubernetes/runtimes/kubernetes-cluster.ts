@@ -80,8 +80,7 @@ export class KubernetesCluster {
   async #boot({ name, address, machine }: Worker, prepare = ''): Promise<void> {
     await machine.sh(`
       install -D '${this.control.fileOf(kubeconfig)}' ${kubeconfig}
-      install -D -t /opt/cni/bin /usr/lib/cni/{bridge,loopback,portmap,bandwidth}
-      mkdir -p /etc/cni/net.d /run/sysctls
+      mkdir -p /opt/cni/bin /etc/cni/net.d /run/sysctls
       sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.bridge.bridge-nf-call-ip{,6}tables=1
       for name in ${globalSysctls}; do
         copy=$(mktemp -p /run/sysctls); cat /proc/sys/$name > $copy; mount --bind $copy /proc/sys/$name

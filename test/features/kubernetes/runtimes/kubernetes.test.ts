@@ -38,7 +38,9 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
     const drop = 'iptables -P FORWARD DROP; ip6tables -P FORWARD DROP'
     const legacy =
       'for each in ip{,6}tables{,-save,-restore}; do ln -s /usr/sbin/xtables-legacy-multi /usr/local/bin/$each; done'
-    n1 = await cluster.addWorker('n1', 1, drop)
+    // As in kind, some plugins exist. The link dangles in the agent's container. The other nodes have none.
+    const plugins = 'cp /usr/lib/cni/loopback /opt/cni/bin; ln -s /usr/lib/cni/portmap /opt/cni/bin'
+    n1 = await cluster.addWorker('n1', 1, `${drop}; ${plugins}`)
     // kubespray gives the directories to another user.
     n2 = await cluster.addWorker('n2', 1, 'chown 1000:1000 /opt/cni/bin /etc/cni/net.d')
     n3 = await cluster.addWorker(`n3${'.a-long-domain'.repeat(6)}`, 2, `${legacy}; ${drop}`)
@@ -159,7 +161,9 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
       const left = await machine.sh(
         'ip -br link; nft list ruleset; iptables-save; ls /opt/cni/bin /etc/cni/net.d',
       )
-      assert.doesNotMatch(left, /starling/i)
+      assert.doesNotMatch(left, /starling|bandwidth/i)
     }
+    const own = 'cd /opt/cni/bin; cmp loopback /usr/lib/cni/loopback; readlink portmap; ls'
+    assert.equal(await n1.machine.sh(own), '/usr/lib/cni/portmap\nloopback\nportmap')
   })
 })

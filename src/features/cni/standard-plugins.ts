@@ -1,0 +1,59 @@
+/**
+ * Gives a node the standard plugins that it lacks, from starling's image. Debian's builds need a recent glibc, which
+ * the node may not have, so they get a folder with their own libraries, and a small script starts each.
+ */
+
+import { existsSync, lstatSync } from 'node:fs'
+import { readdir, readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { create, replace } from './installed-file.ts'
+import { furtherPlugins } from './wire/conflist.ts'
+
+/** containerd calls `loopback` for each Pod, whatever the network says. */
+const names = ['bridge', 'loopback', ...furtherPlugins] as const
+const folder = 'starling-plugins'
+/** Only the image has it. */
+const imagePlugins = '/opt/starling/cni-plugins'
+
+/** Rejects with an InstallationError. */
+export async function addMissingPlugins(binDir: string, source = imagePlugins): Promise<void> {
+  if (!existsSync(source)) return
+  const missing = names.filter((name) => !entryAt(join(binDir, name)))
+  const wanted = [...missing, ...(await addedPlugins(binDir))]
+  if (wanted.length === 0) return
+  const libraries = (await readdir(source)).filter((file) => file.includes('.so'))
+  for (const file of [...libraries, ...wanted])
+    await replace(join(binDir, folder, file), await readFile(join(source, file)), 0o755)
+  for (const name of missing) await create(join(binDir, name), launcherOf(name), 0o755)
+}
+
+/** Leaves out a plugin that the node has since replaced with its own. */
+export async function addedFiles(binDir: string): Promise<readonly string[]> {
+  return [...(await addedPlugins(binDir)), folder]
+    .map((name) => join(binDir, name))
+    .filter((path) => existsSync(path))
+}
+
+/** True for a link that may work on the node, although its target is not in this container. */
+export const leadsOutOfImage = (path: string): boolean =>
+  existsSync(imagePlugins) && entryAt(path) !== undefined && !existsSync(path)
+
+async function addedPlugins(binDir: string): Promise<readonly string[]> {
+  const added: string[] = []
+  for (const name of names) {
+    const [path, launcher] = [join(binDir, name), launcherOf(name)]
+    const entry = entryAt(path)
+    const mayBeOurs = entry?.isFile() && entry.size === launcher.length
+    if (mayBeOurs && (await readFile(path, 'utf8')) === launcher) added.push(name)
+  }
+  return added
+}
+
+const entryAt = (path: string) => lstatSync(path, { throwIfNoEntry: false })
+
+/** Later versions recognise this file by its exact text. */
+const launcherOf = (name: string): string => `#!/bin/sh
+# starling added this plugin because the node had none. You may replace it.
+folder="\${0%/*}/${folder}"
+exec "$folder/ld.so" --library-path "$folder" "$folder/${name}" "$@"
+`

@@ -1,0 +1,64 @@
+/** Tests that a node gets the standard plugins that it lacks, and keeps its own. */
+
+import assert from 'node:assert/strict'
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { uninstall } from '../../../src/features/cni/installation.ts'
+import { addMissingPlugins } from '../../../src/features/cni/standard-plugins.ts'
+
+const all = ['bandwidth', 'bridge', 'loopback', 'portmap']
+
+function node(t: TestContext) {
+  const directory = mkdtempSync(join(tmpdir(), 'starling-plugins-'))
+  t.after(() => rmSync(directory, { recursive: true }))
+  const [source, binDir] = [join(directory, 'image'), join(directory, 'bin')]
+  for (const each of [source, binDir]) mkdirSync(each)
+  for (const name of [...all, 'ld.so']) writeFileSync(join(source, name), `the image's ${name}`)
+  return {
+    source,
+    at: (name = '') => join(binDir, name),
+    add: () => addMissingPlugins(binDir, source),
+    remove: () => uninstall({ binDir, confDir: join(directory, 'net.d') }),
+  }
+}
+
+test('a node that has all plugins gets nothing', async (t) => {
+  const { at, add } = node(t)
+  for (const name of all) writeFileSync(at(name), 'own')
+  await add()
+  assert.deepEqual(readdirSync(at()), all)
+})
+
+test("a node's own plugins stay, also a dangling link and one that came later", async (t) => {
+  const { at, add, remove } = node(t)
+  writeFileSync(at('loopback'), 'own')
+  symlinkSync('/nowhere/cni', at('portmap'))
+  await add()
+  assert.deepEqual(readdirSync(at('starling-plugins')), ['bandwidth', 'bridge', 'ld.so'])
+  writeFileSync(at('bridge'), 'later')
+  await add()
+  await remove()
+  assert.deepEqual(readdirSync(at()), ['bridge', 'loopback', 'portmap'])
+  assert.equal(readFileSync(at('loopback'), 'utf8'), 'own')
+  assert.equal(readFileSync(at('bridge'), 'utf8'), 'later')
+  assert.equal(readlinkSync(at('portmap')), '/nowhere/cni')
+})
+
+test('a newer image replaces the plugins that an earlier one added', async (t) => {
+  const { source, at, add } = node(t)
+  await add()
+  writeFileSync(join(source, 'bridge'), 'newer')
+  await add()
+  assert.equal(readFileSync(at('starling-plugins/bridge'), 'utf8'), 'newer')
+})
