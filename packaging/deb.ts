@@ -1,18 +1,19 @@
-/** Implements `npm run deb`: packs dist/ and Node into a Debian package, for each platform whose Node is installed. */
+/** Implements `npm run deb`: packs dist/ and Node into a Debian package, for each platform with a compiler here. */
 
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { debian, makeDeb } from './debian.ts'
+import { makeDeb } from './debian.ts'
 import { platforms } from './native.ts'
+import { nodeFor } from './node.ts'
 
 const project = join(import.meta.dirname, '..')
 const destination = resolve(process.argv[2] ?? project)
-// The man page must not contain the builder's own settings.
-for (const name of ['STARLING_SOCKET', 'DOCKER_HOST']) delete process.env[name]
 
-for (const { name } of platforms) {
-  const node = join(project, 'node_modules', `node-${name}`, 'bin/node')
-  if (existsSync(node)) console.log(await makeDeb({ project, destination, platform: name, node }))
-  else
-    console.error(`deb: none for ${debian[name].architecture}: node-${name} is not installed here`)
-}
+const compiled = platforms.filter(({ name }) => existsSync(join(project, 'dist/native', name)))
+for (const { name: platform } of compiled)
+  console.log(
+    await makeDeb({ project, destination, platform, node: await nodeFor(project, platform) }),
+  )
+for (const { architecture, packages } of platforms.filter((each) => !compiled.includes(each)))
+  console.error(`deb: the package for ${architecture} needs apt-get install ${packages.join(' ')}`)
+if (compiled.length === 0) process.exitCode = 1

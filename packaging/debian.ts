@@ -7,47 +7,34 @@ import {
   copyFile,
   cp,
   lstat,
-  lutimes,
   mkdir,
   mkdtemp,
-  readdir,
   readFile,
   rm,
   symlink,
   writeFile,
 } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { basename, dirname, extname, join, relative } from 'node:path'
+import { dirname, join, relative } from 'node:path'
 import { promisify } from 'node:util'
 import { gzipSync } from 'node:zlib'
 import { createProgram } from '../src/cli/cli.ts'
 import { completionScript, type Shell } from '../src/cli/completion/completion.ts'
-import { foldersNeeded, lockOf } from './lock.ts'
-import { manifestOf, printed, shippedManifest } from './manifest.ts'
+import { manifestOf } from './manifest.ts'
 import { manual, wrapped } from './manual.ts'
-import type { Platform } from './native.ts'
+import { platformNamed } from './native.ts'
+import { nodeLicence } from './node.ts'
+import {
+  addProgram,
+  filesBelow,
+  type Package,
+  place,
+  seconds,
+  settle,
+  sourceDate,
+} from './program.ts'
 
 const run = promisify(execFile)
-
-interface Package {
-  readonly project: string
-  readonly destination: string
-  readonly platform: Platform['name']
-  /** The path of Node for that platform. */
-  readonly node: string
-  /** Overrides the project's version. */
-  readonly version?: string
-}
-
-interface Kind {
-  readonly architecture: 'amd64' | 'arm64'
-  readonly triplet: string
-}
-
-export const debian: Readonly<Record<Platform['name'], Kind>> = {
-  'linux-x64': { architecture: 'amd64', triplet: 'x86_64-linux-gnu' },
-  'linux-arm64': { architecture: 'arm64', triplet: 'aarch64-linux-gnu' },
-}
 
 const maintainer = 'The starling authors <authors@starling.invalid>'
 /** The libraries that Node needs, in the versions that it is built with. */
@@ -60,18 +47,18 @@ const completions: Readonly<Record<Shell, string>> = {
   zsh: 'zsh/vendor-completions/_starling',
   fish: 'fish/vendor_completions.d/starling.fish',
 }
-/** The files that Node loads. The others are sources. */
-const loaded = ['.js', '.json', '.node']
 
 /** Writes the package into `destination` and resolves with its path. */
 export async function makeDeb(wanted: Package): Promise<string> {
   const { project, destination, platform, version = (await manifestOf(project)).version } = wanted
-  const { architecture } = debian[platform]
+  const { architecture } = platformNamed(platform)
   const date = sourceDate()
+  // The man page must not contain the builder's own settings.
+  for (const name of ['STARLING_SOCKET', 'DOCKER_HOST']) delete process.env[name]
   const root = await mkdtemp(join(tmpdir(), 'starling-deb-'))
   const file = join(destination, `starling_${version}_${architecture}.deb`)
   try {
-    await addProgram(root, wanted)
+    await addCommand(root, wanted)
     await addService(root, project)
     await addDocuments(root, { project, version, date })
     await addCompletions(root)
@@ -86,47 +73,16 @@ export async function makeDeb(wanted: Package): Promise<string> {
   }
 }
 
-const seconds = (date: Date): string => String(Math.floor(date.getTime() / 1_000))
-
-function sourceDate(): Date {
-  const epoch = process.env.SOURCE_DATE_EPOCH
-  if (epoch === undefined || epoch === '') return new Date()
-  if (!/^[0-9]+$/.test(epoch)) throw new Error(`SOURCE_DATE_EPOCH=${epoch}: give seconds`)
-  return new Date(Number(epoch) * 1_000)
-}
-
-async function addProgram(root: string, { project, platform, node }: Package): Promise<void> {
+async function addCommand(root: string, wanted: Package): Promise<void> {
   const at = (path: string): string => join(root, home, path)
-  await mkdir(at('bin'), { recursive: true })
-  await copyFile(node, at('bin/node'))
-  const isForeign = (path: string): boolean =>
-    /\/(prebuilds|native)\/[^/]+$/.test(path) && basename(path) !== platform
-  const ours = (path: string): boolean => !isForeign(path) && basename(path) !== 'cache'
-  await cp(join(project, 'dist'), at('dist'), { recursive: true, filter: ours })
+  await addProgram(at(''), wanted)
   await rm(at('dist/THIRD-PARTY-LICENSES.txt'))
-  const manifest = await shippedManifest(project)
-  await writeFile(at('package.json'), printed(manifest))
-  for (const folder of foldersNeeded(await lockOf(project), Object.keys(manifest.dependencies))) {
-    for (const file of await filesBelow(join(project, folder))) {
-      if (isForeign(dirname(file)) || !(await isLoaded(file))) continue
-      await place(root, join(home, relative(project, file)), dirname(file))
-    }
-  }
-  const addon = at(`node_modules/netlink/prebuilds/${platform}/node.napi.node`)
-  const strip = `${debian[platform].triplet}-strip`
-  await run(strip, ['--strip-unneeded', '--remove-section=.comment', at('bin/node'), addon])
   await bindToNode(at('dist/starling.js'))
   // Compiled code is saved in a writable directory outside the package.
   await mkdir(join(root, 'var/cache/starling'), { recursive: true })
   await symlink('/var/cache/starling', at('dist/cache'))
   await mkdir(join(root, 'usr/bin'), { recursive: true })
   await symlink('../lib/starling/dist/starling.js', join(root, 'usr/bin/starling'))
-}
-
-async function isLoaded(file: string): Promise<boolean> {
-  if (!loaded.includes(extname(file)) || file.includes('/@types/')) return false
-  // Scripts of packages are not needed.
-  return !(await readFile(file, 'latin1')).startsWith('#!')
 }
 
 /** Makes the program use the included Node. */
@@ -144,12 +100,6 @@ async function addService(root: string, project: string): Promise<void> {
   const manager = join(project, 'deploy/networkmanager')
   await place(root, 'usr/lib/NetworkManager/conf.d/starling.conf', manager)
   await place(root, 'etc/default/starling', join(project, 'packaging/debian/default'))
-}
-
-/** Copies a file with the same name from the directory `from`. */
-async function place(root: string, path: string, from: string): Promise<void> {
-  await mkdir(join(root, dirname(path)), { recursive: true })
-  await copyFile(join(from, basename(path)), join(root, path))
 }
 
 async function addDocuments(
@@ -181,10 +131,6 @@ async function addCompletions(root: string): Promise<void> {
     await writeFile(file, completionScript(createProgram({ code: 0 }), shell))
   }
 }
-
-/** The same for every platform. */
-const nodeLicence = (project: string): string =>
-  join(project, `node_modules/node-linux-${process.arch}/LICENSE`)
 
 const text = (project: string, name: string): Promise<string> =>
   readFile(join(project, 'packaging/debian', name), 'utf8')
@@ -233,7 +179,7 @@ async function addControl(
   ]
   await writeFile(at('control'), control.map(([name, value]) => `${name}: ${value}\n`).join(''))
   await writeFile(at('conffiles'), '/etc/default/starling\n')
-  for (const script of ['postinst', 'prerm', 'postrm']) {
+  for (const script of ['preinst', 'postinst', 'prerm', 'postrm']) {
     await copyFile(join(project, 'packaging/debian', script), at(script))
     await chmod(at(script), 0o755)
   }
@@ -251,23 +197,4 @@ async function sums(root: string, files: readonly string[]): Promise<string> {
     lines.push(`${sum}  ${path}\n`)
   }
   return lines.join('')
-}
-
-/** Ascending. */
-async function filesBelow(folder: string): Promise<string[]> {
-  const entries = await readdir(folder, { recursive: true, withFileTypes: true })
-  return entries
-    .filter((entry) => !entry.isDirectory())
-    .map((entry) => join(entry.parentPath, entry.name))
-    .sort()
-}
-
-/** Normalizes modes and times, so that they do not depend on the builder. */
-async function settle(path: string, date: Date): Promise<void> {
-  const stats = await lstat(path)
-  if (stats.isDirectory())
-    for (const name of await readdir(path)) await settle(join(path, name), date)
-  const isProgram = stats.isDirectory() || ((stats.mode & 0o100) !== 0 && extname(path) !== '.node')
-  if (!stats.isSymbolicLink()) await chmod(path, isProgram ? 0o755 : 0o644)
-  await lutimes(path, date, date)
 }

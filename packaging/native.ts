@@ -4,17 +4,44 @@ import { spawnSync } from 'node:child_process'
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** The name that Node uses for the platform. It is also the directory. */
 export interface Platform {
+  /** Node's name for it, which is also the directory. */
   readonly name: `linux-${'x64' | 'arm64'}`
+  /** The name in Debian and OCI. */
+  readonly architecture: 'amd64' | 'arm64'
+  /** The name in GCC and QEMU. */
+  readonly processor: string
   readonly compiler: string
+  readonly strip: string
+  /** Debian's packages that bring the compiler. */
+  readonly packages: readonly string[]
 }
 
-/** This machine's own compiler and Debian's cross compilers. */
-export const platforms: readonly Platform[] = (['x64', 'arm64'] as const).map((arch) => ({
-  name: `linux-${arch}`,
-  compiler: process.arch === arch ? 'cc' : `${arch === 'x64' ? 'x86_64' : 'aarch64'}-linux-gnu-gcc`,
-}))
+export const ownPlatform = `linux-${process.arch}` as Platform['name']
+
+const names = {
+  'linux-x64': { architecture: 'amd64', processor: 'x86_64' },
+  'linux-arm64': { architecture: 'arm64', processor: 'aarch64' },
+} as const
+
+/** Uses this machine's own compiler, or Debian's cross compiler. */
+export function platformNamed(name: Platform['name']): Platform {
+  const { architecture, processor } = names[name]
+  const triplet = `${processor}-linux-gnu`
+  const tools =
+    name === ownPlatform
+      ? { compiler: 'cc', strip: 'strip', packages: ['gcc', 'libc6-dev'] }
+      : {
+          compiler: `${triplet}-gcc`,
+          strip: `${triplet}-strip`,
+          packages: [`gcc-${triplet.replace('_', '-')}`, `libc6-dev-${architecture}-cross`],
+        }
+  return { name, architecture, processor, ...tools }
+}
+
+export const platforms: readonly Platform[] = (['linux-x64', 'linux-arm64'] as const).map(
+  platformNamed,
+)
 
 /** Each program with its sources. */
 const programs = {

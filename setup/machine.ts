@@ -72,7 +72,18 @@ const needs = {
   mmdebstrap: ['mmdebstrap'],
 } as const satisfies Readonly<Record<string, readonly string[]>>
 
-export type Package = keyof typeof needs
+/** Only a release and its tests need these. */
+const releaseNeeds = {
+  buildah: ['buildah'],
+  skopeo: ['skopeo'],
+  'qemu-user-static': ['qemu-aarch64-static'],
+  'qemu-system-arm': ['qemu-system-aarch64'],
+} as const
+const allNeeds = { ...needs, ...releaseNeeds }
+
+export type Package = keyof typeof allNeeds
+
+export const allPackages = Object.keys(allNeeds) as readonly Package[]
 
 export interface Lack {
   readonly package: Package
@@ -88,7 +99,7 @@ export function lacking(
   packages: readonly Package[] = Object.keys(needs) as Package[],
 ): readonly Lack[] {
   return packages
-    .map((name) => ({ package: name, names: needs[name].filter((each) => !isThere(each)) }))
+    .map((name) => ({ package: name, names: allNeeds[name].filter((each) => !isThere(each)) }))
     .filter(({ names }) => names.length > 0)
 }
 

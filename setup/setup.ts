@@ -2,17 +2,18 @@
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { isThere, type Lack, lacking, path, textOf } from './machine.ts'
+import { allPackages, isThere, type Lack, lacking, path, textOf } from './machine.ts'
 import { withoutDaemons } from './no-daemons.ts'
 
 const quick = ['--yes', '-qq', '-o', 'DPkg::Lock::Timeout=120']
 const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 const say = (line: string): void => console.error(`setup: ${line}`)
+const packages = process.argv.includes('--release') ? allPackages : undefined
 
 process.exitCode = await setUp()
 
 async function setUp(): Promise<number> {
-  const missing = lacking()
+  const missing = lacking(packages)
   if (missing.length === 0) {
     say('nothing is missing.')
     return 0
@@ -53,8 +54,8 @@ async function install(missing: readonly Lack[]): Promise<boolean> {
     // An unrelated package source may be unreachable. Only the installation itself matters.
     await aptGet('update')
     if (interrupted) return false
-    const packages = missing.map((lack) => lack.package)
-    const installed = await aptGet('install', '--no-install-recommends', ...packages)
+    const names = missing.map((lack) => lack.package)
+    const installed = await aptGet('install', '--no-install-recommends', ...names)
     return installed && !interrupted
   } finally {
     for (const signal of signals) process.off(signal, pass)
@@ -62,7 +63,7 @@ async function install(missing: readonly Lack[]): Promise<boolean> {
 }
 
 function report(succeeded: boolean, wanted: readonly Lack[]): number {
-  const left = lacking()
+  const left = lacking(packages)
   if (!succeeded || left.length > 0) {
     say(`not done; still missing: ${left.map(textOf).join(', ') || 'nothing, but apt-get failed'}`)
     return 1

@@ -1,4 +1,4 @@
-/** Implements `npm test` and, with `--system` or `--runtimes`, the other tiers. Other options go to Node. */
+/** Implements `npm test` and, with `--system`, `--runtimes` or `--release`, the other tiers. Other options go to Node. */
 
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
@@ -26,6 +26,7 @@ const limitsMs: Readonly<Record<Tier, number>> = {
   quick: 5 * 60_000,
   system: 15 * 60_000,
   runtimes: 15 * 60_000,
+  release: 30 * 60_000,
 }
 const isRoot = process.getuid?.() === 0
 
@@ -34,7 +35,8 @@ await runCommand(() => main(process.argv.slice(2)))
 async function main(args: readonly string[]): Promise<number> {
   process.chdir(project)
   const tier =
-    (['system', 'runtimes'] as const).find((each) => args.includes(`--${each}`)) ?? 'quick'
+    (['system', 'runtimes', 'release'] as const).find((each) => args.includes(`--${each}`)) ??
+    'quick'
   const flags = args.filter((arg) => arg.startsWith('-') && arg !== `--${tier}`)
   const named = args.filter((arg) => !arg.startsWith('-'))
   const paths = named.length > 0 ? named : ['test']
@@ -42,7 +44,7 @@ async function main(args: readonly string[]): Promise<number> {
   const tiers = new Set(files.values().map(tierOf))
   const hindrances = [
     ...paths.filter((path) => testsIn(path).length === 0).map((path) => `no tests in ${path}`),
-    ...(tiers.has('system') || tiers.has('runtimes') ? unmetNeeds() : []),
+    ...([...tiers].some((each) => each !== 'quick') ? unmetNeeds() : []),
     ...(tiers.has('runtimes') ? [installRuntimes() ?? []].flat() : []),
   ]
   for (const line of hindrances) console.error(`cannot test: ${line}`)

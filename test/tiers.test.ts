@@ -22,7 +22,7 @@ const read = (file: string): string => readFileSync(join(project, file), 'utf8')
 
 describe('the tiers', () => {
   it('together hold each file once', () => {
-    const tiers = ['quick', 'system', 'runtimes'] as const
+    const tiers = ['quick', 'system', 'runtimes', 'release'] as const
     assert.deepEqual(tiers.flatMap((tier) => select(tests, tier)).sort(), testsIn(tests))
   })
 
@@ -59,6 +59,8 @@ describe('the tiers', () => {
       assert.match(read('README.md'), new RegExp(`^ {4}${command}( |$)`, 'm'))
       assert.match(read('.ci/run'), new RegExp(`^${command}( |$)`, 'm'))
     }
+    for (const workflow of ['nightly', 'release'])
+      assert.match(read(`.github/workflows/${workflow}.yml`), /run: npm run test:release$/m)
   })
 })
 

@@ -1,13 +1,13 @@
-/** Divides the test files between `npm test`, `npm run test:system` and `npm run test:runtimes`. */
+/** Divides the test files between `npm test` and the tiers of `npm run test:NAME`. */
 
 import { globSync, statSync } from 'node:fs'
 import { join, matchesGlob, relative } from 'node:path'
 
-export type Tier = 'quick' | 'system' | 'runtimes'
+export type Tier = 'quick' | 'system' | 'runtimes' | 'release'
 
 export const project = join(import.meta.dirname, '..')
 
-/** The system tier, by what its files need. Every other file outside a folder `runtimes` is in the quick tier. */
+/** The system tier, by what its files need. Every other file outside a folder `runtimes` or `release` is in the quick tier. */
 export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
   [
     'real hosts (root, Docker, containerd, Chromium)',
@@ -16,7 +16,7 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
       'test/image/**',
       'test/{bench,weight}.test.ts',
       'test/features/deletion.test.ts',
-      'test/deploy/debian.test.ts',
+      'test/deploy/{debian,tarball}.test.ts',
       'test/simulations/chaos/programs.test.ts',
     ],
   ],
@@ -90,6 +90,7 @@ export function longestFirst(files: Iterable<string>): string[] {
 
 export function tierOf(file: string): Tier {
   if (file.includes('/runtimes/')) return 'runtimes'
+  if (file.startsWith('test/release/')) return 'release'
   return needOf(file) === undefined ? 'quick' : 'system'
 }
 

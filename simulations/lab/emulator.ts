@@ -1,25 +1,89 @@
-/** Runs a command on Debian's stock kernel, in an emulated machine that sees this one's files and has no network. */
+/** Runs a command on a kernel of Debian's, in an emulated machine that has no network. */
 
-import { copyFile, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { copyFile, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { basename, dirname, join } from 'node:path'
+import { basename, dirname, join, relative } from 'node:path'
 import { type StockKernel, stockKernel } from '../../setup/stock-kernel.ts'
 import { execute, type Outcome, requirePackages, run } from './programs.ts'
 
 /** The modules that mount the root. All others load on demand, as on a real host. */
 const bootModules = ['virtio_pci', '9pnet_virtio', '9p', 'overlay']
 
-/** `stdout` has all that the command printed. The machine's changes to files end with it. */
-export async function runOnStockKernel(
+interface Guest {
+  readonly board: (typeof boards)[keyof typeof boards]
+  /** The directory of this machine that is its root. */
+  readonly root: string
+  readonly kernel: StockKernel
+  /** A directory inside the root, in which the command runs. */
+  readonly cwd: string
+}
+
+/** Each has two serial ports: one for the kernel's messages, and `terminal` for the command. */
+const boards = {
+  amd64: {
+    words: ['qemu-system-x86_64', '-cpu', 'Nehalem,+rdrand', '-icount', 'shift=0'],
+    ports: ['-serial', 'file:console', '-serial', 'stdio'],
+    console: 'ttyS0',
+    terminal: '/dev/ttyS1',
+  },
+  arm64: {
+    words: [
+      'qemu-system-aarch64',
+      '-M',
+      'virt',
+      '-cpu',
+      'cortex-a72',
+      '-icount',
+      'shift=0,sleep=off',
+    ],
+    ports: [
+      '-serial',
+      'file:console',
+      '-chardev',
+      'stdio,id=out',
+      '-device',
+      'pci-serial,chardev=out',
+    ],
+    console: 'ttyAMA0',
+    terminal: '/dev/ttyS0',
+  },
+} as const
+
+/** The machine sees this one's files. `stdout` has all that the command printed. Changes to files end with it. */
+export function runOnStockKernel(
   command: readonly string[],
   timeoutMs: number,
 ): Promise<Omit<Outcome, 'stderr'>> {
   requirePackages(['qemu-system-x86', 'kmod', 'busybox-static'])
-  const kernel = stockKernel()
+  const guest = { board: boards.amd64, root: '/', kernel: stockKernel(), cwd: process.cwd() }
+  return boot(guest, command, timeoutMs)
+}
+
+/** `root`: an unpacked Debian for arm64, with its kernel, busybox-static, coreutils and iproute2. */
+export async function runOnArm64(
+  root: string,
+  command: readonly string[],
+  timeoutMs: number,
+): Promise<Omit<Outcome, 'stderr'>> {
+  requirePackages(['qemu-system-arm', 'kmod', 'busybox-static'])
+  const [release = ''] = await readdir(join(root, 'lib/modules'))
+  await run(['depmod', '--basedir', root, release])
+  return boot(
+    { board: boards.arm64, root, kernel: { root, release }, cwd: '/' },
+    command,
+    timeoutMs,
+  )
+}
+
+async function boot(
+  guest: Guest,
+  command: readonly string[],
+  timeoutMs: number,
+): Promise<Omit<Outcome, 'stderr'>> {
   const directory = await mkdtemp(join(tmpdir(), 'starling-emulator-'))
   try {
-    await packInitrd(directory, kernel, command)
-    const { stdout, stderr } = await execute(emulator(kernel), { cwd: directory, timeoutMs })
+    await packInitrd(directory, guest, command)
+    const { stdout, stderr } = await execute(emulator(guest), { cwd: directory, timeoutMs })
     const [, output, exitCode] = /^(.*)exit code (\d+)\n$/s.exec(stdout) ?? []
     if (output !== undefined) return { exitCode: Number(exitCode), stdout: output }
     const messages = await readFile(join(directory, 'console'), 'utf8').catch(() => '')
@@ -29,51 +93,52 @@ export async function runOnStockKernel(
   }
 }
 
-const emulator = ({ root, release }: StockKernel): string[] => [
+const emulator = ({ board, root, kernel }: Guest): string[] => [
   // It takes a whole core for minutes, and does not notice if it must wait.
   'nice',
-  ...['qemu-system-x86_64', '-nodefaults', '-no-reboot', '-display', 'none', '-m', '2G'],
-  // The clock counts instructions. In real time, emulation is so slow that handshakes would time out.
-  ...['-accel', 'tcg', '-icount', 'shift=0', '-cpu', 'Nehalem,+rdrand'],
-  ...['-virtfs', 'local,path=/,mount_tag=outside,security_model=none,readonly=on,multidevs=remap'],
-  ...['-kernel', join(root, `boot/vmlinuz-${release}`), '-initrd', 'initrd'],
-  ...['-append', 'console=ttyS0 quiet panic=-1 mitigations=off norandmaps cryptomgr.notests'],
-  ...['-serial', 'file:console', '-serial', 'stdio'],
+  // With `-icount`, the clock counts instructions. In real time, emulation is so slow that handshakes would time out.
+  ...[...board.words, '-accel', 'tcg', '-nodefaults', '-no-reboot', '-display', 'none', '-m', '2G'],
+  '-virtfs',
+  `local,path=${root},mount_tag=outside,security_model=none,readonly=on,multidevs=remap`,
+  ...['-kernel', join(kernel.root, `boot/vmlinuz-${kernel.release}`), '-initrd', 'initrd'],
+  '-append',
+  `console=${board.console} quiet panic=-1 mitigations=off norandmaps cryptomgr.notests`,
+  ...board.ports,
 ]
 
 async function packInitrd(
   directory: string,
-  kernel: StockKernel,
+  guest: Guest,
   command: readonly string[],
 ): Promise<void> {
-  const { root, release } = kernel
+  const { root, release } = guest.kernel
   const files = join(directory, 'files')
   const listing = ['--dirname', root, '--set-version', release, '--show-depends', '--all']
   const listed = await run(['modprobe', ...listing, ...bootModules])
   const modules = [...new Set(listed.match(/(?<=^insmod ).*\.ko\S*/gm))]
   await mkdir(files)
-  for (const file of [...modules, '/usr/bin/busybox'])
+  for (const file of [...modules, join(guest.root, 'bin/busybox')])
     await copyFile(file, join(files, basename(file)))
-  await writeFile(join(files, 'init'), initScript(modules, kernel, command), { mode: 0o755 })
-  await run(['sh', '-c', 'ls | ./busybox cpio -o -H newc > ../initrd'], { cwd: files })
+  await writeFile(join(files, 'init'), initScript(modules, guest, command), { mode: 0o755 })
+  await run(['sh', '-c', 'ls | busybox cpio -o -H newc > ../initrd'], { cwd: files })
 }
 
 function initScript(
   modules: readonly string[],
-  { root }: StockKernel,
+  { board: { terminal }, root, kernel, cwd }: Guest,
   command: readonly string[],
 ): string {
   const inside = [
-    `cd ${quoted(process.cwd())}`,
+    `cd ${quoted(cwd)}`,
     'ip link set lo up',
-    'stty --file /dev/ttyS1 raw',
-    `{ ${command.map(quoted).join(' ')}; echo "exit code $?"; } < /dev/null > /dev/ttyS1 2>&1`,
+    `stty --file ${terminal} raw`,
+    `{ ${command.map(quoted).join(' ')}; echo "exit code $?"; } < /dev/null > ${terminal} 2>&1`,
     // Waits until the output has been sent. The kernel then stops, because its first process has ended.
-    'stty --file /dev/ttyS1 drain sane',
+    `stty --file ${terminal} drain sane`,
   ].join('\n')
   return `#!/busybox sh
     set -e
-    export HOME=/root PATH=${quoted(`${dirname(process.execPath)}:/usr/sbin:/usr/bin`)}
+    export HOME=/root PATH=${quoted(`${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`)}
     ${modules.map((file) => `/busybox insmod ${basename(file)}`).join('\n')}
     /busybox mkdir outside changes merged
     /busybox mount -t 9p -o ro,trans=virtio,cache=loose,msize=512000 outside outside
@@ -85,7 +150,7 @@ function initScript(
     /busybox mount -t devtmpfs devtmpfs merged/dev
     /busybox mount -t tmpfs tmpfs merged/run
     /busybox mkdir -p merged/usr/lib/modules
-    /busybox mount --bind merged${quoted(root)}/lib/modules merged/usr/lib/modules
+    /busybox mount --bind ${quoted(join('merged', relative(root, kernel.root), 'lib/modules'))} merged/usr/lib/modules
     exec /busybox switch_root merged /bin/sh -c ${quoted(inside)}`
 }
 

@@ -14,6 +14,7 @@ const past = {
   leave: 'left',
   disable: 'disabled',
   add: 'added',
+  install: 'installed',
   run: 'ran',
   write: 'wrote',
 } as const

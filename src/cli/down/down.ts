@@ -6,6 +6,7 @@ import type { Remains } from '../runtime.ts'
 import { CommandError, exitCode, outputOf, printJson } from '../session.ts'
 import { Steps } from '../steps.ts'
 import { disableService, isServiceOn } from '../up/service.ts'
+import { installedHome, isTarballInstalled } from '../up/tarball.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
 import { bridgePorts, hasOwnBridge, removeFromKernel } from './kernel.ts'
 import { leaveCluster, withAgentRunning } from './membership.ts'
@@ -26,6 +27,8 @@ export async function down(args: readonly string[]): Promise<number> {
     steps.say('settings', `kept ${installation.path}; --delete-settings removes it and the keys`)
   if (steps.all.length === 0)
     steps.say('cluster', 'this host is not in a cluster; nothing to remove')
+  if (isTarballInstalled())
+    steps.say('service', `kept the program; ${installedHome}/bin/uninstall removes it`)
   if (outputOf(args).json) printJson({ steps: steps.all })
   return exitCode.fine
 }

@@ -14,7 +14,7 @@ export const startCommand = ['systemctl', 'enable', '--now', 'starling'] as cons
 
 /** Returns the service's variables, or undefined if systemd does not run or lacks the unit. */
 export async function readService(): Promise<Environment | undefined> {
-  if (!existsSync('/run/systemd/system')) return undefined
+  if (!hasSystemd()) return undefined
   const shown = await ask('systemctl', 'show', '--property=LoadState,Environment', 'starling')
   if (!shown.isKnown || /^LoadState=not-found$/m.test(shown.value)) return undefined
   const text = await readText(variablesFile)
@@ -22,6 +22,21 @@ export async function readService(): Promise<Environment | undefined> {
   // `systemctl edit` can add variables. The file overrides them.
   const ofUnit = shown.value.match(/(?<=")STARLING_[^"]*|STARLING_\S*/g) ?? []
   return parseEnv([...ofUnit, text.value ?? ''].join('\n'))
+}
+
+export const hasSystemd = (): boolean => existsSync('/run/systemd/system')
+
+/** Undefined if there is none. */
+export async function unitFile(): Promise<string | undefined> {
+  const shown = await ask('systemctl', 'show', '--value', '--property=FragmentPath', 'starling')
+  return (shown.isKnown && shown.value.trim()) || undefined
+}
+
+/** Restarts the agent only if it runs. */
+export async function reloadService(): Promise<void> {
+  if (!hasSystemd()) return
+  await change(['systemctl', 'daemon-reload'], 'load')
+  await change(['systemctl', 'try-restart', 'starling'], 'restart')
 }
 
 export const startService = (): Promise<void> => change(startCommand, 'start')

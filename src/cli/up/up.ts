@@ -28,7 +28,8 @@ import {
   statusOnceUp,
 } from './running-agent.ts'
 import { connect, type Found, findRuntimes } from './runtimes.ts'
-import { readService, startCommand, startService, variablesFile } from './service.ts'
+import { hasSystemd, readService, startCommand, startService, variablesFile } from './service.ts'
+import { installTarball, runsFromTarball } from './tarball.ts'
 
 const others = ['--json', '--dry-run', '--join', '--join-file', '--timeout']
 
@@ -95,7 +96,11 @@ async function bringUp(
   options: Options,
   steps: Steps,
 ): Promise<{ invitation: string; agentCommand: string; dockerDns?: string[]; code: number }> {
-  const [service, used] = await Promise.all([readService(), usedNetworks()])
+  const installs = runsFromTarball()
+  if (installs) await installTarball(steps)
+  const [found, used] = await Promise.all([readService(), usedNetworks()])
+  // A dry run has not installed the unit.
+  const service = found ?? (installs && steps.isDry && hasSystemd() ? {} : undefined)
   const plan = planSettings({
     ...options,
     others,
