@@ -1,0 +1,26 @@
+name: nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  swarm:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@v4
+      - run: npm ci
+      # Each night begins with the seed after the last one's.
+      - run: npm run sim -- --swarm 1000 --seed "${GITHUB_RUN_NUMBER}000"
+  release:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: node:20-bookworm
+      options: --privileged
+    steps:
+      - uses: actions/checkout@v4
+      - run: npm ci
+      - run: npm run test:release
