@@ -54,7 +54,7 @@ async function isNewerNft(execute: Execute, name: string): Promise<boolean> {
 
 const declaration = /(?<=(?:^|\s)(?:set|map) [^{\n]+\{ )type [^;]+/
 
-/** For each data type of a set, an expression of that type. Versions from 0.9.9 on can read all such declarations. */
+/** For each data type of a set, an expression of that type. nft 1.0.6 reads all such declarations; 0.9.8 not those of verdicts. */
 const expressions: ReadonlyMap<string, string> = new Map([
   ['type', 'typeof'],
   ['ipv4_addr', 'ip saddr'],
