@@ -7,7 +7,7 @@ import { chmod, cp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Metafile } from 'esbuild'
 import { bundle, foldersOf } from './packaging/bundle.ts'
-import { compileNative } from './packaging/native.ts'
+import { compileNative, ownPlatform } from './packaging/native.ts'
 
 // Reading a single file instead of 2,000 more than halves the time of a start.
 await rm('dist', { recursive: true, force: true })
@@ -17,8 +17,8 @@ await cp('src/adapters/api/proto/starling.proto', 'dist/proto/starling.proto')
 await writeFile('dist/THIRD-PARTY-LICENSES.txt', await licences(foldersOf(metafile)))
 await chmod('dist/starling.js', 0o755)
 const { lacking } = await compileNative(import.meta.dirname, 'dist/native')
-for (const { name, compiler } of lacking)
-  console.error(`build: no programs of native/ for ${name}: ${compiler} is not here`)
+if (lacking.some(({ name }) => name === ownPlatform))
+  console.error('build: no CNI plugin, because there is no C compiler: install gcc')
 
 /** The page's files are already compressed, and browsers read them only once. */
 function agentFiles({ outputs }: Metafile): string[] {

@@ -1,10 +1,10 @@
 /** Implements `npm test` and, with `--system`, `--runtimes` or `--release`, the other tiers. Other options go to Node. */
 
-import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { lacking, textOf } from '../setup/machine.ts'
 import { installRuntimes } from '../setup/runtimes.ts'
-import { cleanup, interrupted, runCommand } from '../simulations/lab/command.ts'
+import { interrupted, runCommand } from '../simulations/lab/command.ts'
+import { returnDistAtEnd } from '../simulations/lab/dist-owner.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
 import { collectCodes } from '../simulations/lab/seen-codes.ts'
 import { type FileResult, runFile } from './file-run.ts'
@@ -74,8 +74,7 @@ function unmetNeeds(): string[] {
 
 async function build(): Promise<void> {
   await import('../build.ts')
-  // After a run with sudo, the clone's owner must still be able to build.
-  if (isRoot) cleanup(async () => void execFileSync('chown', ['-R', '--reference=.', 'dist']))
+  returnDistAtEnd()
   // Agents and commands run the built program, which starts in half the time.
   process.env.LAB_PROGRAM = join(project, 'dist/starling.js')
   // Hundreds of processes read the same sources.

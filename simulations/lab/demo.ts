@@ -10,6 +10,7 @@ import { type Attachments, chooseAttachments } from './attachments.ts'
 import { expect } from './checkers.ts'
 import { runCommand } from './command.ts'
 import type { Container } from './container.ts'
+import { returnDistAtEnd } from './dist-owner.ts'
 import { Forward } from './forward.ts'
 import type { LabHost, LogLine } from './host.ts'
 import { ip, requireLabMachine } from './iproute.ts'
@@ -33,6 +34,7 @@ const lab = new Lab({ name: process.env.LAB_NAME ?? 'starling-demo' })
 await runCommand(main)
 
 async function main(): Promise<number | 'stay'> {
+  returnDistAtEnd()
   requireLabMachine()
   requirePackages(['gcc', 'libc6-dev'])
   await lab.up()

@@ -1,0 +1,16 @@
+/** Gives dist/ back to the clone's owner after a run with sudo, so that the owner can still build. */
+
+import { execFileSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { cleanup } from './command.ts'
+
+const project = join(import.meta.dirname, '../..')
+const dist = join(project, 'dist')
+
+export function returnDistAtEnd(): void {
+  if (process.getuid?.() !== 0) return
+  cleanup(async () => {
+    if (existsSync(dist)) execFileSync('chown', ['-R', `--reference=${project}`, dist])
+  })
+}
