@@ -2,7 +2,7 @@
 
 import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
-import { connect, isIPv6 } from 'node:net'
+import { connect } from 'node:net'
 import {
   framed,
   headerBytes,
@@ -63,7 +63,12 @@ interface Call extends Server {
 
 /** A connected socket hears only the resolver, and learns at once that its port is closed. */
 function overUdp({ host, port, query, heard, fail }: Call): () => void {
-  const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
+  const family = host.includes(':') ? 6 : 4
+  const socket = createSocket({
+    type: `udp${family}`,
+    // The default loses a zone with unusual characters, such as that of fe80::1%br_lan.
+    lookup: (address, _, found) => found(null, address, family),
+  })
   socket.on('error', fail).on('message', heard)
   socket.on('connect', () => socket.send(query, (error) => error && fail()))
   socket.connect(port, host)

@@ -5,11 +5,12 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { type Exchange, exchange } from './exchange.ts'
 import { rcode, rcodeOf, type Transport } from './message.ts'
+import type { ResolverOptions } from './resolv-conf.ts'
 import { Shares } from './shares.ts'
 
-/** After this time the next resolver is asked too. */
+/** After this time the next resolver is asked too, unless resolv.conf has a timeout. */
 const patienceMs = 1_000
-/** Less than the 5 s after which glibc asks again. */
+/** Less than the 5 s after which glibc asks again. A longer timeout in resolv.conf replaces it. */
 const answerMs = 4_000
 /** Interval between probes of a resolver that does not answer, so that no client has to try it. */
 const probeMs = 5_000
@@ -33,6 +34,7 @@ export class Forwarder {
   readonly #shares = new Shares({ each: 512, all: 1_024 })
   readonly #exchanges = new Set<Exchange>()
   #resolvers: readonly Resolver[] = []
+  #options: ResolverOptions = {}
 
   constructor(clock: Clock, port: number) {
     this.#clock = clock
@@ -40,7 +42,8 @@ export class Forwarder {
   }
 
   /** Called every second with the present resolvers. Probes those that may not answer. */
-  follow(addresses: readonly string[]): void {
+  follow(addresses: readonly string[], options: ResolverOptions): void {
+    this.#options = options
     const known = new Map(this.#resolvers.map((each) => [each.address, each]))
     this.#resolvers = addresses.map(
       (address) => known.get(address) ?? { address, state: 'untested', probeAt: 0 },
@@ -65,6 +68,7 @@ export class Forwarder {
 
   async #askAll(query: Buffer, transport: Transport): Promise<Buffer | undefined> {
     const clock = this.#clock
+    const { timeoutMs = patienceMs } = this.#options
     const asked: Exchange[] = []
     const final = Promise.withResolvers<Buffer>()
     let found: Buffer | undefined
@@ -73,7 +77,7 @@ export class Forwarder {
       const one = this.#ask(resolver, query, transport)
       asked.push(one)
       const turn = Promise.withResolvers<undefined>()
-      const cancel = clock.schedule(clock.now() + patienceMs, () => turn.resolve(undefined))
+      const cancel = clock.schedule(clock.now() + timeoutMs, () => turn.resolve(undefined))
       void one.response.then((response) => response && isFinal(response) && final.resolve(response))
       const response = await Promise.race([final.promise, one.response, turn.promise])
       cancel()
@@ -89,8 +93,10 @@ export class Forwarder {
 
   #ask(resolver: Resolver, query: Buffer, transport: Transport): Exchange {
     const clock = this.#clock
-    const asked = exchange(query, { host: resolver.address, port: this.#port }, transport)
-    const cancel = clock.schedule(clock.now() + answerMs, asked.close)
+    const { isTcpOnly, timeoutMs = 0 } = this.#options
+    const server = { host: resolver.address, port: this.#port }
+    const asked = exchange(query, server, isTcpOnly ? 'tcp' : transport)
+    const cancel = clock.schedule(clock.now() + Math.max(answerMs, timeoutMs), asked.close)
     this.#exchanges.add(asked)
     void asked.response.then((response) => {
       cancel()

@@ -120,6 +120,14 @@ function bareOpt(bytes: Buffer, at: number): Query['edns'] {
 
 export const encodeFailure = (query: Query, code: number): Buffer => encode(query, { code })
 
+/** A response that came over TCP may be too long for the client's datagram. The client then asks again over TCP. */
+export function fitted(query: Query, response: Buffer, transport: Transport): Buffer {
+  if (transport === 'tcp' || response.length <= udpBytesOf(query)) return response
+  return encode(query, { code: rcodeOf(response), flags: packet.TRUNCATED_RESPONSE })
+}
+
+const udpBytesOf = ({ edns }: Query): number => Math.max(plainUdpBytes, edns?.udpBytes ?? 0)
+
 /** Answers that do not fit are left out, which the client is told. */
 export function encodeFinding(
   query: Query,
@@ -137,7 +145,7 @@ export function encodeFinding(
       authorities: [zone === domain ? ownSoa : recordOf(zone, soa)],
     })
   }
-  const udpBytes = Math.min(udpBytesMax, Math.max(plainUdpBytes, query.edns?.udpBytes ?? 0))
+  const udpBytes = Math.min(udpBytesMax, udpBytesOf(query))
   const emptyBytes = query.end + (query.edns ? optBytes : 0)
   const room = Math.floor(
     ((transport === 'udp' ? udpBytes : tcpBytesMax) - emptyBytes) / first.length,

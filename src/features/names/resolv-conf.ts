@@ -1,4 +1,4 @@
-/** Reads the resolvers and search domains of a resolv.conf as the C library does. */
+/** Reads the resolvers, search domains and options of a resolv.conf as the C library does. */
 
 export const resolvConfPath = '/etc/resolv.conf'
 
@@ -6,7 +6,17 @@ export interface ResolvConf {
   /** As written, so they may be no addresses. */
   readonly nameservers: readonly string[]
   readonly search: readonly string[]
+  readonly options: ResolverOptions
 }
+
+export interface ResolverOptions {
+  /** `use-vc`: every query goes over TCP. */
+  readonly isTcpOnly?: boolean
+  /** `timeout:N`: the time that a resolver has before the next one is asked. */
+  readonly timeoutMs?: number
+}
+
+const timeoutSecondsMax = 30
 
 export function parseResolvConf(text: string): ResolvConf {
   const lines = text.split('\n').map((line) => line.match(/^[^#;]*/)?.[0].match(/\S+/g) ?? [])
@@ -15,5 +25,16 @@ export function parseResolvConf(text: string): ResolvConf {
     nameservers: lines.flatMap(([key, value]) => (key === 'nameserver' && value ? value : [])),
     // systemd-resolved writes a single dot for none.
     search: search.filter((name) => name !== '.'),
+    options: optionsIn(lines.flatMap(([key, ...words]) => (key === 'options' ? words : []))),
+  }
+}
+
+function optionsIn(words: readonly string[]): ResolverOptions {
+  const timeout = words.findLast((word) => word.startsWith('timeout:'))?.slice('timeout:'.length)
+  // glibc takes 0, and what is no number, for one second.
+  const seconds = Math.max(1, Number.parseInt(timeout ?? '', 10) || 0)
+  return {
+    ...(words.includes('use-vc') && { isTcpOnly: true }),
+    ...(timeout !== undefined && { timeoutMs: 1_000 * Math.min(seconds, timeoutSecondsMax) }),
   }
 }

@@ -2,6 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
+import { readLinkNames } from '../../adapters/api/link-names.ts'
 import { writtenText } from '../../config/files/text.ts'
 import type { Event } from '../../core/event.ts'
 import { type Address, isLoopback, parseAddress } from '../../core/ip/address.ts'
@@ -22,7 +23,7 @@ export class Resolvers {
   readonly #deliver: (event: Event) => void
   readonly #read: Read
   readonly #reportProblem: (reason: string | undefined) => void
-  #file: ResolvConf = { nameservers: [], search: [] }
+  #file: ResolvConf = { nameservers: [], search: [], options: {} }
   #fallbacks = ''
 
   /** `setting`: the resolvers that take the place of those in resolv.conf. */
@@ -53,10 +54,15 @@ export class Resolvers {
   async follow(isOwn: (address: Address) => boolean): Promise<void> {
     // The file is missing for a moment while some programs replace it.
     this.#file = (await this.#read(resolvConfPath)) ?? this.#file
-    const written = this.#file.nameservers.filter(isIP).slice(0, resolversMax)
+    const { nameservers, options } = this.#file
+    const written = nameservers.filter((text) => isIP(withoutZone(text))).slice(0, resolversMax)
     const listed = this.#setting ?? (written.length > 0 ? written : [loopback])
     const others = listed.filter((text) => !addressesIn([text]).some(isOwn))
-    this.#forwarder.follow(others)
+    // The file's options describe its own resolvers.
+    this.#forwarder.follow(
+      await Promise.all(others.map(withZoneName)),
+      this.#setting ? {} : options,
+    )
     const { usable } = this.#forwarder
     if (usable.length > 0 || listed.length === 0) this.#reportProblem(undefined)
     else if (others.length === 0) this.#reportProblem('lists only the agent itself')
@@ -84,6 +90,17 @@ async function pastLoopback(resolver: Address, read: Read): Promise<Address[]> {
     ? '/run/systemd/resolve/resolv.conf'
     : '/run/NetworkManager/no-stub-resolv.conf'
   return addressesIn((await read(upstreams))?.nameservers ?? [])
+}
+
+const withoutZone = (text: string): string => text.replace(/(?<=:.*)%.*/, '')
+
+/** The C library takes an interface's name or else its index for a zone, and Node only the name. */
+async function withZoneName(text: string): Promise<string> {
+  const [, address, zone = ''] = /^(.*)%(\d+)$/.exec(text) ?? []
+  if (!address) return text
+  const names = await readLinkNames()
+  const name = [...names.values()].includes(zone) ? zone : names.get(Number(zone))
+  return `${address}%${name ?? zone}`
 }
 
 /** Leaves out addresses with a zone. */

@@ -13,6 +13,7 @@ import {
   decodeQuery,
   encodeFailure,
   encodeFinding,
+  fitted,
   isQuery,
   type Query,
   rcode,
@@ -148,7 +149,7 @@ export class NameResponder implements Responder {
     transport: Transport,
   ): Promise<Buffer> {
     const response = await this.#parts.forwarder.forward(bytes, client, transport)
-    return response ?? encodeFailure(query, rcode.servFail)
+    return response ? fitted(query, response, transport) : encodeFailure(query, rcode.servFail)
   }
 }
 

@@ -8,6 +8,7 @@ import packet, { type Packet } from 'dns-packet'
 import { until } from '../../../simulations/lab/poll.ts'
 import { Forwarder } from '../../../src/features/names/forwarder.ts'
 import { rcode, rcodeOf } from '../../../src/features/names/message.ts'
+import type { ResolverOptions } from '../../../src/features/names/resolv-conf.ts'
 import { freePort } from '../../adapters/free-port.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 
@@ -25,7 +26,7 @@ const faults: Readonly<Record<string, (id: number) => Packet>> = {
 /** A number is the code of the response. `closed`: nothing listens. `slow`: it answers only probes. */
 type Manner = number | 'silent' | 'slow' | 'closed' | keyof typeof faults
 
-async function withResolvers(t: TestContext, manners: Manner[]) {
+async function withResolvers(t: TestContext, manners: Manner[], options: ResolverOptions = {}) {
   const [clock, port] = [new FakeClock(), await freePort()]
   const forwarder = new Forwarder(clock, port)
   const addresses = manners.map((_, at) => `127.0.53.${at + 1}`)
@@ -47,7 +48,7 @@ async function withResolvers(t: TestContext, manners: Manner[]) {
     t.after(() => socket.close())
   }
   t.after(() => forwarder.close())
-  const follow = () => forwarder.follow(addresses)
+  const follow = () => forwarder.follow(addresses, options)
   follow()
   const ask = async (client = 'client') => {
     const response = await forwarder.forward(query, client, 'udp')
@@ -105,6 +106,22 @@ it('asks the next after a second of silence, and first until a probe is answered
   await usable(2)
   assert.equal(await ask(), rcode.nxDomain)
   assert.deepEqual(asked, [0, 1, 1, 1, 0])
+})
+
+it("gives each resolver the time of resolv.conf's timeout", async (t) => {
+  const { ask, asked, clock, heard } = await withResolvers(t, ['slow', 'slow'], {
+    timeoutMs: 9_000,
+  })
+  const started = clock.now()
+  const endedAt = ask().then(() => clock.now())
+  await heard(1)
+  await clock.advance(8_999)
+  assert.deepEqual(asked, [0])
+  await clock.advance(1)
+  await heard(2)
+  await clock.advance(8_999)
+  await clock.advance(1)
+  assert.equal((await endedAt) - started, 18_000)
 })
 
 it('keeps a resolver first that is slow with one name', async (t) => {

@@ -2,6 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
+import { addressOf } from '../../../simulations/literal.ts'
+import { parseResolvConf } from '../../../src/features/names/resolv-conf.ts'
 import { Resolvers } from '../../../src/features/names/resolvers.ts'
 
 const gateway = '172.16.0.1'
@@ -32,9 +34,21 @@ for (const [listed, down, expected] of [
       (event) =>
         event.type === 'resolvers-changed' &&
         told.push(`${event.fallbacks.map(({ text }) => text)}`),
-      async (path) => ({ nameservers: upstreams.get(path) ?? listed, search: [] }),
+      async (path) => ({ nameservers: upstreams.get(path) ?? listed, search: [], options: {} }),
     )
     for (const _ of ['once', 'again']) await resolvers.follow(({ text }) => text === gateway)
     assert.deepEqual(told, [expected])
   })
 }
+
+it("applies the file's options only to the file's resolvers", async () => {
+  const followed: unknown[] = []
+  const forwarder = { usable: [], follow: (...given: unknown[]) => followed.push(given) }
+  const read = async () => parseResolvConf('nameserver 10.0.0.1\noptions use-vc')
+  for (const setting of [undefined, [addressOf('10.0.0.2')]])
+    await new Resolvers(forwarder, setting, () => {}, read).follow(() => false)
+  assert.deepEqual(followed, [
+    [['10.0.0.1'], { isTcpOnly: true }],
+    [['10.0.0.2'], {}],
+  ])
+})

@@ -121,6 +121,32 @@ test('names', (t) =>
       await until('h1 is well', () => isWell(h1))
     })
 
+    await t.test('outside go to a link-local resolver, and only over TCP with use-vc', async () => {
+      const many = Array.from({ length: 60 }, (_, at) => `192.0.2.${at + 1}`)
+      const records = many.map((address) => `--host-record=many.test,${address}`)
+      const before = await readFile(resolvConfOf(h1))
+      await h2.ip('address add fe80::53/64 dev eth0 nodad')
+      await using _near = await startDnsmasq(h2, '127.0.0.1', [...records, '--local=/many.test/'])
+      const status = async () => (await ask(near, 'many.test')).status
+      const use = async (text: string) => {
+        await writeFile(resolvConfOf(h1), '')
+        await until('no resolver is left', async () => (await problems(h1)).has('dns-no-resolver'))
+        await writeFile(resolvConfOf(h1), text)
+        await until(`${text} works`, async () => (await status()) === 'NOERROR')
+      }
+      const [{ ifindex }] = JSON.parse(await shell(h1, 'ip -json link show eth0'))
+      await use('nameserver fe80::53%eth0')
+      await use(`nameserver fe80::53%${ifindex}`)
+      await shell(h2, 'ip6tables -A INPUT -p udp --dport 53 -j DROP')
+      await use(`nameserver fe80::53%${ifindex}\noptions use-vc`)
+      const cut = await ask(near, '+noedns', '+ignore', 'many.test')
+      assert.match(cut.output, /flags:.* tc\b/)
+      assert.deepEqual((await ask(near, '+noedns', 'many.test')).answers, many.toSorted())
+      await shell(h2, 'ip6tables -F INPUT')
+      await writeFile(resolvConfOf(h1), before)
+      await answers(near, 'www.test', ['192.0.2.2'])
+    })
+
     await t.test("come from nerdctl's call, whose result has the resolver", async () => {
       const runtime = new CniRuntime(h1)
       await runtime.install()
