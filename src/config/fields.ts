@@ -15,6 +15,7 @@ import {
   nodeName,
   oneOf,
   operatorKey,
+  orNone,
   prefix,
   prefixWithin,
   reserveText,
@@ -146,7 +147,7 @@ const subnets = grouped('Subnets', {
 })
 
 const hostNetwork = grouped('Host network', {
-  bridge: one(interfaceName, {
+  bridge: one(orNone(interfaceName), {
     value: 'name',
     default: ['starling0'],
     about:

@@ -54,15 +54,22 @@ export const duration = (minMs: number, maxMs: number): Parser<number> =>
     return wrong('is out of bounds', `write ${printMs(minMs)} to ${printMs(maxMs)}`)
   })
 
+/** Accepts any letter case. The words are in lower case. */
 export function oneOf<const T extends string>(...words: readonly T[]): Parser<T> {
   const bounds = `${words.slice(0, -1).join(', ')} or ${words.at(-1)}`
   return accepting({ value: words.join('|'), bounds }, (written) => {
-    const value = words.find((word) => word === written)
+    const value = words.find((word) => word === written.toLowerCase())
     return value === undefined
       ? wrong('is not known here', `write one of ${words.join(', ')}`)
       : { value }
   })
 }
+
+/** Also accepts `none` in any letter case, and returns it in lower case. */
+export const orNone =
+  <T>(parser: Parser<T>): Parser<T | 'none'> =>
+  (written) =>
+    written.toLowerCase() === 'none' ? { value: 'none' } : parser(written)
 
 /** Accepts `True` and `TRUE`, which Python and spreadsheets write. */
 export const trueOrFalse: Parser<boolean> = (written) =>

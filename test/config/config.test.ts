@@ -155,6 +155,27 @@ describe('sources', () => {
     })
   }
 
+  test('a choice is the same in any letter case', () => {
+    const choices = fieldKeys.flatMap((key) => {
+      const { value, about, bounds } = fieldOf(key)
+      const words = value.includes('|') ? value.split('|') : []
+      if (/`none`|^as dockerPlugin/.test(`${bounds} ${about}`)) words.push('none')
+      return words.map((word) => [key, word] as const)
+    })
+    assert.ok(choices.some(([key, word]) => key === 'bridge' && word === 'none'))
+    for (const [key, word] of choices) {
+      const { parse } = fieldOf(key)
+      assert.ok('value' in parse([word]), `${key} ${word}`)
+      assert.deepEqual(parse([word.toUpperCase()]), parse([word]), `${key} ${word}`)
+    }
+    const path = file('tunnel: Always\n')
+    const config = configured(['--config', path, '--log-level', 'WARN'], { STARLING_ENCRYPT: 'On' })
+    assert.deepEqual(
+      [config.logLevel, config.encrypt, config.tunnel?.isAlways],
+      ['warn', 'on', true],
+    )
+  })
+
   test('flags override the environment, the environment the file, and the file the defaults', () => {
     const path = file('port: 1\ncluster: f\nname: f\n')
     const env = { STARLING_CONFIG: path, STARLING_PORT: '2', STARLING_CLUSTER: 'e' }

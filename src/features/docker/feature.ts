@@ -9,7 +9,7 @@ import { codes } from './codes.ts'
 const socketOrNone =
   (usual: string): Parser<string | undefined> =>
   (written) => {
-    if (written === 'none') return { value: undefined }
+    if (written.toLowerCase() === 'none') return { value: undefined }
     const path = absolutePath(107)(written)
     if ('fix' in path || /[^/]\.sock$/.test(path.value)) return path
     return wrong('does not end in .sock', `write ${usual}`)

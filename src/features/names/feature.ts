@@ -1,16 +1,16 @@
 /** Lets containers find each other by name, on all hosts. */
 
 import { grouped, many, onOff } from '../../config/field.ts'
-import { type Parser, wrong } from '../../config/parsers.ts'
+import { orNone, type Parser, wrong } from '../../config/parsers.ts'
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
 import { feature } from '../feature.ts'
 import { codes } from './codes.ts'
 import { dnsTable } from './core/table.ts'
 
 /** Accepts the address of a server. */
-const addressOrNone: Parser<Address | 'none'> = (written) => {
-  const value = written === 'none' ? written : parseAddress(written)
-  return value === 'none' || (value && (isLoopback(value) || !isUnroutable(value)))
+const serverAddress: Parser<Address> = (written) => {
+  const value = parseAddress(written)
+  return value && (isLoopback(value) || !isUnroutable(value))
     ? { value }
     : wrong('is not the IP address of a server', 'write an address without a port, or none')
 }
@@ -23,7 +23,7 @@ const settings = grouped('Host network', {
     bounds: 'true or false; not with kubernetes or bridge none',
     suggested: 'true',
   }),
-  dnsResolver: many(addressOrNone, 3, {
+  dnsResolver: many(orNone(serverAddress), 3, {
     value: 'address',
     defaultText: 'those of /etc/resolv.conf',
     about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',
