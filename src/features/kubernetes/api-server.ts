@@ -12,6 +12,11 @@ import { objectIn } from '../../config/files/foreign-json.ts'
 import { readList } from './read-list.ts'
 
 export const answerMs = 15_000
+/**
+ * The server is silent while it assembles a list, and gives up by itself after a minute. client-go leaves that limit to
+ * the server, so this one only finds a server that has died.
+ */
+const listMs = 60_000 + answerMs
 
 export interface Endpoint {
   /** The address of the Service `kubernetes`. Empty outside a Pod. */
@@ -83,12 +88,12 @@ export class ApiServer {
 
   /** With `metadata.resourceVersion`, it rejects with status 409 if the object has changed. */
   async patch(path: string, changes: object): Promise<void> {
-    await text(bodyOf(await this.#send(path, changes)))
+    await text(bodyOf(await this.#send(path, { changes })))
   }
 
   /** Passes on each item as it arrives. */
   async list<T>(path: string, take: (item: T) => void): Promise<ListMeta> {
-    return readList(bodyOf(await this.#send(path)), take)
+    return readList(bodyOf(await this.#send(path, { silenceMs: listMs })), take)
   }
 
   /** A watch may be silent for long, so the caller sets its time limit. */
@@ -102,7 +107,11 @@ export class ApiServer {
     return readFile(`${this.#endpoint.account}/${name}`, 'utf8')
   }
 
-  async #send(path: string, changes?: object): Promise<IncomingMessage> {
+  /** `silenceMs` applies once the connection stands. */
+  async #send(
+    path: string,
+    { changes, silenceMs = answerMs }: { changes?: object; silenceMs?: number } = {},
+  ): Promise<IncomingMessage> {
     // kubelet replaces both files while the Pod runs.
     const [ca, token] = await Promise.all([this.#read('ca.crt'), this.#read('token')])
     const sent = request({
@@ -121,6 +130,7 @@ export class ApiServer {
       timeout: answerMs,
       signal: this.#signal,
     })
+    sent.on('finish', () => sent.setTimeout(silenceMs))
     sent.on('timeout', () => sent.destroy(new Error(`${this.host} does not answer`)))
     const [response] = (await once(sent.end(JSON.stringify(changes)), 'response')) as [
       IncomingMessage,

@@ -43,6 +43,8 @@ export const errorEvent =
 
 export class FakeApi {
   client!: ApiServer
+  /** The directory of the service account. */
+  account!: string
   etcd: State = { version: 10, items: [] }
   /** Set it to make the cache lag. */
   cache: State | undefined
@@ -66,6 +68,7 @@ export class FakeApi {
     const account = await mkdtemp(join(tmpdir(), 'starling-account-'))
     await writeFile(join(account, 'ca.crt'), certificate.cert)
     await writeFile(join(account, 'token'), 'secret')
+    api.account = account
     api.#server.keepAliveTimeout = 0
     await once(api.#server.listen(0, '127.0.0.1'), 'listening')
     const { port } = api.#server.address() as AddressInfo
