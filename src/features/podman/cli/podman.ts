@@ -55,6 +55,9 @@ export async function uninstall(options: PluginOptions): Promise<number> {
 
 const usualMtu = 1_500
 
+/** In podman's words, or in those of netavark 2, which creates networks for it. */
+const lacksPlugin = /(unsupported|find) driver|not found in plugin directories/
+
 const installDriver = ({ pluginDir, socket }: PluginOptions): Promise<string> =>
   installPlugin(resolve(pluginDir), unusualCniSocket(socket), driver)
 
@@ -91,9 +94,8 @@ async function make(wanted: Network, place: Place, options: NetworkOptions): Pro
   try {
     await createNetwork(wanted)
   } catch (thrown) {
-    if (!(thrown instanceof PodmanError) || !/(find|unsupported) driver/.test(thrown.message))
-      throw thrown
-    const message = `podman does not find the plugin in ${options.pluginDir}: use podman 5, with that directory in netavark_plugin_dirs of containers.conf`
+    if (!(thrown instanceof PodmanError) || !lacksPlugin.test(thrown.message)) throw thrown
+    const message = `podman does not find the plugin in ${options.pluginDir}: use podman 5 or later, with that directory in netavark_plugin_dirs of containers.conf`
     return fail(options, thrown.code, message)
   }
   return printNetwork(options, place, createCommand(wanted), 'created')
