@@ -151,6 +151,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
     assert.equal(everything.exitCode, 1)
     says(everything, {
       kernel: ['fail', /lacks veth pairs -> modprobe veth/],
+      'docker-rootless': ['warn', /cannot be connected.*\/run\/user\/1000\/docker.sock/],
       'state-space': ['fail', /^0 MiB are free/],
       'state-write': ['fail', /is full -> free space/],
       forwarding: ['fail', /off: net.ipv4.ip_forward -> sysctl -w net.ipv4.ip_forward=1/],
@@ -237,9 +238,9 @@ test('without an agent, each line describes the real host, whatever is wrong wit
     })
     says(blind, {
       kernel: ['unknown', /bridges, veth pairs/],
-      networkd: ['unknown', /not visible from this container/],
-      'network-manager': ['unknown', /not visible/],
-      'docker-pools': ['unknown', /not visible/],
+      networkd: ['unknown', /this container cannot see whether systemd-networkd runs/],
+      'network-manager': ['unknown', /cannot see/],
+      'docker-pools': ['unknown', /cannot see Docker's settings/],
       'pool-overlap': ['warn', /Docker's 172.17.0.0.*56.2 % of it/],
       'forward-policy': ['unknown', /iptables.* is not there -> apt-get install iptables/],
       'forward-chain': ['unknown', /the program nft is not there -> apt-get install nftables/],

@@ -64,7 +64,7 @@ export async function readDocker(links: ReadonlyMap<string, number>): Promise<Fa
   const isThere = existsSync('/var/run/docker.sock') || links.has('docker0')
   if (text.value === undefined) {
     // The settings may be outside this process's view.
-    if (isThere && !(await seesHost())) return elsewhere('the settings of Docker')
+    if (isThere && !(await seesHost())) return elsewhere("Docker's settings")
     return known({ isThere, pools: undefined })
   }
   const parsed = parseJson(text.value || '{}')
@@ -87,7 +87,7 @@ async function runs(trace: string, name: string): Promise<Fact<boolean>> {
 }
 
 const elsewhere = (what: string): Fact<never> =>
-  unknown(`${what} is not visible from this container`, 'run starling doctor on the host itself')
+  unknown(`this container cannot see ${what}`, 'run starling doctor on the host itself')
 
 /** Kernel threads are visible only if all of the host's processes are. */
 const seesHost = async (): Promise<boolean> => (await textOf('/proc/2/comm')) === 'kthreadd'

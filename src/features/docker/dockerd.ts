@@ -1,6 +1,6 @@
 /** Learns about dockerd from files, without a connection that could start it. */
 
-import { readFile } from 'node:fs/promises'
+import { lstat, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { objectIn } from '../../config/files/foreign-json.ts'
 import { writtenText } from '../../config/files/text.ts'
@@ -18,6 +18,25 @@ export const networkMemo = (stateDir: string): string => join(stateDir, 'docker-
 export async function dockerdInstance(): Promise<string> {
   const sockets = await readFile('/proc/net/unix', 'latin1').catch(() => '')
   return / 00010000 .* (\d+) \S*\/libnetwork\/\w+\.sock$/m.exec(sockets)?.[1] ?? ''
+}
+
+/** A rootless dockerd has a network namespace of its own, behind a NAT in user space. */
+export const rootless = {
+  cause:
+    "rootless Docker cannot be connected, because its containers are outside the host's network",
+  fix: 'use a Docker that runs as root',
+} as const
+
+/** Returns the socket of a user's own dockerd, or undefined if this process sees none. */
+export async function rootlessSocket(): Promise<string | undefined> {
+  const users = await readdir('/run/user').catch(() => [])
+  const directories = [process.env.XDG_RUNTIME_DIR ?? [], users.map((id) => `/run/user/${id}`)]
+  for (const directory of directories.flat().filter((each) => each !== '/run')) {
+    const path = join(directory, 'docker.sock')
+    // podman puts a link there.
+    if ((await lstat(path).catch(() => undefined))?.isSocket()) return path
+  }
+  return undefined
 }
 
 /**

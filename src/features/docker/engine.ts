@@ -60,6 +60,7 @@ export type Change =
 
 export interface Engine {
   version(): Promise<string>
+  isRootless(): Promise<boolean>
   networks(): Promise<readonly Network[]>
   nameOf(id: string): Promise<string>
   create(network: Network): Promise<void>
@@ -98,6 +99,10 @@ export function engineAt(host: string, withinMs = answerMs): Engine {
     exchange({ path, method, url, body, withinMs })
   return {
     version: async () => textOf(objectOf(await call('GET', '/version')).Version),
+    isRootless: async () =>
+      listOf(objectOf(await unlessGone(call('GET', '/info'))).SecurityOptions).includes(
+        'name=rootless',
+      ),
     networks: async () => listOf(await call('GET', '/networks')).map(networkOf),
     nameOf: async (id) => networkOf(await call('GET', `/networks/${id}`)).name,
     create: async (network) => {

@@ -1,4 +1,4 @@
-/** Checks that Docker's own firewall rules let routed packets reach its containers. */
+/** Checks that routed packets can reach Docker's containers. */
 
 import { type Flavour, savedTable } from '../../../adapters/firewall/flavours.ts'
 import {
@@ -8,12 +8,23 @@ import {
   fail,
   judged,
   ok,
+  warn,
 } from '../../../cli/doctor/check.ts'
 import { ofFirewall } from '../../../cli/doctor/firewall-checks.ts'
 import { contains, type Prefix, parsePrefix } from '../../../core/ip/prefix.ts'
 import { counted, listed } from '../../../core/text/listed.ts'
+import { dockerdInstance, rootless, rootlessSocket } from '../dockerd.ts'
 
-export const checks: readonly Check[] = ofFirewall([
+export interface DockerFacts extends Facts {
+  /** The socket of a rootless dockerd, if the host runs no other. */
+  readonly rootlessDocker: string | undefined
+}
+
+export const gather = async (): Promise<Omit<DockerFacts, keyof Facts>> => ({
+  rootlessDocker: (await dockerdInstance()) === '' ? await rootlessSocket() : undefined,
+})
+
+const firewallChecks = ofFirewall([
   {
     code: 'docker-raw',
     wrong:
@@ -56,6 +67,19 @@ export const checks: readonly Check[] = ofFirewall([
     judge: judgeNft,
   },
 ])
+
+export const checks: readonly Check<DockerFacts>[] = [
+  ...firewallChecks,
+  {
+    code: 'docker-rootless',
+    group: 'containers',
+    wrong:
+      "The only Docker that runs is rootless, so its containers are outside the host's network.",
+    fix: 'Use a Docker that runs as root.',
+    judge: ({ rootlessDocker }) =>
+      rootlessDocker ? warn(`${rootless.cause} (${rootlessDocker})`, rootless.fix) : [],
+  },
+]
 
 /** Docker reaches these chains by maps, which hide them from the evaluator. */
 function judgeNft({ forwarding, setup: { bridge } }: Facts): Findings {

@@ -2,6 +2,7 @@
 
 import { type Place, printNetwork, withPlace } from '../../../cli/network-place.ts'
 import { fail, type Shared } from '../../../cli/session.ts'
+import { rootless } from '../dockerd.ts'
 import { type Engine, EngineError, engineAt, type Network } from '../engine.ts'
 import { canLackIPv4, createCommand, ipamDriver, obstacleTo, wantedNetwork } from './network.ts'
 
@@ -46,6 +47,8 @@ async function make(
   options: DockerOptions,
 ): Promise<number> {
   const { name } = wanted
+  if (await engine.isRootless())
+    return fail(options, 'docker-refused', `${rootless.cause}: ${rootless.fix}`)
   const obstacle = obstacleTo(wanted, await engine.networks())
   switch (obstacle.type) {
     case 'there':

@@ -13,7 +13,7 @@ import {
   usualNetwork,
 } from '../../../cli/runtime.ts'
 import { listed } from '../../../core/text/listed.ts'
-import { daemonJson, globalDns, networkMemo } from '../dockerd.ts'
+import { daemonJson, globalDns, networkMemo, rootless, rootlessSocket } from '../dockerd.ts'
 import { type Engine, EngineError, engineAt } from '../engine.ts'
 import type { Own } from '../feature.ts'
 import { ipamDriver } from './network.ts'
@@ -24,21 +24,23 @@ type Config = InstalledAgent<Own>['config']
 
 async function find({ dockerPlugin }: Config): Promise<Connection | false> {
   const host = process.env.DOCKER_HOST || 'unix:///var/run/docker.sock'
+  const refusal = { skipped: `${rootless.cause}; ${rootless.fix}` }
+  // sudo drops the DOCKER_HOST that names a user's socket.
+  const ofUser = (await rootlessSocket()) !== undefined && refusal
   // podman can answer at Docker's socket, but has no IPAM drivers.
-  if (isInstalled('podman') && !isInstalled('dockerd')) return false
+  if (isInstalled('podman') && !isInstalled('dockerd')) return ofUser
   try {
-    const networks = await engineAt(host).networks()
+    const engine = engineAt(host)
+    if (await engine.isRootless()) return refusal
+    const networks = await engine.networks()
     if (!dockerPlugin) return { skipped: 'the setting dockerPlugin is off' }
     // The bridge can have only one network.
     const own = networks.find((each) => each.ipamDriver === ipamDriver)
     return { command: ['docker', 'network', own?.name ?? usualNetwork] }
   } catch (thrown) {
     if (!(thrown instanceof EngineError)) throw thrown
-    return (
-      isInstalled('dockerd') && {
-        skipped: 'dockerd does not answer; start it, and run starling up again',
-      }
-    )
+    const skipped = 'dockerd does not answer; start it, and run starling up again'
+    return ofUser || (isInstalled('dockerd') && { skipped })
   }
 }
 

@@ -3,7 +3,7 @@
 import { known } from '../../../../src/adapters/doctor/fact.ts'
 import { tableIn } from '../../../../src/adapters/firewall/nft-chains.ts'
 import type { Facts } from '../../../../src/cli/doctor/check.ts'
-import { checks } from '../../../../src/features/docker/cli/checks.ts'
+import { checks, type DockerFacts } from '../../../../src/features/docker/cli/checks.ts'
 import { type Case, filter, testChecks, unseen } from '../../../cli/doctor/cases.ts'
 import { soundFacts } from '../../../cli/doctor/facts.ts'
 
@@ -23,7 +23,13 @@ const notFrom = (right: string) => ({
   match: { op: '!=', left: { meta: { key: 'iifname' } }, right },
 })
 
-const cases: readonly Case<Facts>[] = [
+const cases: readonly Case<DockerFacts>[] = [
+  [
+    'docker-rootless',
+    'warn',
+    /cannot be connected.*1000/,
+    { rootlessDocker: '/run/user/1000/docker.sock' },
+  ],
   [
     'docker-raw',
     'fail',
@@ -70,4 +76,4 @@ const cases: readonly Case<Facts>[] = [
   ['docker-nft', 'ok', /drop nothing/, dropping('raw-PREROUTING', notFrom('docker0'))],
 ]
 
-testChecks(checks, soundFacts, cases)
+testChecks(checks, () => ({ ...soundFacts(), rootlessDocker: undefined }), cases)

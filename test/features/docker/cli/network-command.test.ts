@@ -59,6 +59,17 @@ async function fails(outcome: Promise<Outcome>, code: number, why: RegExp): Prom
 const bridge = 'com.docker.network.bridge'
 
 describe('starling docker network', () => {
+  test('creates none in a rootless Docker', async (t) => {
+    engine.answers.set('/info', [[200, { SecurityOptions: ['name=seccomp', 'name=rootless'] }]])
+    t.after(() => engine.answers.clear())
+    await fails(
+      cli('pods'),
+      1,
+      /rootless Docker cannot be connected.*: use a Docker that runs as root/,
+    )
+    assert.deepEqual(engine.networks, [])
+  })
+
   test("creates the network once, on the agent's bridge and subnet", async () => {
     const { code, out, err } = await cli('pods')
     assert.deepEqual([code, err], [0, ''])

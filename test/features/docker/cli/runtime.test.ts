@@ -1,0 +1,34 @@
+/** Tests how `starling up` finds a rootless Docker. */
+
+import assert from 'node:assert/strict'
+import { mkdtemp, rm, symlink } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { test } from 'node:test'
+import { runtime } from '../../../../src/features/docker/cli/runtime.ts'
+import { startFakeEngine } from '../../../cli/fake-engine.ts'
+import { configOf } from '../../../config/configured.ts'
+
+test('up leaves a rootless Docker alone, and says why', async (t) => {
+  const engine = await startFakeEngine()
+  const empty = await mkdtemp(join(tmpdir(), 'starling-user-'))
+  t.after(() => Promise.all([engine.stop(), rm(empty, { recursive: true })]))
+  const socket = engine.host.slice('unix://'.length)
+  const config = { ...configOf(), dockerPlugin: '/run/starling.sock', dockerSocket: undefined }
+  const find = async (DOCKER_HOST: string, XDG_RUNTIME_DIR: string) => {
+    Object.assign(process.env, { DOCKER_HOST, XDG_RUNTIME_DIR })
+    return JSON.stringify(await runtime.find(config))
+  }
+  const refusal = /"skipped":"rootless Docker cannot be connected/
+
+  assert.match(await find(`unix://${empty}/docker.sock`, dirname(socket)), refusal, 'by its socket')
+  engine.answers.set('/info', [[200, { SecurityOptions: ['name=rootless'] }]])
+  assert.match(await find(engine.host, empty), refusal, 'by its answer')
+
+  await symlink(socket, join(empty, 'docker.sock'))
+  assert.doesNotMatch(
+    await find(`unix://${empty}/none`, empty),
+    refusal,
+    "podman's link is no Docker",
+  )
+})
