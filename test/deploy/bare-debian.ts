@@ -54,6 +54,14 @@ export class BareDebian {
     return machine
   }
 
+  /** Takes a whole system of another release. `add` would mix this machine's packages into it. */
+  static async unpack(root: string, archive: string): Promise<BareDebian> {
+    await mkdir(root, { recursive: true })
+    await run('tar', ['--extract', '--numeric-owner', '--file', archive, '--directory', root])
+    await mkdir(join(root, 'mnt'), { recursive: true })
+    return new BareDebian(root)
+  }
+
   /** Adds packages and all their dependencies. */
   async add(packages: readonly string[]): Promise<void> {
     const known = await installed()

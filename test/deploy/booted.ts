@@ -30,7 +30,10 @@ export class Booted {
   static async boot(host: LabHost, debian: BareDebian): Promise<Booted> {
     for (const name of wants)
       await rm(join(debian.root, units, `${name}.target.wants`), { recursive: true, force: true })
-    const script = scriptOf(host.namespace, debian.root, await controlGroups())
+    const release = await present(join(debian.root, 'usr/lib/os-release'))
+    // The systemd of later releases refuses cgroup v1.
+    const groups = await controlGroups(release.includes('bookworm') ? /^cgroup2?$/ : /^cgroup2$/)
+    const script = scriptOf(host.namespace, debian.root, groups)
     const words = [`--net=/run/netns/${host.namespace}`, 'sh', '-c', script]
     const child = spawn('nsenter', words, { stdio: ['ignore', 'inherit', 'inherit'] })
     const booted = new Booted(host, debian, child)
@@ -91,11 +94,11 @@ export class Booted {
 const present = (file: string): Promise<string> => readFile(file, 'latin1').catch(() => '')
 
 /** Every cgroup hierarchy into which a process can simply be moved. */
-async function controlGroups(): Promise<string[]> {
+async function controlGroups(types: RegExp): Promise<string[]> {
   const mounts = (await readFile('/proc/self/mounts', 'utf8')).split('\n')
   return mounts
     .map((line) => line.split(' '))
-    .filter(([, , type]) => type === 'cgroup' || type === 'cgroup2')
+    .filter(([, , type = '']) => types.test(type))
     .map(([, path = '']) => path)
     .filter((path) => !path.endsWith('/cpuset'))
 }
@@ -127,8 +130,15 @@ function inside(name: string, root: string, groups: readonly string[]): string {
     'mount -t sysfs sysfs sys',
     'mount --rbind /dev dev',
     'mount -t tmpfs -o mode=755 tmpfs run',
-    ...(groups.includes(top) ? [] : [`mount -t tmpfs tmpfs .${top}`]),
-    ...groups.flatMap((group) => [`mkdir -p .${group}`, `mount --bind ${group}/${name} .${group}`]),
+    ...(groups.length === 1
+      ? [`mount --bind ${groups[0]}/${name} .${top}`]
+      : [
+          `mount -t tmpfs tmpfs .${top}`,
+          ...groups.flatMap((group) => [
+            `mkdir -p .${group}`,
+            `mount --bind ${group}/${name} .${group}`,
+          ]),
+        ]),
     'pivot_root . mnt',
     'umount --lazy mnt',
     // systemd does the same on a real machine.

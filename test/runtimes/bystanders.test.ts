@@ -1,4 +1,4 @@
-/** Follows docs/guides/docker.md on hosts with systemd and Docker, and checks that what ran there before notices nothing. */
+/** Follows docs/guides/docker.md on Debian 12 and 13 with their Docker, and checks that what ran there before notices nothing. */
 
 import assert from 'node:assert/strict'
 import { mkdir } from 'node:fs/promises'
@@ -85,7 +85,10 @@ test('starling is a guest', (t) =>
       ...[`--host-record=nas.lan,db.lan,${nas}`, `--host-record=example.test,${outside}`],
       '--local=/#/',
     ])
-    const [h1, h2] = await Promise.all([DockerHost.on(first, files), DockerHost.on(second, files)])
+    const [h1, h2] = await Promise.all([
+      DockerHost.on(first, 12, files),
+      DockerHost.on(second, 13, files),
+    ])
     const onBoth = <T>(step: (host: DockerHost) => Promise<T>) => Promise.all([step(h1), step(h2)])
     await using _hosts = {
       [Symbol.asyncDispose]: async () => void (await onBoth((h) => h.remove())),
@@ -97,6 +100,8 @@ test('starling is a guest', (t) =>
       await each.sh(`for image in nginx:80 redis:6379; do
         docker import -c "CMD trap exit TERM; httpd -f -p \${image#*:} -h /www & wait" stand-in.tar \${image%:*}; done`)
     })
+
+    assert.match(await h2.sh('dockerd --version; nft --version'), /version 26\..*nftables v1\.1\./s)
 
     let invitation = ''
     const follow = async (title: string): Promise<string> => {

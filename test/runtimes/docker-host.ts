@@ -2,6 +2,7 @@
 
 import { cp, mkdir, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
+import { debian13 } from '../../setup/debian-13.ts'
 import { runtimesDirectory } from '../../setup/runtimes.ts'
 import { copyPrograms } from '../../simulations/chaos/image.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
@@ -38,8 +39,12 @@ export class DockerHost extends Shell {
   }
 
   /** `files` go to /root, where commands run. */
-  static async on(host: LabHost, files: readonly string[]): Promise<DockerHost> {
-    const debian = await BareDebian.make(join(host.directory, 'debian'), packages)
+  static async on(host: LabHost, release: 12 | 13, files: readonly string[]): Promise<DockerHost> {
+    const root = join(host.directory, 'debian')
+    const debian =
+      release === 12
+        ? await BareDebian.make(root, packages)
+        : await BareDebian.unpack(root, await debian13([...packages, 'docker-cli']))
     const machine = new DockerHost(host, debian)
     const at = (path: string) => join(debian.root, path)
     for (const file of files) await cp(file, at(`root/${basename(file)}`))
@@ -49,9 +54,10 @@ export class DockerHost extends Shell {
     await machine.write('/etc/hosts', `127.0.0.1 localhost ${host.name}\n`)
     // Without an id, each boot is the first one, which enables all services.
     await machine.write('/etc/machine-id', `${crypto.randomUUID().replaceAll('-', '')}\n`)
-    // The packages' scripts would do this.
-    const script = `echo docker:x:997: >> /etc/group
-      for name in ip{,6}tables{,-save,-restore}; do ln -s xtables-nft-multi /usr/sbin/$name; done
+    // The scripts of this machine's packages have not run.
+    const configure = `echo docker:x:997: >> /etc/group
+      for name in ip{,6}tables{,-save,-restore}; do ln -s xtables-nft-multi /usr/sbin/$name; done`
+    const script = `${release === 12 ? configure : ''}
       systemctl enable docker.socket docker containerd
       systemctl add-wants sysinit.target systemd-sysctl.service`
     await run(debian.command(['bash', '-ec', script]))
