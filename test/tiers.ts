@@ -24,7 +24,7 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
     'the real kernel (root)',
     [
       'test/adapters/api/server.test.ts',
-      'test/adapters/firewall/{firewall,kept-tables}.test.ts',
+      'test/adapters/firewall/{firewall,kept-tables,missing-modules}.test.ts',
       'test/adapters/host/{abilities,containers}.test.ts',
       'test/adapters/libp2p/sentinels.test.ts',
       'test/adapters/netlink/{activity,conformance,host,monitor,neighbours,routes}.test.ts',

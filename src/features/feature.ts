@@ -1,7 +1,7 @@
 /** Describes what a feature adds to the base. Everything behind a function is loaded only when it is needed. */
 
 import type { CommandRunner } from '../cli/command-runner.ts'
-import type { Check, Facts } from '../cli/doctor/check.ts'
+import type { Check, Facts, Need, Setup } from '../cli/doctor/check.ts'
 import type { Runtime } from '../cli/runtime.ts'
 import type { Config } from '../config/derived.ts'
 import type { Fields, ValuesOf } from '../config/field.ts'
@@ -31,7 +31,11 @@ export interface Feature<Own extends Fields = Record<never, never>> {
   /** A container runtime that `starling up` connects and `starling down` disconnects. */
   runtime?(): Promise<{ readonly runtime: Runtime<Own> }>
   /** For `starling doctor`. The checks get the base's facts together with those from `gather`. */
-  checks?(): Promise<{ readonly checks: readonly Check[]; gather?(facts: Facts): Promise<object> }>
+  checks?(): Promise<{
+    readonly checks?: readonly Check[]
+    gather?(facts: Facts): Promise<object>
+    needs?(setup: Setup): readonly Need[]
+  }>
 }
 
 /** Reports a wrong setting. */

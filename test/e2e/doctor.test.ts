@@ -140,6 +140,8 @@ test('without an agent, each line describes the real host, whatever is wrong wit
         ...readOnly,
         'mount -t tmpfs none /run; mkdir -p /run/systemd/netif/links /run/NetworkManager',
         'touch /run/systemd/netif/state',
+        'mkdir -p /run/user/1000',
+        `${process.execPath} -e 'net.createServer().listen("/run/user/1000/docker.sock", () => process.kill(process.pid, 9))' || true`,
         'link=/run/systemd/netif/links/$(cat /sys/class/net/starling0/ifindex)',
         'echo NETWORK_FILE=/etc/systemd/network/99-all.network > $link',
         `mount --bind ${join(host.directory, 'config.gz')} /proc/config.gz`,
@@ -150,7 +152,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
     })
     assert.equal(everything.exitCode, 1)
     says(everything, {
-      kernel: ['fail', /lacks veth pairs -> modprobe veth/],
+      kernel: ['fail', /lacks the module veth, so .* -> boot another kernel/],
       'docker-rootless': ['warn', /cannot be connected.*\/run\/user\/1000\/docker.sock/],
       'state-space': ['fail', /^0 MiB are free/],
       'state-write': ['fail', /is full -> free space/],
@@ -199,7 +201,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
       ],
     })
     says(second, {
-      kernel: ['ok', /nftables, masquerading/],
+      kernel: ['ok', /the kernel has bridge, veth, nf_tables/],
       'state-space': ['warn', /^1[56] MiB/],
       'state-write': ['warn', /durable after [1-9][0-9]{2}/],
       'interface-forwarding': ['fail', /off: net.ipv4.conf.eth0.forwarding/],
@@ -237,7 +239,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
       ],
     })
     says(blind, {
-      kernel: ['unknown', /bridges, veth pairs/],
+      kernel: ['unknown', /whether the kernel has /],
       networkd: ['unknown', /this container cannot see whether systemd-networkd runs/],
       'network-manager': ['unknown', /cannot see/],
       'docker-pools': ['unknown', /cannot see Docker's settings/],

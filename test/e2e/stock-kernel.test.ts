@@ -1,4 +1,4 @@
-/** Boots Debian's kernel for the tests of its WireGuard, which the machine that runs the tests may lack. */
+/** Boots Debian's kernel for the tests of modules and of WireGuard, which the machine that runs the tests may lack. */
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -6,12 +6,14 @@ import { test } from 'node:test'
 import { runOnStockKernel } from '../../simulations/lab/emulator.ts'
 import { executable } from '../../simulations/lab/host.ts'
 
-test("the kernel's WireGuard passes its tests on Debian's kernel", async (t) => {
-  const tests = join(import.meta.dirname, 'wireguard-kernel.ts')
+test("missing modules and the kernel's WireGuard pass their tests on Debian's kernel", async (t) => {
+  const at = (file: string) => join(import.meta.dirname, file)
+  // In this order, because the first needs a kernel that has loaded nothing yet.
+  const tests = ['--import', at('missing-modules.ts'), at('wireguard-kernel.ts')]
   // Stripping the types of all sources again would take long in the emulator.
   const cache = `NODE_COMPILE_CACHE=${process.env.NODE_COMPILE_CACHE ?? ''}`
   const { exitCode, stdout } = await runOnStockKernel(
-    ['env', `LAB_PROGRAM=${executable}`, cache, process.execPath, '--test-reporter=tap', tests],
+    ['env', `LAB_PROGRAM=${executable}`, cache, process.execPath, '--test-reporter=tap', ...tests],
     14 * 60_000,
   )
   assert.equal(exitCode, 0, stdout)

@@ -33,6 +33,9 @@ export async function readText(path: string): Promise<Fact<string | undefined>> 
 export const textOf = (path: string): Promise<string | undefined> =>
   readText(path).then((text) => (text.isKnown ? text.value : undefined))
 
+/** Kernel threads are visible only if all of the host's processes are. */
+export const seesHost = async (): Promise<boolean> => (await textOf('/proc/2/comm')) === 'kthreadd'
+
 export const asRoot = 'run it as root: sudo starling doctor'
 
 /** The packages that contain the programs, in Debian and most other distributions. */

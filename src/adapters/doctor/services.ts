@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { parseJson } from '../../config/files/json.ts'
-import { type Fact, known, readText, textOf, unknown } from './fact.ts'
+import { type Fact, known, readText, seesHost, textOf, unknown } from './fact.ts'
 
 export interface Networkd {
   readonly isRunning: boolean
@@ -88,9 +88,6 @@ async function runs(trace: string, name: string): Promise<Fact<boolean>> {
 
 const elsewhere = (what: string): Fact<never> =>
   unknown(`this container cannot see ${what}`, 'run starling doctor on the host itself')
-
-/** Kernel threads are visible only if all of the host's processes are. */
-const seesHost = async (): Promise<boolean> => (await textOf('/proc/2/comm')) === 'kthreadd'
 
 /** Reads a configuration file and the files in its drop-in directories. Later ones take precedence. */
 async function configurations(

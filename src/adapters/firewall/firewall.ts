@@ -11,6 +11,7 @@ import type { ListenToNftables, NftChange, NftListener } from '../../ports/nftab
 import { reasonOf } from '../../ports/thrown.ts'
 import { HostRules } from './host-rules.ts'
 import { KeptTables } from './kept-tables.ts'
+import { withMissingModules } from './missing-modules.ts'
 import { OpeningRule } from './opening.ts'
 import { ProgramError, run, type Write } from './program.ts'
 import { type Remains, remainsOf } from './remains.ts'
@@ -116,8 +117,10 @@ export function programFirewall({ name, clock, listen, write = run }: FirewallOp
         return { error: '', restored: outcome === 'restored' ? [request.resource] : [] }
       } catch (thrown) {
         const isProgramMissing = thrown instanceof ProgramError && thrown.isAbsent
+        const contents = () =>
+          request.desired ? request.table?.contents(request.desired) : undefined
         return {
-          error: reasonOf(thrown),
+          error: await withMissingModules(reasonOf(thrown), contents),
           isAbsent: thrown instanceof AbsentTable,
           isProgramMissing,
         }

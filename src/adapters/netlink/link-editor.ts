@@ -1,8 +1,11 @@
 /** Reads and changes links and their addresses. A dry run has an editor that only records the changes. */
 
+import { release } from 'node:os'
 import type { Address } from '../../core/ip/address.ts'
 import type { HostAddress, Link } from '../../core/kernel/route.ts'
 import { unreachable } from '../../core/step/invariant.ts'
+import { lackText } from '../../core/text/kernel-modules.ts'
+import { codeOf } from '../../ports/thrown.ts'
 import { type AddressWrite, writeAddress } from './address-message.ts'
 import { kernelSettings, type Settings } from './forwarding.ts'
 import {
@@ -22,7 +25,7 @@ export interface LinkEditor extends Pick<Reader, 'links' | 'addresses' | 'proxie
   /** The protocol number of the agent's addresses. */
   readonly protocol: number
   readonly settings: Settings
-  /** Rejects with a NetlinkError that begins with `failure`. */
+  /** Rejects with a NetlinkError that begins with `failure`, or with a MissingModule. */
   write(failure: string, edit: LinkEdit): Promise<void>
 }
 
@@ -48,6 +51,13 @@ export type LinkEdit =
 
 type Action = 'add' | 'remove'
 
+/** The kernel does not know a type of link, although it has tried to load its module. */
+export class MissingModule extends Error {
+  constructor(module: string) {
+    super(lackText({ release: release(), modules: [module] }))
+  }
+}
+
 export const kernelEditor = (
   socket: RequestSocket,
   reader: Reader,
@@ -62,7 +72,11 @@ export const kernelEditor = (
   async write(failure, edit) {
     const message = encoder(edit, protocol)
     if (edit.type === 'forget-broadcast') await socket.ask(1, message, () => undefined)
-    else await socket.perform(failure, message)
+    else
+      await socket.perform(failure, message).catch((thrown) => {
+        // Only new links have a name, and their types are those of their modules.
+        throw 'name' in edit && codeOf(thrown) === 'ENOTSUP' ? new MissingModule(edit.type) : thrown
+      })
   },
 })
 

@@ -3,7 +3,7 @@
 import type * as api from '../../adapters/api/proto/starling.ts'
 import type { Fact } from '../../adapters/doctor/fact.ts'
 import type { ForwardingChain } from '../../adapters/doctor/forwarding.ts'
-import type { KernelPart, Presence } from '../../adapters/doctor/host.ts'
+import type { Kernel, Module } from '../../adapters/doctor/modules.ts'
 import type { Sysctls } from '../../adapters/doctor/network.ts'
 import type { HostRoutes } from '../../adapters/doctor/routes.ts'
 import type { Docker, Networkd, NetworkManager } from '../../adapters/doctor/services.ts'
@@ -55,7 +55,8 @@ export interface Facts {
   readonly absence: string
   readonly ownSoftware: string
   readonly netAdmin: Fact<boolean>
-  readonly kernel: Readonly<Record<KernelPart, Presence>>
+  readonly kernel: Kernel
+  readonly featureNeeds: readonly Need[]
   readonly state: Fact<StateDirectory>
   readonly write: Write
   /** Links in this network namespace. */
@@ -74,6 +75,15 @@ export interface Facts {
   /** Undefined if nothing was probed. `unprobed` explains why. */
   readonly reachability: Reachability | undefined
   readonly unprobed: string
+}
+
+/** Modules of the kernel that a setting needs. */
+export interface Need {
+  readonly modules: readonly Module[]
+  /** What does not work without them. */
+  readonly loss: string
+  /** Not every host with the setting uses them. */
+  readonly mayDoWithout?: boolean
 }
 
 export interface AgentFacts {

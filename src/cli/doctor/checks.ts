@@ -27,7 +27,7 @@ export const baseChecks = groups.flatMap((group) =>
 )
 
 export const checks = groups.flatMap((group) =>
-  [...baseChecks, ...featureChecks.flatMap((each) => each.checks)]
+  [...baseChecks, ...featureChecks.flatMap((each) => each.checks ?? [])]
     .filter((check) => check.group === group)
     .map((check) => ({ ...check, group })),
 )

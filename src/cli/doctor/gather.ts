@@ -3,8 +3,9 @@
 import { access, constants } from 'node:fs/promises'
 import { ApiError, talkTo } from '../../adapters/api/client.ts'
 import { readForwarding } from '../../adapters/doctor/forwarding.ts'
-import { readKernel, readNetAdmin } from '../../adapters/doctor/host.ts'
+import { readNetAdmin } from '../../adapters/doctor/host.ts'
 import { readIptables } from '../../adapters/doctor/iptables.ts'
+import { readKernel } from '../../adapters/doctor/modules.ts'
 import { isSocketHere, readLinks, readSysctls } from '../../adapters/doctor/network.ts'
 import { type HostRoute, readRoutes } from '../../adapters/doctor/routes.ts'
 import { readDocker, readNetworkd, readNetworkManager } from '../../adapters/doctor/services.ts'
@@ -58,6 +59,7 @@ export async function gatherFacts(socket: string, given: Setup, all: boolean): P
     agent: answering,
     absence: typeof agent === 'string' ? agent : '',
     ownSoftware: version,
+    featureNeeds: featureChecks.flatMap(({ needs }) => needs?.(setup) ?? []),
     ...{ netAdmin, kernel, state, write, links, sysctls, canWriteSysctls, routes, uplink },
     ...{ networkd, networkManager, docker, iptables, forwarding, seeds },
     reachability:

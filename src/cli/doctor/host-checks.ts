@@ -1,7 +1,7 @@
 /** Checks that this host can run an agent. */
 
-import type { KernelPart } from '../../adapters/doctor/host.ts'
-import { type Check, type Facts, fail, judged, ok, type Setup, unknown, warn } from './check.ts'
+import { type Check, type Facts, fail, judged, ok, unknown, warn } from './check.ts'
+import { kernelCheck } from './kernel-check.ts'
 
 export const hostChecks: readonly Check[] = [
   {
@@ -20,13 +20,7 @@ export const hostChecks: readonly Check[] = [
       ])
     },
   },
-  {
-    code: 'kernel',
-    wrong:
-      'The kernel lacks bridges, veth pairs, nftables (`masquerade`) or iptables (`openForward`).',
-    fix: 'Load or install the module, or boot another kernel.',
-    judge: judgeKernel,
-  },
+  kernelCheck,
   {
     code: 'state-space',
     wrong:
@@ -56,42 +50,6 @@ const size = (bytes: number): string =>
   bytes >= 1_024 * mebibyte
     ? `${Math.floor(bytes / 1_024 / mebibyte)} GiB`
     : `${Math.floor(bytes / mebibyte)} MiB`
-
-function judgeKernel({ setup, kernel }: Facts) {
-  const needed = neededParts(setup)
-  if (needed.length === 0) return []
-  const of = (presence: string) => needed.filter((part) => kernel[part] === presence)
-  const [absent, unsure] = [of('absent'), of('unknown')]
-  if (absent.length > 0) {
-    return fail(
-      `the kernel lacks ${absent.map((part) => names[part]).join(', ')}`,
-      `modprobe ${absent.join(' ')}; where that fails, install the kernel's modules or boot another kernel`,
-    )
-  }
-  if (unsure.length > 0) {
-    return unknown(
-      `whether the kernel has ${unsure.map((part) => names[part]).join(', ')}: its configuration and modules are not visible here`,
-      'run starling doctor on the host itself',
-    )
-  }
-  return ok(`the kernel has ${needed.map((part) => names[part]).join(', ')}`)
-}
-
-function neededParts({ bridge, masquerades, opens }: Setup): KernelPart[] {
-  return [
-    ...(bridge === '' ? [] : (['bridge', 'veth'] as const)),
-    ...(masquerades ? (['nf_tables', 'nft_masq'] as const) : []),
-    ...(opens ? (['ip_tables'] as const) : []),
-  ]
-}
-
-const names: Readonly<Record<KernelPart, string>> = {
-  bridge: 'bridges',
-  veth: 'veth pairs',
-  nf_tables: 'nftables',
-  nft_masq: 'masquerading',
-  ip_tables: 'iptables',
-}
 
 function judgeWrite({ setup, state, write }: Facts) {
   const path = state.isKnown ? state.value.path : setup.stateDir

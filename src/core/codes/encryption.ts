@@ -3,6 +3,7 @@
 import type { EncryptionLack, PathSubject } from '../paths/findings.ts'
 import type { Silence } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
+import { moduleFix } from '../text/kernel-modules.ts'
 import { event, info, name, node, prefix, problem, warn } from './code.ts'
 
 const silent = {
@@ -41,7 +42,7 @@ export const encryptionCodes = {
       'The agent cannot set up the WireGuard device. Packets to hosts that encrypt are dropped, never sent in plaintext.',
     examples: [
       {
-        error: 'the kernel has no WireGuard, and wireguard-go is not on the PATH',
+        error: 'Linux 6.8.0-1010-aws lacks the module wireguard; wireguard-go is not on the PATH',
         isProgramMissing: true,
       },
       { error: 'cannot give starling-w UDP port 7873: EADDRINUSE' },
@@ -58,7 +59,7 @@ export const encryptionCodes = {
     describe: () =>
       warn(
         "encrypting with wireguard-go: it is slower, and traffic stops when the agent's service or container stops",
-        'use a kernel with WireGuard: Linux 5.6 or later',
+        'use Linux 5.6 or later; starling doctor says how to get its module wireguard',
       ),
   }),
   'encryption-refused': problem<{
@@ -147,7 +148,8 @@ export const encryptionCodes = {
 }
 
 function deviceFix({ error, isProgramMissing }: DeviceFailure): string {
-  if (isProgramMissing) return 'use Linux 5.6 or later, or apt-get install wireguard-go'
+  if (isProgramMissing)
+    return `${moduleFix(error) ?? 'use Linux 5.6 or later'}; apt-get install wireguard-go works without the module`
   if (error.includes('EADDRINUSE')) return 'free the port, or set another wireguardPort'
   return error.includes('wireguard-go')
     ? 'wireguard-go needs /dev/net/tun and a /run/wireguard of its own'

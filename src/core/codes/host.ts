@@ -3,6 +3,7 @@
 import type { Blockage } from '../kernel/resources.ts'
 import type { UplinkLack } from '../kernel/uplink.ts'
 import { unreachable } from '../step/invariant.ts'
+import { losses, moduleFix } from '../text/kernel-modules.ts'
 import { listed } from '../text/listed.ts'
 import { nftCrashFix } from '../text/nft-crash.ts'
 import { type Description, error, event, info, problem, type Reported, warn } from './code.ts'
@@ -81,12 +82,13 @@ export const hostCodes = {
   }),
   'bridge-failed': problem<{ name: string; error: string }>({
     meaning:
-      'There is no bridge: something else has its name, or the kernel has no bridges. New containers have no gateway.',
+      'There is no bridge: something else has its name, or the kernel [lacks the module](../guides/troubleshooting.md#kernel-modules). New containers have no gateway.',
     examples: [{ name: 'starling0', error: 'EEXIST' }],
     describe: ({ name, error }) =>
       warn(
         `cannot set up bridge ${name}: ${error}`,
-        'fix the cause, or start with --bridge none; the agent tries again',
+        moduleFix(error, losses.bridge) ??
+          'fix the cause, or start with --bridge none; the agent tries again',
       ),
     check: '`ip -d link show starling0`',
     fix: 'Remove what has the name (`ip link delete starling0`), or set another `--bridge`.',
@@ -94,13 +96,16 @@ export const hostCodes = {
   'tunnel-failed': problem<{ error: string }>({
     meaning:
       'The agent cannot set up the interface for tunnels. Without it, this host reaches no hosts behind routers.',
-    examples: [{ error: 'cannot create starling-x: EEXIST' }],
+    examples: [
+      { error: 'cannot create starling-x: EEXIST' },
+      { error: 'Linux 5.15.0-1034-raspi lacks the module vxlan' },
+    ],
     describe: ({ error }) =>
       warn(
         `cannot set up the tunnel to hosts behind routers: ${error}`,
         /EEXIST|EADDRINUSE/.test(error)
           ? 'free its UDP port, or set another tunnelPort on all hosts; the agent tries again'
-          : 'the agent tries again; dmesg may say more',
+          : (moduleFix(error, losses.tunnel) ?? 'the agent tries again; dmesg may say more'),
       ),
     check: '`ip -d link show type vxlan`; `modprobe vxlan`',
     fix: 'Another VXLAN interface may have the port. Give all hosts another `tunnelPort`.',
@@ -135,7 +140,7 @@ export const hostCodes = {
   }),
   'firewall-failed': problem<{ part: string; error: string; isProgramMissing?: true }>({
     meaning:
-      '`nft` or `iptables` is missing or fails, or [firewalld](../guides/firewall.md#firewalld) keeps its table to itself. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
+      '`nft` or `iptables` is missing or fails, the kernel [lacks a module](../guides/troubleshooting.md#kernel-modules), or [firewalld](../guides/firewall.md#firewalld) keeps its table to itself. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
     examples: [
       { part: 'masquerade', error: 'nft is not there', isProgramMissing: true },
       { part: 'opening', error: 'iptables is not there', isProgramMissing: true },
@@ -147,6 +152,7 @@ export const hostCodes = {
         isProgramMissing
           ? (firewallFixes[part] ?? installNft)
           : (nftCrashFix(error) ??
+              moduleFix(error, firewallLosses[part]) ??
               'the agent tries again; nft list ruleset shows which rules are in force'),
       ),
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
@@ -229,6 +235,12 @@ const rules: Readonly<Record<string, string>> = {
 }
 
 const rulesOf = (part: string): string => rules[part] ?? `the rules for ${part}`
+
+const firewallLosses: Readonly<Record<string, string>> = {
+  ...losses,
+  'kill-switch': losses.encryption,
+  dns: 'containers resolve no names',
+}
 
 const installNft = 'apt-get install nftables brings nft, and the agent tries again'
 

@@ -47,7 +47,7 @@ export const codes = {
     describe: ({ subject, reason }) =>
       warn(
         `Pods cannot reach Services on their own node: ${reason}`,
-        `on the node, now and at each boot: modprobe br_netfilter && sysctl -w ${subject}=1`,
+        `on the node, now and at each boot: modprobe br_netfilter && sysctl -w ${subject}=1; if modprobe fails, starling doctor says why`,
       ),
     check: '`sysctl net.bridge`',
   }),

@@ -48,4 +48,5 @@ export const names = feature({
   part: () => import('./core/names.ts'),
   agent: () => import('./agent.ts'),
   commands: () => import('./cli/commands.ts'),
+  checks: () => import('./cli/checks.ts'),
 })

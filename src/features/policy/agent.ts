@@ -6,7 +6,7 @@ import { gatewayOf } from '../../core/ip/pool.ts'
 import { invariant } from '../../core/step/invariant.ts'
 import { firewallName } from '../../core/text/device-names.ts'
 import type { DaemonContext, Running } from '../../daemon/hooks.ts'
-import type { Clock } from '../../ports/clock.ts'
+import { type Clock, repeat } from '../../ports/clock.ts'
 import type { NetworkPolicy } from '../../ports/policy.ts'
 import { Conntrack } from './conntrack.ts'
 import { explainPolicy } from './core/explain.ts'
@@ -20,16 +20,24 @@ import { containerLister } from './list.ts'
 /** The CNI plugin waits two seconds for its answer. */
 const startMsMax = 1_500
 const pollMs = 4
+const conntrackCheckMs = 10_000
 /** A first packet that other hosts drop costs a second, so a shorter wait for them pays. */
 const admittedMsMax = 500
 
 export async function start(context: DaemonContext<Own>): Promise<Running> {
-  const { config, operator, clock, offers, log } = context
+  const { config, operator, clock, offers, log, deliver } = context
   const view = operator.view()
   const { policy } = view
   invariant(policy !== undefined, 'the part of a feature runs with its agent')
   const links = followLinks(context)
   const conntrack = new Conntrack(config.pools, (message) => log.warn(message))
+  let lastLack = ''
+  const checking = repeat(clock, async () => {
+    const lack = await conntrack.lack()
+    if (lack !== lastLack) deliver({ type: 'conntrack-checked', lack })
+    lastLack = lack
+    return conntrackCheckMs
+  })
   const kubernetes =
     config.isolate === 'policies'
       ? (await import('./kubernetes.ts')).followKubernetes(context)
@@ -72,6 +80,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
   return {
     async close() {
       stopWatching()
+      await checking.stop()
       await Promise.all([links.close(), conntrack.close(), kubernetes?.close()])
     },
   }

@@ -1,6 +1,7 @@
 /** Codes about network policy. */
 
 import { debug, error, event, problem, warn } from '../../core/codes/code.ts'
+import { moduleFix } from '../../core/text/kernel-modules.ts'
 import { counted, listed } from '../../core/text/listed.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
 import { type Obstacle, obstacles, obstacleText } from './core/obstacles.ts'
@@ -17,6 +18,7 @@ export const codes = {
       'This host lacks something that network policy needs. No container starts that should be isolated. Rules that exist stay in force.',
     examples: [
       { why: 'no-netfilter', error: '' },
+      { why: 'no-conntrack', error: 'Linux 6.1.0-40-arm64 lacks the module nf_conntrack_netlink' },
       { why: 'no-nft', error: '' },
       { why: 'nft-failed', error: 'nft did not end within 10 s' },
       { why: 'unreadable', error: 'no answer from the kernel: ETIMEDOUT' },
@@ -26,7 +28,7 @@ export const codes = {
     describe: ({ why, error: detail }) =>
       warn(
         `this host cannot isolate containers: ${obstacleText(why, detail)}`,
-        nftCrashFix(detail) ?? obstacles[why].fix,
+        nftCrashFix(detail) ?? moduleFix(detail) ?? obstacles[why].fix,
       ),
     check: '`ls /proc/sys/net/bridge`; `nft list chains`',
     fix: 'The message names it. See also [what a host needs](../guides/policy.md#before-you-switch-it-on).',

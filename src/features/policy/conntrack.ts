@@ -1,5 +1,6 @@
 /** Removes the connections that an address has opened from the kernel's connection tracking. */
 
+import { release } from 'node:os'
 import { dump } from '../../adapters/netlink/dump.ts'
 import { type Message, type MessageWriter, walkAttributes } from '../../adapters/netlink/message.ts'
 import { headerBytes, messageFlag } from '../../adapters/netlink/rtnetlink.ts'
@@ -7,11 +8,12 @@ import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { holds } from '../../core/ip/prefix.ts'
-import { reasonOf } from '../../ports/thrown.ts'
+import { lackText } from '../../core/text/kernel-modules.ts'
+import { codeOf, reasonOf } from '../../ports/thrown.ts'
 
 // From linux/netfilter/nfnetlink_conntrack.h.
 const protocolNetfilter = 12
-const messageType = { get: 0x101, delete: 0x102 } as const
+const messageType = { get: 0x101, delete: 0x102, statistics: 0x105 } as const
 const attribute = { original: 1, status: 3, zone: 18, filter: 25 } as const
 const tupleAddresses = 1
 const [source, destination] = [
@@ -35,7 +37,7 @@ export class Conntrack {
   /** By leased address: why its earlier connections could not be removed. */
   readonly #errors = new Map<string, string>()
   readonly #warn: (message: string) => void
-  readonly #socket = new RequestSocket(65_536, { protocol: protocolNetfilter })
+  #opened: RequestSocket | undefined
   readonly #pools: readonly Pool[]
   #pending = 0
 
@@ -51,6 +53,13 @@ export class Conntrack {
   /** Returns why one of these addresses may still have connections of its last holder, or an empty text. */
   errorOf(addresses: readonly Address[]): string {
     return addresses.map(({ text }) => this.#errors.get(text)).find(Boolean) ?? ''
+  }
+
+  /** Names the module if the kernel does not know these requests. Otherwise empty, also after any other failure. */
+  async lack(): Promise<string> {
+    const code = await this.#readStatistics().catch(codeOf)
+    const modules = ['nf_conntrack_netlink']
+    return code === 'EINVAL' ? lackText({ release: release(), modules }) : ''
   }
 
   released(address: string): void {
@@ -76,8 +85,22 @@ export class Conntrack {
       })
   }
 
-  close(): Promise<void> {
-    return this.#socket.close()
+  async close(): Promise<void> {
+    await this.#opened?.close()
+  }
+
+  /** Throws while the kernel lacks the module nfnetlink. */
+  get #socket(): RequestSocket {
+    this.#opened ??= new RequestSocket(65_536, { protocol: protocolNetfilter })
+    return this.#opened
+  }
+
+  async #readStatistics(): Promise<void> {
+    await this.#socket.perform('cannot read the statistics', (writer, seq) => {
+      writer.begin(messageType.statistics, 0, seq)
+      writer.header(4)
+      writer.end()
+    })
   }
 
   async #remove(from: Address, isMeant: (entry: Entry) => boolean): Promise<void> {

@@ -60,4 +60,5 @@ export const policy = feature({
     isolate === 'policies' ? import('./core/pods.ts') : import('./core/projects.ts'),
   agent: () => import('./agent.ts'),
   commands: () => import('./cli/commands.ts'),
+  checks: () => import('./cli/checks.ts'),
 })

@@ -60,6 +60,16 @@ const probe = (outcome: 'answered' | 'refused' | 'unreachable' | 'silent' | 'no-
 const seed = (facts: Partial<Facts['seeds'][number]>) => ({
   seeds: [{ seed: 'h9', addresses: ['10.0.9.9'], answer: undefined, ...facts }],
 })
+const kernel = (
+  modules: Partial<Facts['kernel']['modules']>,
+  settings: Partial<Facts['setup']> = {},
+) => {
+  const sound = soundFacts().kernel
+  return {
+    kernel: { ...sound, modules: { ...sound.modules, ...modules } },
+    setup: { ...setup, ...settings },
+  }
+}
 const noAgent = { agent: undefined, absence: 'no agent listens on /x' }
 const dropped = { outcome: 'silent', error: '', ms: 2_000 } as const
 
@@ -67,29 +77,17 @@ const cases: readonly Case<Facts>[] = [
   ['capability', 'fail', /CAP_NET_ADMIN is missing/, { ...noAgent, netAdmin: known(false) }],
   ['capability', 'ok', /is there/, noAgent],
   ['capability', 'unknown', /not to be seen/, { ...noAgent, netAdmin: unseen }],
-  ['kernel', 'fail', /lacks veth/, { kernel: { ...soundFacts().kernel, veth: 'absent' } }],
-  ['kernel', 'unknown', /bridges/, { kernel: { ...soundFacts().kernel, bridge: 'unknown' } }],
-  [
-    'kernel',
-    'ok',
-    /^the kernel has bridges, veth pairs$/,
-    { kernel: { ...soundFacts().kernel, nf_tables: 'absent' } },
-  ],
+  ['kernel', 'fail', /module veth, so containers have no network/, kernel({ veth: 'not-built' })],
+  ['kernel', 'unknown', /has bridge:/, kernel({ bridge: 'unknown' })],
+  ['kernel', 'ok', /^the kernel has bridge.* veth$/, kernel({ nf_tables: 'not-built' })],
   [
     'kernel',
     'fail',
-    /nftables/,
-    {
-      setup: { ...setup, masquerades: true },
-      kernel: { ...soundFacts().kernel, nf_tables: 'absent' },
-    },
+    /nft_masq, so .* outside/,
+    kernel({ nft_masq: 'replaced' }, { masquerades: true }),
   ],
-  [
-    'kernel',
-    'fail',
-    /iptables/,
-    { setup: { ...setup, opens: true }, kernel: { ...soundFacts().kernel, ip_tables: 'absent' } },
-  ],
+  ['kernel', 'warn', /vxlan, so hosts behind/, kernel({ vxlan: 'not-installed' }, { wraps: true })],
+  ['kernel', 'warn', /xt_comment/, kernel({ xt_comment: 'not-installed' }, { opens: true })],
   [
     'state-space',
     'fail',
@@ -607,4 +605,29 @@ test('suggests no setting that is already on, and never opens the host to the LA
     assert.ok(fixes.some((fix) => /^(iptables|nft) /.test(fix)))
     assert.ok(!fixes.some((fix) => fix.includes('--open-forward')))
   }
+})
+
+test('the fix for a module follows from why it is missing', () => {
+  const fixOf = (change: Partial<Facts>) =>
+    linesOf('kernel', change)
+      .map(({ mend }) => mend)
+      .join()
+  assert.match(
+    fixOf(kernel({ veth: 'not-installed' })),
+    /^run apt-get install linux-modules-extra-6/,
+  )
+  assert.match(
+    fixOf(kernel({ veth: 'not-installed', bridge: 'not-built' })),
+    /^boot another kernel/,
+  )
+  assert.match(fixOf(kernel({ veth: 'replaced' })), /^reboot/)
+  const message = 'cannot set up bridge b: Linux 6.8.0-1010-aws lacks the module bridge'
+  const told = agentWith({
+    problems: [{ code: 'bridge-failed', level: 'warn', message, mend: '', cause: 0 }],
+  })
+  for (const bridge of ['there', 'unknown'] as const)
+    assert.match(
+      fixOf({ ...kernel({ bridge }), ...told }),
+      /^on the host, run modprobe -a bridge;[^:]*$/,
+    )
 })

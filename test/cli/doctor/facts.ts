@@ -2,6 +2,7 @@
 
 import { claimMessage, peerMessage, statusMessage } from '../../../src/adapters/api/views.ts'
 import { known } from '../../../src/adapters/doctor/fact.ts'
+import { modulesOf } from '../../../src/adapters/doctor/modules.ts'
 import type { HostRoute } from '../../../src/adapters/doctor/routes.ts'
 import type { AgentFacts, Facts, Setup } from '../../../src/cli/doctor/check.ts'
 import { healthyView, prefixOf } from '../fake-agent.ts'
@@ -56,13 +57,8 @@ export function soundFacts(): Facts {
     absence: '',
     ownSoftware: healthyView().own.software,
     netAdmin: known(true),
-    kernel: {
-      bridge: 'there',
-      veth: 'there',
-      nf_tables: 'there',
-      nft_masq: 'there',
-      ip_tables: 'there',
-    },
+    kernel: { release: '6.8.0-1010-aws', modules: modulesOf(() => 'there') },
+    featureNeeds: [],
     state: known({ path: '/var/lib/starling', freeBytes: 2 ** 33, freeFiles: 1_000 }),
     write: { ms: 1 },
     links: new Map([

@@ -3,9 +3,8 @@
 import type { ResourceOutcome, WireguardState } from '../../../core/kernel/resources.ts'
 import { countersOf, PeerChanges } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { wireguardDevice } from '../../../core/text/device-names.ts'
-import { codeOf } from '../../../ports/thrown.ts'
 import { ensure, kernelSettings } from '../forwarding.ts'
-import type { LinkEditor } from '../link-editor.ts'
+import { type LinkEditor, MissingModule } from '../link-editor.ts'
 import type { LinkFacts } from '../link-message.ts'
 import { bringUp } from '../tunnel.ts'
 import type { WireguardControl } from './control.ts'
@@ -41,11 +40,8 @@ export class WireguardDevice {
       link = undefined
     }
     if (!wanted || !privateKey) return { error: '' }
-    if (!link && !(await this.#create()))
-      return {
-        error: 'the kernel has no WireGuard, and wireguard-go is not on the PATH',
-        isProgramMissing: true,
-      }
+    const lack = link ? undefined : await this.#create()
+    if (lack) return { error: `${lack}; wireguard-go is not on the PATH`, isProgramMissing: true }
     link ??= await this.#find()
     if (!link) return { error: `${this.#name} vanished` }
     const control = this.#controlOf(link)
@@ -74,14 +70,14 @@ export class WireguardDevice {
     return this.#kernel
   }
 
-  /** Returns false if there is no WireGuard at all. */
-  async #create(): Promise<boolean> {
+  /** Returns what the kernel lacks if there is no WireGuard at all. */
+  async #create(): Promise<string | undefined> {
     const name = this.#name
     try {
       await this.#editor.write(`cannot create ${name}`, { type: 'wireguard', name })
     } catch (thrown) {
-      if (codeOf(thrown) !== 'ENOTSUP') throw thrown
-      if (!(await this.#userspace.start())) return false
+      if (!(thrown instanceof MissingModule)) throw thrown
+      if (!(await this.#userspace.start())) return thrown.message
       // The kernel's device does the same, because a relay sends packets back into it. Redirects are only a waste.
       await Promise.allSettled(
         ['all', name].map((link) =>
@@ -89,7 +85,7 @@ export class WireguardDevice {
         ),
       )
     }
-    return true
+    return undefined
   }
 
   async #find(): Promise<LinkFacts | undefined> {

@@ -3,7 +3,11 @@
 export const obstacles = {
   'no-netfilter': {
     cause: 'the module br_netfilter is not loaded',
-    fix: 'run modprobe br_netfilter, and add it to /etc/modules-load.d; read "Before you switch it on" in docs/guides/policy.md if this host has other bridges',
+    fix: 'run modprobe br_netfilter, and add it to /etc/modules-load.d; read "Before you switch it on" in docs/guides/policy.md if this host has other bridges; if modprobe fails, starling doctor says why',
+  },
+  'no-conntrack': {
+    cause: 'it cannot end the old connections of an address',
+    fix: 'run modprobe nf_conntrack_netlink',
   },
   'no-nft': {
     cause: 'nft is not installed',

@@ -30,6 +30,8 @@ declare module '../../../core/event.ts' {
     policy:
       | { readonly type: 'links-read'; readonly links: Links }
       | { readonly type: 'links-unreadable'; readonly error: string }
+      /** `lack` is empty unless the kernel lacks a module. */
+      | { readonly type: 'conntrack-checked'; readonly lack: string }
   }
 }
 
@@ -98,6 +100,7 @@ export class Policy implements FeaturePart, PolicyView {
   /** True if the bridge may lack its flags, and nobody has been asked to set them. */
   #needsFlags = true
   #failure: PolicyView['obstacle']
+  #conntrackLack = ''
   /** The revision of the leases that `containers` follows from. Undefined if it is outdated for another reason. */
   #leasesRevision: number | undefined
   #state: { readonly value: PolicyState; readonly inputs: readonly unknown[] } | undefined
@@ -128,7 +131,9 @@ export class Policy implements FeaturePart, PolicyView {
     if (this.#isLanBridge) return { why: 'lan-bridge', error: '' }
     if (this.#links?.hasNetfilter === false) return { why: 'no-netfilter', error: '' }
     if (this.#readError) return { why: 'unreadable', error: this.#readError }
-    return this.#links?.hasIpvs ? { why: 'ipvs', error: '' } : this.#failure
+    if (this.#links?.hasIpvs) return { why: 'ipvs', error: '' }
+    const error = this.#conntrackLack
+    return this.#failure ?? (error ? { why: 'no-conntrack', error } : undefined)
   }
 
   get isSourceKnown(): boolean {
@@ -163,6 +168,7 @@ export class Policy implements FeaturePart, PolicyView {
   heard(event: FeatureEvent): void {
     if (event.type === 'links-read') this.#linksRead(event.links)
     if (event.type === 'links-unreadable') this.#readError = event.error
+    if (event.type === 'conntrack-checked') this.#conntrackLack = event.lack
     this.#reportObstacle()
     if (this.#source.heard?.(event)) this.#reclassify()
     this.#context.wake('host')

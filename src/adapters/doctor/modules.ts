@@ -1,0 +1,98 @@
+/** Learns from files which modules the kernel has or can load, without loading any. */
+
+import { globSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { release } from 'node:os'
+import { promisify } from 'node:util'
+import { gunzip } from 'node:zlib'
+import { seesHost, textOf } from './fact.ts'
+
+/** Each module with the option that builds it. */
+const options = {
+  bridge: 'BRIDGE',
+  veth: 'VETH',
+  vxlan: 'VXLAN',
+  wireguard: 'WIREGUARD',
+  br_netfilter: 'BRIDGE_NETFILTER',
+  nf_conntrack: 'NF_CONNTRACK',
+  nf_conntrack_netlink: 'NF_CT_NETLINK',
+  nf_tables: 'NF_TABLES',
+  nft_chain_nat: 'NFT_NAT',
+  nft_nat: 'NFT_NAT',
+  nft_masq: 'NFT_MASQ',
+  nft_ct: 'NFT_CT',
+  nft_fib_inet: 'NFT_FIB_INET',
+  nft_meta_bridge: 'NFT_BRIDGE_META',
+  nft_compat: 'NFT_COMPAT',
+  xt_comment: 'NETFILTER_XT_MATCH_COMMENT',
+} as const
+
+export type Module = keyof typeof options
+
+/** `replaced`: an upgrade has removed the modules of the running kernel. `unknown`: too little is visible. */
+export type Presence = 'there' | 'not-built' | 'not-installed' | 'replaced' | 'unknown'
+
+export interface Kernel {
+  readonly release: string
+  readonly modules: Readonly<Record<Module, Presence>>
+}
+
+/** What is undefined is not visible. */
+export interface KernelFiles {
+  /** The options that are set, each to `y` or `m`. */
+  readonly config: ReadonlyMap<string, string> | undefined
+  /** /proc/modules, modules.dep and modules.builtin. */
+  readonly loaded: string | undefined
+  readonly installed: string | undefined
+  readonly builtIn: string | undefined
+  readonly hasOtherKernel: boolean
+}
+
+export async function readKernel(): Promise<Kernel> {
+  const directory = `/lib/modules/${release()}`
+  const others = globSync('/lib/modules/*/modules.dep')
+  const files: KernelFiles = {
+    config: await readConfig(),
+    loaded: await textOf('/proc/modules'),
+    installed: await textOf(`${directory}/modules.dep`),
+    builtIn: await textOf(`${directory}/modules.builtin`),
+    // A container may have the files of a kernel that never runs.
+    hasOtherKernel: others.length > 0 && (await seesHost()),
+  }
+  return { release: release(), modules: modulesOf((module) => presenceOf(module, files)) }
+}
+
+export const modulesOf = (presence: (module: Module) => Presence): Kernel['modules'] =>
+  Object.fromEntries(
+    Object.keys(options).map((name) => [name, presence(name as Module)]),
+  ) as Kernel['modules']
+
+export function presenceOf(module: Module, files: KernelFiles): Presence {
+  const { config, loaded = '', installed, builtIn } = files
+  const value = config && (config.get(options[module]) ?? 'n')
+  const file = new RegExp(`/${module.replaceAll('_', '[_-]')}[.]ko`)
+  const isLoaded = new RegExp(`^${module} `, 'm').test(loaded)
+  if (value === 'y' || isLoaded || file.test(`${installed}\n${builtIn}`)) return 'there'
+  // A kernel that is built without this module serves the family `bridge` without it.
+  if (module === 'nft_meta_bridge' && value === 'n' && config?.has('NF_TABLES_BRIDGE'))
+    return 'there'
+  if (value === 'n') return 'not-built'
+  if (value === undefined && builtIn === undefined) return 'unknown'
+  if (installed !== undefined) return 'not-installed'
+  return files.hasOtherKernel ? 'replaced' : 'unknown'
+}
+
+async function readConfig(): Promise<ReadonlyMap<string, string> | undefined> {
+  for (const read of [
+    async () => (await promisify(gunzip)(await readFile('/proc/config.gz'))).toString('latin1'),
+    async () => readFile(`/boot/config-${release()}`, 'latin1'),
+  ]) {
+    try {
+      const lines = (await read()).matchAll(/^CONFIG_([A-Z0-9_]+)=([ym])$/gm)
+      return new Map([...lines].map(([, option = '', value = '']) => [option, value]))
+    } catch {
+      // Missing or unreadable. The next source may work.
+    }
+  }
+  return undefined
+}

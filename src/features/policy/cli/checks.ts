@@ -1,0 +1,15 @@
+/** Tells the doctor which modules network policy needs. */
+
+import type { Need, Setup } from '../../../cli/doctor/check.ts'
+import { natModules } from '../../../cli/doctor/kernel-check.ts'
+
+const need: Need = {
+  modules: [
+    ...(['br_netfilter', 'nf_conntrack_netlink', ...natModules] as const),
+    ...(['nft_nat', 'nft_ct', 'nft_fib_inet', 'nft_meta_bridge'] as const),
+  ],
+  loss: 'no container starts that should be isolated',
+}
+
+export const needs = ({ written }: Setup): Need[] =>
+  (written.get('isolate') ?? 'off') === 'off' ? [] : [need]

@@ -1,0 +1,124 @@
+/** Takes modules from a kernel, and gives them back one by one. stock-kernel.test.ts runs this in an emulated machine. */
+
+import assert from 'node:assert/strict'
+import { readFile, rename, writeFile } from 'node:fs/promises'
+import { release } from 'node:os'
+import { basename } from 'node:path'
+import { test } from 'node:test'
+import { LabHost } from '../../simulations/lab/host.ts'
+import { addNamespace, ip, runIn } from '../../simulations/lab/iproute.ts'
+import { run } from '../../simulations/lab/programs.ts'
+import type { Line } from '../../src/cli/doctor/check.ts'
+import { lackIn } from '../../src/core/text/kernel-modules.ts'
+import { statusOf, until } from './lab.ts'
+
+const directory = `/lib/modules/${release()}`
+const index = await readFile(`${directory}/modules.dep`, 'utf8')
+const files = new Map(
+  index.match(/^[^:\n]+/gm)?.map((file) => [basename(file).replace(/\..*/, ''), file]),
+)
+
+async function move(modules: readonly string[], from: string, to: string): Promise<void> {
+  for (const path of modules.map((module) => `${directory}/${files.get(module)}`))
+    await rename(path + from, path + to)
+}
+const giveBack = (...modules: readonly string[]) => move(modules, '.away', '')
+
+/** The lab's switch would load the module `bridge`, so each host has a cable to the router. */
+async function addHost(number: number): Promise<LabHost> {
+  const [name, address] = [`h${number}`, `10.${number}.0.2`]
+  await addNamespace(name)
+  await ip(`-n router link add ${name} up type veth peer name eth0 netns ${name}`)
+  await ip(`-n router addr add 10.${number}.0.1/24 dev ${name}`)
+  await ip(`-n ${name} addr add ${address}/24 dev eth0`)
+  await ip(`-n ${name} link set eth0 up`)
+  await ip(`-n ${name} route add default via 10.${number}.0.1`)
+  return new LabHost({
+    name,
+    namespace: name,
+    address,
+    port: name,
+    switch: 'router',
+    directory: `/run/${name}`,
+  })
+}
+
+/** Waits until `status` has a problem for each pattern, which is matched against its code, message and fix. */
+async function reports(host: LabHost, ...patterns: readonly RegExp[]): Promise<void> {
+  let texts: string[] = []
+  const hasAll = async () => {
+    const { problems = [] } = (await statusOf(host)) ?? {}
+    texts = problems.map(({ code, message, mend }) => `${code}: ${message} -> ${mend}`)
+    return patterns.every((pattern) => texts.some((text) => pattern.test(text)))
+  }
+  await until(() => [...patterns, ...texts, host.tail()].join('\n'), hasAll, 90_000, {
+    pauseMs: 1_000,
+  })
+}
+
+test('status and doctor name each module that the kernel lacks', async (t) => {
+  const nftables = [
+    'nf_conntrack',
+    'nft_chain_nat',
+    'nft_ct',
+    'nft_masq',
+    'nft_nat',
+    'nft_fib_inet',
+    'nft_meta_bridge',
+  ]
+  const first = ['bridge', 'br_netfilter', 'nfnetlink', 'nf_tables']
+  const last = ['vxlan', 'wireguard', 'nf_conntrack_netlink']
+  const all = [...first, ...nftables, ...last]
+  await move(all, '', '.away')
+  const kept = [...files].flatMap(([module, file]) => (all.includes(module) ? [] : `${file}:`))
+  await writeFile(`${directory}/modules.dep`, kept.join('\n'))
+  await rename('/usr/bin/wireguard-go', '/usr/bin/wireguard-go.away')
+
+  await addNamespace('router')
+  await runIn('router', 'sysctl', '-qw', 'net.ipv4.ip_forward=1')
+  const [h1, h2] = [await addHost(1), await addHost(2)]
+  t.after(() => Promise.all([h1.end(), h2.end()]))
+  const [options, encrypt] = [
+    ['--masquerade', '--isolate', 'projects'],
+    ['--encrypt', 'on'],
+  ]
+
+  const { lines } = JSON.parse(
+    (await h1.cliInside('doctor', '--json', '--name', h1.name, ...options, ...encrypt)).stdout,
+  )
+  const faults = (lines as Line[]).filter(({ code }) => code === 'kernel')
+  const named = new Set(faults.flatMap(({ message }) => lackIn(message)?.modules))
+  // nf_tables depends on nfnetlink, and comes in the same package.
+  assert.deepEqual(named.add('nfnetlink'), new Set(all))
+  for (const { mend } of faults)
+    assert.equal(mend, `run apt-get install --reinstall linux-image-${release()}`)
+
+  await h1.startAgent(options)
+  await reports(
+    h1,
+    /^bridge-failed: .* lacks the module bridge -> .*modprobe -a bridge;.* linux-image-.*containers have no network$/,
+    /^firewall-failed: .*masquerade: .* lacks the module nf_tables -> .*do not reach the outside$/,
+    /^policy-unenforced: .*br_netfilter is not loaded/,
+  )
+
+  await giveBack(...first)
+  await run(['modprobe', 'br_netfilter'])
+  await reports(
+    h1,
+    /^firewall-failed: .*masquerade: .* modules nf_conntrack, nft_chain_nat and nft_masq -> /,
+    /^policy-unenforced: .* modules nf_conntrack, nft_ct, nft_fib_inet and nft_meta_bridge\) -> /,
+  )
+
+  await giveBack(...nftables)
+  await h2.startAgent(['--seed', h1.address, ...encrypt])
+  await reports(
+    h1,
+    /^tunnel-failed: .* lacks the module vxlan -> .*behind routers are out of reach$/,
+    /^policy-unenforced: .* lacks the module nf_conntrack_netlink\)/,
+  )
+  await reports(
+    h2,
+    /^encryption-failed: .* lacks the module wireguard; .* -> .*modprobe -a wireguard;/,
+  )
+  await giveBack(...last)
+})
