@@ -12,12 +12,14 @@
  * else /run/starling/cni.sock. If no agent answers, a DEL becomes a file in "del" beside the socket, and a STATUS
  * creates the file "unanswered" there.
  *
- * With a verb of netavark as its argument, the same program is podman's network driver: see netavark.c.
+ * With a verb of netavark as its argument, the same program is podman's network driver: see netavark.c. Under the
+ * name of a standard plugin, it starts that one: see launcher.c.
  */
 
 #define _GNU_SOURCE
 #include "announce.h"
 #include "json.h"
+#include "launcher.h"
 #include "netavark.h"
 #include <dirent.h>
 #include <errno.h>
@@ -547,6 +549,8 @@ static int read_config(void)
 
 int main(int count, char **words)
 {
+    if (count > 0 && is_standard_plugin(words[0]))
+        return launch_standard_plugin(words[0]);
     struct bytes request = {.max = ENTRIES_MAX};
     ends_at = clock_ms(CLOCK_MONOTONIC) + DEADLINE_MS;
     signal(SIGPIPE, SIG_IGN);

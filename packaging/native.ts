@@ -45,7 +45,7 @@ export const platforms: readonly Platform[] = (['linux-x64', 'linux-arm64'] as c
 
 /** Each program with its sources. */
 const programs = {
-  'starling-ipam': ['starling-ipam.c', 'announce.c', 'netavark.c', 'json.c'],
+  'starling-ipam': ['starling-ipam.c', 'announce.c', 'netavark.c', 'json.c', 'launcher.c'],
   'starling-monitor': ['starling-monitor.c'],
 } as const
 

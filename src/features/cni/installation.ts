@@ -53,7 +53,8 @@ export interface Installed {
 export async function install(wanted: Wanted): Promise<Installed> {
   const warnings: string[] = []
   const { confDir, networks, bridge, dns } = wanted
-  if (wanted.binDir !== undefined) await addMissingPlugins(wanted.binDir)
+  if (wanted.binDir !== undefined)
+    await addMissingPlugins(wanted.binDir, { launcher: pluginFile() })
   const { directory, versions, further, failsAtCheck } = await survey(wanted.binDir)
   for (const name of furtherPlugins) {
     if (further.includes(name)) continue

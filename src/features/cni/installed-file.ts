@@ -24,7 +24,7 @@ export function replace(path: string, contents: string | Buffer, mode: number): 
 }
 
 /** Keeps whatever has that name already, even if another installer has only just put it there. */
-export const create = (path: string, contents: string, mode: number): Promise<void> =>
+export const create = (path: string, contents: Buffer, mode: number): Promise<void> =>
   writing(() =>
     withDraft(path, contents, mode, (draft) =>
       link(draft, path).catch((thrown) => {

@@ -1,6 +1,7 @@
 /**
  * Gives a node the standard plugins that it lacks, from starling's image. Debian's builds need a recent glibc, which
- * the node may not have, so they get a folder with their own libraries, and a small script starts each.
+ * the node may not have, so they get a folder with their own libraries, and a copy of our static plugin starts each
+ * (native/launcher.c).
  */
 
 import { existsSync, lstatSync } from 'node:fs'
@@ -15,8 +16,11 @@ const folder = 'starling-plugins'
 /** Only the image has it. */
 const imagePlugins = '/opt/starling/cni-plugins'
 
-/** Rejects with an InstallationError. */
-export async function addMissingPlugins(binDir: string, source = imagePlugins): Promise<void> {
+/** `launcher`: the path of our own plugin. Rejects with an InstallationError. */
+export async function addMissingPlugins(
+  binDir: string,
+  { launcher, source = imagePlugins }: { readonly launcher: string; readonly source?: string },
+): Promise<void> {
   if (!existsSync(source)) return
   const missing = names.filter((name) => !entryAt(join(binDir, name)))
   const wanted = [...missing, ...(await addedPlugins(binDir))]
@@ -24,7 +28,7 @@ export async function addMissingPlugins(binDir: string, source = imagePlugins): 
   const libraries = (await readdir(source)).filter((file) => file.includes('.so'))
   for (const file of [...libraries, ...wanted])
     await replace(join(binDir, folder, file), await readFile(join(source, file)), 0o755)
-  for (const name of missing) await create(join(binDir, name), launcherOf(name), 0o755)
+  for (const name of missing) await create(join(binDir, name), await readFile(launcher), 0o755)
 }
 
 /** Leaves out a plugin that the node has since replaced with its own. */
@@ -41,19 +45,10 @@ export const leadsOutOfImage = (path: string): boolean =>
 async function addedPlugins(binDir: string): Promise<readonly string[]> {
   const added: string[] = []
   for (const name of names) {
-    const [path, launcher] = [join(binDir, name), launcherOf(name)]
-    const entry = entryAt(path)
-    const mayBeOurs = entry?.isFile() && entry.size === launcher.length
-    if (mayBeOurs && (await readFile(path, 'utf8')) === launcher) added.push(name)
+    const path = join(binDir, name)
+    if (entryAt(path)?.isFile() && (await readFile(path)).includes(folder)) added.push(name)
   }
   return added
 }
 
 const entryAt = (path: string) => lstatSync(path, { throwIfNoEntry: false })
-
-/** Later versions recognise this file by its exact text. */
-const launcherOf = (name: string): string => `#!/bin/sh
-# starling added this plugin because the node had none. You may replace it.
-folder="\${0%/*}/${folder}"
-exec "$folder/ld.so" --library-path "$folder" "$folder/${name}" "$@"
-`

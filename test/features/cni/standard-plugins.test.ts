@@ -1,6 +1,7 @@
 /** Tests that a node gets the standard plugins that it lacks, and keeps its own. */
 
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import {
   mkdirSync,
   mkdtempSync,
@@ -13,11 +14,16 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
+import { before, type TestContext, test } from 'node:test'
 import { uninstall } from '../../../src/features/cni/installation.ts'
 import { addMissingPlugins } from '../../../src/features/cni/standard-plugins.ts'
+import { project } from '../../tiers.ts'
+import { requireNative } from './wire/plugins.ts'
 
+const launcher = join(project, `dist/native/linux-${process.arch}/starling-ipam`)
 const all = ['bandwidth', 'bridge', 'loopback', 'portmap']
+
+before(requireNative)
 
 function node(t: TestContext) {
   const directory = mkdtempSync(join(tmpdir(), 'starling-plugins-'))
@@ -28,7 +34,7 @@ function node(t: TestContext) {
   return {
     source,
     at: (name = '') => join(binDir, name),
-    add: () => addMissingPlugins(binDir, source),
+    add: () => addMissingPlugins(binDir, { launcher, source }),
     remove: () => uninstall({ binDir, confDir: join(directory, 'net.d') }),
   }
 }
@@ -53,6 +59,18 @@ test("a node's own plugins stay, also a dangling link and one that came later", 
   assert.equal(readFileSync(at('loopback'), 'utf8'), 'own')
   assert.equal(readFileSync(at('bridge'), 'utf8'), 'later')
   assert.equal(readlinkSync(at('portmap')), '/nowhere/cni')
+})
+
+test('an added plugin starts with the loader and libraries beside it', async (t) => {
+  const { source, at, add } = node(t)
+  writeFileSync(join(source, 'ld.so'), '#!/bin/sh\necho "$@" $CNI_COMMAND; cat\n')
+  await add()
+  const options = { env: { CNI_COMMAND: 'ADD' }, input: '{}', encoding: 'utf8' } as const
+  const folder = at('starling-plugins')
+  assert.equal(
+    execFileSync(at('bridge'), options),
+    `--library-path ${folder} ${folder}/bridge ADD\n{}`,
+  )
 })
 
 test('a newer image replaces the plugins that an earlier one added', async (t) => {
