@@ -4,7 +4,7 @@ import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { chmod, copyFile, cp, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, relative } from 'node:path'
 import { promisify } from 'node:util'
 import { installedHome } from '../src/cli/up/tarball.ts'
 import { manifestOf } from './manifest.ts'
@@ -44,6 +44,9 @@ export async function makeTarball(wanted: Package): Promise<string> {
       await cp(join(project, each), join(home, each), { recursive: true })
     await cp(join(project, 'deploy/examples'), join(home, 'examples'), { recursive: true })
     await copyFile(nodeLicence(project), join(home, 'NODE-LICENSE'))
+    const files = (await filesBelow(home)).map((path) => `${relative(home, path)}\n`)
+    await writeFile(join(home, 'system/files'), `${files.join('')}system/files\nsystem/build\n`)
+    await symlink('bin/starling', join(home, 'starling'))
     await writeFile(join(home, 'system/build'), `${version} ${await digestOf(home)}\n`)
     await settle(home, sourceDate())
     const words = ['--use-compress-program=gzip -1n', '--file', file, '--directory', stage, name]
@@ -65,7 +68,6 @@ async function addCommands(home: string, project: string): Promise<void> {
     `${variables}exec "$home/bin/node" ${options} "$home/dist/starling.js" "$@"`,
   ]
   await writeFile(join(home, 'bin/starling'), `${script.join('\n')}\n`, { mode: 0o755 })
-  await symlink('bin/starling', join(home, 'starling'))
   await copyFile(join(project, 'packaging/uninstall.sh'), join(home, 'bin/uninstall'))
   await chmod(join(home, 'bin/uninstall'), 0o755)
 }

@@ -5,7 +5,7 @@ set -e
 home=/opt/starling
 
 [ "$(id -u)" = 0 ] || { echo 'starling: only root can uninstall it: use sudo' >&2; exit 1; }
-[ -d $home/installed/etc ] || { echo "starling: no tarball is installed in $home" >&2; exit 1; }
+[ -f $home/installed/files ] || { echo "starling: no tarball is installed in $home" >&2; exit 1; }
 
 if [ -d /run/systemd/system ]; then
     systemctl stop starling.service || true
@@ -18,10 +18,12 @@ for file in etc/*/* etc/*/*/*; do
 done
 cd /
 [ "$(readlink /usr/local/bin/starling)" != $home/bin/starling ] || rm /usr/local/bin/starling
-rm -rf $home /var/cache/starling
-if [ ! -e /var/lib/starling ] || rmdir /var/lib/starling 2> /dev/null; then
-    rm -rf /run/starling
-fi
+while read -r file; do rm -f "$home/$file"; done < $home/installed/files
+[ ! -L $home/starling ] || rm $home/starling
+rm -rf $home/installed $home/dist/cache /var/cache/starling
+find $home -depth -type d -empty -delete || true
+[ ! -e $home ] || echo "kept $home, which has other files"
+rmdir /var/lib/starling /run/starling 2> /dev/null || true
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
 fi

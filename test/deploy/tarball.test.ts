@@ -56,7 +56,7 @@ describe('the tarball', () => {
     assert.equal(exitCode, 0, `${script}\n${stdout}${stderr}`)
     return stdout
   }
-  const traces = () => sh('find /etc /opt /usr /var /run -name "*starling*" 2> /dev/null || true')
+  const traces = () => sh('find /etc /opt /usr /var -name "*starling*" 2> /dev/null || true')
   const pid = () => machine.property('starling', 'MainPID')
 
   it('installs nothing in a dry run, or beside another installation', async () => {
@@ -77,9 +77,13 @@ describe('the tarball', () => {
   it('is installed and started by its own starling up, and works without the unpacked files', async () => {
     // A user with a strict umask unpacks it. The lab has no resolver.
     const [unpack = '', up] = guide(0).split('\n')
-    await sh(`${unpack} --no-same-permissions; chown -hR 1000 ${unpacked}`)
+    await sh(
+      `${unpack} --no-same-permissions; echo secret > ${unpacked}/key; chown -hR 1000 ${unpacked}`,
+    )
+    assert.equal((await attempt(`${up} --pool none`)).exitCode, 2)
+    assert.equal(await traces(), '', 'a wrong option installs nothing')
     assert.match(await sh(`${up} --dns-resolver none`), /only host/)
-    assert.equal(await sh('find /opt /etc ! -user root'), '')
+    assert.equal(await sh('find /opt /etc ! -user root -o -name key'), '')
     await sh(`mv ${unpacked} elsewhere; systemctl restart starling; starling status`)
     assert.equal(await machine.property('starling', 'UnitFileState'), 'enabled')
     assert.match(await sh(`cat /proc/${await pid()}/status`), /^CapBnd:\s*0*1001$/m)
@@ -99,6 +103,8 @@ describe('the tarball', () => {
     const [before, monitor] = [await pid(), await RouteMonitor.start(host.namespace)]
     const said = await sh(`
       echo '# mine' >> ${sysctls}
+      echo mine > /opt/starling/notes
+      sed -i /^CHANGELOG.md$/d elsewhere/system/files
       echo '9.9.9 later' > elsewhere/system/build
       for file in ${unit} ${sysctls}; do echo '# later' >> elsewhere/system$file; done
       elsewhere/starling up`)
@@ -107,6 +113,7 @@ describe('the tarball', () => {
       /installed starling 9\.9\.9 in.*kept your \/etc\/sysctl.* 1 of 1 path passed/s,
     )
     assert.notEqual(await pid(), before)
+    await sh('test -e /opt/starling/notes; test ! -e /opt/starling/CHANGELOG.md')
     assert.equal(await sh(`tail -qn 1 ${unit} ${sysctls}`), '# later\n# mine\n')
     assert.deepEqual(await monitor.stop(), [])
   })
@@ -119,9 +126,10 @@ describe('the tarball', () => {
     assert.equal(await sh(`tail -n 1 ${unit}`), '# last\n')
   })
 
-  it('is removed, and leaves only the edited file', async () => {
+  it('is removed, and leaves only the files of the operator', async () => {
     assert.match(await sh(guide(1)), /uninstall removes it\n.*kept \/etc\/sysctl/s)
-    assert.equal(await traces(), `${sysctls}\n`)
+    assert.equal(await traces(), `${sysctls}\n/opt/starling\n`)
+    assert.equal(await sh('ls /opt/starling'), 'notes\n')
     assert.deepEqual(await host.routes(), [])
     assert.doesNotMatch(await sh('ip link; nft list ruleset'), /starling/)
   })

@@ -12,11 +12,11 @@ export const variablesFile = '/etc/default/starling'
 export const usualSettings = '/etc/starling/starling.yaml'
 export const startCommand = ['systemctl', 'enable', '--now', 'starling'] as const
 
-/** Returns the service's variables, or undefined if systemd does not run or lacks the unit. */
-export async function readService(): Promise<Environment | undefined> {
+/** Returns the service's variables, or undefined if systemd does not run or lacks the unit and nobody `installs` it. */
+export async function readService({ installs = false } = {}): Promise<Environment | undefined> {
   if (!hasSystemd()) return undefined
   const shown = await ask('systemctl', 'show', '--property=LoadState,Environment', 'starling')
-  if (!shown.isKnown || /^LoadState=not-found$/m.test(shown.value)) return undefined
+  if (!shown.isKnown || (!installs && /^LoadState=not-found$/m.test(shown.value))) return undefined
   const text = await readText(variablesFile)
   if (!text.isKnown) throw new CommandError('unreadable', `${text.why}: run it as root`)
   // `systemctl edit` can add variables. The file overrides them.
@@ -24,7 +24,7 @@ export async function readService(): Promise<Environment | undefined> {
   return parseEnv([...ofUnit, text.value ?? ''].join('\n'))
 }
 
-export const hasSystemd = (): boolean => existsSync('/run/systemd/system')
+const hasSystemd = (): boolean => existsSync('/run/systemd/system')
 
 /** Undefined if there is none. */
 export async function unitFile(): Promise<string | undefined> {

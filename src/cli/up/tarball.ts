@@ -1,19 +1,18 @@
-/** Installs or upgrades the tarball that this command runs from, with the same effects as the package. */
+/** Installs or upgrades the tarball that this command runs from, file by file as dpkg does with the package. */
 
 import { existsSync } from 'node:fs'
 import {
   chmod,
-  cp,
-  lchown,
+  chown,
   mkdir,
-  readdir,
   readFile,
+  realpath,
   rename,
   rm,
   symlink,
   writeFile,
 } from 'node:fs/promises'
-import { dirname, join, relative } from 'node:path'
+import { dirname, join } from 'node:path'
 import { codeOf, unlessAbsent } from '../../ports/thrown.ts'
 import { CommandError } from '../session.ts'
 import type { Steps } from '../steps.ts'
@@ -25,120 +24,127 @@ const cache = '/var/cache/starling'
 /** The folder above dist/. */
 const ownHome = dirname(import.meta.dirname)
 /**
- * A tarball's folder `system` has the files for /etc, and `build`: its version and a digest. An installation keeps a
- * copy of that folder here, to tell later whether the operator has edited a file.
+ * A tarball's folder `system` has the files for /etc, the list `files`, and `build`: its version and a digest. An
+ * installation keeps a copy of that folder here, to tell later which files are its own and unedited.
  */
 const record = join(installedHome, 'installed')
 
-const isTarball = (home: string): boolean => existsSync(join(home, 'system/build'))
+export const runsFromTarball = (): boolean => existsSync(join(ownHome, 'system/build'))
 
-export const runsFromTarball = (): boolean => isTarball(ownHome)
+export const isTarballInstalled = (): boolean => existsSync(join(record, 'files'))
 
-export const isTarballInstalled = (): boolean => isTarball(installedHome) && existsSync(record)
-
-/** Each step can be repeated, and the record gets `build` last, so the next run completes an interrupted one. */
+/** The record gets `build` last, so the next run completes an interrupted one. */
 export async function installTarball(steps: Steps): Promise<void> {
   const build = await readFile(join(ownHome, 'system/build'), 'utf8')
-  if ((await textAt(join(record, 'build'))) === build) return
-  await refuseOtherInstallation()
+  const former = await textAt(join(record, 'build'))
+  if (former === build) return
+  const files = await listAt(join(ownHome, 'system/files'))
+  if (!isTarballInstalled()) await refuseOtherInstallation(files)
   const warnings: string[] = []
-  const what = `starling ${build.split(' ')[0]} in ${installedHome}`
+  const replaced = former ? `, in place of ${former.split(' ')[0]}` : ''
+  const what = `starling ${build.split(' ')[0]} in ${installedHome}${replaced}`
   await steps.take('service', ['install', what], async () => {
-    try {
-      const draft = await copyProgram()
-      warnings.push(...(await placeSystemFiles()), ...(await linkCommand()))
-      await replaceHome(draft)
-    } catch (thrown) {
-      const fix = process.getuid?.() === 0 ? 'check its disk' : 'run it as root'
-      const { path = installedHome } = thrown as NodeJS.ErrnoException
-      throw new CommandError('unwritable', `cannot install ${path} (${codeOf(thrown)}): ${fix}`)
-    }
+    await installing(async () => {
+      await rm(join(record, 'build'), { force: true })
+      await placeProgram(files)
+      warnings.push(...(await placeSystemFiles(files)), ...(former ? [] : await linkCommand()))
+    })
     await reloadService()
-    await writeFile(join(record, 'build'), build)
-    await chmod(join(record, 'build'), 0o644)
+    await installing(() => place(join(record, 'build'), build))
   })
   for (const warning of warnings) steps.say('warning', warning)
 }
 
-async function refuseOtherInstallation(): Promise<void> {
+async function refuseOtherInstallation(files: readonly string[]): Promise<void> {
   const refusal = (text: string) =>
     new CommandError('usage', `nothing was changed, because ${text}`)
   const unit = await unitFile()
-  if (unit !== undefined && !(await textAt(unit))?.includes(installedHome) && !isTarballInstalled())
+  if (unit !== undefined)
     throw refusal(
-      `${unit} belongs to another installation: use its own starling up, or remove it first (apt remove starling keeps the node)`,
+      `${unit} belongs to another installation: use its own starling up, or remove it first`,
     )
-  const isInside = ownHome.startsWith(`${installedHome}/`)
-  if (isInside || (existsSync(installedHome) && !isTarball(installedHome)))
-    throw refusal(`the installation would replace other files in ${installedHome}: move them away`)
+  const taken = files.map((file) => join(installedHome, file)).find((path) => existsSync(path))
+  if (taken && ownHome !== installedHome)
+    throw refusal(`${taken} exists: move ${installedHome} away`)
 }
 
-/** The unpacked files may have any owner and modes. */
-async function copyProgram(): Promise<string> {
-  const draft = `${installedHome}.new`
-  await makeDirectory(dirname(draft))
-  await rm(draft, { recursive: true, force: true })
-  const skipped = ['dist/cache', 'installed'].map((name) => join(ownHome, name))
-  const filter = (path: string) => !skipped.includes(path)
-  await cp(ownHome, draft, { recursive: true, verbatimSymlinks: true, filter })
-  await cp(join(draft, 'system/etc'), join(draft, 'installed/etc'), { recursive: true })
-  await symlink(cache, join(draft, 'dist/cache'))
-  await chmod(draft, 0o755)
-  for (const entry of await readdir(draft, { recursive: true, withFileTypes: true })) {
-    const path = join(entry.parentPath, entry.name)
-    const isProgram = entry.isDirectory() || /\/(bin|native\/[^/]+)$/.test(entry.parentPath)
-    await lchown(path, 0, 0)
-    if (!entry.isSymbolicLink()) await chmod(path, isProgram ? 0o755 : 0o644)
+/** Other files stay where they are, both beside the unpacked ones and in the installation. */
+async function placeProgram(files: readonly string[]): Promise<void> {
+  const list = join(record, 'files')
+  const obsolete = (await listAt(list)).filter((file) => !files.includes(file))
+  await makeDirectory(dirname(installedHome))
+  // The unpacked files may have any owner and modes, also if they were unpacked right here.
+  for (const directory of new Set([record, ...files.flatMap(directoriesOf)].sort())) {
+    await mkdir(directory, { recursive: true })
+    await chown(directory, 0, 0)
+    await chmod(directory, 0o755)
   }
-  return draft
+  await place(list, `${[...files, ...obsolete].join('\n')}\n`)
+  for (const file of files) {
+    const mode = /^(bin|dist\/native)\//.test(file) ? 0o755 : 0o644
+    await place(join(installedHome, file), await readFile(join(ownHome, file)), mode)
+  }
+  for (const file of obsolete) await rm(join(installedHome, file), { force: true })
+  await place(list, `${files.join('\n')}\n`)
+  // The new version compiles its code again. A running command may write there meanwhile, so a failure is fine.
+  const link = join(installedHome, 'dist/cache')
+  for (const each of [link, cache])
+    await rm(each, { recursive: true, force: true }).catch(() => undefined)
+  await makeDirectory(cache)
+  await symlink(cache, link)
 }
 
-async function replaceHome(draft: string): Promise<void> {
-  const former = `${installedHome}.old`
-  await rm(former, { recursive: true, force: true })
-  await rename(installedHome, former).catch(unlessAbsent)
-  await rename(draft, installedHome)
-  await rm(former, { recursive: true, force: true })
-  // The new version compiles its code again. A running command may write there meanwhile, so a failure is fine.
-  await rm(cache, { recursive: true, force: true }).catch(() => undefined)
-  await makeDirectory(cache)
-}
+const directoriesOf = (file: string): string[] =>
+  file.split('/').map((_, depth, names) => join(installedHome, ...names.slice(0, depth)))
 
 /** Keeps a file that the operator has edited, and returns a warning if that withholds a change. */
-async function placeSystemFiles(): Promise<string[]> {
+async function placeSystemFiles(files: readonly string[]): Promise<string[]> {
   const warnings: string[] = []
-  const root = join(ownHome, 'system')
-  for (const entry of await readdir(join(root, 'etc'), { recursive: true, withFileTypes: true })) {
-    const path = `/${relative(root, join(entry.parentPath, entry.name))}`
+  for (const file of files.filter((each) => each.startsWith('system/etc/'))) {
+    const path = file.slice('system'.length)
     // A host without NetworkManager does not get its directory.
-    if (!entry.isFile() || !existsSync(dirname(dirname(path)))) continue
-    const wanted = await readFile(join(root, path), 'utf8')
+    if (!existsSync(dirname(dirname(path)))) continue
+    const wanted = await readFile(join(ownHome, file), 'utf8')
     const [present, former] = [await textAt(path), await textAt(join(record, path))]
-    if (present === undefined || (present === former && present !== wanted)) {
-      await makeDirectory(dirname(path))
-      await writeFile(path, wanted, { flush: true })
-      if (present === undefined) await chmod(path, 0o644)
-    } else if (wanted !== present && wanted !== former)
-      warnings.push(`kept your ${path}; compare it with ${join(record, path)}`)
+    if (present === undefined || (present === former && present !== wanted))
+      await place(path, wanted)
+    else if (wanted !== present && wanted !== former)
+      warnings.push(`kept your ${path}; compare it with ${join(installedHome, file)}`)
+    await place(join(record, path), wanted)
   }
   return warnings
 }
 
 async function linkCommand(): Promise<string[]> {
   const target = join(installedHome, 'bin/starling')
-  try {
-    await symlink(target, command)
-  } catch (thrown) {
-    if (!isTarballInstalled())
-      return [`cannot create ${command} (${codeOf(thrown)}): call starling as ${target}`]
-  }
-  return []
+  const code = await symlink(target, command).catch(codeOf)
+  const isLinked = (await realpath(command).catch(() => '')) === (await realpath(target))
+  return isLinked ? [] : [`cannot create ${command} (${code}): call starling as ${target}`]
 }
 
-/** Other users read these directories too, such as systemd-networkd, so the umask must not close a new one. */
+/** A running program keeps the file that it has opened. */
+async function place(path: string, contents: string | Buffer, mode = 0o644): Promise<void> {
+  const draft = `${path}.starling-draft`
+  await makeDirectory(dirname(path))
+  await rm(draft, { force: true })
+  await writeFile(draft, contents, { flag: 'wx', flush: true })
+  await chmod(draft, mode)
+  await rename(draft, path)
+}
+
+/** The umask must not make a new one unreadable for other users, such as systemd-networkd's. */
 async function makeDirectory(path: string): Promise<void> {
   if (await mkdir(path, { recursive: true })) await chmod(path, 0o755)
 }
 
+const installing = (write: () => Promise<void>): Promise<void> =>
+  write().catch((thrown) => {
+    const fix = process.getuid?.() === 0 ? 'check its disk' : 'run it as root'
+    const { path = installedHome } = thrown as NodeJS.ErrnoException
+    throw new CommandError('unwritable', `cannot install ${path} (${codeOf(thrown)}): ${fix}`)
+  })
+
 const textAt = (path: string): Promise<string | undefined> =>
   readFile(path, 'utf8').catch(unlessAbsent)
+
+const listAt = async (path: string): Promise<string[]> => (await textAt(path))?.match(/.+/g) ?? []

@@ -28,7 +28,7 @@ import {
   statusOnceUp,
 } from './running-agent.ts'
 import { connect, type Found, findRuntimes } from './runtimes.ts'
-import { hasSystemd, readService, startCommand, startService, variablesFile } from './service.ts'
+import { readService, startCommand, startService, variablesFile } from './service.ts'
 import { installTarball, runsFromTarball } from './tarball.ts'
 
 const others = ['--json', '--dry-run', '--join', '--join-file', '--timeout']
@@ -97,10 +97,7 @@ async function bringUp(
   steps: Steps,
 ): Promise<{ invitation: string; agentCommand: string; dockerDns?: string[]; code: number }> {
   const installs = runsFromTarball()
-  if (installs) await installTarball(steps)
-  const [found, used] = await Promise.all([readService(), usedNetworks()])
-  // A dry run has not installed the unit.
-  const service = found ?? (installs && steps.isDry && hasSystemd() ? {} : undefined)
+  const [service, used] = await Promise.all([readService({ installs }), usedNetworks()])
   const plan = planSettings({
     ...options,
     others,
@@ -108,6 +105,7 @@ async function bringUp(
     serviceEnv: service ?? {},
     used,
   })
+  if (installs) await installTarball(steps)
   const isRunning = await runsAsPlanned(plan)
   const link = plan.config.interface
   if (plan.files.size > 0 && link && !(await hasLink(link)))
