@@ -1,6 +1,7 @@
 /**
  * Lets versions of nft share a host. From 1.1.2 on, nft stores a note with each set that it declares by `type`, and
- * earlier versions crash when they read that note, whichever table they were asked about.
+ * earlier versions crash when they read that note, whichever table they were asked about. A map inside a rule gets
+ * that note too, so our rules must have none.
  */
 
 import { nftCrash } from '../../core/text/nft-crash.ts'
@@ -54,7 +55,7 @@ async function isNewerNft(execute: Execute, name: string): Promise<boolean> {
 
 const declaration = /(?<=(?:^|\s)(?:set|map) [^{\n]+\{ )type [^;]+/
 
-/** For each data type of a set, an expression of that type. nft 1.0.6 reads all such declarations; 0.9.8 not those of verdicts. */
+/** For each data type, an expression of that type. nft 1.0.6 can read all such sets, and 0.9.8 all but maps to verdicts. */
 const expressions: ReadonlyMap<string, string> = new Map([
   ['type', 'typeof'],
   ['ipv4_addr', 'ip saddr'],

@@ -2,8 +2,8 @@
 
 export const nftCrash = {
   cause:
-    'nft crashes, as versions before 1.1.2 do once a later one has made a set, for example in a container',
-  fix: "upgrade the host's nftables, run the agent from starling's image, or delete that set with the nft that made it",
+    'nft crashes, as versions before 1.1.2 do once a later one has made a set or map, for example in a container',
+  fix: "upgrade the host's nftables, run the agent from starling's image, or delete that set or rule with the nft that made it",
 } as const
 
 export const nftCrashFix = (error: string): string | undefined =>

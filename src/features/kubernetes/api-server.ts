@@ -107,7 +107,7 @@ export class ApiServer {
     return readFile(`${this.#endpoint.account}/${name}`, 'utf8')
   }
 
-  /** `silenceMs` applies once the connection stands. */
+  /** `silenceMs` applies once the connection is established. */
   async #send(
     path: string,
     { changes, silenceMs = answerMs }: { changes?: object; silenceMs?: number } = {},

@@ -31,7 +31,7 @@ export function parseResolvConf(text: string): ResolvConf {
 
 function optionsIn(words: readonly string[]): ResolverOptions {
   const timeout = words.findLast((word) => word.startsWith('timeout:'))?.slice('timeout:'.length)
-  // glibc takes 0, and what is no number, for one second.
+  // glibc treats 0 and non-numbers as one second.
   const seconds = Math.max(1, Number.parseInt(timeout ?? '', 10) || 0)
   return {
     ...(words.includes('use-vc') && { isTcpOnly: true }),
