@@ -148,7 +148,9 @@ test('containers of two hosts get addresses and reach each other, even after res
 
     await h1.stopAgent('SIGKILL')
     await d1.docker.run('stop', '--time', '0', 'fixed')
-    await h1.startAgent([...flagsFor(d1), '--seed', h1.address])
+    // With Docker's API, the agent would soon free the address by itself.
+    const withoutApi = ['--docker-plugin', d1.plugin, '--docker-socket', 'none']
+    await h1.startAgent([...withoutApi, '--seed', h1.address])
     await converged(h1)
     assert.ok((await leases(h1)).some(({ address }) => address === chosen))
     await d1.docker.run('start', 'fixed')
