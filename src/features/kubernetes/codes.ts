@@ -47,8 +47,8 @@ export const codes = {
     describe: ({ subject, reason }) =>
       warn(
         `Pods cannot reach Services on their own node: ${reason}`,
-        `on the node, now and at each boot: modprobe br_netfilter && sysctl -w ${subject}=1; if modprobe fails, starling doctor says why`,
+        `on the node, now and at each boot: modprobe br_netfilter && sysctl -w ${subject}=1`,
       ),
-    check: '`sysctl net.bridge`',
+    check: '`sysctl net.bridge`; `starling doctor` on the node, if modprobe fails',
   }),
 }
