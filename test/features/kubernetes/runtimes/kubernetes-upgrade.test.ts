@@ -32,8 +32,10 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   if (!(await extractEarlier(released, beforeEncryption)))
     return t.skip('the released version is not in the history of this clone')
   await cluster.up({ [starlingImage]: project, 'starling:released': released })
-  const n1 = await cluster.addWorker('n1', 1)
-  await cluster.addWorker('n2', 2)
+  // The released image brings no plugins.
+  const plugins = 'cp /usr/lib/cni/{bridge,loopback,portmap,bandwidth} /opt/cni/bin'
+  const n1 = await cluster.addWorker('n1', 1, plugins)
+  await cluster.addWorker('n2', 2, plugins)
   const manifest = (await readFile(join(released, 'deploy/kubernetes/starling.yaml'), 'utf8'))
     .replace('10.0.1.70,10.0.1.71', n1.address)
     .replace('172.16.0.0/12', '10.244.0.0/16')
