@@ -37,7 +37,7 @@ export interface Kernel {
   readonly modules: Readonly<Record<Module, Presence>>
 }
 
-/** What is undefined is not visible. */
+/** A field is undefined if this process cannot read its file. */
 export interface KernelFiles {
   /** The options that are set, each to `y` or `m`. */
   readonly config: ReadonlyMap<string, string> | undefined

@@ -80,7 +80,7 @@ export interface Facts {
 /** Modules of the kernel that a setting needs. */
 export interface Need {
   readonly modules: readonly Module[]
-  /** What does not work without them. */
+  /** The consequence if one is missing, as a clause. */
   readonly loss: string
   /** Not every host with the setting uses them. */
   readonly mayDoWithout?: boolean

@@ -36,7 +36,7 @@ export function installModules(release: string): string {
   return "install your distribution's package with this kernel's modules"
 }
 
-/** What does not work while a part of the base lacks a module. */
+/** The consequence of a missing module, for each part of the base. */
 export const losses = {
   bridge: 'containers have no network',
   masquerade: 'containers do not reach the outside',
