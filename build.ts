@@ -13,7 +13,7 @@ import { compileNative, ownPlatform } from './packaging/native.ts'
 await rm('dist', { recursive: true, force: true })
 const metafile = await bundle(import.meta.dirname)
 for (const file of agentFiles(metafile)) await writeFile(file, ascii(await readFile(file, 'utf8')))
-await cp('src/adapters/api/proto/starling.proto', 'dist/proto/starling.proto')
+await cp('src/wire/proto/starling.proto', 'dist/proto/starling.proto')
 await writeFile('dist/THIRD-PARTY-LICENSES.txt', await licences(foldersOf(metafile)))
 await chmod('dist/starling.js', 0o755)
 const { lacking } = await compileNative(import.meta.dirname, 'dist/native')

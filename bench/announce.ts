@@ -3,7 +3,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { now } from '../simulations/lab/observer.ts'
 import { childrenOf, cpuMs } from '../simulations/lab/processes.ts'
-import { type ApiClient, connectApi } from '../src/adapters/api/client.ts'
+import { type ApiClient, connectApi } from '../src/api/client.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { type Cluster, everywhere, noObserver, startAgents, withCluster } from './cluster.ts'
 import { stagesOf } from './stages.ts'

@@ -11,7 +11,7 @@ import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
 import { canCompile, compiled } from '../simulations/lab/compiler.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { addNamespace } from '../simulations/lab/iproute.ts'
-import { connectApi } from '../src/adapters/api/client.ts'
+import { connectApi } from '../src/api/client.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { noObserver, startAgents, withCluster } from './cluster.ts'
 

@@ -10,7 +10,7 @@ import type { LabHost } from '../simulations/lab/host.ts'
 import { ip } from '../simulations/lab/iproute.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { childrenOf } from '../simulations/lab/processes.ts'
-import { type ApiClient, connectApi } from '../src/adapters/api/client.ts'
+import { type ApiClient, connectApi } from '../src/api/client.ts'
 import { owned, program, removeBridge } from './cluster.ts'
 
 export interface Daemons {

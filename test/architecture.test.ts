@@ -64,7 +64,7 @@ describe('the rules of the architecture', () => {
   it('find an adapter that uses another one', async () => {
     const found = await violationsOf('adapters', {
       ...empty,
-      'src/adapters/api/server.ts': `export * from '../store/store.ts'\n`,
+      'src/api/server.ts': `export * from '../store/store.ts'\n`,
       'src/adapters/store/store.ts': 'export const store = 1\n',
     })
     assert.match(found, /has a border: src\/adapters\/api\/server.ts -> src\/adapters\/store/)

@@ -49,7 +49,7 @@ const closed: readonly Rule[] = [
     to: ['^src/(core/|config/(field|parsers)[.]ts$)', featureList, '^src/features/$1/'],
   },
   { from: '^src/messages/(?!status/)', to: ['^src/core/', '^src/messages/', featureList] },
-  { from: '^src/config/files/', to: ['^src/config/files/'] },
+  { from: '^src/wire/files/', to: ['^src/wire/files/'] },
   {
     from: '^src/wire/',
     to: [
@@ -63,7 +63,7 @@ const closed: readonly Rule[] = [
   { from: '^src/runtime/', to: ['^src/core/', '^src/ports/', '^src/runtime/'] },
   {
     from: '^src/messages/status/',
-    to: ['^src/(messages/status|core/text)/', '^src/adapters/api/proto/starling[.]ts$'],
+    to: ['^src/(messages/status|core/text)/', '^src/wire/proto/starling[.]ts$'],
   },
   {
     from: '^src/features/page/browser/',
@@ -112,7 +112,7 @@ const bordered: readonly Rule[] = [
       '^src/core/(records/(digest|record)|admission/(credential|trust)|note)[.]ts$',
       '^src/wire/(credential|signature)[.]ts$',
       '^src/ports/thrown[.]ts$',
-      '^src/adapters/api/(client|socket|proto/starling)[.]ts$',
+      '^src/api/(client|socket|proto/starling)[.]ts$',
       '^src/adapters/host/(mtu|probe)[.]ts$',
       '^src/adapters/firewall/(flavours|iptables-chains|program|remains|verdict)[.]ts$',
       '^src/adapters/store/(identity|state-files|store)[.]ts$',

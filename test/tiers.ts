@@ -23,7 +23,7 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
   [
     'the real kernel (root)',
     [
-      'test/adapters/api/server.test.ts',
+      'test/api/server.test.ts',
       'test/adapters/firewall/{firewall,kept-tables,missing-modules}.test.ts',
       'test/adapters/host/{abilities,containers}.test.ts',
       'test/adapters/libp2p/sentinels.test.ts',
@@ -45,7 +45,7 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
   [
     'other programs (protoc, openssl, promtool, zsh, fish)',
     [
-      'test/adapters/api/descriptor.test.ts',
+      'test/api/descriptor.test.ts',
       'test/features/stellar/tcp.test.ts',
       'test/features/metrics/server.test.ts',
       'test/cli/completion.test.ts',

@@ -1,6 +1,6 @@
 /** One host of a chaos run: a namespace on the shared network with an agent and containers behind it. */
 
-import type { StatusResponse } from '../../src/adapters/api/proto/starling.ts'
+import type { StatusResponse } from '../../src/wire/proto/starling.ts'
 import { AgentHost } from '../lab/agent-host.ts'
 import { CniRuntime } from '../lab/cni-runtime.ts'
 import type { Docker } from '../lab/docker.ts'

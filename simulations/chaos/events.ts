@@ -1,6 +1,6 @@
 /** Collects the events of all agents. */
 
-import type { ApiClient } from '../../src/adapters/api/client.ts'
+import type { ApiClient } from '../../src/api/client.ts'
 import { now } from '../lab/observer.ts'
 import { repeat } from '../lab/poll.ts'
 import type { Site } from './site.ts'

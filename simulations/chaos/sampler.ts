@@ -1,7 +1,7 @@
 /** Observes all hosts once a second, and measures what the observation costs. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { StatusResponse } from '../../src/adapters/api/proto/starling.ts'
+import type { StatusResponse } from '../../src/wire/proto/starling.ts'
 import { now } from '../lab/observer.ts'
 import { repeat } from '../lab/poll.ts'
 import { cpuMs, descriptorCount, measure, residentBytes } from '../lab/processes.ts'

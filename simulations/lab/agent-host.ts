@@ -1,8 +1,8 @@
 /** A network namespace with an agent that answers on a socket, whoever started it. */
 
 import { dirname, join } from 'node:path'
-import { type ApiClient, connectApi } from '../../src/adapters/api/client.ts'
-import type { Calls, StatusResponse } from '../../src/adapters/api/proto/starling.ts'
+import { type ApiClient, connectApi } from '../../src/api/client.ts'
+import type { Calls, StatusResponse } from '../../src/wire/proto/starling.ts'
 import { addressIn, ip, routesIn, type ShownRoute } from './iproute.ts'
 import type { Observed } from './observed.ts'
 import { execute, type Outcome } from './programs.ts'

@@ -4,7 +4,6 @@ import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
-import { credentialLines } from '../config/files/credentials.ts'
 import {
   type Certificate,
   credentialLimits,
@@ -24,6 +23,7 @@ import {
   type Token,
   tokenText,
 } from '../wire/credential.ts'
+import { credentialLines } from '../wire/files/credentials.ts'
 import { isNodeId, keyPairFromSeed, nodeIdOf } from '../wire/signature.ts'
 import { type Operator, openOperator, parseTime } from './operator-key.ts'
 import { ask, CommandError, exitCode, fail, printJson, type Shared, sentence } from './session.ts'

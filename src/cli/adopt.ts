@@ -2,11 +2,11 @@
 
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { LeaseMessage } from '../adapters/api/proto/starling.ts'
-import { type JsonObject, objectIn, objectOf } from '../config/files/foreign-json.ts'
-import { writtenText } from '../config/files/text.ts'
 import { parseInterface } from '../core/ip/prefix.ts'
 import { codeOf } from '../ports/thrown.ts'
+import { type JsonObject, objectIn, objectOf } from '../wire/files/foreign-json.ts'
+import { writtenText } from '../wire/files/text.ts'
+import type { LeaseMessage } from '../wire/proto/starling.ts'
 
 export type Found = Pick<LeaseMessage, 'address' | 'door' | 'network' | 'id' | 'interface'>
 

@@ -45,7 +45,7 @@ async function inForce(
   socket: string,
   defaults: readonly EffectiveSetting[],
 ): Promise<readonly EffectiveSetting[] | undefined> {
-  const { ApiError, talkTo } = await import('../adapters/api/client.ts')
+  const { ApiError, talkTo } = await import('../api/client.ts')
   const answer = await talkTo(socket, (agent) => agent.call('Settings', {}, answerMs))
   if (answer instanceof ApiError) return undefined
   const told = new Map(answer.settings.map((setting) => [setting.key, setting]))

@@ -1,7 +1,6 @@
 /** Implements `starling explain` for an address, a prefix, a node, a container or a path. */
 
-import type { ApiClient } from '../adapters/api/client.ts'
-import type * as api from '../adapters/api/proto/starling.ts'
+import type { ApiClient } from '../api/client.ts'
 import { parseAddress } from '../core/ip/address.ts'
 import { parseInterface, parsePrefix } from '../core/ip/prefix.ts'
 import { printable } from '../core/text/printable.ts'
@@ -14,6 +13,7 @@ import {
 } from '../messages/status/facts.ts'
 import { connectionText, fullPeerText, isMissed } from '../messages/status/peer.ts'
 import { lookupText, routeStateText, wantedText } from '../messages/status/route.ts'
+import type * as api from '../wire/proto/starling.ts'
 import { factLines, paint, wrap } from './layout.ts'
 import { attachmentText } from './lease-text.ts'
 import { findNamed } from './named.ts'

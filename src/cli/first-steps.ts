@@ -1,6 +1,6 @@
 /** Implements `starling` without a command: introduces the program, checks for an agent, and shows the first steps. */
 
-import { isAnswered } from '../adapters/api/socket.ts'
+import { isAnswered } from '../api/socket.ts'
 import { usualSocket } from '../config/socket-path.ts'
 import { printable } from '../core/text/printable.ts'
 import { exitCode } from './session.ts'

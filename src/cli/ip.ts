@@ -1,8 +1,8 @@
 /** Implements `starling ip`, which lists, grants and releases containers' addresses. */
 
-import type { LeaseMessage } from '../adapters/api/proto/starling.ts'
 import { parseAddress } from '../core/ip/address.ts'
 import { namesText, secondText } from '../messages/status/facts.ts'
+import type { LeaseMessage } from '../wire/proto/starling.ts'
 import { readCniResults } from './adopt.ts'
 import { type Column, table } from './layout.ts'
 import { useText } from './lease-text.ts'

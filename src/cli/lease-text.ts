@@ -1,6 +1,6 @@
 /** Formats leases and the use of subnets. */
 
-import type * as api from '../adapters/api/proto/starling.ts'
+import type * as api from '../wire/proto/starling.ts'
 
 /** Returns `cni pods/4f2a.../eth0`. */
 export const attachmentText = ({ door, network, id, interface: link }: api.LeaseMessage): string =>

@@ -1,16 +1,16 @@
 /** Implements `starling claims`, `routes` and `peers`, which print tables. */
 
-import type {
-  ClaimMessage,
-  PathMessage,
-  PeerMessage,
-  RouteMessage,
-} from '../adapters/api/proto/starling.ts'
 import { pathText } from '../core/text/path.ts'
 import { dialText, secondText } from '../messages/status/facts.ts'
 import { answerText, pathStateText, rttText } from '../messages/status/path.ts'
 import { fullPeerText, isMissed } from '../messages/status/peer.ts'
 import { kernelRouteText, routeStateText, wantedText } from '../messages/status/route.ts'
+import type {
+  ClaimMessage,
+  PathMessage,
+  PeerMessage,
+  RouteMessage,
+} from '../wire/proto/starling.ts'
 import { type Column, table, wrap } from './layout.ts'
 import { ask, type Shared } from './session.ts'
 

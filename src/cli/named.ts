@@ -1,14 +1,10 @@
 /** Finds the node or container that a name on the command line stands for. */
 
-import type { ApiClient } from '../adapters/api/client.ts'
-import type {
-  DnsMessage,
-  ExplainNodeResponse,
-  NameMessage,
-} from '../adapters/api/proto/starling.ts'
+import type { ApiClient } from '../api/client.ts'
 import type { FailureCode } from '../core/note.ts'
 import { listed } from '../core/text/listed.ts'
 import { codeOf } from '../ports/thrown.ts'
+import type { DnsMessage, ExplainNodeResponse, NameMessage } from '../wire/proto/starling.ts'
 import { actionMs, statusOf } from './session.ts'
 
 export type Named =

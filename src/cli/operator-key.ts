@@ -2,8 +2,8 @@
 
 import { readFile, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { writtenLines } from '../config/files/text.ts'
 import { operatorText } from '../wire/credential.ts'
+import { writtenLines } from '../wire/files/text.ts'
 import { type KeyPair, keyPairFromSeed } from '../wire/signature.ts'
 
 export interface Operator {

@@ -2,9 +2,9 @@
 
 import { existsSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
-import type { ProblemMessage, StatusResponse } from '../adapters/api/proto/starling.ts'
 import type { Config } from '../config/derived.ts'
 import type { Fields, ValuesOf } from '../config/field.ts'
+import type { ProblemMessage, StatusResponse } from '../wire/proto/starling.ts'
 import type { Steps } from './steps.ts'
 
 export interface Runtime<Own extends Fields = Record<never, never>> {

@@ -1,11 +1,11 @@
 /** Connects a command with the agent and determines the exit code. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ApiClient } from '../adapters/api/client.ts'
-import type { Calls } from '../adapters/api/proto/starling.ts'
+import type { ApiClient } from '../api/client.ts'
 import type { FailureCode } from '../core/note.ts'
 import { printable } from '../core/text/printable.ts'
 import { CodedError } from '../ports/thrown.ts'
+import type { Calls } from '../wire/proto/starling.ts'
 
 /** The exit codes of all commands, as documented in docs/reference/cli.md. */
 export const exitCode = {
@@ -40,7 +40,7 @@ export async function withAgent(
   waitMs = 0,
 ): Promise<number> {
   // Loaded here, because only some commands need grpc.
-  const { ApiError, talkTo } = await import('../adapters/api/client.ts')
+  const { ApiError, talkTo } = await import('../api/client.ts')
   const until = performance.now() + waitMs
   for (;;) {
     const outcome = await talkTo(shared.socket, (agent) => talk(agent, until - performance.now()))

@@ -1,12 +1,12 @@
 /** Implements `starling status`: one screen with the verdict, what to do, and the facts. */
 
-import type { ProblemMessage, StatusResponse } from '../adapters/api/proto/starling.ts'
 import { counted } from '../core/text/listed.ts'
 import { encryptionFacts } from '../messages/status/encryption.ts'
 import { durationText } from '../messages/status/facts.ts'
 import { type NestedProblem, nestedProblems } from '../messages/status/problems.ts'
 import { targetText } from '../messages/status/route.ts'
 import { verdictOf } from '../messages/status/verdict.ts'
+import type { ProblemMessage, StatusResponse } from '../wire/proto/starling.ts'
 import { factLines, paint, wrap } from './layout.ts'
 import { keptText, useText } from './lease-text.ts'
 import { answerMs, exitCode, print, type Shared, withAgent } from './session.ts'

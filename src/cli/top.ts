@@ -1,8 +1,8 @@
 /** Implements `starling top`, which keeps showing the status and the latest events. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ApiClient } from '../adapters/api/client.ts'
-import type { StatusResponse } from '../adapters/api/proto/starling.ts'
+import type { ApiClient } from '../api/client.ts'
+import type { StatusResponse } from '../wire/proto/starling.ts'
 import { paint } from './layout.ts'
 import { exitCode, type Shared, statusOf, withAgent } from './session.ts'
 import { statusText } from './status-text.ts'

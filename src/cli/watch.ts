@@ -1,7 +1,7 @@
 /** Implements `starling watch`, which prints events as they happen. */
 
-import type { EventMessage } from '../adapters/api/proto/starling.ts'
 import { printable } from '../core/text/printable.ts'
+import type { EventMessage } from '../wire/proto/starling.ts'
 import { paint, wrap } from './layout.ts'
 import { exitCode, type Shared, withAgent } from './session.ts'
 

@@ -3,7 +3,7 @@
 import { readFileSync, statSync } from 'node:fs'
 import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument, stringify } from 'yaml'
 import { reasonOf } from '../ports/thrown.ts'
-import { writtenLines, writtenText } from './files/text.ts'
+import { writtenLines, writtenText } from '../wire/files/text.ts'
 import { nearest } from './names.ts'
 import { key as clusterKey } from './parsers.ts'
 import { fieldKeys, fieldOf } from './settings.ts'

@@ -1,7 +1,7 @@
 /** Reads settings from command-line flags. */
 
 import { parseArgs } from 'node:util'
-import { unquoted } from './files/text.ts'
+import { unquoted } from '../wire/files/text.ts'
 import { fileFlag, flagOf, nearest } from './names.ts'
 import { fieldKeys, fieldOf } from './settings.ts'
 import { type Problem, type Reading, type Source, writtenValues } from './source.ts'

@@ -1,8 +1,8 @@
 /** Packs the settings that another host needs into one word. Unlike a join token, it holds the cluster key itself. */
 
 import { crc32 } from 'node:zlib'
-import { parseJson } from './files/json.ts'
-import { unquoted } from './files/text.ts'
+import { parseJson } from '../wire/files/json.ts'
+import { unquoted } from '../wire/files/text.ts'
 import { keysWhere } from './settings.ts'
 import type { Values } from './source.ts'
 

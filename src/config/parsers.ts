@@ -10,7 +10,7 @@ import {
 } from '../core/ip/address.ts'
 import { type Prefix, parseInterface, parsePrefix } from '../core/ip/prefix.ts'
 import { nodeNameOf } from '../core/records/node-name.ts'
-import { seedPlace } from './seed.ts'
+import { seedPlace } from '../wire/seed.ts'
 
 /** Its properties serve the settings that do not say more themselves. */
 export type Parser<T> = ((written: string) => Parsed<T>) & Accepted

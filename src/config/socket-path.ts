@@ -1,6 +1,6 @@
 /** The path of the agent's socket. A separate file, so that commands load nothing else. */
 
-import { writtenEnvironment } from './files/text.ts'
+import { writtenEnvironment } from '../wire/files/text.ts'
 
 export const defaultSocket = '/run/starling/starling.sock'
 

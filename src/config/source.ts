@@ -1,8 +1,8 @@
 /** Settings from one source: the written values of each key and where they were written. */
 
 import { counted } from '../core/text/listed.ts'
+import { unquoted } from '../wire/files/text.ts'
 import type { Config } from './derived.ts'
-import { unquoted } from './files/text.ts'
 
 export type Origin = 'flag' | 'environment' | 'file' | 'default'
 

@@ -1,8 +1,7 @@
 /** The places where a feature joins the daemon, and what it gets there. */
 
-import type * as api from '../adapters/api/proto/starling.ts'
-import type { FeatureService } from '../adapters/api/service.ts'
 import type { Log } from '../adapters/telemetry/log.ts'
+import type { FeatureService } from '../api/service.ts'
 import type { Config } from '../config/derived.ts'
 import type { Fields, ValuesOf } from '../config/field.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
@@ -20,6 +19,7 @@ import type { NetworkPolicy } from '../ports/policy.ts'
 import type { Remote } from '../ports/remote.ts'
 import type { Noted } from '../ports/telemetry.ts'
 import type { Traffic } from '../ports/traffic.ts'
+import type * as api from '../wire/proto/starling.ts'
 
 /** The exports of a feature's `agent.ts`, in the order of their use. */
 export interface AgentHooks<Own extends Fields = Record<never, never>> {

@@ -12,8 +12,8 @@ import {
   parseOperator,
   parseToken,
 } from '../../src/wire/credential.ts'
-import { savings } from '../config/files/savings.ts'
 import { nodeOf } from '../core/specimens.ts'
+import { savings } from '../wire/files/savings.ts'
 import { type FakeAgent, startFakeAgent } from './fake-agent.ts'
 import { run } from './run.ts'
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { statusMessage } from '../../src/adapters/api/views.ts'
+import { statusMessage } from '../../src/api/views.ts'
 import { statusText } from '../../src/cli/status-text.ts'
 import type { Problem } from '../../src/core/note.ts'
 import type { AgentView } from '../../src/core/view.ts'

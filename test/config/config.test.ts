@@ -11,7 +11,7 @@ import { flagOf, variableOf } from '../../src/config/names.ts'
 import { fieldKeys, fieldOf } from '../../src/config/settings.ts'
 import type { EffectiveSetting } from '../../src/config/source.ts'
 import { defaultTiming } from '../../src/core/config.ts'
-import { savings } from './files/savings.ts'
+import { savings } from '../wire/files/savings.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-config-'))
 after(() => rmSync(directory, { recursive: true }))

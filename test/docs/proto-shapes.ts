@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import protobuf from 'protobufjs'
 import type { Field, Shape } from './shape.ts'
 
-const path = new URL('../../src/adapters/api/proto/starling.proto', import.meta.url)
+const path = new URL('../../src/wire/proto/starling.proto', import.meta.url)
 const { root } = protobuf.parse(readFileSync(path, 'utf8'), { alternateCommentMode: true })
 const made = new Map<string, Shape>()
 

@@ -2,8 +2,8 @@
 
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { sawCode } from '../../simulations/lab/seen-codes.ts'
-import { type ApiClient, connectApi } from '../../src/adapters/api/client.ts'
-import type { Calls } from '../../src/adapters/api/proto/starling.ts'
+import { type ApiClient, connectApi } from '../../src/api/client.ts'
+import type { Calls } from '../../src/wire/proto/starling.ts'
 
 /** These calls change nothing. */
 type Reading = 'Status' | 'Claims' | 'Routes' | 'Leases' | 'Peers'

@@ -8,13 +8,9 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { requireLabMachine } from '../../simulations/lab/iproute.ts'
 import { until as pollUntil } from '../../simulations/lab/poll.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
-import { ApiError } from '../../src/adapters/api/client.ts'
-import type {
-  LeaseMessage,
-  StatusRequest,
-  StatusResponse,
-} from '../../src/adapters/api/proto/starling.ts'
+import { ApiError } from '../../src/api/client.ts'
 import { version } from '../../src/config/version.ts'
+import type { LeaseMessage, StatusRequest, StatusResponse } from '../../src/wire/proto/starling.ts'
 import { inquire } from './inquiry.ts'
 
 /** Many questions start a process, and ten of them a second would take a good part of a core. */

@@ -8,7 +8,7 @@ import { CniRuntime } from '../../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { Random } from '../../simulations/sim/random.ts'
-import { type ApiClient, ApiError, connectApi } from '../../src/adapters/api/client.ts'
+import { type ApiClient, ApiError, connectApi } from '../../src/api/client.ts'
 import { Disk } from './disk.ts'
 import { converged, destinations, problems, startHosts, until, withLab } from './lab.ts'
 

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { SocketError } from '../../src/adapters/api/socket.ts'
 import type { StoreErrorCode } from '../../src/adapters/store/store-error.ts'
+import type { SocketError } from '../../src/api/socket.ts'
 import type { FailureCode } from '../../src/core/note.ts'
 import { failures, isProblem, messages, topics } from '../../src/messages/catalogue.ts'
 

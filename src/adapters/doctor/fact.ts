@@ -2,8 +2,8 @@
 
 import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
-import { writtenText } from '../../config/files/text.ts'
 import { codeOf } from '../../ports/thrown.ts'
+import { writtenText } from '../../wire/files/text.ts'
 import { env } from '../firewall/program.ts'
 
 export type Fact<T> =

@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { basename } from 'node:path'
-import { parseJson } from '../../config/files/json.ts'
+import { parseJson } from '../../wire/files/json.ts'
 import { type Fact, known, readText, seesHost, textOf, unknown } from './fact.ts'
 
 export interface Networkd {

@@ -3,10 +3,10 @@
 import { lookup } from 'node:dns/promises'
 import { isIP, isIPv4 } from 'node:net'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
-import { seedPlace } from '../../config/seed.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { codeOf } from '../../ports/thrown.ts'
+import { seedPlace } from '../../wire/seed.ts'
 
 export interface Seed {
   /** As written by the operator, and shown in problems. */

@@ -1,7 +1,6 @@
 /** Collects what admission needs from keys, files and a join token. */
 
 import { readFile } from 'node:fs/promises'
-import { credentialLines } from '../../config/files/credentials.ts'
 import type { AdmissionConfig } from '../../core/config.ts'
 import type { OwnState } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
@@ -14,6 +13,7 @@ import {
   parseOperator,
   parseToken,
 } from '../../wire/credential.ts'
+import { credentialLines } from '../../wire/files/credentials.ts'
 import type { KeyPair } from '../../wire/signature.ts'
 
 interface Settings {

@@ -1,6 +1,5 @@
 /** Converts what a lease has beyond its row. It is in the table `meta`, so that earlier versions can still write the file. */
 
-import { objectIn } from '../../config/files/foreign-json.ts'
 import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
 import { jobNaming, type Naming, namingOf } from '../../core/addresses/naming.ts'
 import {
@@ -10,6 +9,7 @@ import {
   workloadOf,
 } from '../../core/addresses/workload.ts'
 import { isEqual } from '../../core/step/equal.ts'
+import { objectIn } from '../../wire/files/foreign-json.ts'
 
 /** The key of each in `meta` is its name, a space and the address. */
 export const detailKinds = ['names', 'details'] as const

@@ -8,9 +8,9 @@ import { readFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import { isIP, type Socket } from 'node:net'
-import { writtenText } from '../../config/files/text.ts'
 import { type Listener, unusable } from '../../ports/listener.ts'
 import { CodedError, reasonOf } from '../../ports/thrown.ts'
+import { writtenText } from '../../wire/files/text.ts'
 
 export interface WebEndpoint {
   readonly host: string

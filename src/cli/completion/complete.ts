@@ -2,7 +2,7 @@
  * Implements `starling complete`, which asks the agent for words that only it knows. Prints nothing without an agent.
  */
 
-import { type ApiClient, ApiError, talkTo } from '../../adapters/api/client.ts'
+import { type ApiClient, ApiError, talkTo } from '../../api/client.ts'
 import { usualSocket } from '../../config/socket-path.ts'
 import { exitCode } from '../session.ts'
 import type { Asked } from './grammar.ts'

@@ -1,6 +1,5 @@
 /** Types for the doctor's checks and the facts that they use. */
 
-import type * as api from '../../adapters/api/proto/starling.ts'
 import type { Fact } from '../../adapters/doctor/fact.ts'
 import type { ForwardingChain } from '../../adapters/doctor/forwarding.ts'
 import type { Kernel, Module } from '../../adapters/doctor/modules.ts'
@@ -11,6 +10,7 @@ import type { StateDirectory, Write } from '../../adapters/doctor/state-director
 import type { Flavour } from '../../adapters/firewall/flavours.ts'
 import type { Answer } from '../../adapters/host/probe.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
+import type * as api from '../../wire/proto/starling.ts'
 
 /** `unknown` is what could not be looked at: it is never told as good or bad. */
 export type Verdict = 'ok' | 'warn' | 'fail' | 'unknown'

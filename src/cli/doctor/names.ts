@@ -1,8 +1,8 @@
 /** Collects the names that must be replaced in a support bundle. */
 
-import type * as api from '../../adapters/api/proto/starling.ts'
-import { seedPlace } from '../../config/seed.ts'
 import { parseAddress } from '../../core/ip/address.ts'
+import type * as api from '../../wire/proto/starling.ts'
+import { seedPlace } from '../../wire/seed.ts'
 import type { AgentFacts } from './check.ts'
 
 export interface Named {

@@ -1,10 +1,10 @@
 /** Tests whether packets between this host's subnet and others arrive, with one connection to each gateway. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ClaimMessage } from '../../adapters/api/proto/starling.ts'
 import { inTurns, probe } from '../../adapters/host/probe.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
+import type { ClaimMessage } from '../../wire/proto/starling.ts'
 import type { AgentFacts, GatewayProbe, Reachability } from './check.ts'
 
 /** The default limit. It is enough to detect a network that drops packets, and takes only seconds. */

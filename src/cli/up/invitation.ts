@@ -1,11 +1,11 @@
 /** Chooses what the invitation of this host says. */
 
-import type { PeerMessage } from '../../adapters/api/proto/starling.ts'
 import { resolveName } from '../../adapters/host/probe.ts'
 import { isGiven } from '../../config/config.ts'
 import { essentialKeys, printInvitation, sharedKeys } from '../../config/invitation.ts'
-import { seedPlace } from '../../config/seed.ts'
 import { parseAddress } from '../../core/ip/address.ts'
+import type { PeerMessage } from '../../wire/proto/starling.ts'
+import { seedPlace } from '../../wire/seed.ts'
 import { type Plan, valuesOf } from './plan.ts'
 
 const seedsMax = 3

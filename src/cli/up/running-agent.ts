@@ -2,12 +2,12 @@
 
 import { statSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ApiError, talkTo } from '../../adapters/api/client.ts'
-import type { PeerMessage, StatusResponse } from '../../adapters/api/proto/starling.ts'
+import { ApiError, talkTo } from '../../api/client.ts'
 import { writtenSetting } from '../../config/config.ts'
 import { fieldOf } from '../../config/settings.ts'
 import type { ProblemCode } from '../../core/note.ts'
 import { counted, listed } from '../../core/text/listed.ts'
+import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
 import { answerMs, CommandError, statusOf } from '../session.ts'
 import { type Plan, valuesOf } from './plan.ts'
 

@@ -1,7 +1,6 @@
 /** `starling agent --dry-run`: prints what a start would change on this host, and changes nothing. */
 
 import { randomBytes } from 'node:crypto'
-import { isAnswered } from '../../adapters/api/socket.ts'
 import { hasNetAdmin } from '../../adapters/host/abilities.ts'
 import { readBootId } from '../../adapters/host/boot.ts'
 import { isPortTaken } from '../../adapters/host/listening.ts'
@@ -10,6 +9,7 @@ import { readIdentity } from '../../adapters/store/identity.ts'
 import { readStored } from '../../adapters/store/store.ts'
 import { StoreError } from '../../adapters/store/store-error.ts'
 import { readWireguardSecret } from '../../adapters/store/wireguard-secret.ts'
+import { isAnswered } from '../../api/socket.ts'
 import { fail } from '../../cli/session.ts'
 import type { Config } from '../../config/derived.ts'
 import { version } from '../../config/version.ts'

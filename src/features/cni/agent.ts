@@ -1,8 +1,8 @@
 /** Listens for the plugin's calls, and keeps the network's file. */
 
 import { dirname, join } from 'node:path'
-import { listenOnSocket } from '../../adapters/api/socket.ts'
 import { hostContainers } from '../../adapters/host/containers.ts'
+import { listenOnSocket } from '../../api/socket.ts'
 import type { DaemonContext, Running } from '../../daemon/hooks.ts'
 import type { Own } from './feature.ts'
 import { keepNetwork } from './kept-network.ts'

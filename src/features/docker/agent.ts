@@ -1,7 +1,7 @@
 /** Starts the IPAM driver, and follows dockerd. */
 
 import { basename } from 'node:path'
-import { listenOnSocket } from '../../adapters/api/socket.ts'
+import { listenOnSocket } from '../../api/socket.ts'
 import type { DaemonContext, Running } from '../../daemon/hooks.ts'
 import { dockerdInstance } from './dockerd.ts'
 import type { FindSilent } from './driver.ts'

@@ -2,9 +2,9 @@
 
 import { lstat, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { objectIn } from '../../config/files/foreign-json.ts'
-import { writtenText } from '../../config/files/text.ts'
 import { domain, nameserver } from '../../core/addresses/naming.ts'
+import { objectIn } from '../../wire/files/foreign-json.ts'
+import { writtenText } from '../../wire/files/text.ts'
 
 export const daemonJson = '/etc/docker/daemon.json'
 

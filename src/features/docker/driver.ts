@@ -1,7 +1,5 @@
 /** Implements Docker's remote IPAM protocol. Requests from Docker are checked like any other input. */
 
-import { asObject } from '../../config/files/foreign-json.ts'
-import { parseJson } from '../../config/files/json.ts'
 import type { Attachment, Lease, LeaseRequest } from '../../core/addresses/lease.ts'
 import { namingOf } from '../../core/addresses/naming.ts'
 import type { CommandResult } from '../../core/effect.ts'
@@ -12,6 +10,8 @@ import type { SubnetView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { NetworkPolicy } from '../../ports/policy.ts'
+import { asObject } from '../../wire/files/foreign-json.ts'
+import { parseJson } from '../../wire/files/json.ts'
 
 /** Returns the addresses that nobody on the bridge answers for. */
 export type FindSilent = (questions: readonly NeighbourQuestion[]) => Promise<readonly Address[]>

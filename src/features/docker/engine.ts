@@ -1,8 +1,8 @@
 /** Calls dockerd's API over its unix socket. Every failure is an EngineError that says what to do. */
 
 import { type IncomingMessage, request } from 'node:http'
-import { objectOf } from '../../config/files/foreign-json.ts'
 import { CodedError } from '../../ports/thrown.ts'
+import { objectOf } from '../../wire/files/foreign-json.ts'
 
 export class EngineError extends CodedError<'usage' | 'docker-unreachable' | 'docker-refused'> {}
 

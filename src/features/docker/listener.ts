@@ -1,7 +1,7 @@
 /** Opens the socket for Docker's IPAM plugin (JSON over HTTP), and reports and retries failures. */
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
-import { gracefully } from '../../adapters/api/socket.ts'
+import { gracefully } from '../../api/socket.ts'
 import type { ProblemReport } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
 import type { Listener } from '../../ports/listener.ts'

@@ -8,7 +8,7 @@ import { pipeline, type Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { createGunzip } from 'node:zlib'
 import type { ListMeta, Status } from 'kubernetes-types/meta/v1.d.ts'
-import { objectIn } from '../../config/files/foreign-json.ts'
+import { objectIn } from '../../wire/files/foreign-json.ts'
 import { readList } from './read-list.ts'
 
 export const answerMs = 15_000

@@ -1,6 +1,6 @@
 /** Metrics about the cluster: convergence, problems, nodes, claims and the pool. */
 
-import { digestWord } from '../../adapters/api/views.ts'
+import { digestWord } from '../../api/views.ts'
 import { poolUsage } from '../../core/claims/subnets.ts'
 import { subnetCount } from '../../core/ip/pool.ts'
 import type { ClaimView, NodeView } from '../../core/view.ts'

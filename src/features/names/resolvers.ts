@@ -2,11 +2,11 @@
 
 import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
-import { readLinkNames } from '../../adapters/api/link-names.ts'
-import { writtenText } from '../../config/files/text.ts'
+import { readLinkNames } from '../../api/link-names.ts'
 import type { Event } from '../../core/event.ts'
 import { type Address, isLoopback, parseAddress } from '../../core/ip/address.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
+import { writtenText } from '../../wire/files/text.ts'
 import type { Forwarder } from './forwarder.ts'
 import { parseResolvConf, type ResolvConf, resolvConfPath } from './resolv-conf.ts'
 

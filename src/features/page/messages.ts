@@ -1,6 +1,6 @@
 /** The messages that the agent sends to the browser. */
 
-import type * as api from '../../adapters/api/proto/starling.ts'
+import type * as api from '../../wire/proto/starling.ts'
 import type { PlaceMessage, PoolMessage } from './pool-map.ts'
 
 export interface HeadMessage extends Omit<api.StatusResponse, 'uptimeMs'> {

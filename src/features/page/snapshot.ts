@@ -1,9 +1,8 @@
 /** Builds the web page's view of the agent: bounded lists of API messages with keys. */
 
-import { explainPrefix } from '../../adapters/api/explain-node.ts'
-import { leaseMessages } from '../../adapters/api/lease-views.ts'
-import { readLinkNames } from '../../adapters/api/link-names.ts'
-import type * as api from '../../adapters/api/proto/starling.ts'
+import { explainPrefix } from '../../api/explain-node.ts'
+import { leaseMessages } from '../../api/lease-views.ts'
+import { readLinkNames } from '../../api/link-names.ts'
 import {
   claimMessage,
   eventMessage,
@@ -11,7 +10,7 @@ import {
   peerMessage,
   routeMessage,
   statusMessage,
-} from '../../adapters/api/views.ts'
+} from '../../api/views.ts'
 import { exclusionsIn } from '../../core/claims/subnets.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
@@ -19,6 +18,7 @@ import type { AgentView, ClaimView, NamesView, NodeView, RouteView } from '../..
 import type { Clock } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { Noted } from '../../ports/telemetry.ts'
+import type * as api from '../../wire/proto/starling.ts'
 import type { HeadMessage, NamedMessage, PlacedClaim, Snapshot, SnapshotEvent } from './messages.ts'
 import { type PoolMessage, placeIn, poolMessage } from './pool-map.ts'
 import { Rows, rowsMax } from './rows.ts'

@@ -1,12 +1,12 @@
 /** Offers Stellar's service to clients, and to agents that forward their calls. */
 
-import { Refused } from '../../adapters/api/answer.ts'
-import { carry } from '../../adapters/api/forward.ts'
-import descriptor from '../../adapters/api/proto/network.json' with { type: 'json' }
-import { type FeatureService, loadService, type Perform } from '../../adapters/api/service.ts'
+import { Refused } from '../../api/answer.ts'
+import { carry } from '../../api/forward.ts'
+import { type FeatureService, loadService, type Perform } from '../../api/service.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { Own } from './feature.ts'
 import { StellarNetwork } from './network.ts'
+import descriptor from './proto/network.json' with { type: 'json' }
 import { listenOnTcp, type TcpEndpoint } from './tcp.ts'
 
 const name = 'stellar.services.network.v1.Network'

@@ -1,7 +1,7 @@
 /** Implements Stellar's network API. Calls that concern another node are forwarded to it. */
 
 import grpc from '@grpc/grpc-js'
-import { accepted, Refused } from '../../adapters/api/answer.ts'
+import { accepted, Refused } from '../../api/answer.ts'
 import type { Attachment, Lease } from '../../core/addresses/lease.ts'
 import type { Command } from '../../core/event.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'

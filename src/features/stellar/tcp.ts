@@ -4,11 +4,11 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import type { Server } from 'node:net'
 import grpc from '@grpc/grpc-js'
-import type { TcpOffer } from '../../adapters/api/service.ts'
-import { SocketError } from '../../adapters/api/socket.ts'
-import { writtenText } from '../../config/files/text.ts'
+import type { TcpOffer } from '../../api/service.ts'
+import { SocketError } from '../../api/socket.ts'
 import { unusable } from '../../ports/listener.ts'
 import { reasonOf } from '../../ports/thrown.ts'
+import { writtenText } from '../../wire/files/text.ts'
 
 export interface TcpEndpoint {
   readonly host: string

@@ -1,6 +1,6 @@
 /** Describes what encryption protects on this host. */
 
-import type { StatusResponse } from '../../adapters/api/proto/starling.ts'
+import type { StatusResponse } from '../../wire/proto/starling.ts'
 
 const namesMax = 10
 

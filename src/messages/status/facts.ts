@@ -1,6 +1,6 @@
 /** Describes claims, leases, nodes, times and durations. */
 
-import type { ClaimMessage, LeaseMessage } from '../../adapters/api/proto/starling.ts'
+import type { ClaimMessage, LeaseMessage } from '../../wire/proto/starling.ts'
 
 /** Returns `yielding: the claim of h2 was confirmed earlier`, or an empty text for the winner. */
 export const standingText = ({ standing, lostTo, lostBy }: ClaimMessage): string =>

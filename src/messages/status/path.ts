@@ -1,6 +1,6 @@
 /** Describes the state of the path to another host. */
 
-import type { PathMessage } from '../../adapters/api/proto/starling.ts'
+import type { PathMessage } from '../../wire/proto/starling.ts'
 import { durationText } from './facts.ts'
 
 /** `untested (older agent)` */

@@ -1,6 +1,6 @@
 /** Describes the state of a node. */
 
-import type { PeerMessage } from '../../adapters/api/proto/starling.ts'
+import type { PeerMessage } from '../../wire/proto/starling.ts'
 import { durationText, livenessText } from './facts.ts'
 
 export const isMissed = ({ self, liveness }: PeerMessage): boolean => !self && liveness !== 'alive'

@@ -1,6 +1,6 @@
 /** Arranges problems for reading, each below its cause. */
 
-import type { ProblemMessage } from '../../adapters/api/proto/starling.ts'
+import type { ProblemMessage } from '../../wire/proto/starling.ts'
 
 export interface NestedProblem extends ProblemMessage {
   /** 0 for a problem without a known cause. Others need no fix of their own. */

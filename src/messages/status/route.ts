@@ -1,7 +1,7 @@
 /** Describes routes in the notation of `ip route`. */
 
-import type * as api from '../../adapters/api/proto/starling.ts'
 import { pathText } from '../../core/text/path.ts'
+import type * as api from '../../wire/proto/starling.ts'
 
 export function targetText({ type, nextHop, interface: link }: api.TargetMessage): string {
   const on = link === '' ? '' : `dev ${link}`

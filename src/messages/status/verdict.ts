@@ -1,6 +1,6 @@
 /** Sums up an agent's state in one line: all is well, or what is missing. */
 
-import type { StatusResponse } from '../../adapters/api/proto/starling.ts'
+import type { StatusResponse } from '../../wire/proto/starling.ts'
 
 export interface Verdict {
   readonly tone: 'good' | 'warn' | 'bad'

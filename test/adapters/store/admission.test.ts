@@ -6,9 +6,9 @@ import { join } from 'node:path'
 import { describe, it } from 'node:test'
 import { openAdmission } from '../../../src/adapters/store/admission.ts'
 import { credentialText, operatorText, tokenText } from '../../../src/wire/credential.ts'
-import { savings } from '../../config/files/savings.ts'
 import { certificateFor, operator, tokenOf } from '../../core/admission/operator.ts'
 import { cluster, nodeOf } from '../../core/specimens.ts'
+import { savings } from '../../wire/files/savings.ts'
 import { inScratch } from './scratch.ts'
 
 const node = nodeOf(1)

@@ -1,9 +1,9 @@
 /** Describes a healthy host, for tests that make one thing wrong. */
 
-import { claimMessage, peerMessage, statusMessage } from '../../../src/adapters/api/views.ts'
 import { known } from '../../../src/adapters/doctor/fact.ts'
 import { modulesOf } from '../../../src/adapters/doctor/modules.ts'
 import type { HostRoute } from '../../../src/adapters/doctor/routes.ts'
+import { claimMessage, peerMessage, statusMessage } from '../../../src/api/views.ts'
 import type { AgentFacts, Facts, Setup } from '../../../src/cli/doctor/check.ts'
 import { healthyView, prefixOf } from '../fake-agent.ts'
 

@@ -8,7 +8,7 @@ import { parseIpRoutes } from '../../../src/adapters/doctor/routes.ts'
 import type { Reachability } from '../../../src/cli/doctor/check.ts'
 import { uplinkBy } from '../../../src/cli/doctor/gather.ts'
 import { probeGateways, sampled } from '../../../src/cli/doctor/reachability.ts'
-import { seedPlace } from '../../../src/config/seed.ts'
+import { seedPlace } from '../../../src/wire/seed.ts'
 import { agentFacts, route } from './facts.ts'
 
 describe('a thousand gateways', () => {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { explainPrefix } from '../../../src/adapters/api/explain-node.ts'
+import { explainPrefix } from '../../../src/api/explain-node.ts'
 import { cellPrefix, cellsOf, cellText } from '../../../src/features/page/browser/cells.ts'
 import {
   type Change,

@@ -5,7 +5,7 @@ import { after, before, describe, it } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import protobuf from 'protobufjs'
 import { stellarService } from '../../../src/features/stellar/agent.ts'
-import { reflectionProto } from '../../adapters/api/reflection-proto.ts'
+import { reflectionProto } from '../../api/reflection-proto.ts'
 import { type FakeAgent, noRemote, startFakeAgent } from '../../cli/fake-agent.ts'
 
 let agent: FakeAgent

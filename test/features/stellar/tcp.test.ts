@@ -8,11 +8,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import grpc from '@grpc/grpc-js'
-import network from '../../../src/adapters/api/proto/network.json' with { type: 'json' }
-import { type ApiServer, serveApi } from '../../../src/adapters/api/server.ts'
-import { loadService } from '../../../src/adapters/api/service.ts'
-import { SocketError } from '../../../src/adapters/api/socket.ts'
+import { type ApiServer, serveApi } from '../../../src/api/server.ts'
+import { loadService } from '../../../src/api/service.ts'
+import { SocketError } from '../../../src/api/socket.ts'
 import { stellarService } from '../../../src/features/stellar/agent.ts'
+import network from '../../../src/features/stellar/proto/network.json' with { type: 'json' }
 import type { TcpEndpoint } from '../../../src/features/stellar/tcp.ts'
 import type { Operator } from '../../../src/ports/operator.ts'
 import {

@@ -1,11 +1,11 @@
 /** Answers CNI calls: the result of ADD, and the findings of CHECK, GC and STATUS. */
 
-import { asObject, type JsonObject, quoted } from '../../../config/files/foreign-json.ts'
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import { holds, parseInterface } from '../../../core/ip/prefix.ts'
 import type { AgentView } from '../../../core/view.ts'
+import { asObject, type JsonObject, quoted } from '../../../wire/files/foreign-json.ts'
 import { type CallTime, type HostTime, isNewer } from './call-time.ts'
 import { Failure } from './failure.ts'
 import { type Dns, isAtLeast, type Netconf, type RouteSpec } from './netconf.ts'

@@ -1,8 +1,8 @@
 /** Finds the addresses that a container requests, in all supported ways. */
 
-import { asObject, asTexts, type JsonObject, quoted } from '../../../config/files/foreign-json.ts'
 import { type Address, bitsOf, parseAddress } from '../../../core/ip/address.ts'
 import { holds, type Prefix, parseInterface } from '../../../core/ip/prefix.ts'
+import { asObject, asTexts, type JsonObject, quoted } from '../../../wire/files/foreign-json.ts'
 import { Failure } from './failure.ts'
 
 export interface Asked {

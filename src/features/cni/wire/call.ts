@@ -1,6 +1,6 @@
 /** Parses one call from the plugin: its variables, and the runtime's input. */
 
-import { writtenText } from '../../../config/files/text.ts'
+import { writtenText } from '../../../wire/files/text.ts'
 
 export interface Call {
   readonly entries: ReadonlyMap<string, string>

@@ -1,8 +1,8 @@
 /** Creates and recognizes the CNI network that attaches containers to starling's bridge. */
 
-import { objectIn, objectOf } from '../../../config/files/foreign-json.ts'
-import { parseJson } from '../../../config/files/json.ts'
-import { writtenText } from '../../../config/files/text.ts'
+import { objectIn, objectOf } from '../../../wire/files/foreign-json.ts'
+import { parseJson } from '../../../wire/files/json.ts'
+import { writtenText } from '../../../wire/files/text.ts'
 import { isAtLeast, isVersion, type Version, versions } from './netconf.ts'
 
 export const ipamPlugin = 'starling-ipam'

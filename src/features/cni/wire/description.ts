@@ -1,6 +1,5 @@
 /** Finds a container's description in the calls of different runtimes. */
 
-import { asTexts, type JsonObject, objectOf } from '../../../config/files/foreign-json.ts'
 import { containerNaming, jobNaming, type Naming } from '../../../core/addresses/naming.ts'
 import {
   chosenAliases,
@@ -10,6 +9,7 @@ import {
   type Workload,
   workloadOf,
 } from '../../../core/addresses/workload.ts'
+import { asTexts, type JsonObject, objectOf } from '../../../wire/files/foreign-json.ts'
 import type { Arguments } from './asked.ts'
 
 export interface Description {

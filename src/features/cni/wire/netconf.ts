@@ -1,9 +1,9 @@
 /** Reads the part of a network's configuration that concerns addresses. */
 
-import { asObject, asTexts, type JsonObject, quoted } from '../../../config/files/foreign-json.ts'
-import { parseJson } from '../../../config/files/json.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { parsePrefix } from '../../../core/ip/prefix.ts'
+import { asObject, asTexts, type JsonObject, quoted } from '../../../wire/files/foreign-json.ts'
+import { parseJson } from '../../../wire/files/json.ts'
 import { Failure } from './failure.ts'
 
 export interface Netconf {

@@ -1,8 +1,8 @@
 /** Checks a CNI call as far as that is possible without the agent. */
 
-import { asObject, type JsonObject, quoted } from '../../../config/files/foreign-json.ts'
 import type { Attachment, Witness } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
+import { asObject, type JsonObject, quoted } from '../../../wire/files/foreign-json.ts'
 import {
   type PreviousAddresses,
   previousAddresses,

@@ -3,7 +3,6 @@
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { basename } from 'node:path'
-import type { DnsMessage, ProblemMessage } from '../../../adapters/api/proto/starling.ts'
 import {
   type Connection,
   type InstalledAgent,
@@ -13,6 +12,7 @@ import {
   usualNetwork,
 } from '../../../cli/runtime.ts'
 import { listed } from '../../../core/text/listed.ts'
+import type { DnsMessage, ProblemMessage } from '../../../wire/proto/starling.ts'
 import { daemonJson, globalDns, networkMemo, rootless, rootlessSocket } from '../dockerd.ts'
 import { type Engine, EngineError, engineAt } from '../engine.ts'
 import type { Own } from '../feature.ts'

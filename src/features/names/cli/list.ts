@@ -1,9 +1,9 @@
 /** Implements `starling names`. */
 
-import type { NameMessage } from '../../../adapters/api/proto/starling.ts'
 import { type Column, table } from '../../../cli/layout.ts'
 import { listText } from '../../../cli/lists.ts'
 import { ask, type Shared } from '../../../cli/session.ts'
+import type { NameMessage } from '../../../wire/proto/starling.ts'
 
 export const names = (shared: Shared): Promise<number> =>
   ask(shared, 'Names', {}, ({ names: all }) =>

@@ -4,10 +4,7 @@
  */
 
 import { signal } from '@preact/signals'
-import type {
-  ExplainPrefixResponse,
-  ExplainResponse,
-} from '../../../adapters/api/proto/starling.ts'
+import type { ExplainPrefixResponse, ExplainResponse } from '../../../wire/proto/starling.ts'
 import { shown } from './follow.ts'
 
 export type Explained =

@@ -2,9 +2,9 @@
 
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef } from 'preact/hooks'
-import type * as api from '../../../adapters/api/proto/starling.ts'
 import { dialText, fenceText, livenessText, standingText } from '../../../messages/status/facts.ts'
 import { lookupText, routeStateText, wantedText } from '../../../messages/status/route.ts'
+import type * as api from '../../../wire/proto/starling.ts'
 import { type Explained, explain, explained } from './explained.ts'
 import { nodes, routes } from './follow.ts'
 import { Ask, State } from './lists.tsx'

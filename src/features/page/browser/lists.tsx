@@ -1,17 +1,17 @@
 /** Lists of nodes, routes, names, claims and leases. Problems come first. */
 
 import { computed, type Signal, useSignal } from '@preact/signals'
-import type {
-  LeaseMessage,
-  PathMessage,
-  PeerMessage,
-  RouteMessage,
-} from '../../../adapters/api/proto/starling.ts'
 import { pathText } from '../../../core/text/path.ts'
 import { durationText, livenessText } from '../../../messages/status/facts.ts'
 import { answerText, pathStateText, rttText } from '../../../messages/status/path.ts'
 import { peerText } from '../../../messages/status/peer.ts'
 import { routeStateText, wantedText } from '../../../messages/status/route.ts'
+import type {
+  LeaseMessage,
+  PathMessage,
+  PeerMessage,
+  RouteMessage,
+} from '../../../wire/proto/starling.ts'
 import type { NamedMessage, PlacedClaim } from '../messages.ts'
 import { explain } from './explained.ts'
 import { agentNow, claims, excluded, head, leases, names, nodes, routes } from './follow.ts'

@@ -1,8 +1,8 @@
 /** Formats facts for the page, with the time of day and grouped digits. */
 
-import type * as api from '../../../adapters/api/proto/starling.ts'
 import { namesText } from '../../../messages/status/facts.ts'
 import { kernelRouteText } from '../../../messages/status/route.ts'
+import type * as api from '../../../wire/proto/starling.ts'
 
 /** Formats the local time, with the date if it is not today. */
 export function timeText(time: string | number): string {

@@ -1,13 +1,13 @@
 /** Implements `starling policy`. */
 
-import type {
-  ContainerPolicyMessage,
-  DirectionPolicyMessage,
-} from '../../../adapters/api/proto/starling.ts'
 import { paint, wrap } from '../../../cli/layout.ts'
 import { ask, type Shared } from '../../../cli/session.ts'
 import { counted } from '../../../core/text/listed.ts'
 import { printable } from '../../../core/text/printable.ts'
+import type {
+  ContainerPolicyMessage,
+  DirectionPolicyMessage,
+} from '../../../wire/proto/starling.ts'
 
 export const policy = (shared: Shared): Promise<number> =>
   ask(shared, 'Policy', {}, ({ containers }) =>

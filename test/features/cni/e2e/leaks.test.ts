@@ -13,8 +13,8 @@ import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
 import { executable, type LabHost } from '../../../../simulations/lab/host.ts'
 import { ip } from '../../../../simulations/lab/iproute.ts'
 import { ended } from '../../../../simulations/lab/programs.ts'
-import network from '../../../../src/adapters/api/proto/network.json' with { type: 'json' }
-import { loadService } from '../../../../src/adapters/api/service.ts'
+import { loadService } from '../../../../src/api/service.ts'
+import network from '../../../../src/features/stellar/proto/network.json' with { type: 'json' }
 import { inNamespace } from '../../../adapters/netlink/in-namespace.ts'
 import { converged, leases, ready, shell, startHosts, until, withLab } from '../../../e2e/lab.ts'
 import { withContainerds } from './containerds.ts'

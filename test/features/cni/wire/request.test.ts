@@ -6,7 +6,7 @@ import { parseCall } from '../../../../src/features/cni/wire/call.ts'
 import { failureText } from '../../../../src/features/cni/wire/failure.ts'
 import { versionIn, versions } from '../../../../src/features/cni/wire/netconf.ts'
 import { callTimeOf } from '../../../../src/features/cni/wire/request.ts'
-import { savings } from '../../../config/files/savings.ts'
+import { savings } from '../../../wire/files/savings.ts'
 import { bodyOf, bootId, callOf, conf, failureOf, requestOf, type Told, witness } from './calls.ts'
 
 describe('the body of a call', () => {

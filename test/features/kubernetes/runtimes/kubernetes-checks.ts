@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { until } from '../../../../simulations/lab/poll.ts'
-import type { StatusResponse } from '../../../../src/adapters/api/proto/starling.ts'
+import type { StatusResponse } from '../../../../src/wire/proto/starling.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { assertAllAnswered } from '../../../runtimes/pings.ts'

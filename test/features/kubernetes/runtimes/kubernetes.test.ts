@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
-import type { StatusResponse } from '../../../../src/adapters/api/proto/starling.ts'
+import type { StatusResponse } from '../../../../src/wire/proto/starling.ts'
 import { blockOf } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'

@@ -12,7 +12,7 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { converged, destinations, subnetOf, until, withLab } from '../../../e2e/lab.ts'
 
 const program = new URL('./stellar-client.py', import.meta.url).pathname
-const proto = new URL('../../../../src/adapters/api/proto/', import.meta.url).pathname
+const proto = new URL('../../../../src/wire/proto/', import.meta.url).pathname
 
 interface Answer {
   readonly response?: unknown

@@ -1,0 +1,103 @@
+/** Answers a call with a message, or with a failure that has a status, a stable code and a text. */
+
+import grpc, {
+  type ServerUnaryCall,
+  type sendUnaryData,
+  type UntypedServiceImplementation,
+} from '@grpc/grpc-js'
+import type { CommandResult } from '../core/effect.ts'
+import type { FailureCode } from '../core/note.ts'
+import { CodedError } from '../ports/thrown.ts'
+import type { Calls } from '../wire/proto/starling.ts'
+import { codeKey } from './service.ts'
+
+export class Refused extends CodedError<FailureCode> {
+  readonly status: grpc.status
+
+  constructor(
+    code: FailureCode,
+    message: string,
+    status = statuses.get(code) ?? grpc.status.FAILED_PRECONDITION,
+  ) {
+    super(code, message)
+    this.status = status
+  }
+}
+
+export type Handlers = {
+  readonly [Name in keyof Calls]: (
+    request: Calls[Name][0],
+    call: ServerUnaryCall<Calls[Name][0], Calls[Name][1]>,
+  ) => Promise<Calls[Name][1]>
+}
+
+export const answers = (handlers: Handlers): UntypedServiceImplementation =>
+  Object.fromEntries(
+    Object.entries(handlers).map(([name, handle]) => [
+      name,
+      // The types above pair each request with its call, but `Object.entries` loses that.
+      answer<unknown, unknown>((call) => handle(call.request as never, call as never)),
+    ]),
+  )
+
+export function answer<Request, Response>(
+  handle: (call: ServerUnaryCall<Request, Response>) => Promise<Response>,
+) {
+  return (call: ServerUnaryCall<Request, Response>, reply: sendUnaryData<Response>): void => {
+    handle(call).then(
+      (response) => reply(null, response),
+      (thrown: unknown) => reply(serviceError(thrown)),
+    )
+  }
+}
+
+export function accepted(result: CommandResult): Extract<CommandResult, { ok: true }> {
+  if (result.ok) return result
+  throw new Refused(result.code, result.message)
+}
+
+export function asRefused(thrown: unknown): Refused {
+  if (thrown instanceof Refused) return thrown
+  return new Refused('internal', `internal error: ${String(thrown)}`)
+}
+
+export function serviceError(thrown: unknown): Partial<grpc.ServiceError> & Error {
+  const refused = asRefused(thrown)
+  const metadata = new grpc.Metadata()
+  metadata.set(codeKey, refused.code)
+  return Object.assign(new Error(refused.message), {
+    code: refused.status,
+    details: refused.message,
+    metadata,
+  })
+}
+
+/** The status of all other codes is FAILED_PRECONDITION. */
+const statuses: ReadonlyMap<FailureCode, grpc.status> = new Map<FailureCode, grpc.status>([
+  ['address-outside', grpc.status.INVALID_ARGUMENT],
+  ['address-unusable', grpc.status.INVALID_ARGUMENT],
+  ['ambiguous-node', grpc.status.INVALID_ARGUMENT],
+  ['invalid-address', grpc.status.INVALID_ARGUMENT],
+  ['invalid-door', grpc.status.INVALID_ARGUMENT],
+  ['invalid-family', grpc.status.INVALID_ARGUMENT],
+  ['invalid-id', grpc.status.INVALID_ARGUMENT],
+  ['invalid-port', grpc.status.INVALID_ARGUMENT],
+  ['invalid-prefix', grpc.status.INVALID_ARGUMENT],
+  ['unknown-address', grpc.status.INVALID_ARGUMENT],
+  ['unknown-target', grpc.status.INVALID_ARGUMENT],
+  ['not-announced', grpc.status.NOT_FOUND],
+  ['unknown-node', grpc.status.NOT_FOUND],
+  ['unknown-service', grpc.status.NOT_FOUND],
+  ['exhausted', grpc.status.RESOURCE_EXHAUSTED],
+  ['too-many-callers', grpc.status.RESOURCE_EXHAUSTED],
+  ['too-many-subnets', grpc.status.OUT_OF_RANGE],
+  ['route-exists', grpc.status.ALREADY_EXISTS],
+  ['read-only', grpc.status.PERMISSION_DENIED],
+  ['unsupported', grpc.status.UNIMPLEMENTED],
+  ['leases-slow', grpc.status.UNAVAILABLE],
+  ['leases-unwritable', grpc.status.UNAVAILABLE],
+  ['moved', grpc.status.UNAVAILABLE],
+  ['node-unreachable', grpc.status.UNAVAILABLE],
+  ['stopping', grpc.status.UNAVAILABLE],
+  ['internal', grpc.status.INTERNAL],
+])

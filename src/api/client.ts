@@ -1,0 +1,137 @@
+/** Calls the API of the agent behind a unix socket. Every failure is an ApiError. */
+
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import grpc, { type ClientReadableStream, type ServiceError } from '@grpc/grpc-js'
+import type { FailureCode } from '../core/note.ts'
+import { CodedError } from '../ports/thrown.ts'
+import type { Calls, EventMessage, WatchRequest } from '../wire/proto/starling.ts'
+import { codeKey, operatorService } from './service.ts'
+
+export interface ApiClient {
+  call<Name extends keyof Calls>(
+    name: Name,
+    request: Calls[Name][0],
+    timeoutMs: number,
+  ): Promise<Calls[Name][1]>
+  /** Delivers events until `signal` aborts. If the agent ends the stream, that is a failure. */
+  watch(
+    signal: AbortSignal,
+    started: () => void,
+    event: (event: EventMessage) => void,
+    request?: WatchRequest,
+  ): Promise<void>
+  close(): void
+}
+
+/** `unreachable`: nobody answered. All other codes are from the agent. */
+export class ApiError extends CodedError<FailureCode> {
+  /** No agent is running, so starting one would help. */
+  readonly isAbsence: boolean
+
+  constructor(code: FailureCode, message: string, isAbsence = false) {
+    super(code, message)
+    this.isAbsence = isAbsence
+  }
+}
+
+/** Rejects with an ApiError that names the socket and what to do if no agent listens. */
+export async function connectApi(socket: string): Promise<ApiClient> {
+  await knock(socket)
+  const Client = grpc.makeGenericClientConstructor(operatorService.definition, 'Operator')
+  const client = new Client(`unix:${socket}`, grpc.credentials.createInsecure(), {
+    // An answer about a thousand nodes takes about 0.5 MB.
+    'grpc.max_receive_message_length': 64 * 1_048_576,
+  })
+  // grpc creates a method for each call of the service.
+  const methods = client as unknown as Record<string, Method>
+  return {
+    call: (name, request, timeoutMs) =>
+      new Promise((resolve, reject) => {
+        const deadline = Date.now() + timeoutMs
+        methods[name]?.call(client, request, { deadline }, (error, response) => {
+          if (error) reject(apiError(error, socket))
+          else resolve(response as Calls[typeof name][1])
+        })
+      }),
+    watch: (signal, started, event, request = { last: 0 }) =>
+      new Promise((resolve, reject) => {
+        const stream = (client as unknown as { Watch: OpenStream }).Watch(request)
+        signal.addEventListener('abort', () => stream.cancel())
+        stream.on('metadata', started)
+        stream.on('data', event)
+        stream.on('error', (error: ServiceError) =>
+          signal.aborted ? resolve() : reject(apiError(error, socket)),
+        )
+        stream.on('end', () => {
+          if (!signal.aborted) reject(new ApiError('unreachable', 'the agent ended'))
+        })
+      }),
+    close: () => client.close(),
+  }
+}
+
+/** Returns the result of `talk`, or the ApiError if the agent refused or could not be reached. */
+export async function talkTo<T>(
+  socket: string,
+  talk: (agent: ApiClient) => Promise<T>,
+): Promise<T | ApiError> {
+  try {
+    const agent = await connectApi(socket)
+    try {
+      return await talk(agent)
+    } finally {
+      agent.close()
+    }
+  } catch (thrown) {
+    if (thrown instanceof ApiError) return thrown
+    throw thrown
+  }
+}
+
+type Method = (
+  request: unknown,
+  options: { deadline: number },
+  callback: (error: ServiceError | null, response: unknown) => void,
+) => void
+
+type OpenStream = (request: WatchRequest) => ClientReadableStream<EventMessage>
+
+/** The kernel's error is faster and says more than grpc's. */
+async function knock(socket: string): Promise<void> {
+  const connection = connect(socket)
+  try {
+    await once(connection, 'connect')
+  } catch (thrown) {
+    const error = thrown as NodeJS.ErrnoException
+    const isAbsence = error.code === 'ENOENT' || error.code === 'ECONNREFUSED'
+    throw new ApiError('unreachable', unreachableText(error, socket), isAbsence)
+  } finally {
+    connection.destroy()
+  }
+}
+
+function unreachableText({ code = '', message }: NodeJS.ErrnoException, socket: string): string {
+  const texts: Readonly<Record<string, string>> = {
+    ENOENT: `no agent listens on ${socket}: start one (starling agent), or name its socket (--socket)`,
+    ECONNREFUSED: `the agent of ${socket} is gone: start it again (starling agent)`,
+    EACCES: `no permission to use ${socket}: run as root, or as a member of its group`,
+  }
+  return texts[code] ?? `cannot connect to ${socket}: ${message}`
+}
+
+function apiError(error: ServiceError, socket: string): ApiError {
+  const [code] = error.metadata.get(codeKey)
+  // The agent's own code. A newer agent may have additional ones.
+  if (typeof code === 'string') return new ApiError(code as FailureCode, error.details)
+  if (error.code === grpc.status.DEADLINE_EXCEEDED) {
+    return new ApiError('unreachable', `the agent of ${socket} does not answer: is it stopped?`)
+  }
+  if (error.code === grpc.status.UNAVAILABLE || error.code === grpc.status.CANCELLED) {
+    return new ApiError('unreachable', `the agent of ${socket} ended`, true)
+  }
+  if (error.code === grpc.status.UNIMPLEMENTED) {
+    return new ApiError('unsupported', 'the agent is older than this command: update it')
+  }
+  return new ApiError('internal', error.details)
+}

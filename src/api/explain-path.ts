@@ -1,0 +1,101 @@
+/** Follows a packet from one address to another and back, with the help of the agents on its path. */
+
+import grpc from '@grpc/grpc-js'
+import type { Address } from '../core/ip/address.ts'
+import { ownerOf } from '../core/paths/explain/owner.ts'
+import { conclude } from '../core/paths/explain/step.ts'
+import type { NodeRecord } from '../core/records/record.ts'
+import type { AgentView } from '../core/view.ts'
+import type { Flow } from '../ports/policy.ts'
+import type { ExplainPathResponse, InspectResponse, StepMessage } from '../wire/proto/starling.ts'
+import { asRefused, Refused } from './answer.ts'
+
+/** Asks an agent, possibly this one, about its host's part of the path in both directions. Rejects with a Refused. */
+export type AskHost = (node: NodeRecord, ends: Flow) => Promise<InspectResponse>
+
+export async function explainPath(
+  view: AgentView,
+  ends: Flow,
+  ask: AskHost,
+): Promise<ExplainPathResponse> {
+  const { from, to } = ends
+  if (from.family !== to.family) {
+    const message = `${from.text} and ${to.text} are in different address families`
+    throw new Refused('invalid-address', message)
+  }
+  const [near, far] = [ownerOf(view, from), ownerOf(view, to)]
+  if (!near && !far) {
+    const message = `neither ${from.text} nor ${to.text} belongs to a node of this cluster: give the address of a container or host (starling claims)`
+    throw new Refused('unknown-address', message)
+  }
+  const isOne = near !== undefined && near.origin === far?.origin
+  const told = await Promise.all([
+    toldBy(near, from, (node) => ask(node, ends)),
+    ...(isOne ? [] : [toldBy(far, to, (node) => ask(node, ends))]),
+  ])
+  const hops = [...hopsOf(told, 'there'), ...hopsOf(told.toReversed(), 'back')]
+  return { from: from.text, to: to.text, hops, ...conclude(hops) }
+}
+
+interface Told extends InspectResponse {
+  readonly name: string
+  readonly node: string
+  readonly unanswered: string
+}
+
+async function toldBy(
+  node: NodeRecord | undefined,
+  address: Address,
+  ask: (node: NodeRecord) => Promise<InspectResponse>,
+): Promise<Told> {
+  const nothing = { there: [], back: [] }
+  if (!node) {
+    const unanswered = `no node of the cluster has ${address.text}: starling cannot check its network`
+    return { name: address.text, node: '', unanswered, ...nothing }
+  }
+  const host = { name: node.name, node: node.origin }
+  try {
+    return { ...host, unanswered: '', ...(await ask(node)) }
+  } catch (thrown) {
+    const { status, message } = asRefused(thrown)
+    const isOld = status === grpc.status.UNIMPLEMENTED
+    const unanswered = isOld
+      ? `${node.name} runs ${node.software}, which lacks this check: update its agent`
+      : message
+    return { ...host, unanswered, ...nothing }
+  }
+}
+
+/**
+ * A container with a route to the pool answers the sender's host, but perhaps not the address from which its own host
+ * asks. Only the first matters.
+ */
+function hopsOf(hosts: readonly Told[], direction: 'there' | 'back') {
+  const all = hosts.flatMap((host) => host[direction])
+  const answered = all.find(({ code, verdict }) => code === 'reply' && verdict === 'ok')
+  const counts = (step: StepMessage) => step.code !== 'reply' || !answered || step === answered
+  return hosts.map(({ name, node, unanswered, [direction]: steps }) => ({
+    ...{ direction, name, node, unanswered },
+    steps: steps.filter(counts).map(verdictOf),
+  }))
+}
+
+/** Limits the length of a peer's answer and accepts only known words. */
+export function boundedSteps(steps: readonly StepMessage[]): StepMessage[] {
+  return steps.slice(0, stepsMax).map((step) => ({
+    code: step.code.slice(0, wordMax),
+    verdict: verdictOf(step).verdict,
+    message: step.message.slice(0, textMax),
+    mend: step.mend.slice(0, textMax),
+  }))
+}
+
+const stepsMax = 16
+const wordMax = 32
+const textMax = 512
+
+function verdictOf<S extends StepMessage>(step: S) {
+  const { verdict } = step
+  const known = verdict === 'ok' || verdict === 'wrong' ? verdict : 'unknown'
+  return { ...step, verdict: known } as const
+}

@@ -1,0 +1,116 @@
+/** Explains one address: who claims it, who uses it, and the route to it. */
+
+import type { Lease } from '../core/addresses/lease.ts'
+import type { Address } from '../core/ip/address.ts'
+import { gatewayOf } from '../core/ip/pool.ts'
+import { holds, type Prefix } from '../core/ip/prefix.ts'
+import { ownerOf, recordsIn, routeTo } from '../core/paths/explain/owner.ts'
+import type { NodeId, NodeRecord } from '../core/records/record.ts'
+import type { AgentView, ClaimView } from '../core/view.ts'
+import type { Inspection } from '../ports/inspection.ts'
+import type { Operator } from '../ports/operator.ts'
+import { reasonOf } from '../ports/thrown.ts'
+import type { ExplainResponse, LeaseMessage } from '../wire/proto/starling.ts'
+import { winnerFirst } from './explain-node.ts'
+import { lookUpMessage } from './inspect.ts'
+import { leaseMessages, timeText } from './lease-views.ts'
+import { readLinkNames } from './link-names.ts'
+import { claimMessage, peerMessage, routeMessage } from './views.ts'
+
+/** Asks the node that holds the subnet about an address. Rejects with a readable text. */
+export type AskLease = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
+
+type Holding = Pick<ExplainResponse, 'state' | 'lease' | 'last' | 'released' | 'unanswered'>
+
+export async function explainAddress(
+  operator: Operator,
+  address: Address,
+  /** Undefined if another agent asks. Questions to other agents and to the kernel are then left out. */
+  asks: { readonly askLease: AskLease; readonly inspection: Inspection } | undefined,
+): Promise<ExplainResponse> {
+  const links = await readLinkNames()
+  const view = { ...operator.view() }
+  const claims = view.claims.filter(({ claim }) => holds(claim.prefix, address)).sort(winnerFirst)
+  const [winner] = claims
+  const route = routeTo(view.routes, address)
+  const held = await holding(view, {
+    address,
+    winner,
+    // The node whose container kept the address when the subnet changed hands.
+    keeper: route?.kind === 'kept' ? route.origin : undefined,
+    askLease: asks?.askLease,
+  })
+  const origin = ownerOf(view, address)?.origin
+  const owner = view.nodes.find(({ record }) => record.origin === origin)
+  // Asking the link about an unused address on this host would take seconds for nothing.
+  const kernel = asks
+    ? await lookUpMessage(asks.inspection, address, ({ isLink }) => !isLink || held.lease !== null)
+    : null
+  return {
+    address: address.text,
+    claims: claims.map(claimMessage),
+    announcers: recordsIn(view).flatMap(({ origin: node, name, extras }) =>
+      extras
+        .filter((prefix) => holds(prefix, address))
+        .map(({ text: prefix }) => ({ prefix, name, node })),
+    ),
+    route: route ? routeMessage(route, view.phase, links) : null,
+    ...held,
+    owner: owner ? peerMessage(owner) : null,
+    kernel,
+  }
+}
+
+interface Asked {
+  readonly address: Address
+  readonly winner: ClaimView | undefined
+  readonly keeper: NodeId | undefined
+  readonly askLease: AskLease | undefined
+}
+
+async function holding(
+  view: AgentView,
+  { address, winner, keeper, askLease }: Asked,
+): Promise<Holding> {
+  const nothing = { lease: null, last: null, released: '', unanswered: '' }
+  const own = ownHolding(view, address)
+  if (own && (keeper === undefined || own.lease)) return own
+  if (!winner) return { ...nothing, state: 'outside' }
+  const fixed = fixedState(winner.claim.prefix, address)
+  if (fixed) return { ...nothing, state: fixed }
+  const asked = keeper ?? winner.origin
+  const record = recordsIn(view).find(({ origin }) => origin === asked)
+  if (asked === view.self || !record || !askLease) return { ...nothing, state: 'unknown' }
+  try {
+    const { state, lease, last, released } = await askLease(record, address)
+    return { state, lease, last, released, unanswered: '' }
+  } catch (thrown) {
+    return { ...nothing, state: 'unknown', unanswered: reasonOf(thrown) }
+  }
+}
+
+/** Undefined if this node neither grants nor has granted the address. */
+function ownHolding(view: AgentView, address: Address): Holding | undefined {
+  const { ipam } = view
+  const lease = ipam.at(address)
+  const last = ipam.lastAt(address)
+  const facts = {
+    lease: messageOf(lease, view),
+    last: messageOf(last?.lease, view),
+    released: last ? timeText(last.releasedAtMs) : '',
+    unanswered: '',
+  }
+  if (lease) return { ...facts, state: 'leased' }
+  const subnet = ipam.subnets.find(({ prefix }) => holds(prefix, address))
+  if (!subnet) return undefined
+  return { ...facts, state: fixedState(subnet.prefix, address) ?? (last ? 'resting' : 'free') }
+}
+
+const messageOf = (lease: Lease | undefined, view: AgentView): LeaseMessage | null =>
+  leaseMessages(lease ? [lease] : [], view)[0] ?? null
+
+function fixedState(subnet: Prefix, { value }: Address): string | undefined {
+  if (value === subnet.first) return 'network'
+  if (value === gatewayOf(subnet).value) return 'gateway'
+  return subnet.family === 4 && value === subnet.last ? 'broadcast' : undefined
+}

@@ -1,0 +1,139 @@
+/** Forwards calls of the API from one agent to another, with the same messages over libp2p. */
+
+import grpc from '@grpc/grpc-js'
+import type { FailureCode } from '../core/note.ts'
+import type { NodeRecord } from '../core/records/record.ts'
+import type { Clock } from '../ports/clock.ts'
+import type { Inspection } from '../ports/inspection.ts'
+import type { Operator } from '../ports/operator.ts'
+import { type Flow, protocols } from '../ports/policy.ts'
+import type { Remote } from '../ports/remote.ts'
+import { reasonOf } from '../ports/thrown.ts'
+import type * as api from '../wire/proto/starling.ts'
+import { asRefused, Refused } from './answer.ts'
+import { type AskLease, explainAddress } from './explain.ts'
+import { type AskHost, boundedSteps } from './explain-path.ts'
+import { inspectHost } from './inspect.ts'
+import { rateLimit } from './lasting.ts'
+import { addressOf } from './leases.ts'
+import {
+  type Codec,
+  type FeatureService,
+  operatorService,
+  type Perform,
+  type Service,
+} from './service.ts'
+
+// A request is the call's name, a line feed and the message. An answer is `+` and the
+// message, or `-` and the failure as JSON: [status, code, text].
+
+export const askLeaseBy =
+  (remote: Remote): AskLease =>
+  async (node, { text: address }) => {
+    const codec = operatorService.codec('Explain')
+    const answered = await carry(remote, node, { method: 'Explain', codec, request: { address } })
+    return answered as api.ExplainResponse
+  }
+
+export const askHostBy =
+  (remote: Remote): AskHost =>
+  async (node, { from, to, port }) => {
+    const codec = operatorService.codec('Inspect')
+    const request: api.ExplainPathRequest = {
+      from: from.text,
+      to: to.text,
+      port: port?.number ?? 0,
+      protocol: port?.protocol ?? '',
+    }
+    const answered = await carry(remote, node, { method: 'Inspect', codec, request })
+    const { there, back } = answered as api.InspectResponse
+    return { there: boundedSteps(there), back: boundedSteps(back) }
+  }
+
+export async function carry(
+  remote: Remote,
+  node: NodeRecord,
+  { method, codec, request }: { method: string; codec: Codec; request: object },
+): Promise<object> {
+  const bytes = Buffer.concat([Buffer.from(`${method}\n`), codec.encodeRequest(request)])
+  const answered = Buffer.from(await asked(remote, node, bytes))
+  const rest = answered.subarray(1)
+  if (answered[0] !== success) throw refusedBy(node, rest.toString())
+  return codec.decodeResponse(rest)
+}
+
+/** Answers calls from other nodes. A forwarded call is not forwarded again. */
+export function answerForwarded(
+  remote: Remote,
+  services: readonly FeatureService[],
+  { operator, inspection, clock }: { operator: Operator; inspection: Inspection; clock: Clock },
+): void {
+  const turn = rateLimit(inspections, clock)
+  const explain = ({ address }: api.ExplainRequest) =>
+    explainAddress(operator, addressOf(address), undefined)
+  const inspect = async (request: api.ExplainPathRequest) => {
+    await turn()
+    return inspectHost(operator.view(), inspection, endsOf(request))
+  }
+  const calls = new Map<string, readonly [Service, Perform]>([
+    ...services.flatMap((service) =>
+      [...service.forwarded].map(([name, perform]) => [name, [service, perform]] as const),
+    ),
+    ['Explain', [operatorService, explain]],
+    ['Inspect', [operatorService, inspect]],
+  ])
+  remote.answerCalls(async (request) => {
+    try {
+      const end = request.indexOf(10)
+      const name = Buffer.from(request.subarray(0, end)).toString()
+      const [service, perform] = calls.get(name) ?? []
+      if (!service || !perform)
+        throw new Refused('unsupported', 'this agent does not support that call')
+      const codec = service.codec(name)
+      const response = await perform(codec.decodeRequest(request.subarray(end + 1)) as never)
+      return Buffer.concat([Buffer.from([success]), codec.encodeResponse(response)])
+    } catch (thrown) {
+      const { status, code, message } = asRefused(thrown)
+      return Buffer.from(`-${JSON.stringify([status, code, message])}`)
+    }
+  })
+}
+
+/** Limited, because each one starts several programs. */
+const inspections = { burst: 4, perSecond: 2, waiting: 3 } as const
+
+export function endsOf(request: api.ExplainPathRequest): Flow {
+  const ends = { from: addressOf(request.from), to: addressOf(request.to) }
+  if (!request.port) return ends
+  const protocol = protocols.find((each) => each === (request.protocol || 'tcp'))
+  if (protocol && request.port <= 65_535)
+    return { ...ends, port: { protocol, number: request.port } }
+  throw new Refused('invalid-port', 'give a port from 1 to 65535, and tcp, udp or sctp')
+}
+
+const success = '+'.charCodeAt(0)
+
+async function asked(remote: Remote, node: NodeRecord, request: Uint8Array): Promise<Uint8Array> {
+  try {
+    return await remote.call(node.origin, node.addresses, request)
+  } catch (thrown) {
+    const message = `node ${node.name}, whose subnet it is, does not answer: ${node.nat ? 'it is behind NAT, and not connected' : reasonOf(thrown)}`
+    throw new Refused('node-unreachable', message)
+  }
+}
+
+/** Limits the length of a peer's answer and treats anything unexpected as a failure. */
+function refusedBy(node: NodeRecord, text: string): Refused {
+  try {
+    const [status, code, message] = JSON.parse(text) as unknown[]
+    const known = typeof status === 'number' && status > 0 && status in grpc.status
+    return new Refused(
+      String(code).slice(0, 64) as FailureCode,
+      String(message).slice(0, 1_024),
+      known ? status : grpc.status.UNKNOWN,
+    )
+  } catch {
+    // The peer has an incompatible version or is broken.
+    return new Refused('node-unreachable', `node ${node.name} sent an unreadable answer`)
+  }
+}

@@ -1,0 +1,191 @@
+/** Answers the calls of the API. */
+
+import type { ServerUnaryCall, sendUnaryData } from '@grpc/grpc-js'
+import grpc, { type ServerWritableStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
+import type { Command } from '../core/event.ts'
+import { type Prefix, parseInterface, parsePrefix } from '../core/ip/prefix.ts'
+import type { Clock } from '../ports/clock.ts'
+import type { Inspection } from '../ports/inspection.ts'
+import type { Operator } from '../ports/operator.ts'
+import type { NetworkPolicy } from '../ports/policy.ts'
+import type { Noted } from '../ports/telemetry.ts'
+import type * as api from '../wire/proto/starling.ts'
+import { accepted, answers, type Handlers, Refused, serviceError } from './answer.ts'
+import { type AskLease, explainAddress } from './explain.ts'
+import { explainNode, explainPrefix } from './explain-node.ts'
+import { type AskHost, explainPath } from './explain-path.ts'
+import { endsOf } from './forward.ts'
+import { inspectHost } from './inspect.ts'
+import { type LastingCalls, rateLimit } from './lasting.ts'
+import { addressOf, leaseHandlers } from './leases.ts'
+import { readLinkNames } from './link-names.ts'
+import { nameMessages } from './name-views.ts'
+import {
+  claimMessage,
+  eventMessage,
+  type LinkNames,
+  peerMessage,
+  routeMessage,
+  statusMessage,
+  statusView,
+} from './views.ts'
+import { convergenceWaits } from './wait.ts'
+import { streamNotes } from './watchers.ts'
+
+export interface SelfKnowledge {
+  readonly inabilities: () => Promise<readonly api.InabilityMessage[]>
+  /** Secrets are masked. */
+  readonly settings: readonly api.SettingMessage[]
+  /** Returns up to `count` of the latest notes, oldest first. */
+  readonly recent: (count: number) => readonly Noted[]
+  /** Returns undefined while network policy is off. */
+  readonly policy?: () => NetworkPolicy | undefined
+}
+
+export function operatorHandlers(
+  parts: SelfKnowledge & ExplainParts,
+  lasting: LastingCalls,
+): UntypedServiceImplementation {
+  const { operator, clock, inabilities, settings, recent, policy } = parts
+  const waits = convergenceWaits(operator, clock)
+  const status: Handlers['Status'] = async ({ wait, timeoutMs }, call) => {
+    if (wait && !operator.view().convergence.converged) {
+      const controller = lasting.start(call)
+      await waits.converged(Math.min(timeoutMs || 30_000, 3_600_000), controller.signal)
+      controller.abort()
+    }
+    const view = await statusView(operator.view())
+    const [links, lacks] = await Promise.all([
+      // Names of links appear only in routes that differ.
+      view.convergence.kernelEqual ? (new Map() as LinkNames) : readLinkNames(),
+      inabilities(),
+    ])
+    return { ...statusMessage(view, process.uptime() * 1_000, links), inabilities: lacks }
+  }
+  const command = async (wanted: Command): Promise<api.CommandResponse> => {
+    const { message, isUnconfirmed = false } = accepted(await operator.command(wanted))
+    return { message, unconfirmed: isUnconfirmed }
+  }
+
+  const watch = lasting.stream(
+    (call: ServerWritableStream<api.WatchRequest, api.EventMessage>, { signal }) => {
+      // Sending the headers at once tells the caller that it will not miss any event from now on.
+      call.sendMetadata(new grpc.Metadata())
+      signal.addEventListener('abort', streamNotes(operator, call, recent(call.request.last)))
+    },
+  )
+
+  const handlers: Handlers = {
+    ...leaseHandlers(operator),
+    ...explainHandlers(parts),
+    Status: status,
+    Claims: async () => ({ claims: operator.view().claims.map(claimMessage) }),
+    Routes: async () => {
+      const links = await readLinkNames()
+      const { routes, phase } = operator.view()
+      return { routes: routes.map((route) => routeMessage(route, phase, links)) }
+    },
+    Peers: async () => ({ peers: operator.view().nodes.map(peerMessage) }),
+    Names: async () => ({ names: await nameMessages(operator.view()) }),
+    Policy: async () => {
+      const containers = await policy?.()?.containers()
+      if (containers) return { containers }
+      throw new Refused('isolation-off', 'this agent isolates nothing: see docs/guides/policy.md')
+    },
+    FindContainers: async ({ name }) => ({ found: policy?.()?.find(name) ?? [] }),
+    Announce: async (request) => command({ type: 'announce', prefix: prefixOf(request) }),
+    Withdraw: async (request) => command({ type: 'withdraw', prefix: prefixOf(request) }),
+    Leave: ({ force }) => command({ type: 'leave', force }),
+    Evict: ({ node }) => command({ type: 'evict', node }),
+    InstallCertificate: ({ papers: credentials }) =>
+      command({
+        type: 'install',
+        credentials: credentials.slice(0, credentialsMax).map((bytes) => new Uint8Array(bytes)),
+      }),
+    Purge: () => command({ type: 'purge' }),
+    Resync: () => command({ type: 'resync' }),
+    Events: async ({ last }) => ({
+      events: recent(last || Number.POSITIVE_INFINITY).map(({ note, timeMs }) =>
+        eventMessage(note, timeMs, 0),
+      ),
+    }),
+    Settings: async () => ({ settings }),
+  }
+  return { ...answers(handlers), Watch: watch }
+}
+
+/** Limit per call, because each one requires a signature check. */
+const credentialsMax = 64
+
+/** Limits questions from people and scripts, which may start programs and wait for neighbours. */
+const explaining = { burst: 8, perSecond: 4, waiting: 8 } as const
+
+export interface ExplainParts {
+  readonly operator: Operator
+  readonly clock: Clock
+  readonly askLease: AskLease
+  readonly askHost: AskHost
+  readonly inspection: Inspection
+}
+
+export function explainHandlers(parts: ExplainParts) {
+  const { operator, clock, askLease, askHost, inspection } = parts
+  const turn = rateLimit(explaining, clock)
+  const ask: AskHost = (node, ends) => {
+    const view = operator.view()
+    return node.origin === view.self ? inspectHost(view, inspection, ends) : askHost(node, ends)
+  }
+  return {
+    Explain: async ({ address }) => {
+      await turn()
+      return explainAddress(operator, addressOf(address), { askLease, inspection })
+    },
+    ExplainPrefix: async (request) =>
+      explainPrefix(operator.view(), prefixOf(request), await readLinkNames()),
+    ExplainNode: async ({ node }) => explainNode(operator.view(), node, await readLinkNames()),
+    ExplainPath: async (request) => {
+      await turn()
+      return explainPath(operator.view(), endsOf(request), ask)
+    },
+    Inspect: async (request) => {
+      await turn()
+      return inspectHost(operator.view(), inspection, endsOf(request))
+    },
+  } satisfies Partial<Handlers>
+}
+
+/** All other calls are refused, including those of later versions. */
+const reading: ReadonlySet<string> = new Set([
+  ...['Status', 'Claims', 'Routes', 'Peers', 'Leases', 'Names', 'Watch', 'Events', 'Settings'],
+  ...[
+    'Explain',
+    'ExplainPrefix',
+    'ExplainNode',
+    'ExplainPath',
+    'Inspect',
+    'Policy',
+    'FindContainers',
+  ],
+])
+
+export const readingOnly = (handlers: UntypedServiceImplementation): UntypedServiceImplementation =>
+  Object.fromEntries(
+    Object.entries(handlers).map(([name, handle]) => [name, reading.has(name) ? handle : refuse]),
+  )
+
+function refuse(_call: ServerUnaryCall<unknown, unknown>, reply: sendUnaryData<unknown>): void {
+  const message = 'this socket is read-only: use the main socket, as root or in socketGroup'
+  reply(serviceError(new Refused('read-only', message)))
+}
+
+export function prefixOf({ prefix }: { readonly prefix: string }): Prefix {
+  const parsed = parsePrefix(prefix)
+  if (parsed) return parsed
+  const canonical = parseInterface(prefix)?.prefix.text
+  throw new Refused(
+    'invalid-prefix',
+    canonical
+      ? `${prefix} has host bits set: write ${canonical}`
+      : `${JSON.stringify(prefix)} is not a prefix: write address/length`,
+  )
+}

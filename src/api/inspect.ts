@@ -1,0 +1,198 @@
+/** Determines what this host would do with a packet between two addresses, from its agent and its kernel. */
+
+import { attachmentText } from '../core/addresses/lease.ts'
+import { type Address, isLinkLocal } from '../core/ip/address.ts'
+import { gatewayOf } from '../core/ip/pool.ts'
+import { holds, hostPrefix } from '../core/ip/prefix.ts'
+import { isWrapping } from '../core/kernel/route.ts'
+import { isGone } from '../core/liveness/observations.ts'
+import type { Problem } from '../core/note.ts'
+import { type HostFacts, judgeHost, type Reply } from '../core/paths/explain/judge.ts'
+import { type FirewallVerdict, isUsable, type Neighbour } from '../core/paths/explain/lookup.ts'
+import { ownerOf, routeTo } from '../core/paths/explain/owner.ts'
+import type { Step } from '../core/paths/explain/step.ts'
+import type { NodeId } from '../core/records/record.ts'
+import type { AgentView } from '../core/view.ts'
+import { describe } from '../messages/catalogue.ts'
+import type { Inspection } from '../ports/inspection.ts'
+import type { Flow } from '../ports/policy.ts'
+import { Refused } from './answer.ts'
+import { readLinkNames } from './link-names.ts'
+import { routeMessage } from './views.ts'
+
+type Ends = Pick<Flow, 'from' | 'to'>
+
+/** Covers both directions. */
+export async function inspectHost(
+  live: AgentView,
+  inspection: Inspection,
+  flow: Flow,
+): Promise<{ there: Step[]; back: Step[] }> {
+  const { from, to } = flow
+  // Copied, because each property is computed when it is read.
+  const view = { ...live }
+  if (from.family !== to.family) {
+    throw new Refused(
+      'invalid-address',
+      `${from.text} and ${to.text} are in different address families`,
+    )
+  }
+  const source = arrivingSource(view, { from, to })
+  const [there, back] = await Promise.all([
+    inspectDirection(view, inspection, { from: source, to, isReply: false }),
+    inspectDirection(view, inspection, { from: to, to: source, isReply: true }),
+  ])
+  const { leaving = [], arriving = [] } = inspection.policy?.({ ...flow, from: source }) ?? {}
+  return { there: [leaving, there, arriving].flat(), back }
+}
+
+/** Returns the source that this host sees. A host behind the tunnel translates it if one end is a host's own address. */
+function arrivingSource(view: AgentView, { from, to }: Ends): Address {
+  const sender = ownerOf(view, from)
+  if (!sender || sender.origin === view.self) return from
+  const subnet = sender.claims.find(({ prefix }) => prefix.family === from.family)?.prefix
+  if (!subnet || !isWrapping(routeTo(view.routes, gatewayOf(subnet))?.wanted)) return from
+  const hops = sender.nextHops.filter(({ family }) => family === from.family)
+  if (view.own.nextHops.some(({ text }) => text === to.text)) {
+    return holds(subnet, from) ? (hops[0] ?? from) : from
+  }
+  return hops.some(({ text }) => text === from.text) ? gatewayOf(subnet) : from
+}
+
+async function inspectDirection(
+  view: AgentView,
+  inspection: Inspection,
+  { from, to, isReply }: Ends & { readonly isReply: boolean },
+): Promise<Step[]> {
+  const [sender, owner] = [ownerOf(view, from), ownerOf(view, to)]
+  const ends = { from: sender?.origin === view.self, to: owner?.origin === view.self }
+  // A packet from another host arrives where that host is, whatever the route back, or through the tunnel.
+  const isWrapped = isWrapping(routeTo(view.routes, from)?.wanted)
+  const hop =
+    ends.from || isWrapped
+      ? undefined
+      : sender?.nextHops.find(({ family }) => family === from.family)
+  const [back, ahead, routing] = await Promise.all([
+    inspection.lookUp(hop ?? from),
+    inspection.lookUp(to),
+    routingOf(view, to),
+  ])
+  const [iif, oif] = [back.interface, ahead.interface]
+  const known = {
+    ...{ from, to, ends, back, ahead, routing },
+    subnet: view.ipam.subnets.find(({ prefix }) => holds(prefix, to))?.prefix.text ?? '',
+    isRouted: owner !== undefined && !owner.nextHops.some(({ text }) => text === to.text),
+    lease: leaseText(view, to),
+    isPathSilent: routeTo(view.routes, to)?.path?.state === 'silent',
+    tables: {
+      ...inspection.tables?.(),
+      isReply,
+      leavesCluster: !owner && view.ipam.subnets.some(({ prefix }) => holds(prefix, from)),
+    },
+  }
+  // A first judgement without these answers shows which of them are needed.
+  const asked = judgeHost({ ...known, ...unasked }).map(({ code }) => code)
+  const isForwarded = asked.includes('firewall')
+  const [inputError, forwarding, firewall, neighbour, reply] = await Promise.all([
+    isForwarded ? inspection.comeIn({ from, to, ifindex: back.ifindex }) : undefined,
+    isForwarded ? inspection.forwarding(from.family, iif) : unasked.forwarding,
+    isForwarded
+      ? inspection.firewall({ family: from.family, from, to, iif, oif, isReply })
+      : unasked.firewall,
+    asked.includes('neighbour') && ahead.type !== 'tunnel'
+      ? inspection.neighbour(ahead.nextHop ?? to, ahead.ifindex)
+      : unasked.neighbour,
+    asked.includes('neighbour') ? replyOf(view, inspection, { from, to }) : undefined,
+  ])
+  return judgeHost({ ...known, inputError, forwarding, firewall, neighbour, reply })
+}
+
+/**
+ * The agent may not enter a container to read its routes, so it asks from outside the container's subnet. The
+ * container's own host also asks from the gateway, which tells a wrong route from a container that answers nobody.
+ */
+async function replyOf(
+  view: AgentView,
+  inspection: Inspection,
+  { from, to }: Ends,
+): Promise<Reply | undefined> {
+  const subnet = view.ipam.subnets.find(({ prefix }) => prefix.family === to.family)?.prefix
+  const far = ownerOf(view, to)?.claims.find(({ prefix }) => holds(prefix, to))?.prefix
+  if (!subnet || !far || holds(far, from)) return undefined
+  const gateway = gatewayOf(subnet)
+  const hop = view.own.nextHops.find((each) => each.family === to.family && !isLinkLocal(each))
+  if (!holds(subnet, to)) {
+    const asker = holds(subnet, from) ? gateway : from
+    return (await inspection.answers({ from: asker, to })) ? { type: 'answered', asker } : undefined
+  }
+  if (!hop) return undefined
+  const [answersHop, answersGateway] = await Promise.all(
+    [hop, gateway].map((asker) => inspection.answers({ from: asker, to })),
+  )
+  if (answersHop) return { type: 'answered', asker: hop }
+  const pool = view.own.pools.find(({ prefix }) => holds(prefix, from))?.prefix
+  const missing = pool ?? hostPrefix(from)
+  return answersGateway ? { type: 'gateway-only', asker: hop, gateway, missing } : undefined
+}
+
+const unasked: Pick<HostFacts, 'inputError' | 'forwarding' | 'firewall' | 'neighbour'> = {
+  inputError: undefined,
+  forwarding: 'unknown',
+  firewall: { verdict: 'unknown', by: '' } satisfies FirewallVerdict,
+  neighbour: 'unknown' satisfies Neighbour,
+}
+
+function leaseText(view: AgentView, address: Address): string {
+  const kept = view.kept.find(({ lease }) => lease.address.text === address.text)
+  const lease = view.ipam.at(address) ?? kept?.lease
+  return lease ? `${address.text} is held by ${attachmentText(lease.attachment)}` : ''
+}
+
+/** Returns why the agent's own route does not lead there: it is unreachable on purpose, or it has a problem. */
+async function routingOf(view: AgentView, to: Address): Promise<HostFacts['routing']> {
+  const route = routeTo(view.routes, to)
+  if (!route) return { reason: '', mend: '' }
+  const cause =
+    route.wanted?.type === 'unreachable' &&
+    view.problems.find((problem) => bars(problem, route.origin))
+  if (cause) {
+    const { message: reason, fix } = describe(cause)
+    return { reason, mend: fix }
+  }
+  const { reason, mend: fix } = routeMessage(route, view.phase, await readLinkNames())
+  return { reason, mend: fix }
+}
+
+function bars(problem: Problem, node: NodeId | undefined): boolean {
+  switch (problem.code) {
+    case 'node-down':
+      return problem.node === node && isGone(problem.state)
+    case 'encryption-refused':
+    case 'relay-missing':
+      return problem.node === node
+    default:
+      return problem.code === 'encryption-failed'
+  }
+}
+
+/** Describes what the kernel does with packets to an address. `asks`: decides whether to ask the neighbour too. */
+export async function lookUpMessage(
+  inspection: Inspection,
+  address: Address,
+  asks: (look: { isLink: boolean }) => boolean,
+) {
+  const look = await inspection.lookUp(address)
+  const hasNeighbour = isUsable(look) && look.type !== 'own' && look.type !== 'tunnel'
+  const isAsked = hasNeighbour && asks({ isLink: look.type === 'link' })
+  return {
+    route: look.route,
+    owned: look.isOwned,
+    down: look.isDown,
+    error: look.error,
+    nextHop: look.nextHop?.text ?? '',
+    interface: look.interface,
+    neighbour: isAsked
+      ? await inspection.neighbour(look.nextHop ?? address, look.ifindex)
+      : 'unknown',
+  }
+}

@@ -1,0 +1,70 @@
+/** Limits the number and rate of expensive or long calls, and ends them when the server stops. */
+
+import type { EventEmitter } from 'node:events'
+import type { Clock } from '../ports/clock.ts'
+import { Refused, serviceError } from './answer.ts'
+
+/** Limit on simultaneous waits and watches. Further callers are refused. */
+const lastingMax = 64
+
+export class LastingCalls {
+  readonly #controllers = new Set<AbortController>()
+
+  /** Returns a controller that aborts when the caller has gone or the server stops. Throws a Refused. */
+  start(call: EventEmitter): AbortController {
+    if (this.#controllers.size >= lastingMax) {
+      throw new Refused('too-many-callers', 'too many callers wait')
+    }
+    const controller = new AbortController()
+    this.#controllers.add(controller)
+    controller.signal.addEventListener('abort', () => this.#controllers.delete(controller))
+    call.on('cancelled', () => controller.abort())
+    return controller
+  }
+
+  /** Serves a stream until its caller has gone, the server stops, or `serve` aborts the controller. */
+  stream<Call extends EventEmitter & { end(): unknown }>(
+    serve: (call: Call, controller: AbortController) => void,
+  ): (call: Call) => void {
+    return (call) => {
+      try {
+        const controller = this.start(call)
+        serve(call, controller)
+        controller.signal.addEventListener('abort', () => call.end())
+      } catch (thrown) {
+        call.emit('error', serviceError(thrown))
+      }
+    }
+  }
+
+  release(): void {
+    for (const controller of this.#controllers) controller.abort()
+  }
+}
+
+export interface Rate {
+  readonly burst: number
+  readonly perSecond: number
+  readonly waiting: number
+}
+
+/** Resolves when the caller may go on. Rejects if too many are waiting. */
+export type RateLimit = () => Promise<void>
+
+/** Creates a rate limit: first a burst, then a number per second. Further callers wait or are refused. */
+export function rateLimit({ burst, perSecond, waiting }: Rate, clock: Clock): RateLimit {
+  let left = burst
+  let at = clock.now()
+  return () => {
+    const now = clock.now()
+    left = Math.min(burst, left + ((now - at) / 1_000) * perSecond)
+    at = now
+    if (left - 1 < -waiting) return Promise.reject(new Refused('too-many-callers', tooMany))
+    left -= 1
+    if (left >= 0) return Promise.resolve()
+    const waitMs = (-left / perSecond) * 1_000
+    return new Promise((resolve) => clock.schedule(now + waitMs, resolve))
+  }
+}
+
+const tooMany = 'too many questions at once: ask again in a few seconds'

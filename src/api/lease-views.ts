@@ -1,0 +1,65 @@
+/** Converts leases for the API. */
+
+import type { Lease } from '../core/addresses/lease.ts'
+import { holds } from '../core/ip/prefix.ts'
+import type { AgentView, SubnetView } from '../core/view.ts'
+import type { KeptUseMessage, LeaseMessage, SubnetUseMessage } from '../wire/proto/starling.ts'
+
+type Keeping = Pick<AgentView, 'kept'>
+
+export function leaseMessages(leases: readonly Lease[], { kept }: Keeping): LeaseMessage[] {
+  const lostTo = new Map(kept.map((each) => [each.lease.address.text, each.lostTo]))
+  return leases.map((lease) => leaseMessage(lease, lostTo.get(lease.address.text)))
+}
+
+/** `lostTo` is set for leases in lost subnets. */
+const leaseMessage = (lease: Lease, lostTo: string | undefined): LeaseMessage => ({
+  address: lease.address.text,
+  subnet: lease.subnet.text,
+  door: lease.attachment.door,
+  network: lease.attachment.network,
+  id: lease.attachment.id,
+  interface: lease.attachment.ifname,
+  name: lease.name,
+  since: timeText(lease.sinceMs),
+  mac: lease.mac,
+  standing: lostTo === undefined ? 'current' : lostTo === '' ? 'kept' : 'lost',
+  lostTo: lostTo ?? '',
+  names: lease.naming?.names ?? [],
+})
+
+export function keptMessages({
+  kept,
+  claims,
+}: Keeping & Pick<AgentView, 'claims'>): KeptUseMessage[] {
+  const subnets = [...new Set(kept.map(({ lease }) => lease.subnet.text))]
+  return subnets.map((prefix) => {
+    const inside = kept.filter(({ lease }) => lease.subnet.text === prefix)
+    const [first] = inside
+    const winner = claims.find(
+      ({ claim, standing }) =>
+        standing === 'winner' && first !== undefined && holds(claim.prefix, first.lease.address),
+    )
+    const lost = inside.filter(({ lostTo }) => lostTo !== '').length
+    return { prefix, holder: winner?.name ?? '', addresses: inside.length, lost }
+  })
+}
+
+/** An IPv6 subnet may have more addresses than a number can represent. */
+export const subnetUseMessage = (view: SubnetView): SubnetUseMessage => ({
+  prefix: view.prefix.text,
+  gateway: view.gateway.text,
+  size: rounded(view.size),
+  used: view.used,
+  resting: view.resting,
+  free: rounded(view.free),
+  withheld: view.withheld,
+})
+
+const rounded = (count: bigint): number => Math.min(Number(count), Number.MAX_SAFE_INTEGER)
+
+/** Returns an empty text for times outside the range of dates. A broken node may publish those. */
+export function timeText(ms: number): string {
+  const date = new Date(ms)
+  return Number.isNaN(date.getTime()) ? '' : date.toISOString()
+}

@@ -1,0 +1,145 @@
+/** Serves all services on the unix socket. A feature's service may also listen on TCP. */
+
+import { createServer, type Server } from 'node:net'
+import grpc from '@grpc/grpc-js'
+import type { Address } from '../core/ip/address.ts'
+import type { Clock } from '../ports/clock.ts'
+import type { Inspection } from '../ports/inspection.ts'
+import type { Listener } from '../ports/listener.ts'
+import type { Operator } from '../ports/operator.ts'
+import type { Remote } from '../ports/remote.ts'
+import health from '../wire/proto/health.json' with { type: 'json' }
+import reflection from '../wire/proto/reflection.json' with { type: 'json' }
+import type { ExplainResponse } from '../wire/proto/starling.ts'
+import { answer } from './answer.ts'
+import { explainAddress } from './explain.ts'
+import { answerForwarded, askHostBy, askLeaseBy } from './forward.ts'
+import { operatorHandlers, readingOnly, type SelfKnowledge } from './handlers.ts'
+import { healthHandlers } from './health.ts'
+import { LastingCalls } from './lasting.ts'
+import { reflectionHandlers } from './reflection.ts'
+import {
+  type FeatureService,
+  loadService,
+  operatorService,
+  renamed,
+  type Service,
+  serviceNames,
+} from './service.ts'
+import { giveToGroup, gracefully, graceMs, groupId, listenOnSocket } from './socket.ts'
+
+export { SocketError } from './socket.ts'
+
+export interface ApiServer extends Listener {
+  explain(address: Address): Promise<ExplainResponse>
+}
+
+export interface ApiOptions extends SelfKnowledge {
+  readonly socket: string
+  /** The group that may use the socket. Undefined for the agent's own group. */
+  readonly group?: string | undefined
+  /** The group that may only read, with a separate socket. Undefined for none. */
+  readonly readGroup?: string | undefined
+  readonly services?: readonly FeatureService[]
+  readonly operator: Operator
+  readonly remote: Remote
+  readonly inspection: Inspection
+  readonly clock: Clock
+}
+
+type Offer = readonly [name: string, service: Service, handlers: grpc.UntypedServiceImplementation]
+
+/** Rejects with a SocketError: `already-running` if another agent answers on the socket. */
+export async function serveApi(options: ApiOptions): Promise<ApiServer> {
+  const { operator, remote, inspection, clock, socket, services = [] } = options
+  answerForwarded(remote, services, options)
+  const askLease = askLeaseBy(remote)
+  const askHost = askHostBy(remote)
+  const lasting = new LastingCalls()
+  // Readers that wait or watch must not take places from other callers.
+  const readersLasting = new LastingCalls()
+  const operatorCalls = (calls: LastingCalls) =>
+    operatorHandlers({ ...options, askLease, askHost }, calls)
+  const group = groupId(options.group, '--socket-group')
+  const readGroup = groupId(options.readGroup, '--socket-read-group')
+  const listeners: Listener[] = []
+  const open = (offers: readonly Offer[], calls: LastingCalls, credentials = insecure): Server => {
+    const server = serverOf(offers, calls)
+    const injector = server.createConnectionInjector(credentials)
+    // grpc itself would create the socket with another mode, and without a limit on connections.
+    const listening = createServer((connection) => injector.injectConnection(connection))
+    listening.maxConnections = connectionsMax
+    const { close } = gracefully(listening, clock)
+    listeners.push({
+      close() {
+        injector.drain(graceMs)
+        return close().then(() => server.forceShutdown())
+      },
+    })
+    return listening
+  }
+  try {
+    const offer: Offer = [serviceNames.operator, operatorService, operatorCalls(lasting)]
+    await listenOnSocket(open([offer, ...services.map(offerOf)], lasting), socket)
+    if (group !== undefined) giveToGroup(socket, group)
+    if (readGroup !== undefined) {
+      const handlers = readingOnly(operatorCalls(readersLasting))
+      const readers = open([[serviceNames.operator, operatorService, handlers]], readersLasting)
+      await listenOnSocket(readers, readSocketOf(socket))
+      giveToGroup(readSocketOf(socket), readGroup)
+    }
+    for (const service of services) {
+      const tcp = service.tcp?.()
+      await tcp?.listen(open([offerOf(service)], lasting, tcp.credentials))
+    }
+  } catch (thrown) {
+    await Promise.all(listeners.map((listener) => listener.close()))
+    throw thrown
+  }
+  return {
+    explain: (address) => explainAddress(operator, address, { askLease, inspection }),
+    close: async () => {
+      lasting.release()
+      readersLasting.release()
+      await Promise.all(listeners.map((listener) => listener.close()))
+    },
+  }
+}
+
+const insecure = grpc.ServerCredentials.createInsecure()
+
+export const readSocketOf = (socket: string): string => socket.replace(/(\.sock)?$/, '-read.sock')
+
+/** Every server also offers health and reflection. */
+function serverOf(offers: readonly Offer[], lasting: LastingCalls): grpc.Server {
+  const { health: healthName, reflection: current, reflectionAlpha: former } = serviceNames
+  const names = [...offers.map(([name]) => name), healthName, current, former]
+  const reflectionService = loadService(reflection, current)
+  const reflecting = reflectionHandlers(names, lasting)
+  const standard: readonly Offer[] = [
+    [healthName, loadService(health, healthName), healthHandlers(names, lasting)],
+    [current, reflectionService, reflecting],
+    // Evans, grpcui and Postman support only this version.
+    [former, renamed(reflectionService, former), reflecting],
+  ]
+  const server = new grpc.Server({
+    'grpc.max_receive_message_length': 65_536,
+    // Disables statistics that nobody can query.
+    'grpc.enable_channelz': 0,
+  })
+  for (const [, { definition }, handlers] of [...offers, ...standard]) {
+    server.addService(definition, handlers)
+  }
+  return server
+}
+
+function offerOf(service: FeatureService): Offer {
+  const handlers = [...service.calls].map(([name, perform]) => [
+    name,
+    answer<never, object>(({ request }) => perform(request)),
+  ])
+  return [service.name, service, Object.fromEntries(handlers)]
+}
+
+/** Further connections wait in the kernel's backlog, which is limited. */
+const connectionsMax = 256

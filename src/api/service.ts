@@ -1,0 +1,129 @@
+/**
+ * Provides the API's services to grpc. The .proto files are parsed at build time, because that would slow down every
+ * start.
+ */
+
+import type { Server } from 'node:net'
+import type { ServerCredentials, ServiceDefinition } from '@grpc/grpc-js'
+import protobuf from 'protobufjs/light.js'
+import { invariant } from '../core/step/invariant.ts'
+import descriptor from '../wire/proto/starling.json' with { type: 'json' }
+
+export interface Service {
+  readonly definition: ServiceDefinition
+  codec(method: string): Codec
+}
+
+/** A service that a feature offers beside the operator's. All its calls are unary. */
+export interface FeatureService extends Service {
+  readonly name: string
+  readonly calls: ReadonlyMap<string, Perform>
+  /** The calls that other agents may forward to this one. */
+  readonly forwarded: ReadonlyMap<string, Perform>
+  /** Offers the service on TCP too. Throws a SocketError. */
+  readonly tcp?: (() => TcpOffer) | undefined
+}
+
+/** Rejects with a Refused. */
+export type Perform = (request: never) => Promise<object>
+
+export interface TcpOffer {
+  readonly credentials: ServerCredentials
+  listen(listener: Server): Promise<void>
+}
+
+export interface Codec {
+  encodeRequest(value: object): Buffer
+  decodeRequest(bytes: Uint8Array): object
+  encodeResponse(value: object): Buffer
+  decodeResponse(bytes: Uint8Array): object
+}
+
+/** `descriptor`: JSON of protobufjs. `name`: includes the package. */
+export function loadService(descriptor: unknown, name: string): Service {
+  let messages: protobuf.Namespace | undefined
+  const type = (typeName: string): (() => protobuf.Type) => {
+    let found: protobuf.Type | undefined
+    // Created on first use, because most services are never called.
+    return () => {
+      messages ??= protobuf.Root.fromJSON(descriptor as protobuf.INamespace).lookupService(name)
+        .parent as protobuf.Namespace
+      found ??= messages.lookupType(typeName)
+      return found
+    }
+  }
+  const codecs = new Map(
+    Object.entries(methodsOf(descriptor, name)).map(([called, method]) => {
+      const [request, response] = [type(method.requestType), type(method.responseType)]
+      const codec: Codec = {
+        encodeRequest: writer(request),
+        decodeRequest: reader(request),
+        encodeResponse: writer(response),
+        decodeResponse: reader(response),
+      }
+      return [called, { method, codec }]
+    }),
+  )
+  return {
+    codec: (method) => {
+      const known = codecs.get(method)
+      invariant(known !== undefined, 'a call that is carried is a call of its service')
+      return known.codec
+    },
+    definition: Object.fromEntries(
+      [...codecs].map(([method, { method: parsed, codec }]) => [
+        method,
+        {
+          path: `/${name}/${method}`,
+          requestStream: parsed.requestStream === true,
+          responseStream: parsed.responseStream === true,
+          requestSerialize: codec.encodeRequest,
+          requestDeserialize: codec.decodeRequest,
+          responseSerialize: codec.encodeResponse,
+          responseDeserialize: codec.decodeResponse,
+        },
+      ]),
+    ),
+  }
+}
+
+export const renamed = (service: Service, name: string): Service => ({
+  ...service,
+  definition: Object.fromEntries(
+    Object.entries(service.definition).map(([method, call]) => [
+      method,
+      { ...call, path: `/${name}/${method}` },
+    ]),
+  ),
+})
+
+function methodsOf(descriptor: unknown, name: string): Record<string, protobuf.IMethod> {
+  const within = (space: protobuf.AnyNestedObject | undefined, part: string) =>
+    (space as protobuf.INamespace | undefined)?.nested?.[part]
+  const service = name.split('.').reduce(within, descriptor as protobuf.INamespace)
+  invariant(service !== undefined && 'methods' in service, `${name} is a service that is described`)
+  return service.methods
+}
+
+const writer =
+  (type: () => protobuf.Type) =>
+  (value: object): Buffer =>
+    Buffer.from(type().encode(type().fromObject(value)).finish())
+
+/** Missing fields get their default values. */
+const reader =
+  (type: () => protobuf.Type) =>
+  (bytes: Uint8Array): object =>
+    type().toObject(type().decode(bytes), { defaults: true, longs: Number, oneofs: true })
+
+/** The metadata key for a failure's stable code. The status details contain its text. */
+export const codeKey = 'starling-code'
+
+export const serviceNames = {
+  operator: 'starling.v1.Operator',
+  health: 'grpc.health.v1.Health',
+  reflection: 'grpc.reflection.v1.ServerReflection',
+  reflectionAlpha: 'grpc.reflection.v1alpha.ServerReflection',
+} as const
+
+export const operatorService: Service = loadService(descriptor, serviceNames.operator)

@@ -1,0 +1,141 @@
+/** Listens on a unix socket that one group may use, or reports who already does. */
+
+import { once } from 'node:events'
+import { chownSync, readFileSync } from 'node:fs'
+import { lstat, mkdir, unlink } from 'node:fs/promises'
+import { connect, type Server, type Socket } from 'node:net'
+import { dirname } from 'node:path'
+import type { Clock } from '../ports/clock.ts'
+import type { Listener } from '../ports/listener.ts'
+import { CodedError, codeOf, reasonOf, unlessAbsent } from '../ports/thrown.ts'
+
+export class SocketError extends CodedError<
+  'already-running' | 'not-a-socket' | 'socket-unusable'
+> {
+  constructor(code: SocketError['code'], problem: string, fix: string) {
+    super(code, `${problem}: ${fix}`)
+  }
+}
+
+/**
+ * Listens with mode 0660, or 0600 for root only. Replaces the socket of a dead server, but fails if a live one answers.
+ * `flag`: the setting to mention in errors.
+ */
+export async function listenOnSocket(
+  server: Server,
+  path: string,
+  flag: '--socket' | '--state-dir' | '--docker-plugin' = '--socket',
+  mode: 0o660 | 0o600 = 0o660,
+): Promise<void> {
+  try {
+    await mkdir(dirname(path), { recursive: true, mode: 0o755 })
+    await clearSocket(path)
+    await listen(server, path, mode)
+  } catch (thrown) {
+    if (thrown instanceof SocketError) throw thrown
+    throw new SocketError(
+      'socket-unusable',
+      `cannot listen on ${path} (${reasonOf(thrown)})`,
+      `set ${flag} to a path that the agent can create`,
+    )
+  }
+}
+
+/** Removes the socket of a dead server. Rejects with a SocketError if a live one answers. */
+export async function clearSocket(path: string): Promise<void> {
+  const stats = await lstat(path).catch(unlessAbsent)
+  if (!stats) return
+  if (!stats.isSocket()) {
+    throw new SocketError(
+      'not-a-socket',
+      `${path} exists and is not a socket`,
+      'remove it or set --socket to another path',
+    )
+  }
+  if (await isAnswered(path)) {
+    throw new SocketError(
+      'already-running',
+      `another agent already runs on ${path}`,
+      'stop that one, or give this one its own --socket and --state-dir',
+    )
+  }
+  await unlink(path)
+}
+
+/** Only a refused connection proves that nobody listens. A server that is frozen or has a full backlog is alive. */
+export async function isAnswered(path: string): Promise<boolean> {
+  const probe = connect(path)
+  try {
+    await once(probe, 'connect')
+    return true
+  } catch (error) {
+    return !['ECONNREFUSED', 'ENOENT'].includes(codeOf(error))
+  } finally {
+    probe.destroy()
+  }
+}
+
+async function listen(server: Server, path: string, mode: number): Promise<void> {
+  // `listen` binds synchronously, so the socket has its final mode from the start, and no other code can create files
+  // with this mask.
+  const before = process.umask(0o777 & ~mode)
+  try {
+    server.listen(path)
+  } finally {
+    process.umask(before)
+  }
+  await once(server, 'listening')
+}
+
+/** Must be called before the server listens. Closing gives its connections a moment to finish. */
+export function gracefully(server: Server, clock: Clock): Listener {
+  const connections = new Set<Socket>()
+  server.on('connection', (connection) => {
+    connections.add(connection)
+    connection.once('close', () => connections.delete(connection))
+  })
+  // Errors concern single callers, or are reported by `listen`.
+  server.on('error', () => {})
+  return {
+    async close() {
+      const cancel = clock.schedule(clock.now() + graceMs, () => {
+        for (const connection of connections) connection.destroy()
+      })
+      await new Promise((resolve) => server.close(resolve))
+      cancel()
+    },
+  }
+}
+
+export const graceMs = 500
+
+/** Accepts a name from /etc/group or a number. Throws a SocketError if the group does not exist. */
+export function groupId(
+  group: string | undefined,
+  flag: '--socket-group' | '--socket-read-group',
+): number | undefined {
+  if (group === undefined) return undefined
+  if (/^[0-9]+$/.test(group)) return Number(group)
+  for (const line of readFileSync('/etc/group', 'utf8').split('\n')) {
+    const [name, , id] = line.split(':')
+    if (name === group && id) return Number(id)
+  }
+  throw new SocketError(
+    'socket-unusable',
+    `/etc/group has no group ${group}`,
+    `make it (groupadd ${group}), or give ${flag} the number of a group`,
+  )
+}
+
+/** Until now only the owner could open the socket. */
+export function giveToGroup(path: string, group: number): void {
+  try {
+    chownSync(path, process.geteuid?.() ?? 0, group)
+  } catch (thrown) {
+    throw new SocketError(
+      'socket-unusable',
+      `cannot give ${path} to group ${group} (${reasonOf(thrown)})`,
+      'run the agent as root, or as a member of that group',
+    )
+  }
+}

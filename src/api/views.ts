@@ -1,0 +1,352 @@
+/** Converts an agent's view for the API. */
+
+import { domain, nameserver } from '../core/addresses/naming.ts'
+import { causesOf } from '../core/codes/causes.ts'
+import type { Description, Level } from '../core/codes/code.ts'
+import type { Address } from '../core/ip/address.ts'
+import { gatewayOf } from '../core/ip/pool.ts'
+import { contains } from '../core/ip/prefix.ts'
+import { isWrapping, type KernelRoute, type RouteTarget } from '../core/kernel/route.ts'
+import type { Note } from '../core/note.ts'
+import type { PathView } from '../core/paths/findings.ts'
+import type { NodeRecord } from '../core/records/record.ts'
+import { unreachable } from '../core/step/invariant.ts'
+import type { AgentView, ClaimView, NodeView, RouteState, RouteView } from '../core/view.ts'
+import { describe } from '../messages/catalogue.ts'
+import type * as api from '../wire/proto/starling.ts'
+import { inTurns } from './in-turns.ts'
+import { keptMessages, subnetUseMessage, timeText } from './lease-views.ts'
+
+export type LinkNames = ReadonlyMap<number, string>
+
+/** The verdict is that of this moment, which may have ended a wait. Only long lists are finished later. */
+export async function statusView(view: AgentView): Promise<AgentView> {
+  const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))
+  const rest = Object.fromEntries(names.map((name) => [name, Reflect.get(view, name)]))
+  // A status needs claims only to name the holders of lost subnets.
+  const claims = view.kept.length > 0 ? view.claims : []
+  const lists = view.lazily?.() ?? view
+  const [routes, nodes] = await Promise.all([inTurns(lists.routes), inTurns(lists.nodes)])
+  return { ...(rest as AgentView), claims, routes, nodes }
+}
+
+export function statusMessage(
+  view: AgentView,
+  uptimeMs: number,
+  links: LinkNames,
+): Omit<api.StatusResponse, 'inabilities'> {
+  // Read once, because each property is computed when it is read and there may be thousands of nodes.
+  const { own, nodes, problems, routes, convergence } = view
+  return {
+    name: view.name,
+    node: view.self,
+    cluster: view.cluster,
+    admission: view.admission,
+    phase: view.phase,
+    convergence,
+    problems: problemMessages({ problems, nodes }),
+    claims: own.claims.map(({ prefix, state }) => ({
+      prefix: prefix.text,
+      state,
+      gateway: gatewayOf(prefix).text,
+      pool: own.pools.find((pool) => contains(pool.prefix, prefix))?.prefix.text ?? '',
+    })),
+    announced: own.extras.map(({ text }) => text),
+    nextHops: own.nextHops.map(({ text }) => text),
+    // Before its first record, this node is missing in the list.
+    nodes: nodes.filter((node) => !node.self).length + 1,
+    peersConnected: nodes.filter((node) => node.connected && !node.self).length,
+    routes: routeCounts(routes),
+    paths: pathCounts(nodes),
+    digest: view.root,
+    tombstones: view.tombstones,
+    incarnation: view.incarnation,
+    software: own.software,
+    uptimeMs: Math.round(uptimeMs),
+    subnets: view.ipam.subnets.map(subnetUseMessage),
+    bridge: view.bridge,
+    uplink: view.uplink,
+    missed: missedMessage(nodes),
+    kept: keptMessages(view),
+    discovery: view.discovery ?? null,
+    looksForNobody: view.looksForNobody,
+    ...disagreement(nodes),
+    openRoutes: convergence.kernelEqual
+      ? []
+      : routes
+          .filter(({ state }) => state !== 'installed' && state !== 'refused')
+          .slice(0, openRoutesMax)
+          .map((route) => routeMessage(route, view.phase, links)),
+    versions: versionCounts(own.software, nodes),
+    encryption: encryptionMessage(own, nodes),
+    isolate: view.isolate ?? '',
+    natAddress: own.nat?.outside.text ?? '',
+    dns: view.names ? dnsMessage(view.ipam.subnets.map(({ gateway }) => gateway)) : null,
+  }
+}
+
+const dnsMessage = (gateways: readonly Address[]): api.DnsMessage => ({
+  addresses: gateways.map(({ text }) => text),
+  domain,
+  nameservers: gateways.map(({ family }) => nameserver[family].text),
+})
+
+function encryptionMessage(
+  { origin, wireguard }: NodeRecord,
+  nodes: readonly NodeView[],
+): api.EncryptionMessage | null {
+  if (!wireguard) return null
+  const { isRequired, publicKey, port, isUserspace, relays } = wireguard
+  const others = nodes.flatMap(({ self, record }) => (self ? [] : record))
+  return {
+    ...{ mode: isRequired ? 'required' : 'on', publicKey, port, userspace: isUserspace },
+    unencrypted: others.flatMap((other) => (other.wireguard ? [] : other.name)).sort(),
+    relays: relays.map((relay) => others.find((other) => other.origin === relay)?.name ?? relay),
+    relayFor: others.filter((other) => other.wireguard?.relays.includes(origin)).length,
+  }
+}
+
+const differingMax = 3
+const openRoutesMax = 5
+
+function disagreement(
+  nodes: readonly NodeView[],
+): Pick<api.StatusResponse, 'differing' | 'differingPeers'> {
+  const differing = nodes.filter(
+    ({ connected, self, digestEqual }) => connected && !self && digestEqual !== true,
+  )
+  return {
+    differing: differing.slice(0, differingMax).map(({ record, digestEqual }) => ({
+      name: record.name,
+      node: record.origin,
+      digest: digestWord(digestEqual),
+    })),
+    differingPeers: differing.length,
+  }
+}
+
+function versionCounts(own: string, nodes: readonly NodeView[]): api.StatusResponse['versions'] {
+  const others = nodes.filter(({ self }) => !self).map(({ record }) => record.software)
+  return [...Map.groupBy([own, ...others], (software) => software)]
+    .map(([software, { length }]) => ({ software, nodes: length }))
+    .sort((a, b) => b.nodes - a.nodes || (a.software < b.software ? -1 : 1))
+    .slice(0, versionsMax)
+}
+
+const versionsMax = 8
+
+export const digestWord = (equal: boolean | undefined): string =>
+  equal === undefined ? 'unknown' : equal ? 'equal' : 'different'
+
+function missedMessage(nodes: readonly NodeView[]): api.MissedMessage {
+  const count = (liveness: NodeView['liveness']) =>
+    nodes.filter((node) => node.liveness === liveness).length
+  return {
+    suspect: count('suspect'),
+    agentDown: count('agent-down'),
+    hostDown: count('host-down'),
+    displaced: count('displaced'),
+  }
+}
+
+export const claimMessage = ({ claim, origin, lost, ...view }: ClaimView): api.ClaimMessage => ({
+  prefix: claim.prefix.text,
+  name: view.name,
+  node: origin,
+  own: view.own,
+  state: claim.state,
+  standing: view.standing,
+  fence: claim.fence,
+  used: claim.used,
+  confirmedAt: claim.state === 'confirmed' ? timeText(claim.confirmedAtMs) : '',
+  lostTo: lost?.to ?? '',
+  lostBy: lost?.by ?? '',
+})
+
+export function routeMessage(
+  route: RouteView,
+  phase: AgentView['phase'],
+  links: LinkNames,
+): api.RouteMessage {
+  const { message, fix } = explain(route, phase)
+  return {
+    prefix: route.prefix.text,
+    name: route.name,
+    node: route.origin ?? '',
+    kind: route.kind,
+    state: route.state,
+    reason: message,
+    mend: fix,
+    wanted: route.wanted ? targetMessage(route.wanted, links) : null,
+    kernel: route.kernel ? kernelMessage(route.kernel, links) : null,
+    wrapped: route.wrapped ?? '',
+    path: route.path ? pathMessage(route.path) : null,
+  }
+}
+
+const pathMessage = ({
+  endpoint,
+  wrapped,
+  untested,
+  relay = '',
+  rttMs = 0,
+  answeredAtMs,
+  ...path
+}: PathView): api.PathMessage => ({
+  ...path,
+  relay,
+  endpoint: endpoint.text,
+  wrapped: wrapped ?? '',
+  untested: untested ?? '',
+  rttUs: Math.ceil(rttMs * 1_000),
+  answeredAt: answeredAtMs === 0 ? '' : timeText(answeredAtMs),
+})
+
+function pathCounts(nodes: readonly NodeView[]): api.PathCountsMessage {
+  const counts = { works: 0, silent: 0, untested: 0 }
+  for (const { paths } of nodes) for (const { state } of paths) counts[state] += 1
+  return counts
+}
+
+export const peerMessage = ({ record, self, liveness, ...view }: NodeView): api.PeerMessage => ({
+  name: record.name,
+  node: record.origin,
+  self,
+  connected: view.connected,
+  address: view.address,
+  digest: digestWord(self || view.digestEqual),
+  subnets: record.claims.map(({ prefix }) => prefix.text),
+  announced: record.extras.map(({ text }) => text),
+  nextHops: record.nextHops.map(({ text }) => text),
+  draining: record.draining,
+  software: record.software,
+  liveness,
+  since: liveness === 'alive' ? '' : timeText(view.sinceMs),
+  missedBy: [...view.missedBy],
+  paths: view.paths.map(pathMessage),
+  seedAddresses: record.nat ? [] : record.addresses.flatMap((each) => each.split('/')[2] ?? []),
+})
+
+export function eventMessage(note: Note, timeMs: number, dropped: number): api.EventMessage {
+  const { code, ...facts } = note
+  const { level, message, fix } = describe(note)
+  return {
+    time: timeText(timeMs),
+    code,
+    level,
+    message,
+    mend: fix,
+    fields: JSON.stringify(facts),
+    dropped,
+  }
+}
+
+/** Sorts problems by severity. Each refers to its cause by position. */
+function problemMessages({
+  problems: unordered,
+  nodes,
+}: Pick<AgentView, 'problems' | 'nodes'>): api.ProblemMessage[] {
+  const problems = unordered
+    .map((problem) => ({ problem, text: describe(problem) }))
+    .sort((a, b) => gravity.indexOf(a.text.level) - gravity.indexOf(b.text.level))
+  if (problems.length === 0) return []
+  const addresses = new Map(nodes.map(({ record }) => [record.origin, record.addresses]))
+  const causes = causesOf(
+    problems.map(({ problem }) => problem),
+    (node) => addresses.get(node) ?? [],
+  )
+  return problems.map(({ problem: { code }, text: { level, message, fix } }, index) => {
+    const cause = causes[index]
+    return { code, level, message, mend: fix, cause: cause === undefined ? 0 : cause + 1 }
+  })
+}
+
+const gravity: readonly Level[] = ['error', 'warn', 'info', 'debug']
+
+function routeCounts(routes: readonly RouteView[]): api.RouteCountsMessage {
+  const count = (state: RouteState): number =>
+    routes.filter((route) => route.state === state).length
+  return {
+    wanted: routes.filter(({ wanted }) => wanted !== undefined).length,
+    installed: count('installed'),
+    missing: count('missing'),
+    alien: count('alien'),
+    notOnLink: count('not-on-link'),
+    refused: count('refused'),
+    failed: count('failed'),
+    shadowed: count('shadowed'),
+    dead: count('dead'),
+    wrapped: routes.filter(({ wanted }) => isWrapping(wanted)).length,
+    leftover: count('leftover'),
+  }
+}
+
+type Explanation = Pick<Description, 'message' | 'fix'>
+
+const nothingWrong: Explanation = { message: '', fix: '' }
+
+/** Explains why a route is not installed, with the same text as its note. */
+function explain(route: RouteView, phase: AgentView['phase']): Explanation {
+  const { origin, refusal, refusedFor: by, kind } = route
+  const prefix = route.prefix.text
+  switch (route.state) {
+    case 'installed':
+      return nothingWrong
+    case 'missing':
+      return phase === 'purged'
+        ? { message: 'routes are purged until starling resync', fix: 'starling resync' }
+        : { message: `route ${prefix} is not in the kernel yet`, fix: '' }
+    case 'leftover':
+      return {
+        message: `route ${prefix} is from an earlier run, and will be removed once the agent is in sync`,
+        fix: '',
+      }
+    case 'alien':
+      return origin ? describe({ code: 'route-alien', prefix, origin }) : nothingWrong
+    case 'not-on-link': {
+      const { offLink } = route
+      return origin && offLink
+        ? describe({ code: 'route-off-link', prefix, origin, ...offLink })
+        : nothingWrong
+    }
+    case 'refused':
+      return origin && refusal && kind !== 'leftover'
+        ? describe({ code: 'route-refused', prefix, origin, kind, why: refusal, by })
+        : nothingWrong
+    case 'shadowed':
+    case 'dead':
+      return bypassText(route)
+    case 'failed':
+      return describe({ code: 'route-failed', prefix, error: route.error })
+    default:
+      return unreachable(route.state)
+  }
+}
+
+function bypassText({ prefix, shadow }: RouteView): Explanation {
+  if (shadow?.type !== 'shadowed') return describe({ code: 'route-dead', prefix: prefix.text })
+  const { type: _, ...facts } = shadow
+  return describe({ code: 'route-shadowed', prefix: prefix.text, ...facts })
+}
+
+const kernelMessage = (route: KernelRoute, links: LinkNames): api.KernelRouteMessage => ({
+  target: targetMessage(route.target, links),
+  owned: route.owned,
+  metric: route.metric,
+})
+
+function targetMessage(target: RouteTarget, links: LinkNames): api.TargetMessage {
+  const ifindex = target.type === 'unreachable' ? undefined : target.ifindex
+  return {
+    type: target.type,
+    nextHop: nextHopOf(target)?.text ?? '',
+    interface: ifindex === undefined ? '' : linkName(ifindex, links),
+  }
+}
+
+const nextHopOf = (target: RouteTarget): Address | undefined =>
+  target.type === 'via' ? target.nextHop : target.type === 'tunnel' ? target.far : undefined
+
+/** 0 means that the kernel chooses the interface. */
+const linkName = (ifindex: number, links: LinkNames): string =>
+  ifindex === 0 ? '' : (links.get(ifindex) ?? `if${ifindex}`)

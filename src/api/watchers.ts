@@ -1,0 +1,48 @@
+/** Streams notes to callers, each with its own bounded queue. */
+
+import type { EventEmitter } from 'node:events'
+import type { Operator } from '../ports/operator.ts'
+import type { Noted } from '../ports/telemetry.ts'
+import type { EventMessage } from '../wire/proto/starling.ts'
+import { eventMessage } from './views.ts'
+
+export interface EventStream extends EventEmitter {
+  write(message: EventMessage): boolean
+  end(): void
+}
+
+/** Writes the `earlier` notes and then all new ones, until the returned function is called. */
+export function streamNotes(
+  operator: Operator,
+  stream: EventStream,
+  earlier: readonly Noted[] = [],
+): () => void {
+  // When the queue is full, the oldest note is dropped. The next one sent contains the number of dropped notes.
+  const queue = [...earlier]
+  const lengthMax = queue.length + queueLengthMax
+  let dropped = 0
+  let writable = true
+  const flush = (): void => {
+    while (writable) {
+      const next = queue.shift()
+      if (!next) return
+      writable = stream.write(eventMessage(next.note, next.timeMs, dropped))
+      dropped = 0
+    }
+  }
+  stream.on('drain', () => {
+    writable = true
+    flush()
+  })
+  flush()
+  return operator.watch((note) => {
+    if (queue.length >= lengthMax) {
+      queue.shift()
+      dropped += 1
+    }
+    queue.push({ note, timeMs: Date.now() })
+    flush()
+  })
+}
+
+const queueLengthMax = 256
