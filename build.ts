@@ -3,17 +3,19 @@
  * native/.
  */
 
-import { chmod, cp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Metafile } from 'esbuild'
 import { bundle, foldersOf } from './packaging/bundle.ts'
 import { compileNative, ownPlatform } from './packaging/native.ts'
+import { joinedProto } from './packaging/proto.ts'
 
 // Reading a single file instead of 2,000 more than halves the time of a start.
 await rm('dist', { recursive: true, force: true })
 const metafile = await bundle(import.meta.dirname)
 for (const file of agentFiles(metafile)) await writeFile(file, ascii(await readFile(file, 'utf8')))
-await cp('src/wire/proto/starling.proto', 'dist/proto/starling.proto')
+await mkdir('dist/proto')
+await writeFile('dist/proto/starling.proto', joinedProto(import.meta.dirname))
 await writeFile('dist/THIRD-PARTY-LICENSES.txt', await licences(foldersOf(metafile)))
 await chmod('dist/starling.js', 0o755)
 const { lacking } = await compileNative(import.meta.dirname, 'dist/native')

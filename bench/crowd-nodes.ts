@@ -90,7 +90,7 @@ export class CrowdNodes {
       moves: 0,
       tunnel: { port: 4_790, isAlways: false, hasGateway: true },
       paths: { probePort: port, mtu: 1_500, publicAddresses: [], alternates: [] },
-      ...(names && { names }),
+      ...(names && { extensions: [['names', names] as const] }),
       ...more,
     })
     return sealer(keys)(record)

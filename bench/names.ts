@@ -73,7 +73,10 @@ async function measureAlone(cluster: Cluster, known: number, quick: boolean) {
     await remember(host, known, () => unwatched)
     const plain = await rssAfter(() => host.startAgent(options, program))
     await wipe(cluster)
-    await remember(host, known, (index) => ({ ...unwatched, names: listOf(index) }))
+    await remember(host, known, (index) => ({
+      ...unwatched,
+      extensions: [['names', listOf(index)]],
+    }))
     const named = await rssAfter(() => startDnsAgent(host, options, program))
     addedMb.push(named - plain)
   }

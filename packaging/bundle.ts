@@ -34,7 +34,7 @@ const agentApart: Plugin = {
   name: 'agent-apart',
   setup: ({ onResolve }) => {
     onResolve({ filter: /\/agent-command\.ts$/ }, ({ resolveDir }) => ({
-      path: join(resolveDir, 'compiled-agent.ts'),
+      path: join(resolveDir, 'daemon/compiled-agent.ts'),
     }))
   },
 }
@@ -56,7 +56,6 @@ const leavingOut = (filter: RegExp): Plugin => ({
 })
 
 const common = {
-  outdir: 'dist',
   bundle: true,
   platform: 'node',
   target: 'node24',
@@ -72,6 +71,7 @@ const common = {
 const modules = {
   ...common,
   plugins: [requiredHttp, editing(parsersAlone), agentApart, leavingOut(/^[.]\/(agent[.]|core\/)/)],
+  outdir: 'dist',
   entryPoints: {
     starling: 'src/starling.ts',
     'monitor-child': 'src/adapters/netlink/monitor-child.ts',
@@ -98,7 +98,15 @@ const script = {
     ...[parsersAlone, plainOrder, quietEnd].map(editing),
     leavingOut(/^[.]\/cli\//),
   ],
-  entryPoints: { agent: 'src/daemon/agent-command.ts' },
+  // The list of features is part of the script, because the code that it loads late must be.
+  stdin: {
+    contents: `
+      import { agentCommand as run } from './daemon/agent-command.ts'
+      import * as list from './features/features.ts'
+      export const agentCommand = (args, stop) => run(args, stop, async () => list)`,
+    resolveDir: 'src',
+  },
+  outfile: 'dist/agent.js',
   format: 'cjs',
   define: {
     'import.meta.url': 'importMetaUrl',

@@ -20,6 +20,7 @@ import { promisify } from 'node:util'
 import { gzipSync } from 'node:zlib'
 import { createProgram } from '../src/cli/cli.ts'
 import { completionScript, type Shell } from '../src/cli/completion/completion.ts'
+import { features } from '../src/features/features.ts'
 import { manifestOf } from './manifest.ts'
 import { manual, wrapped } from './manual.ts'
 import { platformNamed } from './native.ts'
@@ -118,7 +119,7 @@ async function addDocuments(
   const news = await readFile(join(project, 'CHANGELOG.md'), 'utf8')
   await writeZipped(at('changelog.gz'), changelog(news, { version, date }))
   await mkdir(join(root, 'usr/share/man/man1'), { recursive: true })
-  await writeZipped(join(root, 'usr/share/man/man1/starling.1.gz'), manual(date))
+  await writeZipped(join(root, 'usr/share/man/man1/starling.1.gz'), await manual(date))
   await mkdir(join(root, 'usr/share/lintian/overrides'), { recursive: true })
   const overrides = join(root, 'usr/share/lintian/overrides/starling')
   await writeFile(overrides, await text(project, 'lintian-overrides'))
@@ -128,7 +129,10 @@ async function addCompletions(root: string): Promise<void> {
   for (const [shell, path] of Object.entries(completions) as [Shell, string][]) {
     const file = join(root, 'usr/share', path)
     await mkdir(dirname(file), { recursive: true })
-    await writeFile(file, completionScript(createProgram({ code: 0 }), shell))
+    await writeFile(
+      file,
+      completionScript({ program: await createProgram(features), features }, shell),
+    )
   }
 }
 

@@ -3,8 +3,13 @@
 import type { Argument, Command, Option } from 'commander'
 import { createProgram } from '../src/cli/cli.ts'
 import { isShown } from '../src/cli/completion/grammar.ts'
-import { examples } from '../src/cli/examples.ts'
+import { examplesWith } from '../src/cli/examples.ts'
+import { commandsOf } from '../src/cli/feature.ts'
 import { describeSettings } from '../src/cli/settings-help.ts'
+import { schemaOf } from '../src/config/schema.ts'
+import { features } from '../src/features/features.ts'
+
+const examples = examplesWith(await commandsOf(features))
 
 /** Not known to any command. */
 const files: readonly (readonly [path: string, about: string])[] = [
@@ -28,11 +33,11 @@ const exitCodes: readonly (readonly [code: string, about: string])[] = [
 ]
 
 /** Returns mdoc source for section 1. */
-export function manual(date: Date): string {
-  const program = createProgram({ code: 0 })
+export async function manual(date: Date): Promise<string> {
+  const program = await createProgram(features)
   const agent = program.commands.find((command) => command.name() === 'agent')
   if (!agent) throw new Error('the command line has no agent')
-  describeSettings(program)
+  describeSettings(program, schemaOf(features))
   const day = date.toLocaleDateString('en-US', { dateStyle: 'long', timeZone: 'UTC' })
   const lines = [
     `.Dd ${day}`,

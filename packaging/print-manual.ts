@@ -2,4 +2,4 @@
 
 import { manual } from './manual.ts'
 
-process.stdout.write(manual(new Date()))
+process.stdout.write(await manual(new Date()))

@@ -24,5 +24,5 @@ if (Number(process.versions.node.split('.')[0]) < neededMajor) {
     if (process.exitCode === undefined) process.exitCode = 13
   })
   // No top-level `await`, because Node 12 (Ubuntu 22.04) does not know that syntax.
-  void import('./start.ts')
+  void import('./start.ts').then(({ start }) => start(() => import('./features/features.ts')))
 }

@@ -4,18 +4,25 @@ import { enableCompileCache, flushCompileCache, getCompileCacheDir } from 'node:
 import { constants } from 'node:os'
 import { join } from 'node:path'
 import { memoryShortage } from './adapters/host/memory.ts'
+import type { Feature } from './features/feature.ts'
 
-keepCompiledCode()
-process.exitCode = await run(process.argv.slice(2))
+/** A function, because the agent must handle signals before anything else is loaded. */
+type LoadList = () => Promise<{ readonly features: readonly Feature[] }>
 
-async function run(args: readonly string[]): Promise<number> {
+export async function start(loadList: LoadList): Promise<void> {
+  keepCompiledCode()
+  const args = process.argv.slice(2)
   const [command, ...rest] = args
-  if (command === 'agent' && !rest.includes('--help') && !rest.includes('-h')) return agent(rest)
-  const { runCli } = await import('./cli/cli.ts')
-  return runCli(args)
+  const isAgent = command === 'agent' && !rest.includes('--help') && !rest.includes('-h')
+  process.exitCode = await (isAgent ? agent(rest, loadList) : cli(args, loadList))
 }
 
-async function agent(args: readonly string[]): Promise<number> {
+async function cli(args: readonly string[], loadList: LoadList): Promise<number> {
+  const [{ runCli }, { features }] = await Promise.all([import('./cli/cli.ts'), loadList()])
+  return runCli(args, features)
+}
+
+async function agent(args: readonly string[], loadList: LoadList): Promise<number> {
   const stop = signalled()
   const shortage = memoryShortage()
   if (shortage !== undefined) {
@@ -24,7 +31,7 @@ async function agent(args: readonly string[]): Promise<number> {
   }
   const { agentCommand } = await import('./daemon/agent-command.ts')
   // Everything is closed and stored by now. Open handles of libraries must not keep the process alive.
-  const outcome = await agentCommand(args, stop)
+  const outcome = await agentCommand(args, stop, loadList)
   // A caller inside the container must still get its answer.
   if (outcome === 0) {
     const { callersEnded } = await import('./adapters/host/callers.ts')

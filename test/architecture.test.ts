@@ -64,10 +64,10 @@ describe('the rules of the architecture', () => {
   it('find an adapter that uses another one', async () => {
     const found = await violationsOf('adapters', {
       ...empty,
-      'src/api/server.ts': `export * from '../store/store.ts'\n`,
+      'src/adapters/web/server.ts': `export * from '../store/store.ts'\n`,
       'src/adapters/store/store.ts': 'export const store = 1\n',
     })
-    assert.match(found, /has a border: src\/adapters\/api\/server.ts -> src\/adapters\/store/)
+    assert.match(found, /has a border: src\/adapters\/web\/server.ts -> src\/adapters\/store/)
   })
 
   it('find a floor of the core that uses a higher one', async () => {
@@ -120,6 +120,20 @@ describe('the rules of the architecture', () => {
     })
     assert.match(found, /out of reach of .*: simulations\/sim\/world.ts -> src\/adapters\/store/)
     assert.match(found, /is closed: src\/runtime\/loop.ts -> src\/adapters\/store/)
+  })
+
+  it('find a circle across top folders, even through different files and only of types', async () => {
+    const found = await violationsOf('layers', {
+      ...empty,
+      'src/cli/a.ts': `export type { B } from '../daemon/b.ts'\n`,
+      'src/daemon/b.ts': 'export type B = 1\n',
+      'src/daemon/c.ts': `export * from '../cli/d.ts'\nexport * from '../features/features.ts'\n`,
+      'src/cli/d.ts': 'export const d = 1\n',
+      'src/features/features.ts': 'export const features = []\n',
+    })
+    assert.match(found, /has a border: src\/cli\/a.ts -> src\/daemon\/b.ts/)
+    assert.match(found, /only starling.ts knows the list: src\/daemon\/c.ts/)
+    assert.doesNotMatch(found, /-> src\/cli\/d.ts/)
   })
 
   it('find two files that import each other', async () => {

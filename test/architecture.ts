@@ -32,7 +32,24 @@ export const featurePairs: Readonly<Record<string, readonly string[]>> = {
   policy: ['kubernetes'],
 }
 
-const featureList = '^src/features/features?[.]ts$'
+/** The top folders of src/, from the bottom. One may import those before it, so no circle can cross them. */
+const layers = [
+  'core',
+  'ports',
+  'wire',
+  'runtime',
+  'adapters',
+  'messages',
+  'config',
+  'api',
+  'cli',
+  'daemon',
+  'features',
+]
+
+const featureList = '^src/features/features[.]ts$'
+/** The type of a description, and the offers between features. */
+const contracts = '^src/features/(feature|offers)[.]ts$'
 
 /** These folders may import only what is listed. */
 const closed: readonly Rule[] = [
@@ -42,24 +59,28 @@ const closed: readonly Rule[] = [
     from: `^src/core/(?!ip/)(${floor})/`,
     to: [`^src/core/(${floors.slice(0, at).join('|')}|$1)/`, vocabulary],
   })),
-  { from: '^src/features/(\\w+)/(core/|codes[.]ts)', to: ['^src/core/', '^src/features/$1/core/'] },
+  {
+    from: '^src/features/(\\w+)/(core/|codes[.]ts)',
+    to: ['^src/core/', '^src/features/($1/core/|offers[.]ts$)'],
+  },
   // Every process loads the descriptions.
   {
     from: '^src/features/(\\w+)/feature[.]ts$',
-    to: ['^src/(core/|config/(field|parsers)[.]ts$)', featureList, '^src/features/$1/'],
+    to: ['^src/(core/|config/(field|parsers)[.]ts$)', contracts, '^src/features/$1/'],
   },
-  { from: '^src/messages/(?!status/)', to: ['^src/core/', '^src/messages/', featureList] },
+  { from: '^src/features/offers[.]ts$', to: ['^src/core/'] },
+  { from: '^src/messages/(?!status/)', to: ['^src/core/', '^src/messages/'] },
   { from: '^src/wire/files/', to: ['^src/wire/files/'] },
   {
     from: '^src/wire/',
     to: [
       '^src/(core|wire)/',
       ...['msgpackr', 'multiformats', 'quick-lru'].map(folderOf),
-      '^crypto$',
+      '^(crypto|net)$',
     ],
   },
   { from: '^src/ports/', to: ['^src/core/', '^src/ports/'] },
-  { from: '^src/features/cni/wire/', to: ['^src/(core|config/files|features/cni/wire)/'] },
+  { from: '^src/features/cni/wire/', to: ['^src/(core|wire/files|features/cni/wire)/'] },
   { from: '^src/runtime/', to: ['^src/core/', '^src/ports/', '^src/runtime/'] },
   {
     from: '^src/messages/status/',
@@ -70,7 +91,7 @@ const closed: readonly Rule[] = [
     to: [
       '^src/(features/page/browser|messages/status|core/ip|core/text)/',
       // Only types of messages.
-      '^src/(features/page/(messages|pool-map)|adapters/api/proto/starling)[.]ts$',
+      '^src/(features/page/(messages|pool-map)|wire/proto/starling)[.]ts$',
       ...['preact', '@preact'].map(folderOf),
     ],
   },
@@ -78,45 +99,43 @@ const closed: readonly Rule[] = [
 
 /** These folders may import only what is listed of this project, and any package. */
 const bordered: readonly Rule[] = [
-  { from: '^src/(?!features/)', to: ['^src/(?!features/)', featureList] },
+  ...layers.slice(0, -1).map((layer, at) => ({
+    from: `^src/${layer}/`,
+    to: [`^src/(${layers.slice(0, at + 1).join('|')})/`],
+  })),
   {
     from: `^src/features/(?!(?:${Object.keys(featurePairs).join('|')})/)(\\w+)/`,
-    to: ['^src/(?!features/)', featureList, '^src/features/$1/'],
+    to: ['^src/(?!features/)\\w+/', contracts, '^src/features/$1/'],
   },
   ...Object.entries(featurePairs).map(([name, others]) => ({
     from: `^src/features/${name}/`,
-    to: ['^src/(?!features/)', featureList, `^src/features/(${[name, ...others].join('|')})/`],
+    to: ['^src/(?!features/)\\w+/', contracts, `^src/features/(${[name, ...others].join('|')})/`],
   })),
   {
     from: '^src/adapters/(?!doctor/)([^/]+)/',
-    to: [
-      '^src/(core|messages|wire|ports)/',
-      '^src/config/(files/|seed[.]ts$)',
-      '^src/adapters/$1/',
-      featureList,
-    ],
+    to: ['^src/(core|wire|ports)/', '^src/adapters/$1/'],
   },
   {
     from: '^src/adapters/doctor/',
     to: [
       '^src/core/',
-      '^src/(config/files/|ports/thrown[.]ts$)',
+      '^src/(wire/files/|ports/thrown[.]ts$)',
       '^src/adapters/(doctor/|host/abilities[.]ts$)',
       '^src/adapters/firewall/(flavours|forwarded|nft-chains|program)[.]ts$',
     ],
   },
+  { from: '^src/api/', to: ['^src/(core|ports|wire|messages|api)/'] },
   {
     from: '^src/cli/',
     to: [
       '^src/(cli|config|messages|core/(codes|ip|text)|adapters/doctor)/',
-      '^src/core/(records/(digest|record)|admission/(credential|trust)|note)[.]ts$',
-      '^src/wire/(credential|signature)[.]ts$',
+      '^src/core/(records/(digest|record)|admission/(credential|trust)|kernel/tables/table|note)[.]ts$',
+      '^src/wire/(files/|(credential|seed|signature|proto/starling)[.]ts$)',
       '^src/ports/thrown[.]ts$',
-      '^src/api/(client|socket|proto/starling)[.]ts$',
+      '^src/api/(client|service|socket)[.]ts$',
       '^src/adapters/host/(mtu|probe)[.]ts$',
-      '^src/adapters/firewall/(flavours|iptables-chains|program|remains|verdict)[.]ts$',
+      '^src/adapters/firewall/(flavours|iptables-chains|own-tables|program|remains|verdict)[.]ts$',
       '^src/adapters/store/(identity|state-files|store)[.]ts$',
-      featureList,
     ],
   },
   {
@@ -154,7 +173,7 @@ const outOfReach: readonly Rule[] = [
 const owners: readonly Rule[] = [
   { from: '^src/adapters/libp2p/', to: ['libp2p', '@libp2p', '@chainsafe', '@multiformats'] },
   { from: '^src/adapters/netlink/', to: ['netlink'] },
-  { from: '^src/(adapters/api|features/stellar)/', to: ['@grpc'] },
+  { from: '^src/(api|features/stellar)/', to: ['@grpc'] },
   { from: '^src/features/(names|discovery)/', to: ['dns-packet'] },
   { from: '^src/adapters/telemetry/', to: ['pino', 'pino-pretty'] },
   { from: '^src/features/metrics/', to: ['prom-client'] },
@@ -166,8 +185,22 @@ const owners: readonly Rule[] = [
 const ours = '^(src|simulations|bench|test)/'
 
 const forbidden: IForbiddenRuleType[] = [
-  // A description names types of the base and loads its feature late, so a cycle through it does no harm.
-  { name: 'no cycles', from: {}, to: { circular: true, viaOnly: { pathNot: '/features?[.]ts$' } } },
+  // A feature's code names the types of its settings, which its description declares.
+  {
+    name: 'no cycles',
+    from: {},
+    to: { circular: true, viaOnly: { pathNot: '^src/features/\\w+/feature[.]ts$' } },
+  },
+  {
+    name: 'only starling.ts knows the list',
+    from: { path: '^src/', pathNot: '^src/starling[.]ts$' },
+    to: { path: featureList },
+  },
+  {
+    name: 'no folder without a layer',
+    from: { path: '^src/[^/]+/', pathNot: `^src/(${layers.join('|')})/` },
+    to: {},
+  },
   { name: 'no unknown imports', from: {}, to: { couldNotResolve: true } },
   { name: 'sources know no tests', from: { path: '^src/' }, to: { path: ours, pathNot: '^src/' } },
   ...closed.map(({ from, to }) => ({
@@ -215,7 +248,7 @@ function reached(modules: ICruiseResult['modules'], { from, to }: Rule): string[
     [...imports.keys()].flatMap((file) => (file.match(from) ? [[file, file]] : [])),
   )
   for (const [file, start] of starts) {
-    if (/\/features?[.]ts$/.test(file)) continue
+    if (file.match(featureList)) continue
     for (const { resolved } of imports.get(file) ?? [])
       if (!starts.has(resolved)) starts.set(resolved, start)
   }

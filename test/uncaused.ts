@@ -1,6 +1,7 @@
 /** Finds the problems that no test of the system tier has caused on a real agent. */
 
-import { isProblem, messages } from '../src/messages/catalogue.ts'
+import { isProblem } from '../src/messages/catalogue.ts'
+import { messages } from './product.ts'
 
 /** The test that causes each of these runs no agent of the lab, or belongs to a later tier. */
 const causedElsewhere: ReadonlyMap<string, string> = new Map([

@@ -2,6 +2,8 @@
 
 import { dirname, join } from 'node:path'
 import { type ApiClient, connectApi } from '../../src/api/client.ts'
+import { protosOf } from '../../src/cli/feature.ts'
+import { features } from '../../src/features/features.ts'
 import type { Calls, StatusResponse } from '../../src/wire/proto/starling.ts'
 import { addressIn, ip, routesIn, type ShownRoute } from './iproute.ts'
 import type { Observed } from './observed.ts'
@@ -54,7 +56,7 @@ export class AgentHost {
   }
 
   async withApi<T>(use: (api: ApiClient) => Promise<T>): Promise<T> {
-    const api = await connectApi(this.socket)
+    const api = await connectApi(this.socket, await protosOf(features))
     return use(api).finally(() => api.close())
   }
 

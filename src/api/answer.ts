@@ -8,7 +8,7 @@ import grpc, {
 import type { CommandResult } from '../core/effect.ts'
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/thrown.ts'
-import type { Calls } from '../wire/proto/starling.ts'
+import type { BaseCalls, Calls } from '../wire/proto/starling.ts'
 import { codeKey } from './service.ts'
 
 export class Refused extends CodedError<FailureCode> {
@@ -24,14 +24,14 @@ export class Refused extends CodedError<FailureCode> {
   }
 }
 
-export type Handlers = {
-  readonly [Name in keyof Calls]: (
-    request: Calls[Name][0],
-    call: ServerUnaryCall<Calls[Name][0], Calls[Name][1]>,
-  ) => Promise<Calls[Name][1]>
+export type Handlers<Of extends Record<keyof Of, [unknown, unknown]> = BaseCalls> = {
+  readonly [Name in keyof Of]: (
+    request: Of[Name][0],
+    call: ServerUnaryCall<Of[Name][0], Of[Name][1]>,
+  ) => Promise<Of[Name][1]>
 }
 
-export const answers = (handlers: Handlers): UntypedServiceImplementation =>
+export const answers = (handlers: Partial<Handlers<Calls>>): UntypedServiceImplementation =>
   Object.fromEntries(
     Object.entries(handlers).map(([name, handle]) => [
       name,

@@ -6,7 +6,7 @@ import grpc, { type ClientReadableStream, type ServiceError } from '@grpc/grpc-j
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/thrown.ts'
 import type { Calls, EventMessage, WatchRequest } from '../wire/proto/starling.ts'
-import { codeKey, operatorService } from './service.ts'
+import { codeKey, operatorServiceWith, type ProtoPart } from './service.ts'
 
 export interface ApiClient {
   call<Name extends keyof Calls>(
@@ -35,10 +35,16 @@ export class ApiError extends CodedError<FailureCode> {
   }
 }
 
-/** Rejects with an ApiError that names the socket and what to do if no agent listens. */
-export async function connectApi(socket: string): Promise<ApiClient> {
+/** `protos`: the features' calls and fields that the caller needs. Rejects with an ApiError that says what to do. */
+export async function connectApi(
+  socket: string,
+  protos: readonly ProtoPart[] = [],
+): Promise<ApiClient> {
   await knock(socket)
-  const Client = grpc.makeGenericClientConstructor(operatorService.definition, 'Operator')
+  const Client = grpc.makeGenericClientConstructor(
+    operatorServiceWith(protos).definition,
+    'Operator',
+  )
   const client = new Client(`unix:${socket}`, grpc.credentials.createInsecure(), {
     // An answer about a thousand nodes takes about 0.5 MB.
     'grpc.max_receive_message_length': 64 * 1_048_576,
@@ -75,9 +81,10 @@ export async function connectApi(socket: string): Promise<ApiClient> {
 export async function talkTo<T>(
   socket: string,
   talk: (agent: ApiClient) => Promise<T>,
+  protos: readonly ProtoPart[] = [],
 ): Promise<T | ApiError> {
   try {
-    const agent = await connectApi(socket)
+    const agent = await connectApi(socket, protos)
     try {
       return await talk(agent)
     } finally {

@@ -6,7 +6,7 @@ import { ownerOf } from '../core/paths/explain/owner.ts'
 import { conclude } from '../core/paths/explain/step.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
-import type { Flow } from '../ports/policy.ts'
+import type { Flow } from '../ports/inspection.ts'
 import type { ExplainPathResponse, InspectResponse, StepMessage } from '../wire/proto/starling.ts'
 import { asRefused, Refused } from './answer.ts'
 

@@ -5,8 +5,8 @@ import type { FailureCode } from '../core/note.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Inspection } from '../ports/inspection.ts'
+import { type Flow, protocols } from '../ports/inspection.ts'
 import type { Operator } from '../ports/operator.ts'
-import { type Flow, protocols } from '../ports/policy.ts'
 import type { Remote } from '../ports/remote.ts'
 import { reasonOf } from '../ports/thrown.ts'
 import type * as api from '../wire/proto/starling.ts'
@@ -19,13 +19,15 @@ import { addressOf } from './leases.ts'
 import {
   type Codec,
   type FeatureService,
-  operatorService,
+  operatorServiceWith,
   type Perform,
   type Service,
 } from './service.ts'
 
 // A request is the call's name, a line feed and the message. An answer is `+` and the
 // message, or `-` and the failure as JSON: [status, code, text].
+
+const operatorService = operatorServiceWith([])
 
 export const askLeaseBy =
   (remote: Remote): AskLease =>

@@ -4,22 +4,23 @@ import type { ServerUnaryCall, sendUnaryData } from '@grpc/grpc-js'
 import grpc, { type ServerWritableStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
 import type { Command } from '../core/event.ts'
 import { type Prefix, parseInterface, parsePrefix } from '../core/ip/prefix.ts'
+import type { Describe } from '../messages/catalogue.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Inspection } from '../ports/inspection.ts'
+import type { Offers } from '../ports/offers.ts'
 import type { Operator } from '../ports/operator.ts'
-import type { NetworkPolicy } from '../ports/policy.ts'
 import type { Noted } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { accepted, answers, type Handlers, Refused, serviceError } from './answer.ts'
 import { type AskLease, explainAddress } from './explain.ts'
 import { explainNode, explainPrefix } from './explain-node.ts'
 import { type AskHost, explainPath } from './explain-path.ts'
+import type { FeatureApi } from './feature.ts'
 import { endsOf } from './forward.ts'
 import { inspectHost } from './inspect.ts'
 import { type LastingCalls, rateLimit } from './lasting.ts'
 import { addressOf, leaseHandlers } from './leases.ts'
 import { readLinkNames } from './link-names.ts'
-import { nameMessages } from './name-views.ts'
 import {
   claimMessage,
   eventMessage,
@@ -38,15 +39,17 @@ export interface SelfKnowledge {
   readonly settings: readonly api.SettingMessage[]
   /** Returns up to `count` of the latest notes, oldest first. */
   readonly recent: (count: number) => readonly Noted[]
-  /** Returns undefined while network policy is off. */
-  readonly policy?: () => NetworkPolicy | undefined
+  readonly describe: Describe
+  readonly features: readonly FeatureApi[]
+  readonly offers: Offers
 }
 
 export function operatorHandlers(
   parts: SelfKnowledge & ExplainParts,
   lasting: LastingCalls,
+  access: 'all' | 'read-only',
 ): UntypedServiceImplementation {
-  const { operator, clock, inabilities, settings, recent, policy } = parts
+  const { operator, clock, inabilities, settings, recent, describe, features } = parts
   const waits = convergenceWaits(operator, clock)
   const status: Handlers['Status'] = async ({ wait, timeoutMs }, call) => {
     if (wait && !operator.view().convergence.converged) {
@@ -60,7 +63,11 @@ export function operatorHandlers(
       view.convergence.kernelEqual ? (new Map() as LinkNames) : readLinkNames(),
       inabilities(),
     ])
-    return { ...statusMessage(view, process.uptime() * 1_000, links), inabilities: lacks }
+    const base = {
+      ...statusMessage(view, process.uptime() * 1_000, links, describe),
+      inabilities: lacks,
+    }
+    return Object.assign(base, ...features.map((feature) => feature.status(view)))
   }
   const command = async (wanted: Command): Promise<api.CommandResponse> => {
     const { message, isUnconfirmed = false } = accepted(await operator.command(wanted))
@@ -71,7 +78,7 @@ export function operatorHandlers(
     (call: ServerWritableStream<api.WatchRequest, api.EventMessage>, { signal }) => {
       // Sending the headers at once tells the caller that it will not miss any event from now on.
       call.sendMetadata(new grpc.Metadata())
-      signal.addEventListener('abort', streamNotes(operator, call, recent(call.request.last)))
+      signal.addEventListener('abort', streamNotes(parts, call, recent(call.request.last)))
     },
   )
 
@@ -86,13 +93,6 @@ export function operatorHandlers(
       return { routes: routes.map((route) => routeMessage(route, phase, links)) }
     },
     Peers: async () => ({ peers: operator.view().nodes.map(peerMessage) }),
-    Names: async () => ({ names: await nameMessages(operator.view()) }),
-    Policy: async () => {
-      const containers = await policy?.()?.containers()
-      if (containers) return { containers }
-      throw new Refused('isolation-off', 'this agent isolates nothing: see docs/guides/policy.md')
-    },
-    FindContainers: async ({ name }) => ({ found: policy?.()?.find(name) ?? [] }),
     Announce: async (request) => command({ type: 'announce', prefix: prefixOf(request) }),
     Withdraw: async (request) => command({ type: 'withdraw', prefix: prefixOf(request) }),
     Leave: ({ force }) => command({ type: 'leave', force }),
@@ -105,13 +105,20 @@ export function operatorHandlers(
     Purge: () => command({ type: 'purge' }),
     Resync: () => command({ type: 'resync' }),
     Events: async ({ last }) => ({
-      events: recent(last || Number.POSITIVE_INFINITY).map(({ note, timeMs }) =>
-        eventMessage(note, timeMs, 0),
+      events: recent(last || Number.POSITIVE_INFINITY).map((noted) =>
+        eventMessage(noted, describe),
       ),
     }),
     Settings: async () => ({ settings }),
   }
-  return { ...answers(handlers), Watch: watch }
+  const base = Object.entries({ ...answers(handlers), Watch: watch }).map(([name, handle]) => [
+    name,
+    access === 'all' || reading.has(name) ? handle : refuse,
+  ])
+  return Object.assign(
+    Object.fromEntries(base),
+    ...features.map((feature) => answers(feature.calls(parts))),
+  )
 }
 
 /** Limit per call, because each one requires a signature check. */
@@ -156,22 +163,9 @@ export function explainHandlers(parts: ExplainParts) {
 
 /** All other calls are refused, including those of later versions. */
 const reading: ReadonlySet<string> = new Set([
-  ...['Status', 'Claims', 'Routes', 'Peers', 'Leases', 'Names', 'Watch', 'Events', 'Settings'],
-  ...[
-    'Explain',
-    'ExplainPrefix',
-    'ExplainNode',
-    'ExplainPath',
-    'Inspect',
-    'Policy',
-    'FindContainers',
-  ],
+  ...['Status', 'Claims', 'Routes', 'Peers', 'Leases', 'Watch', 'Events', 'Settings'],
+  ...['Explain', 'ExplainPrefix', 'ExplainNode', 'ExplainPath', 'Inspect'],
 ])
-
-export const readingOnly = (handlers: UntypedServiceImplementation): UntypedServiceImplementation =>
-  Object.fromEntries(
-    Object.entries(handlers).map(([name, handle]) => [name, reading.has(name) ? handle : refuse]),
-  )
 
 function refuse(_call: ServerUnaryCall<unknown, unknown>, reply: sendUnaryData<unknown>): void {
   const message = 'this socket is read-only: use the main socket, as root or in socketGroup'

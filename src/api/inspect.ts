@@ -13,9 +13,8 @@ import { ownerOf, routeTo } from '../core/paths/explain/owner.ts'
 import type { Step } from '../core/paths/explain/step.ts'
 import type { NodeId } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
-import { describe } from '../messages/catalogue.ts'
-import type { Inspection } from '../ports/inspection.ts'
-import type { Flow } from '../ports/policy.ts'
+import { describeBase } from '../messages/catalogue.ts'
+import type { Flow, Inspection } from '../ports/inspection.ts'
 import { Refused } from './answer.ts'
 import { readLinkNames } from './link-names.ts'
 import { routeMessage } from './views.ts'
@@ -42,8 +41,9 @@ export async function inspectHost(
     inspectDirection(view, inspection, { from: source, to, isReply: false }),
     inspectDirection(view, inspection, { from: to, to: source, isReply: true }),
   ])
-  const { leaving = [], arriving = [] } = inspection.policy?.({ ...flow, from: source }) ?? {}
-  return { there: [leaving, there, arriving].flat(), back }
+  const added = (inspection.judges ?? []).map((judge) => judge({ ...flow, from: source }, view))
+  const steps = (end: 'leaving' | 'arriving') => added.flatMap((each) => each[end] ?? [])
+  return { there: [...steps('leaving'), ...there, ...steps('arriving')], back }
 }
 
 /** Returns the source that this host sees. A host behind the tunnel translates it if one end is a host's own address. */
@@ -156,7 +156,7 @@ async function routingOf(view: AgentView, to: Address): Promise<HostFacts['routi
     route.wanted?.type === 'unreachable' &&
     view.problems.find((problem) => bars(problem, route.origin))
   if (cause) {
-    const { message: reason, fix } = describe(cause)
+    const { message: reason, fix } = describeBase(cause)
     return { reason, mend: fix }
   }
   const { reason, mend: fix } = routeMessage(route, view.phase, await readLinkNames())

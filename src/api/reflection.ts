@@ -1,8 +1,9 @@
 /** gRPC's reflection service, which describes the API to tools without its .proto files. */
 
 import grpc, { type ServerDuplexStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
-import files from '../wire/proto/files.json' with { type: 'json' }
+import protobuf from 'protobufjs/light.js'
 import type { LastingCalls } from './lasting.ts'
+import type { ProtoFile } from './service.ts'
 
 interface Request {
   readonly host: string
@@ -13,28 +14,24 @@ interface Request {
 
 type Call = ServerDuplexStream<Request, object>
 
-const packages: readonly (readonly [string, keyof typeof files])[] = [
-  ['starling.v1', 'starling.proto'],
-  ['stellar.services.network.v1', 'network.proto'],
-  ['grpc.health.v1', 'health.proto'],
-  ['grpc.reflection.v1', 'reflection.proto'],
-  ['grpc.reflection.v1alpha', 'reflection_v1alpha.proto'],
-  ['google.protobuf', 'google/protobuf/empty.proto'],
-]
-
 export function reflectionHandlers(
   services: readonly string[],
+  files: readonly ProtoFile[],
   lasting: LastingCalls,
 ): UntypedServiceImplementation {
   return {
     ServerReflectionInfo: lasting.stream((call: Call, controller) => {
-      call.on('data', (request: Request) => call.write(answerTo(request, services)))
+      call.on('data', (request: Request) => call.write(answerTo(request, services, files)))
       call.on('end', () => controller.abort())
     }),
   }
 }
 
-function answerTo(request: Request, services: readonly string[]): object {
+function answerTo(
+  request: Request,
+  services: readonly string[],
+  files: readonly ProtoFile[],
+): object {
   const envelope = { validHost: request.host, originalRequest: request }
   switch (request.messageRequest) {
     case 'listServices': {
@@ -42,11 +39,11 @@ function answerTo(request: Request, services: readonly string[]): object {
       return { ...envelope, listServicesResponse: { service } }
     }
     case 'fileByFilename':
-      return { ...envelope, ...fileAnswer(request.fileByFilename ?? '') }
+      return { ...envelope, ...fileAnswer(files, request.fileByFilename) }
     case 'fileContainingSymbol': {
       const symbol = request.fileContainingSymbol ?? ''
-      const [, file = ''] = packages.find(([name]) => symbol.startsWith(`${name}.`)) ?? []
-      return { ...envelope, ...fileAnswer(file) }
+      const file = files.find((each) => symbol.startsWith(`${each.package}.`))
+      return { ...envelope, ...fileAnswer(files, file?.name) }
     }
     default:
       return { ...envelope, ...failure(grpc.status.NOT_FOUND, 'there are no extensions') }
@@ -54,14 +51,36 @@ function answerTo(request: Request, services: readonly string[]): object {
 }
 
 /** Includes imported files, so that a tool does not have to ask again. */
-function fileAnswer(name: string): object {
-  const bytes = new Map(Object.entries(files))
-  const wanted = name === 'network.proto' ? [name, 'google/protobuf/empty.proto'] : [name]
-  const found = wanted.flatMap((each) => bytes.get(each) ?? [])
-  if (found.length === 0)
-    return failure(grpc.status.NOT_FOUND, 'no .proto file of this server defines it')
-  const fileDescriptorProto = found.map((text) => Buffer.from(text, 'base64'))
+function fileAnswer(files: readonly ProtoFile[], name: string | undefined): object {
+  const file = files.find((each) => each.name === name)
+  if (!file) return failure(grpc.status.NOT_FOUND, 'no .proto file of this server defines it')
+  const fileDescriptorProto = [file.name, ...file.imports].map((wanted) =>
+    joinedFile(files.filter((each) => each.name === wanted)),
+  )
   return { fileDescriptorResponse: { fileDescriptorProto } }
+}
+
+/** The numbers of a file's messages and services. */
+const namedFields = [4, 6]
+
+/** Protobuf merges the parts of a message that follow each other, so each part of the same name is appended. */
+export function joinedFile(parts: readonly ProtoFile[]): Buffer {
+  if (parts.length === 1) return Buffer.from(parts[0]?.bytes ?? '', 'base64')
+  const fields = new Map<string, { tag: number; bytes: Uint8Array }>()
+  for (const part of parts) {
+    const reader = protobuf.Reader.create(Buffer.from(part.bytes, 'base64'))
+    while (reader.pos < reader.len) {
+      const [tag, bytes] = [reader.uint32(), reader.bytes()]
+      const isNamed = namedFields.includes(tag >>> 3)
+      // A name is the first field.
+      const key = `${tag} ${isNamed ? protobuf.Reader.create(bytes).skip(1).string() : bytes}`
+      const before = isNamed ? fields.get(key)?.bytes : undefined
+      fields.set(key, { tag, bytes: before ? Buffer.concat([before, bytes]) : bytes })
+    }
+  }
+  const writer = protobuf.Writer.create()
+  for (const { tag, bytes } of fields.values()) writer.uint32(tag).bytes(bytes)
+  return Buffer.from(writer.finish())
 }
 
 const failure = (errorCode: grpc.status, errorMessage: string): object => ({

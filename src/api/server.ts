@@ -8,20 +8,22 @@ import type { Inspection } from '../ports/inspection.ts'
 import type { Listener } from '../ports/listener.ts'
 import type { Operator } from '../ports/operator.ts'
 import type { Remote } from '../ports/remote.ts'
+import baseFiles from '../wire/proto/files.json' with { type: 'json' }
 import health from '../wire/proto/health.json' with { type: 'json' }
 import reflection from '../wire/proto/reflection.json' with { type: 'json' }
 import type { ExplainResponse } from '../wire/proto/starling.ts'
 import { answer } from './answer.ts'
 import { explainAddress } from './explain.ts'
 import { answerForwarded, askHostBy, askLeaseBy } from './forward.ts'
-import { operatorHandlers, readingOnly, type SelfKnowledge } from './handlers.ts'
+import { operatorHandlers, type SelfKnowledge } from './handlers.ts'
 import { healthHandlers } from './health.ts'
 import { LastingCalls } from './lasting.ts'
 import { reflectionHandlers } from './reflection.ts'
 import {
   type FeatureService,
   loadService,
-  operatorService,
+  operatorServiceWith,
+  type ProtoFile,
   renamed,
   type Service,
   serviceNames,
@@ -58,13 +60,22 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
   const lasting = new LastingCalls()
   // Readers that wait or watch must not take places from other callers.
   const readersLasting = new LastingCalls()
-  const operatorCalls = (calls: LastingCalls) =>
-    operatorHandlers({ ...options, askLease, askHost }, calls)
+  const protos = options.features.map(({ proto }) => proto)
+  const operatorOffer = (calls: LastingCalls, access: 'all' | 'read-only'): Offer => [
+    serviceNames.operator,
+    operatorServiceWith(protos),
+    operatorHandlers({ ...options, askLease, askHost }, calls, access),
+  ]
+  const files = [
+    ...baseFiles,
+    ...protos.map(({ file }) => file),
+    ...services.flatMap(({ files }) => files),
+  ]
   const group = groupId(options.group, '--socket-group')
   const readGroup = groupId(options.readGroup, '--socket-read-group')
   const listeners: Listener[] = []
   const open = (offers: readonly Offer[], calls: LastingCalls, credentials = insecure): Server => {
-    const server = serverOf(offers, calls)
+    const server = serverOf(offers, files, calls)
     const injector = server.createConnectionInjector(credentials)
     // grpc itself would create the socket with another mode, and without a limit on connections.
     const listening = createServer((connection) => injector.injectConnection(connection))
@@ -79,12 +90,13 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
     return listening
   }
   try {
-    const offer: Offer = [serviceNames.operator, operatorService, operatorCalls(lasting)]
-    await listenOnSocket(open([offer, ...services.map(offerOf)], lasting), socket)
+    await listenOnSocket(
+      open([operatorOffer(lasting, 'all'), ...services.map(offerOf)], lasting),
+      socket,
+    )
     if (group !== undefined) giveToGroup(socket, group)
     if (readGroup !== undefined) {
-      const handlers = readingOnly(operatorCalls(readersLasting))
-      const readers = open([[serviceNames.operator, operatorService, handlers]], readersLasting)
+      const readers = open([operatorOffer(readersLasting, 'read-only')], readersLasting)
       await listenOnSocket(readers, readSocketOf(socket))
       giveToGroup(readSocketOf(socket), readGroup)
     }
@@ -111,11 +123,15 @@ const insecure = grpc.ServerCredentials.createInsecure()
 export const readSocketOf = (socket: string): string => socket.replace(/(\.sock)?$/, '-read.sock')
 
 /** Every server also offers health and reflection. */
-function serverOf(offers: readonly Offer[], lasting: LastingCalls): grpc.Server {
+function serverOf(
+  offers: readonly Offer[],
+  files: readonly ProtoFile[],
+  lasting: LastingCalls,
+): grpc.Server {
   const { health: healthName, reflection: current, reflectionAlpha: former } = serviceNames
   const names = [...offers.map(([name]) => name), healthName, current, former]
   const reflectionService = loadService(reflection, current)
-  const reflecting = reflectionHandlers(names, lasting)
+  const reflecting = reflectionHandlers(names, files, lasting)
   const standard: readonly Offer[] = [
     [healthName, loadService(health, healthName), healthHandlers(names, lasting)],
     [current, reflectionService, reflecting],

@@ -17,6 +17,8 @@ export interface Service {
 /** A service that a feature offers beside the operator's. All its calls are unary. */
 export interface FeatureService extends Service {
   readonly name: string
+  /** Its .proto file, and those that it imports. */
+  readonly files: readonly ProtoFile[]
   readonly calls: ReadonlyMap<string, Perform>
   /** The calls that other agents may forward to this one. */
   readonly forwarded: ReadonlyMap<string, Perform>
@@ -30,6 +32,22 @@ export type Perform = (request: never) => Promise<object>
 export interface TcpOffer {
   readonly credentials: ServerCredentials
   listen(listener: Server): Promise<void>
+}
+
+/** A compiled .proto file, for reflection. Files of the same name are parts of one. */
+export interface ProtoFile {
+  readonly name: string
+  readonly package: string
+  readonly imports: readonly string[]
+  /** A FileDescriptorProto in base64. */
+  readonly bytes: string
+}
+
+/** A feature's part of starling.proto. */
+export interface ProtoPart {
+  /** JSON of protobufjs. */
+  readonly descriptor: object
+  readonly file: ProtoFile
 }
 
 export interface Codec {
@@ -126,4 +144,17 @@ export const serviceNames = {
   reflectionAlpha: 'grpc.reflection.v1alpha.ServerReflection',
 } as const
 
-export const operatorService: Service = loadService(descriptor, serviceNames.operator)
+export const operatorServiceWith = (parts: readonly ProtoPart[]): Service =>
+  loadService(descriptorWith(parts), serviceNames.operator)
+
+export const descriptorWith = (parts: readonly ProtoPart[]): unknown =>
+  parts.map((part) => part.descriptor).reduce<unknown>(merged, descriptor)
+
+function merged(base: unknown, added: unknown): unknown {
+  if (typeof base !== 'object' || !base) return added
+  const entries = Object.entries(added as object).map(([key, value]) => [
+    key,
+    merged(Reflect.get(base, key), value),
+  ])
+  return { ...base, ...Object.fromEntries(entries) }
+}

@@ -1,18 +1,17 @@
 /** Converts an agent's view for the API. */
 
-import { domain, nameserver } from '../core/addresses/naming.ts'
 import { causesOf } from '../core/codes/causes.ts'
 import type { Description, Level } from '../core/codes/code.ts'
 import type { Address } from '../core/ip/address.ts'
 import { gatewayOf } from '../core/ip/pool.ts'
 import { contains } from '../core/ip/prefix.ts'
 import { isWrapping, type KernelRoute, type RouteTarget } from '../core/kernel/route.ts'
-import type { Note } from '../core/note.ts'
 import type { PathView } from '../core/paths/findings.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import type { AgentView, ClaimView, NodeView, RouteState, RouteView } from '../core/view.ts'
-import { describe } from '../messages/catalogue.ts'
+import { type Describe, describeBase } from '../messages/catalogue.ts'
+import type { Noted } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { inTurns } from './in-turns.ts'
 import { keptMessages, subnetUseMessage, timeText } from './lease-views.ts'
@@ -34,6 +33,7 @@ export function statusMessage(
   view: AgentView,
   uptimeMs: number,
   links: LinkNames,
+  describe: Describe,
 ): Omit<api.StatusResponse, 'inabilities'> {
   // Read once, because each property is computed when it is read and there may be thousands of nodes.
   const { own, nodes, problems, routes, convergence } = view
@@ -44,7 +44,7 @@ export function statusMessage(
     admission: view.admission,
     phase: view.phase,
     convergence,
-    problems: problemMessages({ problems, nodes }),
+    problems: problemMessages({ problems, nodes }, describe),
     claims: own.claims.map(({ prefix, state }) => ({
       prefix: prefix.text,
       state,
@@ -79,17 +79,9 @@ export function statusMessage(
           .map((route) => routeMessage(route, view.phase, links)),
     versions: versionCounts(own.software, nodes),
     encryption: encryptionMessage(own, nodes),
-    isolate: view.isolate ?? '',
     natAddress: own.nat?.outside.text ?? '',
-    dns: view.names ? dnsMessage(view.ipam.subnets.map(({ gateway }) => gateway)) : null,
   }
 }
-
-const dnsMessage = (gateways: readonly Address[]): api.DnsMessage => ({
-  addresses: gateways.map(({ text }) => text),
-  domain,
-  nameservers: gateways.map(({ family }) => nameserver[family].text),
-})
 
 function encryptionMessage(
   { origin, wireguard }: NodeRecord,
@@ -227,7 +219,11 @@ export const peerMessage = ({ record, self, liveness, ...view }: NodeView): api.
   seedAddresses: record.nat ? [] : record.addresses.flatMap((each) => each.split('/')[2] ?? []),
 })
 
-export function eventMessage(note: Note, timeMs: number, dropped: number): api.EventMessage {
+export function eventMessage(
+  { note, timeMs }: Noted,
+  describe: Describe,
+  dropped = 0,
+): api.EventMessage {
   const { code, ...facts } = note
   const { level, message, fix } = describe(note)
   return {
@@ -242,10 +238,10 @@ export function eventMessage(note: Note, timeMs: number, dropped: number): api.E
 }
 
 /** Sorts problems by severity. Each refers to its cause by position. */
-function problemMessages({
-  problems: unordered,
-  nodes,
-}: Pick<AgentView, 'problems' | 'nodes'>): api.ProblemMessage[] {
+function problemMessages(
+  { problems: unordered, nodes }: Pick<AgentView, 'problems' | 'nodes'>,
+  describe: Describe,
+): api.ProblemMessage[] {
   const problems = unordered
     .map((problem) => ({ problem, text: describe(problem) }))
     .sort((a, b) => gravity.indexOf(a.text.level) - gravity.indexOf(b.text.level))
@@ -302,31 +298,31 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
         fix: '',
       }
     case 'alien':
-      return origin ? describe({ code: 'route-alien', prefix, origin }) : nothingWrong
+      return origin ? describeBase({ code: 'route-alien', prefix, origin }) : nothingWrong
     case 'not-on-link': {
       const { offLink } = route
       return origin && offLink
-        ? describe({ code: 'route-off-link', prefix, origin, ...offLink })
+        ? describeBase({ code: 'route-off-link', prefix, origin, ...offLink })
         : nothingWrong
     }
     case 'refused':
       return origin && refusal && kind !== 'leftover'
-        ? describe({ code: 'route-refused', prefix, origin, kind, why: refusal, by })
+        ? describeBase({ code: 'route-refused', prefix, origin, kind, why: refusal, by })
         : nothingWrong
     case 'shadowed':
     case 'dead':
       return bypassText(route)
     case 'failed':
-      return describe({ code: 'route-failed', prefix, error: route.error })
+      return describeBase({ code: 'route-failed', prefix, error: route.error })
     default:
       return unreachable(route.state)
   }
 }
 
 function bypassText({ prefix, shadow }: RouteView): Explanation {
-  if (shadow?.type !== 'shadowed') return describe({ code: 'route-dead', prefix: prefix.text })
+  if (shadow?.type !== 'shadowed') return describeBase({ code: 'route-dead', prefix: prefix.text })
   const { type: _, ...facts } = shadow
-  return describe({ code: 'route-shadowed', prefix: prefix.text, ...facts })
+  return describeBase({ code: 'route-shadowed', prefix: prefix.text, ...facts })
 }
 
 const kernelMessage = (route: KernelRoute, links: LinkNames): api.KernelRouteMessage => ({

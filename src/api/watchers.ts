@@ -1,6 +1,7 @@
 /** Streams notes to callers, each with its own bounded queue. */
 
 import type { EventEmitter } from 'node:events'
+import type { Describe } from '../messages/catalogue.ts'
 import type { Operator } from '../ports/operator.ts'
 import type { Noted } from '../ports/telemetry.ts'
 import type { EventMessage } from '../wire/proto/starling.ts'
@@ -13,7 +14,7 @@ export interface EventStream extends EventEmitter {
 
 /** Writes the `earlier` notes and then all new ones, until the returned function is called. */
 export function streamNotes(
-  operator: Operator,
+  { operator, describe }: { readonly operator: Operator; readonly describe: Describe },
   stream: EventStream,
   earlier: readonly Noted[] = [],
 ): () => void {
@@ -26,7 +27,7 @@ export function streamNotes(
     while (writable) {
       const next = queue.shift()
       if (!next) return
-      writable = stream.write(eventMessage(next.note, next.timeMs, dropped))
+      writable = stream.write(eventMessage(next, describe, dropped))
       dropped = 0
     }
   }

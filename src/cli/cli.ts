@@ -6,33 +6,40 @@ import { CodedError } from '../ports/thrown.ts'
 import { addAdmin } from './admin-commands.ts'
 import { type CommandRunner, settingsCommands } from './command-runner.ts'
 import { addChange, addIp, addSee, addWords } from './commands.ts'
-import { addExamples } from './examples.ts'
-import { featureCommands } from './feature-commands.ts'
+import { addExamples, examplesWith } from './examples.ts'
+import { commandsOf, type Features } from './feature.ts'
 import { exitCode, fail, outputOf } from './session.ts'
 
-export async function runCli(args: readonly string[]): Promise<number> {
+export async function runCli(args: readonly string[], features: Features): Promise<number> {
   endQuietlyWithReader()
   try {
-    return await runCommand(args)
+    return await runCommand(args, features)
   } catch (thrown) {
     if (!(thrown instanceof CodedError)) throw thrown
     return fail(outputOf(args), thrown.code, thrown.message)
   }
 }
 
-async function runCommand(args: readonly string[]): Promise<number> {
+async function runCommand(args: readonly string[], features: Features): Promise<number> {
   if (args.length === 0) return (await import('./first-steps.ts')).firstSteps()
   const [command, ...rest] = args
   const asksForHelp = rest.includes('--help') || rest.includes('-h')
-  if (command === 'up' && !asksForHelp) return (await import('./up/up.ts')).up(rest)
-  if (command === 'down' && !asksForHelp) return (await import('./down/down.ts')).down(rest)
-  if (command === 'config' && !asksForHelp) return (await import('./config.ts')).config(rest)
-  if (command === 'doctor' && !asksForHelp) return (await import('./doctor/doctor.ts')).doctor(rest)
+  if (command === 'up' && !asksForHelp) return (await import('./up/up.ts')).up(rest, features)
+  if (command === 'down' && !asksForHelp)
+    return (await import('./down/down.ts')).down(rest, features)
+  if (command === 'config' && !asksForHelp)
+    return (await import('./config.ts')).config(rest, features)
+  if (command === 'doctor' && !asksForHelp)
+    return (await import('./doctor/doctor.ts')).doctor(rest, features)
   const outcome = { code: exitCode.fine as number }
-  const program = createProgram(outcome)
+  const program = await createProgram(features, outcome)
   const [subject = ''] = command === 'help' ? rest : args
   if (settingsCommands.includes(subject)) {
-    ;(await import('./settings-help.ts')).describeSettings(program)
+    const [{ describeSettings }, { schemaOf }] = await Promise.all([
+      import('./settings-help.ts'),
+      import('../config/schema.ts'),
+    ])
+    describeSettings(program, schemaOf(features))
   }
   try {
     await program.parseAsync([...args], { from: 'user' })
@@ -45,12 +52,13 @@ async function runCommand(args: readonly string[]): Promise<number> {
 }
 
 /** Does not include the settings, because there are many. */
-export function createProgram(outcome: { code: number }): Command {
+export async function createProgram(features: Features, outcome = { code: 0 }): Promise<Command> {
   const program = new Command('starling')
     .description('Container subnets and routes for every host of a cluster.')
     .version(version, '-V, --version', 'print the version')
     .helpOption('-h, --help', 'show help')
     .exitOverride()
+    .hook('preAction', (_, command) => void command.setOptionValue('features', features))
     .helpCommand(false)
     .configureOutput({ outputError: (text, write) => write(text.replace(/^error:/, 'starling:')) })
     .addHelpText(
@@ -104,14 +112,15 @@ export function createProgram(outcome: { code: number }): Command {
       const module = await load()
       outcome.code = await module[name](...(given as never[]))
     }
-  const means = { program, run }
+  const means = { program, features, run }
+  const featureCommands = await commandsOf(features)
   addSee(means)
   addChange(means)
   addIp(means)
   for (const { addCommands } of featureCommands) addCommands(means)
   addAdmin(means)
   addWords(means)
-  addExamples(program)
+  addExamples(program, examplesWith(featureCommands))
   return program
 }
 

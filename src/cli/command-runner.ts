@@ -3,16 +3,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { usualSocket } from '../config/socket-path.ts'
 
-export interface CommandRunner {
-  readonly program: Command
-  /** Loads a module, calls its function `name`, and keeps the exit code. */
-  readonly run: <Name extends string, Module extends Readonly<Record<Name, Perform>>>(
-    load: () => Promise<Module>,
-    name: Name,
-  ) => (...given: Parameters<Module[Name]>) => Promise<void>
-}
-
-type Perform = (...given: never[]) => number | Promise<number>
+export type { CommandRunner } from './feature.ts'
 
 /**
  * These commands parse their flags themselves, so that they can report all errors at once. Commander only prints their

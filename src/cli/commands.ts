@@ -105,14 +105,15 @@ export function addIp({ program, run }: CommandRunner): void {
 }
 
 /** Adds help and shell completion. */
-export function addWords({ program, run }: CommandRunner): void {
+export function addWords(runner: CommandRunner): void {
+  const { program, run } = runner
   program
     .command('help')
     .description('Explain a command, or a code such as route-alien; needs no agent.')
     .argument('[command|code...]')
     .helpGroup('Help:')
     .action(
-      run(async () => ({ help: (await import('./help.ts')).help.bind(null, program) }), 'help'),
+      run(async () => ({ help: (await import('./help.ts')).help.bind(null, runner) }), 'help'),
     )
   program
     .command('completion')
@@ -122,7 +123,7 @@ export function addWords({ program, run }: CommandRunner): void {
     .action(
       run(async () => {
         const { completion } = await import('./completion/completion.ts')
-        return { completion: completion.bind(null, program) }
+        return { completion: completion.bind(null, runner) }
       }, 'completion'),
     )
   // Used by the completion scripts.

@@ -5,13 +5,21 @@
 
 import { storedPools } from '../adapters/store/store.ts'
 import { loadConfig, printProblems } from '../config/config.ts'
+import { schemaOf } from '../config/schema.ts'
 import type { EffectiveSetting } from '../config/source.ts'
+import type { Features } from './feature.ts'
 import { type Column, table } from './layout.ts'
 import { answerMs, exitCode, printJson } from './session.ts'
 
-export async function config(args: readonly string[]): Promise<number> {
+export async function config(args: readonly string[], features: Features): Promise<number> {
   const json = args.includes('--json')
-  const result = loadConfig({ args, env: process.env, others: ['--json'], storedPools })
+  const result = loadConfig({
+    schema: schemaOf(features),
+    args,
+    env: process.env,
+    others: ['--json'],
+    storedPools,
+  })
   if (!result.ok) {
     if (json) printJson({ problems: result.problems })
     console.error(printProblems(result.problems))

@@ -1,7 +1,6 @@
 /** Examples for the help texts. Each command line works after its names are replaced. */
 
 import type { Command } from 'commander'
-import { featureCommands } from './feature-commands.ts'
 
 export interface Example {
   readonly about: string
@@ -148,21 +147,24 @@ completion
   starling completion fish > ~/.config/fish/completions/starling.fish
 `
 
-export const examples: ReadonlyMap<string, readonly Example[]> = new Map(
-  [
-    ...[written, ...featureCommands.map((each) => each.examples)]
-      .join('')
-      .matchAll(/^(\w.*)\n((?: {2}.*\n)+)/gm),
-  ].map(([, name = '', all = '']) => [
-    name,
-    [...all.matchAll(/ {2}# (.*)\n {2}(.*)\n/g)].map(([, about = '', line = '']) => ({
-      about,
-      line,
-    })),
-  ]),
-)
+type Examples = ReadonlyMap<string, readonly Example[]>
 
-export function addExamples(command: Command, above = ''): void {
+export const examplesWith = (features: readonly { readonly examples: string }[]): Examples =>
+  new Map(
+    [
+      ...[written, ...features.map((each) => each.examples)]
+        .join('')
+        .matchAll(/^(\w.*)\n((?: {2}.*\n)+)/gm),
+    ].map(([, name = '', all = '']) => [
+      name,
+      [...all.matchAll(/ {2}# (.*)\n {2}(.*)\n/g)].map(([, about = '', line = '']) => ({
+        about,
+        line,
+      })),
+    ]),
+  )
+
+export function addExamples(command: Command, examples: Examples, above = ''): void {
   for (const each of command.commands) {
     const name = `${above}${each.name()}`
     // A group of commands shows the first example of each.
@@ -170,7 +172,7 @@ export function addExamples(command: Command, above = ''): void {
       examples.get(name) ??
       each.commands.flatMap((one) => examples.get(`${name} ${one.name()}`)?.slice(0, 1) ?? [])
     if (own.length > 0) each.addHelpText('after', helpText(own))
-    addExamples(each, `${name} `)
+    addExamples(each, examples, `${name} `)
   }
 }
 

@@ -52,7 +52,7 @@ export async function explain(
     return fail(shared, 'usage', `${text}: starling peers lists the nodes`)
   }
   return withAgent(shared, async (agent) => {
-    const named = await findNamed(agent, target)
+    const named = await findNamed(agent, target, shared.features)
     if ('code' in named) return fail(shared, named.code, named.message)
     if (named.node) return print(shared, named.node, (answer) => textOf(nodeRows(answer)))
     const [address = ''] = named.addresses
@@ -73,7 +73,9 @@ async function explainEnds(ends: readonly string[], shared: Options): Promise<nu
     const found: (readonly string[])[] = []
     for (const end of ends) {
       const address = parseAddress(end)
-      const named = address ? { addresses: [address.text] } : await findNamed(agent, end)
+      const named = address
+        ? { addresses: [address.text] }
+        : await findNamed(agent, end, shared.features)
       if ('code' in named) return fail(shared, named.code, named.message)
       if (named.addresses.length === 0)
         return fail(

@@ -4,25 +4,29 @@ import type { Command } from 'commander'
 import { nearest } from '../config/names.ts'
 import type { Level, Message } from '../core/codes/code.ts'
 import { printable } from '../core/text/printable.ts'
-import { factsOf, failures, isProblem, levelsOf, messages } from '../messages/catalogue.ts'
+import { type Catalogue, catalogueOf, factsOf, isProblem, levelsOf } from '../messages/catalogue.ts'
+import type { CommandRunner } from './command-runner.ts'
 import { isShown } from './completion/grammar.ts'
 import { paint, wrap } from './layout.ts'
 import { exitCode } from './session.ts'
 
-export const codeNames: readonly string[] = [
-  ...new Set([...messages.keys(), ...failures.keys()]),
-].sort()
+export const codeNames = ({ messages, failures }: Catalogue): string[] =>
+  [...new Set([...messages.keys(), ...failures.keys()])].sort()
 
-export function help(program: Command, topic: readonly string[]): number {
+export function help(
+  { program, features }: Pick<CommandRunner, 'program' | 'features'>,
+  topic: readonly string[],
+): number {
+  const catalogue = catalogueOf(features)
   const command = commandNamed(program, topic)
   if (command) {
     command.outputHelp()
     return exitCode.fine
   }
   const [name = ''] = topic
-  const message = messages.get(name)
-  const failure = failures.get(name)
-  if (topic.length !== 1 || !(message || failure)) return unknown(program, topic)
+  const message = catalogue.messages.get(name)
+  const failure = catalogue.failures.get(name)
+  if (topic.length !== 1 || !(message || failure)) return unknown(program, topic, catalogue)
   const parts = [
     ...(message ? [eventText(name, message)] : []),
     ...(failure
@@ -46,11 +50,11 @@ function commandNamed(program: Command, topic: readonly string[]): Command | und
   return found
 }
 
-function unknown(program: Command, topic: readonly string[]): number {
+function unknown(program: Command, topic: readonly string[], catalogue: Catalogue): number {
   const asked = topic.join(' ')
   console.error(`starling: there is no command and no code ${printable(asked)}`)
   const commands = program.commands.filter(isShown).map((each) => each.name())
-  const near = nearest(asked, [...commands, ...codeNames])
+  const near = nearest(asked, [...commands, ...codeNames(catalogue)])
   if (near !== undefined) console.error(`(Did you mean ${near}?)`)
   return exitCode.usage
 }

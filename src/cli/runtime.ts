@@ -11,8 +11,8 @@ export interface Runtime<Own extends Fields = Record<never, never>> {
   readonly name: string
   /** Returns false if the host does not have it. */
   find(config: Config & ValuesOf<Own>): Promise<Connection | false>
-  /** Lines that say what its containers need to use the agent's resolver. */
-  dnsAdvice?(dns: NonNullable<StatusResponse['dns']>): string[]
+  /** Lines that say what its containers still need from the operator. */
+  advice?(status: StatusResponse): string[]
   /** Adds what only the runtime knows. */
   reword?(problem: ProblemMessage): Promise<ProblemMessage>
   /** Changes nothing. Rejects with a CodedError. */

@@ -6,6 +6,7 @@ import type { FailureCode } from '../core/note.ts'
 import { printable } from '../core/text/printable.ts'
 import { CodedError } from '../ports/thrown.ts'
 import type { Calls } from '../wire/proto/starling.ts'
+import { type Features, protosOf } from './feature.ts'
 
 /** The exit codes of all commands, as documented in docs/reference/cli.md. */
 export const exitCode = {
@@ -24,6 +25,7 @@ export class CommandError extends CodedError<FailureCode> {}
 export interface Shared {
   readonly socket: string
   readonly json?: true
+  readonly features: Features
 }
 
 /** For commands that read their flags themselves. */
@@ -41,9 +43,14 @@ export async function withAgent(
 ): Promise<number> {
   // Loaded here, because only some commands need grpc.
   const { ApiError, talkTo } = await import('../api/client.ts')
+  const protos = await protosOf(shared.features)
   const until = performance.now() + waitMs
   for (;;) {
-    const outcome = await talkTo(shared.socket, (agent) => talk(agent, until - performance.now()))
+    const outcome = await talkTo(
+      shared.socket,
+      (agent) => talk(agent, until - performance.now()),
+      protos,
+    )
     if (!(outcome instanceof ApiError)) return outcome
     const waits = waitMs > 0 && outcome.isAbsence
     const leftMs = until - performance.now()

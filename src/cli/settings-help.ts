@@ -3,22 +3,22 @@
 import { type Command, Option } from 'commander'
 import { defaultOf } from '../config/field.ts'
 import { fileFlag, fileVariable, flagOf } from '../config/names.ts'
-import { fieldKeys, fieldOf } from '../config/settings.ts'
+import type { Schema } from '../config/schema.ts'
 import { settingsCommands } from './command-runner.ts'
 
-export function describeSettings(program: Command): void {
+export function describeSettings(program: Command, schema: Schema): void {
   for (const command of program.commands) {
-    if (settingsCommands.includes(command.name())) describe(command)
+    if (settingsCommands.includes(command.name())) describe(command, schema)
   }
 }
 
-function describe(command: Command): void {
+function describe(command: Command, { keys, fieldOf }: Schema): void {
   command.addOption(
     new Option(`${fileFlag} <path>`, `YAML file with settings (${fileVariable})`).helpGroup(
       'Settings file:',
     ),
   )
-  for (const key of fieldKeys) {
+  for (const key of keys) {
     const { value, about, list, group, isSwitch, bare } = fieldOf(key)
     const usual = fieldOf(key).defaultText || defaultOf(fieldOf(key), { hostname: '' }).join(', ')
     const parts = [about, list ? 'Repeatable.' : '', usual === '' ? '' : `Default: ${usual}.`]

@@ -7,13 +7,19 @@ import { type NestedProblem, nestedProblems } from '../messages/status/problems.
 import { targetText } from '../messages/status/route.ts'
 import { verdictOf } from '../messages/status/verdict.ts'
 import type { ProblemMessage, StatusResponse } from '../wire/proto/starling.ts'
+import { commandsOf, type FeatureCommands, type Features, runtimesOf } from './feature.ts'
 import { factLines, paint, wrap } from './layout.ts'
 import { keptText, useText } from './lease-text.ts'
 import { answerMs, exitCode, print, type Shared, withAgent } from './session.ts'
 
-export function statusText(state: StatusResponse): string[] {
+export function statusText(state: StatusResponse, features: readonly FeatureCommands[]): string[] {
   const reports = [...problemLines(state.problems), ...openRoutes(state)]
-  return [...headline(state), ...(reports.length > 0 ? ['', ...reports] : []), '', ...facts(state)]
+  return [
+    ...headline(state),
+    ...(reports.length > 0 ? ['', ...reports] : []),
+    '',
+    ...facts(state, features),
+  ]
 }
 
 function headline(state: StatusResponse): string[] {
@@ -71,7 +77,7 @@ function missedText({ missed }: StatusResponse): string {
 
 const shownMax = 8
 
-function facts(state: StatusResponse): string[] {
+function facts(state: StatusResponse, features: readonly FeatureCommands[]): string[] {
   const others = state.nodes - 1
   const { routes } = state
   const counts: readonly (readonly [number, string])[] = [
@@ -105,13 +111,7 @@ function facts(state: StatusResponse): string[] {
     ...(subnets.length > 0 ? subnets : ['none']).map((text) => ['subnet', text] as const),
     ...state.subnets.map((subnet) => ['addresses', useText(subnet)] as const),
     ...state.kept.map((kept) => ['kept', keptText(kept)] as const),
-    [
-      'dns',
-      state.dns
-        ? `${state.dns.domain} at ${[...state.dns.nameservers, ...state.dns.addresses].join(', ') || 'no address yet'}`
-        : '',
-    ],
-    ['isolate', state.isolate && `${state.isolate}; starling policy lists the rules`],
+    ...features.flatMap(({ statusRows }) => statusRows?.(state) ?? []),
     ['announced', state.announced.join(', ')],
     [
       'next hop',
@@ -182,8 +182,9 @@ export function status(options: StatusOptions): Promise<number> {
     async (agent, leftMs) => {
       const timeoutMs = Math.max(1, Math.round(leftMs))
       const state = await agent.call('Status', { wait, timeoutMs }, timeoutMs + answerMs)
-      const problems = options.json ? [] : await reworded(state.problems)
-      print(options, state, () => statusText({ ...state, problems }).join('\n'))
+      const problems = options.json ? [] : await reworded(state.problems, options.features)
+      const commands = await commandsOf(options.features)
+      print(options, state, () => statusText({ ...state, problems }, commands).join('\n'))
       // With `wait`, only convergence matters. Otherwise every problem counts.
       const well = state.convergence.converged && (wait || state.problems.length === 0)
       return well ? exitCode.fine : exitCode.failed
@@ -192,10 +193,13 @@ export function status(options: StatusOptions): Promise<number> {
   )
 }
 
-async function reworded(problems: readonly ProblemMessage[]): Promise<readonly ProblemMessage[]> {
+async function reworded(
+  problems: readonly ProblemMessage[],
+  features: Features,
+): Promise<readonly ProblemMessage[]> {
   if (problems.length === 0) return problems
   let all = problems
-  for (const { reword } of (await import('./feature-runtimes.ts')).runtimes)
+  for (const { reword } of await runtimesOf(features))
     if (reword) all = await Promise.all(all.map(reword))
   return all
 }

@@ -2,13 +2,13 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../api/client.ts'
-import type { StatusResponse } from '../wire/proto/starling.ts'
+import { commandsOf } from './feature.ts'
 import { paint } from './layout.ts'
 import { exitCode, type Shared, statusOf, withAgent } from './session.ts'
 import { statusText } from './status-text.ts'
 import { eventLines } from './watch.ts'
 
-export interface TopOptions extends Pick<Shared, 'socket'> {
+export interface TopOptions extends Omit<Shared, 'json'> {
   readonly once?: true
 }
 
@@ -20,13 +20,15 @@ const eventsMax = 200
 
 export const top = (options: TopOptions): Promise<number> =>
   withAgent(options, async (agent) => {
+    const commands = await commandsOf(options.features)
+    const read = async () => statusText(await statusOf(agent), commands)
     if (options.once || !process.stdout.isTTY) {
-      console.log(statusText(await statusOf(agent)).join('\n'))
-    } else await follow(agent)
+      console.log((await read()).join('\n'))
+    } else await follow(agent, read)
     return exitCode.fine
   })
 
-async function follow(agent: ApiClient): Promise<void> {
+async function follow(agent: ApiClient, read: () => Promise<string[]>): Promise<void> {
   const stopped = new AbortController()
   const { signal } = stopped
   const events: string[] = []
@@ -46,9 +48,9 @@ async function follow(agent: ApiClient): Promise<void> {
       const news = new Promise<void>((resolve) => {
         wake = resolve
       })
-      const state = await statusOf(agent)
+      const status = await read()
       if (signal.aborted) return
-      terminal.draw(frame(state, events, terminal))
+      terminal.draw(frame(status, events, terminal))
       await pause(drawMsMin, signal)
       await Promise.race([news, pause(drawMsMax - drawMsMin, signal)])
     }
@@ -63,11 +65,11 @@ async function follow(agent: ApiClient): Promise<void> {
 
 /** Shows as many events as fit, with the latest at the bottom. */
 function frame(
-  state: StatusResponse,
+  status: readonly string[],
   events: readonly string[],
   { rows }: Pick<Terminal, 'rows'>,
 ): string[] {
-  const lines = [...statusText(state), '', paint('dim', 'events since top started; q quits')]
+  const lines = [...status, '', paint('dim', 'events since top started; q quits')]
   const room = rows - lines.length
   return room > 0 ? [...lines, ...events.slice(-room)] : lines.slice(0, rows)
 }

@@ -14,7 +14,7 @@ import { exposureOf, readFile, readKeyFile, readKeysFile } from './file.ts'
 import { readFlags } from './flags.ts'
 import { fileFlag, fileVariable } from './names.ts'
 import { checkRules, type Parsed } from './rules.ts'
-import { fieldKeys, fieldOf, keysWhere } from './settings.ts'
+import type { Schema } from './schema.ts'
 import {
   type LoadedConfig,
   type Problem,
@@ -34,6 +34,7 @@ export type ConfigResult =
 
 /** `others`: flags without a value that the caller handles. */
 export function loadConfig(input: {
+  readonly schema: Schema
   readonly args: readonly string[]
   readonly env: Environment
   readonly others?: readonly string[]
@@ -41,27 +42,27 @@ export function loadConfig(input: {
   /** Reads the pools of this host's last run. */
   readonly storedPools?: (stateDir: string) => readonly Pool[]
 }): ConfigResult {
-  const { args, others = [], host = { hostname: hostname() } } = input
+  const { schema, args, others = [], host = { hostname: hostname() } } = input
   const env = writtenEnvironment(input.env)
-  const flags = readFlags(args, others)
+  const flags = readFlags(schema, args, others)
   const path = flags.file ?? env[fileVariable]
   const namedBy = flags.file === undefined ? fileVariable : fileFlag
-  const sources: Source[] = [flags, readEnvironment(env)]
-  if (path) sources.push(readFile(path, namedBy))
-  const installation = readInstallation(sources, host)
+  const sources: Source[] = [flags, readEnvironment(schema, env)]
+  if (path) sources.push(readFile(schema, path, namedBy))
+  const installation = readInstallation(schema, sources, host)
   if (installation) sources.push(installation.source)
   const problems = sources.flatMap((source) => source.problems)
 
-  const readings = new Map(fieldKeys.map((key) => [key, pick(key, sources, host)]))
+  const readings = new Map(schema.keys.map((key) => [key, pick(schema, key, sources, host)]))
   const whereOf = (key: string): string => readings.get(key)?.where || `default of ${key}`
   const parsed = new Map<string, unknown>()
   for (const [key, reading] of readings) {
-    const result = parse(key, reading)
+    const result = parse(schema, key, reading)
     if (result.ok) parsed.set(key, result.value)
     else problems.push(...result.problems)
   }
   const settings = Object.fromEntries(parsed) as Parsed
-  problems.push(...checkRules(settings, whereOf))
+  problems.push(...checkRules(schema, settings, whereOf))
   const clusterKey = settings.clusterKeyFile
     ? readKeyFile(settings.clusterKeyFile, whereOf('clusterKeyFile'))
     : settings.clusterKey
@@ -84,14 +85,15 @@ export function loadConfig(input: {
     ...complete,
     ...derive(complete, { clusterKey, accepted }, isDefault, former),
   })
-  const hasSecret = fieldKeys.some(
-    (key) => fieldOf(key).secret && readings.get(key)?.where.startsWith(`${path}:`),
-  )
-  const keyFiles = keysWhere(({ namesSecret }) => namesSecret).map((key) => parsed.get(key))
+  const hasSecret = schema
+    .keysWhere(({ secret }) => secret)
+    .some((key) => readings.get(key)?.where.startsWith(`${path}:`))
+  const keyFiles = schema.keysWhere(({ namesSecret }) => namesSecret).map((key) => parsed.get(key))
   return {
     ok: true,
+    schema,
     config,
-    settings: effectiveSettings(config, parsed, readings),
+    settings: effectiveSettings(schema, config, parsed, readings),
     warnings: [...keyFiles, hasSecret && path].flatMap((file) =>
       file ? exposureOf(String(file)) : [],
     ),
@@ -103,22 +105,23 @@ export const installationFile = 'kubernetes.yaml'
 
 /** These settings come last, and yield to related ones of the operator. */
 function readInstallation(
+  schema: Schema,
   sources: readonly Source[],
   host: HostFacts,
 ): { source: Source; pools: Pool[] } | undefined {
   const textOf = (key: string, among = sources): string =>
-    pick(key, among, host)
+    pick(schema, key, among, host)
       .values.map(({ text }) => text)
       .join()
   const path = join(textOf('stateDir'), installationFile)
   if (textOf('kubernetes').toLowerCase() !== 'true' || !existsSync(path)) return undefined
-  const source = readFile(path, 'kubernetes')
+  const source = readFile(schema, path, 'kubernetes')
   const readings = new Map(source.readings)
   if (textOf('clusterKeyFile') !== '') readings.delete('clusterKey')
   if (textOf('pool', [...sources, source]) !== textOf('pool', [source]))
     readings.delete('prefixLength')
   const listOf = <K extends 'pool' | 'prefixLength'>(key: K) => {
-    const result = parse(key, pick(key, [source], host))
+    const result = parse(schema, key, pick(schema, key, [source], host))
     return (result.ok ? result.value : []) as Settings[K]
   }
   return {
@@ -129,7 +132,12 @@ function readInstallation(
 
 const isProblem = (keys: readonly string[] | Problem): keys is Problem => 'mend' in keys
 
-function pick(key: string, sources: readonly Source[], host: HostFacts): Reading {
+function pick(
+  { fieldOf }: Schema,
+  key: string,
+  sources: readonly Source[],
+  host: HostFacts,
+): Reading {
   for (const source of sources) {
     const reading = source.readings.get(key)
     if (reading) return reading
@@ -139,6 +147,7 @@ function pick(key: string, sources: readonly Source[], host: HostFacts): Reading
 }
 
 function parse(
+  { fieldOf }: Schema,
   key: string,
   reading: Reading,
 ): { ok: true; value: unknown } | { ok: false; problems: readonly Problem[] } {

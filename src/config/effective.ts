@@ -2,7 +2,7 @@
 
 import type { Pool } from '../core/ip/pool.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
-import { fieldKeys, fieldOf } from './settings.ts'
+import type { Schema } from './schema.ts'
 import type { EffectiveSetting, Reading, Scalar } from './source.ts'
 
 /** The same in the written form. Empty if the setting is not set. */
@@ -24,11 +24,12 @@ interface Derived {
 }
 
 export function effectiveSettings(
+  { keys, fieldOf }: Schema,
   derived: Derived,
   settings: Values,
   readings: ReadonlyMap<string, Reading>,
 ): EffectiveSetting[] {
-  return fieldKeys.map((key) => {
+  return keys.map((key) => {
     const { from = 'default', where = '' } = readings.get(key) ?? {}
     const value = shown(key, derived, settings)
     const isSet = value !== null && String(value) !== ''

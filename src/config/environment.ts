@@ -1,13 +1,14 @@
 /** Reads settings from environment variables. */
 
 import { fileVariable, invitationVariable, nearest, variableOf, variablePrefix } from './names.ts'
-import { fieldKeys, fieldOf } from './settings.ts'
+import type { Schema } from './schema.ts'
 import { type Problem, type Reading, type Source, writtenValues } from './source.ts'
 
 export type Environment = Readonly<Record<string, string | undefined>>
 
 /** An empty variable counts as absent, because Compose and unit files often contain some. */
-export function readEnvironment(env: Environment): Source {
+export function readEnvironment({ keys, fieldOf }: Schema, env: Environment): Source {
+  const keyByVariable = new Map(keys.map((key) => [variableOf(key), key]))
   const readings = new Map<string, Reading>()
   const problems: Problem[] = []
   for (const variable of Object.keys(env).sort()) {
@@ -16,7 +17,7 @@ export function readEnvironment(env: Environment): Source {
     if (variable === fileVariable || variable === invitationVariable) continue
     const key = keyByVariable.get(variable)
     if (key === undefined || value.startsWith('tcp://')) {
-      problems.push(unknownVariable(variable, value))
+      problems.push(unknownVariable(variable, value, [...keyByVariable.keys()]))
       continue
     }
     const values = writtenValues(value, fieldOf(key).list, variable)
@@ -25,11 +26,7 @@ export function readEnvironment(env: Environment): Source {
   return { readings, problems }
 }
 
-const keyByVariable: ReadonlyMap<string, string> = new Map(
-  fieldKeys.map((key) => [variableOf(key), key]),
-)
-
-function unknownVariable(variable: string, value: string): Problem {
+function unknownVariable(variable: string, value: string, variables: readonly string[]): Problem {
   // For a Service named `starling`, Kubernetes gives every pod variables that look like settings.
   if (value.startsWith('tcp://') || /^STARLING_(SERVICE_|PORT_[0-9])/.test(variable)) {
     return {
@@ -38,7 +35,7 @@ function unknownVariable(variable: string, value: string): Problem {
       mend: 'set enableServiceLinks: false in the pod',
     }
   }
-  const known = nearest(variable, [...keyByVariable.keys(), fileVariable])
+  const known = nearest(variable, [...variables, fileVariable])
   return {
     where: variable,
     message: 'is an unknown variable',

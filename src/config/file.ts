@@ -6,18 +6,18 @@ import { reasonOf } from '../ports/thrown.ts'
 import { writtenLines, writtenText } from '../wire/files/text.ts'
 import { nearest } from './names.ts'
 import { key as clusterKey } from './parsers.ts'
-import { fieldKeys, fieldOf } from './settings.ts'
+import type { Schema } from './schema.ts'
 import type { Problem, Reading, Source, Values, WrittenValue } from './source.ts'
 
-export function readFile(path: string, namedBy: string): Source {
+export function readFile(schema: Schema, path: string, namedBy: string): Source {
   const bytes = bytesOf(path, namedBy)
   if ('mend' in bytes) return empty([bytes])
   // Text copied from a web page has non-breaking spaces, which YAML would treat as letters.
-  return readYaml(writtenText(bytes).replaceAll('\u00A0', ' '), path)
+  return readYaml(schema, writtenText(bytes).replaceAll('\u00A0', ' '), path)
 }
 
 /** Returns the text of a settings file. */
-export function printFile(values: Values): string {
+export function printFile({ fieldOf }: Schema, values: Values): string {
   const entries = [...values].map(([key, all]) => [key, fieldOf(key).list ? all : all[0]])
   return stringify(Object.fromEntries(entries), { schema: 'failsafe' })
 }
@@ -84,7 +84,7 @@ function errorText(thrown: unknown): string {
   return reasonOf(thrown)
 }
 
-function readYaml(text: string, path: string): Source {
+function readYaml({ keys, fieldOf }: Schema, text: string, path: string): Source {
   // Settings from a truncated file would start an agent in another cluster. /dev/null is empty on purpose.
   if (text.trim() === '' && path !== '/dev/null') {
     const fix = 'write settings into it, or do not name it'
@@ -116,13 +116,12 @@ function readYaml(text: string, path: string): Source {
   for (const pair of root.items) {
     const keyNode = pair.key as Node | null
     const where = at(keyNode?.range?.[0] ?? 0)
-    const name = isScalar(keyNode) ? String(keyNode.value) : ''
-    const key = fieldKeys.find((known) => known === name)
-    if (key === undefined) {
-      problems.push(unknownKey(name, where))
+    const key = isScalar(keyNode) ? String(keyNode.value) : ''
+    if (!keys.includes(key)) {
+      problems.push(unknownKey(key, where, keys))
       continue
     }
-    const values = valuesOf(key, pair.value as Node | null, at)
+    const values = valuesOf({ key, list: fieldOf(key).list }, pair.value as Node | null, at)
     if (Array.isArray(values)) readings.set(key, { from: 'file', where, values })
     else problems.push({ where, message: `${key} ${values.message}`, mend: values.mend })
   }
@@ -132,14 +131,13 @@ function readYaml(text: string, path: string): Source {
 const empty = (problems: readonly Problem[]): Source => ({ readings: new Map(), problems })
 
 function valuesOf(
-  key: string,
+  { key, list }: { readonly key: string; readonly list: boolean },
   node: Node | null,
   at: (offset: number) => string,
 ): WrittenValue[] | { message: string; mend: string } {
   if (node === null || (isScalar(node) && node.value === '')) {
     return { message: 'has no value', mend: 'write one or remove the line' }
   }
-  const { list } = fieldOf(key)
   const nodes = list && isSeq(node) ? node.items : [node]
   const values: WrittenValue[] = []
   for (const item of nodes) {
@@ -153,8 +151,8 @@ function valuesOf(
   return values
 }
 
-function unknownKey(name: string, where: string): Problem {
-  const known = nearest(name, fieldKeys)
+function unknownKey(name: string, where: string, keys: readonly string[]): Problem {
+  const known = nearest(name, keys)
   return {
     where,
     message: `${JSON.stringify(name)} is an unknown key`,

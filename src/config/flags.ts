@@ -2,8 +2,9 @@
 
 import { parseArgs } from 'node:util'
 import { unquoted } from '../wire/files/text.ts'
+import type { Field } from './field.ts'
 import { fileFlag, flagOf, nearest } from './names.ts'
-import { fieldKeys, fieldOf } from './settings.ts'
+import type { Schema } from './schema.ts'
 import { type Problem, type Reading, type Source, writtenValues } from './source.ts'
 
 export interface FlagSource extends Source {
@@ -11,16 +12,24 @@ export interface FlagSource extends Source {
 }
 
 /** `others`: flags without a value that the caller handles. */
-export function readFlags(args: readonly string[], others: readonly string[]): FlagSource {
+export function readFlags(
+  schema: Schema,
+  args: readonly string[],
+  others: readonly string[],
+): FlagSource {
+  const flags: Flags = new Map(
+    schema.keys.map((key) => [flagOf(key), { key, ...schema.fieldOf(key) }]),
+  )
+  const known = [...flags.keys(), fileFlag, ...others]
   const readings = new Map<string, Reading>()
   const problems: Problem[] = []
   let file: string | undefined
   let previous: Token | undefined
-  for (const token of joined(tokenize(args, others))) {
+  for (const token of joined(tokenize(args, flags, others), flags)) {
     const before = previous
     previous = token
     if (token.kind === 'positional') {
-      if (!belongsToMistake(before, others)) {
+      if (!belongsToMistake(before, known)) {
         problems.push({
           where: `argument ${JSON.stringify(token.value)}`,
           message: 'is not expected',
@@ -37,18 +46,18 @@ export function readFlags(args: readonly string[], others: readonly string[]): F
         problems.push({ where: flag, message: 'takes no value here', mend: `write only ${flag}` })
       continue
     }
-    const key = keyByFlag.get(flag)
-    const value = token.value ?? (isSwitch(flag) ? 'true' : undefined)
+    const { key, isSwitch, list = false } = flags.get(flag) ?? {}
+    const value = token.value ?? (isSwitch ? 'true' : undefined)
     if (key === undefined && flag !== fileFlag) {
-      problems.push(unknownFlag(flag, others))
-    } else if (value === undefined || isKnown(value, others)) {
+      problems.push(unknownFlag(flag, known))
+    } else if (value === undefined || known.includes(value)) {
       problems.push({ where: flag, message: 'has no value', mend: `write ${flag} VALUE` })
     } else if (key === undefined) {
       file = unquoted(value)
     } else {
-      const written = writtenValues(value, fieldOf(key).list, flag)
+      const written = writtenValues(value, list, flag)
       const earlier = readings.get(key)
-      if (earlier && !fieldOf(key).list) {
+      if (earlier && !list) {
         problems.push({ where: flag, message: 'is given twice', mend: 'give it once' })
       }
       const values = [...(earlier?.values ?? []), ...written]
@@ -76,12 +85,16 @@ type Token =
   | { readonly kind: 'positional'; readonly value: string }
   | { readonly kind: 'option-terminator' }
 
-const keyByFlag: ReadonlyMap<string, string> = new Map(fieldKeys.map((key) => [flagOf(key), key]))
+type Flags = ReadonlyMap<string, Field & { readonly key: string }>
 
-function tokenize(args: readonly string[], others: readonly string[]): readonly Token[] {
+function tokenize(
+  args: readonly string[],
+  flags: Flags,
+  others: readonly string[],
+): readonly Token[] {
   const options = new Map<string, { type: 'string' | 'boolean' }>()
-  for (const flag of [...keyByFlag.keys(), fileFlag]) {
-    options.set(flag.slice(2), { type: isSwitch(flag) ? 'boolean' : 'string' })
+  for (const flag of [...flags.keys(), fileFlag]) {
+    options.set(flag.slice(2), { type: flags.get(flag)?.isSwitch ? 'boolean' : 'string' })
   }
   for (const flag of others) options.set(flag.slice(2), { type: 'boolean' })
   const { tokens } = parseArgs({
@@ -94,53 +107,32 @@ function tokenize(args: readonly string[], others: readonly string[]): readonly 
 }
 
 /** Joins a switch with a following value: `--discover off`. */
-function joined(tokens: readonly Token[]): readonly Token[] {
+function joined(tokens: readonly Token[], flags: Flags): readonly Token[] {
+  const valueAfter = (index: number): string | undefined => {
+    const [token, next] = [tokens[index], tokens[index + 1]]
+    if (token?.kind !== 'option' || token.value !== undefined || next?.kind !== 'positional') return
+    const field = flags.get(token.rawName)
+    return field?.isSwitch && 'value' in field.parse([next.value]) ? next.value : undefined
+  }
   return tokens.flatMap((token, index): Token[] => {
-    const [before, after] = [tokens[index - 1], tokens[index + 1]]
-    if (token.kind === 'option' && isBare(token) && after?.kind === 'positional') {
-      return [isValueOf(token, after.value) ? { ...token, value: after.value } : token]
-    }
-    const isTaken =
-      token.kind === 'positional' &&
-      before?.kind === 'option' &&
-      isBare(before) &&
-      isValueOf(before, token.value)
-    return isTaken ? [] : [token]
+    if (token.kind === 'option') return [{ ...token, value: token.value ?? valueAfter(index) }]
+    return valueAfter(index - 1) === undefined ? [token] : []
   })
 }
-
-type OptionToken = Extract<Token, { kind: 'option' }>
-
-const isBare = ({ rawName, value }: OptionToken): boolean =>
-  value === undefined && isSwitch(rawName)
-
-function isValueOf({ rawName }: OptionToken, word: string): boolean {
-  const key = keyByFlag.get(rawName)
-  return key !== undefined && 'value' in fieldOf(key).parse([word])
-}
-
-function isSwitch(flag: string): boolean {
-  const key = keyByFlag.get(flag)
-  return key !== undefined && fieldOf(key).isSwitch === true
-}
-
-const isKnown = (word: string, others: readonly string[]): boolean =>
-  keyByFlag.has(word) || word === fileFlag || others.includes(word)
 
 /**
  * True for a word after an unknown flag, or after a flag that took another flag as its value. One mistake should give
  * one error.
  */
-const belongsToMistake = (before: Token | undefined, others: readonly string[]): boolean =>
+const belongsToMistake = (before: Token | undefined, known: readonly string[]): boolean =>
   before?.kind === 'option' &&
-  (!isKnown(before.rawName, others) ||
-    (before.value !== undefined && isKnown(before.value, others)))
+  (!known.includes(before.rawName) || known.includes(before.value ?? ''))
 
-function unknownFlag(flag: string, others: readonly string[]): Problem {
-  const known = nearest(flag, [...keyByFlag.keys(), fileFlag, ...others])
+function unknownFlag(flag: string, known: readonly string[]): Problem {
+  const near = nearest(flag, known)
   return {
     where: flag,
     message: 'is an unknown flag',
-    mend: known ? `did you mean ${known}?` : 'starling agent --help lists them all',
+    mend: near ? `did you mean ${near}?` : 'starling agent --help lists them all',
   }
 }

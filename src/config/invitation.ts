@@ -3,11 +3,13 @@
 import { crc32 } from 'node:zlib'
 import { parseJson } from '../wire/files/json.ts'
 import { unquoted } from '../wire/files/text.ts'
-import { keysWhere } from './settings.ts'
+import type { Schema } from './schema.ts'
 import type { Values } from './source.ts'
 
-export const essentialKeys = keysWhere(({ shared }) => shared === 'essential')
-export const sharedKeys = keysWhere(({ shared }) => shared)
+export const essentialKeys = ({ keysWhere }: Schema): string[] =>
+  keysWhere(({ shared }) => shared === 'essential')
+
+export const sharedKeys = ({ keysWhere }: Schema): string[] => keysWhere(({ shared }) => shared)
 
 const start = 'starling-invitation:'
 
@@ -18,7 +20,7 @@ export function printInvitation(values: Values): string {
 }
 
 /** Also accepts the whole printed line, and breaks that a mail has put into it. Returns a text if it is wrong. */
-export function parseInvitation(written: string): Values | string {
+export function parseInvitation(schema: Schema, written: string): Values | string {
   const text = unquoted(written).replace(/\s/g, '')
   const refuse = (fault: string, fix = 'copy it whole from starling up on a host of the cluster') =>
     `${fault}: ${fix}`
@@ -33,7 +35,7 @@ export function parseInvitation(written: string): Values | string {
   if (word.slice(-8) !== checksumOf(body)) return refuse('the invitation is damaged or cut off')
   const json = parseJson(Buffer.from(body, 'base64url').toString())
   const data = 'value' in json && json.value
-  if (!isShared(data))
+  if (!isShared(data, sharedKeys(schema)))
     return refuse(
       'the invitation has settings that this version does not share',
       'upgrade starling on this host',
@@ -41,11 +43,11 @@ export function parseInvitation(written: string): Values | string {
   return new Map(Object.entries(data))
 }
 
-const isShared = (data: unknown): data is Record<string, string[]> =>
+const isShared = (data: unknown, keys: readonly string[]): data is Record<string, string[]> =>
   data?.constructor === Object &&
   Object.entries(data).every(
     ([key, values]) =>
-      (key === 'seed' || sharedKeys.includes(key)) &&
+      (key === 'seed' || keys.includes(key)) &&
       Array.isArray(values) &&
       values.every((value) => typeof value === 'string'),
   )

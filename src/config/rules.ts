@@ -2,18 +2,20 @@
 
 import { isLoopback } from '../core/ip/address.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
-import type { Refuse } from '../features/feature.ts'
-import { features } from '../features/features.ts'
 import { subnetLengthMax, zipPools } from './derived.ts'
 import type { Settings } from './fields.ts'
 import type { Endpoint } from './parsers.ts'
-import { keysWhere } from './settings.ts'
+import type { Refuse, Schema } from './schema.ts'
 import type { Problem } from './source.ts'
 
 /** Settings with errors of their own are absent here, so that rules about them do not report more. */
 export type Parsed = Partial<Settings>
 
-export function checkRules(parsed: Parsed, whereOf: (key: string) => string): Problem[] {
+export function checkRules(
+  schema: Schema,
+  parsed: Parsed,
+  whereOf: (key: string) => string,
+): Problem[] {
   const problems: Problem[] = []
   const refuse: Refuse = (key, message, fix) => {
     problems.push({ where: whereOf(key), message, mend: fix })
@@ -82,8 +84,8 @@ export function checkRules(parsed: Parsed, whereOf: (key: string) => string): Pr
       'use 83 or another free number',
     )
   }
-  for (const feature of features) feature.check?.(parsed, refuse)
-  checkWeb(parsed, refuse)
+  for (const feature of schema.features) feature.check?.(parsed, refuse)
+  checkWeb(schema, parsed, refuse)
   if (parsed.listen?.length === 0) refuse('listen', 'listen is empty', 'name at least one address')
   for (const key of ['pool', 'nextHop', 'publicAddress'] as const) {
     const families = parsed[key]?.map(({ family }) => family) ?? []
@@ -110,7 +112,7 @@ const alternatives = [
 const isSet = (value: string | readonly string[] | undefined): boolean =>
   value !== undefined && value.length > 0
 
-function checkWeb(parsed: Parsed, refuse: Refuse): void {
+function checkWeb({ keysWhere }: Schema, parsed: Parsed, refuse: Refuse): void {
   const { webCertFile, webKeyFile, webClientCaFile, insecure } = parsed
   const keys = keysWhere(({ isWeb }) => isWeb)
   const listeners = Object.entries(parsed).filter(

@@ -3,6 +3,7 @@
 import { counted } from '../core/text/listed.ts'
 import { unquoted } from '../wire/files/text.ts'
 import type { Config } from './derived.ts'
+import type { Schema } from './schema.ts'
 
 export type Origin = 'flag' | 'environment' | 'file' | 'default'
 
@@ -20,6 +21,7 @@ export interface Reading {
 }
 
 export interface LoadedConfig {
+  readonly schema: Schema
   readonly config: Config
   readonly settings: readonly EffectiveSetting[]
   readonly warnings: readonly string[]

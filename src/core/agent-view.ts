@@ -25,7 +25,6 @@ export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
     bridge: config.bridge,
     looksForNobody: !(config.seeded || config.discovers || config.hasInventory),
     ipam: ipam.view(),
-    names: undefined,
     ...world.features.reduce((views, { view }) => Object.assign(views, view), {}),
     get uplink() {
       return own.uplink.name

@@ -6,7 +6,7 @@ import type { Event } from './event.ts'
 import { overlaps } from './ip/prefix.ts'
 import type { Uplink } from './kernel/uplink.ts'
 import { type AgentConfig, createParts, type Parts } from './parts.ts'
-import { hasMoved, isRenamed, type NodeId, recordIn } from './records/record.ts'
+import { hasMoved, isExtensionChange, type NodeId, recordIn } from './records/record.ts'
 import { isExcluding, type RecordChange } from './records/record-map.ts'
 import { Context, type Part, type ProblemsByTopic, parts } from './step/context.ts'
 import { invariant, unreachable } from './step/invariant.ts'
@@ -158,7 +158,7 @@ export class Agent {
     cluster.changed(change)
     cache.changed(change)
     if (before === after) return
-    comparison.changed(isRenamed(change) ? 'names' : 'more')
+    comparison.changed(isExtensionChange(change) ? 'names' : 'more')
     liveness.changed(change)
     for (const part of features) part.changed(change)
     sponsor.changed(change)

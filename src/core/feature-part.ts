@@ -7,7 +7,7 @@ import type { HostKernel } from './host/kernel.ts'
 import type { LivenessJudge } from './liveness/liveness.ts'
 import type { Problem } from './note.ts'
 import type { OwnRecord } from './records/own-record.ts'
-import type { NodeRecord } from './records/record.ts'
+import type { ExtensionValue } from './records/record.ts'
 import type { RecordChange } from './records/record-map.ts'
 import type { Context } from './step/context.ts'
 import type { AgentView } from './view.ts'
@@ -30,8 +30,8 @@ export interface FeaturePart {
   readonly view: Partial<AgentView>
   /** True while the agent has not converged, because the kernel still lacks something of the feature. */
   readonly isPending?: boolean
-  /** Its fields in this node's record. */
-  record(): Partial<NodeRecord>
+  /** Its field in this node's record. */
+  extension(): ExtensionValue | undefined
   /** Called with the events of all features. */
   heard(event: FeatureEvent): void
   changed(change: RecordChange): void

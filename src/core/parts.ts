@@ -112,7 +112,7 @@ export function createParts(
       order.settle()
       return contents()
     },
-    optional: () => features.map((part) => part.record()),
+    extensions: () => features.map((part) => part.extension()).filter((each) => each !== undefined),
     published: () => commands.answer('published'),
   })
   const farewell = new Farewell(context, peers)

@@ -45,36 +45,8 @@ export interface AgentView {
   readonly ipam: IpamView
   /** Leases in subnets that this node has lost. */
   readonly kept: readonly KeptView[]
-  /** Undefined if DNS is off. */
-  readonly names: NamesView | undefined
-  /** The mode of network policy. Absent if it is off. */
-  readonly isolate?: string
   /** Returns why a feature lets no container start yet, or an empty text. */
   readonly unready?: () => string
-}
-
-/** Knows only containers that packets reach: none on a host that is down, and none that has lost its address. */
-export interface NamesView {
-  /** Equal as long as all answers are. */
-  readonly revision: number
-  /** The rules that lead DNS queries to the agent could not be written. */
-  readonly lacksRedirect: boolean
-  /** Looks in the project, then in those around it. If many containers have the name, `turn` selects some. */
-  resolve(asked: AskedName, turn: number): readonly Address[]
-  /** True for `shop` while `db.shop` exists. */
-  hasBelow(asked: AskedName): boolean
-  nameOf(address: Address): string | undefined
-  /** Returns the node to which the address is routed. */
-  ownerOf(address: Address): NodeId | undefined
-  all(): Iterable<NameView>
-}
-
-export type AskedName = Readonly<Record<'name' | 'project', string>>
-
-export interface NameView {
-  readonly names: readonly string[]
-  readonly addresses: readonly Address[]
-  readonly node: NodeId
 }
 
 export interface DiscoveryView {

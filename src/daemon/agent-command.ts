@@ -2,17 +2,26 @@
 
 import { storedPools } from '../adapters/store/store.ts'
 import { loadConfig, printProblems } from '../config/config.ts'
+import { schemaOf } from '../config/schema.ts'
 import { runAgent } from './daemon.ts'
+import { type DaemonFeature, loadFeatures } from './feature.ts'
 import type { Outcome } from './hooks.ts'
-import { loadFeatures } from './load-features.ts'
 
-export async function agentCommand(args: readonly string[], stop: AbortSignal): Promise<Outcome> {
+export async function agentCommand(
+  args: readonly string[],
+  stop: AbortSignal,
+  loadList: () => Promise<{ readonly features: readonly DaemonFeature[] }>,
+): Promise<Outcome> {
+  const { features } = await loadList()
+  const schema = schemaOf(features)
   const isDry = args.includes('--dry-run')
   const options = isDry && args.includes('--json') ? ({ json: true } as const) : {}
   const others = isDry ? ['--dry-run', '--json'] : []
-  const load = () => loadConfig({ args, env: process.env, others, storedPools })
+  const load = () => loadConfig({ schema, args, env: process.env, others, storedPools })
   let result = load()
-  for (const { prepare } of result.ok && !isDry ? (await loadFeatures(result.config)).hooks : []) {
+  for (const { prepare } of result.ok && !isDry
+    ? (await loadFeatures(features, result.config)).hooks
+    : []) {
     if (!prepare || !result.ok) continue
     const outcome = await prepare(result, stop)
     if (outcome !== undefined) return outcome
@@ -23,7 +32,8 @@ export async function agentCommand(args: readonly string[], stop: AbortSignal): 
     console.error(printProblems(result.problems))
     return 2
   }
-  if (!isDry) return runAgent(result, stop)
+  const loaded = await loadFeatures(features, result.config)
+  if (!isDry) return runAgent(result, loaded, stop)
   const { dryRun } = await import('./dry-run/dry-run.ts')
-  return dryRun(result.config, { ...options, stop })
+  return dryRun(result.config, loaded, { ...options, stop })
 }

@@ -10,13 +10,17 @@ import { createRequire, getCompileCacheDir } from 'node:module'
 import { join } from 'node:path'
 import { constants, Script } from 'node:vm'
 import { crc32 } from 'node:zlib'
+import type { Outcome } from './hooks.ts'
 
 const name = 'agent.js'
 /** By then the start is complete, and V8 has not yet discarded functions that are no longer called. */
 const startedMs = 5_000
 const headerBytes = 8
 
-type Agent = typeof import('./agent-command.ts')
+/** The script has its own list of features. */
+interface Agent {
+  agentCommand(args: readonly string[], stop: AbortSignal): Promise<Outcome>
+}
 
 export const agentCommand: Agent['agentCommand'] = async (args, stop) => {
   const filename = join(import.meta.dirname, name)

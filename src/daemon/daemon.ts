@@ -33,6 +33,7 @@ import type { Discovery } from '../ports/discovery.ts'
 import { addDuration, noDurations } from '../ports/durations.ts'
 import type { Firewall } from '../ports/firewall.ts'
 import type { Kernel } from '../ports/kernel.ts'
+import type { Offers } from '../ports/offers.ts'
 import type { Remote } from '../ports/remote.ts'
 import type { Store } from '../ports/store.ts'
 import { reasonOf } from '../ports/thrown.ts'
@@ -43,8 +44,8 @@ import { EffectRunner } from '../runtime/effect-runner.ts'
 import { EventLoop } from '../runtime/event-loop.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { wireguardKeyOf } from '../wire/wireguard-key.ts'
+import type { LoadedFeatures } from './feature.ts'
 import type { DaemonContext, Outcome, Running } from './hooks.ts'
-import { loadFeatures } from './load-features.ts'
 import {
   type CoreParts,
   coreConfig,
@@ -60,9 +61,10 @@ import {
  */
 export async function runAgent(
   { config, settings, warnings }: LoadedConfig,
+  features: LoadedFeatures,
   stop: AbortSignal,
 ): Promise<Outcome> {
-  const log = logTelemetry({ ...config.log, clock: systemClock })
+  const log = logTelemetry({ ...config.log, clock: systemClock, describe: features.describe })
   for (const warning of warnings) log.warn(warning)
   try {
     if (!hasNetAdmin()) {
@@ -99,7 +101,7 @@ export async function runAgent(
       leases,
       snapshot,
       bootId: await readBootId(),
-      features: await loadFeatures(config),
+      features,
       log,
     }).run(stop)
     await leases.close()
@@ -150,6 +152,7 @@ class Daemon {
     this.#inspection = inspectKernel(netlink.scope)
     this.#kernel = new NetlinkKernel({ ...netlink, wireguardKey: parts.wireguardKey?.privateKey })
     this.#firewall = programFirewall({
+      ownTables: parts.features.ownTables,
       name: firewallName(config.protocol),
       clock: systemClock,
       listen: (handlers) => new NftablesListener(handlers),
@@ -197,11 +200,12 @@ class Daemon {
     const ended = new Promise<Outcome>((resolve) => {
       this.#end = resolve
     })
-    const offers: DaemonContext['offers'] = {}
+    const offers: Offers = {}
+    const { describe, apis, ownTables } = features
     const shared = {
       ...{ config, clock: systemClock, operator: this.#operator, remote: this.#transport },
       inabilities: () => readInabilities(this.#operator.view().ipam.leases()),
-      recent: this.#history.last,
+      ...{ recent: this.#history.last, describe, offers },
     }
     // Must come first, because it finds out whether another agent is running.
     const api = await serveApi({
@@ -211,15 +215,17 @@ class Daemon {
       inspection: {
         ...this.#inspection,
         answers,
-        firewall: (packet) => judgeForwarded(packet, config.firewall?.opens ? '' : config.bridge),
+        firewall: (packet) =>
+          judgeForwarded(packet, config.firewall?.opens ? '' : config.bridge, ownTables),
         tables: this.#firewall.tables,
-        policy: (flow) => offers.policy?.judge(flow) ?? {},
+        judges: features.hooks.flatMap(({ explain }) => explain ?? []),
       },
-      policy: () => offers.policy,
+      features: apis,
       settings: settings.map(writtenSetting),
     })
     const context: DaemonContext = {
-      ...{ ...shared, log, bootId, settings, offers, explain: api.explain },
+      ...{ ...shared, log, bootId, settings, explain: api.explain },
+      metrics: features.hooks.flatMap(({ metrics = [] }) => metrics),
       ...{ deliver: this.#deliver, tell: this.#tell, kernel: this.#kernel },
       ...{ traffic: this.#traffic, applied: this.#applied },
       wallMs: () => systemClock.now() + wallOffsetMs,

@@ -8,14 +8,15 @@ import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import type { CoreConfig } from '../core/config.ts'
 import type { Event, ProblemReport } from '../core/event.ts'
 import type { Address } from '../core/ip/address.ts'
+import type { Describe } from '../messages/catalogue.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
-import type { DnsServer, DockerContainers } from '../ports/dns.ts'
 import type { Durations } from '../ports/durations.ts'
+import type { FlowJudge } from '../ports/inspection.ts'
 import type { Kernel } from '../ports/kernel.ts'
 import type { Listener } from '../ports/listener.ts'
+import type { Offers } from '../ports/offers.ts'
 import type { Operator } from '../ports/operator.ts'
-import type { NetworkPolicy } from '../ports/policy.ts'
 import type { Remote } from '../ports/remote.ts'
 import type { Noted } from '../ports/telemetry.ts'
 import type { Traffic } from '../ports/traffic.ts'
@@ -32,6 +33,24 @@ export interface AgentHooks<Own extends Fields = Record<never, never>> {
   /** Runs before the agent changes the host, so that a port in use ends the start. */
   listen?(context: DaemonContext<Own>): Promise<Running | undefined>
   start?(context: DaemonContext<Own>): Promise<Running | undefined>
+  /** Its steps of `starling explain`. */
+  readonly explain?: FlowJudge
+  readonly metrics?: readonly FeatureMetric[]
+}
+
+export interface FeatureMetric {
+  readonly name: string
+  readonly type: 'gauge' | 'counter'
+  /** All values of each label, or a description if there are too many. */
+  readonly labels: Readonly<Record<string, readonly string[] | string>>
+  readonly help: string
+  /** Never rejects. */
+  read(offers: Offers): Promise<readonly Sample[]>
+}
+
+export interface Sample {
+  readonly labels: Readonly<Record<string, string>>
+  readonly value: number
 }
 
 /** An exit code, or the signal that stopped the agent. */
@@ -54,8 +73,10 @@ export interface DaemonContext<Own extends Fields = Record<never, never>> {
   readonly traffic: Traffic
   /** The times that writes of routes took. */
   readonly applied: Durations
-  /** Offers of features to those that start later. */
-  readonly offers: { policy?: NetworkPolicy; docker?: DockerContainers; dns?: DnsServer }
+  readonly offers: Offers
+  /** The metrics of all features that are on. */
+  readonly metrics: readonly FeatureMetric[]
+  readonly describe: Describe
   deliver(event: Event): void
   tell(report: ProblemReport): void
   /** The time on the clock that leases use. */

@@ -9,15 +9,15 @@ import type { Agent } from '../core/agent.ts'
 import type { AdmissionConfig } from '../core/config.ts'
 import type { StoredState } from '../core/effect.ts'
 import { mainTable } from '../core/kernel/route.ts'
+import { baseTables } from '../core/kernel/tables/tables.ts'
 import type { AgentConfig } from '../core/parts.ts'
 import { wireguardDevice } from '../core/text/device-names.ts'
-import { features as allFeatures } from '../features/features.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import type { Traffic } from '../ports/traffic.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { type KeyPair, sealer } from '../wire/signature.ts'
 import { isProven, type WireguardKey } from '../wire/wireguard-key.ts'
-import type { LoadedFeatures } from './load-features.ts'
+import type { LoadedFeatures } from './feature.ts'
 
 export interface CoreParts {
   readonly config: Config
@@ -99,7 +99,7 @@ export function coreConfig(parts: CoreParts): AgentConfig {
     seeded: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
     parts: features.parts,
     offChecks: features.offChecks,
-    tables: allFeatures.flatMap(({ tables = [] }) => tables),
+    tables: features.ownTables.filter((table) => !baseTables.includes(table)),
     wireguardDevice: wireguardDevice(config.protocol),
     refusesUnclaimed: config.refuseUnclaimed,
   }

@@ -12,38 +12,52 @@ import { failures as baseFailures } from '../core/codes/failures.ts'
 import { baseTopics } from '../core/codes/topics.ts'
 import type { Note } from '../core/note.ts'
 import { invariant } from '../core/step/invariant.ts'
-import { features } from '../features/features.ts'
 
-const tables: readonly (readonly [title: string, CodeTable])[] = [
-  ...Object.entries(baseTopics),
-  ...features.map(({ title, codes = {} }) => [title, codes] as const),
-]
+export interface FeatureTopic {
+  /** Its heading in the manual. */
+  readonly title: string
+  readonly codes?: CodeTable
+}
+
+export type Describe = (note: Note) => Description
+
+export interface Catalogue {
+  /** In reading order. */
+  readonly topics: ReadonlyMap<string, ReadonlyMap<string, Message>>
+  readonly messages: ReadonlyMap<string, Message>
+  readonly failures: ReadonlyMap<string, Failure>
+  readonly describe: Describe
+}
+
+export function catalogueOf(features: readonly FeatureTopic[]): Catalogue {
+  const tables: readonly (readonly [title: string, CodeTable])[] = [
+    ...Object.entries(baseTopics),
+    ...features.map(({ title, codes = {} }) => [title, codes] as const),
+  ]
+  const topics = new Map(
+    tables
+      .map(([title, table]) => [title, new Map(Object.entries(table).filter(isMessage))] as const)
+      .filter(([, table]) => table.size > 0),
+  )
+  const messages = new Map([...topics.values()].flatMap((table) => [...table]))
+  const failures = new Map(
+    [baseFailures, ...tables.map(([, table]) => table)]
+      .flatMap((table): [string, Message | Failure][] => Object.entries(table))
+      .filter((entry): entry is [string, Failure] => !isMessage(entry)),
+  )
+  const describe: Describe = (note) => {
+    const message = messages.get(note.code)
+    invariant(message !== undefined, 'every code is declared')
+    return message.describe(note)
+  }
+  return { topics, messages, failures, describe }
+}
 
 const isMessage = (entry: [string, Message | Failure]): entry is [string, Message] =>
   'describe' in entry[1]
 
-/** In reading order. */
-export const topics: ReadonlyMap<string, ReadonlyMap<string, Message>> = new Map(
-  tables
-    .map(([title, table]) => [title, new Map(Object.entries(table).filter(isMessage))] as const)
-    .filter(([, table]) => table.size > 0),
-)
-
-export const messages: ReadonlyMap<string, Message> = new Map(
-  [...topics.values()].flatMap((table) => [...table]),
-)
-
-export const failures: ReadonlyMap<string, Failure> = new Map(
-  [baseFailures, ...tables.map(([, table]) => table)]
-    .flatMap((table): [string, Message | Failure][] => Object.entries(table))
-    .filter((entry): entry is [string, Failure] => !isMessage(entry)),
-)
-
-export function describe(note: Note): Description {
-  const message = messages.get(note.code)
-  invariant(message !== undefined, 'every code is declared')
-  return message.describe(note)
-}
+/** Knows no feature's codes. */
+export const describeBase: Describe = catalogueOf([]).describe
 
 export const isProblem = (message: Message): message is ProblemMessage => 'check' in message
 

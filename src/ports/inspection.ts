@@ -8,7 +8,8 @@ import type {
   Packet,
   RouteLookup,
 } from '../core/paths/explain/lookup.ts'
-import type { NetworkPolicy } from './policy.ts'
+import type { Step } from '../core/paths/explain/step.ts'
+import type { AgentView } from '../core/view.ts'
 
 /** Never rejects. Whatever cannot be determined is unknown. */
 export interface Inspection {
@@ -26,5 +27,20 @@ export interface Inspection {
   firewall(packet: Packet): Promise<FirewallVerdict>
   /** Absent where only the kernel is inspected. */
   tables?(): OwnTables
-  policy?: NetworkPolicy['judge']
+  readonly judges?: readonly FlowJudge[]
+}
+
+/** Returns a feature's steps before and after the host's own. */
+export type FlowJudge = (
+  flow: Flow,
+  view: AgentView,
+) => Partial<Record<'leaving' | 'arriving', Step | undefined>>
+
+export const protocols = ['tcp', 'udp', 'sctp'] as const
+
+export interface Flow {
+  readonly from: Address
+  readonly to: Address
+  /** Absent to ask whether anything passes. */
+  readonly port?: { readonly protocol: (typeof protocols)[number]; readonly number: number }
 }

@@ -11,8 +11,6 @@ import {
   type Award,
   type Body,
   type Claim,
-  type ContainerList,
-  containerLists,
   type Entry,
   type Failing,
   type NodeId,
@@ -131,9 +129,7 @@ const packedRecord = (record: NodeRecord) => ({
   ...(record.formerly ? { formerly: record.formerly.map((hop) => hop.text) } : {}),
   ...(record.copies ? { copies: record.copies.map((copy) => copy.text) } : {}),
   ...packedOffers(record),
-  ...(record.names ? { names: record.names } : {}),
-  ...(record.members === undefined ? {} : { members: record.members }),
-  ...(record.pods === undefined ? {} : { pods: record.pods }),
+  ...Object.fromEntries(record.extensions ?? []),
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
 
@@ -194,20 +190,22 @@ function recordFrom(fields: Record<string, unknown>, author: NodeId, parsed: Par
     software: printable(fields.software, recordLimits.nameLength, 'software'),
     ...placesFrom(fields, parsed),
     ...offersFrom(fields, parsed),
-    ...containersFrom(fields),
+    ...extensionsFrom(fields),
     ...certificateFrom(fields),
   }
 }
 
-/** Earlier versions pass any value on, so a wrong one must not make this version refuse the record. */
-function containersFrom(fields: Record<string, unknown>): Pick<NodeRecord, ContainerList> {
-  const lists: { [Field in ContainerList]?: string } = {}
-  for (const field of containerLists) {
-    const value = fields[field]
-    if (typeof value === 'string' && value.length <= recordLimits[`${field}Bytes`])
-      lists[field] = value
-  }
-  return lists
+const baseTexts = ['kind', 'cluster', 'name', 'software']
+
+/** Every other field that holds a text is an extension. */
+function extensionsFrom(fields: Record<string, unknown>): Pick<NodeRecord, 'extensions'> {
+  const extensions = Object.entries(fields)
+    .filter(
+      (field): field is [string, string] =>
+        typeof field[1] === 'string' && !baseTexts.includes(field[0]),
+    )
+    .slice(0, recordLimits.extensions)
+  return extensions.length > 0 ? { extensions } : {}
 }
 
 function placesFrom(

@@ -6,9 +6,10 @@ import { after, afterEach, before, describe, test } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import { until } from '../../simulations/lab/poll.ts'
 import { type ApiClient, type ApiError, connectApi } from '../../src/api/client.ts'
-import { operatorService, serviceNames } from '../../src/api/service.ts'
+import { operatorServiceWith, serviceNames } from '../../src/api/service.ts'
 import { type EventStream, streamNotes } from '../../src/api/watchers.ts'
 import type { Note } from '../../src/core/note.ts'
+import { describeBase } from '../../src/messages/catalogue.ts'
 import type { EventMessage } from '../../src/wire/proto/starling.ts'
 import { type FakeAgent, healthyView, startFakeAgent, troubledView } from '../cli/fake-agent.ts'
 
@@ -74,7 +75,7 @@ describe('a waiting status', () => {
   test('is dropped when its caller goes away', async () => {
     agent.view = troubledView()
     const impatient = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
-    const { encodeRequest, decodeResponse } = operatorService.codec('Status')
+    const { encodeRequest, decodeResponse } = operatorServiceWith([]).codec('Status')
     const request = { wait: true, timeoutMs: 60_000 }
     const path = `/${serviceNames.operator}/Status`
     const call = impatient.makeUnaryRequest(path, encodeRequest, decodeResponse, request, () => {})
@@ -190,13 +191,16 @@ describe('watching', () => {
     let listener: (note: Note) => void = () => {}
     const stop = streamNotes(
       {
-        view: healthyView,
-        command: async () => ({ ok: true, message: '' }),
-        watch: (wanted) => {
-          listener = wanted
-          return () => {
-            listener = () => {}
-          }
+        describe: describeBase,
+        operator: {
+          view: healthyView,
+          command: async () => ({ ok: true, message: '' }),
+          watch: (wanted) => {
+            listener = wanted
+            return () => {
+              listener = () => {}
+            }
+          },
         },
       },
       stream,

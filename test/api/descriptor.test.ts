@@ -1,60 +1,101 @@
+/**
+ * Checks the files that are generated from .proto files. To update them, run:
+ * node --test --test-update-snapshots test/api/descriptor.test.ts
+ */
+
+import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import test from 'node:test'
+import { basename, dirname, join } from 'node:path'
+import test, { type TestContext } from 'node:test'
 import protobuf from 'protobufjs'
+import descriptors from 'protobufjs/ext/descriptor/index.js'
+import { joinedProto } from '../../packaging/proto.ts'
+import { joinedFile } from '../../src/api/reflection.ts'
+import { descriptorWith, type ProtoFile } from '../../src/api/service.ts'
+import { protosOf } from '../../src/cli/feature.ts'
+import { features } from '../../src/features/features.ts'
+import baseFiles from '../../src/wire/proto/files.json' with { type: 'json' }
+import { project } from '../tiers.ts'
 import { messageTypes } from './message-types.ts'
 import { reflectionProto } from './reflection-proto.ts'
 
-const proto = new URL('../../src/wire/proto/', import.meta.url).pathname
-const ours = ['starling', 'network', 'health', 'reflection']
 const empty = 'google/protobuf/empty.proto'
+const base = 'src/wire/proto'
 
-// To update the snapshots, run: node --test --test-update-snapshots test/api/descriptor.test.ts
-for (const name of ours) {
-  test(`the agent's copy of ${name} equals its .proto`, (t) => {
-    const { root, imports = [] } = protobuf.parse(readFileSync(`${proto}${name}.proto`, 'utf8'))
-    if (imports.includes(empty)) root.addJSON(protobuf.common.get(empty)?.nested ?? {})
-    t.assert.fileSnapshot(root.toJSON(), `${proto}${name}.json`, {
-      serializers: [(value) => JSON.stringify(value, null, 2)],
-    })
+for (const [folder, paths] of Map.groupBy(
+  globSync('src/**/proto/*.proto', { cwd: project }).sort(),
+  dirname,
+)) {
+  test(`the generated files in ${folder} equal its .proto files`, (t) => {
+    const at = (name: string): string => join(project, folder, name)
+    const texts = new Map(
+      paths.map((path) => [basename(path), readFileSync(join(project, path), 'utf8')]),
+    )
+    const operator = texts.get('starling.proto')
+    const isPart = folder !== base
+    if (operator)
+      t.assert.fileSnapshot(messageTypes(at('starling.proto'), { isPart }), at('starling.ts'), {
+        serializers: [String],
+      })
+    if (operator && isPart)
+      return snapshot(
+        t,
+        { descriptor: descriptorOf(operator), file: compiled(texts)[0] },
+        at('starling.json'),
+      )
+    for (const [name, text] of texts)
+      snapshot(t, descriptorOf(text), at(name.replace('.proto', '.json')))
+    if (!isPart) texts.set('reflection_v1alpha.proto', reflectionProto('v1alpha'))
+    snapshot(t, compiled(texts), at('files.json'))
   })
 }
 
-test('the types of its messages equal those in starling.proto', (t) => {
-  t.assert.fileSnapshot(messageTypes(`${proto}starling.proto`), `${proto}starling.ts`, {
-    serializers: [String],
-  })
+test('the parts that the agent joins equal the starling.proto that it ships', async () => {
+  const text = joinedProto(project)
+  const parts = await protosOf(features)
+  assert.deepEqual(descriptorWith(parts), descriptorOf(text))
+
+  const own = baseFiles.filter(({ name }) => name === 'starling.proto')
+  const reflected = joinedFile([...own, ...parts.map(({ file }) => file)])
+  const shipped = joinedFile(compiled(new Map([['starling.proto', text]])))
+  assert.deepEqual(decoded(reflected), decoded(shipped))
 })
 
-test('reflection describes the services as protoc does', (t) => {
-  const files = [...ours, 'reflection_v1alpha'].map((name) => `${name}.proto`)
+const snapshot = (t: TestContext, value: unknown, path: string): void =>
+  t.assert.fileSnapshot(value, path, { serializers: [(each) => JSON.stringify(each, null, 2)] })
+
+function descriptorOf(text: string): unknown {
+  const { root, imports = [] } = protobuf.parse(text)
+  if (imports.includes(empty)) root.addJSON(protobuf.common.get(empty)?.nested ?? {})
+  return JSON.parse(JSON.stringify(root.toJSON()))
+}
+
+/** Runs protoc on texts by their file names. Includes the files that they import. */
+function compiled(texts: ReadonlyMap<string, string>): ProtoFile[] {
   const directory = mkdtempSync(join(tmpdir(), 'starling-protoc-'))
   try {
-    const out = join(directory, 'set')
-    writeFileSync(join(directory, 'reflection_v1alpha.proto'), reflectionProto('v1alpha'))
-    const words = ['-I', proto, '-I', directory, '--include_imports', `--descriptor_set_out=${out}`]
-    execFileSync('protoc', [...words, ...files])
-    t.assert.fileSnapshot(filesOf(readFileSync(out)), `${proto}files.json`, {
-      serializers: [(value) => JSON.stringify(value, null, 2)],
-    })
+    for (const [name, text] of texts) writeFileSync(join(directory, name), text)
+    const words = ['-I', '.', '--include_imports', '--descriptor_set_out=set', ...texts.keys()]
+    execFileSync('protoc', words, { cwd: directory })
+    const reader = protobuf.Reader.create(readFileSync(join(directory, 'set')))
+    const files: ProtoFile[] = []
+    while (reader.pos < reader.len) {
+      const bytes = Buffer.from(reader.skip(1).bytes())
+      const { name, package: within, dependency: imports = [] } = decoded(bytes)
+      files.push({ name, package: within, imports, bytes: bytes.toString('base64') })
+    }
+    return files
   } finally {
     rmSync(directory, { recursive: true })
   }
-})
-
-/** Returns the bytes of each file in a FileDescriptorSet, by name. */
-function filesOf(set: Uint8Array): Record<string, string> {
-  const reader = protobuf.Reader.create(set)
-  const found: [string, string][] = []
-  while (reader.pos < reader.len) {
-    reader.uint32()
-    const file = Buffer.from(reader.bytes())
-    const inner = protobuf.Reader.create(file)
-    // The first field of a file is its name.
-    inner.uint32()
-    found.push([inner.string(), file.toString('base64')])
-  }
-  return Object.fromEntries(found)
 }
+
+/** Sorts all lists, because the order of messages, fields and calls means nothing. */
+const decoded = (bytes: Buffer): { name: string; package: string; dependency?: string[] } =>
+  JSON.parse(JSON.stringify(descriptors.FileDescriptorProto.decode(bytes)), (_, value) =>
+    Array.isArray(value)
+      ? value.toSorted((a, b) => Number(a.name > b.name) - Number(a.name < b.name))
+      : value,
+  )

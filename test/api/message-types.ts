@@ -11,19 +11,36 @@ const scalars: Readonly<Record<string, string>> = {
   bytes: 'Uint8Array',
 }
 
-export function messageTypes(path: string): string {
+/** `isPart`: a feature's file, which extends the calls and the status of the base. */
+export function messageTypes(path: string, { isPart }: { readonly isPart: boolean }): string {
   const parsed = protobuf.parse(readFileSync(path, 'utf8'), { alternateCommentMode: true })
   const all = parsed.root.lookup(parsed.package ?? '') as protobuf.Namespace
   const service = all.nestedArray.find((each) => each instanceof protobuf.Service)
   const messages = all.nestedArray.filter((each) => each instanceof protobuf.Type)
-  const unary = (service?.methodsArray ?? []).filter(({ responseStream }) => !responseStream)
+  const calls = (service?.methodsArray ?? [])
+    .filter(({ responseStream }) => !responseStream)
+    .map((call) => `  readonly ${call.name}: [${call.requestType}, ${call.responseType}]`)
+  const status = isPart ? messages.find(({ name }) => name === 'StatusResponse') : undefined
+  const added = (status?.fieldsArray ?? []).map(
+    (field) => `  readonly ${field.name}?: ${typeOf(field)}`,
+  )
+  const head = isPart
+    ? [
+        "declare module '../../../wire/proto/starling.ts' {",
+        ...['interface Calls {', ...calls, '}', 'interface StatusResponse {', ...added, '}'].map(
+          (line) => `  ${line}`,
+        ),
+        '}',
+      ]
+    : [
+        '/** The unary calls, each with its request and response. Features add theirs. */',
+        'export interface Calls extends BaseCalls {}\n',
+        ...['export interface BaseCalls {', ...calls, '}'],
+      ]
   return [
     '/** Generated from starling.proto by test/api/descriptor.test.ts. */\n',
-    '/** The unary calls, each with its request and response. */',
-    'export interface Calls {',
-    ...unary.map((call) => `  readonly ${call.name}: [${call.requestType}, ${call.responseType}]`),
-    '}',
-    ...messages.map(interfaceOf),
+    ...head,
+    ...messages.filter((each) => each !== status).map(interfaceOf),
     '',
   ].join('\n')
 }

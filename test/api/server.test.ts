@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { after, beforeEach, describe, test } from 'node:test'
 import { connectApi } from '../../src/api/client.ts'
 import { type ApiServer, readSocketOf, SocketError, serveApi } from '../../src/api/server.ts'
+import { describeBase } from '../../src/messages/catalogue.ts'
 import type { Operator } from '../../src/ports/operator.ts'
 import {
   fakeInspection,
@@ -43,7 +44,7 @@ const serve = (
     remote: noRemote,
     inspection: fakeInspection,
     inabilities: noInabilities,
-    settings: [],
+    ...{ settings: [], features: [], offers: {}, describe: describeBase },
     recent: () => [],
     operator,
     clock: realClock,

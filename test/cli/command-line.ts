@@ -3,6 +3,8 @@
 import { type Argument, type Command, CommanderError, type Option } from 'commander'
 import { createProgram } from '../../src/cli/cli.ts'
 import { describeSettings } from '../../src/cli/settings-help.ts'
+import { features } from '../../src/features/features.ts'
+import { schema } from '../product.ts'
 
 /** Returns the name of the command that takes `line`, as a shell would run it. Rejects if there is none. */
 export async function takerOf(line: string): Promise<string> {
@@ -10,8 +12,8 @@ export async function takerOf(line: string): Promise<string> {
   const words = own
     .match(/'[^']*'|"[^"]*"|\S+/g)
     ?.map((word) => word.replace(/^(['"])(.*)\1$/, '$2'))
-  const program = createProgram({ code: 0 })
-  describeSettings(program)
+  const program = await createProgram(features)
+  describeSettings(program, schema)
   let taken = ''
   for (const [name, command] of [['', program] as const, ...leaves(program)]) {
     command.exitOverride().configureOutput({ writeOut: () => undefined, writeErr: () => undefined })

@@ -11,6 +11,7 @@ import { createProgram } from '../../src/cli/cli.ts'
 import { wordsFor } from '../../src/cli/completion/complete.ts'
 import { completionScript } from '../../src/cli/completion/completion.ts'
 import type { Asked } from '../../src/cli/completion/grammar.ts'
+import { features } from '../../src/features/features.ts'
 import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from './fake-agent.ts'
 import { run as start } from './run.ts'
 
@@ -46,7 +47,7 @@ describe('the script of starling completion', { concurrency: true }, () => {
     directory = await mkdtemp(join(tmpdir(), 'starling-completion-'))
     await writeFile(join(directory, 'starling'), standIn, { mode: 0o755 })
     for (const shell of shells) {
-      const script = completionScript(createProgram({ code: 0 }), shell)
+      const script = completionScript({ program: await createProgram(features), features }, shell)
       await writeFile(join(directory, `starling.${shell}`), script)
     }
   })

@@ -12,13 +12,16 @@ import { holds, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { Note, Problem } from '../../src/core/note.ts'
 import type { PathView } from '../../src/core/paths/findings.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
-import type { AgentView, NamesView, RouteView } from '../../src/core/view.ts'
+import type { AgentView, RouteView } from '../../src/core/view.ts'
+import { features } from '../../src/features/features.ts'
+import type { NamesView } from '../../src/features/offers.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { Inspection } from '../../src/ports/inspection.ts'
+import type { Offers } from '../../src/ports/offers.ts'
 import type { Operator } from '../../src/ports/operator.ts'
-import type { NetworkPolicy } from '../../src/ports/policy.ts'
 import type { Remote } from '../../src/ports/remote.ts'
 import type { Noted } from '../../src/ports/telemetry.ts'
+import { catalogue } from '../product.ts'
 
 export const nodeA = '12D3KooWA1111111111111111111111111111111111111111111' as NodeId
 export const nodeB = '12D3KooWB2222222222222222222222222222222222222222222' as NodeId
@@ -63,13 +66,11 @@ const closed = {
   ...{ isolated: true, reason: 'it belongs to the project shop', droppedPackets: 3 },
   allowed: [{ peers: 'ops', ports: '5432/tcp', by: 'its label starling.allow' }],
 }
-const policy: NetworkPolicy = {
-  refusal: async () => '',
+const policy = {
   containers: async () => [
     { name: 'db', addresses: ['172.16.0.9'], port: 'veth1', ingress: closed, egress: closed },
   ],
   find: () => [],
-  judge: () => ({}),
 }
 
 /** Removes `directory` at the end. */
@@ -93,7 +94,9 @@ export async function startFakeAgent(
     },
   }
   const server = await serveApi({
-    policy: () => policy,
+    features: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),
+    offers: { policy } as Offers,
+    describe: catalogue.describe,
     socket,
     services: servicesOf(operator),
     remote: noRemote,
@@ -247,7 +250,6 @@ export function healthyView(): AgentView {
     cluster: 'starling',
     bridge: 'starling0',
     looksForNobody: false,
-    names: undefined,
     uplink: 'eth0',
     discovery: { link: 'eth0', heard: 2 },
     admission: 'key',

@@ -4,17 +4,23 @@ import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import { after, before, describe, mock, test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
-import { examples } from '../../src/cli/examples.ts'
+import { examplesWith } from '../../src/cli/examples.ts'
+import { commandsOf } from '../../src/cli/feature.ts'
 import { codeNames, help } from '../../src/cli/help.ts'
-import { failures, isProblem, messages } from '../../src/messages/catalogue.ts'
+import { features } from '../../src/features/features.ts'
+import { isProblem } from '../../src/messages/catalogue.ts'
 import { anchorsIn } from '../docs/markdown.ts'
+import { catalogue, failures, messages } from '../product.ts'
 import { leaves, takerOf } from './command-line.ts'
 import { type FakeAgent, startFakeAgent } from './fake-agent.ts'
 import { run } from './run.ts'
 
+const program = await createProgram(features)
+const examples = examplesWith(await commandsOf(features))
+
 describe('the examples in the help of commands', () => {
   test('exist for every command, and for no other', () => {
-    const names = [...leaves(createProgram({ code: 0 }))].map(([name]) => name)
+    const names = [...leaves(program)].map(([name]) => name)
     assert.deepEqual(
       [...examples.keys()].sort(),
       names.filter((name) => name !== 'complete').sort(),
@@ -43,7 +49,7 @@ describe('the examples in the help of commands', () => {
 
 describe('starling help CODE', () => {
   test('says what every code means and what to do', () => {
-    for (const name of codeNames) {
+    for (const name of codeNames(catalogue)) {
       const text = helpOf(name)
       for (const { meaning } of [messages.get(name), failures.get(name)].filter(
         (each) => each !== undefined,
@@ -63,7 +69,7 @@ describe('starling help CODE', () => {
     const anchors = anchorsIn(
       await readFile(new URL('../../docs/reference/codes.md', import.meta.url), 'utf8'),
     )
-    for (const name of codeNames) {
+    for (const name of codeNames(catalogue)) {
       const [, anchor] = /docs\/reference\/codes\.md#(\S+)/.exec(helpOf(name)) ?? []
       assert.equal(anchor, anchors.has(name) ? name : undefined, name)
     }
@@ -105,7 +111,7 @@ describe('starling alone', () => {
 function helpOf(name: string): string {
   const log = mock.method(console, 'log', () => undefined)
   try {
-    assert.equal(help(createProgram({ code: 0 }), [name]), 0)
+    assert.equal(help({ program, features }, [name]), 0)
     return log.mock.calls.map(({ arguments: words }) => words.join(' ')).join('\n')
   } finally {
     log.mock.restore()

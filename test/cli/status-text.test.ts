@@ -6,13 +6,17 @@ import { statusMessage } from '../../src/api/views.ts'
 import { statusText } from '../../src/cli/status-text.ts'
 import type { Problem } from '../../src/core/note.ts'
 import type { AgentView } from '../../src/core/view.ts'
+import { catalogue } from '../product.ts'
 import { healthyView, nodeC, noInabilities, troubledView } from './fake-agent.ts'
 
 const linesOf = async (view: AgentView) =>
-  statusText({
-    ...statusMessage(view, 60_000, new Map([[1, 'eth0']])),
-    inabilities: await noInabilities(),
-  })
+  statusText(
+    {
+      ...statusMessage(view, 60_000, new Map([[1, 'eth0']]), catalogue.describe),
+      inabilities: await noInabilities(),
+    },
+    [],
+  )
 const textOf = async (view: AgentView) => (await linesOf(view)).join('\n')
 
 describe('the status of', () => {

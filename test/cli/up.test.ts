@@ -12,6 +12,7 @@ import { commandToSet, type Plan, planSettings, type Request } from '../../src/c
 import { parseInvitation, printInvitation } from '../../src/config/invitation.ts'
 import type { Values } from '../../src/config/source.ts'
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
+import { schema } from '../product.ts'
 import { addressOf, healthyView } from './fake-agent.ts'
 import { run } from './run.ts'
 
@@ -37,6 +38,7 @@ const places = () => ({
 })
 const plan = (request: Partial<Request> = {}): Plan =>
   planSettings({
+    schema,
     args: [],
     others: [],
     env: {},
@@ -60,14 +62,14 @@ describe('an invitation', () => {
       word.replace(/.{40}/g, '$&\n  '),
       `starling up --join ${word}`,
     ])
-      assert.deepEqual(parseInvitation(text), invitation)
+      assert.deepEqual(parseInvitation(schema, text), invitation)
   })
 
   it('is refused wherever it is cut or changed', () => {
     for (let at = 0; at < word.length; at += 1) {
-      assert.match(String(parseInvitation(word.slice(0, at))), /copy it whole/)
+      assert.match(String(parseInvitation(schema, word.slice(0, at))), /copy it whole/)
       assert.match(
-        String(parseInvitation([...word].with(at, word[at] === 'a' ? 'b' : 'a').join(''))),
+        String(parseInvitation(schema, [...word].with(at, word[at] === 'a' ? 'b' : 'a').join(''))),
         /copy it whole/,
       )
     }
@@ -89,7 +91,7 @@ describe('an invitation', () => {
 
   it('cannot set paths or listeners', () => {
     assert.match(
-      String(parseInvitation(printInvitation(new Map([['stateDir', ['/etc']]])))),
+      String(parseInvitation(schema, printInvitation(new Map([['stateDir', ['/etc']]])))),
       /does not share/,
     )
   })

@@ -8,9 +8,9 @@ import { after, describe, test } from 'node:test'
 import { type ConfigResult, loadConfig, printProblems } from '../../src/config/config.ts'
 import type { Config } from '../../src/config/derived.ts'
 import { flagOf, variableOf } from '../../src/config/names.ts'
-import { fieldKeys, fieldOf } from '../../src/config/settings.ts'
 import type { EffectiveSetting } from '../../src/config/source.ts'
 import { defaultTiming } from '../../src/core/config.ts'
+import { schema } from '../product.ts'
 import { savings } from '../wire/files/savings.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-config-'))
@@ -19,7 +19,7 @@ after(() => rmSync(directory, { recursive: true }))
 const host = { hostname: 'a.example' }
 
 function load(args: readonly string[], env: Record<string, string> = {}): ConfigResult {
-  return loadConfig({ args, env, host })
+  return loadConfig({ schema, args, env, host })
 }
 
 function configured(args: readonly string[], env: Record<string, string> = {}): Config {
@@ -131,9 +131,9 @@ const alone = [
 ]
 
 describe('sources', () => {
-  for (const key of fieldKeys) {
+  for (const key of schema.keys) {
     const sample = samples[key] ?? ''
-    const args = fieldOf(key).isSwitch ? [flagOf(key)] : [flagOf(key), sample]
+    const args = schema.fieldOf(key).isSwitch ? [flagOf(key)] : [flagOf(key), sample]
     const env = { [variableOf(key)]: sample }
     // These are not valid alone. Other tests read them.
     if (key.startsWith('clusterKeyAccept') || alone.includes(key)) continue
@@ -149,22 +149,22 @@ describe('sources', () => {
           (each) => each.key === key,
         )
         assert.deepEqual([setting?.from, setting?.where], [from, where])
-        const shown: string = fieldOf(key).secret ? '********' : sample
+        const shown: string = schema.fieldOf(key).secret ? '********' : sample
         assert.equal(String(setting?.value), shown)
       }
     })
   }
 
   test('a choice is the same in any letter case', () => {
-    const choices = fieldKeys.flatMap((key) => {
-      const { value, about, bounds } = fieldOf(key)
+    const choices = schema.keys.flatMap((key) => {
+      const { value, about, bounds } = schema.fieldOf(key)
       const words = value.includes('|') ? value.split('|') : []
       if (/`none`|^as dockerPlugin/.test(`${bounds} ${about}`)) words.push('none')
       return words.map((word) => [key, word] as const)
     })
     assert.ok(choices.some(([key, word]) => key === 'bridge' && word === 'none'))
     for (const [key, word] of choices) {
-      const { parse } = fieldOf(key)
+      const { parse } = schema.fieldOf(key)
       assert.ok('value' in parse([word]), `${key} ${word}`)
       assert.deepEqual(parse([word.toUpperCase()]), parse([word]), `${key} ${word}`)
     }
@@ -368,7 +368,7 @@ describe('defaults', () => {
   })
 
   test('for a host name that cannot be used, the message names the setting that replaces it', () => {
-    const result = loadConfig({ args: [], env: {}, host: { hostname: 'no good' } })
+    const result = loadConfig({ schema, args: [], env: {}, host: { hostname: 'no good' } })
     assert.ok(!result.ok)
     assert.deepEqual(
       result.problems.map(({ where }) => where),
@@ -592,6 +592,12 @@ test('the configuration is frozen at every level', () => {
 })
 
 test('flags that belong to the caller are passed back', () => {
-  const result = loadConfig({ args: ['--json', '--port', '1'], env: {}, others: ['--json'], host })
+  const result = loadConfig({
+    schema,
+    args: ['--json', '--port', '1'],
+    env: {},
+    others: ['--json'],
+    host,
+  })
   assert.ok(result.ok)
 })

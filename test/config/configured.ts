@@ -3,9 +3,10 @@
 import assert from 'node:assert/strict'
 import { loadConfig, printProblems } from '../../src/config/config.ts'
 import type { Config } from '../../src/config/derived.ts'
+import { schema } from '../product.ts'
 
 export function configOf(...args: readonly string[]): Config {
-  const result = loadConfig({ args, env: {}, host: { hostname: 'a' } })
+  const result = loadConfig({ schema, args, env: {}, host: { hostname: 'a' } })
   if (!result.ok) assert.fail(printProblems(result.problems))
   return result.config
 }

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
+import { features } from '../../src/features/features.ts'
 import { leaves } from '../cli/command-line.ts'
 import { answers, failure, wrongConfiguration } from './answers.ts'
 import { assertGenerated } from './generated.ts'
@@ -14,8 +15,8 @@ test('docs/reference/api.md equals what starling.proto and the types generate', 
   assertGenerated(new URL('../../docs/reference/api.md', import.meta.url), `\n${reference()}\n`)
 })
 
-test('every command with --json has a table, and no other', () => {
-  const withJson = [...leaves(createProgram({ code: 0 }))]
+test('every command with --json has a table, and no other', async () => {
+  const withJson = [...leaves(await createProgram(features))]
     .filter(([, command]) => command.options.some(({ long }) => long === '--json'))
     .map(([name]) => name)
   const documented = Object.keys(answers).map((name) => name.replace(/ (--|[A-Z]).*/, ''))

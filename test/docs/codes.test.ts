@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Message, ProblemMessage } from '../../src/core/codes/code.ts'
-import { factsOf, failures, isProblem, levelsOf, topics } from '../../src/messages/catalogue.ts'
+import { factsOf, isProblem, levelsOf } from '../../src/messages/catalogue.ts'
+import { failures, topics } from '../product.ts'
 import { assertGenerated } from './generated.ts'
 
 test('docs/reference/codes.md equals what the messages generate', () => {

@@ -6,7 +6,9 @@ import { join, relative } from 'node:path'
 import { test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
 import { codeNames } from '../../src/cli/help.ts'
+import { features } from '../../src/features/features.ts'
 import { leaves, takerOf } from '../cli/command-line.ts'
+import { catalogue } from '../product.ts'
 import { anchorsIn, commandsIn, linksIn, scriptsIn } from './markdown.ts'
 
 const root = new URL('../../', import.meta.url).pathname
@@ -15,7 +17,7 @@ const pages = paths.map((path) => ({ path, text: readFileSync(join(root, path), 
 
 /** A sentence may name a command or a group of commands without arguments. */
 const names = new Set(
-  [...leaves(createProgram({ code: 0 }))].flatMap(([name]) => [
+  [...leaves(await createProgram(features))].flatMap(([name]) => [
     `starling ${name}`,
     `starling ${name.replace(/ .*/, '')}`,
   ]),
@@ -63,7 +65,8 @@ async function faultOf(line: string): Promise<string> {
   try {
     await takerOf(line.replace(/[[\]]|\.\.\./g, ''))
     const [, topic = ''] = /^starling help ([a-z][a-z -]*[a-z])/.exec(line) ?? []
-    const isKnown = topic === '' || codeNames.includes(topic) || names.has(`starling ${topic}`)
+    const isKnown =
+      topic === '' || codeNames(catalogue).includes(topic) || names.has(`starling ${topic}`)
     return isKnown ? '' : `${line}: there is no such topic`
   } catch (error) {
     return `${line}: ${String(error)}`

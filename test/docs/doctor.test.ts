@@ -1,8 +1,12 @@
 /** Checks that docs/guides/troubleshooting.md lists every line of the doctor as the table of checks does. */
 
 import { test } from 'node:test'
-import { checks, groups } from '../../src/cli/doctor/checks.ts'
+import { checksWith, groups } from '../../src/cli/doctor/checks.ts'
+import { checksOf } from '../../src/cli/feature.ts'
+import { features } from '../../src/features/features.ts'
 import { assertGenerated } from './generated.ts'
+
+const checks = checksWith(await checksOf(features))
 
 const path = new URL('../../docs/guides/troubleshooting.md', import.meta.url)
 

@@ -1,11 +1,11 @@
 /** Describes the messages of starling.proto as JSON, with their comments. */
 
-import { readFileSync } from 'node:fs'
 import protobuf from 'protobufjs'
+import { joinedProto } from '../../packaging/proto.ts'
+import { project } from '../tiers.ts'
 import type { Field, Shape } from './shape.ts'
 
-const path = new URL('../../src/wire/proto/starling.proto', import.meta.url)
-const { root } = protobuf.parse(readFileSync(path, 'utf8'), { alternateCommentMode: true })
+const { root } = protobuf.parse(joinedProto(project), { alternateCommentMode: true })
 const made = new Map<string, Shape>()
 
 /** Returns the same object for the same message, so that shared messages can be found. */

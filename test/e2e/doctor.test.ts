@@ -9,10 +9,14 @@ import { gunzipSync, gzipSync } from 'node:zlib'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import type { GatewayProbe, Line, Verdict } from '../../src/cli/doctor/check.ts'
-import { checks } from '../../src/cli/doctor/checks.ts'
+import { checksWith } from '../../src/cli/doctor/checks.ts'
+import { checksOf } from '../../src/cli/feature.ts'
+import { features } from '../../src/features/features.ts'
 import { project } from '../tiers.ts'
 import { firewalldTable } from './firewalld.ts'
 import { converged, programOfVersion, shell, subnetOf, withLab } from './lab.ts'
+
+const checks = checksWith(await checksOf(features))
 
 interface Report {
   readonly verdict: Verdict

@@ -203,7 +203,9 @@ for (const commit of releases.slice(1)) {
       await startDnsAgent(second, options)
       await second.note('in-sync')
       assert.deepEqual(
-        (await second.ask('Names')).names.map(({ name }) => name),
+        JSON.parse((await second.cli('names', '--json')).stdout).names.map(
+          ({ name }: { name: string }) => name,
+        ),
         ['db'],
       )
     }))

@@ -12,10 +12,12 @@ test('the daemon loads no feature beyond its description by itself', async () =>
       return next(url, context)
     },
   })
+  await import('../../src/features/features.ts')
   await import('../../src/daemon/agent-command.ts')
   const ofFeatures = loaded.flatMap((url) => /(?<=src\/features\/\w+\/).*/.exec(url) ?? [])
   assert.deepEqual([...new Set(ofFeatures)].sort(), [
     'codes.ts',
+    'core/fields.ts',
     'core/obstacles.ts',
     'core/table.ts',
     'feature.ts',

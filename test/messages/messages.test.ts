@@ -5,7 +5,8 @@ import { test } from 'node:test'
 import type { StoreErrorCode } from '../../src/adapters/store/store-error.ts'
 import type { SocketError } from '../../src/api/socket.ts'
 import type { FailureCode } from '../../src/core/note.ts'
-import { failures, isProblem, messages, topics } from '../../src/messages/catalogue.ts'
+import { isProblem } from '../../src/messages/catalogue.ts'
+import { failures, messages, topics } from '../product.ts'
 
 /** The type checker verifies that these codes are among the failures of a start. */
 export type OfStart = Known<SocketError['code'] | StoreErrorCode>

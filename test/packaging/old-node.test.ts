@@ -39,7 +39,7 @@ describe('starling on an older Node', () => {
   it('loads nothing before that, and contains no newer syntax', async () => {
     const { outputs } = await bundleInMemory(project)
     const kinds = outputs['dist/starling.js']?.imports.map(({ kind }) => kind)
-    assert.deepEqual(kinds, ['dynamic-import'])
+    assert.deepEqual(kinds, ['dynamic-import', 'dynamic-import'])
 
     const code = await readFile(program, 'utf8')
     const imports = [...code.matchAll(/^import .*/gm)].map(([line]) => line)

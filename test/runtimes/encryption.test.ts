@@ -6,6 +6,7 @@ import { parseInvitation, printInvitation } from '../../src/config/invitation.ts
 import { addServer, addSite } from '../e2e/internet.ts'
 import { until, withLab } from '../e2e/lab.ts'
 import { capture, marker } from '../e2e/markers.ts'
+import { schema } from '../product.ts'
 import { startDockerd } from './dockerd.ts'
 import { blockOf } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
@@ -101,7 +102,7 @@ async function widenPool(machine: Machine): Promise<void> {
 
 /** Joins with the invitation as it was before the cluster encrypted, and does what `up` then advises. */
 async function joinWithOlderInvitation(machine: Machine, join: string): Promise<void> {
-  const values = parseInvitation(join)
+  const values = parseInvitation(schema, join)
   assert.ok(typeof values === 'object')
   const older = new Map([...values].filter(([key]) => key !== 'encrypt'))
   const line = `starling up --join ${printInvitation(older)}`

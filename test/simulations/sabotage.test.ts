@@ -136,15 +136,17 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     story: containers,
     harm: (host) =>
       onView(host, ({ names }) => ({
-        names: names && {
-          revision: names.revision,
-          lacksRedirect: false,
-          resolve: () => [],
-          hasBelow: () => false,
-          nameOf: () => undefined,
-          ownerOf: () => undefined,
-          all: () => [],
-        },
+        ...(names && {
+          names: {
+            revision: names.revision,
+            lacksRedirect: false,
+            resolve: () => [],
+            hasBelow: () => false,
+            nameOf: () => undefined,
+            ownerOf: () => undefined,
+            all: () => [],
+          },
+        }),
       })),
   },
   'gives up its subnet for nobody': {

@@ -6,7 +6,7 @@ import { behindNat, internet } from '../../simulations/sim/location.ts'
 import { encrypt } from '../../simulations/sim/make-host.ts'
 import { siteFaults } from '../../simulations/sim/sites.ts'
 import { leasesOf } from '../../simulations/sim/stored.ts'
-import { messages } from '../../src/messages/catalogue.ts'
+import { messages } from '../product.ts'
 import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
 
 story(

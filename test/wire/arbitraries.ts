@@ -90,8 +90,10 @@ const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
       publicAddresses: nextHops,
       alternates: fc.array(anyAddress, { maxLength: recordLimits.alternates }),
     }),
-    names: fc.string({ minLength: 1 }),
-    pods: fc.string({ minLength: 1 }),
+    extensions: fc.uniqueArray(fc.tuple(fc.constantFrom('names', 'members', 'pods'), fc.string()), {
+      minLength: 1,
+      selector: ([name]) => name,
+    }),
     nat: plainRecord({ outside: anyAddress, site: natural }),
     wireguard: plainRecord({
       port,

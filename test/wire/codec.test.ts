@@ -5,7 +5,13 @@ import { describe, it } from 'node:test'
 import fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import { credentialLimits } from '../../src/core/admission/credential.ts'
-import { type Body, recordLimits, versionLimits } from '../../src/core/records/record.ts'
+import {
+  type Body,
+  extensionOf,
+  recordIn,
+  recordLimits,
+  versionLimits,
+} from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/sync-message.ts'
 import { decodeEnvelope, encodeBody, encodeEnvelope } from '../../src/wire/body.ts'
 import {
@@ -129,11 +135,24 @@ describe('an entry', () => {
     assert.deepEqual(carried?.entry.envelope, envelope)
   })
 
-  it('is accepted with names that are too long or no text, as earlier versions accept it', () => {
-    for (const names of [7, ['db'], 'n'.repeat(recordLimits.namesBytes + 1)]) {
+  it('is accepted with an extension that is too long or no text, which then counts as absent', () => {
+    const field = { name: 'names', bytesMax: 100 }
+    const read = (names: unknown) => {
       const decoded = decodeEntry(altered(recordOf(author), { names }))
-      assert.deepEqual(decoded.ok && decoded.value.body, recordOf(author))
+      assert.ok(decoded.ok)
+      return extensionOf(recordIn(decoded.value), field)
     }
+    assert.equal(read('n'.repeat(100)), 'n'.repeat(100))
+    for (const names of [7, ['db'], 'n'.repeat(101)]) assert.equal(read(names), undefined)
+  })
+
+  it('reads a bounded number of extensions', () => {
+    const many = Array.from({ length: 1_000 }, (_, at) => [`x${at}`, ''])
+    const decoded = decodeEntry(altered(recordOf(author), Object.fromEntries(many)))
+    assert.deepEqual(
+      decoded.ok && recordIn(decoded.value)?.extensions,
+      many.slice(0, recordLimits.extensions),
+    )
   })
 
   it('keeps what a newer version appends to a claim', () => {

@@ -1,7 +1,8 @@
 /** Judges a chaos run. Depends only on its recorded lines. */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
-import { messages } from '../../../src/messages/catalogue.ts'
+import { features } from '../../../src/features/features.ts'
+import { catalogueOf } from '../../../src/messages/catalogue.ts'
 import { type FaultName, kindOf, rightMs } from '../plan/catalogue.ts'
 import type { Fault, Schedule } from '../plan/schedule.ts'
 import { allowance, type Played } from './excuse.ts'
@@ -10,6 +11,8 @@ import { probes } from './probes.ts'
 import type { Line } from './record.ts'
 import { plaintext, safety } from './safety.ts'
 import type { Violation } from './violation.ts'
+
+const { messages } = catalogueOf(features)
 
 export interface Verdict {
   readonly violations: readonly Violation[]

@@ -2,6 +2,7 @@
 
 import { address } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
+import type { Table } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
 import { type Flavour, tablesSeenBy } from '../firewall/flavours.ts'
@@ -30,11 +31,12 @@ export interface ForwardingPath {
 export async function readForwarding(
   iptables: Fact<readonly Flavour[]>,
   passage: ForwardingPath,
+  ownTables: readonly Table[],
 ): Promise<Fact<readonly ForwardingChain[]>> {
   try {
     const told = tablesSeenBy(iptables.isKnown ? iptables.value : [])
     const packets = passage.pools.flatMap((pool) => packetsIn(pool, passage))
-    const chains = await nftChainsOf([4, 6], told)
+    const chains = await nftChainsOf([4, 6], told, ownTables)
     return known(
       chains.map((chain) => {
         const { family, table, name, hook } = chain.base

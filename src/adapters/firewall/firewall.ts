@@ -3,7 +3,7 @@
  */
 
 import type { FirewallRequest, ResourceOutcome, Survey } from '../../core/kernel/resources.ts'
-import { isNameable } from '../../core/kernel/tables/table.ts'
+import { isNameable, type Table } from '../../core/kernel/tables/table.ts'
 import type { OwnTables } from '../../core/kernel/tables/tables.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Firewall } from '../../ports/firewall.ts'
@@ -20,6 +20,7 @@ import { AbsentTable, kernelNames, removeTable, type TableOutcome } from './tabl
 
 export interface FirewallOptions {
   readonly name: string
+  readonly ownTables: readonly Table[]
   readonly clock: Clock
   /** Without it, every request writes a whole table. */
   readonly listen?: ListenToNftables
@@ -29,7 +30,13 @@ export interface FirewallOptions {
 
 type Outcome = TableOutcome | 'removed'
 
-export function programFirewall({ name, clock, listen, write = run }: FirewallOptions): Firewall {
+export function programFirewall({
+  name,
+  ownTables,
+  clock,
+  listen,
+  write = run,
+}: FirewallOptions): Firewall {
   let changed = (): void => {}
   let listener: NftListener | undefined
   let isStopped = false
@@ -37,7 +44,7 @@ export function programFirewall({ name, clock, listen, write = run }: FirewallOp
     if (!isStopped) listener ??= listen?.({ committed, missed: (n) => keptTables.missed(n) })
     return (await listener?.catchUp()) ?? false
   }
-  const rules = new HostRules(clock, () => changed())
+  const rules = new HostRules(clock, ownTables, () => changed())
   const keptTables = new KeptTables({
     ...{ clock, write, catchUp },
     changed: () => changed(),
@@ -47,7 +54,7 @@ export function programFirewall({ name, clock, listen, write = run }: FirewallOp
     },
   })
   // Legacy iptables sends no notification of our own writes either.
-  const opening = new OpeningRule(name, (...args) =>
+  const opening = new OpeningRule(name, ownTables, (...args) =>
     write(...args).finally(() => rules.markDirty()),
   )
   /** The resources that this run may have written. */
@@ -84,7 +91,7 @@ export function programFirewall({ name, clock, listen, write = run }: FirewallOp
   }
   const remove = async ({ resource, table }: FirewallRequest): Promise<Outcome> => {
     // Requests that come together share one run of nft.
-    listing ??= remainsOf(name).finally(() => {
+    listing ??= remainsOf(name, ownTables).finally(() => {
       listing = undefined
     })
     const remains = await listing

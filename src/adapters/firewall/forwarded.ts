@@ -4,6 +4,7 @@
  */
 
 import type { Family } from '../../core/ip/address.ts'
+import type { Table } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { flavoursOf, tablesSeenBy } from './flavours.ts'
 import { parseSaved } from './iptables-chains.ts'
@@ -19,9 +20,13 @@ export const charactersMax = 1_000_000
 const listings = new Map<Family, Promise<readonly BaseChain[]>>()
 
 /** `unopened`: the bridge that `--open-forward` would open. Empty if there is none or it is already open. */
-export async function judgeForwarded(packet: Packet, unopened: string): Promise<FirewallVerdict> {
+export async function judgeForwarded(
+  packet: Packet,
+  unopened: string,
+  ownTables: readonly Table[],
+): Promise<FirewallVerdict> {
   const { family, iif, oif } = packet
-  const chains = listings.get(family) ?? chainsOf(family, listing, isForwarding)
+  const chains = listings.get(family) ?? chainsOf(family, ownTables, listing, isForwarding)
   listings.set(family, chains)
   try {
     const { isOpenable, ...judged } = judge(await chains, packet)
@@ -40,6 +45,7 @@ export type Read = (words: readonly [string, ...string[]]) => Promise<string>
 /** Rejects with a ProgramError. */
 export async function chainsOf(
   family: Family,
+  ownTables: readonly Table[],
   read: Read,
   isWanted: typeof isForwarding = () => true,
 ): Promise<readonly BaseChain[]> {
@@ -47,7 +53,7 @@ export async function chainsOf(
   if (unread !== undefined) throw new ProgramError(unread, true)
   const chains = [
     ...found.flatMap(({ saved }) => parseSaved(saved, isWanted)),
-    ...(await nftChainsOf([family], tablesSeenBy(found), { read, isWanted })),
+    ...(await nftChainsOf([family], tablesSeenBy(found), ownTables, { read, isWanted })),
   ]
   return chains.sort((a, b) => hooks.indexOf(a.hook) - hooks.indexOf(b.hook))
 }
@@ -56,6 +62,7 @@ export async function chainsOf(
 export async function nftChainsOf(
   families: readonly Family[],
   told: IptablesTables,
+  ownTables: readonly Table[],
   { read = listing, isWanted = isForwarding } = {},
 ): Promise<NftBaseChain[]> {
   const listed = await read(['nft', '--json', 'list', 'chains'])
@@ -63,7 +70,7 @@ export async function nftChainsOf(
   const tables = new Map(bases.map((base) => [`${base.family} ${base.table}`, base]))
   const chains: NftBaseChain[] = []
   for (const { family, table } of tables.values()) {
-    if (isOwnTable(table)) continue
+    if (isOwnTable(table, ownTables)) continue
     const rules = await read(['nft', '--json', 'list', 'table', family, table])
     chains.push(...tableIn(rules, told, isWanted).bases)
   }

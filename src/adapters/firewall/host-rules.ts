@@ -1,6 +1,7 @@
 /** Caches other programs' firewall rules, so that an idle agent neither lists nor parses them. */
 
 import type { Family } from '../../core/ip/address.ts'
+import type { Table } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import { legacyTables } from './flavours.ts'
@@ -16,6 +17,7 @@ const restMsOf = (characters: number): number => (characters - 50_000) / 10
 
 export class HostRules {
   readonly #clock: Clock
+  readonly #ownTables: readonly Table[]
   readonly #changed: () => void
   /** The output of each command. */
   readonly #listings = new Map<string, string | ProgramError>()
@@ -25,7 +27,8 @@ export class HostRules {
   #polledAt = 0
 
   /** `changed` is called for changes that only polling finds. */
-  constructor(clock: Clock, changed: () => void) {
+  constructor(clock: Clock, ownTables: readonly Table[], changed: () => void) {
+    this.#ownTables = ownTables
     this.#clock = clock
     this.#changed = changed
   }
@@ -42,7 +45,7 @@ export class HostRules {
   /** True if it may change a verdict. */
   concerns({ table, of }: NftChange): boolean {
     const [, name] = /^(?:ip6?|inet) (.*)/.exec(table) ?? []
-    if (name === undefined || isOwnTable(name)) return false
+    if (name === undefined || isOwnTable(name, this.#ownTables)) return false
     const isRead = this.#listings.has(`nft --json list table ${table}`)
     return name !== 'nat' || isRead || of === 'base chain'
   }
@@ -70,7 +73,7 @@ export class HostRules {
   /** Undefined if the rules cannot be read. */
   async chains(family: Family): Promise<readonly BaseChain[] | undefined> {
     if (!this.#chains.has(family)) {
-      const chains = await chainsOf(family, this.#read).catch(asValue)
+      const chains = await chainsOf(family, this.#ownTables, this.#read).catch(asValue)
       this.#chains.set(family, chains instanceof ProgramError ? undefined : chains)
     }
     return this.#chains.get(family)

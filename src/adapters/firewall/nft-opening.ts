@@ -5,6 +5,7 @@
 
 import { type Family, parseAddress } from '../../core/ip/address.ts'
 import type { Opening } from '../../core/kernel/resources.ts'
+import type { Table } from '../../core/kernel/tables/table.ts'
 import type { Packet } from '../../core/paths/explain/lookup.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import { ownRulesOf } from './filter.ts'
@@ -38,12 +39,14 @@ interface Wanted {
 export class NftOpening {
   readonly #name: string
   readonly #ours: string
+  readonly #ownTables: readonly Table[]
   readonly #write: Write
   /** By table, the chains that led to ours at the last check. */
   readonly #opened = new Map<string, readonly string[]>()
   #watched: ReadonlySet<string> = new Set()
 
-  constructor(name: string, write: Write = run) {
+  constructor(name: string, ownTables: readonly Table[], write: Write = run) {
+    this.#ownTables = ownTables
     this.#name = name
     this.#ours = openingChain(name)
     this.#write = write
@@ -60,7 +63,8 @@ export class NftOpening {
     const bases = families.flatMap((family) => basesIn(listed, family, known))
     // kube-proxy drops only what it must, and its table can take megabytes.
     const forwarding = bases.filter(
-      ({ hook, table }) => hook === 'forward' && table !== 'kube-proxy' && !isOwnTable(table),
+      ({ hook, table }) =>
+        hook === 'forward' && table !== 'kube-proxy' && !isOwnTable(table, this.#ownTables),
     )
     this.#watched = placesOf(forwarding)
     const wanted = {

@@ -1,6 +1,7 @@
 /** Keeps rules of ours in other programs' chains, through all variants of iptables in use or through nft. */
 
 import type { Opening } from '../../core/kernel/resources.ts'
+import type { Table } from '../../core/kernel/tables/table.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import {
   closingLines,
@@ -22,10 +23,10 @@ export class OpeningRule {
   /** Programs through which the rule was added or found. */
   readonly #stands = new Set<string>()
 
-  constructor(name: string, write: Write = run) {
+  constructor(name: string, ownTables: readonly Table[], write: Write = run) {
     this.#ours = ownRulesOf(name)
     this.#write = write
-    this.#inNftables = new NftOpening(name, write)
+    this.#inNftables = new NftOpening(name, ownTables, write)
   }
 
   /** Adds nothing if forwarding is not restricted. Rejects with a ProgramError. */

@@ -5,7 +5,6 @@ import { ownRulesOf } from './filter.ts'
 import { legacyTables } from './flavours.ts'
 import { openingChain } from './nft-opening.ts'
 import { OpeningRule } from './opening.ts'
-import { ownTables } from './own-tables.ts'
 import { attempt, unlessMissing } from './program.ts'
 import { kernelNames, removeTable } from './table.ts'
 
@@ -19,7 +18,7 @@ export interface Remains {
 }
 
 /** Asks the kernel, because rules also come back when another program restores a saved rule set. */
-export async function remainsOf(name: string): Promise<Remains> {
+export async function remainsOf(name: string, ownTables: readonly Table[]): Promise<Remains> {
   const lines = await listChains()
   const chains = [ownRulesOf(name).chain, openingChain(name)]
   // iptables may be installed without nft.
@@ -33,9 +32,9 @@ export async function remainsOf(name: string): Promise<Remains> {
 }
 
 /** Rejects with a ProgramError. */
-export async function removeRules(name: string): Promise<void> {
+export async function removeRules(name: string, ownTables: readonly Table[]): Promise<void> {
   for (const table of ownTables) await removeTable(name, table)
-  await new OpeningRule(name).remove()
+  await new OpeningRule(name, ownTables).remove()
 }
 
 /** Reading the rules is expensive, and few hosts have legacy tables. */

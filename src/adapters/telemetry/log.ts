@@ -4,10 +4,9 @@ import { Writable } from 'node:stream'
 import { isatty } from 'node:tty'
 import { type DestinationStream, pino } from 'pino'
 import pretty from 'pino-pretty'
-import type { Level } from '../../core/codes/code.ts'
+import type { Description, Level } from '../../core/codes/code.ts'
 import type { Note } from '../../core/note.ts'
 import { printable } from '../../core/text/printable.ts'
-import { describe } from '../../messages/catalogue.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Telemetry } from '../../ports/telemetry.ts'
 import { limitBursts } from './bursts.ts'
@@ -30,11 +29,12 @@ export interface LogOptions {
   readonly level: 'trace' | 'debug' | 'info' | 'warn' | 'error'
   readonly format: 'auto' | 'json' | 'pretty'
   readonly clock: Clock
+  describe(note: Note): Description
   /** The file descriptor to write to. 2 is stderr. */
   readonly fd?: number
 }
 
-export function logTelemetry({ level, format, clock, fd = 2 }: LogOptions): Log {
+export function logTelemetry({ level, format, clock, describe, fd = 2 }: LogOptions): Log {
   const outlet = logOutputTo(fd)
   const forPeople = format === 'pretty' || (format === 'auto' && isatty(fd))
   const logger = pino(

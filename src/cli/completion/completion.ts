@@ -1,6 +1,8 @@
 /** Implements `starling completion`, which prints a shell's completion script. */
 
-import type { Command } from 'commander'
+import { schemaOf } from '../../config/schema.ts'
+import { catalogueOf } from '../../messages/catalogue.ts'
+import type { CommandRunner } from '../command-runner.ts'
 import { codeNames } from '../help.ts'
 import { exitCode } from '../session.ts'
 import { describeSettings } from '../settings-help.ts'
@@ -13,13 +15,16 @@ const scripts = { bash: bashScript, zsh: zshScript, fish: fishScript } as const
 
 export type Shell = keyof typeof scripts
 
-export function completion(program: Command, shell: Shell): number {
-  process.stdout.write(completionScript(program, shell))
+export function completion(runner: CommandRunner, shell: Shell): number {
+  process.stdout.write(completionScript(runner, shell))
   return exitCode.fine
 }
 
 /** `program` must not contain the settings yet. */
-export function completionScript(program: Command, shell: Shell): string {
-  describeSettings(program)
-  return scripts[shell](grammarOf(program, codeNames))
+export function completionScript(
+  { program, features }: Pick<CommandRunner, 'program' | 'features'>,
+  shell: Shell,
+): string {
+  describeSettings(program, schemaOf(features))
+  return scripts[shell](grammarOf(program, codeNames(catalogueOf(features))))
 }

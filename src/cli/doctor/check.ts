@@ -45,6 +45,13 @@ export interface Check<Known extends Facts = Facts> {
   judge(facts: Known): Findings
 }
 
+/** The checks get the base's facts together with those from `gather`. */
+export interface FeatureChecks {
+  readonly checks?: readonly Check[]
+  gather?(facts: Facts): Promise<object>
+  needs?(setup: Setup): readonly Need[]
+}
+
 export type Findings = Finding | readonly Finding[]
 
 export interface Facts {

@@ -1,7 +1,6 @@
 /** The list of all checks. The output, docs/guides/troubleshooting.md and the tests are derived from it. */
 
-import { features } from '../../features/features.ts'
-import type { Check, Facts, Group, Line, Verdict } from './check.ts'
+import type { Check, Facts, FeatureChecks, Group, Line, Verdict } from './check.ts'
 import { clusterChecks } from './cluster-checks.ts'
 import { firewallChecks } from './firewall-checks.ts'
 import { hostChecks } from './host-checks.ts'
@@ -18,21 +17,17 @@ const byGroup: Readonly<Record<Group, readonly Check[]>> = {
 
 export const groups = Object.keys(byGroup) as readonly Group[]
 
-export const featureChecks = await Promise.all(
-  features.flatMap((feature) => feature.checks?.() ?? []),
-)
+type GroupedCheck = Check & { readonly group: Group }
 
-export const baseChecks = groups.flatMap((group) =>
-  byGroup[group].map((check) => ({ ...check, group })),
-)
+export const checksWith = (features: readonly FeatureChecks[]): GroupedCheck[] =>
+  groups.flatMap((group) =>
+    [
+      ...byGroup[group],
+      ...features.flatMap(({ checks = [] }) => checks.filter((check) => check.group === group)),
+    ].map((check) => ({ ...check, group })),
+  )
 
-export const checks = groups.flatMap((group) =>
-  [...baseChecks, ...featureChecks.flatMap((each) => each.checks ?? [])]
-    .filter((check) => check.group === group)
-    .map((check) => ({ ...check, group })),
-)
-
-export const diagnose = (facts: Facts, among = checks): readonly Line[] =>
+export const diagnose = (facts: Facts, among: readonly GroupedCheck[]): readonly Line[] =>
   among.flatMap(({ group, code, judge }) =>
     [judge(facts)].flat().map((finding) => ({ group, code, ...finding })),
   )

@@ -3,14 +3,16 @@
 import { storedPools } from '../../adapters/store/store.ts'
 import { loadConfig, printProblems, writtenSetting } from '../../config/config.ts'
 import { takeOption } from '../../config/flags.ts'
+import { schemaOf } from '../../config/schema.ts'
+import { checksOf, type Features } from '../feature.ts'
 import { exitCode, fail, outputOf, print, printJson } from '../session.ts'
 import { setupOf } from './check.ts'
-import { diagnose, verdictOf } from './checks.ts'
+import { checksWith, diagnose, verdictOf } from './checks.ts'
 import { gatherFacts } from './gather.ts'
 import { reportText } from './report.ts'
 
 /** Also accepts an agent's settings, for hosts on which none is running yet. */
-export async function doctor(args: readonly string[]): Promise<number> {
+export async function doctor(args: readonly string[], features: Features): Promise<number> {
   const { value: bundle, rest } = takeOption(args, '--bundle')
   const [all, anonymize] = [rest.includes('--all'), rest.includes('--anonymize')]
   const wanted = outputOf(rest)
@@ -20,7 +22,13 @@ export async function doctor(args: readonly string[]): Promise<number> {
     return fail(wanted, 'usage', '--anonymize needs --bundle FILE.tar.gz')
   }
   const others = ['--json', '--all', '--anonymize', '--bundle']
-  const loaded = loadConfig({ args: rest, env: process.env, others, storedPools })
+  const loaded = loadConfig({
+    schema: schemaOf(features),
+    args: rest,
+    env: process.env,
+    others,
+    storedPools,
+  })
   if (!loaded.ok) {
     if (wanted.json) printJson({ problems: loaded.problems })
     console.error(printProblems(loaded.problems))
@@ -31,8 +39,8 @@ export async function doctor(args: readonly string[]): Promise<number> {
   const taken = bundle === undefined ? '' : packer?.refusal(bundle)
   if (taken) return fail(wanted, 'bundle-unwritable', taken)
   const settings = loaded.settings.map(writtenSetting)
-  const facts = await gatherFacts(loaded.config.socket, setupOf(settings), all)
-  const lines = diagnose(facts)
+  const facts = await gatherFacts(loaded.config.socket, setupOf(settings), all, features)
+  const lines = diagnose(facts, checksWith(await checksOf(features)))
   const verdict = verdictOf(lines)
   const { reachability } = facts
   const json = {

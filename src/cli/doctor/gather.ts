@@ -9,20 +9,27 @@ import { isSocketHere, readLinks, readSysctls } from '../../adapters/doctor/netw
 import { type HostRoute, readRoutes } from '../../adapters/doctor/routes.ts'
 import { readDocker, readNetworkd, readNetworkManager } from '../../adapters/doctor/services.ts'
 import { readStateDirectory, writeOnce } from '../../adapters/doctor/state-directory.ts'
+import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
 import { type Answer, inTurns, probe, resolveName } from '../../adapters/host/probe.ts'
 import { ApiError, talkTo } from '../../api/client.ts'
 import { version } from '../../config/version.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { holds } from '../../core/ip/prefix.ts'
 import { seedPlace } from '../../wire/seed.ts'
+import { checksOf, type Features, protosOf } from '../feature.ts'
 import { answerMs, statusOf } from '../session.ts'
 import { type AgentFacts, type Facts, type SeedFacts, type Setup, setupOf } from './check.ts'
-import { featureChecks } from './checks.ts'
 import { probeGateways, withAgentsProbes } from './reachability.ts'
 
 /** `given`: the settings that an agent started here would have. Used when no agent answers. */
-export async function gatherFacts(socket: string, given: Setup, all: boolean): Promise<Facts> {
-  const agent = await askAgent(socket)
+export async function gatherFacts(
+  socket: string,
+  given: Setup,
+  all: boolean,
+  features: Features,
+): Promise<Facts> {
+  const featureChecks = await checksOf(features)
+  const agent = await askAgent(socket, features)
   const answering = typeof agent === 'string' ? undefined : agent
   const setup = answering ? setupOf(answering.settings) : given
   // The agent's addresses and names may mean other hosts in another network namespace.
@@ -53,7 +60,7 @@ export async function gatherFacts(socket: string, given: Setup, all: boolean): P
     readDocker(links),
     readIptables(),
   ])
-  const forwarding = await readForwarding(iptables, { ...setup, uplink })
+  const forwarding = await readForwarding(iptables, { ...setup, uplink }, ownTablesOf(features))
   const facts: Facts = {
     setup,
     agent: answering,
@@ -64,7 +71,7 @@ export async function gatherFacts(socket: string, given: Setup, all: boolean): P
     ...{ networkd, networkManager, docker, iptables, forwarding, seeds },
     reachability:
       answering && typeof reachability === 'object'
-        ? await withAgentsProbes(reachability, answering, () => askAgent(socket))
+        ? await withAgentsProbes(reachability, answering, () => askAgent(socket, features))
         : undefined,
     unprobed: typeof reachability === 'string' ? reachability : '',
   }
@@ -73,18 +80,22 @@ export async function gatherFacts(socket: string, given: Setup, all: boolean): P
 }
 
 /** Returns the agent's facts, or why it does not answer. */
-async function askAgent(socket: string): Promise<AgentFacts | string> {
-  const facts = await talkTo(socket, async (client) => {
-    const [status, claims, routes, peers, settings, isHere] = await Promise.all([
-      statusOf(client),
-      client.call('Claims', {}, answerMs),
-      client.call('Routes', {}, answerMs),
-      client.call('Peers', {}, answerMs),
-      client.call('Settings', {}, answerMs),
-      isSocketHere(socket),
-    ])
-    return { status, ...claims, ...routes, ...peers, ...settings, isHere }
-  })
+async function askAgent(socket: string, features: Features): Promise<AgentFacts | string> {
+  const facts = await talkTo(
+    socket,
+    async (client) => {
+      const [status, claims, routes, peers, settings, isHere] = await Promise.all([
+        statusOf(client),
+        client.call('Claims', {}, answerMs),
+        client.call('Routes', {}, answerMs),
+        client.call('Peers', {}, answerMs),
+        client.call('Settings', {}, answerMs),
+        isSocketHere(socket),
+      ])
+      return { status, ...claims, ...routes, ...peers, ...settings, isHere }
+    },
+    await protosOf(features),
+  )
   return facts instanceof ApiError ? facts.message : facts
 }
 

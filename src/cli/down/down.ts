@@ -1,7 +1,9 @@
 /** Implements `starling down`, which undoes `starling up`. Each step looks first, so the command can be repeated. */
 
+import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
+import { schemaOf } from '../../config/schema.ts'
 import { listed } from '../../core/text/listed.ts'
-import { runtimes } from '../feature-runtimes.ts'
+import { type Features, runtimesOf } from '../feature.ts'
 import type { Remains } from '../runtime.ts'
 import { CommandError, exitCode, outputOf, printJson } from '../session.ts'
 import { Steps } from '../steps.ts'
@@ -13,15 +15,16 @@ import { leaveCluster, withAgentRunning } from './membership.ts'
 
 const flags = ['--json', '--dry-run', '--delete-settings']
 
-export async function down(args: readonly string[]): Promise<number> {
+export async function down(args: readonly string[], features: Features): Promise<number> {
   const steps = new Steps(args)
   if (process.getuid?.() !== 0)
     throw new CommandError('not-removed', 'only root can take this host down: use sudo')
   const installation = await findInstallation(
+    schemaOf(features),
     args.filter((arg) => !flags.includes(arg)),
     flags,
   )
-  await takeDown(installation, steps)
+  await takeDown(installation, features, steps)
   if (args.includes('--delete-settings')) await removeSettings(installation, steps)
   else if (installation.path)
     steps.say('settings', `kept ${installation.path}; --delete-settings removes it and the keys`)
@@ -33,9 +36,14 @@ export async function down(args: readonly string[]): Promise<number> {
   return exitCode.fine
 }
 
-async function takeDown(installation: Installation, steps: Steps): Promise<void> {
+async function takeDown(
+  installation: Installation,
+  features: Features,
+  steps: Steps,
+): Promise<void> {
   const remains: Remains[] = []
-  for (const runtime of runtimes) remains.push(await runtime.findRemains(installation))
+  for (const runtime of await runtimesOf(features))
+    remains.push(await runtime.findRemains(installation))
   await refuseWhileInUse(installation, remains)
   await withAgentRunning(installation, steps, async () => {
     for (const each of remains) await each.removeBeforeLeave?.(steps)
@@ -44,7 +52,7 @@ async function takeDown(installation: Installation, steps: Steps): Promise<void>
   if (installation.hasService && (await isServiceOn()))
     await steps.take('service', ['disable', 'starling.service'], disableService)
   for (const each of remains) await each.remove?.(steps)
-  await removeFromKernel(installation.config, steps)
+  await removeFromKernel(installation.config, ownTablesOf(features), steps)
 }
 
 async function refuseWhileInUse(

@@ -10,7 +10,7 @@ import type { Config } from '../../config/derived.ts'
 import type { Environment } from '../../config/environment.ts'
 import { readFlags } from '../../config/flags.ts'
 import { fileVariable, flagOf } from '../../config/names.ts'
-import { keysWhere } from '../../config/settings.ts'
+import type { Schema } from '../../config/schema.ts'
 import { problemText } from '../../config/source.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { writtenEnvironment } from '../../wire/files/text.ts'
@@ -30,23 +30,25 @@ export interface Installation extends InstalledAgent {
 
 /** `others`: the command's flags that are no settings. Throws a CommandError. */
 export async function findInstallation(
+  schema: Schema,
   args: readonly string[],
   others: readonly string[],
 ): Promise<Installation> {
   const load = (words: readonly string[], given: Environment): Config => {
-    const loaded = loadConfig({ args: words, env: given, others })
+    const loaded = loadConfig({ schema, args: words, env: given, others })
     if (loaded.ok) return loaded.config
     throw new CommandError('usage', loaded.problems.map(problemText).join('. '))
   }
   const settingsOf = (words: readonly string[], variables: Environment, usual = '') => {
-    const named = readFlags(words, others).file ?? writtenEnvironment(variables)[fileVariable]
+    const named =
+      readFlags(schema, words, others).file ?? writtenEnvironment(variables)[fileVariable]
     const path = [named || usual].find((each) => existsSync(each))
     const env = { ...variables, [fileVariable]: path ?? '' }
     return { config: load(words, env), args, env, path }
   }
   // The service may name a file that is gone. If the operator does, the defaults would be those of another agent.
   const own = writtenEnvironment(process.env)[fileVariable]
-  if (own && !existsSync(own) && readFlags(args, others).file === undefined)
+  if (own && !existsSync(own) && readFlags(schema, args, others).file === undefined)
     load([], { [fileVariable]: own })
   const service = await readService()
   const usual = settingsOf(args, { ...service, ...process.env }, usualSettings)
@@ -68,7 +70,7 @@ export async function findInstallation(
   }
   const [status, { settings }] = told
   // An agent that was started by hand has its own places.
-  const places = keysWhere(({ isPlace }) => isPlace)
+  const places = schema.keysWhere(({ isPlace }) => isPlace)
   const words = places.flatMap((key) => {
     const [value] = settings.find((each) => each.key === key)?.values ?? []
     return value === undefined ? [] : `${flagOf(key)}=${value}`

@@ -3,6 +3,7 @@
 import { ask } from '../../adapters/doctor/fact.ts'
 import { remainsOf, removeRules } from '../../adapters/firewall/remains.ts'
 import type { Config } from '../../config/derived.ts'
+import type { Table } from '../../core/kernel/tables/table.ts'
 import { firewallName, tunnelDevice, wireguardDevice } from '../../core/text/device-names.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
 import { reasonOf } from '../../ports/thrown.ts'
@@ -20,7 +21,11 @@ export async function bridgePorts(config: Config): Promise<string[]> {
   return (await links()).flatMap(({ ifname, master }) => (master === config.bridge ? ifname : []))
 }
 
-export async function removeFromKernel(config: Config, steps: Steps): Promise<void> {
+export async function removeFromKernel(
+  config: Config,
+  ownTables: readonly Table[],
+  steps: Steps,
+): Promise<void> {
   const { protocol, table, bridge } = config
   const own = ['proto', `${protocol}`, 'table', `${table}`]
   for (const family of ['-4', '-6']) {
@@ -42,14 +47,14 @@ export async function removeFromKernel(config: Config, steps: Steps): Promise<vo
       await steps.take('links', ['remove', ifname], () => ip('link', 'delete', 'dev', ifname))
   }
   const name = firewallName(protocol)
-  const { hasAny, filtersBridge } = await remainsOf(name)
+  const { hasAny, filtersBridge } = await remainsOf(name, ownTables)
   if (!hasAny) return
   if (isBridgeKept && filtersBridge)
     await steps.take('firewall', ['remove', `the netfilter flags of ${bridge}`], () =>
       ip('link', 'set', 'dev', bridge, 'type', 'bridge', ...unfiltered),
     )
   await steps.take('firewall', ['remove', "starling's rules"], () =>
-    removeRules(name).catch((thrown) => {
+    removeRules(name, ownTables).catch((thrown) => {
       const parts = [
         'cannot remove the firewall rules',
         reasonOf(thrown),

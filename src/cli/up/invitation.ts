@@ -21,8 +21,10 @@ export function invitationOf(
     (text) => !text.startsWith('fe80:'),
   )
   if (own === undefined) return ''
-  const keys = sharedKeys.filter(
-    (key) => isGiven(plan, key) || (essentialKeys.includes(key) && valuesOf(plan, key).length > 0),
+  const keys = sharedKeys(plan.schema).filter(
+    (key) =>
+      isGiven(plan, key) ||
+      (essentialKeys(plan.schema).includes(key) && valuesOf(plan, key).length > 0),
   )
   const values = new Map(keys.map((key) => [key, valuesOf(plan, key)]))
   return printInvitation(values.set('seed', [...new Set([own, ...seeds])].slice(0, seedsMax)))

@@ -12,7 +12,7 @@ import { printFile } from '../../config/file.ts'
 import { readFlags } from '../../config/flags.ts'
 import { essentialKeys } from '../../config/invitation.ts'
 import { fileVariable, flagOf, variableOf } from '../../config/names.ts'
-import { fieldOf, fields } from '../../config/settings.ts'
+import type { Schema } from '../../config/schema.ts'
 import {
   type LoadedConfig,
   type Problem,
@@ -28,6 +28,7 @@ import { CommandError } from '../session.ts'
 import { usualSettings, variablesFile } from './service.ts'
 
 export interface Request {
+  readonly schema: Schema
   /** The flags and variables of this command. `others` are the flags that are no settings. */
   readonly args: readonly string[]
   readonly others: readonly string[]
@@ -48,10 +49,11 @@ export interface Plan extends LoadedConfig {
 
 /** Throws a CommandError. */
 export function planSettings(request: Request): Plan {
-  const { invitation, serviceEnv } = request
+  const { schema, invitation, serviceEnv } = request
+  const essential = essentialKeys(schema)
   const env = writtenEnvironment(request.env)
-  const flags = readFlags(request.args.map(withBareValue), request.others)
-  const given = valuesIn([readEnvironment(env), flags])
+  const flags = readFlags(schema, withBareValues(request), request.others)
+  const given = valuesIn([readEnvironment(schema, env), flags])
   const served = serviceEnv[fileVariable]
   const path = resolve(flags.file ?? (env[fileVariable] || served || usualSettings))
   if (served && resolve(served) !== path)
@@ -62,43 +64,51 @@ export function planSettings(request: Request): Plan {
   const wishes = new Map([...(invitation ?? []), ...given])
   const firm = new Map(
     [...wishes].filter(
-      ([key]) => given.has(key) || fieldOf(key).bare || essentialKeys.includes(key),
+      ([key]) => given.has(key) || schema.fieldOf(key).bare || essential.includes(key),
     ),
   )
-  if (invitation) refuseChanges(load(invitation, {}), firm, essentialKeys, 'the invitation')
+  if (invitation) refuseChanges(load(schema, invitation, {}), firm, essential, 'the invitation')
 
-  const variables = readEnvironment(serviceEnv).readings
+  const variables = readEnvironment(schema, serviceEnv).readings
   const isMember = (['seed', 'clusterKey', 'clusterKeyFile'] as const).some((key) =>
     variables.has(key),
   )
   const hasFile = exists(path) && (Boolean(served) || !isMember)
   if (hasFile || isMember) {
-    const kept = load(new Map(), hasFile ? { ...serviceEnv, [fileVariable]: path } : serviceEnv)
+    const kept = load(
+      schema,
+      new Map(),
+      hasFile ? { ...serviceEnv, [fileVariable]: path } : serviceEnv,
+    )
     refuseChanges(kept, firm, [...firm.keys()], hasFile ? path : variablesFile)
     return { ...kept, path: hasFile ? path : undefined, files: new Map() }
   }
   const bare = { ...serviceEnv, [fileVariable]: '' }
-  refuseChanges(load(new Map(), bare), firm, [...variables.keys()], variablesFile)
+  refuseChanges(load(schema, new Map(), bare), firm, [...variables.keys()], variablesFile)
   const values = new Map([...wishes].filter(([key]) => !variables.has(key)))
-  for (const [key, { suggested }] of fields) {
+  for (const key of schema.keys) {
+    const { suggested } = schema.fieldOf(key)
     if (suggested === undefined || values.has(key) || variables.has(key)) continue
-    if (!tryLoad(values.set(key, [suggested]), bare).ok) values.delete(key)
+    if (!tryLoad(schema, values.set(key, [suggested]), bare).ok) values.delete(key)
   }
   return newSettings(values, path, { ...request, serviceEnv: bare })
 }
 
 /** `--encrypt` alone means `required`, for example. */
-function withBareValue(word: string, at: number, words: readonly string[]): string {
-  const [, field] = [...fields].find(([key]) => flagOf(key) === word) ?? []
-  return field?.bare && (words[at + 1] ?? '-').startsWith('-') ? `${word}=${field.bare}` : word
-}
+const withBareValues = ({ schema, args }: Request): string[] =>
+  args.map((word, at) => {
+    const key = schema.keysWhere(({ bare }) => bare).find((each) => flagOf(each) === word)
+    return key && (args[at + 1] ?? '-').startsWith('-')
+      ? `${word}=${schema.fieldOf(key).bare}`
+      : word
+  })
 
 function newSettings(
   values: Map<string, readonly string[]>,
   path: string,
-  { serviceEnv, used }: Request,
+  { schema, serviceEnv, used }: Request,
 ): Plan {
-  const wished = load(values, serviceEnv)
+  const wished = load(schema, values, serviceEnv)
   const { seeds, stateDir, clusterKey } = wished.config
   if (
     (values.has('joinToken') || values.has('joinTokenFile')) &&
@@ -124,7 +134,9 @@ function newSettings(
   }
   const keyPath = join(dirname(path), 'cluster.key')
   // A run that was interrupted may have left it.
-  const left = exists(keyPath) ? load(new Map([['clusterKeyFile', [keyPath]]]), {}) : undefined
+  const left = exists(keyPath)
+    ? load(schema, new Map([['clusterKeyFile', [keyPath]]]), {})
+    : undefined
   if (left) refuseChanges(left, values, ['clusterKey'], keyPath)
   if (!hasRun && seeds.length === 0) {
     if (!clusterKey)
@@ -139,8 +151,8 @@ function newSettings(
   }
   // With the length in the file, a wider pool keeps it even after the host has left or lost its state.
   if (values.has('pool') && !isGiven(wished, 'prefixLength'))
-    values.set('prefixLength', valuesOf(load(values, serviceEnv), 'prefixLength'))
-  const loaded = load(values, serviceEnv)
+    values.set('prefixLength', valuesOf(load(schema, values, serviceEnv), 'prefixLength'))
+  const loaded = load(schema, values, serviceEnv)
   const files = new Map<string, string>()
   if (values.delete('clusterKey')) {
     values.set('clusterKeyFile', [keyPath])
@@ -148,7 +160,7 @@ function newSettings(
   }
   files.set(
     path,
-    `# Written by starling up, which never changes it again. See docs/reference/configuration.md.\n${printFile(values)}`,
+    `# Written by starling up, which never changes it again. See docs/reference/configuration.md.\n${printFile(schema, values)}`,
   )
   const clashes = used.filter((each) =>
     loaded.config.pools.some(({ prefix }) => clashesWith(prefix, each)),
@@ -196,8 +208,12 @@ function refuseChanges(
 }
 
 /** Returns what `valuesOf` would give if the setting were written like this. */
-function effectOf({ config }: LoadedConfig, key: string, written: readonly string[]): string[] {
-  const result = fieldOf(key).parse(written)
+function effectOf(
+  { schema, config }: LoadedConfig,
+  key: string,
+  written: readonly string[],
+): string[] {
+  const result = schema.fieldOf(key).parse(written)
   const texts = [('value' in result ? shownValue(result.value) : null) ?? []].flat().map(String)
   if (key !== 'prefixLength') return texts
   // Pools without a length of their own get the default.
@@ -222,15 +238,16 @@ function valuesIn(sources: readonly Source[]): Values {
   return new Map(readings.map(([key, { values }]) => [key, values.map(({ text }) => text)]))
 }
 
-const tryLoad = (values: Values, env: Environment): ConfigResult =>
+const tryLoad = (schema: Schema, values: Values, env: Environment): ConfigResult =>
   loadConfig({
+    schema,
     args: [...values].map(([key, all]) => `${flagOf(key)}=${all.join()}`),
     env,
     storedPools,
   })
 
-function load(values: Values, env: Environment): LoadedConfig {
-  const result = tryLoad(values, env)
+function load(schema: Schema, values: Values, env: Environment): LoadedConfig {
+  const result = tryLoad(schema, values, env)
   if (!result.ok) throw errorOf(result.problems)
   return result
 }

@@ -4,15 +4,15 @@ import { statSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ApiError, talkTo } from '../../api/client.ts'
 import { writtenSetting } from '../../config/config.ts'
-import { fieldOf } from '../../config/settings.ts'
 import type { ProblemCode } from '../../core/note.ts'
 import { counted, listed } from '../../core/text/listed.ts'
 import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
+import { type Features, protosOf } from '../feature.ts'
 import { answerMs, CommandError, statusOf } from '../session.ts'
 import { type Plan, valuesOf } from './plan.ts'
 
 /** Returns false if no agent runs. Throws if one runs with other settings. */
-export async function runsAsPlanned({ config, settings, files }: Plan): Promise<boolean> {
+export async function runsAsPlanned({ schema, config, settings, files }: Plan): Promise<boolean> {
   const answer = await talkTo(config.socket, (agent) => agent.call('Settings', {}, answerMs))
   if (answer instanceof ApiError) {
     if (answer.isAbsence) return false
@@ -30,7 +30,7 @@ export async function runsAsPlanned({ config, settings, files }: Plan): Promise<
       ({ key }) =>
         key === 'port' ||
         key === 'dockerPlugin' ||
-        (key !== 'name' && fieldOf(key).group !== 'Process'),
+        (key !== 'name' && schema.fieldOf(key).group !== 'Process'),
     )
     .filter(({ key, values }) => running.has(key) && running.get(key) !== values.join())
   if (differing.length === 0) return true
@@ -46,10 +46,15 @@ export const isKeyNewer = (plan: Plan, { uptimeMs }: StatusResponse): boolean =>
   valuesOf(plan, 'clusterKeyFile').some((file) => statSync(file).mtimeMs > Date.now() - uptimeMs)
 
 /** At the timeout, or if waiting cannot help, it returns the last status. */
-export async function statusOnceUp(socket: string, timeoutMs: number): Promise<StatusResponse> {
+export async function statusOnceUp(
+  socket: string,
+  timeoutMs: number,
+  features: Features,
+): Promise<StatusResponse> {
+  const protos = await protosOf(features)
   const until = performance.now() + timeoutMs
   for (; ; await sleep(200)) {
-    const status = await talkTo(socket, statusOf)
+    const status = await talkTo(socket, statusOf, protos)
     const isLate = performance.now() >= until
     if (!(status instanceof ApiError) && (isLate || isUp(status) || isRefusedByAll(status)))
       return status

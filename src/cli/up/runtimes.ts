@@ -2,15 +2,15 @@
 
 import { execFile } from 'node:child_process'
 import type { Config } from '../../config/derived.ts'
-import { runtimes } from '../feature-runtimes.ts'
+import { type Features, runtimesOf } from '../feature.ts'
 import type { Connection, Runtime } from '../runtime.ts'
 
 export type Found = Connection & { readonly runtime: Runtime }
 
-export async function findRuntimes(config: Config): Promise<Found[]> {
+export async function findRuntimes(config: Config, features: Features): Promise<Found[]> {
   if (config.bridge === '') return []
   const found: Found[] = []
-  for (const runtime of runtimes) {
+  for (const runtime of await runtimesOf(features)) {
     const connection = await runtime.find(config)
     if (connection) found.push({ ...connection, runtime })
   }

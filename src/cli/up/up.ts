@@ -5,6 +5,7 @@ import { dirname } from 'node:path'
 import { takeOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
 import { fileVariable, invitationVariable } from '../../config/names.ts'
+import { type Schema, schemaOf } from '../../config/schema.ts'
 import type { Values } from '../../config/source.ts'
 import { poolText } from '../../core/ip/pool.ts'
 import { printable } from '../../core/text/printable.ts'
@@ -12,6 +13,7 @@ import { verdictOf } from '../../messages/status/verdict.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { writtenText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
+import type { Features } from '../feature.ts'
 import { createPrivateFile } from '../private-file.ts'
 import { CommandError, exitCode, outputOf, printJson } from '../session.ts'
 import { Steps } from '../steps.ts'
@@ -33,9 +35,9 @@ import { installTarball, runsFromTarball } from './tarball.ts'
 
 const others = ['--json', '--dry-run', '--join', '--join-file', '--timeout']
 
-export async function up(args: readonly string[]): Promise<number> {
+export async function up(args: readonly string[], features: Features): Promise<number> {
   const steps = new Steps(args)
-  const options = await readOptions(args)
+  const options = await readOptions(args, features)
   const { invitation, agentCommand, dockerDns = [], code } = await bringUp(options, steps)
   if (outputOf(args).json) {
     printJson({
@@ -60,12 +62,15 @@ export async function up(args: readonly string[]): Promise<number> {
 }
 
 interface Options {
+  readonly features: Features
+  readonly schema: Schema
   readonly args: readonly string[]
   readonly invitation: Values | undefined
   readonly timeoutMs: number
 }
 
-async function readOptions(args: readonly string[]): Promise<Options> {
+async function readOptions(args: readonly string[], features: Features): Promise<Options> {
+  const schema = schemaOf(features)
   const word = takeOption(args, '--join')
   const file = takeOption(word.rest, '--join-file')
   const { value: seconds = '60', rest } = takeOption(file.rest, '--timeout')
@@ -87,9 +92,9 @@ async function readOptions(args: readonly string[]): Promise<Options> {
     file.value === undefined
       ? (word.value ?? process.env[invitationVariable])
       : await read(file.value)
-  const invitation = text === undefined ? undefined : parseInvitation(text)
+  const invitation = text === undefined ? undefined : parseInvitation(schema, text)
   if (typeof invitation === 'string') throw new CommandError('usage', invitation)
-  return { args: rest, invitation, timeoutMs: Number(seconds) * 1_000 }
+  return { features, schema, args: rest, invitation, timeoutMs: Number(seconds) * 1_000 }
 }
 
 async function bringUp(
@@ -124,7 +129,7 @@ async function bringUp(
     return {
       invitation: '',
       agentCommand: '',
-      code: await connectRuntimes(await findRuntimes(plan.config), plan, steps),
+      code: await connectRuntimes(await findRuntimes(plan.config, options.features), plan, steps),
     }
   if (agentCommand)
     return {
@@ -133,19 +138,16 @@ async function bringUp(
       code: exitCode.fine,
     }
   // Runtimes come last: a host that has not reached its cluster may still get another subnet.
-  const { nextHops, natAddress, dns } = await awaitPath(
-    plan,
-    { timeoutMs: options.timeoutMs, hasService: service !== undefined },
-    steps,
-  )
+  const status = await awaitPath(plan, { ...options, hasService: service !== undefined }, steps)
+  const { nextHops, natAddress } = status
   const seeds = await livingSeeds(plan.config.seeds, await nodesOf(plan.config.socket))
-  const runtimes = await findRuntimes(plan.config)
+  const runtimes = await findRuntimes(plan.config, options.features)
   const connected = runtimes.filter((each) => 'command' in each)
   return {
     // At another site, this host's private address would lead elsewhere.
     invitation: invitationOf(plan, [...(natAddress ? seeds : []), ...nextHops], seeds),
     agentCommand,
-    dockerDns: connected.flatMap(({ runtime }) => (dns && runtime.dnsAdvice?.(dns)) ?? []),
+    dockerDns: connected.flatMap(({ runtime }) => runtime.advice?.(status) ?? []),
     code: await connectRuntimes(runtimes, plan, steps),
   }
 }
@@ -184,10 +186,10 @@ const writing = (path: string, write: () => Promise<void>): Promise<void> =>
 
 async function awaitPath(
   plan: Plan,
-  { timeoutMs, hasService }: { readonly timeoutMs: number; readonly hasService: boolean },
+  { timeoutMs, features, hasService }: Options & { readonly hasService: boolean },
   steps: Steps,
 ): Promise<StatusResponse> {
-  const status = await statusOnceUp(plan.config.socket, timeoutMs)
+  const status = await statusOnceUp(plan.config.socket, timeoutMs, features)
   steps.say('network', isUp(status) ? reachText(status) : verdictOf(status).text)
   for (const { message, code, mend: fix } of status.problems.slice(0, 3))
     steps.say('warning', `${message} [${code}] -> ${fix}`)

@@ -49,17 +49,9 @@ export const failures = {
     meaning: 'A file of the state directory was altered.',
     fix: state,
   },
-  'isolation-off': {
-    meaning: 'The setting isolate is off, so every container reaches every other.',
-    fix: 'See [network policy](../guides/policy.md).',
-  },
   'invalid-port': {
     meaning: 'The port or its protocol is not valid.',
     fix: 'Give a number from 1 to 65535, and tcp, udp or sctp.',
-  },
-  'dns-off': {
-    meaning: 'The setting dns is off, so this agent keeps no list of names.',
-    fix: 'Start it with --dns.',
   },
   exhausted: {
     meaning: 'Every address of the subnet is taken.',

@@ -6,13 +6,8 @@ import type { Uplink } from '../kernel/uplink.ts'
 import type { OwnRecord, RecordContents } from '../records/own-record.ts'
 import type { OwnStore } from '../records/own-state.ts'
 import { fullMeshMax } from '../records/peers.ts'
-import {
-  type Body,
-  type Entry,
-  type NodeRecord,
-  recordLimits,
-  tombstoneOf,
-} from '../records/record.ts'
+import type { ExtensionValue } from '../records/record.ts'
+import { type Body, type Entry, recordLimits, tombstoneOf } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -35,8 +30,8 @@ export interface PublisherWorld {
   readonly tenure: Tenure
   /** Collects what other parts want in the record. They complete pending changes first. */
   contents(): RecordContents
-  /** The fields of each feature, the most important first. */
-  optional(): readonly Partial<NodeRecord>[]
+  /** The most important first. */
+  extensions(): ExtensionValue[]
   published(): void
   /** Passes a record on by comparisons. */
   spreadSoon(): void
@@ -186,9 +181,12 @@ export class Publisher {
   #seal(): Entry {
     const { seal } = this.#context.config
     const record = this.own.record(this.#world.contents())
-    const optional = this.#world.optional().filter((fields) => Object.keys(fields).length > 0)
-    for (; optional.length > 0; optional.pop()) {
-      const full = seal(Object.assign({ ...record }, ...optional))
+    for (
+      let extensions = this.#world.extensions();
+      extensions.length > 0;
+      extensions = extensions.slice(0, -1)
+    ) {
+      const full = seal({ ...record, extensions })
       if (full.envelope.length <= recordLimits.recordBytes) return full
     }
     return seal(record)

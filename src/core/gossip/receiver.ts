@@ -16,7 +16,7 @@ import { fullMeshMax, type Peers } from '../records/peers.ts'
 import {
   compareVersions,
   type Entry,
-  isRenamed,
+  isExtensionChange,
   type NodeId,
   type NodeRecord,
   recordIn,
@@ -82,7 +82,7 @@ export class Receiver {
   /** Handles an entry that came by gossip. Gossipsub forwards it only if the verdict is `accept`. */
   gossip({ id, entry, from }: Extract<Event, { type: 'gossip-received' }>): void {
     const isForwarded = this.#needsForwarding(entry, from)
-    const isOfNames = isRenamed({
+    const isOfNames = isExtensionChange({
       before: this.#world.records.get(entry.body.origin),
       after: entry,
     })

@@ -3,7 +3,7 @@
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { type ContainerList, recordLimits } from './record.ts'
+import { type Extension, extensionOf } from './record.ts'
 import type { RecordMap } from './record-map.ts'
 
 /** A container's changes often come in several steps. */
@@ -16,7 +16,7 @@ export class PacedField {
   text = ''
   readonly #context: Context
   readonly #records: RecordMap
-  readonly #field: ContainerList
+  readonly #field: Extension
   readonly #spacingMs: () => Millis
   readonly #timer: Timer
   /** When the whole burst is available again. */
@@ -25,13 +25,13 @@ export class PacedField {
   constructor(
     context: Context,
     records: RecordMap,
-    { field, spacingMs }: { readonly field: ContainerList; readonly spacingMs: () => Millis },
+    { field, spacingMs }: { readonly field: Extension; readonly spacingMs: () => Millis },
   ) {
     this.#context = context
     this.#records = records
     this.#field = field
     this.#spacingMs = spacingMs
-    this.#timer = context.timer(field, () => this.#publish())
+    this.#timer = context.timer(field.name, () => this.#publish())
   }
 
   /**
@@ -44,7 +44,7 @@ export class PacedField {
     const fitting = lines.filter((line) => {
       // No character that is not ASCII takes more than three bytes.
       bytes += line.length + 2 * line.replace(/\p{ASCII}+/gu, '').length + 1
-      return bytes <= recordLimits[`${this.#field}Bytes`]
+      return bytes <= this.#field.bytesMax
     })
     const before = this.text
     this.text = fitting.join('\n')
@@ -58,7 +58,7 @@ export class PacedField {
   /** Asks for a new record, unless another change has taken the list along. */
   #publish(): void {
     const { config, now } = this.#context
-    if ((this.#records.record(config.self)?.[this.#field] ?? '') === this.text) return
+    if ((extensionOf(this.#records.record(config.self), this.#field) ?? '') === this.text) return
     this.#restedAt = Math.max(now, this.#restedAt) + this.#spacingMs()
     this.#context.wake('record')
   }

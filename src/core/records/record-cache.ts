@@ -6,7 +6,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Carried } from '../sync-message.ts'
-import { isRenamed } from './record.ts'
+import { isExtensionChange } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 
 /** Containers come and go all the time in a large cluster, and each write stores all records. */
@@ -49,7 +49,7 @@ export class RecordCache {
     if (before?.body.kind === 'tombstone' || after?.body.kind === 'tombstone')
       this.#tombstoneTimer.dueAt(this.#records.nextExpiry())
     if (node === self && fences.length === 0) return
-    if (isRenamed(change)) this.#storeTimer.dueIn(namesStoreMs)
+    if (isExtensionChange(change)) this.#storeTimer.dueIn(namesStoreMs)
     else this.storeSoon(timing.rememberMs)
   }
 

@@ -153,12 +153,8 @@ export interface NodeRecord {
   readonly nat?: NatPlace
   /** Absent if the host does not encrypt. */
   readonly wireguard?: WireguardOffer
-  /** The names of its containers, in the format of `name-list.ts`. Absent if there are none. */
-  readonly names?: string
-  /** Its containers by project and name, in the format of `member-list.ts`. Absent unless it isolates projects. */
-  readonly members?: string
-  /** The Pods at those of its addresses that the API server may show wrongly, in the format of `pod-list.ts`. */
-  readonly pods?: string
+  /** The fields that features add, and those of features that this version lacks. Absent if there are none. */
+  readonly extensions?: readonly ExtensionValue[]
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
@@ -211,22 +207,33 @@ export function hasMoved({
   return !was || !is || !isSamePlace(was, is)
 }
 
-/** The fields that list a node's containers. */
-export const containerLists = ['names', 'members', 'pods'] as const
-export type ContainerList = (typeof containerLists)[number]
+/** A field of the record that a feature adds. Every node stores it and passes it on, whether it has the feature or not. */
+export interface Extension {
+  readonly name: string
+  readonly bytesMax: number
+}
 
-/** True if only the lists of containers have changed. */
-export function isRenamed({
+export type ExtensionValue = readonly [name: string, text: string]
+
+/** Earlier versions pass any value on, so one that is too long counts as absent. */
+export function extensionOf(
+  record: NodeRecord | undefined,
+  { name, bytesMax }: Extension,
+): string | undefined {
+  const text = record?.extensions?.find(([each]) => each === name)?.[1]
+  return text !== undefined && text.length <= bytesMax ? text : undefined
+}
+
+/** True if only extensions have changed. They follow containers, so that happens often. */
+export function isExtensionChange({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {
   const [was, is] = [recordIn(before), recordIn(after)]
-  if (!was || !is || containerLists.every((field) => was[field] === is[field])) return false
+  if (!was || !is || isEqual(was.extensions, is.extensions)) return false
   const rest = (record: NodeRecord) => ({
     ...record,
-    names: '',
-    pods: '',
-    members: record.members !== undefined,
+    extensions: [],
     version: record.version.incarnation,
   })
   return isEqual(rest(was), rest(is))
@@ -286,9 +293,7 @@ export const recordLimits = {
   copies: 8,
   awarded: 16,
   awardedBytes: 4_096,
-  namesBytes: 12_288,
-  membersBytes: 20_480,
-  podsBytes: 16_384,
+  extensions: 16,
 } as const
 
 /** Far below what the encoding can carry, so that an honest node can always answer with a higher number. */

@@ -16,18 +16,18 @@ import { version } from '../../config/version.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { counted } from '../../core/text/listed.ts'
 import { printable } from '../../core/text/printable.ts'
-import { describe } from '../../messages/catalogue.ts'
 import type { Store } from '../../ports/store.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { keyPairFromSeed } from '../../wire/signature.ts'
 import { wireguardKeyOf } from '../../wire/wireguard-key.ts'
-import { loadFeatures } from '../load-features.ts'
+import type { LoadedFeatures } from '../feature.ts'
 import type { CoreParts } from '../wiring.ts'
 import { runTrial, type TrialResult } from './trial.ts'
 
 /** Resolves with the exit code: 1 if the agent would refuse to start, 2 if a configured file is invalid. */
 export async function dryRun(
   config: Config,
+  features: LoadedFeatures,
   options: { readonly json?: true; readonly stop: AbortSignal },
 ): Promise<number> {
   try {
@@ -47,7 +47,6 @@ export async function dryRun(
     const secret =
       config.encryption && ((await readWireguardSecret(config.stateDir)) ?? randomBytes(32))
     const wireguardKey = secret && wireguardKeyOf(secret, keys.id)
-    const features = await loadFeatures(config)
     const discovers = features.hooks.some(({ discovery }) => discovery)
     const parts = {
       features,
@@ -128,7 +127,10 @@ interface Plan {
   }[]
 }
 
-function planOf({ config, snapshot }: CoreParts, { view, heard, commands }: TrialResult): Plan {
+function planOf(
+  { config, snapshot, features }: CoreParts,
+  { view, heard, commands }: TrialResult,
+): Plan {
   const body = snapshot.own.entry?.body
   const held = body?.kind === 'record' ? body.claims.map(({ prefix }) => prefix.text) : []
   return {
@@ -142,7 +144,7 @@ function planOf({ config, snapshot }: CoreParts, { view, heard, commands }: Tria
     })),
     commands,
     problems: view.problems.map((problem) => {
-      const { message, fix } = describe(problem)
+      const { message, fix } = features.describe(problem)
       return { code: problem.code, message, mend: fix }
     }),
   }

@@ -67,6 +67,7 @@ export async function runTrial(
     isUndone ? void commands.delete(line) : record(line, line),
   )
   const firewall = programFirewall({
+    ownTables: parts.features.ownTables,
     name: firewallName(config.protocol),
     clock: systemClock,
     // The first line names the table or chain, whose latest change replaces earlier ones.

@@ -17,7 +17,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
     queue: join(dirname(socket), 'del'),
     containers: hostContainers,
     dns: context.offers.dns,
-    policy: context.offers.policy,
+    startGate: context.offers.startGate,
   })
   if (confDir === undefined) return listener
   const places = { confDir, binDir, cniSocket: unusualCniSocket(socket) }

@@ -9,9 +9,8 @@ import { unreachable } from '../../core/step/invariant.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
-import type { DnsServer } from '../../ports/dns.ts'
 import type { Operator } from '../../ports/operator.ts'
-import type { NetworkPolicy } from '../../ports/policy.ts'
+import type { DnsServer, StartGate } from '../offers.ts'
 import type { Answer, Caller } from './caller.ts'
 import { DelQueue } from './del-queue.ts'
 import { withPodmanLabels } from './podman-labels.ts'
@@ -45,7 +44,7 @@ interface CallHandlerHost {
   readonly operator: Operator
   readonly containers: Containers
   readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
-  readonly policy?: Pick<NetworkPolicy, 'refusal'> | undefined
+  readonly startGate?: StartGate | undefined
   readonly clock: Clock
   readonly now: () => HostTime
   readonly directory: string
@@ -155,7 +154,7 @@ export class CallHandler {
         ? failed(unfinished, call)
         : await this.#allocate(request, isAnother ? former : [], call)
     const refused =
-      granted.exitCode === 0 && (await this.#host.policy?.refusal(this.#held(request.attachment)))
+      granted.exitCode === 0 && (await this.#host.startGate?.(this.#held(request.attachment)))
     const answer = refused ? failed(new Failure('tryLater', refused), call) : granted
     const isTold =
       !mine.isDeleted && (await Promise.race([caller.answer(answer), mine.deleted.promise]))
@@ -167,7 +166,7 @@ export class CallHandler {
 
   /** `former`: existing leases, whose addresses are used again. */
   async #allocate(request: AddRequest, former: readonly Lease[], call: Call): Promise<Answer> {
-    const needsLabels = request.isPodman && this.#host.policy
+    const needsLabels = request.isPodman && this.#host.startGate
     const described = needsLabels ? await withPodmanLabels(request, request.attachment.id) : request
     if (described instanceof Failure) return failed(described, call)
     const { attachment, name, naming, workload, witness, mac, conf } = described

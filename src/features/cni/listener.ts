@@ -8,10 +8,9 @@ import { gracefully } from '../../api/socket.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { repeat } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
-import type { DnsServer } from '../../ports/dns.ts'
 import type { Listener } from '../../ports/listener.ts'
-import type { NetworkPolicy } from '../../ports/policy.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
+import type { DnsServer, StartGate } from '../offers.ts'
 import { CallHandler } from './call-handler.ts'
 import { Caller } from './caller.ts'
 import type { HostTime } from './wire/call-time.ts'
@@ -24,7 +23,7 @@ export async function listenForCni(
     readonly queue: string
     readonly containers: Containers
     readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
-    readonly policy?: Pick<NetworkPolicy, 'refusal'> | undefined
+    readonly startGate?: StartGate | undefined
   },
 ): Promise<Listener> {
   const { listen, queue, clock, tell } = options

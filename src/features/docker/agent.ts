@@ -25,7 +25,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
   if (watch) context.offers.docker = watch
   // The agent runs even if this socket is unavailable.
   const listener = await listenForDocker({
-    ...{ ...context, silent, policy: context.offers.policy },
+    ...{ ...context, silent, startGate: context.offers.startGate },
     listen: (server) => listenOnSocket(server, dockerPlugin, '--docker-plugin'),
   })
   // Docker repeats a failed request without its content.

@@ -2,7 +2,7 @@
 
 import { nameserver } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
-import type { DockerContainer } from '../../ports/dns.ts'
+import type { DockerContainer } from '../offers.ts'
 import type { Container, Endpoint } from './engine.ts'
 
 const commonAddresses = [nameserver[4].text, nameserver[6].text]

@@ -9,9 +9,9 @@ import type { NeighbourQuestion } from '../../core/kernel/route.ts'
 import type { SubnetView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
-import type { NetworkPolicy } from '../../ports/policy.ts'
 import { asObject } from '../../wire/files/foreign-json.ts'
 import { parseJson } from '../../wire/files/json.ts'
+import type { StartGate } from '../offers.ts'
 
 /** Returns the addresses that nobody on the bridge answers for. */
 export type FindSilent = (questions: readonly NeighbourQuestion[]) => Promise<readonly Address[]>
@@ -24,7 +24,7 @@ export interface DriverParts {
   readonly silent: FindSilent
   readonly clock: Clock
   readonly closing: AbortSignal
-  readonly policy?: Pick<NetworkPolicy, 'refusal'> | undefined
+  readonly startGate?: StartGate | undefined
 }
 
 /** By the name in the path of the request. */
@@ -132,7 +132,7 @@ class Driver {
     // This node may have lost the subnet during the request.
     const isServed = holds(prefix, lease.address)
     const refusal = isServed
-      ? await this.#parts.policy?.refusal([lease])
+      ? await this.#parts.startGate?.([lease])
       : notServed(prefix.text, [lease.subnet])
     if (!refusal) return granted(lease.address, prefix)
     // Docker repeats the requests of running containers when it starts.

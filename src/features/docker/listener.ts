@@ -21,7 +21,7 @@ export async function listenForDocker(options: {
   readonly listen: (server: Server) => Promise<void>
   readonly operator: Operator
   readonly silent: FindSilent
-  readonly policy?: DriverParts['policy']
+  readonly startGate?: DriverParts['startGate']
   readonly clock: Clock
   readonly tell: (report: ProblemReport) => void
 }): Promise<Listener> {

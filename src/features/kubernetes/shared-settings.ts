@@ -12,12 +12,13 @@ import { type Log, logTelemetry } from '../../adapters/telemetry/log.ts'
 import { installationFile, isGiven, loadConfig } from '../../config/config.ts'
 import { type Config, zipPools } from '../../config/derived.ts'
 import { printFile, readFile } from '../../config/file.ts'
-import { fieldOf, keysWhere } from '../../config/settings.ts'
+import type { Schema } from '../../config/schema.ts'
 import type { LoadedConfig } from '../../config/source.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { recordIn } from '../../core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
 import type { Outcome } from '../../daemon/hooks.ts'
+import { describeBase } from '../../messages/catalogue.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { systemClock } from '../../runtime/system-clock.ts'
 import { ApiServer, StatusError } from './api-server.ts'
@@ -27,11 +28,17 @@ import { listOnce } from './reflector.ts'
 import { askedMs } from './retries.ts'
 
 /** The settings that only a new installation gets. */
-const newSettings: Shared = Object.fromEntries(
-  keysWhere(({ inKubernetes }) => inKubernetes).map((key) => [key, fieldOf(key).inKubernetes]),
-)
+const newSettings = ({ keysWhere, fieldOf }: Schema): Shared =>
+  Object.fromEntries(
+    keysWhere(({ inKubernetes }) => inKubernetes).map((key) => [key, fieldOf(key).inKubernetes]),
+  )
 /** Only these settings are shared, so that no node can reconfigure the others. */
-const sharedKeys = ['clusterKey', 'pool', 'prefixLength', ...Object.keys(newSettings)]
+const sharedKeys = (schema: Schema): string[] => [
+  'clusterKey',
+  'pool',
+  'prefixLength',
+  ...Object.keys(newSettings(schema)),
+]
 /** Lists have commas. */
 type Shared = Readonly<Partial<Record<string, string>>>
 
@@ -43,7 +50,7 @@ export async function fetchSharedSettings(
   loaded: LoadedConfig,
   stop: AbortSignal,
 ): Promise<Outcome | undefined> {
-  const log = logTelemetry({ ...loaded.config.log, clock: systemClock })
+  const log = logTelemetry({ ...loaded.config.log, clock: systemClock, describe: describeBase })
   try {
     if (new ApiServer(stop).host === '') {
       log.error(
@@ -63,9 +70,10 @@ export async function fetchSharedSettings(
 
 /** A new node waits for the API server until `stop`. */
 async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Promise<void> {
+  const { schema } = loaded
   const place = { directory: loaded.config.stateDir, name: installationFile }
   const copy = (await readPresent(place))?.toString()
-  const former = copy ? readCopy(pathOf(place)) : await storedPools(loaded.config)
+  const former = copy ? readCopy(schema, pathOf(place)) : await storedPools(loaded.config)
   const server = new ApiServer(stop)
   let shared: Shared | undefined
   for (let failures = 1; !shared && !stop.aborted; failures += 1) {
@@ -73,7 +81,7 @@ async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Pr
       const first = await readSecret(
         former ? new ApiServer(AbortSignal.timeout(patienceMs)) : server,
       )
-      shared = await agree(server, first, () => propose(server, loaded, former))
+      shared = await agree(server, schema, first, () => propose(server, loaded, former))
     } catch (thrown) {
       shared = former
       const next = former
@@ -89,8 +97,8 @@ async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Pr
   }
   if (shared && !shared.clusterKey && !loaded.config.clusterKey)
     log.warn('this installation has no cluster key: docs/guides/kubernetes.md shows how to add one')
-  if (!shared?.pool || fileText(shared) === copy) return
-  const text = fileText(shared)
+  if (!shared?.pool || fileText(schema, shared) === copy) return
+  const text = fileText(schema, shared)
   await mkdir(place.directory, { recursive: true, mode: 0o700 })
   await new DurableFile(place).replace(() => Buffer.from(text))
 }
@@ -104,19 +112,20 @@ const readSecret = async (server: ApiServer): Promise<Secret> =>
 /** The first proposal wins, and makes the Secret immutable. An empty proposal leaves the choice to another node. */
 async function agree(
   server: ApiServer,
+  schema: Schema,
   secret: Secret,
   proposal: () => Promise<Shared>,
 ): Promise<Shared> {
-  if (secret.data) return sharedIn(secret)
+  if (secret.data) return sharedIn(schema, secret)
   const stringData = await proposal()
   const metadata = { resourceVersion: secret.metadata?.resourceVersion }
   try {
-    if (!stringData.pool) return sharedIn(await readSecret(server))
+    if (!stringData.pool) return sharedIn(schema, await readSecret(server))
     await server.patch(await secretPath(server), { metadata, stringData, immutable: true })
     return stringData
   } catch (thrown) {
     if (!(thrown instanceof StatusError && thrown.status === 409)) throw thrown
-    return agree(server, await readSecret(server), proposal)
+    return agree(server, schema, await readSecret(server), proposal)
   }
 }
 
@@ -141,8 +150,11 @@ async function propose(
     )
   }
   // Seeds lead to a cluster that exists.
-  if (seeds.length > 0) return { ...poolSettings(pools), ...newSettings }
-  const chosen = { ...(former ?? (await choosePools(server, loaded, nodes))), ...newSettings }
+  if (seeds.length > 0) return { ...poolSettings(pools), ...newSettings(loaded.schema) }
+  const chosen = {
+    ...(former ?? (await choosePools(server, loaded, nodes))),
+    ...newSettings(loaded.schema),
+  }
   return clusterKey ? chosen : { ...chosen, clusterKey: randomBytes(32).toString('hex') }
 }
 
@@ -165,6 +177,7 @@ async function choosePools(
   )
   const chosen = poolSettings(pools)
   const checked = loadConfig({
+    schema: loaded.schema,
     args: ['--pool', chosen.pool, '--prefix-length', chosen.prefixLength],
     env: {},
   })
@@ -194,19 +207,23 @@ const poolSettings = (pools: readonly Pool[]): { pool: string; prefixLength: str
   prefixLength: pools.map(({ subnetLength }) => subnetLength).join(),
 })
 
-const sharedFrom = (read: (key: string) => string | undefined): Shared =>
-  Object.fromEntries(sharedKeys.map((key) => [key, read(key)]).filter(([, value]) => value))
+const sharedFrom = (schema: Schema, read: (key: string) => string | undefined): Shared =>
+  Object.fromEntries(
+    sharedKeys(schema)
+      .map((key) => [key, read(key)])
+      .filter(([, value]) => value),
+  )
 
-const sharedIn = ({ data }: Secret): Shared =>
-  sharedFrom((key) =>
+const sharedIn = (schema: Schema, { data }: Secret): Shared =>
+  sharedFrom(schema, (key) =>
     Buffer.from(data?.[key] ?? '', 'base64')
       .toString()
       .trim(),
   )
 
-function readCopy(path: string): Shared {
-  const { readings } = readFile(path, 'kubernetes')
-  return sharedFrom((key) =>
+function readCopy(schema: Schema, path: string): Shared {
+  const { readings } = readFile(schema, path, 'kubernetes')
+  return sharedFrom(schema, (key) =>
     readings
       .get(key)
       ?.values.map(({ text }) => text)
@@ -214,12 +231,12 @@ function readCopy(path: string): Shared {
   )
 }
 
-function fileText(shared: Shared): string {
+function fileText(schema: Schema, shared: Shared): string {
   const values = new Map<string, string[]>()
-  for (const key of sharedKeys) {
+  for (const key of sharedKeys(schema)) {
     const value = shared[key]
     if (value) values.set(key, value.split(','))
   }
   // A key would switch on multicast discovery, which Nodes make needless.
-  return printFile(shared.clusterKey ? values.set('discover', ['off']) : values)
+  return printFile(schema, shared.clusterKey ? values.set('discover', ['off']) : values)
 }

@@ -4,7 +4,6 @@ import { digestWord } from '../../api/views.ts'
 import { poolUsage } from '../../core/claims/subnets.ts'
 import { subnetCount } from '../../core/ip/pool.ts'
 import type { ClaimView, NodeView } from '../../core/view.ts'
-import { describe } from '../../messages/catalogue.ts'
 import {
   all,
   counter,
@@ -145,7 +144,7 @@ function problems(scrape: Scrape): Sample[] {
   const samples = new Map<string, { labels: Record<string, string>; value: number }>()
   for (const problem of scrape.problems) {
     const { code } = problem
-    const { level } = describe(problem)
+    const { level } = scrape.describe(problem)
     const sample = samples.get(`${code}/${level}`) ?? { labels: { code, level }, value: 0 }
     sample.value += 1
     samples.set(`${code}/${level}`, sample)

@@ -40,8 +40,6 @@ const wrapReasons = all<WrapReason>({
 
 const doors = all<Door>({ cni: true, docker: true, grpc: true, manual: true })
 
-const directions = ['ingress', 'egress'] as const
-
 const repairs: Readonly<Record<string, NoteCode>> = {
   route: 'route-drifted',
   forwarding: 'forwarding-restored',
@@ -139,19 +137,6 @@ export const hostMetrics: readonly Metric[] = [
   counter('starling_leases_reused_early_total', {
     help: 'Addresses granted to another container within a minute of their release.',
     read: ({ ipam }) => ipam.reusedEarly,
-  }),
-  counter('starling_policy_dropped_packets_total', {
-    help: 'Packets that network policy dropped, for each isolated container of this host.',
-    labels: { container: 'its name', address: 'its first address', direction: directions },
-    read: ({ containers }) =>
-      containers.flatMap(({ name: container, addresses: [address = ''], ...policy }) =>
-        directions
-          .filter((direction) => policy[direction].isolated)
-          .map((direction) => ({
-            labels: { container, address, direction },
-            value: policy[direction].droppedPackets,
-          })),
-      ),
   }),
 ]
 

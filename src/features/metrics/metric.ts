@@ -3,29 +3,22 @@
 import type { Note } from '../../core/note.ts'
 import type { Failing } from '../../core/records/record.ts'
 import type { AgentView } from '../../core/view.ts'
+import type { FeatureMetric, Sample } from '../../daemon/hooks.ts'
+import type { Describe } from '../../messages/catalogue.ts'
 import type { Durations } from '../../ports/durations.ts'
 import type { Operator } from '../../ports/operator.ts'
-import type { ContainerPolicy } from '../../ports/policy.ts'
 import type { Traffic } from '../../ports/traffic.ts'
 
-export interface Metric {
-  readonly name: string
+/** No label contains text from other nodes. */
+export interface Metric extends Omit<FeatureMetric, 'type' | 'read'> {
   readonly type: 'gauge' | 'counter' | 'histogram'
-  /**
-   * All possible values of each label, or a description if there are too many. Never contains text from other nodes.
-   */
-  readonly labels: Readonly<Record<string, readonly string[] | string>>
-  readonly help: string
   read(scrape: Scrape): Reading
 }
 
 /** A number, a number for each set of labels, or a histogram. */
 export type Reading = number | readonly Sample[] | Durations
 
-export interface Sample {
-  readonly labels: Readonly<Record<string, string>>
-  readonly value: number
-}
+export type { Sample }
 
 /** The data for one answer. Each part of the view is read only once. */
 export interface Scrape
@@ -33,8 +26,9 @@ export interface Scrape
     AgentView,
     'claims' | 'convergence' | 'ipam' | 'kept' | 'nodes' | 'own' | 'problems' | 'root' | 'routes'
   > {
-  /** Empty while network policy is off. */
-  readonly containers: readonly ContainerPolicy[]
+  /** The samples of other features, by the metric's name. */
+  readonly ofFeatures: ReadonlyMap<string, readonly Sample[]>
+  readonly describe: Describe
   readonly notes: NoteCounts
   readonly traffic: Traffic
   readonly applied: Durations

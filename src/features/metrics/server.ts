@@ -4,7 +4,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { listenOnWeb, type WebEndpoint } from '../../adapters/web/listener.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
-import type { DaemonContext } from '../../daemon/hooks.ts'
+import type { DaemonContext, FeatureMetric } from '../../daemon/hooks.ts'
 import type { Listener } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { clusterMetrics } from './cluster.ts'
@@ -15,10 +15,12 @@ import { pathMetrics } from './paths.ts'
 import { trafficMetrics } from './traffic.ts'
 
 export interface MetricsOptions
-  extends Pick<DaemonContext, 'traffic' | 'applied' | 'kernelWaitMs' | 'clock'> {
+  extends Pick<
+    DaemonContext,
+    'traffic' | 'applied' | 'kernelWaitMs' | 'clock' | 'metrics' | 'offers' | 'describe'
+  > {
   readonly endpoint: WebEndpoint
   readonly operator: Pick<Operator, 'view' | 'watch'>
-  readonly offers?: DaemonContext['offers']
   readonly linesLost: () => number
   readonly software: string
 }
@@ -29,14 +31,16 @@ export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
   const { counts, stop } = countNotes(operator.watch)
   const isReady = readiness(operator.view)
   const scrape = scraper(options, counts, () => isReady() === '')
-  const expose = exposer(metrics)
+  const expose = exposer(Object.values(metricGroups(options.metrics)).flat())
   const answers: Readonly<
     Record<string, (request: IncomingMessage, response: ServerResponse) => void>
   > = {
     '/metrics': (request, response) => {
-      Promise.resolve(options.offers?.policy?.containers())
-        .then((containers = []) =>
-          expose(() => ({ ...scrape(), containers }), request.headers.accept ?? ''),
+      Promise.all(
+        options.metrics.map(async ({ name, read }) => [name, await read(options.offers)] as const),
+      )
+        .then((all) =>
+          expose(() => ({ ...scrape(), ofFeatures: new Map(all) }), request.headers.accept ?? ''),
         )
         .then(
           ({ contentType, text }) => {
@@ -58,10 +62,10 @@ export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
 }
 
 function scraper(
-  { operator, traffic, applied, linesLost, software, clock }: MetricsOptions,
+  { operator, traffic, applied, linesLost, software, clock, describe }: MetricsOptions,
   notes: Scrape['notes'],
   isReady: () => boolean,
-): () => Omit<Scrape, 'containers'> {
+): () => Omit<Scrape, 'ofFeatures'> {
   let changed = { to: false, at: clock.now() }
   return () => {
     const { claims, convergence, ipam, kept, nodes, own, problems, root, routes } = operator.view()
@@ -69,7 +73,7 @@ function scraper(
     if (convergence.converged !== changed.to) changed = { to: convergence.converged, at: now }
     return {
       ...{ claims, convergence, ipam, kept, nodes, own, problems, root, routes },
-      ...{ notes, traffic, applied, linesLost: linesLost(), software },
+      ...{ notes, traffic, applied, linesLost: linesLost(), software, describe },
       isReady: isReady(),
       convergedMs: now - changed.at,
     }
@@ -129,11 +133,19 @@ function unready(view: AgentView): HealthProblem {
  * In the order of docs/reference/metrics.md. Dashboards and alerts depend on these names, so a published metric is never removed
  * and never changes its meaning.
  */
-export const metricGroups: Readonly<Record<string, readonly Metric[]>> = {
+export const metricGroups = (
+  added: readonly FeatureMetric[],
+): Readonly<Record<string, readonly Metric[]>> => ({
   'The cluster as this node sees it': clusterMetrics,
-  'Routes and addresses of this host': hostMetrics,
+  'Routes and addresses of this host': [
+    ...hostMetrics,
+    ...added.map(
+      (metric): Metric => ({
+        ...metric,
+        read: ({ ofFeatures }) => ofFeatures.get(metric.name) ?? [],
+      }),
+    ),
+  ],
   'Paths to other hosts': pathMetrics,
   'Gossip and the process': trafficMetrics,
-}
-
-export const metrics: readonly Metric[] = Object.values(metricGroups).flat()
+})

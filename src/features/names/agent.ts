@@ -82,6 +82,8 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
       if (nameservers.length === 0 || names.lacksRedirect) return undefined
       return { nameservers, search: [...new Set([domain, ...resolvers.search])] }
     },
+  }
+  return {
     async close() {
       stopWatching()
       await following.stop()
@@ -89,7 +91,6 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
       forwarder.close()
     },
   }
-  return offers.dns
 }
 
 /** A gateway that is not on the bridge yet soon will be, or the bridge has its own problem. */

@@ -63,4 +63,8 @@ export const codes = {
       ),
     check: '`starling ip list`',
   }),
+  'dns-off': {
+    meaning: 'The setting dns is off, so this agent keeps no list of names.',
+    fix: 'Start it with --dns.',
+  },
 }

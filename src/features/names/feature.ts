@@ -47,6 +47,7 @@ export const names = feature({
   isOn: ({ dns }) => dns,
   part: () => import('./core/names.ts'),
   agent: () => import('./agent.ts'),
+  api: () => import('./api.ts'),
   commands: () => import('./cli/commands.ts'),
   checks: () => import('./cli/checks.ts'),
 })

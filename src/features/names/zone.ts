@@ -3,7 +3,7 @@
 import type { Answer, Question } from 'dns-packet'
 import { domain, isName } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
-import type { NamesView } from '../../core/view.ts'
+import type { NamesView } from '../offers.ts'
 
 /** An answer's owner is always the name in the question. */
 export type Data = Address | OtherData

@@ -9,6 +9,8 @@ export interface HeadMessage extends Omit<api.StatusResponse, 'uptimeMs'> {
   /** The full length of each list, which may be longer than what is sent. */
   readonly totals: Readonly<Record<Exclude<keyof SnapshotLists, 'names'>, number>>
   readonly problemsTotal: number
+  /** Empty if containers have no names. */
+  readonly domain: string
   /** More containers have names than are sent. Counting them would mean reading them all. */
   readonly hasMoreNames: boolean
 }

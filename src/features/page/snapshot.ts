@@ -11,14 +11,17 @@ import {
   routeMessage,
   statusMessage,
 } from '../../api/views.ts'
+import { domain } from '../../core/addresses/naming.ts'
 import { exclusionsIn } from '../../core/claims/subnets.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import type { AgentView, ClaimView, NamesView, NodeView, RouteView } from '../../core/view.ts'
+import type { AgentView, ClaimView, NodeView, RouteView } from '../../core/view.ts'
+import type { Describe } from '../../messages/catalogue.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { Noted } from '../../ports/telemetry.ts'
 import type * as api from '../../wire/proto/starling.ts'
+import type { NamesView } from '../offers.ts'
 import type { HeadMessage, NamedMessage, PlacedClaim, Snapshot, SnapshotEvent } from './messages.ts'
 import { type PoolMessage, placeIn, poolMessage } from './pool-map.ts'
 import { Rows, rowsMax } from './rows.ts'
@@ -33,7 +36,9 @@ export async function followSnapshots({
   operator: { view },
   inabilities,
   clock,
+  describe,
 }: {
+  readonly describe: Describe
   readonly operator: Operator
   readonly inabilities: () => Promise<readonly api.InabilityMessage[]>
   readonly clock: Clock
@@ -55,14 +60,14 @@ export async function followSnapshots({
   }
   return {
     follow: () => {
-      const snapshot = snapshotMaker()
+      const snapshot = snapshotMaker(describe)
       return () => {
         if (clock.now() >= readAt + hostMs) void refresh()
         return snapshot(view(), host)
       }
     },
-    event: ({ note, timeMs }) => {
-      const { fields, dropped, ...event } = eventMessage(note, timeMs, 0)
+    event: (noted) => {
+      const { fields, dropped, ...event } = eventMessage(noted, describe)
       return event.level === 'debug' ? undefined : event
     },
     explainPrefix: (prefix) => explainPrefix(view(), prefix, host.links),
@@ -70,7 +75,7 @@ export async function followSnapshots({
 }
 
 /** Creates successive snapshots of one agent. Unchanged rows are the same objects as before. */
-export function snapshotMaker(): (live: AgentView, host: HostSide) => Snapshot {
+export function snapshotMaker(describe: Describe): (live: AgentView, host: HostSide) => Snapshot {
   const nodes = new Rows<NodeView, api.PeerMessage>()
   const claims = new Rows<ClaimView, PlacedClaim>()
   const routes = new Rows<RouteView, api.RouteMessage>()
@@ -86,7 +91,7 @@ export function snapshotMaker(): (live: AgentView, host: HostSide) => Snapshot {
     const excluded = exclusionsOf(view.nodes, own.pools)
     if (named.revision !== view.names?.revision) named = namedIn(view.names)
     return {
-      head: headOf(view, host, {
+      head: headOf(view, host, describe, {
         pools,
         excluded: excluded.size,
         leases: leases.length,
@@ -136,14 +141,16 @@ export function snapshotMaker(): (live: AgentView, host: HostSide) => Snapshot {
 function headOf(
   view: AgentView,
   { links, inabilities }: HostSide,
+  describe: Describe,
   known: { pools: readonly PoolMessage[]; excluded: number; leases: number; hasMoreNames: boolean },
 ): HeadMessage {
-  const { uptimeMs, problems, ...status } = statusMessage(view, 0, links)
+  const { uptimeMs, problems, ...status } = statusMessage(view, 0, links, describe)
   return {
     ...status,
     inabilities,
     problems: problems.slice(0, problemsMax),
     problemsTotal: problems.length,
+    domain: view.names ? domain : '',
     hasMoreNames: known.hasMoreNames,
     bootedAtMs: view.own.bootedAtMs,
     pools: known.pools,

@@ -5,9 +5,9 @@ import { isAmong, parseAddress } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { invariant } from '../../core/step/invariant.ts'
 import { firewallName } from '../../core/text/device-names.ts'
-import type { DaemonContext, Running } from '../../daemon/hooks.ts'
+import type { DaemonContext, FeatureMetric, Running } from '../../daemon/hooks.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
-import type { NetworkPolicy } from '../../ports/policy.ts'
+import type { FlowJudge } from '../../ports/inspection.ts'
 import { Conntrack } from './conntrack.ts'
 import { explainPolicy } from './core/explain.ts'
 import type { PolicyView } from './core/policy.ts'
@@ -60,22 +60,10 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
     for (const address of added) conntrack.forget(address, 'unanswered')
   })
 
-  const judge: NetworkPolicy['judge'] = ({ from, to, port }) => {
-    const host = [...view.own.nextHops, ...view.ipam.subnets.map(({ prefix }) => gatewayOf(prefix))]
-    const connection = { server: to, ...(port && { port }) }
-    const [leaving, arriving] = [
-      { direction: 'egress', own: from, peer: to } as const,
-      { direction: 'ingress', own: to, peer: from } as const,
-    ].map((end) =>
-      explainPolicy(policy, { ...connection, ...end, isHost: isAmong(host, end.peer) }),
-    )
-    return { ...(leaving && { leaving }), ...(arriving && { arriving }) }
-  }
+  offers.startGate = (leases) => refusalOf(leases, { policy, conntrack, clock })
   offers.policy = {
-    refusal: (leases) => refusalOf(leases, { policy, conntrack, clock }),
     containers: containerLister(policy, firewallName(config.protocol) + policyTable.suffix),
     find: (name) => (kubernetes ?? policy).find(name),
-    judge,
   }
   return {
     async close() {
@@ -85,6 +73,40 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
     },
   }
 }
+
+export const explain: FlowJudge = ({ from, to, port }, { policy, own, ipam }) => {
+  const host = [...own.nextHops, ...ipam.subnets.map(({ prefix }) => gatewayOf(prefix))]
+  const connection = { server: to, ...(port && { port }) }
+  const [leaving, arriving] = [
+    { direction: 'egress', own: from, peer: to } as const,
+    { direction: 'ingress', own: to, peer: from } as const,
+  ].map(
+    (end) =>
+      policy && explainPolicy(policy, { ...connection, ...end, isHost: isAmong(host, end.peer) }),
+  )
+  return { leaving, arriving }
+}
+
+const directions = ['ingress', 'egress'] as const
+
+export const metrics: readonly FeatureMetric[] = [
+  {
+    name: 'starling_policy_dropped_packets_total',
+    type: 'counter',
+    help: 'Packets that network policy dropped, for each isolated container of this host.',
+    labels: { container: 'its name', address: 'its first address', direction: directions },
+    read: async ({ policy }) =>
+      ((await policy?.containers()) ?? []).flatMap(
+        ({ name: container, addresses: [address = ''], ...rules }) =>
+          directions
+            .filter((direction) => rules[direction].isolated)
+            .map((direction) => ({
+              labels: { container, address, direction },
+              value: rules[direction].droppedPackets,
+            })),
+      ),
+  },
+]
 
 async function refusalOf(
   leases: readonly Lease[],

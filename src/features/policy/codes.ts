@@ -170,4 +170,8 @@ export const codes = {
     describe: ({ containers }) =>
       debug(`wrote the network policy of ${counted(containers, 'container')}`),
   }),
+  'isolation-off': {
+    meaning: 'The setting isolate is off, so every container reaches every other.',
+    fix: 'See [network policy](../guides/policy.md).',
+  },
 }

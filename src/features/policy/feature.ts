@@ -3,8 +3,10 @@
 import { grouped, one } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'
 import type { OffCheck } from '../../core/feature-part.ts'
+import { extensionOf } from '../../core/records/record.ts'
 import { feature } from '../feature.ts'
 import { codes } from './codes.ts'
+import { membersField } from './core/fields.ts'
 import { policyTable } from './core/table.ts'
 
 const settings = grouped('Host network', {
@@ -33,7 +35,7 @@ const checkWhileOff: OffCheck = ({ ipam, cluster }) => {
   ]
   const nodes = cluster.records
     .records()
-    .flatMap(({ name, members }) => (members === undefined ? [] : name))
+    .flatMap((record) => (extensionOf(record, membersField) === undefined ? [] : record.name))
   return [
     ...(containers.length > 0 ? [{ code: 'label-ignored', containers } as const] : []),
     ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: false } as const] : []),
@@ -59,6 +61,7 @@ export const policy = feature({
   part: ({ isolate }) =>
     isolate === 'policies' ? import('./core/pods.ts') : import('./core/projects.ts'),
   agent: () => import('./agent.ts'),
+  api: () => import('./api.ts'),
   commands: () => import('./cli/commands.ts'),
   checks: () => import('./cli/checks.ts'),
 })

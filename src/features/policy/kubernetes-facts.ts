@@ -7,7 +7,7 @@ import QuickLRU from 'quick-lru'
 import { parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parseInterface } from '../../core/ip/prefix.ts'
 import { nodeNameOf } from '../../core/records/node-name.ts'
-import { protocols } from '../../ports/policy.ts'
+import { protocols } from '../../ports/inspection.ts'
 import type { Block } from './core/blocks.ts'
 import type { Protocol } from './core/isolation.ts'
 import {

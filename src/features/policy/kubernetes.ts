@@ -3,9 +3,9 @@
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { repeat } from '../../ports/clock.ts'
 import type { Listener } from '../../ports/listener.ts'
-import type { NetworkPolicy } from '../../ports/policy.ts'
 import { ApiServer } from '../kubernetes/api-server.ts'
 import { type Kind, Reflector } from '../kubernetes/reflector.ts'
+import type { PolicyLists } from './api.ts'
 import { addressesOf } from './core/pod-index.ts'
 import type { ObjectChange } from './core/pods.ts'
 import { namespaceFacts, podReader, policyFacts } from './kubernetes-facts.ts'
@@ -18,7 +18,7 @@ export function followKubernetes({
   clock,
   tell,
   deliver,
-}: DaemonContext): Listener & Pick<NetworkPolicy, 'find'> {
+}: DaemonContext): Listener & Pick<PolicyLists, 'find'> {
   const stop = new AbortController()
   const server = new ApiServer(stop.signal)
   const unlisted = new Set<string>()

@@ -2,14 +2,15 @@
 
 import { run } from '../../adapters/firewall/program.ts'
 import { families } from '../../core/kernel/tables/table.ts'
-import type { DirectionPolicy, NetworkPolicy } from '../../ports/policy.ts'
 import { sharedRun } from '../../ports/shared-run.ts'
+import type { PolicyLists } from './api.ts'
 import { type DirectionName, isolatedSet } from './core/connection-rules.ts'
 import { peerTexts, portsText } from './core/isolation.ts'
 import type { LocalContainer } from './core/layout.ts'
 import type { PolicyView } from './core/policy.ts'
+import type { DirectionPolicyMessage } from './proto/starling.ts'
 
-export const containerLister = (policy: PolicyView, table: string): NetworkPolicy['containers'] =>
+export const containerLister = (policy: PolicyView, table: string): PolicyLists['containers'] =>
   sharedRun(async () => {
     const { containers } = policy
     const ingress = await describer(containers, 'ingress', table)
@@ -29,7 +30,7 @@ async function describer(
   containers: readonly LocalContainer[],
   direction: DirectionName,
   table: string,
-): Promise<(container: LocalContainer) => DirectionPolicy> {
+): Promise<(container: LocalContainer) => DirectionPolicyMessage> {
   const isolated = containers
     .filter((each) => each[direction].rules)
     .flatMap(({ addresses }) => addresses)

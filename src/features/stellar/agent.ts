@@ -6,6 +6,7 @@ import { type FeatureService, loadService, type Perform } from '../../api/servic
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { Own } from './feature.ts'
 import { StellarNetwork } from './network.ts'
+import files from './proto/files.json' with { type: 'json' }
 import descriptor from './proto/network.json' with { type: 'json' }
 import { listenOnTcp, type TcpEndpoint } from './tcp.ts'
 
@@ -40,6 +41,7 @@ export function stellarService(
   return {
     ...loaded,
     name,
+    files,
     calls: callsOf(forClients, Object.keys(loaded.definition)),
     forwarded: callsOf(forAgents, forwarded),
     tcp: endpoint && (() => listenOnTcp(endpoint)),

@@ -1,7 +1,9 @@
 /** Generated from starling.proto by test/api/descriptor.test.ts. */
 
-/** The unary calls, each with its request and response. */
-export interface Calls {
+/** The unary calls, each with its request and response. Features add theirs. */
+export interface Calls extends BaseCalls {}
+
+export interface BaseCalls {
   readonly Status: [StatusRequest, StatusResponse]
   readonly Claims: [ClaimsRequest, ClaimsResponse]
   readonly Routes: [RoutesRequest, RoutesResponse]
@@ -17,9 +19,6 @@ export interface Calls {
   readonly AllocateLease: [AllocateLeaseRequest, LeaseResponse]
   readonly ReleaseLease: [ReleaseLeaseRequest, LeaseResponse]
   readonly AdoptLeases: [AdoptLeasesRequest, LeaseResponse]
-  readonly Names: [NamesRequest, NamesResponse]
-  readonly Policy: [PolicyRequest, PolicyResponse]
-  readonly FindContainers: [FindContainersRequest, FindContainersResponse]
   readonly Explain: [ExplainRequest, ExplainResponse]
   readonly ExplainPrefix: [ExplainPrefixRequest, ExplainPrefixResponse]
   readonly ExplainNode: [ExplainNodeRequest, ExplainNodeResponse]
@@ -68,14 +67,6 @@ export interface StatusResponse {
   readonly paths: PathCountsMessage
   readonly encryption: EncryptionMessage | null
   readonly natAddress: string
-  readonly dns: DnsMessage | null
-  readonly isolate: string
-}
-
-export interface DnsMessage {
-  readonly addresses: readonly string[]
-  readonly domain: string
-  readonly nameservers: readonly string[]
 }
 
 export interface EncryptionMessage {
@@ -303,59 +294,6 @@ export interface LeaseMessage {
   readonly standing: string
   readonly lostTo: string
   readonly names: readonly string[]
-}
-
-export type NamesRequest = Readonly<Record<never, never>>
-
-export interface NamesResponse {
-  readonly names: readonly NameMessage[]
-}
-
-export interface NameMessage {
-  readonly name: string
-  readonly addresses: readonly string[]
-  readonly node: string
-  readonly nodeName: string
-}
-
-export type PolicyRequest = Readonly<Record<never, never>>
-
-export interface PolicyResponse {
-  readonly containers: readonly ContainerPolicyMessage[]
-}
-
-export interface ContainerPolicyMessage {
-  readonly name: string
-  readonly addresses: readonly string[]
-  readonly port: string
-  readonly ingress: DirectionPolicyMessage
-  readonly egress: DirectionPolicyMessage
-}
-
-export interface DirectionPolicyMessage {
-  readonly isolated: boolean
-  readonly reason: string
-  readonly allowed: readonly PermissionMessage[]
-  readonly droppedPackets: number
-}
-
-export interface PermissionMessage {
-  readonly peers: string
-  readonly ports: string
-  readonly by: string
-}
-
-export interface FindContainersRequest {
-  readonly name: string
-}
-
-export interface FindContainersResponse {
-  readonly found: readonly FoundContainersMessage[]
-}
-
-export interface FoundContainersMessage {
-  readonly name: string
-  readonly addresses: readonly string[]
 }
 
 export interface InabilityMessage {

@@ -24,6 +24,7 @@ import type { OwnTables } from '../../../src/core/kernel/tables/tables.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
 import type { ListenToNftables } from '../../../src/ports/nftables.ts'
 import { addressOf, prefixOf, realClock } from '../../cli/fake-agent.ts'
+import { ownTables } from '../../product.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
 
 type HostFirewall = OwnTables & Partial<Pick<Resources, 'opening'>>
@@ -85,7 +86,7 @@ const firewalls: Firewall[] = []
 
 function started(write: Write = run): Firewall {
   const listen: ListenToNftables = (handlers) => new NftablesListener(handlers)
-  const port = programFirewall({ name: 'starling', clock: realClock, listen, write })
+  const port = programFirewall({ ownTables, name: 'starling', clock: realClock, listen, write })
   firewalls.push(port)
   return port
 }
@@ -292,7 +293,7 @@ function table(): void {
   })
 
   test('is noticed if it was saved and restored, as with the rule', async () => {
-    const mayExist = async () => (await remainsOf('starling')).hasAny
+    const mayExist = async () => (await remainsOf('starling', ownTables)).hasAny
     const before =
       'table inet starling-90 { chain a { }; }; table ip filter { chain STARLING-90 { }; }'
     sh(`nft '${before}'`)
@@ -410,7 +411,7 @@ function rule(): void {
 
   for (const program of ['iptables-nft', 'iptables-legacy']) {
     test(`follows what the operator adds to Docker's chain later, with ${program}`, async () => {
-      const other = programFirewall({ name: 'starling-90', clock: realClock })
+      const other = programFirewall({ ownTables, name: 'starling-90', clock: realClock })
       const after = async (change: string) => {
         sh(`${program} ${change}`)
         for (const port of [firewall, other, firewall])

@@ -14,6 +14,7 @@ import { nativeReader } from '../../../src/adapters/netlink/monitor.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
 import type { Table, TableContents } from '../../../src/core/kernel/tables/table.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
+import { ownTables } from '../../product.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
 
 const table: Table<TableContents> = {
@@ -60,6 +61,7 @@ const firewalls: Firewall[] = []
 function keeper(program: string, write: Write = run, buffer: { receiveBytes?: number } = {}) {
   const seen = { scripts: [] as string[], waitsMs: [] as number[], reports: 0, now: 0 }
   const firewall = programFirewall({
+    ownTables,
     name: 'starling',
     clock: {
       now: () => seen.now,

@@ -11,6 +11,7 @@ import { fanOut } from '../../../src/adapters/telemetry/notes.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
+import { catalogue } from '../../product.ts'
 
 let directory = ''
 let fd = 0
@@ -48,7 +49,14 @@ function steppedClock(): Clock & { step(ms: number): void; readonly timers: numb
 
 const clock = steppedClock()
 const log = (options: Partial<LogOptions> = {}): Log =>
-  logTelemetry({ level: 'info', format: 'json', clock: steppedClock(), fd, ...options })
+  logTelemetry({
+    level: 'info',
+    format: 'json',
+    clock: steppedClock(),
+    describe: catalogue.describe,
+    fd,
+    ...options,
+  })
 
 const written = (): string => readFileSync(join(directory, 'log'), 'utf8')
 const lines = (): Record<string, unknown>[] =>

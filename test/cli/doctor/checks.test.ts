@@ -6,12 +6,9 @@ import { known } from '../../../src/adapters/doctor/fact.ts'
 import type { ForwardingChain } from '../../../src/adapters/doctor/forwarding.ts'
 import { parseIpRoutes } from '../../../src/adapters/doctor/routes.ts'
 import type { AgentFacts, Facts, Line } from '../../../src/cli/doctor/check.ts'
-import {
-  baseChecks,
-  checks,
-  diagnose as diagnoseBy,
-  verdictOf,
-} from '../../../src/cli/doctor/checks.ts'
+import { checksWith, diagnose as diagnoseBy, verdictOf } from '../../../src/cli/doctor/checks.ts'
+import { checksOf } from '../../../src/cli/feature.ts'
+import { features } from '../../../src/features/features.ts'
 import { prefixOf } from '../fake-agent.ts'
 import { type Case, filter, testChecks, unseen } from './cases.ts'
 import { agentFacts, route, setup, soundFacts } from './facts.ts'
@@ -559,6 +556,8 @@ const cases: readonly Case<Facts>[] = [
   ],
 ]
 
+const baseChecks = checksWith([])
+const checks = checksWith(await checksOf(features))
 const diagnose = (facts: Facts) => diagnoseBy(facts, baseChecks)
 
 const linesOf = (code: string, change: Partial<Facts>): readonly Line[] =>

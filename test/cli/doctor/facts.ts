@@ -5,6 +5,7 @@ import { modulesOf } from '../../../src/adapters/doctor/modules.ts'
 import type { HostRoute } from '../../../src/adapters/doctor/routes.ts'
 import { claimMessage, peerMessage, statusMessage } from '../../../src/api/views.ts'
 import type { AgentFacts, Facts, Setup } from '../../../src/cli/doctor/check.ts'
+import { catalogue } from '../../product.ts'
 import { healthyView, prefixOf } from '../fake-agent.ts'
 
 export const setup: Setup = {
@@ -32,7 +33,7 @@ export const route = (
 export function agentFacts(): AgentFacts {
   const view = healthyView()
   return {
-    status: { ...statusMessage(view, 1_000, new Map()), inabilities: [] },
+    status: { ...statusMessage(view, 1_000, new Map(), catalogue.describe), inabilities: [] },
     claims: view.claims.map(claimMessage),
     routes: [],
     peers: view.nodes.map(peerMessage),

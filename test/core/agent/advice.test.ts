@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
-import { messages } from '../../../src/messages/catalogue.ts'
+import { messages } from '../../product.ts'
 import { nodesInOrder, type Specimen } from '../specimens.ts'
 import { type Host, type HostOptions, Table } from './harness.ts'
 

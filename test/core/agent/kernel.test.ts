@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
-import { describe as describeNote } from '../../../src/messages/catalogue.ts'
 import type { KernelEvent } from '../../../src/ports/kernel.ts'
+import { describe as describeNote } from '../../product.ts'
 import {
   addressOf,
   claimOf,

@@ -7,7 +7,7 @@ import type { Conditions } from '../../../simulations/sim/underlay.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
-import { describe as describeNote } from '../../../src/messages/catalogue.ts'
+import { describe as describeNote } from '../../product.ts'
 import { addressOf, defaultPool, nodeOf, prefixOf } from '../specimens.ts'
 import { type Host, type HostOptions, Table } from './harness.ts'
 

@@ -9,13 +9,15 @@ import { after, before, beforeEach, describe, it } from 'node:test'
 import { parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { AgentView } from '../../../src/core/view.ts'
-import { metrics, serveMetrics } from '../../../src/features/metrics/server.ts'
+import { serveMetrics } from '../../../src/features/metrics/server.ts'
 import { addDuration, noDurations } from '../../../src/ports/durations.ts'
 import type { Listener } from '../../../src/ports/listener.ts'
 import { count, noTraffic } from '../../../src/ports/traffic.ts'
 import { freePort } from '../../adapters/free-port.ts'
 import { clusterView } from '../../cli/cluster-view.ts'
 import { healthyView, prefixOf, troubledView } from '../../cli/fake-agent.ts'
+import { catalogue } from '../../product.ts'
+import { featureMetrics, metrics } from './all.ts'
 
 const hostile = 'h3"} 1\nevil_total{a="\u001b[31m'
 
@@ -44,6 +46,7 @@ async function open(): Promise<void> {
     },
     traffic,
     applied,
+    ...{ metrics: featureMetrics, offers: {}, describe: catalogue.describe },
     linesLost: () => 0,
     software: '0.1.0',
     kernelWaitMs: () => kernelWaitMs,

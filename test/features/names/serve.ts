@@ -7,7 +7,7 @@ import { createPart } from '../../../src/features/names/core/names.ts'
 import { dnsTable } from '../../../src/features/names/core/table.ts'
 import { rcode, rcodeOf, type Transport } from '../../../src/features/names/message.ts'
 import { NameResponder } from '../../../src/features/names/responder.ts'
-import type { DockerContainers } from '../../../src/ports/dns.ts'
+import type { DockerContainers } from '../../../src/features/offers.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { requestOf, textOf } from '../../core/addresses/desk.ts'
 import { Table } from '../../core/agent/harness.ts'
@@ -34,7 +34,12 @@ export function serve(names: string, docker: DockerContainers = noContainers) {
   const hear = (list: string) => {
     seqno += 1
     const claims = ['172.20.0.0/22', 'fd00:10:0:20::/64'].map((text) => claimOf(text))
-    const more = { pools, claims, names: list, version: { incarnation: 1, seqno } }
+    const more = {
+      pools,
+      claims,
+      extensions: [['names', list] as const],
+      version: { incarnation: 1, seqno },
+    }
     host.hear(nodeOf(2).seal(recordOf(nodeOf(2), more)))
     table.settle()
   }

@@ -15,6 +15,7 @@ import { openPage } from '../../../src/features/page/server.ts'
 import { snapshotMaker } from '../../../src/features/page/snapshot.ts'
 import { clusterView, defaultPool, idOf } from '../../cli/cluster-view.ts'
 import { addressOf, namesView, realClock } from '../../cli/fake-agent.ts'
+import { catalogue } from '../../product.ts'
 import { launchBrowser } from './browser.ts'
 
 const port = 17_872
@@ -72,8 +73,8 @@ function troubled(view: AgentView): AgentView {
 async function show(view: AgentView, refresh: () => Promise<void>): Promise<void> {
   const page = await openPage({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
-    follow: () => () => snapshotMaker()(view, { links, inabilities: [] }),
-    event: ({ note, timeMs }) => eventMessage(note, timeMs, 0),
+    follow: () => () => snapshotMaker(catalogue.describe)(view, { links, inabilities: [] }),
+    event: (noted) => eventMessage(noted, catalogue.describe),
     recent: () => notes.map((note) => ({ note, timeMs: Date.now() })),
     watch: () => () => undefined,
     explainPrefix: (prefix) => explainPrefix(view, prefix, links),

@@ -12,6 +12,7 @@ import type { Listener } from '../../../src/ports/listener.ts'
 import { freePort } from '../../adapters/free-port.ts'
 import { clusterView } from '../../cli/cluster-view.ts'
 import { realClock } from '../../cli/fake-agent.ts'
+import { catalogue } from '../../product.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
 let port = 0
@@ -27,7 +28,8 @@ after(() => page.close())
 
 const optionsAt = (at: number): PageOptions => ({
   endpoint: { host: '127.0.0.1', port: at, names: [], tls: undefined },
-  follow: () => () => snapshotMaker()(view, { links: new Map(), inabilities: [] }),
+  follow: () => () =>
+    snapshotMaker(catalogue.describe)(view, { links: new Map(), inabilities: [] }),
   event: ({ note: { code } }) => ({ code }),
   recent: () => [],
   watch: () => () => undefined,

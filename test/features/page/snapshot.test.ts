@@ -21,11 +21,14 @@ import { snapshotMaker } from '../../../src/features/page/snapshot.ts'
 import { verdictOf } from '../../../src/messages/status/verdict.ts'
 import { clusterView, defaultPool } from '../../cli/cluster-view.ts'
 import { addressOf, namesView, nodeB, prefixOf } from '../../cli/fake-agent.ts'
+import { catalogue } from '../../product.ts'
 
 type View = ReturnType<typeof clusterView>
 
 const textOf = (view: View) =>
-  snapshotText(snapshotMaker()(view, { links: new Map([[1, 'eth0']]), inabilities: [] }))
+  snapshotText(
+    snapshotMaker(catalogue.describe)(view, { links: new Map([[1, 'eth0']]), inabilities: [] }),
+  )
 const parsed = (json: string | undefined): Change => JSON.parse(json ?? '{}') as Change
 const pageOf = (view: View): Shown => changed(nothing, parsed(wholeSnapshot(textOf(view))))
 /** The cells of the first pool. */
@@ -159,7 +162,7 @@ describe('the map', () => {
 
   test('shows the used part wherever it lies, and moves its cells when that grows', () => {
     const all = clusterView({ nodes: 34 })
-    const snapshot = snapshotMaker()
+    const snapshot = snapshotMaker(catalogue.describe)
     const placeOfLast = (claims: View['claims']) => {
       const { head, lists } = snapshot({ ...all, claims }, { links: new Map(), inabilities: [] })
       return [

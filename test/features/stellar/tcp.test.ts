@@ -14,6 +14,7 @@ import { SocketError } from '../../../src/api/socket.ts'
 import { stellarService } from '../../../src/features/stellar/agent.ts'
 import network from '../../../src/features/stellar/proto/network.json' with { type: 'json' }
 import type { TcpEndpoint } from '../../../src/features/stellar/tcp.ts'
+import { describeBase } from '../../../src/messages/catalogue.ts'
 import type { Operator } from '../../../src/ports/operator.ts'
 import {
   fakeInspection,
@@ -92,7 +93,7 @@ function serve(tls: TcpEndpoint['tls']): Promise<ApiServer> {
     remote: noRemote,
     inspection: fakeInspection,
     inabilities: noInabilities,
-    settings: [],
+    ...{ settings: [], features: [], offers: {}, describe: describeBase },
     recent: () => [],
     clock: realClock,
   })

@@ -11,6 +11,7 @@ import {
   withAgent,
 } from '../../../cli/session.ts'
 import { printable } from '../../../core/text/printable.ts'
+import { resolversIn } from '../../offers.ts'
 import {
   type Installed,
   install as installAll,
@@ -39,13 +40,14 @@ export async function install(options: InstallOptions): Promise<number> {
     return report(options, { binary: await installPlugin(resolve(binDir), cniSocket) })
   }
   return withAgent(options, async (agent) => {
-    const { bridge, uplink, dns } = await statusOf(agent)
+    const status = await statusOf(agent)
+    const { bridge, uplink } = status
     if (bridge === '') {
       const fix = 'start it without --bridge none'
       return fail(options, 'no-bridge', `the agent manages no bridge: ${fix}`)
     }
     const { binDir, confDir, network: networks } = options
-    const host = { bridge, uplink, dns: dns !== null }
+    const host = { bridge, uplink, dns: resolversIn(status) !== undefined }
     const installed = await installAll({ ...host, binDir, confDir, networks, cniSocket })
     return report(options, installed)
   })

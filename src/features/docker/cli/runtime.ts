@@ -12,13 +12,14 @@ import {
   usualNetwork,
 } from '../../../cli/runtime.ts'
 import { listed } from '../../../core/text/listed.ts'
-import type { DnsMessage, ProblemMessage } from '../../../wire/proto/starling.ts'
+import type { ProblemMessage, StatusResponse } from '../../../wire/proto/starling.ts'
+import { resolversIn } from '../../offers.ts'
 import { daemonJson, globalDns, networkMemo, rootless, rootlessSocket } from '../dockerd.ts'
 import { type Engine, EngineError, engineAt } from '../engine.ts'
 import type { Own } from '../feature.ts'
 import { ipamDriver } from './network.ts'
 
-export const runtime: Runtime<Own> = { name: 'Docker', find, dnsAdvice, reword, findRemains }
+export const runtime: Runtime<Own> = { name: 'Docker', find, advice, reword, findRemains }
 
 type Config = InstalledAgent<Own>['config']
 
@@ -45,9 +46,9 @@ async function find({ dockerPlugin }: Config): Promise<Connection | false> {
 }
 
 /** An IPAM driver cannot tell Docker of a resolver. */
-function dnsAdvice({ nameservers, addresses }: DnsMessage): string[] {
-  // An agent of an earlier version has only its gateways.
-  const [address] = [...nameservers, ...addresses]
+function advice(status: StatusResponse): string[] {
+  const [address] = resolversIn(status) ?? []
+  if (!address) return []
   return [
     `Docker's containers find each other by name with --dns ${address}.`,
     'docs/guides/docker.md has the lines for Compose.',

@@ -1,12 +1,25 @@
-/** Defines `starling names`. */
+/** Defines `starling names`, and what other commands show of names. */
 
 import { type CommandRunner, shared } from '../../../cli/command-runner.ts'
+import type { FeatureCommands } from '../../../cli/feature.ts'
 
 export function addCommands({ program, run }: CommandRunner): void {
   shared(program.command('names'), "List the names of the cluster's containers.")
     .helpGroup('See:')
     .action(run(() => import('./list.ts'), 'names'))
 }
+
+export const statusRows: Required<FeatureCommands>['statusRows'] = ({ dns }) => [
+  [
+    'dns',
+    dns
+      ? `${dns.domain} at ${[...dns.nameservers, ...dns.addresses].join(', ') || 'no address yet'}`
+      : '',
+  ],
+]
+
+export const findContainer: Required<FeatureCommands>['findContainer'] = async (search) =>
+  (await import('./list.ts')).findContainer(search)
 
 export const examples = `
 names

@@ -1,9 +1,11 @@
-/** Implements `starling names`. */
+/** Implements `starling names`, and finds containers by those names. */
 
+import type { Named, Search } from '../../../cli/feature.ts'
 import { type Column, table } from '../../../cli/layout.ts'
 import { listText } from '../../../cli/lists.ts'
-import { ask, type Shared } from '../../../cli/session.ts'
-import type { NameMessage } from '../../../wire/proto/starling.ts'
+import { actionMs, ask, type Shared } from '../../../cli/session.ts'
+import { listed } from '../../../core/text/listed.ts'
+import type { NameMessage } from '../proto/starling.ts'
 
 export const names = (shared: Shared): Promise<number> =>
   ask(shared, 'Names', {}, ({ names: all }) =>
@@ -15,3 +17,41 @@ const nameColumns: readonly Column<NameMessage>[] = [
   { title: 'ADDRESSES', text: ({ addresses }) => addresses.join(' ') },
   { title: 'NODE', text: ({ nodeName }) => nodeName, shorten: { to: 12, keep: 'start' } },
 ]
+
+export async function findContainer({
+  agent,
+  status: { dns },
+  name: written,
+  miss,
+}: Search): Promise<Named | undefined> {
+  const unknown = (message: string): Named => ({ code: 'unknown-node', message })
+  if (written.includes('/')) return undefined
+  if (!dns)
+    return (
+      miss ??
+      unknown(
+        `no node is named ${written}, and containers have names only with --dns: starling peers lists the nodes`,
+      )
+    )
+  const full = written.toLowerCase().replace(/\.$/, '')
+  const name = full.endsWith(`.${dns.domain}`) ? full.slice(0, -dns.domain.length - 1) : full
+  const { names } = await agent.call('Names', {}, actionMs)
+  const [first, ...others] = names.filter((each) => each.name === name)
+  if (first && others.length === 0) return { addresses: first.addresses }
+  if (first) {
+    const replicas = [first, ...others].map(
+      ({ addresses, nodeName }) => `${addresses[0]} on ${nodeName}`,
+    )
+    const message = `${replicas.length} containers are named ${name}, so give the address of one: ${listed(replicas)}`
+    return { code: 'ambiguous-name', message }
+  }
+  // Inside its project, a container is known by the first part of its name.
+  const longer = new Set(
+    names.map((each) => each.name).filter((each) => each.startsWith(`${name}.`)),
+  )
+  const fix =
+    longer.size > 0
+      ? `add the project, as in ${listed([...longer])}`
+      : 'starling peers and starling names list them'
+  return unknown(`no node or container is named ${written}: ${fix}`)
+}

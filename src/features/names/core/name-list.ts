@@ -6,6 +6,9 @@
 import { containerKey, type Lease } from '../../../core/addresses/lease.ts'
 import { isName, nameLengthMax } from '../../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../../core/ip/address.ts'
+import type { Extension } from '../../../core/records/record.ts'
+
+export const namesField: Extension = { name: 'names', bytesMax: 12_288 }
 
 export interface NamedContainer {
   readonly addresses: readonly Address[]

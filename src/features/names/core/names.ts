@@ -7,13 +7,18 @@ import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
 import { holds } from '../../../core/ip/prefix.ts'
 import { isGone } from '../../../core/liveness/observations.ts'
 import { PacedField } from '../../../core/records/paced-field.ts'
-import { type NodeId, recordIn } from '../../../core/records/record.ts'
+import {
+  type ExtensionValue,
+  extensionOf,
+  type NodeId,
+  recordIn,
+} from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import type { AskedName, NamesView, NameView } from '../../../core/view.ts'
+import type { AskedName, NamesView, NameView } from '../../offers.ts'
 import { Directory } from './directory.ts'
-import { addressesOn, containerOn, hasName, linesOf, linesWith } from './name-list.ts'
+import { addressesOn, containerOn, hasName, linesOf, linesWith, namesField } from './name-list.ts'
 import { Redirect } from './redirect.ts'
 
 const spacingMsMin = 1_000
@@ -44,7 +49,7 @@ class Names implements FeaturePart, NamesView {
     this.#world = world
     this.#redirect = new Redirect(context, world.kernel)
     this.#list = new PacedField(context, world.cluster.records, {
-      field: 'names',
+      field: namesField,
       spacingMs: () => this.#spacingMs,
     })
   }
@@ -57,8 +62,8 @@ class Names implements FeaturePart, NamesView {
     return this.#redirect.isMissing
   }
 
-  record(): { names?: string } {
-    return this.#list.text === '' ? {} : { names: this.#list.text }
+  extension(): ExtensionValue | undefined {
+    return this.#list.text === '' ? undefined : [namesField.name, this.#list.text]
   }
 
   heard(event: FeatureEvent): void {
@@ -66,7 +71,7 @@ class Names implements FeaturePart, NamesView {
   }
 
   changed({ node, after }: RecordChange): void {
-    const list = recordIn(after)?.names ?? ''
+    const list = extensionOf(recordIn(after), namesField) ?? ''
     this.touched()
     // This host answers from its leases, which may be newer and more.
     if (node !== this.#context.config.self) return this.#directory.update(node, list)

@@ -89,7 +89,7 @@ function All({ head: known }: { readonly head: HeadMessage }) {
         </div>
       </div>
       <Routes />
-      {known.dns && <Names domain={known.dns.domain} />}
+      {known.domain && <Names domain={known.domain} />}
       <div class="two even">
         <Leases />
         <Events />

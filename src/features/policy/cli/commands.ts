@@ -1,12 +1,20 @@
-/** Defines `starling policy`. */
+/** Defines `starling policy`, and what other commands show of it. */
 
 import { type CommandRunner, shared } from '../../../cli/command-runner.ts'
+import type { FeatureCommands } from '../../../cli/feature.ts'
 
 export function addCommands({ program, run }: CommandRunner): void {
   shared(program.command('policy'), "List who may reach this host's containers.")
     .helpGroup('See:')
     .action(run(() => import('./list.ts'), 'policy'))
 }
+
+export const statusRows: Required<FeatureCommands>['statusRows'] = ({ isolate }) => [
+  ['isolate', isolate ? `${isolate}; starling policy lists the rules` : ''],
+]
+
+export const findContainer: Required<FeatureCommands>['findContainer'] = async (search) =>
+  (await import('./list.ts')).findContainer(search)
 
 export const examples = `
 policy

@@ -1,13 +1,11 @@
-/** Implements `starling policy`. */
+/** Implements `starling policy`, and finds the containers that it knows. */
 
+import type { Named, Search } from '../../../cli/feature.ts'
 import { paint, wrap } from '../../../cli/layout.ts'
-import { ask, type Shared } from '../../../cli/session.ts'
-import { counted } from '../../../core/text/listed.ts'
+import { actionMs, ask, type Shared } from '../../../cli/session.ts'
+import { counted, listed } from '../../../core/text/listed.ts'
 import { printable } from '../../../core/text/printable.ts'
-import type {
-  ContainerPolicyMessage,
-  DirectionPolicyMessage,
-} from '../../../wire/proto/starling.ts'
+import type { ContainerPolicyMessage, DirectionPolicyMessage } from '../proto/starling.ts'
 
 export const policy = (shared: Shared): Promise<number> =>
   ask(shared, 'Policy', {}, ({ containers }) =>
@@ -41,4 +39,30 @@ function directionLines(
       wrap(word, `${peers}${ports && ` on ${ports}`}, by ${by}`),
     ),
   ]
+}
+
+/** Network policy knows containers without `dns` too, and Pods. */
+export async function findContainer({
+  agent,
+  status: { isolate },
+  name,
+}: Search): Promise<Named | undefined> {
+  if (!isolate) return undefined
+  const { found } = await agent.call('FindContainers', { name }, actionMs)
+  const [first, second] = found
+  if (!first) {
+    const message = `no node or container is named ${name}: starling policy lists this host's containers`
+    return name.includes('/') && isolate !== 'policies'
+      ? undefined
+      : { code: 'unknown-node', message }
+  }
+  const ambiguous = (message: string): Named => ({ code: 'ambiguous-name', message })
+  if (second)
+    return ambiguous(`${name} may be ${listed(found.map((each) => each.name))}: give the full name`)
+  const families = Map.groupBy(first.addresses, (address) => address.includes(':'))
+  const replicas = [...families.values()].find(({ length }) => length > 1)
+  if (!replicas) return { addresses: first.addresses }
+  return ambiguous(
+    `${replicas.length} containers are named ${first.name}, so give the address of one: ${listed(replicas)}`,
+  )
 }

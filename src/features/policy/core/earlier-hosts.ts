@@ -5,7 +5,9 @@
 
 import { hostPrefix } from '../../../core/ip/prefix.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
+import { extensionOf } from '../../../core/records/record.ts'
 import type { Block } from './blocks.ts'
+import { membersField } from './fields.ts'
 import type { Rule } from './isolation.ts'
 import { isExact, linesIn } from './member-list.ts'
 
@@ -16,7 +18,8 @@ export class EarlierHosts {
 
   /** Returns true if rules that are in use have changed. */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
-    if (record?.members !== undefined && !isExact(record.members)) this.#records.set(node, record)
+    const members = extensionOf(record, membersField)
+    if (record && members !== undefined && !isExact(members)) this.#records.set(node, record)
     else if (!this.#records.delete(node)) return false
     const wasUsed = this.#rules !== undefined
     this.#rules = undefined
@@ -34,9 +37,10 @@ export class EarlierHosts {
   }
 }
 
-function blocksOf({ claims, members = '' }: NodeRecord): Block[] {
+function blocksOf(record: NodeRecord): Block[] {
+  const members = extensionOf(record, membersField) ?? ''
   const inProjects = linesIn(members, (word) => word.startsWith('@')).flatMap(([, all]) => all)
-  return claims.map(({ prefix }) => ({
+  return record.claims.map(({ prefix }) => ({
     prefix,
     except: inProjects.filter(({ family }) => family === prefix.family).map(hostPrefix),
   }))

@@ -9,11 +9,17 @@
 import type { Base } from '../../../core/feature-part.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import type { PacedField } from '../../../core/records/paced-field.ts'
-import { type NodeId, type NodeRecord, recordIn } from '../../../core/records/record.ts'
+import {
+  extensionOf,
+  type NodeId,
+  type NodeRecord,
+  recordIn,
+} from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
+import { podsField } from './fields.ts'
 import { ownerOf, pacedList } from './lists.ts'
 import type { PodIndex, PodPlace } from './pod-index.ts'
 
@@ -48,7 +54,7 @@ export class PodList {
     this.#context = context
     this.#base = base
     this.#index = index
-    this.#field = pacedList(context, base, 'pods')
+    this.#field = pacedList(context, base, podsField)
     this.#expiry = context.timer('pods-expiry', () => this.#publish('can-wait'))
   }
 
@@ -81,9 +87,9 @@ export class PodList {
   }
 
   changed({ node, before, after }: RecordChange): void {
-    const list = recordIn(after)?.pods
+    const list = extensionOf(recordIn(after), podsField)
     if (node === this.#context.config.self) return this.#sent(list)
-    if (list === recordIn(before)?.pods) return
+    if (list === extensionOf(recordIn(before), podsField)) return
     this.#stale.add(node)
   }
 
@@ -103,14 +109,16 @@ export class PodList {
     for (const node of nodes) {
       const record = this.#base.cluster.records.record(node)
       const places = record ? this.#placesIn(record) : []
-      if (record?.pods) this.#places.set(node, places)
+      if (extensionOf(record, podsField)) this.#places.set(node, places)
       else this.#places.delete(node)
       for (const [address, place] of places) changes.set(address, place)
     }
     for (const [address, place] of changes) this.#index.published(address, place)
   }
 
-  #placesIn({ pods = '', name, origin }: NodeRecord): Places {
+  #placesIn(record: NodeRecord): Places {
+    const { name, origin } = record
+    const pods = extensionOf(record, podsField) ?? ''
     return pods.split('\n').flatMap((line) => {
       const [text = '', key = '', seconds] = line.split(' ', 3)
       const address = parseAddress(text)

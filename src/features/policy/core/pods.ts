@@ -4,9 +4,11 @@ import { isFound, type Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { CreatePart } from '../../../core/feature-part.ts'
 import type { Problem } from '../../../core/note.ts'
+import type { ExtensionValue } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { listed } from '../../../core/text/listed.ts'
+import { podsField } from './fields.ts'
 import type { Groups } from './groups.ts'
 import {
   type Attached,
@@ -86,8 +88,8 @@ export class Pods implements Source {
     return !this.isKnown && this.#late.length === 0
   }
 
-  record(): { pods?: string } {
-    return this.#list?.text ? { pods: this.#list.text } : {}
+  extension(): ExtensionValue | undefined {
+    return this.#list?.text ? [podsField.name, this.#list.text] : undefined
   }
 
   heard(event: FeatureEvent): boolean {

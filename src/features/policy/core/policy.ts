@@ -8,7 +8,7 @@ import { parseAddress } from '../../../core/ip/address.ts'
 import { contains, outermost, type Prefix } from '../../../core/ip/prefix.ts'
 import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
 import type { Problem } from '../../../core/note.ts'
-import { hasMoved, type NodeRecord, recordIn } from '../../../core/records/record.ts'
+import { type ExtensionValue, hasMoved, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
@@ -42,7 +42,7 @@ declare module '../../../core/view.ts' {
 }
 
 /** Where the rules come from: projects and labels, or Kubernetes. */
-export interface Source extends Pick<FeaturePart, 'record' | 'touched'> {
+export interface Source extends Pick<FeaturePart, 'extension' | 'touched'> {
   readonly mode: 'projects' | 'policies'
   readonly groups: Groups
   /** Until it is, the rules of the last run stay. */
@@ -161,8 +161,8 @@ export class Policy implements FeaturePart, PolicyView {
     return this.#source.find?.(name) ?? []
   }
 
-  record(): Partial<NodeRecord> {
-    return this.#source.record()
+  extension(): ExtensionValue | undefined {
+    return this.#source.extension()
   }
 
   heard(event: FeatureEvent): void {

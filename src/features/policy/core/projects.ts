@@ -4,10 +4,16 @@ import { isFound, type Lease } from '../../../core/addresses/lease.ts'
 import type { Base, CreatePart } from '../../../core/feature-part.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { PacedField } from '../../../core/records/paced-field.ts'
-import { type NodeId, recordIn } from '../../../core/records/record.ts'
+import {
+  type ExtensionValue,
+  extensionOf,
+  type NodeId,
+  recordIn,
+} from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { EarlierHosts } from './earlier-hosts.ts'
+import { membersField } from './fields.ts'
 import type { Groups } from './groups.ts'
 import { type Attached, type Isolation, open, type Peer, type Rule } from './isolation.ts'
 import { type Allowed, parseLabels, withoutDomain } from './labels.ts'
@@ -39,7 +45,7 @@ class Projects implements Source {
     this.#context = context
     this.#base = base
     this.#members = new Members(base)
-    this.#list = pacedList(context, base, 'members')
+    this.#list = pacedList(context, base, membersField)
     this.#firstLeases = leasesText(base.ipam.view().leases())
   }
 
@@ -52,8 +58,8 @@ class Projects implements Source {
     return this.#context.isInSync || !this.#firstLeases
   }
 
-  record(): { members: string } {
-    return { members: this.#list.text }
+  extension(): ExtensionValue {
+    return [membersField.name, this.#list.text]
   }
 
   changed({ node, after }: RecordChange): boolean {
@@ -61,9 +67,10 @@ class Projects implements Source {
     // This host's own list comes from its leases, which may be newer and more.
     if (node === this.#context.config.self) return false
     const record = recordIn(after)
-    this.#members.update(node, record?.members)
-    this.#collisions.update(node, record?.members)
-    if (record && record.members === undefined) this.#differing.set(node, record.name)
+    const members = extensionOf(record, membersField)
+    this.#members.update(node, members)
+    this.#collisions.update(node, members)
+    if (record && members === undefined) this.#differing.set(node, record.name)
     else this.#differing.delete(node)
     return this.#earlier.update(node, record)
   }
@@ -89,7 +96,8 @@ class Projects implements Source {
 
   problems(): Problem[] {
     const nodes = [...this.#differing.values()].sort()
-    const hasDns = this.#base.cluster.records.record(this.#context.config.self)?.names !== undefined
+    const own = this.#base.cluster.records.record(this.#context.config.self)
+    const hasDns = own?.extensions?.some(([name]) => name === 'names')
     return [
       ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: true } as const] : []),
       ...(this.#leftOut > 0 ? [{ code: 'members-left-out', names: this.#leftOut } as const] : []),

@@ -4,7 +4,13 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { namingOf } from '../../../../src/core/addresses/naming.ts'
 import type { ResourceOutcome } from '../../../../src/core/kernel/resources.ts'
-import { type NodeRecord, recordIn, recordLimits } from '../../../../src/core/records/record.ts'
+import {
+  extensionOf,
+  type NodeRecord,
+  recordIn,
+  recordLimits,
+} from '../../../../src/core/records/record.ts'
+import { namesField } from '../../../../src/features/names/core/name-list.ts'
 import { createPart } from '../../../../src/features/names/core/names.ts'
 import { dnsTable } from '../../../../src/features/names/core/table.ts'
 import { requestOf, textOf } from '../../../core/addresses/desk.ts'
@@ -51,6 +57,10 @@ const subnets = new Map([
   [b, '172.20.0.0/22'],
   [c, '172.21.0.0/22'],
 ])
+
+const named = (list: string): Partial<NodeRecord> => ({ extensions: [[namesField.name, list]] })
+
+const listOf = (host: Parameters<typeof published>[0]) => extensionOf(published(host), namesField)
 
 /** Lets the host hear a record of b or c. */
 function tell(
@@ -111,7 +121,7 @@ describe('a name', () => {
     run(table, host, 'one', 'db')
     table.pass(5_000)
     assert.deepEqual(host.agent.view().ipam.leases()[0]?.naming?.names, ['db'])
-    assert.equal(published(host)?.names, undefined)
+    assert.equal(listOf(host), undefined)
   })
 })
 
@@ -128,7 +138,7 @@ describe('publishing', () => {
     }
     table.pass(1_000)
     assert.equal(host.of('publish').length - before, 15)
-    assert.match(published(host)?.names ?? '', / c99$/)
+    assert.match(listOf(host) ?? '', / c99$/)
   })
 
   it('leaves out the newest beyond the budget, which keep their addresses and work on their host', () => {
@@ -139,9 +149,9 @@ describe('publishing', () => {
       table.pass(1)
     }
     table.pass(2_000)
-    const list = published(host)?.names ?? ''
+    const list = listOf(host) ?? ''
     const lines = list.split('\n')
-    assert.ok(list.length <= recordLimits.namesBytes && list.length > recordLimits.namesBytes - 70)
+    assert.ok(list.length <= namesField.bytesMax && list.length > namesField.bytesMax - 70)
     assert.ok(lines.every((line, at) => line.endsWith(` ${long(at)}`)))
     assert.deepEqual(host.problems('names-left-out'), [
       { code: 'names-left-out', containers: 200 - lines.length },
@@ -180,11 +190,11 @@ describe('publishing', () => {
     }
     hearAll(others, 1, {})
     table.pass(2_000)
-    assert.equal(hearAll(others, 2, { names: '172.20.0.2 db' }), 43)
-    assert.equal(hearAll(others, 3, { names: '172.20.0.3 db' }), 21)
+    assert.equal(hearAll(others, 2, named('172.20.0.2 db')), 43)
+    assert.equal(hearAll(others, 3, named('172.20.0.3 db')), 21)
     assert.equal(hearAll([b], 4, { extras: [prefixOf('10.9.0.0/16')] }), 1)
     table.pass(2_000)
-    const long = { names: `172.20.0.2 ${'n'.repeat(11_800)}` }
+    const long = named(`172.20.0.2 ${'n'.repeat(11_800)}`)
     assert.equal(
       hearAll(
         others.filter((node) => node !== b),
@@ -209,8 +219,8 @@ describe('publishing', () => {
       }
       run(table, host, `new${minute}`, long(1_000 + minute))
       table.pass(50)
-      assert.ok(published(host)?.names?.includes(long(1_000 + minute)), `minute ${minute}`)
-      assert.ok(!published(host)?.names?.includes(`${long(minute)}\n`))
+      assert.ok(listOf(host)?.includes(long(1_000 + minute)), `minute ${minute}`)
+      assert.ok(!listOf(host)?.includes(`${long(minute)}\n`))
       table.pass(30_000)
     }
   })
@@ -221,7 +231,7 @@ describe('publishing', () => {
     table.pass(5_000)
     const before = host.of('persist-known').length
     for (let seqno = 2; seqno < 64; seqno += 1) {
-      tell(table, host, b, { names: `172.20.0.2 c${seqno}` }, seqno)
+      tell(table, host, b, named(`172.20.0.2 c${seqno}`), seqno)
       table.pass(1_000)
     }
     assert.equal(host.of('persist-known').length - before, 1)
@@ -231,8 +241,8 @@ describe('publishing', () => {
 describe('a lookup', () => {
   it('finds whole names only, on all nodes', () => {
     const [table, host] = started()
-    tell(table, host, b, { names: '172.20.0.2 db2 adb db.x\n172.20.0.3 x db\n172.20.0.22 db' })
-    tell(table, host, c, { names: '172.21.0.2 db' })
+    tell(table, host, b, named('172.20.0.2 db2 adb db.x\n172.20.0.3 x db\n172.20.0.22 db'))
+    tell(table, host, c, named('172.21.0.2 db'))
     assert.deepEqual(resolved(host, 'db'), ['172.20.0.3', '172.20.0.22', '172.21.0.2'])
     assert.deepEqual(resolved(host, '172.20.0.3'), [])
     assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), 'db2')
@@ -241,7 +251,7 @@ describe('a lookup', () => {
   it("prefers the asker's project, and never looks into another", () => {
     const [table, host] = started()
     const names = ['2 db.shop', '3 db.blog', '4 cache', '5 cache.shop', '6 api.staging']
-    tell(table, host, b, { names: names.map((line) => `172.20.0.${line}`).join('\n') })
+    tell(table, host, b, named(names.map((line) => `172.20.0.${line}`).join('\n')))
     for (const [name, project, ...last] of [
       ['db', 'shop', 2],
       ['db', 'blog', 3],
@@ -259,12 +269,12 @@ describe('a lookup', () => {
 
   it('leaves out a host that is down or has left, but not one whose agent is down', () => {
     const [table, host] = started()
-    tell(table, host, b, { names: '172.20.0.2 web db.shop' })
+    tell(table, host, b, named('172.20.0.2 web db.shop'))
     host.push({ type: 'peer-connected', peer: c.id, address: c.nextHop.text })
     const report = (state: 'agent-down' | 'host-down', seqno: number) => {
       const observed = [{ node: b.id, incarnation: 1, observer: 1, state }]
       host.hear(d.seal(recordOf(d, { observed, version: { incarnation: 1, seqno } })))
-      tell(table, host, c, { observed, names: '172.21.0.2 web db' }, seqno)
+      tell(table, host, c, { observed, ...named('172.21.0.2 web db') }, seqno)
     }
     report('agent-down', 1)
     assert.deepEqual(resolved(host, 'web'), ['172.20.0.2', '172.21.0.2'])
@@ -281,7 +291,7 @@ describe('a lookup', () => {
     const [table, host] = started()
     tell(table, host, c, {})
     const names = '192.0.2.1,172.21.0.2,172.20.0.2,x db \u001b[2J UP\nnonsense\n\n 172.20.0.3'
-    tell(table, host, b, { names })
+    tell(table, host, b, named(names))
     assert.deepEqual(resolved(host, 'db'), ['172.20.0.2'])
     assert.deepEqual(
       [...(host.agent.view().names?.all() ?? [])],
@@ -293,8 +303,8 @@ describe('a lookup', () => {
     const [table, host] = started()
     const many = (second: number) =>
       Array.from({ length: 200 }, (_, at) => `172.${second}.0.${at + 2} web`).join('\n')
-    tell(table, host, b, { names: many(20) })
-    tell(table, host, c, { names: many(21) })
+    tell(table, host, b, named(many(20)))
+    tell(table, host, c, named(many(21)))
     const [first = [], second = []] = [0, 1].map((turn) => resolved(host, 'web', '', turn))
     assert.equal(first.length, 128)
     assert.equal(new Set([...first, ...second]).size, 256)
@@ -314,7 +324,7 @@ describe('convergence', () => {
 
   it('lasts while only names change, and ends with any other change', () => {
     const [table, host, isEqual] = agreed()
-    tell(table, host, b, { names: '172.20.0.2 db' }, 2)
+    tell(table, host, b, named('172.20.0.2 db'), 2)
     assert.ok(isEqual())
     tell(table, host, b, { extras: [prefixOf('10.9.0.0/16')] }, 3)
     assert.ok(!isEqual())
@@ -324,7 +334,7 @@ describe('convergence', () => {
     const [table, host, isEqual] = agreed()
     for (let seqno = 2; seqno < 602; seqno += 1) {
       assert.ok(isEqual())
-      tell(table, host, b, { names: `172.20.0.2 c${seqno}` }, seqno)
+      tell(table, host, b, named(`172.20.0.2 c${seqno}`), seqno)
       table.pass(100)
     }
     assert.ok(!isEqual())

@@ -82,5 +82,9 @@ export function admits(host: Host, name: string, from: string): boolean {
 
 export const listing = (node: Specimen, subnet: string, members: string, seqno = 1) =>
   node.seal(
-    recordOf(node, { claims: [claimOf(subnet)], version: { incarnation: 1, seqno }, members }),
+    recordOf(node, {
+      claims: [claimOf(subnet)],
+      version: { incarnation: 1, seqno },
+      extensions: [['members', members]],
+    }),
   )

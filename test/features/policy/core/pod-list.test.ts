@@ -2,7 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { recordIn } from '../../../../src/core/records/record.ts'
+import { extensionOf, recordIn } from '../../../../src/core/records/record.ts'
+import { podsField } from '../../../../src/features/policy/core/fields.ts'
 import { createPart, type ObjectChange } from '../../../../src/features/policy/core/pods.ts'
 import { podReader, policyFacts } from '../../../../src/features/policy/kubernetes-facts.ts'
 import type { Host } from '../../../core/agent/harness.ts'
@@ -67,7 +68,7 @@ test('another node admits a Pod before the API server has its address, and the r
   put('web', 'web', nameOf(far), { ip: web })
   put('blog', 'blog', nameOf(far), { ip: blog })
   table.pass(31_000)
-  assert.equal(recordIn(far.of('publish').at(-1)?.entry)?.pods, undefined)
+  assert.equal(extensionOf(recordIn(far.of('publish').at(-1)?.entry), podsField), undefined)
   assert.ok(isAdmitted(web))
 })
 
@@ -118,7 +119,10 @@ test('a node can list only its own Pods, at its own addresses', () => {
   ]
   near.hear(
     c.seal(
-      recordOf(c, { claims: [claimOf('172.20.0.0/22')], pods: [...lines, 'junk', ''].join('\n') }),
+      recordOf(c, {
+        claims: [claimOf('172.20.0.0/22')],
+        extensions: [['pods', [...lines, 'junk', ''].join('\n')]],
+      }),
     ),
   )
   table.pass(100)

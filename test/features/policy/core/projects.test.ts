@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { namingOf } from '../../../../src/core/addresses/naming.ts'
-import { recordIn } from '../../../../src/core/records/record.ts'
+import { extensionOf, recordIn } from '../../../../src/core/records/record.ts'
+import { membersField } from '../../../../src/features/policy/core/fields.ts'
 import { judgeStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import { requestOf, textOf } from '../../../core/addresses/desk.ts'
@@ -77,7 +78,8 @@ test('a full subnet fits into the record by project, and a flood is published wi
     host.command({ type: 'allocate', request: { ...requestOf(`${at}`, {}), ...described } })
   }
   table.pass(1_000)
-  const lines = recordIn(host.of('publish').at(-1)?.entry)?.members?.split('\n') ?? []
+  const lines =
+    extensionOf(recordIn(host.of('publish').at(-1)?.entry), membersField)?.split('\n') ?? []
   assert.equal(lines[1]?.split(',').length, 1_000)
   assert.equal(lines.filter((line) => line.startsWith('service')).length, 20)
   assert.equal(host.problems('members-left-out').length, 1)

@@ -1,6 +1,6 @@
 """A client of Stellar's network service that shares nothing with starling but the .proto.
 
-Arguments: the directory of the .proto, and a directory to work in. Reads one JSON object per line,
+Arguments: the search path of the .proto files, and a directory to work in. Reads one JSON object per line,
 {"target", "method", "request"}; answers each by one line, {"response"} or {"code", "text"}.
 """
 
@@ -8,9 +8,9 @@ import json
 import subprocess
 import sys
 
-proto_dir, work_dir = sys.argv[1:]
+proto_path, work_dir = sys.argv[1:]
 subprocess.run(
-    ["protoc", "--proto_path", proto_dir, "--python_out", work_dir, "network.proto", "health.proto", "reflection.proto"],
+    ["protoc", "--proto_path", proto_path, "--python_out", work_dir, "network.proto", "health.proto", "reflection.proto"],
     check=True,
 )
 sys.path.insert(0, work_dir)

@@ -12,7 +12,9 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { converged, destinations, subnetOf, until, withLab } from '../../../e2e/lab.ts'
 
 const program = new URL('./stellar-client.py', import.meta.url).pathname
-const proto = new URL('../../../../src/wire/proto/', import.meta.url).pathname
+const proto = ['features/stellar', 'wire']
+  .map((folder) => new URL(`../../../../src/${folder}/proto`, import.meta.url).pathname)
+  .join(':')
 
 interface Answer {
   readonly response?: unknown

@@ -1,0 +1,16 @@
+/** The slice of a feature that the operator's API needs. */
+
+import type { AgentView } from '../core/view.ts'
+import type { Offers } from '../ports/offers.ts'
+import type { Operator } from '../ports/operator.ts'
+import type { Calls, StatusResponse } from '../wire/proto/starling.ts'
+import type { Handlers } from './answer.ts'
+import type { ProtoPart } from './service.ts'
+
+export interface FeatureApi {
+  /** Its part of starling.proto: calls, messages and fields of the status. */
+  readonly proto: ProtoPart
+  /** They only read, so the read-only socket offers them too. */
+  calls(agent: { readonly operator: Operator; readonly offers: Offers }): Partial<Handlers<Calls>>
+  status(view: AgentView): Partial<StatusResponse>
+}

@@ -1,0 +1,42 @@
+/** Joins the settings of the base with those of the features. */
+
+import { invariant } from '../core/step/invariant.ts'
+import { type Field, type Fields, groups, type ValuesOf } from './field.ts'
+import { baseFields, type Settings } from './fields.ts'
+
+export interface FeatureSettings<Own extends Fields = Record<never, never>> {
+  readonly settings?: Own
+  /** Checks settings against each other. One that is wrong in itself is absent. */
+  check?(parsed: Partial<Settings & ValuesOf<Own>>, refuse: Refuse): void
+}
+
+/** Reports a wrong setting. */
+export type Refuse = (key: string, message: string, fix: string) => void
+
+export interface Schema {
+  /** In reading order. */
+  readonly keys: readonly string[]
+  readonly features: readonly FeatureSettings[]
+  fieldOf(key: string): Field
+  keysWhere(holds: (field: Field) => unknown): string[]
+}
+
+export function schemaOf(features: readonly FeatureSettings[]): Schema {
+  const fields = new Map(
+    [baseFields, ...features.map(({ settings = {} }) => settings)]
+      .flatMap((declared): [string, Field][] => Object.entries(declared))
+      .sort(([, a], [, b]) => groups.indexOf(a.group) - groups.indexOf(b.group)),
+  )
+  const keys = [...fields.keys()]
+  const fieldOf = (key: string): Field => {
+    const field = fields.get(key)
+    invariant(field !== undefined, 'the setting is declared')
+    return field
+  }
+  return {
+    keys,
+    features,
+    fieldOf,
+    keysWhere: (holds) => keys.filter((key) => holds(fieldOf(key))),
+  }
+}

@@ -1,0 +1,53 @@
+/** The slice of a feature that the daemon needs, and how it loads the code of those that are on. */
+
+import { type FeatureTables, ownTablesOf } from '../adapters/firewall/own-tables.ts'
+import type { FeatureApi } from '../api/feature.ts'
+import type { Config } from '../config/derived.ts'
+import type { Fields, ValuesOf } from '../config/field.ts'
+import type { FeatureSettings } from '../config/schema.ts'
+import type { CreatePart, OffCheck } from '../core/feature-part.ts'
+import type { Table } from '../core/kernel/tables/table.ts'
+import type { Describe, FeatureTopic } from '../messages/catalogue.ts'
+import { catalogueOf } from '../messages/catalogue.ts'
+import type { AgentHooks } from './hooks.ts'
+
+export interface DaemonFeature<Own extends Fields = Record<never, never>>
+  extends FeatureSettings<Own>,
+    FeatureTopic,
+    FeatureTables {
+  /** Decides whether the agent loads `part` and `agent`. Without it, the agent always does. */
+  isOn?(config: Config & ValuesOf<Own>): boolean
+  readonly checkWhileOff?: OffCheck
+  /** Its decisions, in the core. */
+  part?(config: ValuesOf<Own>): Promise<{ readonly createPart: CreatePart }>
+  /** Its input and output. */
+  agent?(): Promise<AgentHooks<Own>>
+  /** Loaded even while the feature is off, because its calls then say so. */
+  api?(): Promise<FeatureApi>
+}
+
+export interface LoadedFeatures {
+  readonly parts: readonly CreatePart[]
+  readonly offChecks: readonly OffCheck[]
+  readonly hooks: readonly AgentHooks[]
+  readonly apis: readonly FeatureApi[]
+  readonly ownTables: readonly Table[]
+  readonly describe: Describe
+}
+
+export async function loadFeatures(
+  features: readonly DaemonFeature[],
+  config: Config,
+): Promise<LoadedFeatures> {
+  const on = features.filter((feature) => feature.isOn?.(config) ?? true)
+  const off = features.filter((feature) => !on.includes(feature))
+  const parts = await Promise.all(on.flatMap((feature) => feature.part?.(config) ?? []))
+  return {
+    parts: parts.map(({ createPart }) => createPart),
+    offChecks: off.flatMap(({ checkWhileOff }) => checkWhileOff ?? []),
+    hooks: await Promise.all(on.flatMap((feature) => feature.agent?.() ?? [])),
+    apis: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),
+    ownTables: ownTablesOf(features),
+    describe: catalogueOf(features).describe,
+  }
+}

@@ -1,0 +1,36 @@
+/** Shows the names of the cluster's containers in the API. */
+
+import { Refused } from '../../api/answer.ts'
+import type { FeatureApi } from '../../api/feature.ts'
+import { inTurns } from '../../api/in-turns.ts'
+import { domain, nameserver } from '../../core/addresses/naming.ts'
+import type { AgentView } from '../../core/view.ts'
+import type { NameMessage } from './proto/starling.ts'
+
+export { default as proto } from './proto/starling.json' with { type: 'json' }
+
+export const calls: FeatureApi['calls'] = ({ operator }) => ({
+  Names: async () => ({ names: await nameMessages(operator.view()) }),
+})
+
+export const status: FeatureApi['status'] = ({ names, ipam }) => {
+  const gateways = ipam.subnets.map(({ gateway }) => gateway)
+  const addresses = gateways.map(({ text }) => text)
+  const nameservers = gateways.map(({ family }) => nameserver[family].text)
+  return { dns: names ? { addresses, domain, nameservers } : null }
+}
+
+async function nameMessages({ names, nodes, own }: AgentView): Promise<NameMessage[]> {
+  if (!names) throw new Refused('dns-off', 'this agent keeps no names: start it with --dns')
+  const records = [own, ...nodes.map(({ record }) => record)]
+  const nodeNames = new Map(records.map(({ origin, name }) => [origin, name]))
+  const messages = await inTurns(
+    Iterator.from(names.all()).flatMap(({ names: all, addresses, node }) => {
+      const facts = { addresses: addresses.map(({ text }) => text), node }
+      return all.map((name) => ({ name, ...facts, nodeName: nodeNames.get(node) ?? '' }))
+    }),
+  )
+  return messages.sort((a, b) => compare(a.name, b.name) || compare(a.nodeName, b.nodeName))
+}
+
+const compare = (a: string, b: string): number => Number(a > b) - Number(a < b)

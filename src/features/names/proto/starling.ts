@@ -1,0 +1,29 @@
+/** Generated from starling.proto by test/api/descriptor.test.ts. */
+
+declare module '../../../wire/proto/starling.ts' {
+  interface Calls {
+    readonly Names: [NamesRequest, NamesResponse]
+  }
+  interface StatusResponse {
+    readonly dns?: DnsMessage | null
+  }
+}
+
+export interface DnsMessage {
+  readonly addresses: readonly string[]
+  readonly domain: string
+  readonly nameservers: readonly string[]
+}
+
+export type NamesRequest = Readonly<Record<never, never>>
+
+export interface NamesResponse {
+  readonly names: readonly NameMessage[]
+}
+
+export interface NameMessage {
+  readonly name: string
+  readonly addresses: readonly string[]
+  readonly node: string
+  readonly nodeName: string
+}

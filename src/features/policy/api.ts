@@ -1,0 +1,30 @@
+/** Shows network policy in the API. */
+
+import { Refused } from '../../api/answer.ts'
+import type { FeatureApi } from '../../api/feature.ts'
+import type { ContainerPolicyMessage, FoundContainersMessage } from './proto/starling.ts'
+
+export { default as proto } from './proto/starling.json' with { type: 'json' }
+
+declare module '../../ports/offers.ts' {
+  interface Offers {
+    policy?: PolicyLists
+  }
+}
+
+export interface PolicyLists {
+  /** This host's containers. Never rejects. */
+  containers(): Promise<readonly ContainerPolicyMessage[]>
+  /** Returns the containers of the cluster that a person may mean by the name. */
+  find(name: string): readonly FoundContainersMessage[]
+}
+
+export const calls: FeatureApi['calls'] = ({ offers }) => ({
+  Policy: async () => {
+    if (offers.policy) return { containers: await offers.policy.containers() }
+    throw new Refused('isolation-off', 'this agent isolates nothing: see docs/guides/policy.md')
+  },
+  FindContainers: async ({ name }) => ({ found: offers.policy?.find(name) ?? [] }),
+})
+
+export const status: FeatureApi['status'] = ({ isolate = '' }) => ({ isolate })
