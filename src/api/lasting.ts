@@ -2,6 +2,7 @@
 
 import type { EventEmitter } from 'node:events'
 import type { Clock } from '../ports/clock.ts'
+import { sleep } from '../ports/clock.ts'
 import { Refused, serviceError } from './answer.ts'
 
 /** Limit on simultaneous waits and watches. Further callers are refused. */
@@ -62,8 +63,7 @@ export function rateLimit({ burst, perSecond, waiting }: Rate, clock: Clock): Ra
     if (left - 1 < -waiting) return Promise.reject(new Refused('too-many-callers', tooMany))
     left -= 1
     if (left >= 0) return Promise.resolve()
-    const waitMs = (-left / perSecond) * 1_000
-    return new Promise((resolve) => clock.schedule(now + waitMs, resolve))
+    return sleep(clock, (-left / perSecond) * 1_000)
   }
 }
 

@@ -1,7 +1,8 @@
 /** Manages the operator's private key and the serial number of signed credentials. */
 
-import { readFile, rename, writeFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { replaceFile } from '../adapters/host/whole-file.ts'
 import { operatorText } from '../wire/credential.ts'
 import { writtenLines } from '../wire/files/text.ts'
 import { type KeyPair, keyPairFromSeed } from '../wire/signature.ts'
@@ -38,9 +39,7 @@ async function nextSerial(directory: string): Promise<number> {
   const file = join(directory, 'serial')
   const last = Number(await readFile(file, 'utf8').catch(() => '0'))
   const serial = Math.max(Number.isSafeInteger(last) ? last + 1 : 0, Date.now())
-  const temporary = `${file}.${process.pid}.tmp`
-  await writeFile(temporary, `${serial}\n`, { mode: 0o600, flush: true })
-  await rename(temporary, file)
+  await replaceFile(file, `${serial}\n`, 0o600)
   return serial
 }
 

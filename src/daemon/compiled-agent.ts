@@ -5,11 +5,11 @@
  */
 
 import { readFileSync } from 'node:fs'
-import { rename, rm, writeFile } from 'node:fs/promises'
 import { createRequire, getCompileCacheDir } from 'node:module'
 import { join } from 'node:path'
 import { constants, Script } from 'node:vm'
 import { crc32 } from 'node:zlib'
+import { replaceFile } from '../adapters/host/whole-file.ts'
 import type { Outcome } from './hooks.ts'
 
 const name = 'agent.js'
@@ -78,15 +78,8 @@ function read({ path, checksum }: Kept): Buffer | undefined {
 }
 
 /** The cache is optional, so errors are ignored. */
-async function keep({ path, checksum }: Kept, data: Buffer): Promise<void> {
-  const unfinished = `${path}.${process.pid}`
-  try {
-    await writeFile(unfinished, Buffer.concat([headerOf(checksum, data), data]))
-    await rename(unfinished, path)
-  } catch {
-    await rm(unfinished, { force: true }).catch(() => undefined)
-  }
-}
+const keep = ({ path, checksum }: Kept, data: Buffer): Promise<void> =>
+  replaceFile(path, Buffer.concat([headerOf(checksum, data), data]), 0o644).catch(() => undefined)
 
 function headerOf(checksum: number, data: Buffer): Buffer {
   const header = Buffer.alloc(headerBytes)

@@ -9,6 +9,19 @@ export interface Clock {
   schedule(at: Millis, callback: () => void): () => void
 }
 
+export const sleep = (clock: Clock, ms: Millis): Promise<void> =>
+  new Promise((resolve) => clock.schedule(clock.now() + ms, resolve))
+
+/** Polls until the condition holds or the time is up. */
+export async function until(
+  clock: Clock,
+  holds: () => boolean | Promise<boolean>,
+  { everyMs, withinMs = Number.POSITIVE_INFINITY }: { everyMs: Millis; withinMs?: Millis },
+): Promise<void> {
+  const endsAt = clock.now() + withinMs
+  while (!(await holds()) && clock.now() < endsAt) await sleep(clock, everyMs)
+}
+
 /**
  * Runs `work` at once and again after the number of ms that it returns. Ends when stopped, or when `work` returns
  * undefined.

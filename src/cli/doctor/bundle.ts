@@ -8,10 +8,10 @@ import { gzipSync } from 'node:zlib'
 import { createTar, type TarFileInput } from 'nanotar'
 import { ask, known } from '../../adapters/doctor/fact.ts'
 import { run } from '../../adapters/firewall/program.ts'
+import { createFile } from '../../adapters/host/whole-file.ts'
 import { ApiError, talkTo } from '../../api/client.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import type * as api from '../../wire/proto/starling.ts'
-import { createPrivateFile } from '../private-file.ts'
 import { answerMs } from '../session.ts'
 import { eventJson } from '../watch.ts'
 import { type Anonymize, anonymizer } from './anonymize.ts'
@@ -88,7 +88,7 @@ export async function packBundle(options: BundleOptions): Promise<string> {
     const attrs = { mode: '600', uid: 0, gid: 0 }
     // Two empty blocks end an archive. The library pads with fewer at some sizes.
     const archive = Buffer.concat([createTar(entries, { attrs }), Buffer.alloc(1_024)])
-    await createPrivateFile(path, gzipSync(archive))
+    await createFile(path, gzipSync(archive), 0o600)
     return ''
   } catch (thrown) {
     const code = codeOf(thrown)

@@ -2,11 +2,12 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { readIdentity } from '../../adapters/store/identity.ts'
 import { readStored } from '../../adapters/store/store.ts'
 import { ApiError, talkTo } from '../../api/client.ts'
 import type { Config } from '../../config/derived.ts'
+import { until } from '../../ports/clock.ts'
+import { systemClock } from '../../ports/system-clock.ts'
 import { actionMs, answerMs, CommandError, statusOf } from '../session.ts'
 import type { Steps } from '../steps.ts'
 import { stopService } from '../up/service.ts'
@@ -14,7 +15,7 @@ import type { Installation } from './installation.ts'
 import { hasOwnBridge } from './kernel.ts'
 
 /** How long an agent gets to start or to end, and to find a peer. */
-const patienceMs = 20_000
+const patience = { everyMs: 100, withinMs: 20_000 }
 
 /** Starts an agent for the time of `use` if the host is a member without one. */
 export async function withAgentRunning(
@@ -29,7 +30,11 @@ export async function withAgentRunning(
   const agent = spawn(process.execPath, words, { env, stdio: 'ignore' })
   const ended = once(agent, 'exit')
   try {
-    await until(async () => agent.exitCode !== null || (await isAnswering(config)))
+    await until(
+      systemClock,
+      async () => agent.exitCode !== null || (await isAnswering(config)),
+      patience,
+    )
     await use()
   } finally {
     agent.kill()
@@ -49,11 +54,12 @@ export async function leaveCluster({ config }: Installation, steps: Steps): Prom
   let isUnconfirmed = false
   await steps.take('cluster', ['leave', 'the cluster'], async () => {
     const outcome = await talkTo(config.socket, async (agent) => {
-      await until(async () => {
+      const hasPeer = async () => {
         const { nodes, peersConnected, phase } = await statusOf(agent)
         isUnconfirmed = nodes !== 1 && (peersConnected === 0 || phase === 'joining')
         return !isUnconfirmed
-      })
+      }
+      await until(systemClock, hasPeer, patience)
       // An empty bridge proves that no container uses the remaining leases.
       const left = await agent.call('Leave', { force: hasOwnBridge(config) }, actionMs + answerMs)
       // An older agent does not tell.
@@ -61,7 +67,7 @@ export async function leaveCluster({ config }: Installation, steps: Steps): Prom
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')
       throw new CommandError(outcome.code, outcome.message)
-    await until(async () => !(await isAnswering(config)))
+    await until(systemClock, async () => !(await isAnswering(config)), patience)
   })
   if (isUnconfirmed) unheard(status.node)
 }
@@ -83,9 +89,3 @@ async function isMember({ stateDir }: Config): Promise<boolean> {
 
 const isAnswering = async ({ socket }: Config): Promise<boolean> =>
   !((await talkTo(socket, statusOf)) instanceof ApiError)
-
-/** Gives up silently. */
-async function until(isSo: () => Promise<boolean>): Promise<void> {
-  const end = performance.now() + patienceMs
-  while (!(await isSo()) && performance.now() < end) await sleep(100)
-}

@@ -1,18 +1,9 @@
 /** Installs or upgrades the tarball that this command runs from, file by file as dpkg does with the package. */
 
 import { existsSync } from 'node:fs'
-import {
-  chmod,
-  chown,
-  mkdir,
-  readFile,
-  realpath,
-  rename,
-  rm,
-  symlink,
-  writeFile,
-} from 'node:fs/promises'
+import { chmod, chown, mkdir, readFile, realpath, rm, symlink } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { replaceFile } from '../../adapters/host/whole-file.ts'
 import { codeOf, unlessAbsent } from '../../ports/thrown.ts'
 import { CommandError } from '../session.ts'
 import type { Steps } from '../steps.ts'
@@ -122,14 +113,10 @@ async function linkCommand(): Promise<string[]> {
   return isLinked ? [] : [`cannot create ${command} (${code}): call starling as ${target}`]
 }
 
-/** A running program keeps the file that it has opened. */
+/** The next run removes a draft that a crash has left. */
 async function place(path: string, contents: string | Buffer, mode = 0o644): Promise<void> {
-  const draft = `${path}.starling-draft`
   await makeDirectory(dirname(path))
-  await rm(draft, { force: true })
-  await writeFile(draft, contents, { flag: 'wx', flush: true })
-  await chmod(draft, mode)
-  await rename(draft, path)
+  await replaceFile(path, contents, mode, `${path}.starling-draft`)
 }
 
 /** The umask must not make a new one unreadable for other users, such as systemd-networkd's. */

@@ -2,6 +2,7 @@
 
 import { appendFile, mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { createFile } from '../../adapters/host/whole-file.ts'
 import { takeOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
 import { fileVariable, invitationVariable } from '../../config/names.ts'
@@ -14,7 +15,6 @@ import { codeOf } from '../../ports/thrown.ts'
 import { writtenText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 import type { Features } from '../feature.ts'
-import { createPrivateFile } from '../private-file.ts'
 import { CommandError, exitCode, outputOf, printJson } from '../session.ts'
 import { Steps } from '../steps.ts'
 import { hasLink, likelyNextHops, usedNetworks } from './host-networks.ts'
@@ -160,7 +160,7 @@ async function writeSettings(plan: Plan, steps: Steps): Promise<void> {
       for (const [file, text] of files)
         await writing(file, async () => {
           await mkdir(dirname(file), { recursive: true, mode: 0o700 })
-          await createPrivateFile(file, text)
+          await createFile(file, text, 0o600)
         })
     })
   for (const warning of plan.warnings) steps.say('warning', warning)

@@ -3,7 +3,6 @@
 import type { WantedPeer } from '../effect.ts'
 import type { LivenessJudge } from '../liveness/liveness.ts'
 import { isDown } from '../liveness/observations.ts'
-import { fnv1a } from '../records/digest.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
 import { type Entry, type NodeId, recordIn } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
@@ -11,6 +10,7 @@ import { spanOf } from '../records/ring.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import { mixedHash } from '../text/fnv1a.ts'
 import type { Joining } from './joining.ts'
 
 /** Expected number of additional random neighbours. They keep the network's diameter small. */
@@ -36,8 +36,7 @@ export function neighbours(
   return ring.filter((other) => other !== self && isWanted(other))
 }
 
-const pairHash = (a: NodeId, b: NodeId): number =>
-  a < b ? fnv1a(a + b, 0x811c9dc5) : fnv1a(b + a, 0x811c9dc5)
+const pairHash = (a: NodeId, b: NodeId): number => (a < b ? mixedHash(a + b) : mixedHash(b + a))
 
 /** A newcomer needs its seed until it has neighbours. The delay also avoids reconnecting when nodes come and go. */
 const releaseMs = 20_000

@@ -1,6 +1,7 @@
 /** A digest of a set that is updated in O(1) when an item comes or goes: the XOR of the items' hashes, per bucket. */
 
 import { syncLimits } from '../sync-message.ts'
+import { mixedHash } from '../text/fnv1a.ts'
 
 interface Sum {
   high: number
@@ -43,22 +44,11 @@ export class Digest {
 }
 
 /** Returns the bucket of an item. It must be the same on every node. */
-export const bucketOf = (id: string): number => fnv1a(id, 0x811c9dc5) % syncLimits.buckets
+export const bucketOf = (id: string): number => mixedHash(id) % syncLimits.buckets
 
 /** Hashes a text to 16 hex digits, for items without a hash of their own. Not cryptographic. */
 export const textHash = (text: string): string =>
-  hex(fnv1a(text, 0x811c9dc5)) + hex(fnv1a(text, 0x9747b28c))
-
-/** 32-bit FNV-1a over UTF-16 code units. Different values of `basis` give independent hashes. */
-export function fnv1a(text: string, basis: number): number {
-  let hash = basis
-  for (let index = 0; index < text.length; index += 1) {
-    hash = Math.imul(hash ^ text.charCodeAt(index), 0x01000193)
-  }
-  // The low bits of FNV mix poorly for short texts. This step spreads them.
-  hash = Math.imul(hash ^ (hash >>> 15), 0x2c1b3c6d)
-  return (hash ^ (hash >>> 13)) >>> 0
-}
+  hex(mixedHash(text)) + hex(mixedHash(text, 0x9747b28c))
 
 const printed = (sum: Sum): string => hex(sum.high) + hex(sum.low)
 const hex = (word: number): string => word.toString(16).padStart(8, '0')

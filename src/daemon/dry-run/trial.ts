@@ -1,7 +1,6 @@
 /** Runs the agent's core with the host's real state, and with ports that only record what they would do. */
 
 import { randomBytes } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { programFirewall } from '../../adapters/firewall/firewall.ts'
 import { listeningTransport } from '../../adapters/libp2p/listener.ts'
 import { libp2pTransport } from '../../adapters/libp2p/transport.ts'
@@ -11,11 +10,12 @@ import type { StoredState } from '../../core/effect.ts'
 import type { Event, Neighbour } from '../../core/event.ts'
 import { firewallName } from '../../core/text/device-names.ts'
 import type { AgentView } from '../../core/view.ts'
+import { until } from '../../ports/clock.ts'
 import type { Kernel } from '../../ports/kernel.ts'
+import { systemClock } from '../../ports/system-clock.ts'
 import { noTraffic } from '../../ports/traffic.ts'
 import { EffectRunner } from '../../runtime/effect-runner.ts'
 import { EventLoop } from '../../runtime/event-loop.ts'
-import { systemClock } from '../../runtime/system-clock.ts'
 import { keyPairFromSeed } from '../../wire/signature.ts'
 import {
   type CoreParts,
@@ -136,7 +136,7 @@ export async function runTrial(
     if (asks && config.seeds.length === 0) transport.seek(remembered(snapshot))
     discovery?.start(deliver)
     deliver({ type: 'started' })
-    while (!isOver()) await sleep(pollMs)
+    await until(systemClock, isOver, { everyMs: pollMs })
   } finally {
     loop.close()
     await Promise.allSettled([discovery?.stop(), transport.stop(), kernel.stop()])

@@ -2,8 +2,9 @@
 
 import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { chmod, link, mkdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { createFile, replaceFile } from '../../adapters/host/whole-file.ts'
 import { CodedError, codeOf } from '../../ports/thrown.ts'
 import { ipamPlugin } from './wire/conflist.ts'
 
@@ -19,18 +20,16 @@ export function replace(path: string, contents: string | Buffer, mode: number): 
       const isSame = (await readFile(path)).equals(Buffer.from(contents))
       if (isSame && ((await stat(path)).mode & 0o777) === mode) return
     }
-    await withDraft(path, contents, mode, (draft) => rename(draft, path))
+    await replaceFile(path, contents, mode, await draftFor(path))
   })
 }
 
 /** Keeps whatever has that name already, even if another installer has only just put it there. */
 export const create = (path: string, contents: Buffer, mode: number): Promise<void> =>
-  writing(() =>
-    withDraft(path, contents, mode, (draft) =>
-      link(draft, path).catch((thrown) => {
-        if (codeOf(thrown) !== 'EEXIST') throw thrown
-      }),
-    ),
+  writing(async () =>
+    createFile(path, contents, mode, await draftFor(path)).catch((thrown) => {
+      if (codeOf(thrown) !== 'EEXIST') throw thrown
+    }),
   )
 
 export async function writing(write: () => Promise<void>): Promise<void> {
@@ -45,21 +44,8 @@ export async function writing(write: () => Promise<void>): Promise<void> {
 export const isDraft = (name: string): boolean =>
   /^\.[0-9a-f-]{36}\.(.*)$/.exec(name)?.[1] === ipamPlugin
 
-async function withDraft(
-  path: string,
-  contents: string | Buffer,
-  mode: number,
-  publish: (draft: string) => Promise<void>,
-): Promise<void> {
-  // Runtimes ignore such names. It is random because installers in different containers may have the same pid.
-  const draft = join(dirname(path), `.${randomUUID()}.${ipamPlugin}`)
+/** Runtimes ignore such names. */
+async function draftFor(path: string): Promise<string> {
   await mkdir(dirname(path), { recursive: true })
-  try {
-    await writeFile(draft, contents, { flag: 'wx', flush: true })
-    // Independent of the process's umask.
-    await chmod(draft, mode)
-    await publish(draft)
-  } finally {
-    await rm(draft, { force: true })
-  }
+  return join(dirname(path), `.${randomUUID()}.${ipamPlugin}`)
 }

@@ -8,6 +8,7 @@ import { holds, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { NeighbourQuestion } from '../../core/kernel/route.ts'
 import type { SubnetView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
+import { until } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { asObject } from '../../wire/files/foreign-json.ts'
 import { parseJson } from '../../wire/files/json.ts'
@@ -211,13 +212,11 @@ class Driver {
     const isClaimed = () =>
       this.#operator.view().ipam.subnets.some(({ prefix }) => prefix.family === family)
     const { clock, closing } = this.#parts
-    const endsAt = clock.now() + claimMsMax
-    while (!isClaimed() && clock.now() < endsAt) {
-      if (closing.aborted) throw new Refused(again)
-      await new Promise<void>((resolve) => {
-        clock.schedule(clock.now() + pollMs, resolve)
-      })
-    }
+    await until(clock, () => isClaimed() || closing.aborted, {
+      everyMs: pollMs,
+      withinMs: claimMsMax,
+    })
+    if (!isClaimed() && closing.aborted) throw new Refused(again)
   }
 }
 

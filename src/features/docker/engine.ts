@@ -3,6 +3,7 @@
 import { type IncomingMessage, request } from 'node:http'
 import { CodedError } from '../../ports/thrown.ts'
 import { objectOf } from '../../wire/files/foreign-json.ts'
+import { linesIn } from '../../wire/lines.ts'
 
 export class EngineError extends CodedError<'usage' | 'docker-unreachable' | 'docker-refused'> {}
 
@@ -149,12 +150,8 @@ async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable
 }
 
 async function* changedIn(events: AsyncIterable<string>): AsyncGenerator<Change> {
-  let rest = ''
-  for await (const chunk of events) {
-    const lines = `${rest}${chunk}`.split('\n')
-    rest = lines.pop()?.slice(0, answerBytesMax) ?? ''
-    yield* lines.flatMap((line) => changeOf(parse(line)) ?? [])
-  }
+  for await (const line of linesIn(events, answerBytesMax))
+    yield* [changeOf(parse(line)) ?? []].flat()
 }
 
 function changeOf(event: unknown): Change | undefined {

@@ -9,6 +9,7 @@ import { text } from 'node:stream/consumers'
 import { createGunzip } from 'node:zlib'
 import type { ListMeta, Status } from 'kubernetes-types/meta/v1.d.ts'
 import { objectIn } from '../../wire/files/foreign-json.ts'
+import { linesIn } from '../../wire/lines.ts'
 import { readList } from './read-list.ts'
 
 export const answerMs = 15_000
@@ -151,14 +152,9 @@ function bodyOf(response: IncomingMessage): Readable {
 }
 
 async function* eventsIn<T>(body: AsyncIterable<string>): AsyncGenerator<WatchEvent<T>> {
-  let rest = ''
-  for await (const chunk of body) {
-    const lines = `${rest}${chunk}`.split('\n')
-    rest = lines.pop() ?? ''
-    for (const line of lines) {
-      const event = JSON.parse(line)
-      if (event.type === 'ERROR') throw new StatusError(event.object)
-      yield event
-    }
+  for await (const line of linesIn(body)) {
+    const event = JSON.parse(line)
+    if (event.type === 'ERROR') throw new StatusError(event.object)
+    yield event
   }
 }

@@ -5,6 +5,7 @@ import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { Clock } from '../../ports/clock.ts'
+import { until } from '../../ports/clock.ts'
 import type { DockerContainer, DockerContainers, NamesView } from '../offers.ts'
 import type { Forwarder } from './forwarder.ts'
 import type { Responder } from './listener.ts'
@@ -63,7 +64,11 @@ export class NameResponder implements Responder {
   }
 
   async admits(client: string): Promise<boolean> {
-    await this.#until(() => this.#clientAt(client) !== undefined || !this.#isPending(client))
+    await until(
+      this.#parts.clock,
+      () => this.#clientAt(client) !== undefined || !this.#isPending(client),
+      { everyMs: recheckMs },
+    )
     return this.#clientAt(client) !== undefined
   }
 
@@ -127,18 +132,12 @@ export class NameResponder implements Responder {
     return this.#parts.docker?.isPending(client) ?? false
   }
 
-  async #until(isOver: () => boolean): Promise<void> {
-    const { clock } = this.#parts
-    while (!isOver())
-      await new Promise<void>((resolve) => clock.schedule(clock.now() + recheckMs, resolve))
-  }
-
   async #respondLater(
     bytes: Buffer,
     client: string,
     transport: Transport,
   ): Promise<Buffer | undefined> {
-    await this.#until(() => !this.#isEarly(client))
+    await until(this.#parts.clock, () => !this.#isEarly(client), { everyMs: recheckMs })
     return this.respond(bytes, client, transport)
   }
 

@@ -6,7 +6,7 @@ import { gatewayOf } from '../../core/ip/pool.ts'
 import { invariant } from '../../core/step/invariant.ts'
 import { firewallName } from '../../core/text/device-names.ts'
 import type { DaemonContext, FeatureMetric, Running } from '../../daemon/hooks.ts'
-import { type Clock, repeat } from '../../ports/clock.ts'
+import { type Clock, repeat, sleep } from '../../ports/clock.ts'
 import type { FlowJudge } from '../../ports/inspection.ts'
 import { Conntrack } from './conntrack.ts'
 import { explainPolicy } from './core/explain.ts'
@@ -122,7 +122,7 @@ async function refusalOf(
       : Math.min(policy.admittedAt(lease.address.text), from + admittedMsMax)
     const isReady = isFinal && !conntrack.isBusy && clock.now() >= admittedAt
     if (isReady || clock.now() >= from + startMsMax) return refusal
-    await new Promise<void>((resolve) => clock.schedule(clock.now() + pollMs, resolve))
+    await sleep(clock, pollMs)
   }
   return ''
 }

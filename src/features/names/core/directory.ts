@@ -1,6 +1,7 @@
 /** Holds the name lists of all nodes, with an index of where each name stands in them. */
 
 import type { NodeId } from '../../../core/records/record.ts'
+import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { wordsIn } from './name-list.ts'
 
 export interface NameList {
@@ -87,10 +88,5 @@ function placesIn(lines: string, slot: number): Map<number, Place> {
   return places
 }
 
-/** FNV-1a, cut to an integer that V8 stores without an object. */
-function hashOf(name: string): number {
-  let hash = 0x811c9dc5
-  for (let at = 0; at < name.length; at += 1)
-    hash = Math.imul(hash ^ name.charCodeAt(at), 0x1000193)
-  return hash >> 1
-}
+/** Cut to an integer that V8 stores without an object. */
+const hashOf = (name: string): number => fnv1a(name) >> 1

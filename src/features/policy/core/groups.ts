@@ -1,7 +1,8 @@
 /** The sets of addresses that rules refer to. Only those that a container of this host needs exist. */
 
 import type { Family } from '../../../core/ip/address.ts'
-import { freeName, hashOf } from './object-names.ts'
+import { fnv1a } from '../../../core/text/fnv1a.ts'
+import { freeName } from './object-names.ts'
 
 export class Groups {
   /** Increases when a group gains or loses an element. */
@@ -15,7 +16,7 @@ export class Groups {
     const group =
       this.#used.get(text) ??
       this.#byText.get(text) ??
-      new Group({ text, hasPorts, name: freeName('group', hashOf(text), this.#names) }, this)
+      new Group({ text, hasPorts, name: freeName('group', fnv1a(text), this.#names) }, this)
     this.#used.set(text, group)
     return group
   }

@@ -2,8 +2,8 @@
 
 import { nameLengthMax, namesMax } from '../../../core/addresses/naming.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
+import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { printable } from '../../../core/text/printable.ts'
-import { hashOf } from './object-names.ts'
 
 /** A character that a name in a label cannot have. */
 const foreign = /[^\p{L}\p{N}\p{M}_.-]/gu
@@ -14,7 +14,7 @@ export function projectWord({ project, namespace }: Workload): string | undefine
   if (project === undefined) return undefined
   const word = [project, ...(namespace ? [namespace] : [])].map(escaped).join('/')
   if (word.length <= nameLengthMax) return `@${word}`
-  return `@${[...word].slice(0, nameLengthMax).join('')}~${hashOf(word).toString(16)}`
+  return `@${[...word].slice(0, nameLengthMax).join('')}~${fnv1a(word).toString(16)}`
 }
 
 /** Returns the names by which a label admits the container, apart from that of its project. */

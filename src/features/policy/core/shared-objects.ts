@@ -1,7 +1,8 @@
 /** Collects the sets and chains that rules refer to. Those with equal contents exist once. */
 
 import type { TableChain, TableObjects } from '../../../core/kernel/tables/table.ts'
-import { freeName, hashOf } from './object-names.ts'
+import { fnv1a } from '../../../core/text/fnv1a.ts'
+import { freeName } from './object-names.ts'
 
 /** Whoever has a large one should keep it, because hashing it takes long. */
 export interface SetContents {
@@ -13,7 +14,7 @@ export interface SetContents {
 
 export function setContents(type: string, elements: readonly string[]): SetContents {
   const text = [type, ...elements].join()
-  return { type, elements, text, hash: hashOf(text) }
+  return { type, elements, text, hash: fnv1a(text) }
 }
 
 export class SharedObjects implements TableObjects {
@@ -37,7 +38,7 @@ export class SharedObjects implements TableObjects {
     const text = rules.join('\n')
     const known = this.#byText.get(text)
     if (known) return known
-    const name = this.#add(kind, text, hashOf(text))
+    const name = this.#add(kind, text, fnv1a(text))
     this.chains.push({ name, rules })
     return name
   }

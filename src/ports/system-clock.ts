@@ -1,6 +1,6 @@
 /** The machine's monotonic clock and the daemon's only timer. */
 
-import type { Clock } from '../ports/clock.ts'
+import type { Clock } from './clock.ts'
 
 /** The longest delay in ms that Node's timers support. A longer one would fire at once. */
 const delayMsMax = 2 ** 31 - 1

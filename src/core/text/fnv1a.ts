@@ -1,0 +1,15 @@
+/** 32-bit FNV-1a over UTF-16 code units. Different values of `basis` give independent hashes. */
+
+export function fnv1a(text: string, basis = 0x811c9dc5): number {
+  let hash = basis
+  for (let at = 0; at < text.length; at += 1)
+    hash = Math.imul(hash ^ text.charCodeAt(at), 0x1000193)
+  return hash >>> 0
+}
+
+/** The low bits of FNV mix poorly for short texts. This spreads them. */
+export function mixedHash(text: string, basis?: number): number {
+  const hash = fnv1a(text, basis)
+  const mixed = Math.imul(hash ^ (hash >>> 15), 0x2c1b3c6d)
+  return (mixed ^ (mixed >>> 13)) >>> 0
+}

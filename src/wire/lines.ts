@@ -1,0 +1,14 @@
+/** Splits a stream of text into lines. */
+
+/** A line is cut off at about `lengthMax`. An unfinished last one is dropped. */
+export async function* linesIn(
+  chunks: AsyncIterable<string>,
+  lengthMax?: number,
+): AsyncGenerator<string> {
+  let rest = ''
+  for await (const chunk of chunks) {
+    const lines = `${rest}${chunk}`.split('\n')
+    rest = lines.pop()?.slice(0, lengthMax) ?? ''
+    yield* lines
+  }
+}
