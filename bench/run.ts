@@ -36,6 +36,7 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   tunnel: async () => (await import('./tunnel.ts')).tunnel,
   probes: async () => (await import('./probes.ts')).probes,
   'start-up': async () => (await import('./start-up.ts')).startUp,
+  weight: async () => (await import('./weight.ts')).weight,
   peers: async () => (await import('./peers.ts')).peers,
 }
 

@@ -14,7 +14,7 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
     [
       'test/**/e2e/**',
       'test/image/**',
-      'test/{bench,weight}.test.ts',
+      'test/bench.test.ts',
       'test/features/deletion.test.ts',
       'test/deploy/{debian,tarball}.test.ts',
       'test/simulations/chaos/programs.test.ts',
@@ -72,7 +72,7 @@ export const longTests: readonly string[] = [
 /** These bound a rate or a delay, or start many agents at once. They share the machine with only one other file. */
 export const demandingTests: readonly string[] = [
   'test/**/e2e/{churn,cluster,hostile-bytes,names,nat}.test.ts',
-  'test/{bench,weight}.test.ts',
+  'test/bench.test.ts',
   'test/simulations/chaos/programs.test.ts',
 ]
 

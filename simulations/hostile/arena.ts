@@ -10,7 +10,7 @@ import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import type { LabHost, LogLine } from '../lab/host.ts'
 import { ip, type ShownRoute } from '../lab/iproute.ts'
 import { poll } from '../lab/poll.ts'
-import { cpuMs, measure, residentBytes } from '../lab/processes.ts'
+import { measure, residentBytes } from '../lab/processes.ts'
 import { RouteMonitor } from '../lab/route-monitor.ts'
 import { Lab } from '../lab/topology.ts'
 import { prefixOf } from '../literal.ts'
@@ -72,7 +72,6 @@ class Arena implements Aftermath {
   readonly #newcomers: LabHost[] = []
   readonly #operator = keyPairFromSeed(randomBytes(32))
   hits = 0
-  cpuSeconds = 0
 
   constructor(lab: Lab, cases: readonly [Case, ...Case[]]) {
     this.#lab = lab
@@ -100,12 +99,8 @@ class Arena implements Aftermath {
     )
     const absent = this.#case.absent ? this.#honest.at(-1) : undefined
     await absent?.stopAgent()
-    const cpuBefore = this.#honest.map(cpuSecondsOf)
     const attackMs = await this.#attack()
     await sleep(this.#case.established ? decidedMs : settleMs)
-    this.cpuSeconds = Math.max(
-      ...this.#honest.map((host, index) => cpuSecondsOf(host) - (cpuBefore[index] ?? 0)),
-    )
     const after = absent?.lines.length ?? 0
     await absent?.startAgent(this.#options)
     await absent?.note('in-sync', { after, timeoutMs: joinMsMax })
@@ -120,6 +115,17 @@ class Arena implements Aftermath {
       ...(isLast && this.#case.fixes === 'core' ? await this.#restart(before) : []),
     ]
     return { faults, attackMs, residentMb }
+  }
+
+  unbanned(): readonly string[] {
+    return this.#honest
+      .filter(
+        ({ lines }) =>
+          !lines.some(
+            ({ code, reason }) => code === 'peer-flooding' && reason === 'forged signatures',
+          ),
+      )
+      .map(({ name }) => `${name} has not banned the attacker`)
   }
 
   async claimsAlone(): Promise<readonly string[]> {
@@ -372,5 +378,3 @@ function isPart(destination: string, held: string): boolean {
 
 const residentMbOf = ({ agentPid }: LabHost): number =>
   Math.round(measure(agentPid, residentBytes) / 2 ** 20)
-
-const cpuSecondsOf = ({ agentPid }: LabHost): number => measure(agentPid, cpuMs) / 1_000

@@ -4,8 +4,8 @@
 export interface Aftermath {
   /** The number of connections to the stranger's address. */
   readonly hits: number
-  /** CPU time of the most affected agent. */
-  readonly cpuSeconds: number
+  /** Returns a fault for each agent that has not banned a sender of forged signatures. */
+  unbanned(): readonly string[]
   /** The maximum of all kernels. */
   routeCount(): Promise<number>
   /** The maximum of all agents. */
@@ -212,10 +212,7 @@ export const cases: readonly Case[] = [
     arena: 'bytes',
     promise: 'who floods with forged signatures is thrown out, and costs no host its subnet',
     fixes: 'transport',
-    look: async (aftermath) => {
-      const seconds = aftermath.cpuSeconds
-      return seconds > 8 ? [`the attack cost an agent ${seconds.toFixed(1)} s of CPU`] : []
-    },
+    look: async (aftermath) => aftermath.unbanned(),
     ...member,
   },
   {

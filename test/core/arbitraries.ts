@@ -1,10 +1,10 @@
 /** Generates values of the core for property tests. */
 
-import fc from 'fast-check'
 import { type Address, address, bitsOf, type Family } from '../../src/core/ip/address.ts'
 import { type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type { Claim, Entry, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
 import { tombstoneOf } from '../../src/core/records/record.ts'
+import { fc } from '../seed.ts'
 import { defaultPool, nodeOf, nodeWith, prefixOf, recordOf } from './specimens.ts'
 
 /** Decoders and literals create plain objects, so the generated ones must be plain to be equal. */

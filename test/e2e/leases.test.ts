@@ -9,6 +9,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { Random } from '../../simulations/sim/random.ts'
 import { type ApiClient, ApiError, connectApi } from '../../src/api/client.ts'
+import { seed } from '../seed.ts'
 import { Disk } from './disk.ts'
 import { converged, destinations, problems, startHosts, until, withLab } from './lab.ts'
 
@@ -23,7 +24,6 @@ const window = 64
 
 test('kill -9 at random points of 5,000 concurrent allocates and releases loses and doubles nothing', () =>
   withLab('durable', async (lab) => {
-    const seed = Number(process.env.SEED ?? Math.floor(Math.random() * 2 ** 32))
     console.log(`SEED=${seed}`)
     const random = new Random(seed)
     const host = await lab.addHost()

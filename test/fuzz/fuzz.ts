@@ -1,10 +1,10 @@
-/** Feeds decoders with inputs that are nearly right. FUZZ sets the number of inputs, and FUZZ_SEED repeats a failed run. */
+/** Feeds decoders with inputs that are nearly right. FUZZ sets the number of inputs, and SEED repeats a failed run. */
 
 import { test } from 'node:test'
+import { seed as firstSeed } from '../seed.ts'
 import { Chance } from './mutate.ts'
 
 const inputs = Number(process.env.FUZZ ?? 1_500)
-const firstSeed = Number(process.env.FUZZ_SEED ?? Date.now() % 1_000_000_000)
 
 export function fuzz(decoders: Readonly<Record<string, (chance: Chance) => void>>): void {
   for (const [name, decode] of Object.entries(decoders)) {
@@ -13,7 +13,7 @@ export function fuzz(decoders: Readonly<Record<string, (chance: Chance) => void>
         try {
           decode(new Chance(seed))
         } catch (thrown) {
-          throw new Error(`FUZZ_SEED=${seed} FUZZ=1: ${String(thrown)}`, { cause: thrown })
+          throw new Error(`SEED=${seed} FUZZ=1: ${String(thrown)}`, { cause: thrown })
         }
       }
     })

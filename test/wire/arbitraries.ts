@@ -1,6 +1,5 @@
 /** Generates whole records and messages within the limits of the wire format. */
 
-import fc from 'fast-check'
 import { credentialLimits } from '../../src/core/admission/credential.ts'
 import { type Address, address, bitsOf, type Family } from '../../src/core/ip/address.ts'
 import { type AddressList, packAddresses } from '../../src/core/ip/address-list.ts'
@@ -20,6 +19,7 @@ import { type Stamp, type SyncMessage, syncLimits } from '../../src/core/sync-me
 import { isPrintable } from '../../src/wire/shape.ts'
 import { addressIn, anyAddress, anyEntry, anyPrefix, plainRecord } from '../core/arbitraries.ts'
 import { nodeOf, nodeWith } from '../core/specimens.ts'
+import { fc } from '../seed.ts'
 
 const natural = fc.oneof(fc.nat(), fc.constant(Number.MAX_SAFE_INTEGER))
 const counter = fc.oneof(fc.nat(), fc.constant(versionLimits.version))

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import { credentialLimits } from '../../src/core/admission/credential.ts'
 import {
@@ -34,6 +33,7 @@ import {
   type Specimen,
   tombstoneOf,
 } from '../core/specimens.ts'
+import { fc } from '../seed.ts'
 import { bodyBy, message, node } from './arbitraries.ts'
 import { signed } from './signed.ts'
 

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import type { Certificate } from '../../src/core/admission/credential.ts'
 import {
   certifyBy,
@@ -32,6 +31,7 @@ import {
 } from '../core/admission/operator.ts'
 import { anyPrefix } from '../core/arbitraries.ts'
 import { cluster, nodeOf, prefixOf } from '../core/specimens.ts'
+import { fc } from '../seed.ts'
 import { signed } from './signed.ts'
 
 const a = nodeOf(1)

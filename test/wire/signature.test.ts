@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
-import fc from 'fast-check'
 import { encodeBody } from '../../src/wire/body.ts'
 import { Author, isSigned, keyPairFromSeed, nodeIdOf, sealer } from '../../src/wire/signature.ts'
 import { nodeOf, recordOf } from '../core/specimens.ts'
+import { fc } from '../seed.ts'
 
 const seed = fc.uint8Array({ minLength: 32, maxLength: 32 })
 

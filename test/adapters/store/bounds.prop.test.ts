@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
 import {
   frame,
   knownFrom,
@@ -22,6 +21,7 @@ import { syncLimits } from '../../../src/core/sync-message.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { anyEntry, anyPrefix } from '../../core/arbitraries.ts'
 import { addressOf, claimOf, nodeOf, recordOf } from '../../core/specimens.ts'
+import { fc } from '../../seed.ts'
 import { bodyBy } from '../../wire/arbitraries.ts'
 
 const self = nodeOf(1)

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import fc from 'fast-check'
 import { anonymizer } from '../../../src/cli/doctor/anonymize.ts'
 import {
   address,
@@ -12,6 +11,7 @@ import {
   parseAddress,
 } from '../../../src/core/ip/address.ts'
 import { contains, parsePrefix } from '../../../src/core/ip/prefix.ts'
+import { fc } from '../../seed.ts'
 
 const key = Buffer.from('a key of this test alone, 32 by.')
 const names = [

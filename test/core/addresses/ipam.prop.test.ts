@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import fc from 'fast-check'
+import { fc } from '../../seed.ts'
 import { Desk } from './desk.ts'
 
 const id = fc.integer({ min: 0, max: 7 }).map((number) => `c${number}`)

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import fc from 'fast-check'
 import { containerNaming, domain, namingOf } from '../../../src/core/addresses/naming.ts'
 import { chosenAliases } from '../../../src/core/addresses/workload.ts'
+import { fc } from '../../seed.ts'
 
 for (const [text, name] of [
   ['Web', 'web'],

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import fc from 'fast-check'
 import { routeText } from '../../../src/core/kernel/route-text.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
+import { fc } from '../../seed.ts'
 import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
 import { type Host, Table } from './harness.ts'
 

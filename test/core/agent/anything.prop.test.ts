@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import type { Command, Event } from '../../../src/core/event.ts'
 import type { KernelDump, KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import type { Entry, NodeId } from '../../../src/core/records/record.ts'
+import { fc } from '../../seed.ts'
 import { message } from '../../wire/arbitraries.ts'
 import { anyEntry, anyPrefix, crowdedSubnet, plainRecord } from '../arbitraries.ts'
 import { addressOf, nodeOf, poolOf } from '../specimens.ts'

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
 import { uplinkIndex } from '../../../simulations/sim/kernel.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import { sameTarget } from '../../../src/core/kernel/kernel-routes.ts'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
+import { fc } from '../../seed.ts'
 import { addressOf, claimOf, nodeOf, prefixOf, recordOf } from '../specimens.ts'
 import { type Host, Table } from './harness.ts'
 

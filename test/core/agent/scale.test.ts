@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Entry, NodeId, NodeRecord } from '../../../src/core/records/record.ts'
+import { stepsOf } from '../../steps.ts'
 import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../specimens.ts'
 import { type Host, Table } from './harness.ts'
 
@@ -25,12 +26,6 @@ function entryOf(index: number, seqno: number): Entry {
   return { body: { ...body, origin }, envelope: new Uint8Array(), hash }
 }
 
-function milliseconds(work: () => void): number {
-  const startedAt = performance.now()
-  work()
-  return performance.now() - startedAt
-}
-
 describe(`an agent among ${count} others`, () => {
   const table = new Table()
   const host: Host = table.running(nodeOf(9_000), { pools, seeded: true })
@@ -42,7 +37,7 @@ describe(`an agent among ${count} others`, () => {
     host.agent.step({ type: 'gossip-received', id, from: entry.body.origin, entry }, table.now)
   }
   // The remaining free subnet becomes its own. The table steps deadlines and answers of the kernel.
-  const filling = milliseconds(() => {
+  const filling = stepsOf(() => {
     for (let index = 0; index < count; index += 1) hear(entryOf(index, 1))
     host.push({ type: 'seeds-are-self' })
     table.settle()
@@ -100,13 +95,11 @@ describe(`an agent among ${count} others`, () => {
     assert.equal(host.agent.view().convergence.kernelEqual, true)
   })
 
-  it('processes a changed record in less than a five-hundredth of the time for all', (t) => {
+  it('processes a changed record in less than a five-hundredth of the steps for all', (t) => {
     const changes = Array.from({ length: 200 }, (_, index) => entryOf(index * 20, 2))
-    const each = milliseconds(() => changes.forEach(hear)) / changes.length
-    t.diagnostic(
-      `${filling.toFixed(0)} ms for ${count} records, ${each.toFixed(3)} ms for one more`,
-    )
-    assert.ok(each < filling / 500, `${each} ms for one, ${filling} ms for all`)
+    const each = stepsOf(() => changes.forEach(hear)) / changes.length
+    t.diagnostic(`${filling} steps for ${count} records, ${each.toFixed(0)} steps for one more`)
+    assert.ok(each < filling / 500, `${each} steps for one, ${filling} steps for all`)
   })
 
   it('that has no subnet searches the full pool once for a burst of news', () => {
@@ -116,7 +109,7 @@ describe(`an agent among ${count} others`, () => {
     waiting.push({ type: 'seeds-are-self' })
     table.settle()
     assert.equal(waiting.notes('pool-full').length, 1)
-    const each = milliseconds(() => {
+    const each = stepsOf(() => {
       for (let index = 0; index < 200; index += 1) {
         const entry = entryOf(index * 20, 2)
         const gossip = {
@@ -128,7 +121,7 @@ describe(`an agent among ${count} others`, () => {
         waiting.agent.step(gossip, table.now)
       }
     })
-    assert.ok(each < filling / 2, `${each} ms for 200, ${filling} ms for all`)
+    assert.ok(each < filling / 2, `${each} steps for 200, ${filling} steps for all`)
   })
 
   it('restores a deleted route without looking at the others', () => {

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import fc from 'fast-check'
 import { Trust } from '../../../src/core/admission/trust.ts'
 import { Cluster } from '../../../src/core/claims/cluster.ts'
 import type { CoreConfig } from '../../../src/core/config.ts'
@@ -12,6 +11,7 @@ import { Peers } from '../../../src/core/records/peers.ts'
 import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { Context } from '../../../src/core/step/context.ts'
+import { fc } from '../../seed.ts'
 import { certificateFor, revocationOf, signedMode } from '../admission/operator.ts'
 import { plainRecord } from '../arbitraries.ts'
 import {

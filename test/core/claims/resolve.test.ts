@@ -4,7 +4,6 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import {
   type OwnedClaim,
   Ownership,
@@ -16,6 +15,7 @@ import {
 } from '../../../src/core/claims/ownership.ts'
 import { overlaps, type Prefix } from '../../../src/core/ip/prefix.ts'
 import type { Claim, NodeId } from '../../../src/core/records/record.ts'
+import { fc } from '../../seed.ts'
 import { anyClaim, crowdedSubnet } from '../arbitraries.ts'
 import { claimOf, defaultPool, nodesInOrder, prefixOf } from '../specimens.ts'
 

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import {
   excludedShare,
   exclusionsOf,
@@ -20,6 +19,7 @@ import {
   type Prefix,
   prefix,
 } from '../../../src/core/ip/prefix.ts'
+import { fc } from '../../seed.ts'
 import { defaultPool, nodesInOrder, poolOf, prefixOf } from '../specimens.ts'
 
 const occupied = (...taken: readonly string[]) => occupiedBy(taken.map(prefixOf))

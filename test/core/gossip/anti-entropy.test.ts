@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import {
   answerBuckets,
   answerProbe,
@@ -14,6 +13,7 @@ import type { Entry } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { type Carried, type SyncMessage, syncLimits } from '../../../src/core/sync-message.ts'
 import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
+import { fc } from '../../seed.ts'
 import { anyEntry } from '../arbitraries.ts'
 import { claimOf, nodeOf, recordOf, tombstoneOf } from '../specimens.ts'
 

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import { prefix } from '../../../src/core/ip/prefix.ts'
 import {
   FibView,
@@ -17,6 +16,7 @@ import type {
   RouteKey,
   RouteTarget,
 } from '../../../src/core/kernel/route.ts'
+import { fc } from '../../seed.ts'
 import { addressOf, prefixOf } from '../specimens.ts'
 
 /** Few keys and few targets, so that wanted and existing routes often collide. */

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import { address } from '../../../src/core/ip/address.ts'
 import {
   type AddressList,
@@ -10,6 +9,7 @@ import {
   isWellFormed,
   packAddresses,
 } from '../../../src/core/ip/address-list.ts'
+import { fc } from '../../seed.ts'
 import { anyPrefix } from '../arbitraries.ts'
 import { addressOf, prefixOf } from '../specimens.ts'
 

@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { isIP } from 'node:net'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import { IPv4, IPv6 } from 'ip-num'
 import {
   address,
@@ -14,6 +13,7 @@ import {
   isUnroutable,
   parseAddress,
 } from '../../../src/core/ip/address.ts'
+import { fc } from '../../seed.ts'
 import { addressIn, anyAddress, family } from '../arbitraries.ts'
 import { addressOf } from '../specimens.ts'
 

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import { comparePrefixes, contains, overlaps, type Prefix } from '../../../src/core/ip/prefix.ts'
 import { PrefixTrie } from '../../../src/core/ip/prefix-trie.ts'
+import { fc } from '../../seed.ts'
 import { anyPrefix, crowdedPrefix } from '../arbitraries.ts'
 import { prefixOf } from '../specimens.ts'
 

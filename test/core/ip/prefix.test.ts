@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import { IPv4CidrRange, IPv6CidrRange } from 'ip-num'
 import { address, bitsOf } from '../../../src/core/ip/address.ts'
 import {
@@ -15,6 +14,7 @@ import {
   parsePrefix,
   prefix,
 } from '../../../src/core/ip/prefix.ts'
+import { fc } from '../../seed.ts'
 import { anyAddress, anyPrefix, crowdedPrefix } from '../arbitraries.ts'
 import { prefixOf } from '../specimens.ts'
 

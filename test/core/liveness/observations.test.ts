@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import { type Liveness, Observations } from '../../../src/core/liveness/observations.ts'
 import type { Failing, NodeId, Observed } from '../../../src/core/records/record.ts'
+import { fc } from '../../seed.ts'
 import { nodesInOrder } from '../specimens.ts'
 
 const [a, b, c, d, x, y] = nodesInOrder(6).map(({ id }) => id) as [

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { spanOf } from '../../../src/core/records/ring.ts'
+import { fc } from '../../seed.ts'
 import { nodesInOrder } from '../specimens.ts'
 
 const ids = nodesInOrder(64).map(({ id }) => id)

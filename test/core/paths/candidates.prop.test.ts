@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import fc from 'fast-check'
 import { encryptedCandidates, tunnelCandidates } from '../../../src/core/paths/candidates.ts'
 import type { Underlay } from '../../../src/core/records/record.ts'
+import { fc } from '../../seed.ts'
 import { addressOf, nodeOf } from '../specimens.ts'
 
 const tunnel = { port: 4790, isAlways: false, hasGateway: true }

@@ -5,13 +5,14 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
 import type { RecordChange } from '../../../src/core/records/record-map.ts'
 import { RecordMap, supersedes } from '../../../src/core/records/record-map.ts'
 import type { Carried } from '../../../src/core/sync-message.ts'
 import { syncLimits } from '../../../src/core/sync-message.ts'
+import { fc } from '../../seed.ts'
+import { stepsOf } from '../../steps.ts'
 import { anyEntry, crowdedSubnet } from '../arbitraries.ts'
 import { claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
 
@@ -259,21 +260,21 @@ describe('a tombstone', () => {
 })
 
 describe('a record set of 4096 nodes', () => {
-  it('accepts one changed record in a small part of the time that it took to fill', () => {
+  it('accepts one changed record in a small part of the steps that it took to fill', () => {
     const full = Array.from({ length: 4096 }, (_, index) => nodeOf(index + 1)).map((node) =>
       entryOf(node.id, 1),
     )
     const set = new RecordMap(tombstoneMs)
-    const fill = milliseconds(() => {
+    const fill = stepsOf(() => {
       for (const entry of full) set.merge(carried(entry), 0)
     })
     const changes = Array.from({ length: 50 }, (_, index) => entryOf(nodeOf(1).id, index + 2))
-    const change = milliseconds(() => {
+    const change = stepsOf(() => {
       for (const entry of changes) set.merge(carried(entry), 0)
     })
     assert.equal(set.size, 4096)
     // One change must cost less than a fiftieth of filling the set. It should cost a four-thousandth.
-    assert.ok(change < fill, `${change} ms for 50 changes, ${fill} ms for 4096 records`)
+    assert.ok(change < fill, `${change} steps for 50 changes, ${fill} steps for 4096 records`)
   })
 
   /** Signing would cost more than what is measured. */
@@ -283,12 +284,6 @@ describe('a record set of 4096 nodes', () => {
     return { body, envelope: new Uint8Array(), hash }
   }
 })
-
-function milliseconds(work: () => void): number {
-  const startedAt = performance.now()
-  work()
-  return performance.now() - startedAt
-}
 
 describe('a set of the maximum size', () => {
   const limits = { nodes: 2, remembered: 2, isOurs: ({ length }: Prefix) => length === 22 }

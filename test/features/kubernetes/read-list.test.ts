@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import fc from 'fast-check'
 import { readList } from '../../../src/features/kubernetes/read-list.ts'
+import { fc } from '../../seed.ts'
 
 const tricky = fc.string({ unit: fc.constantFrom(...'{}[]"\\,a') })
 /** Once JSON.parse of Node 24 has seen a key with a backslash, it takes other keys with an escape for that one. */

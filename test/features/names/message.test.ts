@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import packet, { type Answer } from 'dns-packet'
-import fc from 'fast-check'
 import { decodeQuery } from '../../../src/features/names/message.ts'
+import { fc } from '../../seed.ts'
 
 const label = fc.string({ unit: fc.constantFrom(...'aZ0-_ ü'), minLength: 1, maxLength: 20 })
 const question = fc.record({

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import packet, { type Packet } from 'dns-packet'
-import fc from 'fast-check'
 import { rcode } from '../../../src/features/names/message.ts'
+import { fc } from '../../seed.ts'
 import { dual, serve, upstream } from './serve.ts'
 
 const reverse6 = `2.${'0.'.repeat(15)}0.2.0.0.0.0.0.0.0.1.0.0.0.0.d.f.ip6.arpa`

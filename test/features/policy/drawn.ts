@@ -1,7 +1,7 @@
 /** Draws the histories of small clusters. Few labels, ports and prefixes make rules match often. */
 
-import fc from 'fast-check'
 import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
+import { fc } from '../../seed.ts'
 import type { Probe, Scene, ScenePod } from './scene.ts'
 
 export const podsMax = 6

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import { kindOf } from '../../../simulations/chaos/plan/catalogue.ts'
 import { scenarios } from '../../../simulations/chaos/plan/scenarios.ts'
 import { drawSchedule, type Round } from '../../../simulations/chaos/plan/schedule.ts'
+import { fc } from '../../seed.ts'
 
 const asked = fc.record({
   seed: fc.nat(),

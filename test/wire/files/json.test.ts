@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
 import { parseJson } from '../../../src/wire/files/json.ts'
+import { fc } from '../../seed.ts'
 
 describe('JSON that a person wrote', () => {
   for (const [name, text, faultAt] of [

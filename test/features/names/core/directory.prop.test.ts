@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import fc from 'fast-check'
 import type { NodeId } from '../../../../src/core/records/record.ts'
 import { Directory } from '../../../../src/features/names/core/directory.ts'
 import { linesWith } from '../../../../src/features/names/core/name-list.ts'
+import { fc } from '../../../seed.ts'
 
 /** Lines after two with the longest lie beyond what a place can point to. */
 const names = ['db', 'db.shop', 'web', 'd', 'x'.repeat(9_000)]

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
 import { starlingLabels } from '../../../../src/core/addresses/workload.ts'
 import { portsText } from '../../../../src/features/policy/core/isolation.ts'
 import { parseLabels } from '../../../../src/features/policy/core/labels.ts'
+import { fc } from '../../../seed.ts'
 
 function read(value: string, key = 'starling.allow'): string {
   const labels = parseLabels(starlingLabels([[key, value]]))

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import { fc } from '../../../seed.ts'
 import { history, probesOf } from '../drawn.ts'
 import { passes } from '../naive.ts'
 import { CompilingNode } from '../scene.ts'

@@ -2,13 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
 import { withLab } from '../../../e2e/lab.ts'
+import { fc } from '../../../seed.ts'
 import { addressesAt, history, podsMax, probesOf } from '../drawn.ts'
 import { passes } from '../naive.ts'
 import { Stage } from '../stage.ts'
-
-const seed = Number(process.env.SEED ?? 1)
 
 test('packets pass exactly where the policies allow', () =>
   withLab('drawn', async (lab) => {
@@ -18,7 +16,7 @@ test('packets pass exactly where the policies allow', () =>
     }))
     const stage = await Stage.build(lab, places)
     const verdicts = { true: 0, false: 0 }
-    for (const scene of fc.sample(history(40), { seed, numRuns: 1 }).flat()) {
+    for (const scene of fc.sample(history(40), { numRuns: 1 }).flat()) {
       await stage.show(scene)
       const probes = probesOf(scene).map((probe) => ({
         ...probe,

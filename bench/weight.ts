@@ -1,27 +1,21 @@
 /**
- * Fails when an agent needs half as much CPU time again to start, or to process a changed record. Machines differ and
- * may be busy, so both are measured in units of a fixed amount of work that runs beside them. The smallest of several
- * results counts, because other load only adds to it. The test measures until a result is small enough, or it has tried
- * often enough.
+ * Measures the CPU time of a start and of a changed record, in units of a fixed amount of work that runs beside them. So
+ * the figures hold on other machines. The smallest result counts, because other load only adds to it.
  */
 
-import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { executable } from '../simulations/lab/host.ts'
 import { childrenOf, cpuMsExact } from '../simulations/lab/processes.ts'
-import { ready, withLab } from './e2e/lab.ts'
+import { type Benchmark, figure } from './benchmark.ts'
+import { noObserver, withCluster } from './cluster.ts'
 
 /** In units. A quarter above what was measured, so that half as much again fails. */
 const startMax = 5.6
 const changeMax = 4.5
 
-const roundsMin = 4
-const roundsMax = 16
 const changesPerRound = 30
 /** Two speakers take turns, so that each one's changes are far enough apart to be published one by one. */
 const changeMs = 75
@@ -29,8 +23,14 @@ const changeMs = 75
 /** V8 optimizes at different moments in each run, which costs as much as what is measured. */
 const flags = ['--max-semi-space-size=1', '--no-opt', '--no-maglev', '--single-threaded']
 
-test('an agent is no heavier than before', async (t) => {
-  await withLab('weight', async (lab) => {
+export const weight: Benchmark = async ({ quick, program: executable }) => {
+  const least = async (round: () => Promise<number>): Promise<number[]> => {
+    const weights: number[] = []
+    // The first round compiles the code for the others.
+    while (weights.length <= (quick ? 1 : 8)) weights.push(await round())
+    return [Math.min(...weights.slice(1))]
+  }
+  const figures = await withCluster(3, async ({ lab, hosts }) => {
     const program = join(lab.directory, 'starling')
     const command = [process.execPath, ...flags, executable, '"$@"'].join(' ')
     await mkdir(lab.directory, { recursive: true })
@@ -45,13 +45,12 @@ test('an agent is no heavier than before', async (t) => {
       await host.stopAgent()
       return ms / unit
     }
-    await weigh(t, 'a start', startMax, start)
+    const starts = await least(start)
 
-    const hosts = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
     const seed = hosts[0]?.address ?? ''
     for (const host of hosts) await host.startAgent(['--seed', seed], program)
-    const [listener, ...speakers] = await ready(hosts)
-    assert.ok(listener)
+    for (const host of hosts) await host.ask('Status', { wait: true, timeoutMs: 30_000 }, 35_000)
+    const [listener, ...speakers] = hosts as [LabHost, ...LabHost[]]
     // Wakes as often as the listener does, so that both suffer alike when other programs use the CPU's caches.
     const metronome = spawn(process.execPath, [...flags, '--eval', beats], { stdio: 'ignore' })
     const change = async () => {
@@ -67,28 +66,17 @@ test('an agent is no heavier than before', async (t) => {
       return (after - before) / (beatsAfter - beatsBefore)
     }
     try {
-      await weigh(t, 'a change', changeMax, change)
+      return [
+        figure('a start, in units', 'count', starts, { goal: { medianMax: startMax } }),
+        figure('a change, in units', 'count', await least(change), {
+          goal: { medianMax: changeMax },
+        }),
+      ]
     } finally {
       metronome.kill('SIGKILL')
     }
   })
-})
-
-async function weigh(
-  t: TestContext,
-  what: string,
-  most: number,
-  round: () => Promise<number>,
-): Promise<void> {
-  // The first round compiles the code for the others.
-  await round()
-  const weights: number[] = []
-  const least = () => Math.min(...weights)
-  while (weights.length < roundsMin || (least() >= most && weights.length < roundsMax)) {
-    weights.push(await round())
-  }
-  t.diagnostic(`${what}: ${least().toFixed(2)} of ${weights.map((each) => each.toFixed(2))}`)
-  assert.ok(least() < most, `${what} weighs ${least().toFixed(2)} units of CPU time, not ${most}`)
+  return { figures: figures ?? [], notes: figures ? [] : [noObserver] }
 }
 
 /** Includes the processes that the agent has started. */

@@ -1,0 +1,11 @@
+/** The seed of all tests that draw their inputs. It is fixed unless `SEED` sets another, and a failure prints it. */
+
+// biome-ignore lint/style/noRestrictedImports: this is the one place
+import fc from 'fast-check'
+
+export const seed = Number(process.env.SEED || 1)
+if (!Number.isSafeInteger(seed)) throw new Error(`SEED=${process.env.SEED}: write a whole number`)
+
+fc.configureGlobal({ seed })
+
+export { fc }
