@@ -48,6 +48,25 @@ story(
   },
 )
 
+story(
+  'a host that misses the verdict that it is open gets another',
+  { nodes: 3, open: 2 },
+  (swarm) => {
+    const { network } = swarm
+    const server = swarm.host(1)
+    const fix = travelFaults['lost-dial-backs'](swarm, [server])
+    swarm.referee.rest(10_000)
+    fix()
+    const send = network.send.bind(network)
+    network.send = (from, to, message) => {
+      if (message.type === 'nat' && !message.outside) network.send = send
+      else send(from, to, message)
+    }
+    swarm.referee.rest(120_000)
+    assert.equal(natOf(server), undefined)
+  },
+)
+
 story('an address that a host has does not hide it', { nodes: 3, open: 3 }, (swarm) => {
   const host = swarm.host(0)
   swarm.crash(host)

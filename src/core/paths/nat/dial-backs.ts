@@ -24,7 +24,8 @@ const againMs = 1_000
 const hastyMax = 4
 /** A verdict holds until the next dial. One that succeeds costs a handshake, and is seldom wrong. */
 const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
-const passedMs = 1_800_000
+/** A peer that still calls itself hidden may have missed the verdict, so its first repeats come sooner. */
+const passedBackoff: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
 /** Keeps the cost of those dials the same for any number of peers. */
 const spacingMs = 2_000
 
@@ -34,7 +35,7 @@ interface Dials {
   answeredAt: Millis
   /** How many in a row have not succeeded. */
   misses: number
-  hasPassed: boolean
+  passes: number
 }
 
 export class DialBacks {
@@ -54,7 +55,7 @@ export class DialBacks {
   met(peer: NodeId): void {
     const record = this.#world.records.record(peer)
     if (!record || this.#dials.has(peer) || !this.#isUncertain(record)) return
-    const dials = { answeredAt: 0, misses: 0, hasPassed: false }
+    const dials = { answeredAt: 0, misses: 0, passes: 0 }
     this.#dials.set(peer, dials)
     this.#dial(record, dials)
   }
@@ -68,12 +69,12 @@ export class DialBacks {
     if (!dials || !from) return
     const isReached = answer.type === 'connected'
     dials.misses = isReached ? 0 : dials.misses + 1
-    dials.hasPassed ||= isReached
+    if (isReached) dials.passes += 1
     dials.answeredAt = this.#context.now
     this.#timer.dueBy(this.#next(peer, dials).at)
     if (answer.type === 'unknown' || answer.type === 'hung') return
     // One lost dial must not hide a peer that was reached before.
-    if (dials.hasPassed && dials.misses === 1) return
+    if (dials.passes > 0 && dials.misses === 1) return
     const outside = isReached ? undefined : outsideOf(from)
     this.#context.send(peer, { type: 'nat', dialled: addresses[0] ?? '', outside })
   }
@@ -100,8 +101,10 @@ export class DialBacks {
   }
 
   /** The first misses are repeated out of turn, until the peer's record shows that it has heard the verdict. */
-  #next(peer: NodeId, { answeredAt, misses }: Dials): { at: Millis; isHasty: boolean } {
-    const isHasty = misses > 0 && misses < hastyMax && !this.#world.records.record(peer)?.nat
+  #next(peer: NodeId, { answeredAt, misses, passes }: Dials): { at: Millis; isHasty: boolean } {
+    const isHidden = !!this.#world.records.record(peer)?.nat
+    const isHasty = misses > 0 && misses < hastyMax && !isHidden
+    const passedMs = isHidden ? backoffMs(passedBackoff, passes) : passedBackoff.maxMs
     const failedMs = isHasty
       ? againMs
       : backoffMs(failedBackoff, Math.max(1, misses - hastyMax + 1))
