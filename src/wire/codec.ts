@@ -139,8 +139,9 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
       return pack([message.type, message.dialled, message.outside?.text ?? null])
     case 'path': {
       const { type, step, family, candidate, test, mtu, seenAt, relayed } = message
-      const ends = relayed ? [relayed.from, relayed.to] : []
-      return pack([type, step, family, candidate, test, mtu, seenAt?.text ?? null, ...ends])
+      const rest: unknown[] = relayed ? [relayed.from, relayed.to] : []
+      if (message.sharesGateway) rest.push(true)
+      return pack([type, step, family, candidate, test, mtu, seenAt?.text ?? null, ...rest])
     }
     default:
       return unreachable(message)
@@ -253,6 +254,7 @@ function pathMessageFrom(fields: readonly unknown[]): PathMessage | undefined {
       test: natural(test, 'a test'),
       mtu: natural(mtu, 'an MTU'),
       seenAt: addressFrom(seenAt),
+      ...(fields.at(-1) === true && { sharesGateway: true }),
       ...(to !== undefined && {
         relayed: { from: text(from, 64, 'a node') as NodeId, to: text(to, 64, 'a node') as NodeId },
       }),

@@ -22,7 +22,7 @@ import type { Problem } from '../note.ts'
 import type { Candidate } from '../paths/candidates.ts'
 import { pathView } from '../paths/diagnosis.ts'
 import { hopsOf, type NextHops } from '../paths/next-hops.ts'
-import { type Path, trialAddressOf } from '../paths/path.ts'
+import type { Path } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
 import type { Paths } from '../paths/paths.ts'
 import type { Readiness } from '../paths/probe.ts'
@@ -342,21 +342,22 @@ export class Router {
   }
 
   /** Tells whether the kernel has the routes and addresses for probes of this candidate. */
-  readiness({ subnet, testRoute, trial, family }: Path, candidate: Candidate): Readiness {
+  readiness(path: Path, candidate: Candidate): Readiness {
+    const { subnet, testRoute, family } = path
     const own = this.paths.subnetOf(family)
     if (!subnet || !own) return 'unready'
     const isCaptured =
       candidate.kind === 'vxlan' &&
       this.#rib.covering(candidate.far).some((prefix) => this.paths.target(prefix))
     // A host keeps the gateway of a lost subnet for its remaining containers.
-    const isLocal = this.host.has(gatewayOf(subnet))
+    const isLocal = this.host.has(gatewayOf(subnet)) && !path.sharesGateway
     if (isCaptured || isLocal || this.checks.usage.bypass(this.#wanted.keyOf(subnet)))
       return 'unable'
     const key = this.#wanted.keyOf(testRoute ?? subnet)
     const [wanted, owned] = [this.#wanted.of(key), this.#kernel.fib.owned(key)]
     const isRouted =
       wanted && owned && sameTarget(wanted.target, owned.target) && !this.#kernel.isInFlight(key)
-    return isRouted && (!trial || this.host.has(trialAddressOf(own))) ? 'ready' : 'unready'
+    return isRouted && this.host.has(path.probeAddressIn(own)) ? 'ready' : 'unready'
   }
 
   /** Reports each route once when it enters a bad state. */

@@ -1,7 +1,6 @@
 /** Turns the steps of tests into probes, messages and dials. */
 
 import type { Address } from '../ip/address.ts'
-import { gatewayOf } from '../ip/pool.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
 import { dialAddresses, type NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
@@ -9,7 +8,7 @@ import type { Sites } from '../records/sites.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { commonRelays } from './candidates.ts'
-import { type Path, trialAddressOf } from './path.ts'
+import type { Path } from './path.ts'
 import type { Asking, PathTest } from './path-test.ts'
 import type { Paths } from './paths.ts'
 import type { PathMessage } from './probe.ts'
@@ -70,9 +69,8 @@ export class Outbox {
   }
 
   probe(path: Path, test: number, sizes: readonly number[]): void {
-    const addressOf = path.trial ? trialAddressOf : gatewayOf
     const [from, to] = [this.#world.paths.subnetOf(path.family), path.subnet].map(
-      (subnet) => subnet && addressOf(subnet),
+      (subnet) => subnet && path.probeAddressIn(subnet),
     )
     const port = path.record.paths?.probePort
     if (from && to && port)
@@ -84,10 +82,13 @@ export class Outbox {
     this.send(node, { type: 'path', step, family, candidate: candidate.id, test, mtu })
   }
 
-  send(to: NodeId, { relayed: _, ...message }: PathMessage): void {
+  send(to: NodeId, { relayed: _, sharesGateway: __, ...message }: PathMessage): void {
     const peer = this.#firstHop(to)
+    const shares = this.#world.paths.get(to, message.family)?.sharesGateway && {
+      sharesGateway: true as const,
+    }
     const ends = peer !== to && { relayed: { from: this.#context.config.self, to } }
-    if (peer) this.#context.send(peer, { ...message, seenAt: this.seenAt(to), ...ends })
+    if (peer) this.#context.send(peer, { ...message, seenAt: this.seenAt(to), ...shares, ...ends })
   }
 
   /** Returns the author of a message for this node. Passes on one that this node must relay. */

@@ -44,6 +44,8 @@ export class Path {
   former: Candidate | undefined
   /** True while the gateway has a route without the measured MTU, so that larger probes can leave. */
   isWidened = false
+  /** True if one host keeps the other's gateway for its old containers, so that all probes use the trial addresses. */
+  sharesGateway = false
   /** Set if probes showed less than the candidate's MTU. */
   measuredMtu: number | undefined
   /** `searching`: silent, but too briefly to be a problem while other candidates are tried. */
@@ -82,11 +84,19 @@ export class Path {
     return rank < 0 ? this.candidates : this.candidates.slice(0, rank)
   }
 
+  get usesTrialAddresses(): boolean {
+    return this.trial !== undefined || this.sharesGateway
+  }
+
   /** The single address that has a route of its own during a test. */
   get testRoute(): Prefix | undefined {
     const { subnet, trial, isWidened } = this
     if (!subnet || !(trial || isWidened)) return undefined
-    return hostPrefix(trial ? trialAddressOf(subnet) : gatewayOf(subnet))
+    return hostPrefix(this.probeAddressIn(subnet))
+  }
+
+  probeAddressIn(subnet: Prefix): Address {
+    return this.usesTrialAddresses ? trialAddressOf(subnet) : gatewayOf(subnet)
   }
 
   /** The MTU for its routes. */

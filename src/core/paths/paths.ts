@@ -32,7 +32,7 @@ export interface PathSurroundings {
   rerouted(prefix: Prefix): void
   /** Called when wrapped packets start or stop going to this address. */
   endpointChanged(far: Address): void
-  placeOf(node: NodeId): Underlay | undefined
+  placeOf(node: NodeId): NodeRecord | undefined
   detoursChanged(): void
 }
 
@@ -104,6 +104,17 @@ export class Paths {
   /** Both hosts need a gateway, and an agent that answers probes. */
   isTestable({ record, subnet }: Path): boolean {
     return this.#context.config.bridge !== '' && !!record.paths?.probePort && !!subnet
+  }
+
+  /** Called before each test. Only the tunnel's and WireGuard's devices have the trial addresses. */
+  chooseProbeAddresses(path: Path): void {
+    const { host, placeOf } = this.#around
+    const [own, theirs] = [this.subnetOf(path.family), path.subnet]
+    const isKeptThere = placeOf(path.node)?.kept.some(({ prefix }) => prefix.first === own?.first)
+    const isShared = isKeptThere || (theirs !== undefined && host.has(gatewayOf(theirs)))
+    const sharesGateway = isShared && path.candidates.some(({ kind }) => kind !== 'direct')
+    if (sharesGateway !== path.sharesGateway)
+      this.change(path, () => Object.assign(path, { sharesGateway }))
   }
 
   subnetOf(family: Family): Prefix | undefined {
@@ -298,7 +309,9 @@ function consequencesOf(path: Path) {
   const { current, trial, subnet, prefixes, measuredMtu, state, silence, lack, isUndecided } = path
   const admitted = admittedBy(path)
   const far = farOf(path)
-  const isTunnelled = prefixes.size > 0 && ((trial && !isEncrypted(trial)) || admitted.length > 0)
+  const isTunnelled =
+    prefixes.size > 0 &&
+    ((path.usesTrialAddresses && !isEncrypted(trial ?? current)) || admitted.length > 0)
   return {
     admission: isTunnelled && {
       admitted,

@@ -81,9 +81,11 @@ export class Responder {
 
   #follow(
     path: Path,
-    { step, candidate: id, mtu }: PathMessage,
+    { step, candidate: id, mtu, sharesGateway = false }: PathMessage,
   ): Readiness | 'differs' | undefined {
     if (!path.current || !path.subnet) return 'unready'
+    this.#world.paths.chooseProbeAddresses(path)
+    if (sharesGateway !== path.sharesGateway) return 'unable'
     const leads = this.#tester.tests.get(path)?.test.plan.purpose === 'try'
     if (step === 'check' && path.trial && !leads) {
       // The result of the other agent's trial was lost, but this question tells it.
@@ -133,7 +135,12 @@ export class Responder {
       case 'discard':
         return test ? undefined : this.#tester.change(path, { trial: undefined })
       default:
-        if (test?.id === message.test) test.replied(step, this.#context.now)
+        if (test?.id !== message.test) return
+        // An older agent does not listen at its trial address during a check.
+        test.replied(
+          path.sharesGateway && !message.sharesGateway ? 'unable' : step,
+          this.#context.now,
+        )
     }
   }
 }

@@ -67,6 +67,7 @@ export class Tester {
   start(plan: TestPlan, occasion: Occasion): void {
     const { path, candidate, purpose } = plan
     this.#refusals.delete(path)
+    this.#world.paths.chooseProbeAddresses(path)
     this.#ids = (this.#ids % 0xffff_ffff) + 1
     this.tests.set(path, {
       test: new PathTest(this.#ids, plan, this.#tools, this.#context.now),

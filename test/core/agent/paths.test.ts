@@ -8,6 +8,7 @@ import type { Effect } from '../../../src/core/effect.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { describe as describeNote } from '../../product.ts'
+import { requestOf } from '../addresses/desk.ts'
 import { addressOf, defaultPool, nodeOf, prefixOf } from '../specimens.ts'
 import { type Host, type HostOptions, Table } from './harness.ts'
 
@@ -393,5 +394,53 @@ describe('the MTU', () => {
       writes.map(({ type, key }) => `${type} ${key.metric}`),
       ['add 0', 'add 1', 'remove 0', 'add 0', 'remove 1'],
     )
+  })
+})
+
+describe('a path between a host that keeps the gateway of a lost subnet and its holder', () => {
+  function merged() {
+    const table = new Table()
+    const [a, b] = [1, 2].map((n) => table.running(nodeOf(n), { tunnel })) as [Host, Host]
+    table.pass(6_000)
+    for (const [at, host] of [a, b].entries())
+      host.command({
+        type: 'allocate',
+        request: requestOf('old', { addresses: [`172.16.0.2${at}`] }),
+      })
+    table.pass(1_000)
+    table.connect(a, b)
+    table.pass(20_000)
+    assert.ok([a, b].every(({ kernel }) => kernel.has(addressOf('172.16.0.1'))))
+    return { table, a, b, texts: () => [a, b].map(pathText) }
+  }
+
+  it('is checked, measured and moved like any other', () => {
+    const { table, b, texts } = merged()
+    for (const [conditions, expected] of [
+      [{}, 'direct 1500 works'],
+      [{ mtu: 1_400 }, 'direct 1400 works'],
+      [{ checksSources: true }, 'vxlan 1450 works'],
+      [{}, 'direct 1500 works'],
+    ] as const) {
+      b.kernel.conditions = conditions
+      table.pass(150_000)
+      assert.deepEqual(texts(), [expected, expected])
+    }
+  })
+
+  it('is not called silent if one agent is too old for that', () => {
+    for (const at of [0, 1]) {
+      const { table, a, b } = merged()
+      const [host, older] = at === 0 ? [a, b] : [b, a]
+      older.probes = undefined
+      const push = host.push.bind(host)
+      host.push = (event) => {
+        if (event.type !== 'sync-received' || event.message.type !== 'path') return push(event)
+        const { sharesGateway: _, ...message } = event.message
+        return push({ ...event, message })
+      }
+      table.pass(120_000)
+      assert.equal(pathText(host), 'direct 1500 untested')
+    }
   })
 })
