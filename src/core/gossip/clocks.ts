@@ -41,9 +41,10 @@ export class Clocks {
     return sends
   }
 
-  /** Every reading so far may have been late. */
+  /** Every reading so far may have been late. That also moves the median, so the fastest clock is the measure. */
   seemsBehind(peer: NodeId): boolean {
-    return (this.#words.get(peer)?.aheadMs ?? 0) < -skewMsMax
+    const fastest = Math.max(0, ...[...this.#words.values()].map(({ aheadMs }) => aheadMs))
+    return (this.#words.get(peer)?.aheadMs ?? fastest) < fastest - skewMsMax
   }
 
   disconnected(peer: NodeId): void {

@@ -101,3 +101,19 @@ it('a host asks again for a clock that seems behind, because two messages may ha
   assert.deepEqual(host.problems('clock-skew'), [])
   assert.equal(questionsIn(30_000), 0)
 })
+
+it('a late reading is checked again if it causes a report, although it is within the limit of the own clock', () => {
+  const ids = [1, 2, 3, 4].map((n) => nodeOf(n).id)
+  for (const readings of [
+    [-4_950, 100, 100, 100],
+    [-4_950, -4_950, -4_950, 100],
+  ]) {
+    const clocks = new Clocks()
+    for (const [at, id] of ids.entries()) clocks.heard(id, readings[at] ?? 0, 0)
+    assert.ok(ids.some((id) => clocks.aheadMs(id) !== 0))
+    assert.deepEqual(
+      ids.map((id) => clocks.seemsBehind(id)),
+      readings.map((aheadMs) => aheadMs < 0),
+    )
+  }
+})
