@@ -61,17 +61,12 @@ export const scale: Benchmark = async ({ quick, say, program, hosts: count = qui
       for (const host of hosts) await start(host)
       await converged(hosts)
     })
-    // A host that returns learns only now that the others died, and may hear that before they refute it.
-    const places = new Set(victims.map((host) => hosts.indexOf(host)))
-    const isLateNews = (subnet: string, place: number) => subnets.has(subnet) && places.has(place)
-    const lateNews = kernels.take(isLateNews)
     return [
       ...grown,
       figure('death of a tenth to unreachable in all kernels', 'ms', [deathMs]),
       figure('  routes to living hosts lost', 'count', [lostByDeath], none),
       figure('restart of all, until all have converged', 'ms', [restartMs]),
       figure('  routes to living hosts lost', 'count', [kernels.take()], none),
-      figure('  routes between the returning hosts turned', 'count', [lateNews]),
     ]
   })
   return figures ? { figures, notes: [] } : { figures: [], notes: [noObserver] }
@@ -106,12 +101,12 @@ class Kernels {
   }
 
   /** Counts the removals that fit, and forgets them. */
-  take(fits: (subnet: string, place: number) => boolean = () => true): number {
+  take(fits: (subnet: string) => boolean = () => true): number {
     let count = 0
     for (const [subnet, places] of this.removed) {
-      const others = places.filter((place) => !fits(subnet, place))
-      count += places.length - others.length
-      this.removed.set(subnet, others)
+      if (!fits(subnet)) continue
+      count += places.length
+      this.removed.delete(subnet)
     }
     return count
   }

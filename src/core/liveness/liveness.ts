@@ -38,6 +38,8 @@ const freshShare = 2
 const rememberMs = 100
 /** Withdrawing a report is not urgent, because no route depends on it. */
 const retractMs = 4_000
+/** For this long after its own return, a node may still receive reports from the time of its absence. */
+const returnMs = 10_000
 /** The hosts of a site change their records together, and those of a rack fail together. */
 const redrawMs = 100
 /** Minimum time between two answers to nodes that miss this one: initially, and after repeated reports. */
@@ -81,6 +83,10 @@ export class LivenessJudge {
   readonly #missed = new Map<NodeId, Missed>()
   /** Nodes that others miss although this one has heard them recently. */
   readonly #suspects = new Set<NodeId>()
+  /** The nodes that this one knew when it returned, and whose hosts it has not found silent since. */
+  #returned = { until: 0, known: new Set<NodeId>() }
+  /** Those of them that others report as down. They are dialled. */
+  readonly #doubted = new Set<NodeId>()
   /** When this node last answered reports about itself. */
   #answeredAt: Millis = Number.NEGATIVE_INFINITY
   /** Answers since the last calm minute. */
@@ -105,7 +111,7 @@ export class LivenessJudge {
         incarnationOf,
         missedBy: (node) =>
           this.#observations.votes(node).filter(({ author }) => author !== self).length,
-        ending,
+        ending: () => [...ending(), ...this.#doubted],
         unreachable,
         incarnation: () => own.incarnation,
       },
@@ -153,6 +159,7 @@ export class LivenessJudge {
   enteredSync(): void {
     const since = this.#context.now
     for (const [node, { state }] of this.#missed) this.#missed.set(node, { state, since })
+    this.#returned.until = since + returnMs
     this.#context.wake('liveness')
   }
 
@@ -175,11 +182,15 @@ export class LivenessJudge {
   }
 
   connected(peer: NodeId, address: string): void {
-    this.#world.peers.connected(peer, address, this.#context.now)
+    const { peers, records } = this.#world
+    const { now } = this.#context
+    if (peers.size === 0)
+      this.#returned = { until: now + returnMs, known: new Set(records.members) }
+    peers.connected(peer, address, now)
     this.#watch.heard()
     // A node that had lost all connections and missed the others was itself missed. It answers without waiting for the
     // reports.
-    if (this.#world.peers.size === 1 && this.#watch.observed.length > 0) this.#answer()
+    if (peers.size === 1 && this.#watch.observed.length > 0) this.#answer()
     this.#companyChanged()
   }
 
@@ -209,6 +220,10 @@ export class LivenessJudge {
       this.#context.now,
     )
     if (answer.type === 'connected') this.heard(peer)
+    if (answer.type === 'silent' || answer.type === 'displaced') {
+      this.#returned.known.delete(peer)
+      if (this.#doubted.delete(peer)) this.#judge(peer)
+    }
     this.#context.wake('liveness')
   }
 
@@ -301,7 +316,11 @@ export class LivenessJudge {
     const loner = peers.size === 0 ? self : undefined
     const found = record ? this.#observations.state(node, loner) : 'alive'
     const was = this.of(node)
-    const is = isGone(found) && !isGone(was) && this.#isFresh(node) ? 'suspect' : found
+    if (found === 'host-down' && !isGone(was) && this.#mayBeBack(node)) this.#doubted.add(node)
+    else this.#doubted.delete(node)
+    const isSpared =
+      isGone(found) && !isGone(was) && (this.#isFresh(node) || this.#doubted.has(node))
+    const is = isSpared ? 'suspect' : found
     if (is === was) return
     if (is === 'alive') this.#missed.delete(node)
     else this.#missed.set(node, { state: is, since: context.now })
@@ -331,6 +350,16 @@ export class LivenessJudge {
     this.#suspects.add(node)
     this.#suspectTimer.dueIn(untilMs - now)
     return true
+  }
+
+  /**
+   * True if the reports may be about an outage that this node shared. Hosts that return together receive the reports
+   * about each other before the refutations, so such a node keeps its routes until a dial from here finds silence.
+   */
+  #mayBeBack(node: NodeId): boolean {
+    const { known, until } = this.#returned
+    const isRecent = !this.#context.isInSync || this.#context.now < until
+    return (isRecent || this.#doubted.has(node)) && known.has(node) && this.sites.canDial(node)
   }
 
   /** Answers a majority at once, and repeated single reports less and less often. */

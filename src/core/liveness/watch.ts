@@ -32,7 +32,7 @@ export interface WatchWorld {
   isOverdue(node: NodeId): boolean
   /** Undefined if the node has no live record. */
   incarnationOf(node: NodeId): number | undefined
-  /** More nodes to dial, because others report them gone for good. */
+  /** More nodes to dial, because others report them gone. */
   ending(): Iterable<NodeId>
   /** The number of other nodes that miss its present incarnation. */
   missedBy(node: NodeId): number

@@ -279,6 +279,9 @@ describe('a lookup', () => {
     report('agent-down', 1)
     assert.deepEqual(resolved(host, 'web'), ['172.20.0.2', '172.21.0.2'])
     report('host-down', 2)
+    // A node that has just connected first dials the host itself.
+    host.push({ type: 'peer-probed', peer: b.id, answer: { type: 'silent' } })
+    table.settle()
     assert.deepEqual(resolved(host, 'web'), ['172.21.0.2'])
     assert.deepEqual(resolved(host, 'db', 'shop'), [], 'the db outside the project is another')
     assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), undefined)
