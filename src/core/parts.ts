@@ -130,6 +130,7 @@ export function createParts(
     host,
     routes: () => kernel.router,
     readiness: (path, candidate) => kernel.readiness(path, candidate),
+    isBusy: () => kernel.isBusy,
   })
   const kernel: HostKernel = new HostKernel(context, { ...gossip, host, finder })
   const addresses: Addresses = new Addresses(context, { ...gossip, kernel }, restored.leases)

@@ -147,6 +147,11 @@ export class HostKernel {
     return this.#isKnown && this.router.settled && this.#reconciler.isSettled
   }
 
+  /** True until the kernel is settled and has a gateway in each claimed subnet, unless that has failed. */
+  get isBusy(): boolean {
+    return !this.isSettled || this.#subnets.length < this.#world.claimant.claims.length
+  }
+
   /** True if the bridge is as it should be. After the node has left, it must be gone. */
   get isBridgeSettled(): boolean {
     return this.#reconciler.isMet('bridge')

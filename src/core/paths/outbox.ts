@@ -82,13 +82,12 @@ export class Outbox {
     this.send(node, { type: 'path', step, family, candidate: candidate.id, test, mtu })
   }
 
-  send(to: NodeId, { relayed: _, sharesGateway: __, ...message }: PathMessage): void {
+  send(to: NodeId, { relayed: _, ...message }: PathMessage): void {
     const peer = this.#firstHop(to)
-    const shares = this.#world.paths.get(to, message.family)?.sharesGateway && {
-      sharesGateway: true as const,
-    }
+    const sharesGateway = this.#world.paths.get(to, message.family)?.sharesGateway === true
     const ends = peer !== to && { relayed: { from: this.#context.config.self, to } }
-    if (peer) this.#context.send(peer, { ...message, seenAt: this.seenAt(to), ...shares, ...ends })
+    if (peer)
+      this.#context.send(peer, { ...message, seenAt: this.seenAt(to), sharesGateway, ...ends })
   }
 
   /** Returns the author of a message for this node. Passes on one that this node must relay. */

@@ -33,6 +33,7 @@ export interface PathWorld {
   routes(): Routes
   /** Tells whether this host's kernel would send and accept probes of the candidate. */
   readiness(path: Path, candidate: Candidate): Readiness
+  isBusy(): boolean
 }
 
 /** The routes that follow the paths. */
@@ -81,7 +82,7 @@ export class PathFinder {
       isOnNetwork: (address) => routes().locals.isOnNetwork(address),
     })
     this.prober = new Prober(context, {
-      ...{ paths, peers, records, isOwnAddress, sites: liveness.sites },
+      ...{ paths, peers, records, isOwnAddress, sites: liveness.sites, isBusy: world.isBusy },
       readiness: (path, candidate) =>
         isDown(liveness.of(path.node)) ? 'unable' : world.readiness(path, candidate),
       hasGateway: (subnet) => host.has(gatewayOf(subnet)),

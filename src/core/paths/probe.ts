@@ -51,7 +51,7 @@ export interface PathMessage {
   /** The address at which the sender is connected to the receiver. */
   readonly seenAt?: Address | undefined
   /** The sender's probes use the trial addresses, because both hosts have one of the gateways. */
-  readonly sharesGateway?: true
+  readonly sharesGateway?: boolean
   /** The two hidden hosts, if a relay passes the message on. */
   readonly relayed?: { readonly from: NodeId; readonly to: NodeId }
 }

@@ -17,6 +17,8 @@ import { type Flow, TestSchedule } from './test-schedule.ts'
 import { Tester, type TesterWorld } from './tester.ts'
 
 const testsMax = 32
+/** For each node of the cluster. The delay keeps all of them from dialling a newcomer at once. */
+const spreadMs = 100
 
 export class Prober {
   readonly tester: Tester
@@ -133,7 +135,7 @@ export class Prober {
       if (!isTestable || (plan && !valid.some((one) => isEqual(one, plan.candidate))))
         this.tester.end(path)
       if (!isTestable) {
-        this.#schedule.delete(path)
+        this.#schedule.delete(path, (other) => records.record(other) !== undefined)
         this.tester.change(path, { state: 'untested', measuredMtu: undefined, blockedBy: '' })
         continue
       }
@@ -142,9 +144,8 @@ export class Prober {
       path.hasNewCandidate = false
       if (path.state !== 'untested') continue
       if (records.size > fullMeshMax && !peers.has(node)) {
-        // The delay keeps all nodes from dialling a newcomer at once.
         if (this.#schedule.isSuspect(path))
-          this.tester.limit(path, 'untested', records.size * this.#context.rng())
+          this.tester.limit(path, 'doubted', spreadMs * records.size * this.#context.rng())
         continue
       }
       this.tester.awaited.add(path)

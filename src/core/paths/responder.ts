@@ -3,6 +3,7 @@
 import type { NodeId } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Overload } from '../step/overload.ts'
+import type { Millis } from '../step/rng.ts'
 import { isEncrypted } from './candidates.ts'
 import { natOf } from './diagnosis.ts'
 import { probeBytesMin } from './mtu-search.ts'
@@ -12,7 +13,7 @@ import type { PathMessage, Readiness } from './probe.ts'
 import type { TestSchedule } from './test-schedule.ts'
 import type { Tester, TesterWorld } from './tester.ts'
 
-/** A healthy agent has read its kernel by then. */
+/** A healthy agent has read or written its kernel by then. */
 const startMs = 3_000
 
 interface ResponderWorld extends TesterWorld {
@@ -29,6 +30,8 @@ export class Responder {
   readonly #schedule: TestSchedule
   readonly #outbox: Outbox
   readonly #overload: Overload
+  /** Since when this host has not been ready for the other agent's latest test. */
+  readonly #unready = new WeakMap<Path, { readonly test: number; readonly since: Millis }>()
 
   constructor(context: Context, world: ResponderWorld) {
     this.#context = context
@@ -59,17 +62,27 @@ export class Responder {
     } else if (path) this.#told(path, step, message)
   }
 
-  /** An agent that is behind proves nothing by its silence. It tests the path itself when it has caught up. */
   #reply(path: Path | undefined, message: PathMessage): Readiness | 'differs' | undefined {
-    if (this.#context.now < this.#overload.until) {
-      if (!path) return 'unable'
-      // `unable` would make the other agent forget that the path is silent.
-      if (path.isSilent) return undefined
-      this.#tester.owed.add(path)
-      this.#schedule.add(path, 'retry')
-      return 'unable'
-    }
-    return path && !path.isUndecided ? this.#follow(path, message) : this.#unprepared(path)
+    const { now } = this.#context
+    if (now < this.#overload.until) return path ? this.#putOff(path) : 'unable'
+    if (!path || path.isUndecided) return this.#unprepared(path)
+    const reply = this.#follow(path, message)
+    if (reply !== 'unready') return reply
+    const last = this.#unready.get(path)
+    const since = last?.test === message.test ? last.since : now
+    this.#unready.set(path, { test: message.test, since })
+    // The other agent would conclude that the route is missing, when only a write or a trial address is.
+    const isExcused = this.#world.isBusy() || path.sharesGateway
+    return isExcused && now > since + startMs ? this.#putOff(path) : reply
+  }
+
+  /** An agent that is behind proves nothing by its silence. It tests the path itself when it has caught up. */
+  #putOff(path: Path): 'unable' | undefined {
+    // `unable` would make the other agent forget that the path is silent.
+    if (path.isSilent) return undefined
+    this.#tester.owed.add(path)
+    this.#schedule.add(path, 'retry')
+    return 'unable'
   }
 
   /** An agent that cannot read its kernel knows nothing about the route, which may well carry traffic. */

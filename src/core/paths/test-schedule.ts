@@ -1,6 +1,7 @@
 /** Decides which path to test next. Without traffic or changes, the rate is the same in a cluster of any size. */
 
 import type { Peers } from '../records/peers.ts'
+import type { NodeId } from '../records/record.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -38,6 +39,8 @@ export class TestSchedule {
   readonly #testedAt = new Map<Path, Millis>()
   /** Paths that are silent, or not on their best candidate or MTU, in the order of their retries. */
   readonly #degraded = new Set<Path>()
+  /** Nodes whose path was degraded when it ended. It starts with its defaults when they return. */
+  readonly #wasDegraded = new Set<NodeId>()
   readonly #due = new Map<Path, Occasion>()
   #sampleAt: Millis = 0
   #samples = 0
@@ -68,12 +71,16 @@ export class TestSchedule {
     }
   }
 
-  /** True if the path still has its defaults, which have failed for others of this host. */
+  /** True if the path still has its defaults, which have failed for it or for others of this host. */
   isSuspect(path: Path): boolean {
-    return this.#degraded.size > 0 && !this.#degraded.has(path)
+    return (
+      (this.#degraded.size > 0 || this.#wasDegraded.has(path.node)) && !this.#degraded.has(path)
+    )
   }
 
-  delete(path: Path): void {
+  delete(path: Path, isKnown: (node: NodeId) => boolean): void {
+    if (this.#degraded.has(path)) this.#wasDegraded.add(path.node)
+    for (const node of this.#wasDegraded) if (!isKnown(node)) this.#wasDegraded.delete(node)
     for (const all of [this.#testedAt, this.#degraded, this.#due]) all.delete(path)
   }
 

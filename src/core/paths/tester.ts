@@ -2,6 +2,7 @@
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
+import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { type Candidate, isEncrypted, sharesFate } from './candidates.ts'
@@ -17,17 +18,20 @@ export interface TesterWorld extends OutboxWorld {
   readiness(path: Path, candidate: Candidate): Readiness
   /** True once the kernel has this host's gateway in the subnet. */
   hasGateway(subnet: Prefix): boolean
+  /** True while this host still works on its subnets, routes or devices. */
+  isBusy(): boolean
   isOwnAddress(address: Address): boolean
 }
 
 /** The kernel also refuses a single datagram if two of one flow race for conntrack. */
 const refusalsMax = 3
+const repeatBackoff: Backoff = { minMs: 4_000, maxMs: 30_000 }
 
 /**
  * How long each passing condition of a path lasts. A trial must outlast the patience of the agent that leads it.
- * `untested` counts per node of the cluster.
+ * A `doubted` path gets a check, unless one ends first.
  */
-const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, untested: 100 } as const
+const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, doubted: 0 } as const
 type Passing = keyof typeof lifetimeMs
 
 export class Tester {
@@ -43,6 +47,8 @@ export class Tester {
   readonly #unreached = new WeakSet<Path>()
   /** Paths whose other agent got no verdict from this one, and waits to hear that they work. */
   readonly owed = new WeakSet<Path>()
+  /** How many checks in a row have ended without a verdict. */
+  readonly #inconclusive = new WeakMap<Path, number>()
   #ids = 0
   /** Probes that this host refused to send since the path's last test began. */
   readonly #refusals = new WeakMap<Path, { readonly count: number; readonly error: string }>()
@@ -101,6 +107,7 @@ export class Tester {
     if (purpose === 'try') this.#outbox.tell(test, result === 'works' ? 'use' : 'discard')
     if (purpose === 'try' && result === 'works') return this.use(path, candidate)
     this.end(path)
+    if (purpose === 'check') this.#repeatIfInconclusive(path, result, occasion)
     if (result === 'works') this.#passed(test, occasion)
     else if (purpose === 'check') this.#failed(test, result, occasion)
     else if (purpose === 'try' && result !== 'unknown') {
@@ -130,7 +137,7 @@ export class Tester {
     if (path.isSilent) return this.change(path, { silence })
     this.change(path, { state: 'searching', silence })
     // WireGuard repeats a lost handshake only after 5 s.
-    this.limit(path, 'searching', isEncrypted(path.current) ? 2 : 1)
+    this.limit(path, 'searching', isEncrypted(path.current) ? lifetimeMs.searching : 0)
     this.#spread(
       path,
       'news',
@@ -138,11 +145,11 @@ export class Tester {
     )
   }
 
-  limit(path: Path, condition: Passing, factor = 1): void {
+  limit(path: Path, condition: Passing, extraMs: Millis = 0): void {
     const times = this.expiries.get(path) ?? new Map<Passing, Millis>()
     this.expiries.set(
       path,
-      times.set(condition, this.#context.now + factor * lifetimeMs[condition]),
+      times.set(condition, this.#context.now + lifetimeMs[condition] + extraMs),
     )
   }
 
@@ -153,7 +160,7 @@ export class Tester {
         times.delete(condition)
         if (condition === 'former') this.change(path, { former: undefined })
         if (condition === 'searching' && path.isSilent) this.#giveUp(path)
-        if (condition === 'untested' && path.state === condition) this.#schedule.add(path, 'news')
+        if (condition === 'doubted') this.#schedule.add(path, 'news')
         if (condition !== 'trial' || !path.trial || this.tests.has(path)) continue
         // The verdict was lost, so the other host may have switched.
         this.change(path, { trial: undefined })
@@ -179,6 +186,18 @@ export class Tester {
 
   ownSubnet({ family }: Path): Prefix | undefined {
     return this.#world.paths.subnetOf(family)
+  }
+
+  /** The routine would take minutes to return to a path for which there is a reason to check. */
+  #repeatIfInconclusive(path: Path, result: TestResult, occasion: Occasion): void {
+    if (result !== 'unknown' && result !== 'unable') {
+      this.#inconclusive.delete(path)
+      this.expiries.get(path)?.delete('doubted')
+    } else if (!path.isSilent && (occasion === 'news' || occasion === 'retry')) {
+      const count = 1 + (this.#inconclusive.get(path) ?? 0)
+      this.#inconclusive.set(path, count)
+      this.limit(path, 'doubted', backoffMs(repeatBackoff, count, this.#context.rng))
+    }
   }
 
   #passed(test: PathTest, occasion: Occasion): void {

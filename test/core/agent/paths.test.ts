@@ -7,9 +7,10 @@ import type { Conditions } from '../../../simulations/sim/underlay.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
+import type { NodeRecord } from '../../../src/core/records/record.ts'
 import { describe as describeNote } from '../../product.ts'
 import { requestOf } from '../addresses/desk.ts'
-import { addressOf, defaultPool, nodeOf, prefixOf } from '../specimens.ts'
+import { addressOf, claimOf, defaultPool, nodeOf, prefixOf, recordOf } from '../specimens.ts'
 import { type Host, type HostOptions, Table } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
@@ -443,4 +444,55 @@ describe('a path between a host that keeps the gateway of a lost subnet and its 
       assert.equal(pathText(host), 'direct 1500 untested')
     }
   })
+})
+
+describe('a path that needed a tunnel, to a host that returns to a large cluster', () => {
+  /** The hosts are not connected, and each has dozens of other paths for its routine. */
+  function returned() {
+    const { table, a, b } = pair({ checksSources: true })
+    const { paths } = b.agent.view().own
+    assert.ok(paths)
+    const claims = (n: number) => [claimOf(`172.17.${4 * n}.0/22`)]
+    const seal = (n: number, more: Partial<NodeRecord> = {}) =>
+      nodeOf(n).seal(recordOf(nodeOf(n), { addresses: [], paths, claims: claims(n), ...more }))
+    table.close(a, b)
+    a.hear(...Array.from({ length: 40 }, (_, at) => seal(10 + at)))
+    const { incarnation } = b.agent.view().own.version
+    const down = [{ node: b.node.id, incarnation, observer: 1, state: 'host-down' }] as const
+    for (const [at, observed] of [down, []].entries()) {
+      a.hear(
+        ...[10, 11].map((n) => seal(n, { observed, version: { incarnation: 1, seqno: 2 + at } })),
+      )
+      table.settle()
+    }
+    assert.equal(pathOf(a)?.kind, 'direct')
+    b.probes = undefined
+    const probes = () => a.of('send-probes').filter(({ node }) => node === b.node.id).length
+    return { table, probes }
+  }
+
+  it('is checked soon, and again while its agent does not take part', () => {
+    const { table, probes } = returned()
+    for (const withinMs of [5_000, 40_000, 40_000]) {
+      const before = probes()
+      table.pass(withinMs)
+      assert.ok(probes() > before, `${withinMs}`)
+      table.pass(8_000)
+    }
+  })
+})
+
+it('a newcomer that is slow to write its gateway causes no silence, and is tested once it has it', () => {
+  const table = new Table()
+  const a = table.running(nodeOf(1), { tunnel })
+  table.pass(1_000)
+  const b = table.running(nodeOf(2), { tunnel, seeded: true })
+  table.connect(a, b)
+  while (b.routes.length === 0) for (const host of [a, b]) host.turn()
+  b.kernelIsSlow = true
+  table.pass(30_000)
+  assert.deepEqual([pathText(a), a.notes('path-silent')], ['direct 1500 untested', []])
+  b.kernelIsSlow = false
+  table.pass(2_000)
+  assert.deepEqual([a, b].map(pathText), ['direct 1500 works', 'direct 1500 works'])
 })
