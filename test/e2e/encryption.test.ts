@@ -5,6 +5,7 @@ import { mkdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { executable } from '../../simulations/lab/agent-host.ts'
+import { ip } from '../../simulations/lab/iproute.ts'
 import { LineProgram } from '../../simulations/lab/line-program.ts'
 import { execute } from '../../simulations/lab/programs.ts'
 import { wg } from '../../simulations/lab/wireguard.ts'
@@ -178,6 +179,32 @@ describe('encryption', { concurrency: 2 }, () => {
         (await readFile(secretOf(near), 'utf8')).trim(),
       ])
         assert.ok(!shown.includes(secret))
+    }))
+
+  test('forwards nothing that it decrypts for a prefix that its table does not list, whatever its peer believes', () =>
+    withLab('stale-prefix', async (lab) => {
+      const [near, far] = await startPair(lab, { options: required })
+      // The router stands for the way out. A new prefix is in the same state until the table follows.
+      const router = { namespace: far.host.switch }
+      await ip(`-n ${router.namespace} addr add 10.77.0.5/32 dev lo`)
+      await ip(`-n ${router.namespace} route add ${near.at(4, 9)} via 10.2.0.72`)
+      using outside = await listen(router)
+      const table = () => shell(far.host, 'nft list table inet starling-encrypt')
+      await far.host.cli('announce', '10.77.0.0/24')
+      await until('an announced prefix is forwarded', async () => {
+        await send(near.container, '10.77.0.5').catch(() => undefined)
+        return outside.sources.length > 0
+      })
+      await near.host.stopAgent('SIGKILL')
+      await far.host.cli('withdraw', '10.77.0.0/24')
+      await until('the table follows', async () => !(await table()).includes('10.77.0.0/24'))
+      outside.sources.length = 0
+      await send(near.container, '10.77.0.5')
+      await until(
+        'the packet arrives or is dropped',
+        async () => outside.sources.length > 0 || /@own4 counter packets [1-9]/.test(await table()),
+      )
+      assert.deepEqual(outside.sources, [])
     }))
 
   test('tracks outer packets only while the firewall needs it, and lets nothing pass for one', () =>

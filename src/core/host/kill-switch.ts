@@ -81,6 +81,7 @@ export function killSwitchResource(
       return {
         ...{ covered, pools, aliens, deliveries, untrackedPort },
         ...{ hosts, sources, gateways, device, bridge, probePort },
+        own: outermost([...sources, ...announced]),
         spared: outermost([...locals, ...announced].filter(isInside)),
         inside: outermost([...sources, ...announced, ...router.reachable]),
       }

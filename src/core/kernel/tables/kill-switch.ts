@@ -13,7 +13,9 @@ export interface KillSwitch extends Translation {
   readonly pools: readonly Prefix[]
   /** The parts of the pools to which other programs have routes. */
   readonly aliens: readonly Prefix[]
-  /** This host's own prefixes. Packets that the device decrypts for one leave only by the bridge or its `links`. */
+  /** This host's own prefixes. With `pools`, packets that the device decrypts for any other are not forwarded. */
+  readonly own: readonly Prefix[]
+  /** Packets that the device decrypts for one of these leave only by the bridge or its `links`. */
   readonly deliveries: readonly { readonly prefix: Prefix; readonly links: readonly string[] }[]
   /** Outer packets from and to this port bypass connection tracking. 0 if none do. */
   readonly untrackedPort: number
@@ -27,7 +29,8 @@ export const killSwitchTable: Table<KillSwitch> = {
 }
 
 function contentsOf(killSwitch: KillSwitch): TableContents {
-  const { covered, spared, pools, aliens, deliveries, device, bridge, untrackedPort } = killSwitch
+  const { covered, spared, pools, aliens, own, deliveries, device, bridge, untrackedPort } =
+    killSwitch
   // A packet with one other port may belong to a host behind NAT, which a rule cannot name.
   const untracked = (rule: string) =>
     untrackedPort ? [`udp sport ${untrackedPort} udp dport ${untrackedPort} ${rule}`] : []
@@ -39,7 +42,7 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
       (v) => `${ip[v]} ${field} @covered${v} ${ip[v]} ${field} != @spared${v} counter drop`,
     )
   return {
-    sets: [...translationSets(killSwitch), ...prefixSets({ covered, spared, pools, aliens })],
+    sets: [...translationSets(killSwitch), ...prefixSets({ covered, spared, pools, aliens, own })],
     chains: [
       {
         name: 'arriving',
@@ -58,6 +61,12 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
         name: 'output',
         base: 'type filter hook output priority -300',
         rules: untracked('notrack'),
+      },
+      {
+        name: 'forwarded',
+        // Not in postrouting, where the outer packets of the kernel's WireGuard seem to come from the device too.
+        base: 'type filter hook forward priority 0',
+        rules: pools.length > 0 ? [`oifname { ${safe} } return`, ...unlistedRules(device)] : [],
       },
       {
         name: 'leaving',
@@ -82,6 +91,15 @@ function strayRule({ prefix, links }: KillSwitch['deliveries'][number]): string 
   const others = links.map((link) => `oifname != "${link}" `).join('')
   return `${ip[prefix.family]} daddr ${prefix.text} ${others}counter drop`
 }
+
+/**
+ * Peers send to a new prefix before this table lists it, and to a former one until they learn of its end. Translated
+ * connections may lead anywhere.
+ */
+const unlistedRules = (device: string): string[] => [
+  'ct status snat,dnat return',
+  ...families.map((v) => `iifname "${device}" ${ip[v]} daddr != @own${v} counter drop`),
+]
 
 /** The pool may overlap the operator's own network, so the host itself and published ports still answer there. */
 const unclaimedRules = (bridge: string): string[] => [
