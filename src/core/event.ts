@@ -136,7 +136,7 @@ export type Event =
   | { readonly type: 'probes-blocked'; readonly probes: Probes; readonly error: string }
   /** Datagrams arrive faster than the agent reads them, so the kernel may have dropped probes and echoes. */
   | { readonly type: 'probes-overrun' }
-  | ({ readonly type: 'activity-read' } & Activity)
+  | ({ readonly type: 'activity-read'; readonly error?: string } & Activity)
   /** Another program changed the host's firewall and may have removed our part. */
   | { readonly type: 'firewall-changed' }
   /** The last `persist-own` is stored, unless there is an `error`. */

@@ -153,8 +153,7 @@ export class EffectRunner {
         return this.#ask(
           kernel.readActivity(effect.families),
           (activity) => ({ type: 'activity-read', ...activity }),
-          // The reconciler restores a missing table.
-          () => ({ type: 'activity-read', sent: [], heard: [] }),
+          (reason) => ({ type: 'activity-read', sent: [], heard: [], error: `reading: ${reason}` }),
         )
       case 'reply':
         return this.#options.reply(effect.id, effect.result)

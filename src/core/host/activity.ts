@@ -3,7 +3,6 @@
 import type { Address } from '../ip/address.ts'
 import { isSubnet } from '../ip/pool.ts'
 import { comparePrefixes } from '../ip/prefix.ts'
-import type { ResourceOutcome } from '../kernel/resources.ts'
 import {
   type Activity,
   type ActivityWatch,
@@ -40,7 +39,7 @@ export class PathActivity {
   readonly #context: Context
   readonly #world: ActivityWorld
   readonly #timer: Timer
-  #error = ''
+  #failedReads = 0
 
   constructor(context: Context, world: ActivityWorld) {
     const { router, records, recheck } = world
@@ -59,15 +58,11 @@ export class PathActivity {
       recheck.dueBy(context.startedAt + startMs)
       return 'undecided'
     })
-    this.resource = {
-      ...resource,
-      applied: (desired, outcome) => this.#applied(desired, outcome),
-      // Routes need no nft, so a host without it stays OK and keeps to the routine tests.
-      problem: () => undefined,
-    }
+    this.resource = { ...resource, applied: (desired, { error }) => this.#applied(desired, error) }
   }
 
-  read({ sent, heard }: Activity): void {
+  read({ sent, heard, error = '' }: Activity & { readonly error?: string }): void {
+    this.#countRead(this.#timer.isSet ? error : '')
     const answering = this.#pathsTo(heard)
     for (const path of this.#pathsTo(sent))
       this.#world.finder.prober.carries(path, answering.has(path) ? 'both-ways' : 'one-way')
@@ -89,16 +84,20 @@ export class PathActivity {
     return { groups, bridge, probePort }
   }
 
-  #applied(desired: ActivityWatch | undefined, { error, isProgramMissing }: ResourceOutcome): void {
-    if (!desired) return this.#timer.dueAt(Number.POSITIVE_INFINITY)
-    const { part } = activityTable
-    if (error === '') this.#timer.dueIn(readMs)
-    else if (error !== this.#error)
-      this.#context.note({
-        ...{ code: 'firewall-failed', part, error },
-        ...(isProgramMissing && { isProgramMissing }),
-      })
-    this.#error = error
+  #applied(desired: ActivityWatch | undefined, error: string): void {
+    if (desired && error === '') this.#timer.dueIn(readMs)
+    if (desired) return
+    this.#timer.dueAt(Number.POSITIVE_INFINITY)
+    this.#countRead('')
+  }
+
+  /** A single read may find the table missing just before the reconciler restores it. */
+  #countRead(error: string): void {
+    this.#failedReads = error === '' ? 0 : this.#failedReads + 1
+    this.#context.report(
+      'activity',
+      this.#failedReads > 1 && { code: 'firewall-failed', part: activityTable.part, error },
+    )
   }
 
   #pathsTo(addresses: readonly Address[]): Set<Path> {

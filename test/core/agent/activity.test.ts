@@ -38,10 +38,43 @@ it('the activity table exists only from five nodes on, and covers announced pref
   assert.equal(host.of('read-activity').length, 5)
 })
 
-it('a host without nft logs that once, and has no problem', () => {
-  const { host, join } = amongFour()
-  host.firewallAnswers.activity = { error: 'nft is not there', isProgramMissing: true }
+for (const failure of [
+  { error: 'nft is not there', isProgramMissing: true },
+  { error: 'nft did not end' },
+]) {
+  it(`the table is a problem while ${failure.error}`, () => {
+    const { table, host, join } = amongFour()
+    host.firewallAnswers.activity = failure
+    join(5)
+    assert.deepEqual(host.problems('firewall-failed'), [
+      { code: 'firewall-failed', part: 'paths', ...failure },
+    ])
+    assert.deepEqual(host.of('read-activity'), [])
+    host.firewallAnswers = {}
+    table.pass(60_000)
+    assert.deepEqual(host.problems('firewall-failed'), [])
+  })
+}
+
+it('sets that cannot be read twice in a row are a problem, until they can or the table goes', () => {
+  const { table, host, join } = amongFour()
   join(5)
-  assert.equal(host.notes('firewall-failed').length, 1)
-  assert.deepEqual([host.problems('firewall-failed'), host.of('read-activity')], [[], []])
+  const problemsAfter = (reads: number, state: 'fail' | 'work') => {
+    Object.defineProperty(host.kernel, 'activity', {
+      get: () => (state === 'work' ? { sent: [], heard: [] } : assert.fail('ENOENT')),
+    })
+    table.pass(reads * 4_000)
+    return host.problems('firewall-failed').length
+  }
+  assert.deepEqual(
+    [
+      problemsAfter(1, 'fail'),
+      problemsAfter(1, 'fail'),
+      problemsAfter(1, 'work'),
+      problemsAfter(2, 'fail'),
+    ],
+    [0, 1, 0, 1],
+  )
+  host.hear(nodeOf(5).seal(tombstoneOf(recordNumber(5))))
+  assert.equal(problemsAfter(1, 'fail'), 0)
 })
