@@ -220,7 +220,7 @@ export class Gossip {
     const { gossip, verdicts } = this.#host.traffic
     count(gossip.received, data.length)
     const verdict = await new Promise<Verdict>((settle) =>
-      this.#host.inbox.gossiped(data.length, () => this.#validate(from, data, settle)),
+      this.#host.inbox.gossiped(from, data.length, () => this.#validate(from, data, settle)),
     )
     verdicts[verdict] += 1
     return resultOf[verdict]

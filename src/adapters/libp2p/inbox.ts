@@ -1,5 +1,6 @@
 /** Works through the messages of all peers in order, a few milliseconds at a time, so that containers are served meanwhile. */
 
+import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -13,7 +14,7 @@ export const entriesPerTurn = 4
 const pauseMsPerEntry = 2
 /** Beyond this, messages are read without a pause, which makes their senders wait. */
 const waitingBytesMax = 8 * 2 ** 20
-/** What a waiting message takes beside its bytes. */
+/** The memory that a waiting message takes beside its bytes. */
 const overheadBytes = 512
 
 /** Returns the number of entries that take as long as the message and its answer. */
@@ -24,7 +25,7 @@ export function weightOf(message: SyncMessage): number {
 }
 
 export class Inbox {
-  readonly #waiting: { readonly reading: Reading; readonly bytes: number }[] = []
+  #waiting: { readonly peer: NodeId; readonly reading: Reading; readonly bytes: number }[] = []
   readonly #clock: Pick<Clock, 'now'>
   #bytes = 0
   /** The entries checked in this turn of the event loop, and their limit. */
@@ -36,19 +37,29 @@ export class Inbox {
   }
 
   /** Reads at once, unless this turn has had its share. */
-  push(reading: Reading, bytes: number): void {
-    this.#waiting.push({ reading, bytes: bytes + overheadBytes })
+  push(peer: NodeId, reading: Reading, bytes: number): void {
+    this.#waiting.push({ peer, reading, bytes: bytes + overheadBytes })
     this.#bytes += bytes + overheadBytes
     this.#read()
   }
 
   /** Runs `read` for one entry. Forwarding it takes as long as checking another. */
-  gossiped(bytes: number, read: () => void): void {
+  gossiped(peer: NodeId, bytes: number, read: () => void): void {
     function* reading(): Reading {
       read()
       yield 2
     }
-    this.push(reading(), bytes)
+    this.push(peer, reading(), bytes)
+  }
+
+  /** Reads all waiting messages of the peer without a pause. */
+  drain(peer: NodeId): void {
+    const own = this.#waiting.filter((each) => each.peer === peer)
+    this.#waiting = this.#waiting.filter((each) => each.peer !== peer)
+    for (const { reading, bytes } of own) {
+      this.#bytes -= bytes
+      for (let step = reading.next(); !step.done; step = reading.next()) this.#count(step.value)
+    }
   }
 
   #read(): void {

@@ -264,7 +264,7 @@ export class Links {
       if (beat.asks) this.#beat(lane, 'answer')
       return this.#host.deliver({ type: 'digest-heard', peer, root: beat.root })
     }
-    this.#host.inbox.push(this.#reading(link, lane, frame), frame.length)
+    this.#host.inbox.push(peer, this.#reading(link, lane, frame), frame.length)
   }
 
   *#reading(link: Link, lane: Lane, frame: Uint8Array): Reading {
@@ -416,7 +416,11 @@ export class Links {
    */
   #lose(link: Link, lane: Lane, reason: string): void {
     const [first] = link.lanes.values()
-    if (lane === first || lane.heard) return this.#drop(link, reason)
+    if (lane === first || lane.heard) {
+      // A leaving node closes its connections right after its last messages.
+      if (this.#links.get(link.peer) === link) this.#host.inbox.drain(link.peer)
+      return this.#drop(link, reason)
+    }
     link.lanes.delete(lane.connection)
     if (link.spokenOn === lane) link.spokenOn = undefined
     abort(lane.connection, reason)

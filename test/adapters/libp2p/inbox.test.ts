@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Inbox } from '../../../src/adapters/libp2p/inbox.ts'
+import type { NodeId } from '../../../src/core/records/record.ts'
 import { decodeMessage, encodeMessage, splitDelta } from '../../../src/wire/codec.ts'
 import { nodesInOrder, recordOf } from '../../core/specimens.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
@@ -13,7 +14,7 @@ const clock = new ManualClock()
 function readAtOnce(count: number, bytes: number): number[] {
   const inbox = new Inbox(clock)
   const read: number[] = []
-  for (let at = 0; at < count; at += 1) inbox.gossiped(bytes, () => read.push(at))
+  for (let at = 0; at < count; at += 1) inbox.gossiped('peer' as NodeId, bytes, () => read.push(at))
   return read
 }
 

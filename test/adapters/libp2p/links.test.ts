@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream, streamPair } from '@libp2p/utils'
 import { multiaddr } from '@multiformats/multiaddr'
@@ -11,6 +12,7 @@ import { encodeBeat } from '../../../src/adapters/libp2p/sync-stream.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { noTraffic } from '../../../src/ports/traffic.ts'
 import type { TransportEvent } from '../../../src/ports/transport.ts'
+import { encodeMessage } from '../../../src/wire/codec.ts'
 import { Verified } from '../../../src/wire/verified.ts'
 import { FakeClock } from './fake-clock.ts'
 
@@ -35,8 +37,9 @@ function world(gossips = () => true) {
     nodesMax: 4_096,
     report: () => undefined,
   })
+  const inbox = new Inbox(clock)
   const links = new Links({
-    inbox: new Inbox(clock),
+    inbox,
     joins: () => false,
     clock,
     watchMs: 1_000,
@@ -65,7 +68,7 @@ function world(gossips = () => true) {
     links.opened(connection as unknown as Connection)
     return connection as unknown as Connection
   }
-  return { clock, seen, lost, links, connect }
+  return { clock, seen, lost, links, inbox, connect }
 }
 
 test('a connection counts as a peer only once it speaks a protocol of this cluster', async () => {
@@ -76,6 +79,23 @@ test('a connection counts as a peer only once it speaks a protocol of this clust
   assert.deepEqual(seen, [])
   assert.deepEqual(lost, [0])
   assert.equal(links.met(peer), false)
+})
+
+test('messages that wait in the inbox are delivered before their sender is reported gone', async () => {
+  const { seen, links, inbox, connect } = world()
+  const connection = connect()
+  const [near, far] = await streamPair()
+  // Another peer's burst keeps the inbox busy for a thousand turns.
+  let others = 0
+  for (let at = 0; at < 2_000; at += 1) inbox.gossiped('other' as NodeId, 100, () => (others += 1))
+  links.read(near, connection)
+  await lpStream(far).write(encodeMessage({ type: 'clock', wallMs: 1 }))
+  while (seen.length === 0) await nextTurn()
+  inbox.gossiped(peer, 100, () => seen.push('gossip'))
+  assert.deepEqual(seen, ['peer-connected'])
+  links.closed(connection)
+  assert.deepEqual(seen, ['peer-connected', 'sync-received', 'gossip', 'peer-disconnected'])
+  assert.ok(others < 2_000)
 })
 
 test('two connections of a peer are one peer', () => {
