@@ -1,4 +1,4 @@
-/** Tests what hosts make of each other's absence when they return from an outage together. */
+/** Tests which hosts count as down for agents that have been away themselves. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -6,6 +6,16 @@ import type { Host } from '../../simulations/sim/host.ts'
 import { wide } from '../../simulations/sim/scenario.ts'
 import { Swarm } from '../../simulations/sim/swarm.ts'
 import { World } from '../../simulations/sim/world.ts'
+import { nodeOf, restart } from './stories.ts'
+
+function cluster(nodes: number): Swarm {
+  const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
+  const swarm = new Swarm({ world: new World(1), nodes, faults, pool: wide(), seeds: [0] })
+  swarm.start(swarm.hosts, 500)
+  swarm.settle('start')
+  swarm.world.runFor(60_000)
+  return swarm
+}
 
 const isTurned = ({ kernel }: Host, subnet: string | undefined): boolean =>
   kernel.routes.some(
@@ -14,12 +24,8 @@ const isTurned = ({ kernel }: Host, subnet: string | undefined): boolean =>
 
 for (const gapMs of [200, 5_000]) {
   test(`hosts keep their routes to each other if their agents start ${gapMs} ms apart, but not to one that stays down`, () => {
-    const world = new World(1)
-    const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
-    const swarm = new Swarm({ world, nodes: 20, faults, pool: wide(), seeds: [0] })
-    swarm.start(swarm.hosts, 500)
-    swarm.settle('start')
-    world.runFor(60_000)
+    const swarm = cluster(20)
+    const { world } = swarm
     const [dead, returning] = [swarm.host(1), swarm.hosts.slice(2, 8)]
     const subnets = returning.map((host) => swarm.subnetOf(host))
     for (const host of [dead, ...returning]) swarm.powerOff(host)
@@ -42,3 +48,17 @@ for (const gapMs of [200, 5_000]) {
     assert.deepEqual(swarm.violations, [])
   })
 }
+
+test('a host that died without an uplink counts as down, although its watchers have restarted since', () => {
+  const swarm = cluster(3)
+  const dead = swarm.host(2)
+  dead.kernel.setLink('eth0', 'down')
+  swarm.world.runFor(5_000)
+  swarm.powerOff(dead)
+  for (const host of swarm.running) restart(swarm, host)
+  swarm.world.runFor(30_000)
+  assert.deepEqual(
+    swarm.running.map((host) => nodeOf(host, dead)?.liveness),
+    ['host-down', 'host-down'],
+  )
+})

@@ -3,6 +3,7 @@
  * connections.
  */
 
+import { isLinkLocal } from '../ip/address.ts'
 import { addressesIn } from '../ip/address-list.ts'
 import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import type { OwnRecord } from '../records/own-record.ts'
@@ -40,6 +41,8 @@ const rememberMs = 100
 const retractMs = 4_000
 /** For this long after its own return, a node may still receive reports from the time of its absence. */
 const returnMs = 10_000
+/** After so many dials that prove nothing, the reports of others count. */
+const unknownMax = 3
 /** The hosts of a site change their records together, and those of a rack fail together. */
 const redrawMs = 100
 /** Minimum time between two answers to nodes that miss this one: initially, and after repeated reports. */
@@ -85,8 +88,8 @@ export class LivenessJudge {
   readonly #suspects = new Set<NodeId>()
   /** The nodes that this one knew when it returned, and whose hosts it has not found silent since. */
   #returned = { until: 0, known: new Set<NodeId>() }
-  /** Those of them that others report as down. They are dialled. */
-  readonly #doubted = new Set<NodeId>()
+  /** Those of them that others report as down. They are dialled; the number counts dials in a row that proved nothing. */
+  readonly #doubted = new Map<NodeId, number>()
   /** When this node last answered reports about itself. */
   #answeredAt: Millis = Number.NEGATIVE_INFINITY
   /** Answers since the last calm minute. */
@@ -107,11 +110,13 @@ export class LivenessJudge {
         isHeard: (node) => peers.isHeard(node),
         isLost: (node) => peers.isOverdue(node) || peers.lostAt(node) !== undefined,
         isDialable: (node) => (records.record(node)?.addresses.length ?? 0) > 0,
+        hasNextHop: (node) =>
+          records.record(node)?.nextHops.some((hop) => !isLinkLocal(hop)) === true,
         isOverdue: (node) => peers.isOverdue(node),
         incarnationOf,
         missedBy: (node) =>
           this.#observations.votes(node).filter(({ author }) => author !== self).length,
-        ending: () => [...ending(), ...this.#doubted],
+        ending: () => [...ending(), ...this.#doubted.keys()],
         unreachable,
         incarnation: () => own.incarnation,
       },
@@ -220,7 +225,9 @@ export class LivenessJudge {
       this.#context.now,
     )
     if (answer.type === 'connected') this.heard(peer)
-    if (answer.type === 'silent' || answer.type === 'displaced') {
+    const unknown = answer.type === 'unknown' ? 1 + (this.#doubted.get(peer) ?? 0) : 0
+    if (this.#doubted.has(peer)) this.#doubted.set(peer, unknown)
+    if (answer.type === 'silent' || answer.type === 'displaced' || unknown >= unknownMax) {
       this.#returned.known.delete(peer)
       if (this.#doubted.delete(peer)) this.#judge(peer)
     }
@@ -316,7 +323,8 @@ export class LivenessJudge {
     const loner = peers.size === 0 ? self : undefined
     const found = record ? this.#observations.state(node, loner) : 'alive'
     const was = this.of(node)
-    if (found === 'host-down' && !isGone(was) && this.#mayBeBack(node)) this.#doubted.add(node)
+    if (found === 'host-down' && !isGone(was) && this.#mayBeBack(node))
+      this.#doubted.set(node, this.#doubted.get(node) ?? 0)
     else this.#doubted.delete(node)
     const isSpared =
       isGone(found) && !isGone(was) && (this.#isFresh(node) || this.#doubted.has(node))

@@ -28,6 +28,7 @@ export interface WatchWorld {
   isLost(node: NodeId): boolean
   /** True if the node's record has an address to dial. */
   isDialable(node: NodeId): boolean
+  hasNextHop(node: NodeId): boolean
   /** True if the node is connected, but missed a heartbeat. */
   isOverdue(node: NodeId): boolean
   /** Undefined if the node has no live record. */
@@ -288,9 +289,10 @@ export class Watch {
     target.dueAt = now + backoffMs(dialBackoff, target.failures, this.#rng)
     if (target.canDial && answer.type !== 'silent' && answer.type !== 'unknown')
       this.#isDeaf = false
-    // The node was connected and is not any more, but nobody knows an address to dial.
-    const isNowhere = answer.type === 'unknown' && !this.#world.isDialable(node)
-    const type = isNowhere && this.#world.isLost(node) ? 'silent' : answer.type
+    // A node that has lost its uplink publishes no address to dial. If it lived, it would connect by itself.
+    const { isDialable, isLost, hasNextHop } = this.#world
+    const isNowhere = answer.type === 'unknown' && !isDialable(node)
+    const type = isNowhere && (isLost(node) || !hasNextHop(node)) ? 'silent' : answer.type
     if (type === 'connected' || type === 'unknown' || this.#isDeaf) return
     if (type === 'hung' && this.#isSpared(target, now)) {
       target.dueAt = now + dialBackoff.maxMs

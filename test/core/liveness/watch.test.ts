@@ -32,6 +32,7 @@ class Surroundings {
       },
       isHeard: (node) => this.connected.has(node) && !this.overdue.has(node),
       isLost: (node) => this.isLost && !this.strangers.has(node),
+      hasNextHop: () => true,
       isDialable: () => this.isDialable,
       isOverdue: (node) => this.overdue.has(node),
       ending: () => this.ending,
