@@ -1,7 +1,7 @@
 /** Derives the agent's configuration from its settings. */
 
 import { defaultTiming, type FirewallConfig, type TunnelConfig } from '../core/config.ts'
-import type { Family } from '../core/ip/address.ts'
+import { bitsOf, type Family } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import type { WireguardOffer } from '../core/records/record.ts'
@@ -74,6 +74,18 @@ export const zipPools = (
       former.find((pool) => contains(prefix, pool.prefix))?.subnetLength ??
       defaultSubnetLength(prefix),
   }))
+
+/** True for subnets of fewer than 256 addresses. */
+export const hasSmallSubnets = ({ prefix, subnetLength }: Pool): boolean =>
+  bitsOf(prefix.family) - subnetLength < 8
+
+/** The pools whose small subnets nobody asked for, and whose default would be at least eight times as large. */
+export const crampedPools = ({ pools, prefixLength }: Config): Pool[] =>
+  pools
+    .slice(prefixLength.length)
+    .filter(
+      (pool) => hasSmallSubnets(pool) && pool.subnetLength >= defaultSubnetLength(pool.prefix) + 3,
+    )
 
 function defaultSubnetLength({ family, length }: Prefix): number {
   const usual = family === 4 ? 30 : length < 64 ? 64 : subnetLengthMax[6]

@@ -122,7 +122,7 @@ const subnets = grouped('Subnets', {
   prefixLength: many(integer(9, 126), 2, {
     value: 'bits',
     defaultText:
-      "as in this host's last run, if the pool is the same or wider; otherwise pool length + 10, at most 30 (IPv4) or 64 (IPv6, 126 in a pool from /64 on)",
+      "as in this host's last run, if the pool is the same or wider and the host has had containers or knows other nodes; otherwise pool length + 10, at most 30 (IPv4) or 64 (IPv6, 126 in a pool from /64 on)",
     about: 'Prefix length of each subnet, one for each pool.',
     trade: 'Longer: more hosts, fewer addresses on each.',
     bounds: 'above the length of its pool; IPv4 at most 30, IPv6 at most 126',

@@ -24,6 +24,7 @@ import { type FanOut, fanOut, type History, rememberNotes } from '../adapters/te
 import { serveApi } from '../api/server.ts'
 import { clearSocket, listenOnSocket } from '../api/socket.ts'
 import { writtenSetting } from '../config/config.ts'
+import { crampedPools } from '../config/derived.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import { Agent } from '../core/agent.ts'
 import type { OwnState } from '../core/effect.ts'
@@ -240,6 +241,13 @@ class Daemon {
       this.#firewall.watch(() => this.#deliver({ type: 'firewall-changed' }))
       this.#discovery?.start(this.#deliver)
       this.#deliver({ type: 'started' })
+      for (const pool of crampedPools(config))
+        this.#tell({
+          code: 'subnets-cramped',
+          subject: pool.prefix.text,
+          reason: `/${pool.subnetLength}`,
+          active: true,
+        })
       for (const hooks of features.hooks) running.push(await hooks.start?.(context))
       return await ended
     } finally {

@@ -175,6 +175,12 @@ describe('the settings', () => {
     assert.throws(() => among('10.0.0.0/8', '100.64.0.0/10', '198.18.0.1/32'), /--pool/)
   })
 
+  it('do not fix the tiny subnets of a pool that may be a typo', () => {
+    const written = (pool: string) => [...plan({ args: ['--pool', pool] }).files.values()].join()
+    assert.match(written('10.48.0.0/12'), /^prefixLength/m)
+    assert.doesNotMatch(written('10.48.0.0/21'), /^prefixLength/m)
+  })
+
   it('refuse what contradicts the file, the service or the invitation', () => {
     assert.throws(
       () => plan({ invitation, args: ['--pool', '10.9.0.0/16'] }),

@@ -2,8 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
-import { converged, startHosts, subnetOf, until, withLab } from './lab.ts'
+import { storedPools } from '../../src/adapters/store/store.ts'
+import { converged, problems, startHosts, subnetOf, until, withLab } from './lab.ts'
 import { allWell, reaches, sideOf, startPair } from './pair.ts'
 
 const pools = [
@@ -110,3 +112,40 @@ test('both pools grow host by host without a lost packet, and keep their subnet 
       for (const family of [4, 6] as const)
         await until('the new host is reached', () => reaches(from, added, family))
   }))
+
+test('a corrected pool keeps the subnet length of the typo only for containers or peers, and says so', () =>
+  withLab('typo', async (lab) => {
+    const [h1, h2, h3, h4] = [
+      await lab.addHost(),
+      await lab.addHost(),
+      await lab.addHost(),
+      await lab.addHost(),
+    ]
+    const start = async (host: LabHost, pool: string, ...options: string[]) => {
+      await host.startAgent(['--pool', pool, ...options])
+      await host.note('claim-confirmed')
+    }
+    for (const host of [h1, h2, h3]) await start(host, '10.48.0.0/21')
+    await h2.cli('ip', 'allocate', 'web')
+    await start(h4, '10.48.0.0/21', '--seed', h3.address)
+    await until('the claim is used and the peer stored', async () =>
+      [storedPools(stateOf(h2)), storedPools(stateOf(h3))].every(({ length }) => length === 1),
+    )
+    await h4.stopAgent()
+    const outcomeOf = async (host: LabHost, ...options: string[]) => {
+      await host.stopAgent()
+      const after = host.lines.length
+      await host.startAgent(['--pool', '10.48.0.0/12', ...options])
+      await host.note('uplink-located', { after })
+      const subnet = await until('it has a subnet', () => subnetOf(host))
+      return [subnet, (await problems(host)).has('subnets-cramped')]
+    }
+    assert.deepEqual(await Promise.all([h1, h2, h3].map((host) => outcomeOf(host))), [
+      ['10.48.0.0/22', false],
+      ['10.48.0.0/30', true],
+      ['10.48.0.0/30', true],
+    ])
+    assert.deepEqual(await outcomeOf(h2, '--prefix-length', '30'), ['10.48.0.0/30', false])
+  }))
+
+const stateOf = ({ directory }: LabHost): string => `${directory}/state`

@@ -3,7 +3,7 @@
  * version.
  */
 
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import type { StoredState } from '../../core/effect.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { type NodeId, recordIn } from '../../core/records/record.ts'
@@ -47,16 +47,26 @@ export async function readStored(
   }
 }
 
-/** Returns the pools of the node's last record, or none. */
+/** Returns the pools of the node's last record, if containers or other nodes may depend on their subnet lengths. */
 export function storedPools(directory: string): readonly Pool[] {
   try {
     const bytes = readFileSync(pathOf({ directory, name: 'own' }))
     const unframed = unframe(bytes, { kind: 'own', owner: 'any' })
-    return (unframed.ok && recordIn(ownFrom(unframed.contents).entry)?.pools) || []
+    const record = unframed.ok ? recordIn(ownFrom(unframed.contents).entry) : undefined
+    // Without a bridge, containers get their addresses elsewhere.
+    const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
+    return !record || (isUnused && !knowsOthers(directory)) ? [] : record.pools
   } catch {
     // A new host has no file. The agent reports every other failure when it opens the store.
     return []
   }
+}
+
+function knowsOthers(directory: string): boolean {
+  const path = pathOf({ directory, name: 'known' })
+  if (!existsSync(path)) return false
+  const unframed = unframe(readFileSync(path), { kind: 'known', owner: 'any' })
+  return !unframed.ok || !Array.isArray(unframed.contents) || unframed.contents.length > 0
 }
 
 async function read<T>(

@@ -5,7 +5,7 @@ import { statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { storedPools } from '../../adapters/store/store.ts'
 import { type ConfigResult, isGiven, loadConfig, writtenSetting } from '../../config/config.ts'
-import { zipPools } from '../../config/derived.ts'
+import { hasSmallSubnets, zipPools } from '../../config/derived.ts'
 import { shownValue } from '../../config/effective.ts'
 import { type Environment, readEnvironment } from '../../config/environment.ts'
 import { printFile } from '../../config/file.ts'
@@ -149,8 +149,10 @@ function newSettings(
       )
     if (!hasPool && pool) values.set('pool', [pool.text])
   }
-  // With the length in the file, a wider pool keeps it even after the host has left or lost its state.
-  if (values.has('pool') && !isGiven(wished, 'prefixLength'))
+  // With the length in the file, a wider pool keeps it even after the host has left or lost its state. Small
+  // subnets may come from a typo in the pool.
+  const isSmall = wished.config.pools.some(hasSmallSubnets)
+  if (values.has('pool') && !isGiven(wished, 'prefixLength') && !isSmall)
     values.set('prefixLength', valuesOf(load(schema, values, serviceEnv), 'prefixLength'))
   const loaded = load(schema, values, serviceEnv)
   const files = new Map<string, string>()

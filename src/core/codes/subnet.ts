@@ -12,6 +12,7 @@ import {
   pool,
   prefix,
   problem,
+  type Reported,
   warn,
 } from './code.ts'
 
@@ -83,6 +84,19 @@ export const subnetCodes = {
       ),
     check: '`starling peers` shows hosts that are down',
     fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](../guides/operations.md#widen-the-pool).',
+  }),
+  /** `subject`: the pool. `reason`: the length of its subnets. */
+  'subnets-cramped': problem<Reported>({
+    meaning:
+      'The pool was widened, and containers or other nodes kept this host at the small subnets of the earlier one.',
+    examples: [{ subject: '10.48.0.0/12', reason: '/30' }],
+    describe: ({ subject, reason }) =>
+      warn(
+        `pool ${subject} is still divided into subnets of ${reason}, as an earlier, smaller pool was`,
+        `set prefixLength on all hosts: to ${reason.slice(1)} to keep them, or lower for larger subnets`,
+      ),
+    check: '`starling config`',
+    fix: 'Set `prefixLength`. Another length [changes the pool](../guides/operations.md#change-the-pool).',
   }),
   excluded: event<{ prefixes: readonly string[] }>({
     meaning: 'No node claims subnets that overlap networks of this host.',
