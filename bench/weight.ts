@@ -50,9 +50,9 @@ export const weight: Benchmark = async ({ quick, program: executable }) => {
     const seed = hosts[0]?.address ?? ''
     for (const host of hosts) await host.startAgent(['--seed', seed], program)
     for (const host of hosts) {
- await host.note('claim-confirmed')
- await host.ask('Status', { wait: true, timeoutMs: 30_000 }, 35_000)
-}
+      await host.note('claim-confirmed')
+      await host.ask('Status', { wait: true, timeoutMs: 30_000 }, 35_000)
+    }
     const [listener, ...speakers] = hosts as [LabHost, ...LabHost[]]
     // Wakes as often as the listener does, so that both suffer alike when other programs use the CPU's caches.
     const metronome = spawn(process.execPath, [...flags, '--eval', beats], { stdio: 'ignore' })

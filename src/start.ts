@@ -42,7 +42,7 @@ async function agent(args: readonly string[], loadList: LoadList): Promise<numbe
 
 /**
  * The exit status tells supervisors whether to start the agent again. A stopped agent returns with its host. One that
- * was told to leave ends with 0 and does not return. systemd treats an end by the signal as clean, and dockerd restarts
+ * has left ends with 0 and does not return. systemd treats an end by the signal as clean, and dockerd restarts
  * containers at boot only if they ended with a code other than 0.
  */
 function endBy(signal: NodeJS.Signals): never {

@@ -412,7 +412,7 @@ export class Network {
       if (!connection.isOpen(station) || !this.#reaches(station, peer)) return
       if (!connection.isOpen(peer)) return connection.close(station)
       connection.speaks(station)
-      station.deliver({ type: 'digest-heard', peer: peer.id, root: peer.root })
+      station.deliver({ type: 'digest-received', peer: peer.id, root: peer.root })
     })
   }
 

@@ -35,7 +35,7 @@ export class ApiError extends CodedError<FailureCode> {
   }
 }
 
-/** `protos`: the features' calls and fields that the caller needs. Rejects with an ApiError that says what to do. */
+/** `protos`: the features' calls and fields that the caller needs. Rejects with an ApiError that names the fix. */
 export async function connectApi(
   socket: string,
   protos: readonly ProtoPart[] = [],
@@ -104,7 +104,7 @@ type Method = (
 
 type OpenStream = (request: WatchRequest) => ClientReadableStream<EventMessage>
 
-/** The kernel's error is faster and says more than grpc's. */
+/** The kernel's error is faster, and more exact than grpc's. */
 async function knock(socket: string): Promise<void> {
   const connection = connect(socket)
   try {

@@ -29,25 +29,25 @@ export async function explainPath(
     throw new Refused('unknown-address', message)
   }
   const isOne = near !== undefined && near.origin === far?.origin
-  const told = await Promise.all([
-    toldBy(near, from, (node) => ask(node, ends)),
-    ...(isOne ? [] : [toldBy(far, to, (node) => ask(node, ends))]),
+  const answers = await Promise.all([
+    answerOf(near, from, (node) => ask(node, ends)),
+    ...(isOne ? [] : [answerOf(far, to, (node) => ask(node, ends))]),
   ])
-  const hops = [...hopsOf(told, 'there'), ...hopsOf(told.toReversed(), 'back')]
+  const hops = [...hopsOf(answers, 'there'), ...hopsOf(answers.toReversed(), 'back')]
   return { from: from.text, to: to.text, hops, ...conclude(hops) }
 }
 
-interface Told extends InspectResponse {
+interface HostAnswer extends InspectResponse {
   readonly name: string
   readonly node: string
   readonly unanswered: string
 }
 
-async function toldBy(
+async function answerOf(
   node: NodeRecord | undefined,
   address: Address,
   ask: (node: NodeRecord) => Promise<InspectResponse>,
-): Promise<Told> {
+): Promise<HostAnswer> {
   const nothing = { there: [], back: [] }
   if (!node) {
     const unanswered = `no node of the cluster has ${address.text}: starling cannot check its network`
@@ -70,7 +70,7 @@ async function toldBy(
  * A container with a route to the pool answers the sender's host, but perhaps not the address from which its own host
  * asks. Only the first matters.
  */
-function hopsOf(hosts: readonly Told[], direction: 'there' | 'back') {
+function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
   const all = hosts.flatMap((host) => host[direction])
   const answered = all.find(({ code, verdict }) => code === 'reply' && verdict === 'ok')
   const counts = (step: StepMessage) => step.code !== 'reply' || !answered || step === answered

@@ -61,7 +61,7 @@ export async function explainAddress(
   }
 }
 
-interface Asked {
+interface HoldingRequest {
   readonly address: Address
   readonly winner: ClaimView | undefined
   readonly keeper: NodeId | undefined
@@ -70,7 +70,7 @@ interface Asked {
 
 async function holding(
   view: AgentView,
-  { address, winner, keeper, askLease }: Asked,
+  { address, winner, keeper, askLease }: HoldingRequest,
 ): Promise<Holding> {
   const nothing = { lease: null, last: null, released: '', unanswered: '' }
   const own = ownHolding(view, address)

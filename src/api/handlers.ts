@@ -76,7 +76,7 @@ export function operatorHandlers(
 
   const watch = lasting.stream(
     (call: ServerWritableStream<api.WatchRequest, api.EventMessage>, { signal }) => {
-      // Sending the headers at once tells the caller that it will not miss any event from now on.
+      // Sending the headers at once shows the caller that it will not miss any event from now on.
       call.sendMetadata(new grpc.Metadata())
       signal.addEventListener('abort', streamNotes(parts, call, recent(call.request.last)))
     },

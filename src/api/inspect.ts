@@ -179,20 +179,20 @@ function bars(problem: Problem, node: NodeId | undefined): boolean {
 export async function lookUpMessage(
   inspection: Inspection,
   address: Address,
-  asks: (look: { isLink: boolean }) => boolean,
+  asks: (lookup: { isLink: boolean }) => boolean,
 ) {
-  const look = await inspection.lookUp(address)
-  const hasNeighbour = isUsable(look) && look.type !== 'own' && look.type !== 'tunnel'
-  const isAsked = hasNeighbour && asks({ isLink: look.type === 'link' })
+  const lookup = await inspection.lookUp(address)
+  const hasNeighbour = isUsable(lookup) && lookup.type !== 'own' && lookup.type !== 'tunnel'
+  const isAsked = hasNeighbour && asks({ isLink: lookup.type === 'link' })
   return {
-    route: look.route,
-    owned: look.isOwned,
-    down: look.isDown,
-    error: look.error,
-    nextHop: look.nextHop?.text ?? '',
-    interface: look.interface,
+    route: lookup.route,
+    owned: lookup.isOwned,
+    down: lookup.isDown,
+    error: lookup.error,
+    nextHop: lookup.nextHop?.text ?? '',
+    interface: lookup.interface,
     neighbour: isAsked
-      ? await inspection.neighbour(look.nextHop ?? address, look.ifindex)
+      ? await inspection.neighbour(lookup.nextHop ?? address, lookup.ifindex)
       : 'unknown',
   }
 }

@@ -1,6 +1,6 @@
 /** Handles calls about containers' addresses: listing, granting and releasing them. */
 
-import type { Attachment, Door, HeldAddress } from '../core/addresses/lease.ts'
+import type { Attachment, Grantor, HeldAddress } from '../core/addresses/lease.ts'
 import { namingOf } from '../core/addresses/naming.ts'
 import type { CommandResult } from '../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../core/ip/address.ts'
@@ -10,7 +10,7 @@ import { accepted, type Handlers, Refused } from './answer.ts'
 import { leaseMessages, subnetUseMessage } from './lease-views.ts'
 
 const idBytesMax = 1_024
-const doors: readonly Door[] = ['cni', 'docker', 'grpc', 'manual']
+const grantors: readonly Grantor[] = ['cni', 'docker', 'grpc', 'manual']
 
 export function leaseHandlers(operator: Operator) {
   const respond = (result: CommandResult): LeaseResponse => {
@@ -67,11 +67,11 @@ function released(
 }
 
 function heldOf(lease: LeaseMessage): HeldAddress {
-  const door = doors.find((each) => each === lease.door)
+  const door = grantors.find((each) => each === lease.door)
   if (!door)
     throw new Refused(
       'invalid-door',
-      `${JSON.stringify(lease.door)} is not one of ${doors.join(', ')}`,
+      `${JSON.stringify(lease.door)} is not one of ${grantors.join(', ')}`,
     )
   return {
     attachment: { door, network: lease.network, id: lease.id, ifname: lease.interface },

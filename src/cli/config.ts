@@ -56,9 +56,9 @@ async function inForce(
   const { ApiError, talkTo } = await import('../api/client.ts')
   const answer = await talkTo(socket, (agent) => agent.call('Settings', {}, answerMs))
   if (answer instanceof ApiError) return undefined
-  const told = new Map(answer.settings.map((setting) => [setting.key, setting]))
+  const running = new Map(answer.settings.map((setting) => [setting.key, setting]))
   return defaults.flatMap(({ key, value }) => {
-    const setting = told.get(key)
+    const setting = running.get(key)
     if (!setting) return []
     const from = setting.from as EffectiveSetting['from']
     return [{ key, value: typedLike(value, setting.values), from, where: setting.where }]

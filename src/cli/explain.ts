@@ -89,7 +89,7 @@ async function explainEnds(ends: readonly string[], shared: Options): Promise<nu
     const pairs = sources.flatMap((from) => destinations.map((to) => ({ from, to })))
     const isOfOneFamily = ({ from, to }: Record<'from' | 'to', string>) =>
       from.includes(':') === to.includes(':')
-    // The agent refuses a pair of two families, and says why.
+    // The agent refuses a pair of two families, and gives the reason.
     const [pair = { from: '', to: '' }] = [...pairs.filter(isOfOneFamily), ...pairs]
     return explainPath(agent, { ...pair, port: 0, protocol: '', ...shared.port }, shared)
   })

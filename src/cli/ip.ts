@@ -41,7 +41,7 @@ export function release(what: string, shared: Shared): Promise<number> {
   return ask(shared, 'ReleaseLease', request, sentence)
 }
 
-/** Reads the cache of CNI runtimes and tells the agent which addresses are in use. */
+/** Reads the cache of CNI runtimes and reports to the agent which addresses are in use. */
 export async function adopt(options: AdoptOptions): Promise<number> {
   const found = await readCniResults(options.from)
   if (typeof found === 'string') return fail(options, 'unreadable', found)

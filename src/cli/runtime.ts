@@ -11,7 +11,7 @@ export interface Runtime<Own extends Fields = Record<never, never>> {
   readonly name: string
   /** Returns false if the host does not have it. */
   find(config: Config & ValuesOf<Own>): Promise<Connection | false>
-  /** Lines that say what its containers still need from the operator. */
+  /** Lines about the steps that are left to the operator. */
   advice?(status: StatusResponse): string[]
   /** Adds what only the runtime knows. */
   reword?(problem: ProblemMessage): Promise<ProblemMessage>

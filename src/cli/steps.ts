@@ -29,18 +29,18 @@ export class Steps {
     this.#isJson = flags.includes('--json')
   }
 
-  say(subject: string, text: string): void {
+  print(subject: string, text: string): void {
     this.all.push({ subject, text })
     if (!this.#isJson) console.log(factLines([[subject, text]]).join('\n'))
   }
 
-  /** A dry run only says what it would do. */
+  /** A dry run only prints what it would do. */
   async take(
     subject: string,
     [verb, object]: readonly [keyof typeof past, string],
     act: () => Promise<unknown>,
   ): Promise<void> {
     if (!this.isDry) await act()
-    this.say(subject, `${this.isDry ? `would ${verb}` : past[verb]} ${object}`)
+    this.print(subject, `${this.isDry ? `would ${verb}` : past[verb]} ${object}`)
   }
 }

@@ -95,7 +95,7 @@ function defaultSubnetLength({ family, length }: Prefix): number {
 /** A subnet needs a network address, a gateway and at least one more address. */
 export const subnetLengthMax: Readonly<Record<Family, number>> = { 4: 30, 6: 126 }
 
-/** The default accept list says what other nodes may announce, not what they do announce. */
+/** The default accept list limits what other nodes may announce, not what they do announce. */
 function firewallOf(settings: Settings, accepted: readonly Prefix[]): FirewallConfig | undefined {
   const { masquerade, openForward, noMasquerade } = settings
   if (!masquerade && !openForward) return undefined

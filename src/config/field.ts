@@ -62,7 +62,7 @@ interface Spec extends Accepted {
   readonly bare?: string
   /** A new Kubernetes installation gets this value on all its nodes. */
   readonly inKubernetes?: string
-  /** It says where an agent leaves something, so `starling down` asks the running agent for it. */
+  /** It names where an agent leaves something, so `starling down` asks the running agent for it. */
   readonly isPlace?: true
   /** The address of a listener that the `web` settings protect. */
   readonly isWeb?: true

@@ -12,7 +12,7 @@ import { type Prefix, parseInterface, parsePrefix } from '../core/ip/prefix.ts'
 import { nodeNameOf } from '../core/records/node-name.ts'
 import { seedPlace } from '../wire/seed.ts'
 
-/** Its properties serve the settings that do not say more themselves. */
+/** Its properties serve the settings that do not set their own. */
 export type Parser<T> = ((written: string) => Parsed<T>) & Accepted
 
 export interface Accepted {

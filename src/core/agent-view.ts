@@ -30,7 +30,7 @@ export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
       return own.uplink.name
     },
     get discovery() {
-      return config.discovers ? { link: own.uplink.name, heard: joining.heard } : undefined
+      return config.discovers ? { link: own.uplink.name, heard: joining.neighbourCount } : undefined
     },
     get phase() {
       return context.phase

@@ -86,8 +86,8 @@ export class Agent {
         return finder.nat.dialBacks.answered(event)
       case 'peer-refused':
         return this.#parts.admission.peerRefused(event)
-      case 'neighbours-heard':
-        return joining.neighboursHeard(event.neighbours)
+      case 'neighbours-found':
+        return joining.handleNeighbours(event.neighbours)
       case 'hosts-listed':
         return joining.hostsListed(event.hosts)
       case 'self-met':
@@ -96,19 +96,19 @@ export class Agent {
         return joining.seedsAreSelf()
       case 'gossip-received':
         context.from = event.from
-        liveness.heard(event.from)
+        liveness.received(event.from)
         return this.#parts.receiver.gossip(event)
       case 'sync-received': {
         const { peer, message } = event
         context.from = peer
-        liveness.heard(peer)
-        if (message.type === 'nat') return finder.nat.heard(peer, message)
-        if (message.type === 'path') return finder.prober.responder.heard(peer, message)
-        return comparison.heard(peer, message)
+        liveness.received(peer)
+        if (message.type === 'nat') return finder.nat.handle(peer, message)
+        if (message.type === 'path') return finder.prober.responder.handle(peer, message)
+        return comparison.handle(peer, message)
       }
-      case 'digest-heard':
-        liveness.heard(event.peer)
-        return comparison.digestHeard(event.peer, event.root)
+      case 'digest-received':
+        liveness.received(event.peer)
+        return comparison.handleDigest(event.peer, event.root)
       case 'kernel-dumped':
         return this.#kernelDumped(event)
       case 'kernel-unreadable':
@@ -119,7 +119,7 @@ export class Agent {
       case 'usage-looked-up':
       case 'reconciled':
       case 'firewall-changed':
-        return kernel.heard(event)
+        return kernel.handle(event)
       case 'activity-read':
         return kernel.activity.read(event)
       case 'probe-echoed':
@@ -145,7 +145,7 @@ export class Agent {
         return this.#parts.reports.reported(event.report)
       default:
         // The compiler refuses an event of the base here.
-        for (const part of this.#parts.features) part.heard(event)
+        for (const part of this.#parts.features) part.handle(event)
     }
   }
 
@@ -172,7 +172,7 @@ export class Agent {
     if (isRestarted || hasMoved(change)) finder.nat.changed(change)
     receiver.changed(change)
     if (!recordIn(after)) peers.forget(node)
-    else if (!recordIn(before) && peers.has(node)) comparison.tellClocks()
+    else if (!recordIn(before) && peers.has(node)) comparison.reportClocks()
     overlay.changed(change)
   }
 
@@ -238,7 +238,7 @@ export class Agent {
   #kernelDumped(event: Extract<Event, { type: 'kernel-dumped' }>): void {
     const { kernel, unleased } = this.#parts
     const isFirst = !this.#context.isMet('kernel')
-    kernel.heard(event)
+    kernel.handle(event)
     if (isFirst) unleased.start(kernel.router.locals.served)
   }
 

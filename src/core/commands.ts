@@ -290,7 +290,7 @@ export class Commands {
     this.#settle(id, () => this.#departure({ keepsKillSwitch }))
   }
 
-  /** Says only what peers and kernel have confirmed. */
+  /** Reports only what peers and kernel have confirmed. */
   #departure({ keepsKillSwitch }: { readonly keepsKillSwitch: boolean }): CommandResult {
     const { cluster, farewell, kernel } = this.#world
     const { self } = this.#context.config

@@ -1,4 +1,4 @@
-/** Everything that the agent can request. Effects are performed in order, except that people are told last. */
+/** Everything that the agent can request. Effects are performed in order, except that notes come last. */
 
 import type { ContainerQuestion, Lease, LeaseChange, StoredLeases } from './addresses/lease.ts'
 import type { Neighbour } from './event.ts'
@@ -55,7 +55,7 @@ export type CommandResult =
       /** The node has left, but none of the others confirmed it. */
       readonly isUnconfirmed?: true
     }
-  /** `code` is stable. `message` says what to do. */
+  /** `code` is stable. `message` names the fix. */
   | { readonly ok: false; readonly code: FailureCode; readonly message: string }
 
 export type Refused = Extract<CommandResult, { ok: false }>
@@ -98,7 +98,7 @@ export type Effect =
   | { readonly type: 'scan-bridge'; readonly questions: readonly NeighbourQuestion[] }
   /** Forgets the hardware addresses of these neighbours, because new containers get their IP addresses. */
   | { readonly type: 'forget-neighbours'; readonly addresses: readonly Address[] }
-  /** Whether this node connects to others. It is offline until it is told otherwise, but always listens. */
+  /** Whether this node connects to others. It is offline until the first of these effects, but always listens. */
   | { readonly type: 'go-online'; readonly isOnline: boolean }
   | { readonly type: 'publish'; readonly entry: Entry }
   | { readonly type: 'verdict'; readonly id: number; readonly verdict: Verdict }
@@ -108,7 +108,7 @@ export type Effect =
   | { readonly type: 'digest'; readonly root: string }
   /** The complete list of peers to stay connected to. Others are not redialled. */
   | { readonly type: 'connect'; readonly peers: readonly WantedPeer[] }
-  /** Looks for other nodes on this link only. Empty if there is none. Answered by `neighbours-heard`. */
+  /** Looks for other nodes on this link only. Empty if there is none. Answered by `neighbours-found`. */
   | {
       readonly type: 'discover'
       readonly link: string
@@ -142,5 +142,5 @@ export type Effect =
   | { readonly type: 'read-activity'; readonly families: readonly Family[] }
   | { readonly type: 'reply'; readonly id: number; readonly result: CommandResult }
   | { readonly type: 'note'; readonly note: Note }
-  /** Ends the process after all earlier effects: with 0 after a leave, otherwise a note says why. */
+  /** Ends the process after all earlier effects: with 0 after a leave, otherwise a note gives the reason. */
   | { readonly type: 'stop'; readonly exitCode: number }

@@ -54,7 +54,7 @@ export type Command =
       /** Releases only this address, and fails if the attachment has another one. Undefined to release all. */
       readonly address: Address | undefined
     }
-  /** Gives a lease the facts that its runtime did not tell with the request. */
+  /** Gives a lease the facts that its runtime did not report with the request. */
   | {
       readonly type: 'describe'
       readonly attachment: Attachment
@@ -62,12 +62,12 @@ export type Command =
       readonly details: LeaseDetails
     }
   /**
-   * Restores lost leases: these addresses are in use, whatever the store says. Answered with the restored leases once
+   * Restores lost leases: these addresses are in use, whatever the store holds. Answered with the restored leases once
    * they are stored.
    */
   | { readonly type: 'adopt'; readonly held: readonly HeldAddress[] }
 
-/** A feature's `core/` adds the events that its part hears. */
+/** A feature's `core/` adds the events that its part handles. */
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file
 export interface FeatureEvents {}
 
@@ -99,8 +99,8 @@ export type Event =
       readonly address: string
       readonly certificate: Uint8Array
     }
-  /** The complete list of nodes heard on the LAN recently. This is hearsay, good only for dialling them. */
-  | { readonly type: 'neighbours-heard'; readonly neighbours: readonly Neighbour[] }
+  /** The complete list of nodes found on the LAN recently. It is unverified, and good only for dialling them. */
+  | { readonly type: 'neighbours-found'; readonly neighbours: readonly Neighbour[] }
   /** The complete list of the orchestrator's hosts. */
   | { readonly type: 'hosts-listed'; readonly hosts: readonly ListedHost[] }
   /** Another process at this address has this node's own identity. */
@@ -115,7 +115,7 @@ export type Event =
       readonly entry: Entry
     }
   | { readonly type: 'sync-received'; readonly peer: NodeId; readonly message: SyncMessage }
-  | { readonly type: 'digest-heard'; readonly peer: NodeId; readonly root: string }
+  | { readonly type: 'digest-received'; readonly peer: NodeId; readonly root: string }
   | { readonly type: 'kernel-dumped'; readonly dump: KernelDump }
   /** The kernel could not be read. Another attempt follows. */
   | { readonly type: 'kernel-unreadable'; readonly reason: string }

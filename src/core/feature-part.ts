@@ -33,7 +33,7 @@ export interface FeaturePart {
   /** Its field in this node's record. */
   extension(): ExtensionValue | undefined
   /** Called with the events of all features. */
-  heard(event: FeatureEvent): void
+  handle(event: FeatureEvent): void
   changed(change: RecordChange): void
   /** Called when a subnet may have another holder, or a host has gone or returned. */
   touched(): void

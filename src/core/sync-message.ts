@@ -45,7 +45,7 @@ export type SyncMessage =
     }
   /** A sponsor greets a newcomer with free subnets that it has offered to nobody else. */
   | { readonly type: 'welcome'; readonly subnets: readonly Prefix[] }
-  /** A sponsor tells a newcomer that every living node has had this digest. */
+  /** A sponsor reports to a newcomer that every living node has had this digest. */
   | { readonly type: 'agreed'; readonly root: string }
   /**
    * Carries the sender's wall clock in ms since 1970. The first one opens a connection. Each later one is a question,

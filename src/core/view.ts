@@ -51,7 +51,7 @@ export interface AgentView {
 
 export interface DiscoveryView {
   readonly link: string
-  /** How many nodes were heard there. */
+  /** How many nodes were found there. */
   readonly heard: number
 }
 

@@ -139,7 +139,7 @@ class Daemon {
   readonly #traffic = noTraffic()
   readonly #applied = noDurations([0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500])
   readonly #deliver = (event: Event): void => this.#loop.push(event)
-  readonly #tell = (report: ProblemReport): void =>
+  readonly #reportProblem = (report: ProblemReport): void =>
     this.#deliver({ type: 'problem-reported', report })
   #end: (outcome: Outcome) => void = () => undefined
 
@@ -168,7 +168,7 @@ class Daemon {
       watch: this.#telemetry.watch,
       push: this.#deliver,
     })
-    leases.report(this.#tell)
+    leases.report(this.#reportProblem)
     this.#runner = new EffectRunner({
       clock: systemClock,
       kernel: this.#kernel,
@@ -227,7 +227,7 @@ class Daemon {
     const context: DaemonContext = {
       ...{ ...shared, log, bootId, settings, explain: api.explain },
       metrics: features.hooks.flatMap(({ metrics = [] }) => metrics),
-      ...{ deliver: this.#deliver, tell: this.#tell, kernel: this.#kernel },
+      ...{ deliver: this.#deliver, reportProblem: this.#reportProblem, kernel: this.#kernel },
       ...{ traffic: this.#traffic, applied: this.#applied },
       wallMs: () => systemClock.now() + wallOffsetMs,
       kernelWaitMs: () => (this.#loop.isClosed ? undefined : this.#runner.kernelWaitMs),
@@ -242,7 +242,7 @@ class Daemon {
       this.#discovery?.start(this.#deliver)
       this.#deliver({ type: 'started' })
       for (const pool of crampedPools(config))
-        this.#tell({
+        this.#reportProblem({
           code: 'subnets-cramped',
           subject: pool.prefix.text,
           reason: `/${pool.subnetLength}`,

@@ -22,7 +22,7 @@ export interface DaemonFeature<Own extends Fields = Record<never, never>>
   part?(config: ValuesOf<Own>): Promise<{ readonly createPart: CreatePart }>
   /** Its input and output. */
   agent?(): Promise<AgentHooks<Own>>
-  /** Loaded even while the feature is off, because its calls then say so. */
+  /** Loaded even while the feature is off, because its calls then refuse with a reason. */
   api?(): Promise<FeatureApi>
 }
 

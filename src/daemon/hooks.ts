@@ -26,7 +26,7 @@ import type * as api from '../wire/proto/starling.ts'
 export interface AgentHooks<Own extends Fields = Record<never, never>> {
   /** Runs before the settings are read for the last time. An outcome ends the start. */
   prepare?(loaded: LoadedConfig, stop: AbortSignal): Promise<Outcome | undefined>
-  /** Tells the core which other sources of peers it has. */
+  /** The core's other sources of peers. */
   readonly core?: Pick<CoreConfig, 'discovers' | 'hasInventory'>
   discovery?(options: DiscoveryOptions): Discovery
   service?(context: Pick<DaemonContext<Own>, 'config' | 'operator' | 'remote'>): FeatureService
@@ -78,7 +78,7 @@ export interface DaemonContext<Own extends Fields = Record<never, never>> {
   readonly metrics: readonly FeatureMetric[]
   readonly describe: Describe
   deliver(event: Event): void
-  tell(report: ProblemReport): void
+  reportProblem(report: ProblemReport): void
   /** The time on the clock that leases use. */
   wallMs(): number
   /** How long the kernel has been working on a request. Undefined once the agent has stopped. */

@@ -43,8 +43,8 @@ export interface DockerContainers {
   /** Returns the running container that has this address on any of its networks. */
   at(address: string): DockerContainer | undefined
   /** The addresses outside starling's network of the containers that use the common resolver address. */
-  sideAddresses(): readonly Address[]
-  /** True while Docker may be about to say who has this address. */
+  otherAddresses(): readonly Address[]
+  /** True while Docker may be about to report who has this address. */
   isPending(address: string): boolean
 }
 
@@ -62,16 +62,16 @@ export interface NamesView {
   /** The rules that lead DNS queries to the agent could not be written. */
   readonly lacksRedirect: boolean
   /** Looks in the project, then in those around it. If many containers have the name, `turn` selects some. */
-  resolve(asked: AskedName, turn: number): readonly Address[]
+  resolve(asked: NameQuery, turn: number): readonly Address[]
   /** True for `shop` while `db.shop` exists. */
-  hasBelow(asked: AskedName): boolean
+  hasBelow(asked: NameQuery): boolean
   nameOf(address: Address): string | undefined
   /** Returns the node to which the address is routed. */
   ownerOf(address: Address): NodeId | undefined
   all(): Iterable<NameView>
 }
 
-export type AskedName = Readonly<Record<'name' | 'project', string>>
+export type NameQuery = Readonly<Record<'name' | 'project', string>>
 
 export interface NameView {
   readonly names: readonly string[]

@@ -5,7 +5,7 @@ import type { Address } from '../core/ip/address.ts'
 import type { Rng } from '../core/step/rng.ts'
 import type { Clock } from './clock.ts'
 
-export type DiscoveryEvent = Extract<Event, { type: 'neighbours-heard' | 'problem-reported' }>
+export type DiscoveryEvent = Extract<Event, { type: 'neighbours-found' | 'problem-reported' }>
 
 export interface DiscoveryOptions {
   readonly cluster: string
@@ -19,12 +19,12 @@ export interface DiscoveryOptions {
 
 export interface Discovery {
   /**
-   * Delivers the complete list whenever it changes. Every neighbour on it was heard on the followed link, from an
+   * Delivers the complete list whenever it changes. Every neighbour on it was found on the followed link, from an
    * address on that link. The list is bounded, malformed packets never throw, and floods are not read.
    */
   start(deliver: (event: DiscoveryEvent) => void): void
   /** Moves discovery to this link, or stops it if the link is empty. Repeating the call changes nothing. */
   follow(uplink: { readonly link: string; readonly nextHops: readonly Address[] }): void
-  /** Tells other nodes that this one is leaving the link. */
+  /** Announces that this one is leaving the link. */
   stop(): Promise<void>
 }

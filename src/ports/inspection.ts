@@ -16,7 +16,7 @@ export interface Inspection {
   lookUp(to: Address): Promise<RouteLookup>
   /**
    * Returns the kernel's error for a packet that arrives on this link, or an empty text. Undefined if the kernel does
-   * not tell.
+   * not report it.
    */
   comeIn(packet: { from: Address; to: Address; ifindex: number }): Promise<string | undefined>
   /** May ask the neighbour on the link, which takes up to 3 s. */

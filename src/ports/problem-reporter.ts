@@ -5,14 +5,14 @@ import { reasonOf } from './thrown.ts'
 
 /** The returned function expects what is wrong, or undefined or an empty text if nothing is. */
 export function problemReporter(
-  tell: (report: ProblemReport) => void,
+  reportProblem: (report: ProblemReport) => void,
   condition: Pick<ProblemReport, 'code' | 'subject'>,
 ): (thrown: unknown) => void {
-  let told = ''
+  let reported = ''
   return (thrown = '') => {
     const reason = reasonOf(thrown)
-    if (reason === told) return
-    told = reason
-    tell({ ...condition, reason, active: reason !== '' })
+    if (reason === reported) return
+    reported = reason
+    reportProblem({ ...condition, reason, active: reason !== '' })
   }
 }

@@ -20,7 +20,7 @@ export type TransportEvent = Extract<
       | 'peer-refused'
       | 'gossip-received'
       | 'sync-received'
-      | 'digest-heard'
+      | 'digest-received'
       | 'problem-reported'
   }
 >

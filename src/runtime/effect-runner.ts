@@ -51,7 +51,7 @@ export class EffectRunner {
     return this.#kernelSince === undefined ? 0 : this.#options.clock.now() - this.#kernelSince
   }
 
-  /** People are told last, so that neither the kernel nor a peer waits for a log. */
+  /** Notes come last, so that neither the kernel nor a peer waits for a log. */
   readonly perform = (effects: readonly Effect[]): void => {
     for (const effect of effects) if (!isForPeople(effect)) this.#perform(effect)
     for (const effect of effects) if (isForPeople(effect)) this.#perform(effect)

@@ -178,7 +178,7 @@ export function splitDelta(packed: Uint8Array, entries: number): Uint8Array[] {
       return pack([type, all.slice(end - entries, end), ...ending, ...rest])
     })
   } catch {
-    // `decodeMessage` says what is wrong with it.
+    // `decodeMessage` reports what is wrong with it.
     return [packed]
   }
 }

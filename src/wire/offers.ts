@@ -1,4 +1,4 @@
-/** Encodes the fields of a record that tell other hosts how to reach this one. */
+/** Encodes the fields of a record that show other hosts how to reach this one. */
 
 import {
   type NatPlace,

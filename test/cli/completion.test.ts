@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { createProgram } from '../../src/cli/cli.ts'
 import { wordsFor } from '../../src/cli/completion/complete.ts'
 import { completionScript } from '../../src/cli/completion/completion.ts'
-import type { Asked } from '../../src/cli/completion/grammar.ts'
+import type { AgentList } from '../../src/cli/completion/grammar.ts'
 import { features } from '../../src/features/features.ts'
 import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from './fake-agent.ts'
 import { run as start } from './run.ts'
@@ -95,7 +95,7 @@ describe('starling complete', () => {
   })
   after(() => agent.stop())
 
-  const words = (what: Asked, line = ['starling', '--socket', agent.socket]) =>
+  const words = (what: AgentList, line = ['starling', '--socket', agent.socket]) =>
     wordsFor(what, line, 20_000)
 
   test('prints names and prefixes, but nothing that a shell would execute', async () => {

@@ -29,7 +29,7 @@ export async function readText(path: string): Promise<Fact<string | undefined>> 
   }
 }
 
-/** For files whose absence tells as little as a failure to read them. */
+/** For files whose absence proves as little as a failure to read them. */
 export const textOf = (path: string): Promise<string | undefined> =>
   readText(path).then((text) => (text.isKnown ? text.value : undefined))
 

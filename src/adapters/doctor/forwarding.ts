@@ -34,9 +34,9 @@ export async function readForwarding(
   ownTables: readonly Table[],
 ): Promise<Fact<readonly ForwardingChain[]>> {
   try {
-    const told = tablesSeenBy(iptables.isKnown ? iptables.value : [])
+    const shown = tablesSeenBy(iptables.isKnown ? iptables.value : [])
     const packets = passage.pools.flatMap((pool) => packetsIn(pool, passage))
-    const chains = await nftChainsOf([4, 6], told, ownTables)
+    const chains = await nftChainsOf([4, 6], shown, ownTables)
     return known(
       chains.map((chain) => {
         const { family, table, name, hook } = chain.base

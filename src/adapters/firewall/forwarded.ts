@@ -61,18 +61,18 @@ export async function chainsOf(
 /** Reads the chains that iptables does not show. Rejects with a ProgramError. */
 export async function nftChainsOf(
   families: readonly Family[],
-  told: IptablesTables,
+  shown: IptablesTables,
   ownTables: readonly Table[],
   { read = listing, isWanted = isForwarding } = {},
 ): Promise<NftBaseChain[]> {
   const listed = await read(['nft', '--json', 'list', 'chains'])
-  const bases = families.flatMap((family) => basesIn(listed, family, told, isWanted))
+  const bases = families.flatMap((family) => basesIn(listed, family, shown, isWanted))
   const tables = new Map(bases.map((base) => [`${base.family} ${base.table}`, base]))
   const chains: NftBaseChain[] = []
   for (const { family, table } of tables.values()) {
     if (isOwnTable(table, ownTables)) continue
     const rules = await read(['nft', '--json', 'list', 'table', family, table])
-    chains.push(...tableIn(rules, told, isWanted).bases)
+    chains.push(...tableIn(rules, shown, isWanted).bases)
   }
   return chains
 }

@@ -40,11 +40,11 @@ export type IptablesTables = ReadonlySet<string>
 export const basesIn = (
   listed: string,
   family: Family,
-  told: IptablesTables,
+  shown: IptablesTables,
   isWanted = isForwarding,
 ): NftBase[] =>
   objectsIn(listed).flatMap(({ chain }) => {
-    const base = chain && baseOf(chain, told)
+    const base = chain && baseOf(chain, shown)
     return base && isWanted(base) && families[family].has(base.family) ? [base] : []
   })
 
@@ -67,7 +67,7 @@ export interface NftTable {
   readonly bases: readonly NftBaseChain[]
 }
 
-export function tableIn(listed: string, told: IptablesTables, isWanted = isForwarding): NftTable {
+export function tableIn(listed: string, shown: IptablesTables, isWanted = isForwarding): NftTable {
   const objects = objectsIn(listed)
   const rules = new Map<string, NftRule[]>()
   for (const { chain, rule } of objects) {
@@ -78,7 +78,7 @@ export function tableIn(listed: string, told: IptablesTables, isWanted = isForwa
   // Only the program that created such a table may change it.
   const isOwned = objects.some(({ table }) => [table?.flags].flat().includes('owner'))
   const bases = objects.flatMap(({ chain }): NftBaseChain[] => {
-    const base = chain && baseOf(chain, told)
+    const base = chain && baseOf(chain, shown)
     if (!base || !isWanted(base)) return []
     const name = `${base.name} (nft, table ${base.family} ${base.table})`
     const policy = chain.policy === 'drop' ? 'drop' : 'accept'
@@ -109,12 +109,12 @@ function objectsIn(listed: string): readonly Listed[] {
   }
 }
 
-function baseOf(chain: Fields, told: IptablesTables): NftBase | undefined {
+function baseOf(chain: Fields, shown: IptablesTables): NftBase | undefined {
   const hook = hooks.find((each) => each === chain.hook)
   if (chain.type === 'nat' || !hook) return undefined
   const [family, table, name] = [`${chain.family}`, `${chain.table}`, `${chain.name}`]
   const base = { family, table, name, hook, priority: Number(chain.prio) }
-  return told.has(`${family} ${table}`) && isOfIptables(base) ? undefined : base
+  return shown.has(`${family} ${table}`) && isOfIptables(base) ? undefined : base
 }
 
 /** Turns a rule such as `ct state vmap { established : accept, invalid : drop }` into one rule for each state. */

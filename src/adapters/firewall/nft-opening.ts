@@ -56,9 +56,9 @@ export class NftOpening {
    * Opens everything that can be opened, then rejects with a ProgramError if something failed. `told`: tables that
    * iptables handles.
    */
-  async keep(opening: Opening, told: IptablesTables): Promise<TableOutcome> {
+  async keep(opening: Opening, shown: IptablesTables): Promise<TableOutcome> {
     const { families } = opening
-    const known = new Set([...told, ...untouched])
+    const known = new Set([...shown, ...untouched])
     const listed = await chainsListed()
     const bases = families.flatMap((family) => basesIn(listed, family, known))
     // kube-proxy drops only what it must, and its table can take megabytes.
@@ -119,14 +119,14 @@ export class NftOpening {
    * Rejects with a ProgramError. Also removes rules made by iptables, except in tables in `told`. iptables shows no
    * table that has rules unknown to it.
    */
-  async remove(told: IptablesTables): Promise<void> {
+  async remove(shown: IptablesTables): Promise<void> {
     this.#opened.clear()
     const listed = await chainsListed()
     const byIptables = ownRulesOf(this.#name).chain
     const remains = [
       ...[...placesOf(tablesWith(listed, this.#ours))].map((place) => [place, this.#ours] as const),
       ...[...placesOf(tablesWith(listed, byIptables))]
-        .filter((place) => !told.has(place))
+        .filter((place) => !shown.has(place))
         .map((place) => [place, byIptables] as const),
     ]
     for (const [place, ours] of remains) {

@@ -112,7 +112,7 @@ function declaration(table: string, { sets, chains }: TableObjects): string {
   ].join('\n')
 }
 
-/** Often one element in 100,000 changes, so what both lists begin and end with is not looked at again. */
+/** Often one element in 100,000 changes, so what both lists begin and end with is not compared again. */
 function changedElements(table: string, before: readonly string[], set: TableSet): string[] {
   const after = set.elements
   if (before === after) return []

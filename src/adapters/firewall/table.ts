@@ -1,4 +1,4 @@
-/** Keeps one nftables table in its wanted state. It trusts its last write until it is told of a foreign change. */
+/** Keeps one nftables table in its wanted state. It trusts its last write until it learns of a foreign change. */
 
 import type { Table, TableContents, TableObjects } from '../../core/kernel/tables/table.ts'
 import { reasonOf } from '../../ports/thrown.ts'
@@ -63,7 +63,7 @@ export class KeptTable {
     // From here on, a change by another program needs another repair.
     this.#isInDoubt = false
     this.#altered = undefined
-    await this.#writeWhole(wanted, intact ?? [], contents.sign).catch((thrown) => {
+    await this.#writeWhole(wanted, intact ?? [], contents.marker).catch((thrown) => {
       this.#isInDoubt = true
       this.#altered ??= altered
       throw thrown
@@ -75,7 +75,7 @@ export class KeptTable {
   async #writeWhole(
     wanted: readonly TableObjects[],
     intact: readonly TableObjects['sets'][],
-    sign: RegExp,
+    marker: RegExp,
   ): Promise<void> {
     const listings = await Promise.all(this.#names.map(listObjects))
     const counts = await Promise.all(wanted.map((objects, at) => this.#countsIn(objects, at)))
@@ -99,7 +99,7 @@ export class KeptTable {
       })
       .catch(async (thrown) => {
         const isAbsent = await listTable(this.#names[0] ?? '').then(
-          (listing) => !sign.test(listing ?? ''),
+          (listing) => !marker.test(listing ?? ''),
           () => false,
         )
         throw isAbsent ? new AbsentTable(reasonOf(thrown)) : thrown

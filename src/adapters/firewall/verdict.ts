@@ -85,7 +85,7 @@ export function judge(chains: readonly BaseChain[], packet: Flow): FirewallVerdi
 export const usualEndOf = (chain: BaseChain, packet: Flow): Outcome =>
   endsOf(chain, packet, false)[0] ?? policyOf(chain)
 
-const endsOf = (chain: BaseChain, packet: Flow, assumed: Asked['assumed']): Outcome[] =>
+const endsOf = (chain: BaseChain, packet: Flow, assumed: Question['assumed']): Outcome[] =>
   outcomesOf(chain, { others: chain.others, packet, assumed, known: new Map() }).map((outcome) =>
     outcome.type === 'return' ? policyOf(chain) : outcome,
   )
@@ -98,7 +98,7 @@ const policyOf = ({ name, policy }: BaseChain): Outcome => ({
 /** The kernel's own limit. */
 const depthMax = 16
 
-interface Asked {
+interface Question {
   readonly others: ReadonlyMap<string, Chain>
   readonly packet: Flow
   /** False skips the rules of which something is unknown. */
@@ -108,7 +108,7 @@ interface Asked {
 }
 
 /** Returns the first possible result of each kind. There is only one if the result is certain. */
-function outcomesOf(chain: Chain, asked: Asked, depth = 0): readonly Outcome[] {
+function outcomesOf(chain: Chain, asked: Question, depth = 0): readonly Outcome[] {
   const before = asked.known.get(chain)
   if (before) return before
   // Stops at a cycle, which a kernel never has.
@@ -135,7 +135,7 @@ function outcomesOf(chain: Chain, asked: Asked, depth = 0): readonly Outcome[] {
 function consequences(
   action: Action,
   by: string,
-  asked: Asked,
+  asked: Question,
   depth: number,
 ): { readonly ends: readonly Outcome[]; readonly goesOn: boolean } {
   switch (action.type) {
@@ -172,7 +172,7 @@ export function stateOf({ isReply, isUntracked }: Flow): string {
   return isReply ? 'established' : 'new'
 }
 
-/** `type`: what the kernel's routes say of the address, such as `local` or `broadcast`. */
+/** `type`: the address's type in the kernel's routes, such as `local` or `broadcast`. */
 export function hasAddressType(
   { way }: Flow,
   end: 'from' | 'to',

@@ -15,14 +15,14 @@ export interface Allowances {
   /** Entries with an invalid signature. No agent passes those on. */
   readonly forgeries: Rate
   /** How long a peer is blocked after exceeding that limit. */
-  readonly disgraceMs: Millis
+  readonly banMs: Millis
 }
 
 export const allowances: Allowances = {
   checks: { burst: 8_192, perMinute: 8_192 },
   identities: { burst: 1_024, perMinute: 1_024 },
   forgeries: { burst: 3, perMinute: 3 },
-  disgraceMs: 60_000,
+  banMs: 60_000,
 }
 
 /**
@@ -49,7 +49,7 @@ export class Account implements SignatureLimit {
   readonly #checks: Bucket
   readonly #identities: Bucket
   readonly #forgeries: Bucket
-  #disgracedUntil: Millis = Number.NEGATIVE_INFINITY
+  #bannedUntil: Millis = Number.NEGATIVE_INFINITY
 
   constructor(host: AccountsHost, given: Allowances, exceeds: (excess: Excess) => void) {
     const now = host.clock.now()
@@ -61,13 +61,13 @@ export class Account implements SignatureLimit {
     this.#forgeries = new Bucket(given.forgeries, now)
   }
 
-  get isDisgraced(): boolean {
-    return this.#host.clock.now() < this.#disgracedUntil
+  get isBanned(): boolean {
+    return this.#host.clock.now() < this.#bannedUntil
   }
 
   mayCheck({ origin }: Body, signatures: number): boolean {
     const now = this.#host.clock.now()
-    if (now < this.#disgracedUntil) return false
+    if (now < this.#bannedUntil) return false
     if (!this.#host.knows(origin) && !this.#identities.use(1, now)) {
       this.#exceeds('new nodes')
       return false
@@ -77,13 +77,13 @@ export class Account implements SignatureLimit {
 
   /** Asks to check credentials of the operator. Returns false if the peer has exceeded its limit. */
   mayBringSigned(count: number): boolean {
-    return !this.isDisgraced && this.#mayCheck(count, this.#host.clock.now())
+    return !this.isBanned && this.#mayCheck(count, this.#host.clock.now())
   }
 
   noteForgery(): void {
     const now = this.#host.clock.now()
     if (this.#forgeries.use(1, now)) return
-    this.#disgracedUntil = now + this.#allowances.disgraceMs
+    this.#bannedUntil = now + this.#allowances.banMs
     this.#exceeds('forged signatures')
   }
 
@@ -103,7 +103,7 @@ export interface AccountsHost {
 }
 
 /** Limit on simultaneous problems, since strangers may use many addresses. */
-const toldMax = 16
+const reportedMax = 16
 /** A flood counts as over after this time without one. */
 const overMs = 60_000
 
@@ -137,10 +137,10 @@ export class Accounts {
 
   #exceeded(subject: string, excess: Excess): void {
     const { clock, report } = this.#host
-    const isTold = this.#lastAt.has(subject)
-    if (!isTold && this.#lastAt.size >= toldMax) return
+    const isReported = this.#lastAt.has(subject)
+    if (!isReported && this.#lastAt.size >= reportedMax) return
     this.#lastAt.set(subject, clock.now())
-    if (isTold) return
+    if (isReported) return
     report({ code: 'peer-flooding', subject, reason: excess, active: true })
     this.#endLater(subject)
   }

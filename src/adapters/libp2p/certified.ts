@@ -1,4 +1,4 @@
-/** Noise encryption followed by an exchange of certificates. A peer that is not admitted is told why. */
+/** Noise encryption followed by an exchange of certificates. A peer that is not admitted gets the reason. */
 
 import type { MultiaddrConnection, SecuredConnection } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
@@ -79,7 +79,7 @@ function prover({ own, refusal }: Credentials, refused: (refused: Refused) => vo
   }
 }
 
-/** The upgrader passes a connection with an address, although the type does not say so. */
+/** The upgrader passes a connection with an address, although the type does not show that. */
 const addressBelow = (below: unknown): string => remoteAddress(below as MultiaddrConnection)
 
 /** Makes a stranger's text safe to print. */

@@ -130,8 +130,8 @@ export class Dialler {
       addresses.map((address) => this.#probeOne(peer, address, silentMs, signal)),
     )
     // Hosts share further addresses, such as floating or private ones, so another node there proves nothing.
-    const telling = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
-    const best = answerOrder.find((type) => telling.some((answer) => answer.type === type))
+    const conclusive = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
+    const best = answerOrder.find((type) => conclusive.some((answer) => answer.type === type))
     return { type: best ?? 'unknown' }
   }
 

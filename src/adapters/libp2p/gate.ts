@@ -97,7 +97,7 @@ export class Gate {
     const visitor = this.#visitors.get(connection)
     if (!visitor) return true
     const id = peer.toString() as NodeId
-    if (this.#host.accounts.of(id, visitor.address).isDisgraced) return true
+    if (this.#host.accounts.of(id, visitor.address).isBanned) return true
     const others = this.#connections.get(id) ?? 0
     if (others >= this.#limits.ofPeer) return true
     visitor.peer = id
@@ -122,8 +122,7 @@ export class Gate {
   readonly denyOutboundConnection = (
     peer: { toString(): string },
     { remoteAddr }: MultiaddrConnection,
-  ): boolean =>
-    this.#host.accounts.of(peer.toString() as NodeId, addressKey(remoteAddr)).isDisgraced
+  ): boolean => this.#host.accounts.of(peer.toString() as NodeId, addressKey(remoteAddr)).isBanned
 
   /** Frees the places of unknown nodes that have become known. */
   #forgetKnown(): void {

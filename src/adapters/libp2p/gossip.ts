@@ -133,7 +133,7 @@ const limited = (topic: string) =>
         },
       },
     },
-    // Out of reach, because addresses offered by peers are never dialled. Records say where nodes are.
+    // Out of reach, because addresses offered by peers are never dialled. Records show where nodes are.
     scoreThresholds: { acceptPXThreshold: 1_000, opportunisticGraftThreshold: 0 },
   })
 

@@ -25,7 +25,7 @@ export interface LinksHost {
   readonly verified: Verified
   readonly deliver: (event: TransportEvent) => void
   readonly lost: (peer: NodeId, livedMs: number) => void
-  /** Called when an overdue peer is heard again. */
+  /** Called when an overdue peer answers again. */
   readonly recovered: (peer: NodeId) => void
   /** True if gossip flows in both directions over the peer's connections. */
   readonly gossips: (peer: NodeId, connections: Iterable<Connection>) => boolean
@@ -55,11 +55,11 @@ interface Link {
 interface Lane {
   readonly connection: Connection
   readonly outbox: Outbox
-  heard: boolean
+  hasReceived: boolean
   /** The peer did not answer a heartbeat in time. */
   overdue: boolean
   /** When silence is counted from. */
-  heardAt: Millis
+  receivedAt: Millis
   askedAt: Millis
 }
 
@@ -186,9 +186,9 @@ export class Links {
     const lane: Lane = {
       connection,
       outbox: new Outbox((reason) => this.#lose(link, lane, reason)),
-      heard: false,
+      hasReceived: false,
       overdue: false,
-      heardAt: this.#host.clock.now() + settlingMs,
+      receivedAt: this.#host.clock.now() + settlingMs,
       askedAt: Number.NEGATIVE_INFINITY,
     }
     // Two peers that dial each other at the same time keep both connections. If the peer lost the first one and
@@ -254,15 +254,15 @@ export class Links {
     const link = this.#links.get(peer)
     const lane = link?.lanes.get(connection)
     if (!link || !lane || !this.met(peer)) return
-    lane.heard = true
+    lane.hasReceived = true
     if (lane.overdue) this.#recovered(peer)
-    this.#hear(lane, this.#host.clock.now())
+    this.#noteReceipt(lane, this.#host.clock.now())
     const beat = decodeBeat(frame)
     const { received } = this.#host.traffic.sync
     if (beat) {
       count(received.beat, frame.length)
       if (beat.asks) this.#beat(lane, 'answer')
-      return this.#host.deliver({ type: 'digest-heard', peer, root: beat.root })
+      return this.#host.deliver({ type: 'digest-received', peer, root: beat.root })
     }
     this.#host.inbox.push(peer, this.#reading(link, lane, frame), frame.length)
   }
@@ -279,7 +279,7 @@ export class Links {
       const decoded = decodeMessage(part, verified, account)
       if (at === 0)
         count(traffic.sync.received[decoded.ok ? decoded.value.type : 'broken'], frame.length)
-      if (account.isDisgraced) return this.#drop(link, 'the peer forges')
+      if (account.isBanned) return this.#drop(link, 'the peer forges')
       if (!decoded.ok) return
       const message = decoded.value
       // The core checks the signatures. Dropped credentials are offered again at the next comparison.
@@ -330,18 +330,18 @@ export class Links {
     return Math.max(now, next)
   }
 
-  #timesOf({ peer }: Link, { heardAt, askedAt, overdue }: Lane, now: Millis) {
+  #timesOf({ peer }: Link, { receivedAt, askedAt, overdue }: Lane, now: Millis) {
     const { watchMs } = this.#host
     const isWatched = this.#watched.has(peer) || now < this.#alarmUntil
     const askMs = isWatched ? watchMs * askShare : ofOthers.askMs
     const isJudged = isWatched && !overdue
     return {
       askAt: Math.max(
-        heardAt + askMs,
+        receivedAt + askMs,
         askedAt + watchMs * (overdue ? overdueAgainShare : againShare),
       ),
-      overdueAt: isJudged ? heardAt + watchMs * overdueShare : Number.POSITIVE_INFINITY,
-      endAt: heardAt + ofOthers.silenceMs,
+      overdueAt: isJudged ? receivedAt + watchMs * overdueShare : Number.POSITIVE_INFINITY,
+      endAt: receivedAt + ofOthers.silenceMs,
     }
   }
 
@@ -351,7 +351,7 @@ export class Links {
     if (isCheckDue) this.#gossipCheckAt = now + gossipCheckMs
     for (const link of this.#links.values()) {
       for (const lane of link.lanes.values()) {
-        if (stalled) this.#hear(lane, now)
+        if (stalled) this.#noteReceipt(lane, now)
         this.#attend(link, lane, now)
       }
       // If its stream breaks, gossipsub drops the peer, but neither closes the connection nor tries again.
@@ -395,7 +395,7 @@ export class Links {
   #askSoon(peer: NodeId, now: Millis): void {
     const askedMs = this.#host.watchMs * askShare
     for (const lane of this.#links.get(peer)?.lanes.values() ?? []) {
-      if (!lane.overdue) lane.heardAt = Math.max(lane.heardAt, now - askedMs)
+      if (!lane.overdue) lane.receivedAt = Math.max(lane.receivedAt, now - askedMs)
     }
   }
 
@@ -404,8 +404,8 @@ export class Links {
     if (isSent) count(this.#host.traffic.sync.sent.beat, beatBytes)
   }
 
-  #hear(lane: Lane, now: Millis): void {
-    lane.heardAt = Math.max(lane.heardAt, now)
+  #noteReceipt(lane: Lane, now: Millis): void {
+    lane.receivedAt = Math.max(lane.receivedAt, now)
     lane.overdue = false
   }
 
@@ -416,7 +416,7 @@ export class Links {
    */
   #lose(link: Link, lane: Lane, reason: string): void {
     const [first] = link.lanes.values()
-    if (lane === first || lane.heard) {
+    if (lane === first || lane.hasReceived) {
       // A leaving node closes its connections right after its last messages.
       if (this.#links.get(link.peer) === link) this.#host.inbox.drain(link.peer)
       return this.#drop(link, reason)
@@ -440,6 +440,6 @@ function abort(connection: Connection, reason: string): void {
   try {
     connection.abort(new Error(reason))
   } catch {
-    // libp2p throws if it cannot say goodbye because the connection is already closing.
+    // libp2p throws if it cannot send its last frame because the connection is already closing.
   }
 }

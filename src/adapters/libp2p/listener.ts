@@ -15,8 +15,8 @@ export function listeningTransport(transport: Transport, self: NodeId): Transpor
     ...transport,
     start: (deliver) =>
       transport.start((event) => {
-        const heard = isMute ? undefined : heardBy({ self, root }, event)
-        if (heard) deliver(heard)
+        const answer = isMute ? undefined : answerTo({ self, root }, event)
+        if (answer) deliver(answer)
       }),
     publish(entry) {
       // Entries of other nodes are passed on by others.
@@ -49,7 +49,7 @@ function allowedPart(message: SyncMessage): SyncMessage | undefined {
   return message.type === 'probe' ? { type: 'probe', root: nobodysRoot } : undefined
 }
 
-function heardBy(
+function answerTo(
   own: { readonly self: NodeId; readonly root: string },
   event: TransportEvent,
 ): TransportEvent | undefined {

@@ -12,7 +12,7 @@ export interface Libp2pOptions
   extends NodeSetting,
     Pick<TransportView, 'knows' | 'hasMember' | 'joins'>,
     Partial<Pick<TransportView, 'isListed' | 'memberAt'>> {
-  /** Part of the names of topics and protocols, so that clusters do not hear each other. */
+  /** Part of the names of topics and protocols, so that clusters do not mix. */
   readonly cluster: string
   /** This node dials others but cannot be dialled. */
   readonly dialsOnly?: boolean

@@ -39,7 +39,7 @@ export function selfAwareNoise(copyMet: (address: Address) => void): Encrypter {
       protocol: inner.protocol,
       async secureInbound(below, options) {
         const secured = await shake(() => inner.secureInbound(below, options), peerId)
-        // The upgrader passes a connection with an address, although the type does not say so.
+        // The upgrader passes a connection with an address, although the type does not show that.
         const { remoteAddr } = below as unknown as MultiaddrConnection
         const ip = remoteAddr.getComponents().find(({ name }) => name === 'ip4' || name === 'ip6')
         const address = parseAddress(ip?.value ?? '')

@@ -32,7 +32,7 @@ export function clusterKeyProtector(
   const offers = new QuickLRU<string, number>({ maxSize: 4_096 })
   return () => ({
     async protect(connection, options) {
-      // The upgrader passes the connection itself, although the type does not say so.
+      // The upgrader passes the connection itself, although the type does not show that.
       const whole = connection as MultiaddrConnection
       if (connection.direction === 'inbound')
         return keys.length > 0 ? accept(whole, keys, options) : whole
@@ -125,12 +125,12 @@ class Sealed extends AbstractMultiaddrConnection {
     this.#below = below
     this.#outbound = cipher(keys.local, keys.key)
     const inbound = cipher(keys.remote, keys.key)
-    let heard = 0
+    let received = 0
     below.addEventListener('message', ({ data }) => {
       const opened = inbound.update(data instanceof Uint8Array ? data : data.subarray())
       // The first byte of the header is enough to recognize the key 255 times out of 256.
-      if (heard === 0 && opened[0] === header[0]) keys.taken()
-      heard += opened.length
+      if (received === 0 && opened[0] === header[0]) keys.taken()
+      received += opened.length
       this.onData(opened)
     })
     below.addEventListener('drain', () => this.onMuxerDrain())

@@ -92,7 +92,7 @@ export class SeedSeeker implements RedialTask {
     if (works) {
       this.#failingSince = undefined
       this.#report(undefined)
-    } else this.#failed(mostTelling(failures), startedAt)
+    } else this.#failed(mostInformative(failures), startedAt)
     if (this.#self) this.#host.isSelf()
     return failures.length === 0
   }
@@ -160,7 +160,7 @@ export function isListening(ip: string, listen: readonly string[]): boolean {
   return own && (listen.includes(ip) || listen.includes(ip.includes(':') ? '::' : '0.0.0.0'))
 }
 
-function mostTelling(failures: readonly DialFailure[]): Fault {
+function mostInformative(failures: readonly DialFailure[]): Fault {
   const failure = failures.find(({ code }) => code !== 'seed-unreachable') ?? failures[0]
   if (!failure) return { code: 'seed-unreachable', reason: 'nobody else is there' }
   const { type: _, ...fault } = failure

@@ -48,7 +48,7 @@ export function seedSeekers(
   seekerOf: SeekerOf,
 ): SeedSeeker[] {
   const seekers: SeedSeeker[] = []
-  let told = false
+  let isReported = false
   for (const text of new Set(seeds)) {
     const seed = parseSeed(text, defaultPort)
     invariant(seed !== undefined, 'the settings have only valid seeds')
@@ -57,8 +57,8 @@ export function seedSeekers(
       mayDial: () => true,
       memberAt,
       isSelf() {
-        if (told || !seekers.every(({ self }) => self)) return
-        told = true
+        if (isReported || !seekers.every(({ self }) => self)) return
+        isReported = true
         deliver({ type: 'seeds-are-self' })
       },
     })

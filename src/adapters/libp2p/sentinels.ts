@@ -47,7 +47,7 @@ export class Sentinels {
       sentinel.cancelEnd?.()
       this.#all.delete(key)
     })
-    for (const sign of ['data', 'error']) socket.on(sign, () => socket.destroy())
+    for (const event of ['data', 'error']) socket.on(event, () => socket.destroy())
     socket.unref()
     this.#keep(sentinel, unusedMs)
   }

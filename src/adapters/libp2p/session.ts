@@ -56,7 +56,7 @@ export async function openSession(
   let stopped = false
   let isOnline = false
   /** Resolves once the core has decided whether this node goes online. Earlier peers wait for that. */
-  const isTold = Promise.withResolvers<void>()
+  const isSent = Promise.withResolvers<void>()
   let wanted: readonly WantedPeer[] = []
 
   // Results of dials and lookups that are still running after the end are dropped.
@@ -106,7 +106,7 @@ export async function openSession(
   const gater: ConnectionGater = {
     ...gate,
     async denyInboundEncryptedConnection(peer, connection) {
-      await isTold.promise
+      await isSent.promise
       return !isOnline || gate.denyInboundEncryptedConnection(peer, connection)
     },
     denyOutboundEncryptedConnection(peer, { remoteAddr }) {
@@ -169,7 +169,7 @@ export async function openSession(
     links,
     goOnline(isOnlineNow) {
       isOnline = isOnlineNow
-      isTold.resolve()
+      isSent.resolve()
       stayConnected(isOnline ? wanted : [])
       for (const seeker of seekers) {
         if (isOnline) redial.add(seeker)

@@ -13,7 +13,7 @@ export function wanting(parts: SeekerParts & { readonly self: NodeId; readonly r
   const { self, redial, links, dialler, networks, deliver } = parts
   let tasks = new Map<NodeId, string>()
   let forbidden: string | undefined
-  const tellForbidden = (address: string | undefined): void => {
+  const reportForbidden = (address: string | undefined): void => {
     if (address === forbidden) return
     const report = (subject: string, active: boolean) => {
       const reason = 'it is outside the networks that this agent may dial'
@@ -30,7 +30,7 @@ export function wanting(parts: SeekerParts & { readonly self: NodeId; readonly r
         addresses.length > 0 && !links.has(id) && dialable(addresses, networks, id).length === 0,
     )
     // Reported once for all, because thousands of records may name the same stranger.
-    tellForbidden(outside?.addresses[0])
+    reportForbidden(outside?.addresses[0])
     const before = tasks
     tasks = new Map()
     for (const { id, addresses, mustDial } of peers) {

@@ -24,7 +24,7 @@ export interface AddressFacts {
   readonly length: number
   readonly flags: number
   readonly scope: number
-  /** The program that added the address. 0 if the kernel does not tell. */
+  /** The program that added the address. 0 if the kernel does not report it. */
   readonly protocol: number
   /** Position of the address in `message.data`. */
   readonly addressAt: number

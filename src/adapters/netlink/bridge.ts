@@ -248,7 +248,7 @@ function obsoleteAddresses(
     const link = held.links.find(({ ifindex }) => ifindex === one.ifindex)?.name
     if (link === name && addresses.some((wanted) => isSameAddress(wanted, one))) return false
     const isFormer = former.some((gone) => gone.link === link && isSameAddress(gone, one))
-    // Kernels before 5.18 do not tell who added an address.
+    // Kernels before 5.18 do not report who added an address.
     const mayBeOurs = one.protocol === ours || one.protocol === 0
     return (link === name && one.owned) || (isFormer && mayBeOurs)
   })

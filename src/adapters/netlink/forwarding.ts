@@ -73,7 +73,7 @@ export async function distrustPorts(bridge: string, settings: Settings): Promise
   return believed
 }
 
-/** The kernel never reads this setting. It tells later runs of the agent in this network namespace what was decided. */
+/** The kernel never reads this setting. It shows later runs of the agent in this network namespace what was decided. */
 const mark = 'net/ipv6/conf/all/accept_ra'
 
 /**

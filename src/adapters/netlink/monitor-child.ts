@@ -14,7 +14,7 @@ const receiveBytes = 4 * 1024 * 1024
 /** The maximum length of a notification. Only those of links may be longer, and their head is enough. */
 const messageBytes = 4_096
 /** Changes of unrelated routes are counted and reported together. */
-const foreignUntoldMs = 25
+const foreignDelayMs = 25
 
 const routeGroups = [multicastGroup.ipv4Route, multicastGroup.ipv6Route]
 const otherGroups = [
@@ -56,7 +56,7 @@ process.stdin.on('data', (chunk: Buffer) => {
         else socket.dropMembership(group)
       }
     }
-    tell(bareMessage(messageType.done, { port: socket.getRecvBufferSize() }))
+    send(bareMessage(messageType.done, { port: socket.getRecvBufferSize() }))
   }
 })
 process.stdin.on('close', () => process.exit(0))
@@ -67,23 +67,23 @@ function take(data: Buffer): void {
   // An exception in a listener would abort the process silently.
   try {
     walkMessages(data, (message) => {
-      for (const bytes of sieve.offer(message)) tell(bytes)
+      for (const bytes of sieve.offer(message)) send(bytes)
     })
     if (isForeignDue || !sieve.hasForeign) return
     isForeignDue = true
-    setTimeout(tellForeign, foreignUntoldMs)
+    setTimeout(sendForeign, foreignDelayMs)
   } catch (thrown) {
     writeSync(2, `${thrown instanceof Error ? thrown.stack : String(thrown)}\n`)
     process.exit(1)
   }
 }
 
-function tellForeign(): void {
+function sendForeign(): void {
   isForeignDue = false
-  tell(bareMessage(messageType.noop, { seq: sieve.takeForeign() }))
+  send(bareMessage(messageType.noop, { seq: sieve.takeForeign() }))
 }
 
 /** Blocks while the agent is busy. Unread notifications stay in the receive buffer, which may overrun. */
-function tell(bytes: Buffer): void {
+function send(bytes: Buffer): void {
   for (let done = 0; done < bytes.length; ) done += writeSync(1, bytes, done)
 }

@@ -67,7 +67,7 @@ export class MonitorProcess {
   order(): Promise<number | undefined> {
     this.#next ??= Promise.withResolvers()
     const { promise } = this.#next
-    if (!this.#pending) this.#tell()
+    if (!this.#pending) this.#sendOrder()
     return promise
   }
 
@@ -96,7 +96,7 @@ export class MonitorProcess {
     })
   }
 
-  #tell(): void {
+  #sendOrder(): void {
     this.#pending = this.#next
     this.#next = undefined
     this.#process.stdin?.write(this.#handlers.order())
@@ -117,7 +117,7 @@ export class MonitorProcess {
   #obeyed(receiveBytes: number): void {
     this.#pending?.resolve(receiveBytes)
     this.#pending = undefined
-    if (this.#next) this.#tell()
+    if (this.#next) this.#sendOrder()
   }
 }
 

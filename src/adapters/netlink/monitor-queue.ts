@@ -37,7 +37,7 @@ export class MonitorQueue {
   #lost = false
   #foreign = 0
   #seq = 0
-  #seqTold = 0
+  #seqTaken = 0
 
   /** Called when notifications of our writes up to `seq` will not come any more. */
   skipOwn(seq: number): void {
@@ -76,7 +76,7 @@ export class MonitorQueue {
   }
 
   get hasNews(): boolean {
-    return this.#lost || this.#waiting.size > 0 || this.#foreign > 0 || this.#seq !== this.#seqTold
+    return this.#lost || this.#waiting.size > 0 || this.#foreign > 0 || this.#seq !== this.#seqTaken
   }
 
   /** Removes and returns everything. */
@@ -89,7 +89,7 @@ export class MonitorQueue {
     }
     this.#lost = false
     this.#foreign = 0
-    this.#seqTold = this.#seq
+    this.#seqTaken = this.#seq
     this.#waiting.clear()
     return news
   }

@@ -7,13 +7,13 @@ import { headerBytes, messageType } from './rtnetlink.ts'
 import { ScopeFilter } from './scope.ts'
 
 /** The agent learns about its own writes after this many, or before the next other notification. */
-const ownUntoldMax = 64
+const ownHeldMax = 64
 
 export class MonitorSieve {
   #ownPort = 0
   #filter: ScopeFilter | undefined
   #own: Buffer | undefined
-  #ownUntold = 0
+  #ownHeld = 0
   #foreign = 0
 
   set order({ ownPort, scope, watched }: Order) {
@@ -38,8 +38,8 @@ export class MonitorSieve {
     const isRoute = type === messageType.newRoute || type === messageType.delRoute
     if (isRoute && message.port === this.#ownPort) {
       this.#own = headerOf(message)
-      this.#ownUntold += 1
-      return this.#ownUntold < ownUntoldMax ? [] : this.#takeOwn()
+      this.#ownHeld += 1
+      return this.#ownHeld < ownHeldMax ? [] : this.#takeOwn()
     }
     if (isRoute && !this.#concerns(message)) return []
     return [...this.#takeOwn(), whole(data.subarray(start, end))]
@@ -48,7 +48,7 @@ export class MonitorSieve {
   #takeOwn(): Buffer[] {
     const own = this.#own
     this.#own = undefined
-    this.#ownUntold = 0
+    this.#ownHeld = 0
     return own ? [own] : []
   }
 

@@ -180,7 +180,7 @@ export class Monitor {
     const missed = isOverrun ? 'receive overrun' : `the monitor ended: ${causeOf(end)}`
     if (!isOverrun || this.#deaths > deathsTolerated) {
       this.#reported = true
-      this.#tellProblem(isOverrun ? 'receive overruns, one after the other' : causeOf(end))
+      this.#reportProblem(isOverrun ? 'receive overruns, one after the other' : causeOf(end))
     }
     this.#timer = setTimeout(() => this.#spawn(missed), restartDelayMs(this.#deaths))
   }
@@ -188,10 +188,10 @@ export class Monitor {
   #endProblem(): void {
     if (!this.#reported) return
     this.#reported = false
-    this.#tellProblem('')
+    this.#reportProblem('')
   }
 
-  #tellProblem(reason: string): void {
+  #reportProblem(reason: string): void {
     const active = this.#reported
     this.#handlers.report({ code: 'monitor-died', subject: 'kernel monitor', reason, active })
   }

@@ -123,7 +123,7 @@ export const proxyWord = rt.neighbourFlagProxy << 16
 export interface ProxiedNeighbour {
   readonly value: bigint
   readonly ifindex: number
-  /** The program that added the entry. 0 if the kernel does not tell. */
+  /** The program that added the entry. 0 if the kernel does not report it. */
   readonly protocol: number
 }
 

@@ -72,7 +72,7 @@ export function scanBridge(
 async function withSenders<T>(
   questions: readonly NeighbourQuestion[],
   reader: Reader,
-  use: (askable: readonly Asked[]) => Promise<T>,
+  use: (askable: readonly Solicitation[]) => Promise<T>,
 ): Promise<T> {
   const held = await reader.addresses()
   const senders = new Map<string, Sender>()
@@ -83,7 +83,7 @@ async function withSenders<T>(
       const socket = await bound(address)
       if (socket) senders.set(address.text, { socket, ifindex })
     }
-    const askable = questions.flatMap(({ address, from }): Asked[] => {
+    const askable = questions.flatMap(({ address, from }): Solicitation[] => {
       const sender = senders.get(from.text)
       return sender ? [{ ...sender, address }] : []
     })
@@ -99,11 +99,11 @@ interface Sender {
   readonly ifindex: number
 }
 
-interface Asked extends Sender {
+interface Solicitation extends Sender {
   readonly address: Address
 }
 
-async function ask(questions: readonly Asked[], reader: Reader): Promise<NeighbourAnswers> {
+async function ask(questions: readonly Solicitation[], reader: Reader): Promise<NeighbourAnswers> {
   const found: Record<'silent' | 'answers', Address[]> = { silent: [], answers: [] }
   let open = questions
   let idle = questions
@@ -115,7 +115,7 @@ async function ask(questions: readonly Asked[], reader: Reader): Promise<Neighbo
     for (const { question, verdict } of judged) {
       if (verdict === 'answers' || verdict === 'silent') found[verdict].push(question.address)
     }
-    const having = (...verdicts: readonly Verdict[]): Asked[] =>
+    const having = (...verdicts: readonly Verdict[]): Solicitation[] =>
       judged.flatMap(({ question, verdict }) => (verdicts.includes(verdict) ? [question] : []))
     open = having('asking', 'idle')
     idle = having('idle')
@@ -143,7 +143,7 @@ function bound({ family, text }: Address): Promise<Socket | undefined> {
   })
 }
 
-function provoke({ socket, address }: Asked): Promise<void> {
+function provoke({ socket, address }: Solicitation): Promise<void> {
   return new Promise((resolve) => {
     socket.send(Buffer.alloc(1), port, address.text, () => resolve())
   })
@@ -161,7 +161,9 @@ interface Neighbour {
 }
 
 /** Reads the neighbour table and the forwarding tables of bridges. */
-async function neighboursBy(reader: Reader): Promise<(asked: Asked) => Neighbour | undefined> {
+async function neighboursBy(
+  reader: Reader,
+): Promise<(asked: Solicitation) => Neighbour | undefined> {
   const neighbours = [...(await reader.neighbours(4)), ...(await reader.neighbours(6))]
   const ports = new Map(
     (await reader.neighbours('bridge')).map(({ mac, ifindex }) => [mac, ifindex]),

@@ -11,7 +11,7 @@ import { readRoute } from './route-message.ts'
 import { messageType } from './rtnetlink.ts'
 import type { ScopeFilter } from './scope.ts'
 
-interface Told {
+interface Notified {
   readonly change: KernelChange
   /** Number of our last write before it. */
   readonly seq: number
@@ -28,15 +28,15 @@ interface Vocabulary {
 export function readNotifications(
   notifications: readonly Notification[],
   vocabulary: Vocabulary,
-): Told[] {
-  const told: Told[] = []
+): Notified[] {
+  const notified: Notified[] = []
   for (const { seq, bytes } of notifications) {
     walkMessages(bytes, (message) => {
       const change = changeOf(message, vocabulary)
-      if (change) told.push({ change, seq })
+      if (change) notified.push({ change, seq })
     })
   }
-  return told
+  return notified
 }
 
 function changeOf(

@@ -45,7 +45,7 @@ export interface KernelAddress extends HostAddress {
   readonly lasting: boolean
   /** It comes from a router advertisement. */
   readonly isLearned: boolean
-  /** The program that added the address. 0 if the kernel does not tell. */
+  /** The program that added the address. 0 if the kernel does not report it. */
   readonly protocol: number
 }
 
@@ -214,7 +214,7 @@ export class Reader {
           if (one !== undefined) ofChunk[place] = one
         },
       )
-      // These errors say nothing about the route.
+      // These errors prove nothing about the route.
       if (shortage) throw new NetlinkError(shortage, 'the kernel cannot look up a route')
       for (const one of ofChunk) found.push(one)
     }

@@ -64,7 +64,7 @@ export class RequestSocket {
     this.port = this.#socket.address().port
   }
 
-  /** Sends one request. If the kernel refuses it, rejects with a NetlinkError that says `failing`. */
+  /** Sends one request. If the kernel refuses it, rejects with a NetlinkError that names `failing`. */
   async perform(
     failing: string,
     write: (writer: MessageWriter, seq: number) => void,

@@ -4,7 +4,7 @@ import { chmodSync, closeSync, fsyncSync, openSync, renameSync, rmSync, statSync
 import { basename, dirname } from 'node:path'
 import { DatabaseSync, type StatementSync } from 'node:sqlite'
 import type {
-  Door,
+  Grantor,
   Lease,
   LeaseChange,
   RestingAddress,
@@ -248,7 +248,7 @@ const metaOf = (database: DatabaseSync): ReadonlyMap<string, string> =>
       .map(({ key, value }) => [String(key), String(value)]),
   )
 
-const doors: readonly string[] = ['cni', 'docker', 'grpc', 'manual'] satisfies Door[]
+const grantors: readonly string[] = ['cni', 'docker', 'grpc', 'manual'] satisfies Grantor[]
 
 const texts = [
   ...['address', 'subnet', 'door', 'network', 'id', 'ifname', 'name'],
@@ -260,11 +260,11 @@ export function leaseOf(row: Readonly<Record<string, unknown>>): Lease | undefin
   if (texts.some((column) => typeof row[column] !== 'string')) return undefined
   const text = (column: (typeof texts)[number]) => row[column] as string
   const [address, subnet] = [parseAddress(text('address')), parsePrefix(text('subnet'))]
-  if (!(address && subnet && doors.includes(text('door')))) return undefined
+  if (!(address && subnet && grantors.includes(text('door')))) return undefined
   if (!Number.isSafeInteger(row.since_ms)) return undefined
   return {
     attachment: {
-      door: text('door') as Door,
+      door: text('door') as Grantor,
       network: text('network'),
       id: text('id'),
       ifname: text('ifname'),

@@ -19,7 +19,7 @@ let database: LeaseDatabase | undefined
 /** No lease was ever granted, and the file does not exist yet. */
 let isNew = false
 
-const say = (message: FromLeaseWorker): void => parentPort?.postMessage(message)
+const send = (message: FromLeaseWorker): void => parentPort?.postMessage(message)
 
 parentPort?.on('message', ({ type, changes }: ToLeaseWorker) => {
   // The result is sent as a message.
@@ -27,13 +27,13 @@ parentPort?.on('message', ({ type, changes }: ToLeaseWorker) => {
 })
 try {
   database = LeaseDatabase.open(setup)
-  say({ type: 'opened', stored: database.read() })
+  send({ type: 'opened', stored: database.read() })
 } catch (error) {
   database?.close()
   database = undefined
   isNew = !(setup.mustExist || existsSync(setup.file))
-  if (isNew) say({ type: 'opened', stored: { leases: [], resting: [] } })
-  else say({ type: 'unreadable', reason: reasonOf(error) })
+  if (isNew) send({ type: 'opened', stored: { leases: [], resting: [] } })
+  else send({ type: 'unreadable', reason: reasonOf(error) })
 }
 
 async function commit(changes: readonly LeaseChange[], anew: boolean): Promise<void> {
@@ -42,18 +42,18 @@ async function commit(changes: readonly LeaseChange[], anew: boolean): Promise<v
     database ??= LeaseDatabase.open({ ...setup, mustExist: !(anew || isNew) })
     isNew = false
   } catch (error) {
-    return say({ type: 'committed', error: reasonOf(error) })
+    return send({ type: 'committed', error: reasonOf(error) })
   }
   const batch = database.batch + 1
   try {
     database.commit(changes, batch)
-    say({ type: 'committed', error: '' })
+    send({ type: 'committed', error: '' })
   } catch (error) {
     // After a disk error neither SQLite nor the kernel's cache can be trusted, so the file is read again.
     database.close()
     database = undefined
     const isThere = (await readBatch(error)) === batch
-    say({ type: 'committed', error: isThere ? '' : reasonOf(error) })
+    send({ type: 'committed', error: isThere ? '' : reasonOf(error) })
   }
 }
 
@@ -64,7 +64,7 @@ async function readBatch(cause: unknown): Promise<number> {
       database = LeaseDatabase.open({ ...setup, mustExist: true })
       return database.batch
     } catch (error) {
-      if (isFirst) say({ type: 'stuck', reason: `${reasonOf(cause)}; ${reasonOf(error)}` })
+      if (isFirst) send({ type: 'stuck', reason: `${reasonOf(cause)}; ${reasonOf(error)}` })
       await sleep(retryMs)
     }
   }

@@ -89,7 +89,7 @@ class LeaseThread {
   }
 
   write(message: ToLeaseWorker): Promise<void> {
-    // The answer to the message below tells whether this worked.
+    // The answer to the message below shows whether this worked.
     if (!this.#worker) void this.start()
     return new Promise((resolve, reject) => {
       this.#waiting = { resolve, reject }

@@ -47,15 +47,15 @@ export function logTelemetry({ level, format, clock, describe, fd = 2 }: LogOpti
     },
     forPeople ? prettyLines(outlet, fd) : outlet,
   )
-  let toldLost = 0
+  let reportedLost = 0
   const write = (at: Level, message: string, fields: Fields = {}): void => {
     const { lost } = outlet
     logger[at](fields, message)
-    if (lost === toldLost || outlet.lost > lost) return
+    if (lost === reportedLost || outlet.lost > lost) return
     // The reader has caught up.
-    const text = `${lost - toldLost} lines were lost: nobody read the log`
-    logger.warn({ lost: lost - toldLost }, text)
-    if (outlet.lost === lost) toldLost = lost
+    const text = `${lost - reportedLost} lines were lost: nobody read the log`
+    logger.warn({ lost: lost - reportedLost }, text)
+    if (outlet.lost === lost) reportedLost = lost
   }
   const bursts = limitBursts(clock, ({ code, level: at, suppressed, windowMs }) =>
     write(at, `${suppressed} more of ${code} in ${windowMs / 1_000} s`, { code, suppressed }),

@@ -5,12 +5,12 @@
 import { type ApiClient, ApiError, talkTo } from '../../api/client.ts'
 import { usualSocket } from '../../config/socket-path.ts'
 import { exitCode } from '../session.ts'
-import type { Asked } from './grammar.ts'
+import type { AgentList } from './grammar.ts'
 
 /** Short, because the user has just pressed a key. */
 const patienceMs = 1_000
 
-export async function complete(what: Asked, line: readonly string[]): Promise<number> {
+export async function complete(what: AgentList, line: readonly string[]): Promise<number> {
   const words = await wordsFor(what, line, patienceMs)
   if (words.length > 0) console.log(words.join('\n'))
   return exitCode.fine
@@ -18,7 +18,7 @@ export async function complete(what: Asked, line: readonly string[]): Promise<nu
 
 /** `line`: the words so far, which may contain `--socket`. */
 export async function wordsFor(
-  what: Asked,
+  what: AgentList,
   line: readonly string[],
   timeoutMs: number,
 ): Promise<readonly string[]> {
@@ -28,7 +28,7 @@ export async function wordsFor(
 
 type Ask = (agent: ApiClient, timeoutMs: number) => Promise<readonly string[]>
 
-const asked: Readonly<Record<Asked, Ask>> = {
+const asked: Readonly<Record<AgentList, Ask>> = {
   nodes: async (agent, timeoutMs) => {
     const { peers } = await agent.call('Peers', {}, timeoutMs)
     return peers.filter(({ self }) => !self).map(({ name }) => name)

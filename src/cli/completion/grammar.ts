@@ -6,9 +6,9 @@ export type Word =
   | { readonly type: 'anything' | 'file' | 'directory' }
   | { readonly type: 'one-of'; readonly words: readonly string[] }
   /** Only a running agent knows these words. `starling complete` asks it. */
-  | { readonly type: 'asked'; readonly what: Asked }
+  | { readonly type: 'asked'; readonly what: AgentList }
 
-export type Asked = 'nodes' | 'announced' | 'places'
+export type AgentList = 'nodes' | 'announced' | 'places'
 
 export interface Flag {
   /** All spellings, such as `-V` and `--version`. */

@@ -44,9 +44,9 @@ export const refusal = (path: string): string =>
 /** Resolves with an error text, or an empty one. */
 export async function packBundle(options: BundleOptions): Promise<string> {
   const { facts, path, socket } = options
-  const told = await askFurther(socket)
+  const answers = await askFurther(socket)
   const settings = facts.agent?.settings ?? options.settings
-  const missing = [...(facts.agent ? [] : [`agent: ${facts.absence}`]), ...told.missing]
+  const missing = [...(facts.agent ? [] : [`agent: ${facts.absence}`]), ...answers.missing]
   const contents: Contents = {
     objects: {
       'doctor.json': options.report,
@@ -59,14 +59,14 @@ export async function packBundle(options: BundleOptions): Promise<string> {
         'routes.json': facts.agent.routes,
         'peers.json': facts.agent.peers,
       }),
-      ...(told.leases && { 'leases.json': told.leases }),
+      ...(answers.leases && { 'leases.json': answers.leases }),
     },
     texts: {
       'doctor.txt': stripVTControlCharacters(
         reportText(options.report.lines, facts.reachability).join('\n'),
       ),
     },
-    lines: { 'events.jsonl': told.events.map((event) => JSON.parse(eventJson(event))) },
+    lines: { 'events.jsonl': answers.events.map((event) => JSON.parse(eventJson(event))) },
   }
   await addHost(contents, facts, missing)
   contents.texts['missing.txt'] = missing.join('\n')
@@ -74,8 +74,8 @@ export async function packBundle(options: BundleOptions): Promise<string> {
     ? anonymizer(
         namesIn({
           agent: facts.agent,
-          leases: told.leases?.leases ?? [],
-          events: told.events,
+          leases: answers.leases?.leases ?? [],
+          events: answers.events,
           settings,
           links: [...facts.links.keys()],
           hostname: hostname(),
@@ -147,16 +147,16 @@ async function askFurther(socket: string): Promise<{
   readonly events: readonly api.EventMessage[]
   readonly missing: readonly string[]
 }> {
-  const told = await talkTo(socket, async (client) => {
+  const answers = await talkTo(socket, async (client) => {
     const [leases, { events }] = await Promise.all([
       client.call('Leases', {}, answerMs),
       client.call('Events', { last: 0 }, answerMs),
     ])
     return { leases, events, missing: [] }
   })
-  return told instanceof ApiError
-    ? { leases: undefined, events: [], missing: [`leases, events: ${told.message}`] }
-    : told
+  return answers instanceof ApiError
+    ? { leases: undefined, events: [], missing: [`leases, events: ${answers.message}`] }
+    : answers
 }
 
 async function addHost(contents: Contents, facts: Facts, missing: string[]): Promise<void> {

@@ -12,7 +12,7 @@ import type { Answer } from '../../adapters/host/probe.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import type * as api from '../../wire/proto/starling.ts'
 
-/** `unknown` is what could not be looked at: it is never told as good or bad. */
+/** `unknown`: it could not be checked, so it counts as neither good nor bad. */
 export type Verdict = 'ok' | 'warn' | 'fail' | 'unknown'
 
 export type Group = 'host' | 'network' | 'firewall' | 'containers' | 'cluster'

@@ -1,4 +1,4 @@
-/** Implements `starling doctor`, which checks the host and its view of the cluster, and says how to fix problems. */
+/** Implements `starling doctor`, which checks the host and its view of the cluster, and prints fixes. */
 
 import { storedPools } from '../../adapters/store/store.ts'
 import { loadConfig, printProblems, writtenSetting } from '../../config/config.ts'

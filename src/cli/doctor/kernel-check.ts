@@ -62,7 +62,7 @@ function judge({ setup, kernel, featureNeeds, agent }: Facts): Findings {
   const needs = [...needsOf(setup), ...featureNeeds]
   if (needs.length === 0) return []
   const { release } = kernel
-  // The agent has asked the kernel, which may refuse a module whose file is there. "A or B" says nothing sure about either.
+  // The agent has asked the kernel, which may refuse a module whose file is there. "A or B" proves nothing about either.
   const refused = (agent?.status.problems ?? [])
     .filter(({ message }) => !/ module \w+ or /.test(message))
     .flatMap(({ message }) => lackIn(message)?.modules ?? [])

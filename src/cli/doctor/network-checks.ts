@@ -223,10 +223,10 @@ const judgeNeighbours =
       .filter(({ prefix }) => isOfFamily(prefix))
       .reduce((sum, { used }) => sum + used, 0)
     const needed = `${counted(nodes, 'node')} and ${counted(containers, 'container')}`
-    const told = `the kernel remembers ${limit} IPv${family} neighbours, for ${needed}`
-    if (nodes + containers < Number(limit) * 0.75) return ok(told)
+    const message = `the kernel remembers ${limit} IPv${family} neighbours, for ${needed}`
+    if (nodes + containers < Number(limit) * 0.75) return ok(message)
     const setting = `net.ipv${family}.neigh.default.gc_thresh`
-    return warn(told, `sysctl -w ${setting}2=8192 ${setting}3=16384`)
+    return warn(message, `sysctl -w ${setting}2=8192 ${setting}3=16384`)
   }
 
 /** `*` matches anything. */

@@ -1,4 +1,4 @@
-/** Implements `starling down`, which undoes `starling up`. Each step looks first, so the command can be repeated. */
+/** Implements `starling down`, which undoes `starling up`. Each step checks first, so the command can be repeated. */
 
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
 import { schemaOf } from '../../config/schema.ts'
@@ -27,11 +27,11 @@ export async function down(args: readonly string[], features: Features): Promise
   await takeDown(installation, features, steps)
   if (args.includes('--delete-settings')) await removeSettings(installation, steps)
   else if (installation.path)
-    steps.say('settings', `kept ${installation.path}; --delete-settings removes it and the keys`)
+    steps.print('settings', `kept ${installation.path}; --delete-settings removes it and the keys`)
   if (steps.all.length === 0)
-    steps.say('cluster', 'this host is not in a cluster; nothing to remove')
+    steps.print('cluster', 'this host is not in a cluster; nothing to remove')
   if (isTarballInstalled())
-    steps.say('service', `kept the program; ${installedHome}/bin/uninstall removes it`)
+    steps.print('service', `kept the program; ${installedHome}/bin/uninstall removes it`)
   if (outputOf(args).json) printJson({ steps: steps.all })
   return exitCode.fine
 }

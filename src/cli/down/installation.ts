@@ -59,16 +59,16 @@ export async function findInstallation(
     ? { ...usual, isUsual, hasService: service !== undefined }
     : { ...settingsOf(args, process.env), isUsual, hasService: false }
   const { socket } = written.config
-  const told = await talkTo(socket, (agent) =>
+  const answers = await talkTo(socket, (agent) =>
     Promise.all([statusOf(agent), agent.call('Settings', {}, answerMs)]),
   )
-  if (told instanceof ApiError) {
-    if (!told.isAbsence) throw new CommandError(told.code, told.message)
+  if (answers instanceof ApiError) {
+    if (!answers.isAbsence) throw new CommandError(answers.code, answers.message)
     const hasFirst = first.path !== undefined || existsSync(first.config.socket)
     if (!isUsual && hasFirst) refuseShared(written.config, first.config)
     return { ...written, status: undefined }
   }
-  const [status, { settings }] = told
+  const [status, { settings }] = answers
   // An agent that was started by hand has its own places.
   const places = schema.keysWhere(({ isPlace }) => isPlace)
   const words = places.flatMap((key) => {
@@ -79,7 +79,7 @@ export async function findInstallation(
   return { ...written, status, config: { ...written.config, ...Object.fromEntries(running) } }
 }
 
-/** A stopped agent cannot tell its places, and the defaults are those of the first agent. */
+/** A stopped agent cannot report its places, and the defaults are those of the first agent. */
 function refuseShared(second: Config, first: Config): void {
   const shared = (['stateDir', 'bridge', 'protocol'] as const).filter(
     (key) => second[key] === first[key] && second[key] !== '',

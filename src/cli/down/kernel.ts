@@ -42,7 +42,7 @@ export async function removeFromKernel(
   const isBridgeKept = names.includes(bridge) && !hasOwnBridge(config)
   for (const ifname of names) {
     if (ifname === bridge && isBridgeKept)
-      steps.say('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
+      steps.print('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
     else if ([bridge, tunnelDevice(protocol), wireguardDevice(protocol)].includes(ifname))
       await steps.take('links', ['remove', ifname], () => ip('link', 'delete', 'dev', ifname))
   }

@@ -43,13 +43,13 @@ export async function withAgentRunning(
 }
 
 export async function leaveCluster({ config }: Installation, steps: Steps): Promise<void> {
-  const unheard = (node: string) =>
-    steps.say('warning', `no other host confirmed it: run starling evict ${node} on one of them`)
+  const warnUnconfirmed = (node: string) =>
+    steps.print('warning', `no other host confirmed it: run starling evict ${node} on one of them`)
   const status = await talkTo(config.socket, statusOf)
   if (status instanceof ApiError) {
     if (!(await isMember(config))) return
-    if (steps.isDry) return steps.say('cluster', 'would start the agent, and leave the cluster')
-    return unheard(await idOf(config))
+    if (steps.isDry) return steps.print('cluster', 'would start the agent, and leave the cluster')
+    return warnUnconfirmed(await idOf(config))
   }
   let isUnconfirmed = false
   await steps.take('cluster', ['leave', 'the cluster'], async () => {
@@ -62,14 +62,14 @@ export async function leaveCluster({ config }: Installation, steps: Steps): Prom
       await until(systemClock, hasPeer, patience)
       // An empty bridge proves that no container uses the remaining leases.
       const left = await agent.call('Leave', { force: hasOwnBridge(config) }, actionMs + answerMs)
-      // An older agent does not tell.
+      // An older agent does not report it.
       isUnconfirmed ||= left.unconfirmed
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')
       throw new CommandError(outcome.code, outcome.message)
     await until(systemClock, async () => !(await isAnswering(config)), patience)
   })
-  if (isUnconfirmed) unheard(status.node)
+  if (isUnconfirmed) warnUnconfirmed(status.node)
 }
 
 /** Other nodes may have the same name, so that serves only if the identity is lost. */

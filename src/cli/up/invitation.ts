@@ -1,4 +1,4 @@
-/** Chooses what the invitation of this host says. */
+/** Chooses the contents of this host's invitation. */
 
 import { resolveName } from '../../adapters/host/probe.ts'
 import { isGiven } from '../../config/config.ts'

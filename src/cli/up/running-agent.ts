@@ -41,7 +41,7 @@ export async function runsAsPlanned({ schema, config, settings, files }: Plan): 
   )
 }
 
-/** The agent never tells its key, so only the file's age can show a change. */
+/** The agent never shows its key, so only the file's age can show a change. */
 export const isKeyNewer = (plan: Plan, { uptimeMs }: StatusResponse): boolean =>
   valuesOf(plan, 'clusterKeyFile').some((file) => statSync(file).mtimeMs > Date.now() - uptimeMs)
 

@@ -16,7 +16,7 @@ const cache = '/var/cache/starling'
 const ownHome = dirname(import.meta.dirname)
 /**
  * A tarball's folder `system` has the files for /etc, the list `files`, and `build`: its version and a digest. An
- * installation keeps a copy of that folder here, to tell later which files are its own and unedited.
+ * installation keeps a copy of that folder here, to know later which files are its own and unedited.
  */
 const record = join(installedHome, 'installed')
 
@@ -43,7 +43,7 @@ export async function installTarball(steps: Steps): Promise<void> {
     await reloadService()
     await installing(() => place(join(record, 'build'), build))
   })
-  for (const warning of warnings) steps.say('warning', warning)
+  for (const warning of warnings) steps.print('warning', warning)
 }
 
 async function refuseOtherInstallation(files: readonly string[]): Promise<void> {

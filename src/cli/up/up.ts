@@ -120,9 +120,9 @@ async function bringUp(
     await steps.take('service', ['add', `${fileVariable} to ${variablesFile}`], () =>
       writing(variablesFile, () => appendFile(variablesFile, `\n${fileVariable}=${plan.path}\n`)),
     )
-  if (isRunning) steps.say('service', 'the agent is running')
+  if (isRunning) steps.print('service', 'the agent is running')
   else if (!service)
-    steps.say('service', 'not started: systemd does not run here, or lacks starling.service')
+    steps.print('service', 'not started: systemd does not run here, or lacks starling.service')
   else await steps.take('service', ['run', startCommand.join(' ')], startService)
   const agentCommand = isRunning || service ? '' : `starling agent --config ${plan.path}`
   if (steps.isDry)
@@ -154,7 +154,7 @@ async function bringUp(
 
 async function writeSettings(plan: Plan, steps: Steps): Promise<void> {
   const { config, files, path = variablesFile } = plan
-  if (files.size === 0) steps.say('settings', `kept ${path}`)
+  if (files.size === 0) steps.print('settings', `kept ${path}`)
   else
     await steps.take('settings', ['write', [...files.keys()].join(' and ')], async () => {
       for (const [file, text] of files)
@@ -163,16 +163,16 @@ async function writeSettings(plan: Plan, steps: Steps): Promise<void> {
           await createFile(file, text, 0o600)
         })
     })
-  for (const warning of plan.warnings) steps.say('warning', warning)
+  for (const warning of plan.warnings) steps.print('warning', warning)
   const admission =
     config.operatorKeys.length > 0
       ? 'hosts need a certificate, or --join-token beside --join'
       : config.clusterKey
         ? 'hosts need the key'
         : 'there is no key, so anyone may join'
-  steps.say('cluster', `pool ${config.pools.map(poolText).join(' and ')}; ${admission}`)
+  steps.print('cluster', `pool ${config.pools.map(poolText).join(' and ')}; ${admission}`)
   const state = (isOn: boolean | undefined) => (isOn ? 'on' : 'off')
-  steps.say(
+  steps.print(
     'firewall',
     `masquerade is ${state(config.firewall?.masquerades)}, openForward is ${state(config.firewall?.opens)}`,
   )
@@ -190,11 +190,11 @@ async function awaitPath(
   steps: Steps,
 ): Promise<StatusResponse> {
   const status = await statusOnceUp(plan.config.socket, timeoutMs, features)
-  steps.say('network', isUp(status) ? reachText(status) : verdictOf(status).text)
+  steps.print('network', isUp(status) ? reachText(status) : verdictOf(status).text)
   for (const { message, code, mend: fix } of status.problems.slice(0, 3))
-    steps.say('warning', `${message} [${code}] -> ${fix}`)
+    steps.print('warning', `${message} [${code}] -> ${fix}`)
   if (isKeyNewer(plan, status))
-    steps.say(
+    steps.print(
       'warning',
       'the key file is newer than the agent: restart the agent before you invite a host',
     )
@@ -217,15 +217,15 @@ async function connectRuntimes(
   steps: Steps,
 ): Promise<number> {
   if (runtimes.length === 0)
-    steps.say('runtimes', 'none found; run starling up again after you install one')
+    steps.print('runtimes', 'none found; run starling up again after you install one')
   let code: number = exitCode.fine
   for (const { runtime, ...connection } of runtimes) {
-    if ('skipped' in connection) steps.say(runtime.name, `left alone: ${connection.skipped}`)
+    if ('skipped' in connection) steps.print(runtime.name, `left alone: ${connection.skipped}`)
     else if (steps.isDry)
-      steps.say(runtime.name, `would run starling ${connection.command.join(' ')}`)
+      steps.print(runtime.name, `would run starling ${connection.command.join(' ')}`)
     else {
       const { isDone, text } = await connect(connection.command, config)
-      steps.say(runtime.name, isDone ? text : `failed: ${text}`)
+      steps.print(runtime.name, isDone ? text : `failed: ${text}`)
       if (!isDone) code = exitCode.failed
     }
   }

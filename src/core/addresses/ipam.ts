@@ -330,7 +330,7 @@ export class Ipam {
     this.allocator.giveBack(takes)
   }
 
-  /** A caller that is told that nothing is left never returns, so pending writes must finish first. */
+  /** A caller that learns that nothing is left never returns, so pending writes must finish first. */
   #releaseAgain(id: number, attachment: Attachment, only: Address | undefined): void {
     const release = this.#writes.last(attachmentKey(attachment))
     const leaving = this.#book

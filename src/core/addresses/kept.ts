@@ -125,7 +125,7 @@ export class KeptAddresses {
     const leases = strays.map((lease) => ({ lease, lostTo: this.#lostTo(lease, listed) }))
     this.#kept = { leases, lists: sameLists(lists, before.lists) ? before.lists : lists }
     if (this.#kept.lists !== before.lists) this.#context.wake('record')
-    this.#tell(before)
+    this.#reportChanges(before)
   }
 
   /**
@@ -144,7 +144,7 @@ export class KeptAddresses {
     return keeper === self ? undefined : keeper
   }
 
-  #tell(before: Kept): void {
+  #reportChanges(before: Kept): void {
     const context = this.#context
     const { leases } = this.#kept
     const known = new Set(before.leases.filter(isLost).map(({ lease }) => lease.address.text))
@@ -187,7 +187,7 @@ export class KeptAddresses {
     ipam.allocator.withhold(left.map(({ address }) => address))
     const contents = awards.slice(0, recordLimits.awarded)
     if (sameAwards(contents, this.#awarded)) return
-    this.#tellLeft(left)
+    this.#reportLeft(left)
     const isUrgent = contested.some(({ address, owner }) => before.get(address.text) !== owner)
     this.#awarded = contents
     // A container that may lose its address needs the award at once. Containers that only look for neighbours can wait.
@@ -258,7 +258,7 @@ export class KeptAddresses {
   }
 
   /** Reports each node once while it has any of the addresses. */
-  #tellLeft(left: readonly Owned[]): void {
+  #reportLeft(left: readonly Owned[]): void {
     const before = this.#leftTo
     this.#leftTo = new Set(left.map(({ owner }) => owner))
     for (const node of this.#leftTo) {

@@ -76,7 +76,7 @@ export class Leaks {
     else this.#free(check.candidates, missed)
   }
 
-  /** A container that answers on the link is alive, whatever the other checks say. */
+  /** A container that answers on the link is alive, whatever the other checks find. */
   probed(silent: readonly Address[]): void {
     this.#isAsking = false
     this.#context.wake('leases')

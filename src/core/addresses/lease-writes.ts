@@ -76,7 +76,7 @@ export class LeaseWrites {
   }
 
   /**
-   * Handles the store's answer. Returns the writes that succeeded after all their callers had been told that they
+   * Handles the store's answer. Returns the writes that succeeded after all their callers had got the answer that they
    * failed. Nobody will come back for those leases.
    */
   written(error: string): readonly Write[] {

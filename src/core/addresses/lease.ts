@@ -5,11 +5,11 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { Naming } from './naming.ts'
 import type { Workload } from './workload.ts'
 
-export type Door = 'cni' | 'docker' | 'grpc' | 'manual'
+export type Grantor = 'cni' | 'docker' | 'grpc' | 'manual'
 
 /** One interface of one container, as its runtime identifies it. */
 export interface Attachment {
-  readonly door: Door
+  readonly door: Grantor
   /** The name of the CNI network or the id of the Docker pool, if there is one. */
   readonly network: string
   readonly id: string
@@ -46,7 +46,7 @@ export interface Lease {
   readonly workload?: Workload
   /** Where network policy has found the container. */
   readonly port?: BridgePort
-  /** Set until network policy finds that other hosts have heard of its release. */
+  /** Set until network policy finds that other hosts know of its release. */
   readonly former?: FormerHolder | undefined
 }
 

@@ -1,4 +1,4 @@
-/** Tells runtimes whether this node can serve containers. */
+/** Decides for runtimes whether this node can serve containers. */
 
 import type { ProblemCode } from '../note.ts'
 import type { AgentView } from '../view.ts'

@@ -96,7 +96,7 @@ export class Admission {
       : refuse('no-paper', 'it holds neither a certificate nor a revocation')
   }
 
-  /** Called when a record is admitted. If a join token admitted its node, other nodes are told. */
+  /** Called when a record is admitted. If a join token admitted its node, other nodes get that token. */
   tokenUsed({ origin, certificate }: NodeRecord): void {
     const credential = this.trust.certificateOf(origin, certificate)
     if (typeof credential === 'object' && credential.token)
@@ -104,9 +104,9 @@ export class Admission {
   }
 
   /** Called when a certificate is refused because its token already admits another node. */
-  tellTokenUsed(node: NodeId, certificate: Uint8Array | undefined): void {
+  reportTokenUsed(node: NodeId, certificate: Uint8Array | undefined): void {
     const credential = this.trust.certificateOf(node, certificate)
-    if (typeof credential === 'object') this.#tellTokenTwice(credential)
+    if (typeof credential === 'object') this.#reportTokenTwice(credential)
   }
 
   /** Compares credentials with a peer. This belongs to every comparison of records. */
@@ -115,7 +115,7 @@ export class Admission {
     this.#context.send(peer, { type: 'trust', digest: this.trust.digest, asks: true })
   }
 
-  digestHeard(peer: NodeId, { digest, asks }: Extract<SyncMessage, { type: 'trust' }>): void {
+  handleDigest(peer: NodeId, { digest, asks }: Extract<SyncMessage, { type: 'trust' }>): void {
     const { trust } = this
     if (trust.mode !== 'signed' || digest === trust.digest) return
     this.#sendCredentials(peer, trust.credentials)
@@ -128,13 +128,13 @@ export class Admission {
     if (this.trust.mode !== 'signed') return
     const news = credentials.filter((bytes) => {
       const learned = this.trust.learn(bytes)
-      if (learned.rival) this.#tellTokenTwice(learned.rival)
+      if (learned.rival) this.#reportTokenTwice(learned.rival)
       if (learned.revoked) this.#revoked(learned.revoked)
       return learned.news
     })
     if (news.length === 0) return
     this.#world.store.changed()
-    this.#tell(news, from)
+    this.#broadcast(news, from)
     this.#judgeSelf()
     this.#expelUnfit()
   }
@@ -142,7 +142,7 @@ export class Admission {
   peerRefused({ peer, address, certificate }: Extract<Event, { type: 'peer-refused' }>): void {
     const shown = certificate.length === 0 ? undefined : certificate
     const why = this.trust.standing(peer, shown, this.#context.wallMs) ?? 'no-certificate'
-    if (why === 'token-used') this.tellTokenUsed(peer, shown)
+    if (why === 'token-used') this.reportTokenUsed(peer, shown)
     const host = hostOf(address)
     const isKnown = this.#refusedAt.has(host)
     if (!isKnown && this.#refusedAt.size >= refusedMax) return
@@ -243,11 +243,11 @@ export class Admission {
     }
     if (!trust.learn(bytes).news) return agree(`${subject} was revoked before`)
     this.#revoked(subject)
-    this.#tell([bytes], undefined)
+    this.#broadcast([bytes], undefined)
     return agree(`revoked ${subject}; the cluster is told`)
   }
 
-  #tell(credentials: readonly Uint8Array[], except: NodeId | undefined): void {
+  #broadcast(credentials: readonly Uint8Array[], except: NodeId | undefined): void {
     for (const peer of this.#world.peers.ids()) {
       if (peer !== except) this.#sendCredentials(peer, credentials)
     }
@@ -270,7 +270,7 @@ export class Admission {
     flush()
   }
 
-  #tellTokenTwice(loser: Pick<Certificate, 'token' | 'node' | 'name'>): void {
+  #reportTokenTwice(loser: Pick<Certificate, 'token' | 'node' | 'name'>): void {
     const { token, node, name } = loser
     const holder = this.trust.holderOf(loser)
     if (!token || !holder || this.trust.isRevoked(holder)) return

@@ -26,7 +26,7 @@ export interface Learned {
 
 /** Tolerance for wrong clocks before a certificate counts as expired. */
 const graceMs = 24 * 3_600_000
-/** Start of 2020. An earlier clock was never set and cannot tell what has expired. */
+/** Start of 2020. An earlier clock was never set and cannot show what has expired. */
 const setSinceMs = 1_577_836_800_000
 
 export class Trust {

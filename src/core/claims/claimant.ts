@@ -36,7 +36,7 @@ const latenessMsMax = 50
 /** Limit, in settle times, on postponing a claim while others race or this host is starved. */
 const settleTimesMax = 5
 /** Time for all nodes to report what they saw of a contested subnet. The first reports may be from a minority. */
-const heardMs = 1_000
+const spreadMs = 1_000
 
 export class Claimant {
   readonly #context: Context
@@ -48,7 +48,7 @@ export class Claimant {
   readonly #waitingFrom = new Map<Family, Millis>()
   /** Since when more nodes have reported another holder of this node's subnet. */
   readonly #outvotedAt = new Map<Family, Millis>()
-  /** Families in which the operator told this node to claim nothing. */
+  /** Families in which the operator has withdrawn this node's claim. */
   readonly #resigned = new Set<Family>()
   /** Families in which the last search found no subnet. */
   readonly #full = new Set<Family>()
@@ -237,8 +237,8 @@ export class Claimant {
     const standings = this.#world.cluster.ownership.standings(prefix)
     const own = standings.find(({ origin }) => origin === config.self)
     if (own?.lostBy !== 'witnesses') return false
-    const untilMs = (this.#outvotedAt.get(prefix.family) ?? now) + heardMs
-    this.#outvotedAt.set(prefix.family, untilMs - heardMs)
+    const untilMs = (this.#outvotedAt.get(prefix.family) ?? now) + spreadMs
+    this.#outvotedAt.set(prefix.family, untilMs - spreadMs)
     if (untilMs > now) this.#rechooseAt = Math.min(this.#rechooseAt, untilMs)
     return untilMs > now
   }
@@ -294,7 +294,7 @@ export class Claimant {
   }
 
   /**
-   * True if it is too early to confirm. A node that confirms before it has heard of a rival may have to give the subnet
+   * True if it is too early to confirm. A node that confirms before it knows of a rival may have to give the subnet
    * back.
    */
   #putOff(pool: Pool, own: OwnClaim): boolean {

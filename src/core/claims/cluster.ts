@@ -25,7 +25,7 @@ import { type Contest, Tenure, Witnesses } from './tenure.ts'
 /** Minimum time between two checks of contested prefixes when only time has passed. */
 const pollMs = 1_000
 
-/** Everything that other nodes say about one prefix. */
+/** Everything that other nodes publish about one prefix. */
 export interface Announcements {
   readonly prefix: Prefix
   /** The winning claim, which may be this node's own. */
@@ -114,7 +114,7 @@ export class Cluster implements ExtraWorld {
       const extras = { before: was?.extras ?? [], after: is?.extras ?? [] }
       this.touch(this.#announcers.update(node, extras))
     }
-    if (saysWhoKeeps(before) || saysWhoKeeps(after)) {
+    if (namesKeepers(before) || namesKeepers(after)) {
       this.touch(this.keepers.update(node, after?.body).map(hostPrefix))
     }
     if (isMoved) this.touch(keptBy(is))
@@ -197,7 +197,7 @@ export class Cluster implements ExtraWorld {
     this.#touched.clear()
     if (judged.length === 0) return { prefixes: this.#withInner(touched), isContested: false }
     const { changed, begun, over } = this.tenure.review(judged, now)
-    for (const contest of begun) this.#tellContested(contest)
+    for (const contest of begun) this.#reportContested(contest)
     for (const { text } of over) this.#context.report(`contested/${text}`)
     this.#contestTimer.dueAt(this.tenure.nextDeadline(now))
     return { prefixes: this.#withInner(touched), isContested: changed }
@@ -223,7 +223,7 @@ export class Cluster implements ExtraWorld {
     return [...all.values()]
   }
 
-  #tellContested({ prefix, holder, rival }: Contest): void {
+  #reportContested({ prefix, holder, rival }: Contest): void {
     const { from } = this.#context
     this.#context.report(`contested/${prefix.text}`, {
       code: 'claim-contested',
@@ -240,7 +240,7 @@ export class Cluster implements ExtraWorld {
 const certificateIn = (entry: Entry | undefined): Uint8Array | undefined =>
   entry?.body.kind === 'tombstone' ? entry.body.ended.body.certificate : entry?.body.certificate
 
-const saysWhoKeeps = (entry: Entry | undefined): boolean => {
+const namesKeepers = (entry: Entry | undefined): boolean => {
   if (entry?.body.kind === 'tombstone') return entry.body.ended.body.awarded.length > 0
   return entry !== undefined && entry.body.kept.length + entry.body.awarded.length > 0
 }

@@ -31,13 +31,13 @@ export class MemberReport {
 
   changed({ node, before, after }: RecordChange): void {
     const [was, is] = [recordIn(before), recordIn(after)]
-    if (is) this.#heard(is, was)
+    if (is) this.#noteChanges(is, was)
     else if (was && after?.body.kind === 'tombstone') this.#gone(was, after.body)
     this.#report(node)
   }
 
   /** Handles two different records of one node with the same version. */
-  twinHeard({ origin, nextHops }: NodeRecord, other: NodeRecord): void {
+  handleTwin({ origin, nextHops }: NodeRecord, other: NodeRecord): void {
     this.#twins.set(origin, { hops: [...nextHops, ...other.nextHops], at: this.#context.now })
     this.#twinTimer.dueIn(twiceMs)
     this.#report(origin)
@@ -52,7 +52,7 @@ export class MemberReport {
     }
   }
 
-  #heard({ origin: node, name, claims }: NodeRecord, before: NodeRecord | undefined): void {
+  #noteChanges({ origin: node, name, claims }: NodeRecord, before: NodeRecord | undefined): void {
     if (!before) this.#context.note({ code: 'node-joined', node, name })
     for (const { prefix, state } of claims) {
       if (state !== 'confirmed' || hadConfirmed(before, prefix.text)) continue

@@ -200,7 +200,7 @@ export interface Rules {
 }
 
 /**
- * Ranks overlapping claims. What many nodes have seen counts more than what a claim says about itself. A claim below
+ * Ranks overlapping claims. What many nodes have seen counts more than what a claim states about itself. A claim below
  * the fence of its prefix ranks last, but still wins if it is the only one: a fence protects a later claim and takes
  * nothing from a node without rivals. A fence above the prefix's has no advantage, otherwise the highest number would
  * win every prefix. `isTaken`: true for prefixes that are lost to claims outside this list.
@@ -271,7 +271,7 @@ export const clockSetMs = 1_577_836_800_000
 /** A total order: confirmed, used, earlier confirmation, lower node id, prefix. */
 export const precedence = (a: OwnedClaim, b: OwnedClaim): number => byClaim(a, b)?.order ?? 0
 
-/** Compares only what the claims say about themselves. */
+/** Compares only what the claims state about themselves. */
 function byClaim(a: OwnedClaim, b: OwnedClaim): Difference | undefined {
   if (a.claim.state !== b.claim.state)
     return { step: 'confirmed', order: a.claim.state === 'confirmed' ? -1 : 1 }

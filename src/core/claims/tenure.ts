@@ -168,7 +168,7 @@ export class Tenure {
       isHeld: () => false,
       support: ({ origin }) => {
         const published = this.#world.witnesses.count(prefix, origin)
-        return published - Number(this.#world.witnesses.says(this.#self, prefix, origin))
+        return published - Number(this.#world.witnesses.names(this.#self, prefix, origin))
       },
     })
     const { origin: holder } = held
@@ -215,7 +215,7 @@ export class Tenure {
 
 export class Witnesses {
   /** By prefix and reported holder. */
-  readonly #said = new Map<string, Map<NodeId, Set<NodeId>>>()
+  readonly #witnessed = new Map<string, Map<NodeId, Set<NodeId>>>()
 
   /** Replaces the reports of `witness`. Returns the prefixes that must be judged again. */
   update(
@@ -223,33 +223,35 @@ export class Witnesses {
     change: { before: readonly Witnessed[]; after: readonly Witnessed[] },
   ): Prefix[] {
     for (const { prefix, holder } of change.before) {
-      const holders = this.#said.get(prefix.text)
+      const holders = this.#witnessed.get(prefix.text)
       const published = holders?.get(holder)
       published?.delete(witness)
       if (published?.size === 0) holders?.delete(holder)
-      if (holders?.size === 0) this.#said.delete(prefix.text)
+      if (holders?.size === 0) this.#witnessed.delete(prefix.text)
     }
     for (const { prefix, holder } of change.after) {
-      const holders = this.#said.get(prefix.text) ?? new Map<NodeId, Set<NodeId>>()
+      const holders = this.#witnessed.get(prefix.text) ?? new Map<NodeId, Set<NodeId>>()
       holders.set(holder, (holders.get(holder) ?? new Set()).add(witness))
-      this.#said.set(prefix.text, holders)
+      this.#witnessed.set(prefix.text, holders)
     }
     return [...change.before, ...change.after].map(({ prefix }) => prefix)
   }
 
   /** A node's report about itself does not count. */
   count(prefix: Prefix, holder: NodeId): number {
-    const published = this.#said.get(prefix.text)?.get(holder)
+    const published = this.#witnessed.get(prefix.text)?.get(holder)
     return published ? published.size - Number(published.has(holder)) : 0
   }
 
   /** True if the witness supports the holder and is not the holder itself. */
-  says(witness: NodeId, prefix: Prefix, holder: NodeId): boolean {
-    return witness !== holder && this.#said.get(prefix.text)?.get(holder)?.has(witness) === true
+  names(witness: NodeId, prefix: Prefix, holder: NodeId): boolean {
+    return (
+      witness !== holder && this.#witnessed.get(prefix.text)?.get(holder)?.has(witness) === true
+    )
   }
 
   /** Yields each reported holder of the prefix with the nodes that reported it. */
   holders(prefix: Prefix): Iterable<readonly [NodeId, ReadonlySet<NodeId>]> {
-    return this.#said.get(prefix.text) ?? []
+    return this.#witnessed.get(prefix.text) ?? []
   }
 }

@@ -135,7 +135,7 @@ function silenceTexts(note: PathSilence): Texts {
       ]
 }
 
-/** Says why the tunnel does not help. */
+/** Explains why the tunnel does not help. */
 function fallbackTexts(note: PathSilence): Texts {
   const { lack, port } = note
   if (port !== 0) return ['the tunnel does not answer either', openPort(port)]

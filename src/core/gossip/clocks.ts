@@ -27,7 +27,7 @@ export class Clocks {
    * Returns true if this node should send its clock again: as a question to a peer whose clock seems to be behind, or
    * as the answer to such a question.
    */
-  heard(peer: NodeId, aheadMs: number, now: Millis): boolean {
+  read(peer: NodeId, aheadMs: number, now: Millis): boolean {
     const before = this.#words.get(peer)
     const counts = before !== undefined || aheadMs >= -skewMsMax
     const sends = before?.counts ? now >= before.quietUntil : !counts

@@ -45,7 +45,7 @@ export class Comparison {
   readonly #antiEntropyTimer: Timer
   readonly #clocks = new Clocks()
   /** The digest last sent to peers. */
-  #rootTold = ''
+  #sentRoot = ''
   /** Delay before peers that still differ are asked again. */
   #agreementMs = agreementMs
   /** When each peer last had this node's digest. Any change other than of names empties it. */
@@ -75,7 +75,7 @@ export class Comparison {
   connected(peer: NodeId): void {
     const { records, admission } = this.#world
     const isFirst = this.#context.config.self < peer
-    this.#sayClock(peer)
+    this.#sendClock(peer)
     this.#agreementTimer.dueIn(agreementMs)
     if (isFirst) admission.compare(peer)
     // One side starts. A joining node always does, because it waits for the answer.
@@ -85,8 +85,8 @@ export class Comparison {
   disconnected(peer: NodeId): void {
     this.#agreedAt.delete(peer)
     this.#clocks.disconnected(peer)
-    this.#tellClock(`clock/${peer}`, 0, { node: peer, name: '' })
-    this.tellClocks()
+    this.#reportClock(`clock/${peer}`, 0, { node: peer, name: '' })
+    this.reportClocks()
   }
 
   #compare(): void {
@@ -96,7 +96,7 @@ export class Comparison {
     const peer = ids[Math.floor(rng() * ids.length)]
     if (peer) {
       admission.compare(peer)
-      if (this.#clocks.seemsBehind(peer)) this.#sayClock(peer)
+      if (this.#clocks.seemsBehind(peer)) this.#sendClock(peer)
       this.#context.send(peer, probe(records))
     }
     // The jitter keeps nodes that started together from comparing at the same moment.
@@ -127,12 +127,12 @@ export class Comparison {
     const { records, peers } = this.#world
     const { root } = records
     const { now, rng } = this.#context
-    const [before, hasNews] = [this.#rootTold, this.#hasNews]
+    const [before, hasNews] = [this.#sentRoot, this.#hasNews]
     this.#hasNews = false
     if (root === before) return
     if (hasNews) this.#agreedAt.clear()
     else for (const peer of peers.ids()) this.#noteAgreement(peer, before)
-    this.#rootTold = root
+    this.#sentRoot = root
     this.#agreementMs = agreementMs
     this.#context.emit({ type: 'digest', root })
     if (peers.size === 0) return
@@ -146,8 +146,8 @@ export class Comparison {
     this.#overload.noticed(this.#context.now)
   }
 
-  digestHeard(peer: NodeId, root: string): void {
-    this.#rootHeard(peer, root)
+  handleDigest(peer: NodeId, root: string): void {
+    this.#handleRoot(peer, root)
     if (root === this.#world.records.root || this.#agreementTimer.isSet) return
     this.#agreementTimer.dueIn(agreementMs)
   }
@@ -175,9 +175,9 @@ export class Comparison {
     this.#agreementMs = Math.min(this.#agreementMs + 500, timing.antiEntropyMs)
   }
 
-  heard(peer: NodeId, message: Exclude<SyncMessage, { type: 'path' | 'nat' }>): void {
+  handle(peer: NodeId, message: Exclude<SyncMessage, { type: 'path' | 'nat' }>): void {
     const { records, admission, joining, claimant, overlay } = this.#world
-    if ('root' in message) this.#rootHeard(peer, message.root)
+    if ('root' in message) this.#handleRoot(peer, message.root)
     switch (message.type) {
       case 'probe': {
         const answer = answerProbe(records, message.root)
@@ -201,28 +201,28 @@ export class Comparison {
         // probe does that.
         return this.#answer(peer, answerSummary(records, message, this.#context.now))
       case 'clock':
-        return this.#clockHeard(peer, message.wallMs)
+        return this.#handleClock(peer, message.wallMs)
       case 'trust':
-        return admission.digestHeard(peer, message)
+        return admission.handleDigest(peer, message)
       case 'papers':
         return admission.learn(message.credentials, peer)
       case 'delta':
-        return this.#deltaHeard(peer, message)
+        return this.#handleDelta(peer, message)
       default:
         return unreachable(message)
     }
   }
 
   /** Reports wrong clocks: this node's, and those of peers whose names are known. */
-  tellClocks(): void {
+  reportClocks(): void {
     const { records, peers, claimant } = this.#world
     const own = this.#clocks.ownAheadMs
     claimant.clockAheadMs = own
-    this.#tellClock('clock-self', own, { node: undefined, name: this.#context.config.name })
+    this.#reportClock('clock-self', own, { node: undefined, name: this.#context.config.name })
     for (const node of peers.ids()) {
       const name = records.record(node)?.name
       if (name === undefined) continue
-      this.#tellClock(`clock/${node}`, this.#clocks.aheadMs(node), { node, name })
+      this.#reportClock(`clock/${node}`, this.#clocks.aheadMs(node), { node, name })
     }
   }
 
@@ -230,8 +230,8 @@ export class Comparison {
     return this.#context.now < this.#overload.until
   }
 
-  #rootHeard(peer: NodeId, root: string): void {
-    this.#world.peers.digestHeard(peer, root)
+  #handleRoot(peer: NodeId, root: string): void {
+    this.#world.peers.handleDigest(peer, root)
     this.#world.sponsor.answered(peer)
     this.#noteAgreement(peer, this.#world.records.root)
   }
@@ -249,14 +249,14 @@ export class Comparison {
     for (const answer of answers) this.#context.send(peer, answer)
   }
 
-  #deltaHeard(peer: NodeId, { carried, want, last, isSponsored }: Delta): void {
+  #handleDelta(peer: NodeId, { carried, want, last, isSponsored }: Delta): void {
     const { records, receiver, joining, overlay } = this.#world
     if (isSponsored) overlay.sponsored(peer)
     let isNews = false
     for (const item of carried) {
-      const heard = receiver.hear(item, peer)
-      isNews = heard.isNews || isNews
-      if (heard.isUrgent && !receiver.isBurst()) {
+      const received = receiver.receive(item, peer)
+      isNews = received.isNews || isNews
+      if (received.isUrgent && !receiver.isBurst()) {
         this.#context.emit({ type: 'publish', entry: item.entry })
       }
     }
@@ -270,19 +270,19 @@ export class Comparison {
     if (isNews && want.length === 0 && !this.#isResting) this.#context.send(peer, probe(records))
   }
 
-  #clockHeard(peer: NodeId, wallMs: number): void {
+  #handleClock(peer: NodeId, wallMs: number): void {
     const { now, wallMs: own } = this.#context
-    if (this.#clocks.heard(peer, wallMs - own, now)) this.#sayClock(peer)
-    this.tellClocks()
+    if (this.#clocks.read(peer, wallMs - own, now)) this.#sendClock(peer)
+    this.reportClocks()
   }
 
-  #sayClock(peer: NodeId): void {
+  #sendClock(peer: NodeId): void {
     const wallMs = Math.max(0, Math.round(this.#context.wallMs))
     this.#context.send(peer, { type: 'clock', wallMs })
   }
 
   /** Reports each wrong clock once, although the measured difference varies with each connection. */
-  #tellClock(
+  #reportClock(
     key: string,
     aheadMs: Millis,
     whose: { readonly node: NodeId | undefined; readonly name: string },

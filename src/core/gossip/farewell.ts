@@ -5,7 +5,7 @@ import type { Entry } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 
-const toldMax = 8
+const recipientsMax = 8
 /** Together they stay well within the time that a leave may take. */
 const repeats = { everyMs: 500, timesMax: 4 }
 
@@ -21,7 +21,7 @@ export class Farewell {
   constructor(context: Context, peers: Peers) {
     this.#context = context
     this.#peers = peers
-    this.#timer = context.timer('farewell', () => this.#say())
+    this.#timer = context.timer('farewell', () => this.#send())
   }
 
   get isUnanswered(): boolean {
@@ -30,23 +30,23 @@ export class Farewell {
 
   begin(tombstone: Entry): void {
     this.#tombstone = tombstone
-    this.#say()
+    this.#send()
   }
 
   /** Asks for the tombstone back. `last: false`: a joining peer must not take this for the answer that it waits for. */
-  #say(): void {
+  #send(): void {
     const { self, timing } = this.#context.config
     const entry = this.#tombstone
     if (!entry || this.#peers.size === 0 || this.#times === repeats.timesMax) return this.#end()
     this.#times += 1
     const carried = [{ entry, remainMs: timing.tombstoneMs }]
-    for (const peer of this.#peers.ids().slice(0, toldMax))
+    for (const peer of this.#peers.ids().slice(0, recipientsMax))
       this.#context.send(peer, { type: 'delta', carried, want: [self], last: false })
     this.#timer.dueIn(repeats.everyMs)
   }
 
   /** Called for each entry about this node that a peer sends. */
-  heard({ hash }: Entry): void {
+  handle({ hash }: Entry): void {
     if (hash !== this.#tombstone?.hash) return
     this.isConfirmed = true
     this.#end()

@@ -49,7 +49,7 @@ export class Identity {
   #probes = 0
   /** True while this host leaves the identity to the other one. */
   isYielding = false
-  /** Undefined until the transport has been told. */
+  /** Undefined until the transport has got the first effect. */
   #isOnline: boolean | undefined
   /** Copies of this node by address, and when each was last met. */
   readonly #copies = new Map<string, { readonly address: Address; readonly at: Millis }>()
@@ -82,7 +82,7 @@ export class Identity {
   }
 
   /** Handles an entry about this node that it did not write and that supersedes its own. */
-  heard(foreign: Body): void {
+  handle(foreign: Body): void {
     const { own, publisher } = this.#world
     const { nextHops } = own.uplink
     if (foreign.kind === 'tombstone') {
@@ -90,7 +90,7 @@ export class Identity {
       return publisher.refute(foreign, 'eviction')
     }
     if (areApart(foreign.nextHops, nextHops)) {
-      // That host is a copy of this one, and gives way once it hears from this node.
+      // That host is a copy of this one, and gives way once it gets this node's record.
       if (this.#isCopyOf(foreign) === false) return publisher.refute(foreign, 'twin')
       return this.#probeFor(foreign)
     }
@@ -152,7 +152,7 @@ export class Identity {
     const facts = { name: config.name, at, here: this.#here, yielding: false }
     this.#context.report(`copy/${at}`, { code: 'duplicate-identity', ...facts })
     this.#copyTimer.dueIn(metMs)
-    this.#tell()
+    this.#publishCopies()
   }
 
   /** Forgets copies that no longer ask. */
@@ -166,7 +166,7 @@ export class Identity {
       this.#copies.delete(text)
       this.#context.report(`copy/${text}`)
     }
-    this.#tell()
+    this.#publishCopies()
   }
 
   get #here(): string {
@@ -174,7 +174,7 @@ export class Identity {
   }
 
   /** Publishes the addresses of the copies, so that other nodes know. */
-  #tell(): void {
+  #publishCopies(): void {
     const { own } = this.#world
     const copies = [...this.#copies.values()].map(({ address }) => address).sort(compareAddresses)
     if (hopsText(copies) !== hopsText(own.copies)) this.#context.wake('record')
@@ -196,7 +196,7 @@ export class Identity {
     this.#beginMove()
   }
 
-  /** True if the other host has the better right to the identity. Undefined if that cannot be told. */
+  /** True if the other host has the better right to the identity. Undefined if that is unknown. */
   #isCopyOf(rival: NodeRecord): boolean | undefined {
     const { moves, formerly, uplink } = this.#world.own
     if (rival.moves !== undefined && rival.moves !== moves) return rival.moves > moves

@@ -39,7 +39,7 @@ export class Joining {
   #discoversAt: Millis | undefined
   /** This node knew others when it last ran. */
   #remembersOthers = false
-  /** This node has never had a record, and the inventory tells whether a cluster exists. */
+  /** This node has never had a record, and the inventory shows whether a cluster exists. */
   #asksInventory = false
   #areSeedsSelf = false
   /** The timeout was put off for a connected peer. That happens once, so that a mute one cannot hold this node. */
@@ -54,7 +54,7 @@ export class Joining {
     this.#seekTimer = context.timer('seek', () => this.#seek())
   }
 
-  get heard(): number {
+  get neighbourCount(): number {
     return this.#neighbours.length
   }
 
@@ -150,13 +150,13 @@ export class Joining {
     this.#context.emit({ type: 'discover', link, nextHops })
   }
 
-  neighboursHeard(neighbours: readonly Neighbour[]): void {
+  handleNeighbours(neighbours: readonly Neighbour[]): void {
     this.#neighbours = neighbours
     this.#review()
   }
 
   /**
-   * Members are dialled by the nodes that watch them. On an IPv6-only LAN, members are heard under link-local
+   * Members are dialled by the nodes that watch them. On an IPv6-only LAN, members are found under link-local
    * addresses, which records do not contain. Each of those is dialled once and then left alone if it is a member.
    */
   #seek(): void {

@@ -135,7 +135,7 @@ export class Overlay {
     this.#release(new Set(wanted), living.length)
   }
 
-  /** While a peer is still sending the records, it is too early to tell who the neighbours are. */
+  /** While a peer is still sending the records, it is too early to know who the neighbours are. */
   #withoutWaiting(wanted: readonly NodeId[]): readonly NodeId[] {
     const { now, isInSync } = this.#context
     const old = wanted.filter((id) => this.#drawn.has(id) || this.#world.peers.has(id))

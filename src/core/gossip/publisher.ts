@@ -19,7 +19,7 @@ const publishMs = 20
 const witnessMs = 10_000
 const witnessSpreadMs = 500
 /**
- * Minimum time between two answers to evictions. Nodes that heard the eviction wait longer than this for the answer.
+ * Minimum time between two answers to evictions. Nodes that received the eviction wait longer than this for the answer.
  */
 const refuteMs = 1_000
 

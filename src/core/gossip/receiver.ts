@@ -55,7 +55,7 @@ export interface ReceiverWorld {
 }
 
 /** `isNews`: the entry changed something here. */
-interface Heard {
+interface Reception {
   readonly verdict: Verdict
   readonly isNews: boolean
   /** Other nodes need the entry at once, whether it came by gossip or by comparison. */
@@ -67,8 +67,8 @@ export class Receiver {
   readonly #world: ReceiverWorld
   /** How many more entries may be passed on, and when that was calculated. */
   readonly #credits = { news: { left: 0, at: 0 }, names: { left: 0, at: 0 } }
-  /** The last eviction that each connected node was told about. */
-  readonly #evictionsTold = new Map<NodeId, string>()
+  /** The last eviction that was sent to each connected node. */
+  readonly #evictionsSent = new Map<NodeId, string>()
   /** Each timer ends the report about a node. */
   readonly #distrusted = new Map<NodeId, Timer>()
   /** An entry was ignored for lack of room, and there is still none. */
@@ -87,7 +87,7 @@ export class Receiver {
       after: entry,
     })
     const { tombstoneMs } = this.#context.config.timing
-    const { verdict } = this.hear({ entry, remainMs: tombstoneMs }, from)
+    const { verdict } = this.receive({ entry, remainMs: tombstoneMs }, from)
     const isBurst = () =>
       isOfNames
         ? this.isBurst('names', Math.max(1, entry.envelope.length / namesBytesEach))
@@ -98,26 +98,26 @@ export class Receiver {
   }
 
   /** Handles an entry that `from` passed on. Its author may be another node. */
-  hear({ entry, remainMs }: Carried, from: NodeId): Heard {
+  receive({ entry, remainMs }: Carried, from: NodeId): Reception {
     const { records, peers, admission, endings, liveness, members } = this.#world
     const { body } = entry
     const node = body.origin
-    if (node === this.#context.config.self) return this.#hearOfSelf(entry)
+    if (node === this.#context.config.self) return this.#receiveOwn(entry)
     const admitted = admit(entry, {
       cluster: this.#context.config.cluster,
       known: records.get(node),
       hasRoom: (kind) => records.hasRoom(kind),
-      isAlive: (each) => peers.isHeard(each),
+      isAlive: (each) => peers.isResponsive(each),
     })
     if (!admitted.admitted) {
-      this.#tellRefused(entry, admitted.why, from)
+      this.#reportRefused(entry, admitted.why, from)
       return { verdict: admitted.verdict, isNews: false }
     }
     const distrust = this.#context.isSigned && admission.refuses(body, remainMs)
     if (distrust) {
-      if (distrust === 'token-used') admission.tellTokenUsed(node, body.certificate)
+      if (distrust === 'token-used') admission.reportTokenUsed(node, body.certificate)
       const known = records.get(node)
-      if (!known || supersedes(entry, known)) this.#tellDistrusted(entry, distrust, from)
+      if (!known || supersedes(entry, known)) this.#reportDistrusted(entry, distrust, from)
       // Other nodes may not know yet what this node knows, so the sender is not to blame.
       return { verdict: 'ignore', isNews: false }
     }
@@ -132,7 +132,7 @@ export class Receiver {
       { entry, remainMs: isRecord ? Number.POSITIVE_INFINITY : remainMs },
       this.#context.now,
     )
-    if (isRecord && merged.isTwin && known) members.twinHeard(body, known)
+    if (isRecord && merged.isTwin && known) members.handleTwin(body, known)
     if (isRecord && merged.isNews && this.#context.isSigned) admission.tokenUsed(body)
     const isNews = merged.isNews || merged.isFencing
     // Gossip may not reach the returned node yet, because it has few connections.
@@ -164,7 +164,7 @@ export class Receiver {
   }
 
   disconnected(peer: NodeId): void {
-    this.#evictionsTold.delete(peer)
+    this.#evictionsSent.delete(peer)
     this.#context.report(`rejected/${peer}`)
     this.#context.report(`evicted/${peer}`)
   }
@@ -186,12 +186,12 @@ export class Receiver {
    * Handles an entry about this node: an eviction, its own farewell, or a record of an earlier run or of a second host
    * with the same identity.
    */
-  #hearOfSelf(entry: Entry): Heard {
+  #receiveOwn(entry: Entry): Reception {
     const { records, admission, identity, farewell } = this.#world
     const { config, now, phase } = this.#context
     const { body } = entry
     if (body.cluster !== config.cluster) return { verdict: 'reject', isNews: false }
-    farewell.heard(entry)
+    farewell.handle(entry)
     // An eviction that no other node accepts must not take effect here alone.
     if (body.kind === 'tombstone' && admission.refuses(body, 0)) {
       return { verdict: 'ignore', isNews: false }
@@ -200,11 +200,11 @@ export class Receiver {
     // The fences of an eviction hold for everybody, even if the eviction comes late or is refuted.
     const { isFencing } = records.merge({ entry, remainMs: 0 }, now)
     const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
-    if (!isOld && phase !== 'left') identity.heard(body)
+    if (!isOld && phase !== 'left') identity.handle(body)
     return { verdict: 'ignore', isNews: isFencing }
   }
 
-  #tellRefused(entry: Entry, why: AdmissionFault, from: NodeId): void {
+  #reportRefused(entry: Entry, why: AdmissionFault, from: NodeId): void {
     const { body, hash } = entry
     const via = this.#world.peers.addressOf(from)
     if (why === 'no-room') {
@@ -219,14 +219,14 @@ export class Receiver {
     }
     const { origin: node, author } = body
     this.#context.report(`evicted/${node}`, { code: 'eviction-refused', node, author, via })
-    if (this.#evictionsTold.get(node) === hash) return
-    // The evicted node must hear of this, so that it can answer nodes that it is not connected to.
-    this.#evictionsTold.set(node, hash)
+    if (this.#evictionsSent.get(node) === hash) return
+    // The evicted node must learn of this, so that it can answer nodes that it is not connected to.
+    this.#evictionsSent.set(node, hash)
     const carried = [{ entry, remainMs: 0 }]
     this.#context.send(node, { type: 'delta', carried, want: [], last: false })
   }
 
-  #tellDistrusted({ body }: Entry, why: TrustFault, from: NodeId): void {
+  #reportDistrusted({ body }: Entry, why: TrustFault, from: NodeId): void {
     const node = body.kind === 'record' ? body.origin : body.author
     if (this.#distrusted.size >= distrustedMax && !this.#distrusted.has(node)) return
     const timer =

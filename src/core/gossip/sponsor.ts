@@ -1,6 +1,6 @@
 /**
  * Connects newcomers with the cluster until they have connections of their own: offers each another subnet, passes
- * entries on in both directions, and tells them when all living nodes have their claims.
+ * entries on in both directions, and notifies them when all living nodes have their claims.
  */
 
 import type { Claimant } from '../claims/claimant.ts'
@@ -41,7 +41,7 @@ export class Sponsor {
   readonly #news = new Map<NodeId, Set<NodeId>>()
   /** Peers that have yet to answer a probe. */
   readonly #asked = new Set<NodeId>()
-  /** The digests that peers were last asked about, and that newcomers were last told. Each happens once. */
+  /** The digests that peers were last asked about, and that were last sent to newcomers. Each happens once. */
   #polled = ''
   #agreed = ''
   #passedAt: Millis = Number.NEGATIVE_INFINITY
@@ -93,7 +93,7 @@ export class Sponsor {
     }
   }
 
-  /** Called when a peer has told its digest. */
+  /** Called when a peer has sent its digest. */
   answered(peer: NodeId): void {
     if (this.#asked.delete(peer) && this.#asked.size === 0) this.#timer.dueIn(0)
   }
@@ -138,7 +138,7 @@ export class Sponsor {
     if (waiting.length === 0 || root === this.#agreed || this.#asked.size > 0) return
     if (records.size > fullMeshMax) return
     const living = records.members.filter((node) => node !== self && !isDown(liveness.of(node)))
-    if (living.length === 0 || !living.every((node) => peers.isHeard(node))) return
+    if (living.length === 0 || !living.every((node) => peers.isResponsive(node))) return
     const open = living.filter((node) => peers.get(node)?.root !== root)
     if (open.length === 0) {
       this.#agreed = root

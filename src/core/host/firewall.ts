@@ -83,7 +83,7 @@ export function guardResource(
     if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
     const [sources, announced, untracked] = [subnets(), extras(), survey.untracked(tunnel.port)]
-    // Without a bridge, a container's spoofed source cannot be told from a foreign one.
+    // Without a bridge, a container's spoofed source cannot be told apart from a foreign one.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
     const compute = (): TunnelGuard => {
       const { senders } = paths

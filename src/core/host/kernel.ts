@@ -283,7 +283,7 @@ export class HostKernel {
 
   // Handles notifications and answers of the kernel and the firewall.
 
-  heard(event: KernelReport): void {
+  handle(event: KernelReport): void {
     this.wake()
     switch (event.type) {
       case 'kernel-dumped':

@@ -17,7 +17,7 @@ export interface OwnRoutesWorld {
   poolOf(prefix: Prefix): string | undefined
 }
 
-/** No route has this metric, so its answers are told from those about owned routes. */
+/** No route has this metric, so its answers differ from those about owned routes. */
 const metric = -1
 
 export class OwnRoutes {

@@ -1,4 +1,4 @@
-/** Tells whether this host's own rules and devices are ready for the probes of a candidate. */
+/** Checks whether this host's own rules and devices are ready for the probes of a candidate. */
 
 import { contains, type Prefix } from '../ip/prefix.ts'
 import { guardTable } from '../kernel/tables/guard.ts'

@@ -12,7 +12,7 @@ import type { Bypass } from './usage.ts'
 
 export interface RouteFacts {
   selected(text: string): Selected | undefined
-  /** True if the kernel has said whether it uses the route. */
+  /** True if the kernel has reported whether it uses the route. */
   isChecked(key: RouteKey): boolean
   keyOf(prefix: Prefix): RouteKey
   wanted(key: RouteKey): Wanted | undefined
@@ -39,7 +39,7 @@ export class RouteStates {
     this.#facts = facts
   }
 
-  /** The routes that may have a problem. A status need not look at the thousands of others. */
+  /** The routes that may have a problem. A status need not check the thousands of others. */
   get open(): Selected[] {
     const texts = new Set([...this.#unused, ...this.#changed])
     return [...texts].flatMap((text) => this.#facts.selected(text) ?? [])

@@ -121,14 +121,14 @@ export class UsageChecks {
     if (answers.length >= batchSize) this.ask()
   }
 
-  /** The kernel does not say which route rejects a packet, and a bridge without containers has no carrier. */
+  /** The kernel does not report which route rejects a packet, and a bridge without containers has no carrier. */
   #asWanted(answer: UsageAnswer): UsageAnswer {
     const { question, use } = answer
     if (use.type === 'ours') return answer
     const wanted = this.#world.wanted.of(question.key)?.target.type
-    const saysNo = use.type === 'none' && use.error === 'EHOSTUNREACH'
+    const isRejected = use.type === 'none' && use.error === 'EHOSTUNREACH'
     const isOurs =
-      (saysNo && wanted === 'unreachable') || (use.type === 'dead' && wanted === 'on-link')
+      (isRejected && wanted === 'unreachable') || (use.type === 'dead' && wanted === 'on-link')
     return isOurs ? { question, use: { type: 'ours' } } : answer
   }
 

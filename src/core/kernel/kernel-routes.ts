@@ -110,7 +110,7 @@ export class KernelRoutes {
     const before = this.#fib.owned(route)
     if (type === 'route-removed') this.#fib.drop(route)
     else {
-      // The alien route replaced ours or was added behind it. The notification looks the same, so only a dump can tell.
+      // The alien route replaced ours or was added behind it. The notification looks the same, so only a dump shows which.
       if (before && !route.owned && route.otherTable === undefined) {
         this.#fib.drop(before)
         this.needDump()

@@ -36,7 +36,7 @@ interface Request<Name, State> {
 }
 
 export interface ResourceOutcome {
-  /** Empty if the resource is as desired. An error alone says nothing about its state. */
+  /** Empty if the resource is as desired. An error alone proves nothing about its state. */
   readonly error: string
   /** The adapter saw that the resource does not exist, and could not create it. */
   readonly isAbsent?: boolean

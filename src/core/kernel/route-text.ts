@@ -8,14 +8,14 @@ export function routeText(
   nameOf: (ifindex: number) => string,
 ): string {
   const to = targetText(target, nameOf)
-  const words = saysNo.has(to) ? [to, prefix.text] : [prefix.text, to]
+  const words = rejecting.has(to) ? [to, prefix.text] : [prefix.text, to]
   if (otherTable !== undefined) words.push(`table ${otherTable}`)
   if (metric !== 0) words.push(`metric ${metric}`)
   if ('mtu' in target) words.push(`mtu lock ${target.mtu}`)
   return words.filter((word) => word !== '').join(' ')
 }
 
-const saysNo: ReadonlySet<string> = new Set(['blackhole', 'unreachable', 'prohibit', 'throw'])
+const rejecting: ReadonlySet<string> = new Set(['blackhole', 'unreachable', 'prohibit', 'throw'])
 
 function tunnelText(
   { id, near, far, source }: Extract<RouteTarget, { type: 'tunnel' }>,

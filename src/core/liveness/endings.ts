@@ -134,22 +134,22 @@ export class Endings {
       const { carried, from, dueAt } = pending
       if (dueAt > now) continue
       const distrust = trust.refuses(carried.entry.body, carried.remainMs, wallMs)
-      if (from && !distrust && !peers.isHeard(node) && !this.#isMissed(node)) {
+      if (from && !distrust && !peers.isResponsive(node) && !this.#isMissed(node)) {
         // Its watchers have not missed it yet, or it still answers them. An operator on this host takes precedence.
         this.#set(node, { ...pending, dueAt: now + postponeMs })
         continue
       }
       this.#settle(node)
-      if (distrust || peers.isHeard(node)) continue
+      if (distrust || peers.isResponsive(node)) continue
       this.#context.from = from
-      this.#tellHolders(carried)
+      this.#sendToHolders(carried)
       records.merge(carried, now)
     }
     this.#schedule()
   }
 
   /** A holder that missed the eviction of its rival would lose its subnet once the witnesses fall silent. */
-  #tellHolders(carried: Carried): void {
+  #sendToHolders(carried: Carried): void {
     const { records, peers } = this.#world
     const { claims = [] } = records.record(carried.entry.body.origin) ?? {}
     for (const { prefix, holder } of records.record(this.#context.config.self)?.witnessed ?? []) {
@@ -267,7 +267,7 @@ export class Endings {
   }
 
   /**
-   * True if the node's watchers miss it, or this node and the one that ends it. Also true if this node cannot tell, as
+   * True if the node's watchers miss it, or this node and the one that ends it. Also true if this node cannot know, as
    * before in-sync.
    */
   #isMissed(node: NodeId): boolean {

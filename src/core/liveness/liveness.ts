@@ -84,7 +84,7 @@ export class LivenessJudge {
   readonly #suspectTimer: Timer
   readonly #refuteTimer: Timer
   readonly #missed = new Map<NodeId, Missed>()
-  /** Nodes that others miss although this one has heard them recently. */
+  /** Nodes that others miss although they have sent this one a message recently. */
   readonly #suspects = new Set<NodeId>()
   /** The nodes that this one knew when it returned, and whose hosts it has not found silent since. */
   #returned = { until: 0, known: new Set<NodeId>() }
@@ -107,7 +107,7 @@ export class LivenessJudge {
       {
         self,
         sites: this.sites,
-        isHeard: (node) => peers.isHeard(node),
+        isResponsive: (node) => peers.isResponsive(node),
         isLost: (node) => peers.isOverdue(node) || peers.lostAt(node) !== undefined,
         isDialable: (node) => (records.record(node)?.addresses.length ?? 0) > 0,
         hasNextHop: (node) =>
@@ -192,7 +192,7 @@ export class LivenessJudge {
     if (peers.size === 0)
       this.#returned = { until: now + returnMs, known: new Set(records.members) }
     peers.connected(peer, address, now)
-    this.#watch.heard()
+    this.#watch.received()
     // A node that had lost all connections and missed the others was itself missed. It answers without waiting for the
     // reports.
     if (peers.size === 1 && this.#watch.observed.length > 0) this.#answer()
@@ -207,10 +207,10 @@ export class LivenessJudge {
   }
 
   /** Handles any message from a peer. */
-  heard(peer: NodeId): void {
+  received(peer: NodeId): void {
     const { peers } = this.#world
-    this.#watch.heard()
-    if (peers.heard(peer, this.#context.now)) this.#context.wake('liveness')
+    this.#watch.received()
+    if (peers.received(peer, this.#context.now)) this.#context.wake('liveness')
   }
 
   overdue(peer: NodeId): void {
@@ -224,7 +224,7 @@ export class LivenessJudge {
       this.#isStranger(peer, answer) ? { type: 'silent' } : answer,
       this.#context.now,
     )
-    if (answer.type === 'connected') this.heard(peer)
+    if (answer.type === 'connected') this.received(peer)
     const unknown = answer.type === 'unknown' ? 1 + (this.#doubted.get(peer) ?? 0) : 0
     if (this.#doubted.has(peer)) this.#doubted.set(peer, unknown)
     if (answer.type === 'silent' || answer.type === 'displaced' || unknown >= unknownMax) {
@@ -267,7 +267,7 @@ export class LivenessJudge {
     if (this.#observations.about(this.#context.config.self).length > 0) this.#answer()
   }
 
-  /** Judges again the nodes that were kept alive only because this node had just heard them. */
+  /** Judges again the nodes that were kept alive only because they had just sent this node a message. */
   #judgeSuspects(): void {
     const nodes = [...this.#suspects]
     this.#suspects.clear()
@@ -333,7 +333,7 @@ export class LivenessJudge {
     if (is === 'alive') this.#missed.delete(node)
     else this.#missed.set(node, { state: is, since: context.now })
     if (isDown(is) || isDown(was)) this.#world.reclaimSoon()
-    if (record) this.#tell(record, is, was)
+    if (record) this.#report(record, is, was)
     else context.report(`missed/${node}`)
     if (isDown(is) !== isDown(was)) this.#world.redrawIn(records.size <= fullMeshMax ? 0 : redrawMs)
     if (record && isGone(is) !== isGone(was)) {
@@ -346,15 +346,15 @@ export class LivenessJudge {
   }
 
   /**
-   * True if this node heard the other one more recently than those who miss it can have. When a split network is whole
+   * True if this node got a message from the other one more recently than those who miss it can have. When a split network is whole
    * again, each half receives the other half's reports about nodes that it never lost. Those reports are ignored until
    * they are refuted.
    */
   #isFresh(node: NodeId): boolean {
     const { peers } = this.#world
     const { config, now } = this.#context
-    const untilMs = peers.heardAt(node) + freshShare * config.timing.watchMs
-    if (!peers.isHeard(node) || untilMs <= now) return false
+    const untilMs = peers.receivedAt(node) + freshShare * config.timing.watchMs
+    if (!peers.isResponsive(node) || untilMs <= now) return false
     this.#suspects.add(node)
     this.#suspectTimer.dueIn(untilMs - now)
     return true
@@ -380,7 +380,7 @@ export class LivenessJudge {
     this.#refuteTimer.dueIn(Math.max(0, this.#answeredAt + spacingMs - now))
   }
 
-  #tell(record: NodeRecord, is: Liveness, was: Liveness): void {
+  #report(record: NodeRecord, is: Liveness, was: Liveness): void {
     const { origin: node } = record
     const { records } = this.#world
     const key = `missed/${node}`

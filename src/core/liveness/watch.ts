@@ -23,7 +23,7 @@ export interface WatchWorld {
   readonly self: NodeId
   readonly sites: Pick<Sites, 'rings' | 'isHidden' | 'canDial' | 'canConnect'>
   /** True if the node is connected and not overdue. */
-  isHeard(node: NodeId): boolean
+  isResponsive(node: NodeId): boolean
   /** True if the node was connected, and is now overdue or disconnected. */
   isLost(node: NodeId): boolean
   /** True if the node's record has an address to dial. */
@@ -105,7 +105,7 @@ export class Watch {
   #nearest: ReadonlySet<NodeId> = new Set()
   /** How many early attempts are allowed, and when that was calculated. */
   readonly #haste = { credit: hasteMax, at: Number.NEGATIVE_INFINITY }
-  /** Nothing has been heard since the process started or was suspended. Silence may then be this node's own fault. */
+  /** Nothing has been received since the process started or was suspended. Silence may then be this node's own fault. */
   #isDeaf = true
   #unrestUntil: Millis = 0
   #news: 'reported' | 'retracted' | undefined
@@ -154,7 +154,7 @@ export class Watch {
     for (const each of observed) this.#observed.set(each.node, each)
   }
 
-  heard(): void {
+  received(): void {
     this.#isDeaf = false
   }
 
@@ -198,7 +198,7 @@ export class Watch {
   review(now: Millis): void {
     for (const node of this.#detours.keys()) {
       const isGone = this.#world.incarnationOf(node) === undefined
-      if (isGone || this.#world.isHeard(node)) this.#detours.delete(node)
+      if (isGone || this.#world.isResponsive(node)) this.#detours.delete(node)
     }
     for (const { node, incarnation } of this.#observed.values())
       this.#reconsider(node, incarnation, now)
@@ -214,11 +214,11 @@ export class Watch {
       ...[...this.#world.ending()].filter((node) => sites.canDial(node)),
     ])
     for (const [node, { canDial }] of this.#targets) {
-      if (!asked.has(node) || canDial !== sites.canDial(node) || this.#world.isHeard(node))
+      if (!asked.has(node) || canDial !== sites.canDial(node) || this.#world.isResponsive(node))
         this.#targets.delete(node)
     }
     const fresh = [...asked].filter(
-      (node) => !this.#targets.has(node) && !this.#world.isHeard(node),
+      (node) => !this.#targets.has(node) && !this.#world.isResponsive(node),
     )
     if (fresh.length === 0) return
     const ring = this.#spanOf(() => true)
@@ -305,7 +305,7 @@ export class Watch {
     target.evidence += isFirst && target.wasSilent && failing === 'host-down' ? evidenceMin : 1
     if (target.evidence < evidenceMin) {
       target.dueAt = now + (failing === 'host-down' ? silentAgainMs : restartMs)
-    } else this.#say(node, failing, now)
+    } else this.#observe(node, failing, now)
   }
 
   #isSpared({ canDial, failing, since }: Target, now: Millis): boolean {
@@ -332,7 +332,7 @@ export class Watch {
   }
 
   #stands(node: NodeId): boolean {
-    if (this.#world.isHeard(node)) return true
+    if (this.#world.isResponsive(node)) return true
     // The nodes behind a missing one are checked at the same time. Otherwise the loss of a whole rack would take long
     // to find.
     if (this.#world.isOverdue(node)) return false
@@ -342,7 +342,7 @@ export class Watch {
     )
   }
 
-  #say(node: NodeId, state: Failing, now: Millis): void {
+  #observe(node: NodeId, state: Failing, now: Millis): void {
     const incarnation = this.#world.incarnationOf(node)
     const before = this.#observed.get(node)
     if (incarnation === undefined) return
@@ -360,14 +360,14 @@ export class Watch {
 
   /** Withdraws the report about a node that has returned or was ended. */
   #reconsider(node: NodeId, incarnation: number, now: Millis): void {
-    const { isHeard, incarnationOf, missedBy } = this.#world
+    const { isResponsive, incarnationOf, missedBy } = this.#world
     const current = incarnationOf(node)
     const isRefuted = current !== undefined && current > incarnation
     const isHandedOver =
       !this.#span.has(node) && (missedBy(node) >= successors || !this.#world.sites.canConnect(node))
     if (current === undefined) {
       if (this.#isTooSoon(node, now, endedMs)) return
-    } else if (isHeard(node)) {
+    } else if (isResponsive(node)) {
       if (!isRefuted && this.#isTooSoon(node, now, refutationMs)) return
     } else if (isRefuted) this.#detour(node, now)
     else if (!isHandedOver) {

@@ -75,7 +75,7 @@ export interface EncryptedFacts {
   readonly ifindex: number
   /** The other host's next hop is in a network of this one. */
   readonly isOnLink: boolean
-  /** The address at which this agent has reached the other one, if that is not where its record says. */
+  /** The address at which this agent has reached the other one, if its record has another one. */
   readonly dialledAt?: Address | undefined
   placeOf(node: NodeId): Underlay | undefined
 }

@@ -91,7 +91,7 @@ export function natOf(
   hosts: Record<Nat['nat'], Underlay | undefined>,
   seen: Record<Nat['nat'], Address | undefined>,
 ): Nat | undefined {
-  // A private address may be that of another interface, which only its own host can tell.
+  // A private address may be that of another interface, which only its own host knows.
   const isUncertain = !!seen.there && isPrivate(seen.there) && !hosts.there?.nat
   for (const nat of isUncertain ? (['here'] as const) : (['here', 'there'] as const)) {
     const [host, seenAt] = [hosts[nat], seen[nat]?.text]

@@ -10,7 +10,7 @@ import { batchSize } from '../step/backlog.ts'
 export type Reach = { readonly ifindex: number } | 'off-link' | 'unknown'
 
 /**
- * A next hop as announced by its node. A link-local address does not tell its link, so it is looked for on the link of
+ * A next hop as announced by its node. A link-local address does not name its link, so it is looked for on the link of
  * the same node's IPv4 next hop, `beside`. Two nodes on different links may have the same link-local address.
  */
 export interface Hop {

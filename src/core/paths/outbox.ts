@@ -52,7 +52,7 @@ export class Outbox {
     // Otherwise a dial comes first, because the other agent need not be connected to the relay.
     const mayRelay = isOfRelay || test.dial === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
-    if (isAsked) this.tell(test, purpose === 'try' ? 'try' : 'check')
+    if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')
     // The connection may have broken with the path, which it takes 25 s to notice.
     if (peers.has(path.node) && occasion !== 'unanswered') return 'asked'
     const isWorthIt = isRoutine ? now >= this.#mayDialAt : occasion !== 'traffic'
@@ -77,7 +77,7 @@ export class Outbox {
       this.#context.emit({ type: 'send-probes', node: path.node, test, from, to, port, sizes })
   }
 
-  tell({ id: test, plan: { path, candidate } }: PathTest, step: PathMessage['step']): void {
+  sendStep({ id: test, plan: { path, candidate } }: PathTest, step: PathMessage['step']): void {
     const { node, family, mtu } = path
     this.send(node, { type: 'path', step, family, candidate: candidate.id, test, mtu })
   }
@@ -112,7 +112,7 @@ export class Outbox {
 
   #firstHop(node: NodeId): NodeId | undefined {
     const { peers } = this.#world
-    return peers.has(node) ? node : this.#relaysTo(node).find((relay) => peers.isHeard(relay))
+    return peers.has(node) ? node : this.#relaysTo(node).find((relay) => peers.isResponsive(relay))
   }
 
   #relaysTo(node: NodeId): readonly NodeId[] {

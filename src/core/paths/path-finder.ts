@@ -31,7 +31,7 @@ export interface PathWorld {
   readonly liveness: LivenessJudge
   readonly host: Host
   routes(): Routes
-  /** Tells whether this host's kernel would send and accept probes of the candidate. */
+  /** Checks whether this host's kernel would send and accept probes of the candidate. */
   readiness(path: Path, candidate: Candidate): Readiness
   isBusy(): boolean
 }
@@ -109,7 +109,7 @@ export class PathFinder {
       this.#reselect(this.paths.prefixesThrough(node))
   }
 
-  /** Called when this node's record says something new about NAT or WireGuard. */
+  /** Called when this node's record has something new about NAT or WireGuard. */
   offerChanged(): void {
     const { own, routes } = this.#world
     this.relays.review()

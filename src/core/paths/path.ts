@@ -30,7 +30,7 @@ export class Path {
   failures = 0
   /** True while WireGuard gets no answer from the peer of a path that probes cannot test. */
   lacksHandshake = false
-  /** The address at which this agent last reached the other one, if that is not where its record says. */
+  /** The address at which this agent last reached the other one, if its record has another one. */
   dialledAt: Address | undefined
   /** Why a tunnel would carry the traffic. */
   wrapReason: WrapReason = 'direct-silent'
@@ -72,7 +72,7 @@ export class Path {
     return this.state === 'searching' || this.state === 'silent' || this.lacksHandshake
   }
 
-  /** The relay that carries the traffic because a trial chose it. The records do not tell that. */
+  /** The relay that carries the traffic because a trial chose it. The records do not show that. */
   get detour(): NodeId | undefined {
     const { current, candidates } = this
     return current?.kind === 'relay' && current.id !== candidates[0]?.id ? current.relay : undefined

@@ -44,11 +44,11 @@ export interface Destination {
 }
 
 export class Paths {
-  /** This host's own place. Undefined until the kernel has said which interface is the uplink. */
+  /** This host's own place. Undefined until the kernel has reported which interface is the uplink. */
   here: Underlay | undefined
   /** The subnets whose gateways the bridge has. */
   subnets: readonly Prefix[] = []
-  /** Paths that are new, gone or different since the prober last looked. */
+  /** Paths that are new, gone or different since the prober last read them. */
   readonly dirty = new Set<Path>()
   /** Increases when `senders` or `wrappedHosts` change. */
   revision = 0

@@ -20,7 +20,7 @@ export interface ProbeEcho {
   readonly rttMs: Millis
 }
 
-/** `unready`: the route or the guard is missing. `unable`: this host cannot test, which says nothing about the path. */
+/** `unready`: the route or the guard is missing. `unable`: this host cannot test, which proves nothing about the path. */
 export type Readiness = 'ready' | 'unready' | 'unable'
 
 /** `unrouted`: the other host has no route back. `unreached`: its agent's port does not answer either. */

@@ -42,7 +42,7 @@ export class Responder {
     this.#overload = world.overload
   }
 
-  heard(sender: NodeId, message: PathMessage): void {
+  handle(sender: NodeId, message: PathMessage): void {
     const peer = this.#outbox.receive(sender, message)
     if (!peer) return
     const { step, family, seenAt } = message
@@ -59,7 +59,7 @@ export class Responder {
     if (step === 'check' || step === 'try') {
       const reply = this.#reply(path, message)
       if (reply) this.#outbox.send(peer, { ...message, step: reply })
-    } else if (path) this.#told(path, step, message)
+    } else if (path) this.#handleResult(path, step, message)
   }
 
   #reply(path: Path | undefined, message: PathMessage): Readiness | 'differs' | undefined {
@@ -101,7 +101,7 @@ export class Responder {
     if (sharesGateway !== path.sharesGateway) return 'unable'
     const leads = this.#tester.tests.get(path)?.test.plan.purpose === 'try'
     if (step === 'check' && path.trial && !leads) {
-      // The result of the other agent's trial was lost, but this question tells it.
+      // The result of the other agent's trial was lost, but this question shows it.
       if (id === path.trial.id) this.#tester.use(path, path.trial)
       else this.#tester.change(path, { trial: undefined })
     }
@@ -121,7 +121,7 @@ export class Responder {
     } else if (path.trial) return 'unready'
     else if (path.state === 'works' && mtu !== path.mtu)
       this.#schedule.add(path, mtu < path.mtu ? 'news' : 'retry')
-    // Only a test of its own tells this host that its kernel lets probes out again.
+    // Only a test of its own shows this host that its kernel lets probes out again.
     if (this.#tester.refusal(path) !== undefined) this.#schedule.add(path, 'retry')
     const readiness = this.#tester.readiness(path, candidate)
     // A stateful firewall takes the other agent's probes for replies to this one.
@@ -129,7 +129,7 @@ export class Responder {
     return readiness
   }
 
-  #told(
+  #handleResult(
     path: Path,
     step: Exclude<PathMessage['step'], 'check' | 'try'>,
     message: PathMessage,

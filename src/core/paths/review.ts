@@ -22,7 +22,7 @@ export interface PathFacts {
   readonly config: CoreConfig
   readonly host: Host
   readonly peers: Peers
-  /** Undefined until the kernel has said which interface is the uplink. */
+  /** Undefined until the kernel has reported which interface is the uplink. */
   readonly here: Underlay | undefined
   readonly hop: Hop
   readonly reach: Reach

@@ -19,7 +19,7 @@ export type Flow = 'one-way' | 'both-ways'
 
 /** A path with traffic is tested again after this time. One that answers can still lose its large packets. */
 const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
-/** A test that began longer ago says nothing about the present traffic. */
+/** A test that began longer ago proves nothing about the present traffic. */
 const missedMs = 12_000
 const sampleMs = 4_000
 /** A path to a peer is not tested again this soon for the same cause. */

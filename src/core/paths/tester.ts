@@ -14,7 +14,7 @@ import type { Probes, Readiness, Silence } from './probe.ts'
 import type { Occasion, TestSchedule } from './test-schedule.ts'
 
 export interface TesterWorld extends OutboxWorld {
-  /** Tells whether this host's kernel would send and admit probes of the candidate. */
+  /** Checks whether this host's kernel would send and admit probes of the candidate. */
   readiness(path: Path, candidate: Candidate): Readiness
   /** True once the kernel has this host's gateway in the subnet. */
   hasGateway(subnet: Prefix): boolean
@@ -45,7 +45,7 @@ export class Tester {
   readonly awaited = new Set<Path>()
   /** Paths whose last test reached neither the gateway nor the agent. */
   readonly #unreached = new WeakSet<Path>()
-  /** Paths whose other agent got no verdict from this one, and waits to hear that they work. */
+  /** Paths whose other agent got no verdict from this one, and waits to learn that they work. */
   readonly owed = new WeakSet<Path>()
   /** How many checks in a row have ended without a verdict. */
   readonly #inconclusive = new WeakMap<Path, number>()
@@ -95,7 +95,7 @@ export class Tester {
   putOff(test: PathTest): void {
     const { path, purpose } = test.plan
     const isAwaited = this.awaited.has(path)
-    if (purpose === 'try') this.#outbox.tell(test, 'discard')
+    if (purpose === 'try') this.#outbox.sendStep(test, 'discard')
     this.end(path)
     if (isAwaited) this.awaited.add(path)
     this.#schedule.add(path, 'retry')
@@ -104,7 +104,7 @@ export class Tester {
   conclude(test: PathTest, result: TestResult, occasion: Occasion): void {
     const { path, candidate, purpose, rest = [] } = test.plan
     this.#context.wake('paths')
-    if (purpose === 'try') this.#outbox.tell(test, result === 'works' ? 'use' : 'discard')
+    if (purpose === 'try') this.#outbox.sendStep(test, result === 'works' ? 'use' : 'discard')
     if (purpose === 'try' && result === 'works') return this.use(path, candidate)
     this.end(path)
     if (purpose === 'check') this.#repeatIfInconclusive(path, result, occasion)
@@ -208,7 +208,7 @@ export class Tester {
       path.answered(test.search.largest, test.rttMs, this.#context.now),
     )
     const { mtu, better } = path
-    if (this.owed.delete(path) || test.isJoint || wasSilent) this.#outbox.tell(test, 'works')
+    if (this.owed.delete(path) || test.isJoint || wasSilent) this.#outbox.sendStep(test, 'works')
     if (wasSilent) this.#spread(path, 'news', (other) => other.isSilent)
     if (mtu !== before) {
       this.#context.note(changeNote(path, this.#world.records))
@@ -227,12 +227,12 @@ export class Tester {
     this.change(path, { blockedBy: this.refusal(path) ?? '' })
     if (result === 'unknown') return
     if (result === 'unable') return this.change(path, { state: 'untested' })
-    // If the host is down, its watchers say so before a second test ends.
+    // If the host is down, its watchers report that before a second test ends.
     if (result === 'unreached' && occasion !== 'unanswered' && !this.#unreached.has(path)) {
       this.#unreached.add(path)
       return this.#schedule.add(path, 'news')
     }
-    if (result === 'dropped') this.#outbox.tell(test, result)
+    if (result === 'dropped') this.#outbox.sendStep(test, result)
     const wasSilent = path.isSilent
     this.fellSilent(path, result === 'differs' ? 'unrouted' : result)
     if (candidate.kind === 'wireguard') {

@@ -68,7 +68,7 @@ export class OwnStore {
     if (!written) return
     this.#writing = undefined
     if (error !== '') {
-      this.#tell(error)
+      this.#report(error)
       this.#failReplies(error, this.#context.now)
       return this.#timer.dueIn(againMs)
     }
@@ -85,12 +85,12 @@ export class OwnStore {
   #expire(): void {
     if (!this.#writing) return this.#context.wake('own-state')
     const error = 'the disk does not answer'
-    this.#tell(error)
+    this.#report(error)
     this.#failReplies(error, this.#context.now - patienceMs)
     if (this.#held.length > 0) this.#timer.dueIn(patienceMs)
   }
 
-  #tell(reason: string): void {
+  #report(reason: string): void {
     const subject = "node's own state"
     this.#context.report('own-state', { code: 'store-unwritable', subject, reason })
   }

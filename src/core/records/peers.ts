@@ -16,7 +16,7 @@ interface Peer {
   waited: boolean
   /** The peer missed a heartbeat. */
   overdue: boolean
-  heardAt: Millis
+  receivedAt: Millis
 }
 
 export class Peers {
@@ -26,23 +26,23 @@ export class Peers {
 
   connected(id: NodeId, address: string, now: Millis): void {
     this.#lost.delete(id)
-    const unheard = { root: undefined, waited: false, overdue: false }
+    const fresh = { root: undefined, waited: false, overdue: false }
     const ip = ipIn(address)
-    this.#peers.set(id, { id, address, ip, ...unheard, heardAt: now })
+    this.#peers.set(id, { id, address, ip, ...fresh, receivedAt: now })
   }
 
-  heard(id: NodeId, now: Millis): boolean {
+  received(id: NodeId, now: Millis): boolean {
     const peer = this.#peers.get(id)
     if (!peer) return false
-    peer.heardAt = now
+    peer.receivedAt = now
     const wasOverdue = peer.overdue
     peer.overdue = false
     return wasOverdue
   }
 
-  /** When the peer was last heard on its present connection. */
-  heardAt(id: NodeId): Millis {
-    return this.#peers.get(id)?.heardAt ?? Number.NEGATIVE_INFINITY
+  /** When the peer's last message arrived on its present connection. */
+  receivedAt(id: NodeId): Millis {
+    return this.#peers.get(id)?.receivedAt ?? Number.NEGATIVE_INFINITY
   }
 
   disconnected(id: NodeId): void {
@@ -72,11 +72,11 @@ export class Peers {
     return this.#peers.get(id)?.overdue === true
   }
 
-  isHeard(id: NodeId): boolean {
+  isResponsive(id: NodeId): boolean {
     return this.#peers.get(id)?.overdue === false
   }
 
-  digestHeard(id: NodeId, root: string): void {
+  handleDigest(id: NodeId, root: string): void {
     const peer = this.#peers.get(id)
     if (!peer) return
     peer.root = root

@@ -75,7 +75,7 @@ export class Sites {
     return this.#rings
   }
 
-  /** True if a failed dial says something about the node. One outside address may hide networks that are not linked. */
+  /** True if a failed dial proves something about the node. One outside address may hide networks that are not linked. */
   canDial(node: NodeId, from = this.#self): boolean {
     if (!this.isHidden(node)) return true
     const [there, here] = [node, from].map((one) => this.#records.record(one)?.nat?.site)

@@ -1,4 +1,4 @@
-/** Tells how long an agent that has fallen behind puts off the work that can wait. */
+/** Decides how long an agent that has fallen behind puts off the work that can wait. */
 
 import type { Millis } from './rng.ts'
 

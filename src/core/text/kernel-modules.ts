@@ -1,4 +1,4 @@
-/** Says which modules a kernel lacks, and how to get them. */
+/** Explains which modules a kernel lacks, and how to get them. */
 
 export interface Lack {
   /** As `uname -r` prints it. It names the distribution too, and is the host's even in a container. */
@@ -20,7 +20,7 @@ export function lackIn(text: string): Lack | undefined {
 export const lackFix = ({ release, modules }: Lack): string =>
   `on the host, run modprobe -a ${modules.join(' ')}; if that fails, reboot after a kernel upgrade, or ${installModules(release)}`
 
-/** Returns the fix if `error` names missing modules. `loss` says what does not work without them. */
+/** Returns the fix if `error` names missing modules. `loss` names what does not work without them. */
 export function moduleFix(error: string, loss?: string): string | undefined {
   const lack = lackIn(error)
   return lack && `${lackFix(lack)}${loss ? `; until then, ${loss}` : ''}`

@@ -163,7 +163,7 @@ function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
     ...(agentRuns
       ? ['# An agent runs here. A restart with this configuration would change this:']
       : []),
-    `# ${heardText[plan.heard]}; ${counted(nodes, 'other node')} known.`,
+    `# ${answerText[plan.heard]}; ${counted(nodes, 'other node')} known.`,
     ...(subnetLines.length > 0 ? subnetLines : ['# It would claim nothing.']),
     ...problems.map(({ code, message, mend: fix }) =>
       printable(`# Problem: ${message} [${code}]${fix === '' ? '' : ` -> ${fix}`}`),
@@ -172,7 +172,7 @@ function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
   ]
 }
 
-const heardText: Readonly<Record<TrialResult['heard'], string>> = {
+const answerText: Readonly<Record<TrialResult['heard'], string>> = {
   peers: 'The cluster answered',
   nobody: 'Nobody answered',
   'not-asked':

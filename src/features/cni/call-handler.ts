@@ -156,11 +156,11 @@ export class CallHandler {
     const refused =
       granted.exitCode === 0 && (await this.#host.startGate?.(this.#held(request.attachment)))
     const answer = refused ? failed(new Failure('tryLater', refused), call) : granted
-    const isTold =
+    const isDelivered =
       !mine.isDeleted && (await Promise.race([caller.answer(answer), mine.deleted.promise]))
     // Earlier leases belong to another ADD, whose container knows them.
     const isMine = former.length === 0 || isAnother
-    if (granted.exitCode === 0 && isMine && (refused || !isTold))
+    if (granted.exitCode === 0 && isMine && (refused || !isDelivered))
       await this.#undo(key, request.attachment)
   }
 
@@ -197,7 +197,7 @@ export class CallHandler {
     const { attachment } = request
     const key = attachmentKey(attachment)
     const moment = callTimeOf(call)
-    this.#tellUntil(key, moment.uptimeMs)
+    this.#deliveredUntil(key, moment.uptimeMs)
     const isReleased = await this.#turns.take(key, async () => {
       // The plugin has given up, and the runtime may have created the container again meanwhile.
       if (this.#isGivenUp(caller, moment) && this.#isNewer(attachment, moment)) return true
@@ -216,7 +216,7 @@ export class CallHandler {
     const key = attachmentKey(attachment)
     const moment = callTimeOf(call)
     // An ADD of the same millisecond came after the file.
-    this.#tellUntil(key, moment.uptimeMs - 1)
+    this.#deliveredUntil(key, moment.uptimeMs - 1)
     const ready = [...(this.#adding.get(key) ?? [])].filter(({ isReady }) => isReady)
     // The leases of a later ADD must stay. This also avoids waiting for its plugin.
     if (ready.some(({ uptimeMs }) => uptimeMs >= moment.uptimeMs)) return undefined
@@ -227,7 +227,7 @@ export class CallHandler {
   }
 
   /** Ends the ADDs before this DEL without waiting for their plugins. */
-  #tellUntil(key: string, uptimeMs: number): void {
+  #deliveredUntil(key: string, uptimeMs: number): void {
     for (const adding of this.#adding.get(key) ?? []) {
       if (adding.uptimeMs > uptimeMs) continue
       adding.isDeleted = true

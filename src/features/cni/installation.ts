@@ -38,7 +38,7 @@ export interface Wanted extends Places {
   readonly uplink: string
   /** The agent answers DNS. */
   readonly dns?: boolean
-  /** The path that the plugin must be told. Undefined for its default. */
+  /** The path that the plugin must get. Undefined for its default. */
   readonly cniSocket: string | undefined
 }
 

@@ -19,12 +19,12 @@ export function keepNetwork(options: {
   readonly places: Pick<Wanted, 'binDir' | 'confDir' | 'cniSocket'>
   readonly operator: Pick<Operator, 'view'>
   readonly clock: Clock
-  readonly tell: (report: ProblemReport) => void
+  readonly reportProblem: (report: ProblemReport) => void
 }): Listener {
   const { network, places, operator, clock } = options
   const subject = places.confDir
-  const unwritten = problemReporter(options.tell, { code: 'network-unwritten', subject })
-  const preceded = problemReporter(options.tell, { code: 'network-preceded', subject })
+  const unwritten = problemReporter(options.reportProblem, { code: 'network-unwritten', subject })
+  const preceded = problemReporter(options.reportProblem, { code: 'network-preceded', subject })
   let written: Written | undefined
 
   const check = async (): Promise<void> => {

@@ -17,7 +17,7 @@ import type { HostTime } from './wire/call-time.ts'
 
 /** Resolves after the first attempt. `listen`: binds the server to the socket, which only root may use. */
 export async function listenForCni(
-  options: Pick<DaemonContext, 'operator' | 'clock' | 'bootId' | 'wallMs' | 'tell'> & {
+  options: Pick<DaemonContext, 'operator' | 'clock' | 'bootId' | 'wallMs' | 'reportProblem'> & {
     readonly listen: (server: Server) => Promise<void>
     /** The directory in which the plugin stores DELs that no agent answered. */
     readonly queue: string
@@ -26,10 +26,10 @@ export async function listenForCni(
     readonly startGate?: StartGate | undefined
   },
 ): Promise<Listener> {
-  const { listen, queue, clock, tell } = options
+  const { listen, queue, clock, reportProblem } = options
   const now = hostClock(options.bootId, options.wallMs)
   const handler = new CallHandler({ ...options, now, directory: queue })
-  const report = problemReporter(tell, { code: 'door-shut', subject: 'CNI' })
+  const report = problemReporter(reportProblem, { code: 'door-shut', subject: 'CNI' })
 
   const serve = async (caller: Caller): Promise<void> => {
     try {

@@ -6,7 +6,7 @@ import { defaultSocket } from '../../config/socket-path.ts'
 export const cniSocketBeside = (socket: string): string =>
   join(dirname(resolve(socket)), 'cni.sock')
 
-/** Returns the path if the plugin must be told about it. Undefined for its default. */
+/** Returns the path if the plugin must get it. Undefined for its default. */
 export function unusualCniSocket(socket: string): string | undefined {
   const path = cniSocketBeside(socket)
   return path === cniSocketBeside(defaultSocket) ? undefined : path

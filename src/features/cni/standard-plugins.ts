@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { create, replace } from './installed-file.ts'
 import { furtherPlugins } from './wire/conflist.ts'
 
-/** containerd calls `loopback` for each Pod, whatever the network says. */
+/** containerd calls `loopback` for each Pod, whatever the network lists. */
 const names = ['bridge', 'loopback', ...furtherPlugins] as const
 const folder = 'starling-plugins'
 /** Only the image has it. */

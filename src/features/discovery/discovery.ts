@@ -65,7 +65,7 @@ export class MdnsDiscovery implements Discovery {
   async stop(): Promise<void> {
     this.#deliver = undefined
     this.#cancel?.()
-    if (this.#answeredAt > Number.NEGATIVE_INFINITY) await this.#say(0)
+    if (this.#answeredAt > Number.NEGATIVE_INFINITY) await this.#announce(0)
     await this.#close()
   }
 
@@ -89,8 +89,8 @@ export class MdnsDiscovery implements Discovery {
   #open(place: MulticastLink): void {
     const { open = openSocket, clock } = this.#options
     const socket = open(place, {
-      heard: (bytes, sender, from) => {
-        if (this.#socket === socket) this.#heard(bytes, sender, from)
+      received: (bytes, sender, from) => {
+        if (this.#socket === socket) this.#receive(bytes, sender, from)
       },
       failed: (reason) => {
         if (this.#socket !== socket) return
@@ -117,20 +117,22 @@ export class MdnsDiscovery implements Discovery {
     await socket?.close()
   }
 
-  #heard(bytes: Uint8Array, sender: string, from: 'its-port' | 'another-port'): void {
+  #receive(bytes: Uint8Array, sender: string, from: 'its-port' | 'another-port'): void {
     const now = this.#options.clock.now()
     if (this.#isFlooded(now)) return
-    const heard = read(bytes, this.#names)
-    if (!heard) return
-    const { says, asks } = heard
-    if (says) {
-      if (says.instance === this.#instance || from === 'another-port') return
+    const packet = read(bytes, this.#names)
+    if (!packet) return
+    const { announcement, asks } = packet
+    if (announcement) {
+      if (announcement.instance === this.#instance || from === 'another-port') return
       if (isLinkLocalText(sender)) return
-      if (this.#neighbours.heard({ address: sender, port: says.port }, says.forMs, now))
-        this.#tell()
+      if (
+        this.#neighbours.add({ address: sender, port: announcement.port }, announcement.forMs, now)
+      )
+        this.#report()
       return
     }
-    // This node also hears answers to other nodes' questions (RFC 6762, 7.3), so in a large cluster one question serves
+    // This node also receives answers to other nodes' questions (RFC 6762, 7.3), so in a large cluster one question serves
     // all.
     if (asks && this.#pauseMs >= pauses.maxMs) this.#askAt = now + this.#spread(this.#pauseMs)
     this.#answerSoon(now)
@@ -164,7 +166,7 @@ export class MdnsDiscovery implements Discovery {
 
   #wake(): void {
     const now = this.#options.clock.now()
-    if (this.#neighbours.forget(now)) this.#tell()
+    if (this.#neighbours.forget(now)) this.#report()
     // An address may have changed, or the socket may be lost.
     if (this.#askAt <= now) this.#settle()
     if (this.#askAt <= now) this.#ask(now)
@@ -183,13 +185,13 @@ export class MdnsDiscovery implements Discovery {
   #answer(now: Millis): void {
     this.#answerAt = Number.POSITIVE_INFINITY
     if (this.#options.port === undefined) return
-    void this.#say(ttlMs)
+    void this.#announce(ttlMs)
     this.#answeredAt = now
     this.#announces -= 1
     if (this.#announces > 0) this.#answerAt = now + answerAgainMs
   }
 
-  async #say(forMs: number): Promise<void> {
+  async #announce(forMs: number): Promise<void> {
     const { port } = this.#options
     if (port === undefined) return
     await this.#socket?.send(answer(this.#names, { instance: this.#instance, port, forMs }))
@@ -210,11 +212,11 @@ export class MdnsDiscovery implements Discovery {
   #forgetAll(): void {
     if (this.#neighbours.all.length === 0) return
     this.#neighbours.clear()
-    this.#tell()
+    this.#report()
   }
 
-  #tell(): void {
-    this.#deliver?.({ type: 'neighbours-heard', neighbours: this.#neighbours.all })
+  #report(): void {
+    this.#deliver?.({ type: 'neighbours-found', neighbours: this.#neighbours.all })
   }
 
   #reportFailure(failure: { readonly link: string; readonly reason: string } | undefined): void {

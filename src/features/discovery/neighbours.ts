@@ -1,4 +1,4 @@
-/** Remembers recently heard neighbours. When the list is full, new ones are ignored. */
+/** Remembers recently found neighbours. When the list is full, new ones are ignored. */
 
 import type { Neighbour } from '../../core/event.ts'
 import type { Millis } from '../../core/step/rng.ts'
@@ -9,35 +9,35 @@ const neighboursMax = 64
 const ofAddressMax = 4
 
 export class Neighbours {
-  readonly #heard = new Map<string, { readonly neighbour: Neighbour; readonly until: Millis }>()
+  readonly #seen = new Map<string, { readonly neighbour: Neighbour; readonly until: Millis }>()
 
   /** Returns true if this is new. */
-  heard(neighbour: Neighbour, forMs: number, now: Millis): boolean {
+  add(neighbour: Neighbour, forMs: number, now: Millis): boolean {
     const key = neighbourText(neighbour)
-    if (forMs <= 0) return this.#heard.delete(key)
-    const isNew = !this.#heard.has(key)
+    if (forMs <= 0) return this.#seen.delete(key)
+    const isNew = !this.#seen.has(key)
     if (isNew && !this.#hasRoom(neighbour)) return false
-    this.#heard.set(key, { neighbour, until: now + forMs })
+    this.#seen.set(key, { neighbour, until: now + forMs })
     return isNew
   }
 
   forget(now: Millis): boolean {
-    const before = this.#heard.size
-    for (const [key, { until }] of this.#heard) if (until <= now) this.#heard.delete(key)
-    return this.#heard.size < before
+    const before = this.#seen.size
+    for (const [key, { until }] of this.#seen) if (until <= now) this.#seen.delete(key)
+    return this.#seen.size < before
   }
 
   clear(): void {
-    this.#heard.clear()
+    this.#seen.clear()
   }
 
   get all(): Neighbour[] {
-    return [...this.#heard.values()].map(({ neighbour }) => neighbour)
+    return [...this.#seen.values()].map(({ neighbour }) => neighbour)
   }
 
   #hasRoom({ address }: Neighbour): boolean {
     const beside = this.all.filter((other) => other.address === address)
-    return this.#heard.size < neighboursMax && beside.length < ofAddressMax
+    return this.#seen.size < neighboursMax && beside.length < ofAddressMax
   }
 }
 

@@ -13,7 +13,7 @@ export interface DiscoveryPacket {
   /** The packet asks for all names that this node has. */
   readonly asks: boolean
   /** The sender's instance, TCP port, and how long to remember it. 0 if it is leaving. */
-  readonly says:
+  readonly announcement:
     | { readonly instance: string; readonly port: number; readonly forMs: number }
     | undefined
 }
@@ -24,7 +24,7 @@ export const question = (names: readonly string[]): Uint8Array =>
 /** Contains no addresses, because the sender's address counts. */
 export function answer(
   names: readonly string[],
-  { instance, port, forMs }: NonNullable<DiscoveryPacket['says']>,
+  { instance, port, forMs }: NonNullable<DiscoveryPacket['announcement']>,
 ): Uint8Array {
   const ttl = Math.round(forMs / 1_000)
   const [host] = instance.split('.')
@@ -56,7 +56,7 @@ export function read(packet: Uint8Array, names: readonly string[]): DiscoveryPac
     if (type === 'query') {
       const asked = questions.filter((each) => each.type === 'PTR').map(({ name }) => name)
       return asked.some((name) => names.includes(name))
-        ? { asks: names.every((name) => asked.includes(name)), says: undefined }
+        ? { asks: names.every((name) => asked.includes(name)), announcement: undefined }
         : undefined
     }
     const pointer = answers.find((each) => each.type === 'PTR' && names.includes(each.name))
@@ -64,7 +64,7 @@ export function read(packet: Uint8Array, names: readonly string[]): DiscoveryPac
     const place = answers.find((each) => each.type === 'SRV' && each.name === instance)
     if (place?.type !== 'SRV' || place.data.port === 0) return undefined
     const forMs = Math.min((place.ttl ?? 0) * 1_000, ttlMs)
-    return { asks: false, says: { instance, port: place.data.port, forMs } }
+    return { asks: false, announcement: { instance, port: place.data.port, forMs } }
   } catch {
     // Malformed packets from other programs are normal.
     return undefined

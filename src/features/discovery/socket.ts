@@ -19,11 +19,15 @@ const packetBytesMax = 1_500
 export function openSocket(
   place: MulticastLink,
   {
-    heard,
+    received,
     failed,
   }: {
     /** `its-port`: the port of multicast DNS, which all responders send from. */
-    readonly heard: (bytes: Uint8Array, sender: string, from: 'its-port' | 'another-port') => void
+    readonly received: (
+      bytes: Uint8Array,
+      sender: string,
+      from: 'its-port' | 'another-port',
+    ) => void
     readonly failed: (reason: string) => void
   },
 ): MulticastSocket {
@@ -53,7 +57,7 @@ export function openSocket(
   socket.on('error', fail)
   socket.on('message', (bytes, sender) => {
     if (!open || bytes.length > packetBytesMax || !isOnLink(place, sender.address)) return
-    heard(bytes, sender.address, sender.port === port ? 'its-port' : 'another-port')
+    received(bytes, sender.address, sender.port === port ? 'its-port' : 'another-port')
   })
   // Only the group's address, which nobody outside the link can reach.
   const address = family === 4 ? group : `${group}%${link}`

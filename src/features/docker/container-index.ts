@@ -38,7 +38,7 @@ export class ContainerIndex {
     return this.#containers.get(id)
   }
 
-  sideAddresses(): Address[] {
+  otherAddresses(): Address[] {
     return [...this.#containers.values()]
       .filter(({ resolvers }) => resolvers.some((text) => commonAddresses.includes(text)))
       .flatMap(({ endpoints }) => endpoints.filter((each) => !this.#leased(each)))

@@ -1,4 +1,4 @@
-/** Asks Docker about containers, and passes what it says on to their leases. */
+/** Asks Docker about containers, and passes its answers on to their leases. */
 
 import { isFound, type Lease } from '../../core/addresses/lease.ts'
 import { containerNaming } from '../../core/addresses/naming.ts'
@@ -10,7 +10,7 @@ import { type Container, type Endpoint, type Engine, isRefusal, unlessGone } fro
 import { SharedNetworks } from './shared-networks.ts'
 import { dockerWorkload, type Labelled, labelledOf } from './workload.ts'
 
-export interface DescriptionParts extends Pick<DaemonContext, 'operator' | 'tell'> {
+export interface DescriptionParts extends Pick<DaemonContext, 'operator' | 'reportProblem'> {
   readonly engine: Pick<Engine, 'containers' | 'container' | 'imageLabels'>
   /** Called with the address of each lease that has got its description. */
   readonly described: (address: string) => void
@@ -27,7 +27,9 @@ export class Descriptions {
   constructor(parts: DescriptionParts) {
     this.#parts = parts
     const isolates = parts.operator.view().isolate === 'projects'
-    this.#shared = isolates ? new SharedNetworks(parts.tell, (id) => this.#labelsOf(id)) : undefined
+    this.#shared = isolates
+      ? new SharedNetworks(parts.reportProblem, (id) => this.#labelsOf(id))
+      : undefined
   }
 
   async readAll(): Promise<void> {

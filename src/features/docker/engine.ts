@@ -1,4 +1,4 @@
-/** Calls dockerd's API over its unix socket. Every failure is an EngineError that says what to do. */
+/** Calls dockerd's API over its unix socket. Every failure is an EngineError that names the fix. */
 
 import { type IncomingMessage, request } from 'node:http'
 import { CodedError } from '../../ports/thrown.ts'
@@ -7,7 +7,7 @@ import { linesIn } from '../../wire/lines.ts'
 
 export class EngineError extends CodedError<'usage' | 'docker-unreachable' | 'docker-refused'> {}
 
-/** Docker does not have the thing that was asked for. Any other refusal says nothing about that. */
+/** Docker does not have the thing that was asked for. Any other refusal proves nothing about that. */
 class NotFound extends EngineError {}
 
 export type Labels = ReadonlyMap<string, string>

@@ -12,7 +12,7 @@ export interface HealthParts {
   readonly driver: string
   readonly stateDir: string
   readonly operator: Pick<Operator, 'view'>
-  readonly tell: (report: ProblemReport) => void
+  readonly reportProblem: (report: ProblemReport) => void
 }
 
 type Reporter = ReturnType<typeof problemReporter>
@@ -30,10 +30,16 @@ export class DockerHealth {
   #networks: readonly Network[] | undefined
 
   constructor(parts: HealthParts) {
-    const { tell } = parts
+    const { reportProblem } = parts
     this.#parts = parts
-    this.#reportDown = problemReporter(tell, { code: 'docker-containers-down', subject: 'Docker' })
-    this.#reportDns = problemReporter(tell, { code: 'docker-dns-global', subject: daemonJson })
+    this.#reportDown = problemReporter(reportProblem, {
+      code: 'docker-containers-down',
+      subject: 'Docker',
+    })
+    this.#reportDns = problemReporter(reportProblem, {
+      code: 'docker-dns-global',
+      subject: daemonJson,
+    })
   }
 
   /** dockerd reads its settings, and gives up on containers, before it answers. */
@@ -52,19 +58,19 @@ export class DockerHealth {
       const { name = '', restarts, error = '' } = container ?? {}
       if (restarts && (error.includes(driver) || /ipam/i.test(error))) this.#down.set(id, name)
     }
-    this.#tellDown()
+    this.#judgeDown()
   }
 
   disconnected(): void {
     this.#networks = undefined
     this.#down.clear()
-    this.#tellDown()
+    this.#judgeDown()
     this.judgeNetwork()
   }
 
   /** Called when a container runs or is removed. */
   recovered(id: string): void {
-    if (this.#down.delete(id)) this.#tellDown()
+    if (this.#down.delete(id)) this.#judgeDown()
   }
 
   async readNetworks(): Promise<void> {
@@ -92,10 +98,10 @@ export class DockerHealth {
     this.#name = name
     this.#reportNetwork(undefined)
     const condition = { code: 'docker-network-missing', subject: name } as const
-    this.#reportNetwork = problemReporter(this.#parts.tell, condition)
+    this.#reportNetwork = problemReporter(this.#parts.reportProblem, condition)
   }
 
-  #tellDown(): void {
+  #judgeDown(): void {
     this.#reportDown([...this.#down.values()].sort().join(' '))
   }
 }

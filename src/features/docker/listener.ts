@@ -23,9 +23,9 @@ export async function listenForDocker(options: {
   readonly silent: FindSilent
   readonly startGate?: DriverParts['startGate']
   readonly clock: Clock
-  readonly tell: (report: ProblemReport) => void
+  readonly reportProblem: (report: ProblemReport) => void
 }): Promise<Listener> {
-  const { listen, clock, tell } = options
+  const { listen, clock, reportProblem } = options
   const closing = new AbortController()
   const calls = createCalls({ ...options, closing: closing.signal })
   const report = { code: 'door-shut', subject: 'Docker' } as const
@@ -33,10 +33,10 @@ export async function listenForDocker(options: {
   const opening = repeat(clock, async () => {
     try {
       server = await servePlugin({ calls, listen, clock })
-      tell({ ...report, reason: '', active: false })
+      reportProblem({ ...report, reason: '', active: false })
       return undefined
     } catch (thrown) {
-      tell({ ...report, reason: reasonOf(thrown), active: true })
+      reportProblem({ ...report, reason: reasonOf(thrown), active: true })
       return retryMs
     }
   })

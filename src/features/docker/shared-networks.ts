@@ -19,11 +19,14 @@ export class SharedNetworks {
 
   /** `labelsOf` returns undefined for a container that is not on starling's network. */
   constructor(
-    tell: (report: ProblemReport) => void,
+    reportProblem: (report: ProblemReport) => void,
     labelsOf: (id: string) => readonly Label[] | undefined,
   ) {
     this.#labelsOf = labelsOf
-    this.#report = problemReporter(tell, { code: 'label-on-shared-network', subject: 'Docker' })
+    this.#report = problemReporter(reportProblem, {
+      code: 'label-on-shared-network',
+      subject: 'Docker',
+    })
   }
 
   set(id: string, sharer: Sharer | undefined): void {

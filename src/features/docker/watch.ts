@@ -16,7 +16,8 @@ import type { Change, Engine } from './engine.ts'
 import { DockerHealth } from './health.ts'
 import { releaseStale } from './stale-leases.ts'
 
-export interface DockerWatchParts extends Pick<DaemonContext, 'operator' | 'clock' | 'tell'> {
+export interface DockerWatchParts
+  extends Pick<DaemonContext, 'operator' | 'clock' | 'reportProblem'> {
   readonly engine: Engine
   /** Identifies the dockerd that runs on this host. Empty if none does. */
   readonly instance: () => Promise<string>
@@ -30,7 +31,7 @@ const backoff: Backoff = { minMs: 250, maxMs: 10_000 }
 const pollMs = 2_000
 /** A dockerd that ends its connections is probably stopping, which can take this long. */
 const stoppingMs = 30_000
-/** How long a container's lookups wait until Docker has told about it. */
+/** How long a container's lookups wait until Docker has described it. */
 const patienceMs = 10_000
 
 /**
@@ -45,7 +46,7 @@ export class DockerWatch implements Listener, DockerContainers {
   readonly #reportProblem: (thrown: unknown) => void
   readonly #stopWatching: () => void
   readonly #checking: ReturnType<typeof repeat>
-  /** The leases that Docker has not told about, by address: until when their lookups wait. */
+  /** The leases that Docker has not described, by address: until when their lookups wait. */
   readonly #unnamed = new Map<string, Millis>()
   /** The same for the questions that Docker has not answered yet. */
   readonly #asked = new Set<{ readonly until: Millis }>()
@@ -53,13 +54,13 @@ export class DockerWatch implements Listener, DockerContainers {
   #hasListed = false
   /** The dockerd that was tried last, and when it may be tried again. */
   #tried = { instance: '', againAt: 0 }
-  /** Docker has asked for an address, and not told about its container since. */
+  /** Docker has asked for an address, and not described its container since. */
   #isExpected = false
   #failures = 0
   #isClosed = false
 
   constructor(parts: DockerWatchParts) {
-    const { operator, clock, tell } = parts
+    const { operator, clock, reportProblem } = parts
     this.#parts = parts
     this.#descriptions = new Descriptions({
       ...parts,
@@ -68,7 +69,7 @@ export class DockerWatch implements Listener, DockerContainers {
     this.#index = this.#descriptions.index
     this.#health = new DockerHealth(parts)
     // Without DNS the names are only shown.
-    this.#reportProblem = problemReporter(operator.view().names ? tell : () => undefined, {
+    this.#reportProblem = problemReporter(operator.view().names ? reportProblem : () => undefined, {
       code: 'docker-names-missing',
       subject: 'Docker',
     })
@@ -90,8 +91,8 @@ export class DockerWatch implements Listener, DockerContainers {
     return this.#index.at(address)
   }
 
-  sideAddresses(): readonly Address[] {
-    return this.#index.sideAddresses()
+  otherAddresses(): readonly Address[] {
+    return this.#index.otherAddresses()
   }
 
   isPending(text: string): boolean {
@@ -117,7 +118,7 @@ export class DockerWatch implements Listener, DockerContainers {
     const lease = address && this.#parts.operator.view().ipam.at(address)
     if (lease) this.#expect(lease)
     if (door === 'docker') this.#isExpected ||= !this.#isConnected
-    // No event tells of a container that the agent has found on its bridge.
+    // No event reports a container that the agent has found on its bridge.
     else if (this.#isConnected) this.#connection?.abort()
     this.#tried.againAt = 0
     void this.#check()

@@ -23,21 +23,21 @@ export { fetchSharedSettings as prepare } from './shared-settings.ts'
 export const core = { hasInventory: true }
 
 export async function start(context: DaemonContext): Promise<Running> {
-  const { config, clock, deliver, tell } = context
+  const { config, clock, deliver, reportProblem } = context
   const stop = new AbortController()
   const changed = coalesced(clock, () => deliver({ type: 'hosts-listed', hosts: nodes.hosts }))
   const server = new ApiServer(stop.signal)
   const nodes: Nodes = new Nodes(server, {
     clock,
     rng: Math.random,
-    tell,
+    reportProblem,
     changed,
   })
   const tasks = [
     () => nodes.follow(),
     markNode(nodes, context),
     ...checkPolicies(server, context),
-    ...config.pools.map(({ prefix }) => checkBridgeNetfilter(prefix.family, tell)),
+    ...config.pools.map(({ prefix }) => checkBridgeNetfilter(prefix.family, reportProblem)),
   ].map((task) => repeat(clock, task))
   return {
     async close() {
@@ -60,15 +60,21 @@ function coalesced(clock: Clock, act: () => void): () => void {
 }
 
 /** Cloud providers set NetworkUnavailable, which keeps Pods away. Other agents read the mark to choose their seeds. */
-function markNode(nodes: Nodes, { config, operator, tell }: DaemonContext): Task {
-  const retries = new Retries('clear NetworkUnavailable', tell, Math.random)
+function markNode(nodes: Nodes, { config, operator, reportProblem }: DaemonContext): Task {
+  const retries = new Retries('clear NetworkUnavailable', reportProblem, Math.random)
   return () => retries.attempt(() => nodes.mark(config.name, () => servesAll(operator.view())))
 }
 
 /** Kubernetes accepts a NetworkPolicy whether or not anything enforces it. An operator who has set `isolate` knows. */
-function checkPolicies(server: ApiServer, { settings, clock, tell }: DaemonContext): Task[] {
+function checkPolicies(
+  server: ApiServer,
+  { settings, clock, reportProblem }: DaemonContext,
+): Task[] {
   if (!settings.some(({ key, from }) => key === 'isolate' && from === 'default')) return []
-  const report = problemReporter(tell, { code: 'policies-ignored', subject: 'NetworkPolicies' })
+  const report = problemReporter(reportProblem, {
+    code: 'policies-ignored',
+    subject: 'NetworkPolicies',
+  })
   const path = '/apis/networking.k8s.io/v1/networkpolicies'
   const policies: Reflector<object, true> = new Reflector(
     server,
@@ -76,16 +82,16 @@ function checkPolicies(server: ApiServer, { settings, clock, tell }: DaemonConte
     {
       ...{ clock, rng: Math.random },
       // An earlier manifest does not allow the request, and routing does not need it.
-      tell: () => undefined,
+      reportProblem: () => undefined,
       changed: () => report(listed([...policies.objects.keys()].sort())),
     },
   )
   return [() => policies.round()]
 }
 
-function checkBridgeNetfilter(family: Family, tell: DaemonContext['tell']): Task {
+function checkBridgeNetfilter(family: Family, reportProblem: DaemonContext['reportProblem']): Task {
   const subject = `net.bridge.bridge-nf-call-${family === 4 ? 'iptables' : 'ip6tables'}`
-  const report = problemReporter(tell, { code: 'bridge-netfilter-off', subject })
+  const report = problemReporter(reportProblem, { code: 'bridge-netfilter-off', subject })
   return async () => {
     const value = await readFile(`/proc/sys/${subject.replaceAll('.', '/')}`, 'utf8').catch(codeOf)
     if (value === 'ENOENT') report('br_netfilter is not loaded')

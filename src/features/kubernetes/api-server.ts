@@ -139,9 +139,9 @@ export class ApiServer {
     sent.on('error', (error) => response.destroy(error))
     const { statusCode: code = 0, statusMessage, headers } = response
     if (code < 300) return response
-    const told: Status = objectIn(await text(bodyOf(response)))
-    const message = told.message ?? `${code} ${statusMessage}`
-    throw new StatusError({ ...told, code, message }, headers['retry-after'])
+    const status: Status = objectIn(await text(bodyOf(response)))
+    const message = status.message ?? `${code} ${statusMessage}`
+    throw new StatusError({ ...status, code, message }, headers['retry-after'])
   }
 }
 

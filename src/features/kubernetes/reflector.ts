@@ -30,7 +30,7 @@ export interface Reflected<Facts> {
 export interface ReflectorOptions<Facts> {
   readonly clock: Clock
   readonly rng: Rng
-  readonly tell: (report: ProblemReport) => void
+  readonly reportProblem: (report: ProblemReport) => void
   /** Called after each list, and when facts change. */
   readonly changed: () => void
   /** Called before `changed`, for each object that has come, changed or gone. */
@@ -75,7 +75,7 @@ export class Reflector<T extends ApiObject, Facts> {
     this.#server = server
     this.#kind = kind
     this.#options = options
-    this.#retries = new Retries(`read ${kind.plural}`, options.tell, options.rng)
+    this.#retries = new Retries(`read ${kind.plural}`, options.reportProblem, options.rng)
   }
 
   /** By `name`, or by `namespace/name`. */

@@ -19,8 +19,8 @@ export class Retries {
   #failures = 0
 
   /** `subject` completes "cannot ... in Kubernetes". */
-  constructor(subject: string, tell: (report: ProblemReport) => void, rng: Rng) {
-    this.#report = problemReporter(tell, { code: 'kubernetes-failed', subject })
+  constructor(subject: string, reportProblem: (report: ProblemReport) => void, rng: Rng) {
+    this.#report = problemReporter(reportProblem, { code: 'kubernetes-failed', subject })
     this.#rng = rng
   }
 
@@ -48,7 +48,7 @@ export class Retries {
   }
 }
 
-/** Returns the pause that the server asked for, and up to half more, because it tells all agents the same. */
+/** Returns the pause that the server asked for, and up to half more, because it gives all agents the same one. */
 export const askedMs = (thrown: unknown, rng: Rng): number =>
   thrown instanceof StatusError
     ? Math.min(thrown.retryAfterMs, retryAfterMsMax) * (1 + rng() / 2)

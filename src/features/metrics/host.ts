@@ -1,6 +1,6 @@
 /** Metrics about this host: routes, addresses and leases. */
 
-import type { Door } from '../../core/addresses/lease.ts'
+import type { Grantor } from '../../core/addresses/lease.ts'
 import type { WrapReason } from '../../core/kernel/route.ts'
 import type { RouteState, RouteView, SubnetView } from '../../core/view.ts'
 import { families, familyOf } from './cluster.ts'
@@ -38,7 +38,7 @@ const wrapReasons = all<WrapReason>({
   encrypted: true,
 })
 
-const doors = all<Door>({ cni: true, docker: true, grpc: true, manual: true })
+const grantors = all<Grantor>({ cni: true, docker: true, grpc: true, manual: true })
 
 const repairs: Readonly<Record<string, NoteCode>> = {
   route: 'route-drifted',
@@ -116,13 +116,13 @@ export const hostMetrics: readonly Metric[] = [
       ),
   }),
   gauge('starling_leases', {
-    labels: { family: families, door: doors },
+    labels: { family: families, door: grantors },
     help: 'Addresses of containers, by how they were requested.',
     read: ({ ipam }) => {
       const leases = ipam.leases()
       return families.flatMap((family) => {
         const found = leases.filter(({ address }) => familyOf(address.family) === family)
-        return tally('door', doors, found, ({ attachment }) => attachment.door, { family })
+        return tally('door', grantors, found, ({ attachment }) => attachment.door, { family })
       })
     },
   }),

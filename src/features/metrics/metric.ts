@@ -41,11 +41,11 @@ export interface Scrape
 
 export type NoteCode = Note['code']
 
-type Told = Pick<Metric, 'help' | 'read'> & Partial<Pick<Metric, 'labels'>>
+type Definition = Pick<Metric, 'help' | 'read'> & Partial<Pick<Metric, 'labels'>>
 
 const metricOf =
   (type: Metric['type']) =>
-  (name: string, told: Told): Metric => ({ name, type, labels: {}, ...told })
+  (name: string, definition: Definition): Metric => ({ name, type, labels: {}, ...definition })
 
 export const gauge = metricOf('gauge')
 export const counter = metricOf('counter')

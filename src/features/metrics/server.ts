@@ -46,7 +46,7 @@ export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
           ({ contentType, text }) => {
             response.writeHead(200, { 'content-type': contentType }).end(text)
           },
-          () => say(response, 500, 'The agent could not answer.'),
+          () => reply(response, 500, 'The agent could not answer.'),
         )
     },
     '/healthz': (_, response) => judge(response, liveness(kernelWaitMs())),
@@ -56,7 +56,7 @@ export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
     const [path = ''] = (request.url ?? '').split('?')
     const answer = Object.hasOwn(answers, path) ? answers[path] : undefined
     if (answer) answer(request, response)
-    else say(response, 404, `There are ${Object.keys(answers).join(', ')}.`)
+    else reply(response, 404, `There are ${Object.keys(answers).join(', ')}.`)
   })
   return { close: () => listener.close().finally(stop) }
 }
@@ -81,9 +81,9 @@ function scraper(
 }
 
 const judge = (response: ServerResponse, verdict: HealthProblem): void =>
-  verdict === '' ? say(response, 200, 'ok') : say(response, 503, verdict)
+  verdict === '' ? reply(response, 200, 'ok') : reply(response, 503, verdict)
 
-function say(response: ServerResponse, status: number, text: string): void {
+function reply(response: ServerResponse, status: number, text: string): void {
   response.writeHead(status, { 'content-type': 'text/plain; charset=utf-8' }).end(`${text}\n`)
 }
 

@@ -18,7 +18,7 @@ import { NameResponder } from './responder.ts'
 const followMs = 1_000
 
 export async function start(context: DaemonContext<Own>): Promise<Running | undefined> {
-  const { config, operator, clock, offers, deliver, tell } = context
+  const { config, operator, clock, offers, deliver, reportProblem } = context
   const { docker } = offers
   const view = operator.view()
   const { names } = view
@@ -28,7 +28,10 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
   const forwarder = new Forwarder(clock, 53)
   const resolvers = new Resolvers(forwarder, chosen, deliver)
   const responder = new NameResponder({ names, clock, docker, view, forwarder })
-  const report = problemReporter(tell, { code: 'dns-failed', subject: `port ${dnsListenPort}` })
+  const report = problemReporter(reportProblem, {
+    code: 'dns-failed',
+    subject: `port ${dnsListenPort}`,
+  })
   /** By gateway: its sockets, or why it has none. */
   const listeners = new Map<string, Listener | string>()
 
@@ -62,14 +65,14 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
   const stopWatching = operator.watch(({ code }) => {
     if (code === 'bridge-configured') void follow()
   })
-  let toldRevision = 0
+  let reportedRevision = 0
   const following = repeat(clock, async () => {
     const own = gateways()
     await resolvers.follow(({ family, text }) => own.has(text) || text === nameserver[family].text)
     await follow()
-    if (docker && docker.revision !== toldRevision) {
-      toldRevision = docker.revision
-      deliver({ type: 'dns-clients-changed', clients: networksOf(docker.sideAddresses()) })
+    if (docker && docker.revision !== reportedRevision) {
+      reportedRevision = docker.revision
+      deliver({ type: 'dns-clients-changed', clients: networksOf(docker.otherAddresses()) })
     }
     return followMs
   })

@@ -31,12 +31,12 @@ export function exchange(original: Buffer, server: Server, transport: Transport)
   const query = Buffer.from(original)
   query.writeUInt16BE(randomInt(0x10000))
   const close = () => resolve(undefined)
-  const heard = (response: Buffer) => {
+  const receive = (response: Buffer) => {
     if (!isResponseTo(query, response)) return
     original.copy(response, 0, 0, 2)
     resolve(response)
   }
-  const end = (transport === 'udp' ? overUdp : overTcp)({ ...server, query, heard, fail: close })
+  const end = (transport === 'udp' ? overUdp : overTcp)({ ...server, query, receive, fail: close })
   return { response: promise.finally(end), close }
 }
 
@@ -57,29 +57,29 @@ function questionIn(message: Buffer): string {
 
 interface Call extends Server {
   readonly query: Buffer
-  heard(response: Buffer): void
+  receive(response: Buffer): void
   fail(): void
 }
 
-/** A connected socket hears only the resolver, and learns at once that its port is closed. */
-function overUdp({ host, port, query, heard, fail }: Call): () => void {
+/** A connected socket receives only from the resolver, and learns at once that its port is closed. */
+function overUdp({ host, port, query, receive, fail }: Call): () => void {
   const family = host.includes(':') ? 6 : 4
   const socket = createSocket({
     type: `udp${family}`,
     // The default loses a zone with unusual characters, such as that of fe80::1%br_lan.
     lookup: (address, _, found) => found(null, address, family),
   })
-  socket.on('error', fail).on('message', heard)
+  socket.on('error', fail).on('message', receive)
   socket.on('connect', () => socket.send(query, (error) => error && fail()))
   socket.connect(port, host)
   return () => socket.close()
 }
 
-function overTcp({ host, port, query, heard, fail }: Call): () => void {
+function overTcp({ host, port, query, receive, fail }: Call): () => void {
   const socket = connect({ host, port })
   socket.write(framed(query))
   const read = async () => {
-    for await (const response of unframed(socket)) heard(response)
+    for await (const response of unframed(socket)) receive(response)
   }
   read().then(fail, fail)
   return () => socket.destroy()

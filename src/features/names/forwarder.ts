@@ -106,7 +106,7 @@ export class Forwarder {
     return asked
   }
 
-  /** One slow name says little, so a probe decides at once whether the resolver keeps its place. */
+  /** One slow name proves little, so a probe decides at once whether the resolver keeps its place. */
   #suspect(resolver: Resolver): void {
     if (resolver.state !== 'down') resolver.state = 'suspect'
     void this.#probe(resolver)

@@ -45,7 +45,7 @@ function interfaces(): { name: string; address: Address; network: Prefix }[] | u
       }),
     )
   } catch {
-    // A failed listing says nothing about the networks.
+    // A failed listing proves nothing about the networks.
     return undefined
   }
 }

@@ -128,7 +128,7 @@ export function fitted(query: Query, response: Buffer, transport: Transport): Bu
 
 const udpBytesOf = ({ edns }: Query): number => Math.max(plainUdpBytes, edns?.udpBytes ?? 0)
 
-/** Answers that do not fit are left out, which the client is told. */
+/** Answers that do not fit are left out, and a flag shows that. */
 export function encodeFinding(
   query: Query,
   { answers, zone }: Finding,

@@ -1,4 +1,4 @@
-/** Follows the host's resolvers: tells the forwarder whom to ask, and the kernel who stands in for the agent. */
+/** Follows the host's resolvers, which the forwarder asks, and to which the kernel falls back without the agent. */
 
 import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
@@ -71,10 +71,10 @@ export class Resolvers {
     const ranked = await Promise.all(
       addressesIn([...usable, ...others]).map((each) => pastLoopback(each, this.#read)),
     )
-    this.#tellFallbacks(ranked.flat().filter((each) => !isLoopback(each) && !isOwn(each)))
+    this.#reportFallbacks(ranked.flat().filter((each) => !isLoopback(each) && !isOwn(each)))
   }
 
-  #tellFallbacks(ranked: readonly Address[]): void {
+  #reportFallbacks(ranked: readonly Address[]): void {
     const fallbacks = [4, 6].flatMap((v) => ranked.find(({ family }) => family === v) ?? [])
     const texts = fallbacks.map(({ text }) => text).join()
     if (texts === this.#fallbacks) return

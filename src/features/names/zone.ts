@@ -29,7 +29,7 @@ export interface Asker {
 /** Short, because a container that restarts gets another address. */
 export const ttlSeconds = 1
 
-/** Tells caches how long a missing name stays missing. */
+/** Sets for caches how long a missing name stays missing. */
 export const soa: OtherData = {
   type: 'SOA',
   data: { mname: domain, rname: domain, serial: 1, minimum: ttlSeconds },

@@ -48,7 +48,7 @@ export class PageStream {
   constructor(source: PageSource) {
     this.#source = source
     this.#viewers = new Viewers(() => this.#rest())
-    this.#unwatch = source.watch((note) => this.#heard(note))
+    this.#unwatch = source.watch((note) => this.#noted(note))
   }
 
   get isFull(): boolean {
@@ -85,7 +85,7 @@ export class PageStream {
     this.#rest()
   }
 
-  #heard(note: Note): void {
+  #noted(note: Note): void {
     if (!this.#written) return
     const event = this.#source.event({ note, timeMs: this.#source.wallMs() })
     if (!event) return
@@ -106,7 +106,7 @@ export class PageStream {
   #tick(): void {
     const startedAt = this.#source.clock.now()
     try {
-      this.#tell()
+      this.#send()
     } catch (thrown) {
       this.#source.failed(thrown)
       this.#viewers.close()
@@ -114,7 +114,7 @@ export class PageStream {
     if (this.#written) this.#arm(this.#source.clock.now() - startedAt)
   }
 
-  #tell(): void {
+  #send(): void {
     const before = this.#written
     if (!before || !this.#snapshot) return
     const messages: Buffer[] = []

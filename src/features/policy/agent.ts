@@ -43,7 +43,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
       ? (await import('./kubernetes.ts')).followKubernetes(context)
       : undefined
 
-  let sides = new Set<string>()
+  let known = new Set<string>()
   const stopWatching = operator.watch((note) => {
     if (note.code === 'bridge-configured' || note.code === 'lease-granted') links.read()
     if (note.code === 'lease-granted' && !isFound({ attachment: note })) {
@@ -53,8 +53,8 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
     if (note.code === 'lease-released') conntrack.released(note.address)
     if (note.code !== 'policy-written') return
     const all = policy.written?.flatMap(({ side }) => side.addresses) ?? []
-    const added = all.filter(({ text }) => !sides.has(text))
-    sides = new Set(all.map(({ text }) => text))
+    const added = all.filter(({ text }) => !known.has(text))
+    known = new Set(all.map(({ text }) => text))
     // Its port on the other network may be new too.
     if (added.length > 0) links.read()
     for (const address of added) conntrack.forget(address, 'unanswered')

@@ -16,7 +16,7 @@ const listingMs = 5_000
 export function followKubernetes({
   config,
   clock,
-  tell,
+  reportProblem,
   deliver,
 }: DaemonContext): Listener & Pick<PolicyLists, 'find'> {
   const stop = new AbortController()
@@ -38,7 +38,7 @@ export function followKubernetes({
     changeOf: (key: string, after: Facts | undefined) => ObjectChange,
   ): Reflector<T, Facts> => {
     const reflector: Reflector<T, Facts> = new Reflector(server, kind, {
-      ...{ clock, tell, rng: Math.random },
+      ...{ clock, reportProblem, rng: Math.random },
       // Rules from only some kinds would be wrong. Until all are listed, the copies alone follow the changes.
       each(key, after) {
         if (unlisted.size === 0) changes.push(changeOf(key, after))

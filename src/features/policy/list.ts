@@ -36,7 +36,7 @@ async function describer(
     .flatMap(({ addresses }) => addresses)
   const dropped = new Map<string | undefined, number>()
   for (const v of families.filter((each) => isolated.some(({ family }) => family === each))) {
-    // Without the table nothing is dropped, and status says why.
+    // Without the table nothing is dropped, and status gives the reason.
     const listing = await run([
       'nft',
       'list',

@@ -14,7 +14,7 @@ export function targetText({ type, nextHop, interface: link }: api.TargetMessage
 export function wantedText({ wanted, wrapped, path }: api.RouteMessage): string {
   if (!wanted) return ''
   if (wanted.type === 'encrypted' && path) return pathText(path)
-  // All tunnels share one interface, so its name would say nothing.
+  // All tunnels share one interface, so its name would add nothing.
   return wrapped && wanted.type === 'tunnel'
     ? pathText({ endpoint: wanted.nextHop, wrapped })
     : targetText(wanted)

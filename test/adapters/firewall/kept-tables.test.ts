@@ -42,7 +42,7 @@ const contentsWith = (more: readonly string[] = []): TableContents => ({
     },
   ],
   frames: { sets: [{ name: 'ports', type: 'type ifname', elements: ['"a"'] }], chains: [] },
-  sign: /@isolated drop/,
+  marker: /@isolated drop/,
 })
 
 const addresses = (count: number): string[] =>

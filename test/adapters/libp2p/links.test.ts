@@ -151,7 +151,7 @@ test('an overdue peer makes the others be asked, but not right after a false ala
   const [watched, other] = [connect(), connect('other' as NodeId)]
   const overdue = () => seen.filter((type) => type === 'peer-overdue').length
   const hearBoth = async () => {
-    const heard = () => seen.filter((type) => type === 'digest-heard').length
+    const heard = () => seen.filter((type) => type === 'digest-received').length
     const wanted = heard() + 2
     for (const connection of [watched, other]) links.read(await pong(), connection)
     await until('both are heard', () => heard() === wanted, 30_000)

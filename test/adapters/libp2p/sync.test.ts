@@ -163,9 +163,9 @@ test('a node asked for a sign of life answers, and both exchange their digests',
   for (const wrong of [[], [1], ping.slice(1), [...ping, 0]])
     await frames.write(Uint8Array.from(wrong))
   await frames.write(Uint8Array.from(ping))
-  const { root } = await a.event('digest-heard')
+  const { root } = await a.event('digest-received')
   assert.equal(root, 'abcd000000000012')
-  assert.equal(a.of('digest-heard').length, 1)
+  assert.equal(a.of('digest-received').length, 1)
   for (;;) {
     // The node asks as well, because it has heard nothing for long.
     const [kind, ...said] = (await answers.read()).subarray()

@@ -106,7 +106,7 @@ describe('agents that compare', () => {
     table.pass(10_000)
     const probes = () => host.of('send').filter(({ message }) => message.type === 'probe').length
     const before = probes()
-    host.push({ type: 'digest-heard', peer: b.id, root: '0123456789abcdef' })
+    host.push({ type: 'digest-received', peer: b.id, root: '0123456789abcdef' })
     host.turn()
     assert.equal(host.agent.view().convergence.digestsEqual, false)
     assert.equal(probes(), before, 'not while word may be under way')

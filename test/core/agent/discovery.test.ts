@@ -8,7 +8,7 @@ const [a, b] = [nodeOf(1), nodeOf(2)]
 const neighbour: Neighbour = { address: '10.0.1.9', port: 7871 }
 
 const hear = (host: Host, ...neighbours: readonly Neighbour[]) =>
-  host.push({ type: 'neighbours-heard', neighbours })
+  host.push({ type: 'neighbours-found', neighbours })
 
 const inSync = (host: Host) => host.notes('in-sync').map(({ by }) => by)
 const sought = (host: Host) =>

@@ -19,7 +19,7 @@ function told({ since }: { since: 'heard' | 'overdue' | 'closed' | 'silent' }): 
   host.hear(b.seal(recordOf(b, { claims: [claimOf('172.16.8.0/22')] })))
   table.pass(defaultTiming.watchMs * 2)
   assert.deepEqual(host.routes, [route])
-  if (since === 'heard') host.push({ type: 'digest-heard', peer: b.id, root: '0'.repeat(16) })
+  if (since === 'heard') host.push({ type: 'digest-received', peer: b.id, root: '0'.repeat(16) })
   if (since === 'overdue') host.push({ type: 'peer-overdue', peer: b.id })
   if (since === 'closed') host.push({ type: 'peer-disconnected', peer: b.id })
   const observed = [{ node: b.id, incarnation: 1, observer: 1, state: 'host-down' }] as const

@@ -13,7 +13,7 @@ function clocksOf(...ahead: number[]): Clocks {
   for (const [index, each] of ahead.entries()) {
     const { id } = nodeOf(index)
     // This is the answer to a question.
-    if (clocks.heard(id, each, 0)) clocks.heard(id, each, 0)
+    if (clocks.read(id, each, 0)) clocks.read(id, each, 0)
   }
   return clocks
 }
@@ -48,25 +48,25 @@ describe('clocks', () => {
   it('are right if a first message was late, and nobody is suspected meanwhile', () => {
     const clocks = new Clocks()
     const { id } = nodeOf(0)
-    assert.equal(clocks.heard(id, -6_000, 0), true)
+    assert.equal(clocks.read(id, -6_000, 0), true)
     assert.deepEqual([clocks.aheadMs(id), clocks.ownAheadMs], [0, 0])
-    assert.equal(clocks.heard(id, -20, 0), false)
+    assert.equal(clocks.read(id, -20, 0), false)
     assert.equal(clocks.aheadMs(id), 0)
     clocks.disconnected(id)
-    assert.equal(clocks.heard(id, -6_000, 0), true, 'another connection begins anew')
+    assert.equal(clocks.read(id, -6_000, 0), true, 'another connection begins anew')
   })
 
   it('are sent to nodes that ask, but not to the answer to an answer', () => {
     const clocks = clocksOf(10)
-    const answers = [0, 20, 4_000, 5_000, 5_020].map((now) => clocks.heard(nodeOf(0).id, 10, now))
+    const answers = [0, 20, 4_000, 5_000, 5_020].map((now) => clocks.read(nodeOf(0).id, 10, now))
     assert.deepEqual(answers, [true, false, false, true, false])
   })
 
   it('of two that heard each other late are compared once more, and both are content', () => {
     const [one, other] = [new Clocks(), new Clocks()]
     const { id } = nodeOf(0)
-    assert.deepEqual([one.heard(id, -7_000, 0), other.heard(id, -8_000, 0)], [true, true])
-    assert.deepEqual([one.heard(id, -30, 0), other.heard(id, -30, 0)], [false, false])
+    assert.deepEqual([one.read(id, -7_000, 0), other.read(id, -8_000, 0)], [true, true])
+    assert.deepEqual([one.read(id, -30, 0), other.read(id, -30, 0)], [false, false])
   })
 
   it('of a peer that is gone no longer count', () => {
@@ -109,7 +109,7 @@ it('a late reading is checked again if it causes a report, although it is within
     [-4_950, -4_950, -4_950, 100],
   ]) {
     const clocks = new Clocks()
-    for (const [at, id] of ids.entries()) clocks.heard(id, readings[at] ?? 0, 0)
+    for (const [at, id] of ids.entries()) clocks.read(id, readings[at] ?? 0, 0)
     assert.ok(ids.some((id) => clocks.aheadMs(id) !== 0))
     assert.deepEqual(
       ids.map((id) => clocks.seemsBehind(id)),

@@ -30,7 +30,7 @@ class Surroundings {
         canDial: () => true,
         canConnect: () => true,
       },
-      isHeard: (node) => this.connected.has(node) && !this.overdue.has(node),
+      isResponsive: (node) => this.connected.has(node) && !this.overdue.has(node),
       isLost: (node) => this.isLost && !this.strangers.has(node),
       hasNextHop: () => true,
       isDialable: () => this.isDialable,
@@ -52,7 +52,7 @@ class Surroundings {
       this.members.push(id)
       this.incarnations.set(id, 1)
     }
-    if (!isDeaf) this.watch.heard()
+    if (!isDeaf) this.watch.received()
     this.watch.review(this.now)
   }
 
@@ -184,7 +184,7 @@ describe('a watching node', () => {
     around.connected.delete(a)
     around.pass(20_000, 'silent')
     assert.deepEqual(around.said, [])
-    around.watch.heard()
+    around.watch.received()
     around.pass(20_000, 'silent')
     assert.deepEqual(around.said, ['a host-down'])
     const paused = new Surroundings()

@@ -64,7 +64,7 @@ async function begin(): Promise<void> {
     places: { binDir, confDir, cniSocket: undefined },
     operator: { view: () => view },
     clock,
-    tell: (report) => reports.push(report),
+    reportProblem: (report) => reports.push(report),
   })
   await looked()
 }

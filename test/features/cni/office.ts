@@ -84,7 +84,7 @@ export class Office {
           server.once('error', reject)
           server.listen(this.socket, resolve)
         }),
-      tell: ({ reason }) => this.reports.push(reason),
+      reportProblem: ({ reason }) => this.reports.push(reason),
     })
   }
 

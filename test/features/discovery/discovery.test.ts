@@ -40,7 +40,7 @@ class Node {
 
   /** The ports of the agents that it hears. */
   get heard(): number[] {
-    const all = this.events.filter((event) => event.type === 'neighbours-heard')
+    const all = this.events.filter((event) => event.type === 'neighbours-found')
     return (all.at(-1)?.neighbours ?? []).map(({ port }) => port).sort()
   }
 
@@ -183,10 +183,10 @@ describe('what others send on the LAN', () => {
   })
 
   it('is what was written', () => {
-    const says = { instance: 'x._starling._tcp.local', port: 7871, forMs: 300_000 }
-    assert.deepEqual(read(answer(names, says), names), { asks: false, says })
-    assert.deepEqual(read(question(names), names), { asks: true, says: undefined })
-    assert.equal(read(answer(names, says), clusterNames('d', [key])), undefined)
+    const announcement = { instance: 'x._starling._tcp.local', port: 7871, forMs: 300_000 }
+    assert.deepEqual(read(answer(names, announcement), names), { asks: false, announcement })
+    assert.deepEqual(read(question(names), names), { asks: true, announcement: undefined })
+    assert.equal(read(answer(names, announcement), clusterNames('d', [key])), undefined)
   })
 })
 

@@ -31,7 +31,7 @@ export class Lan {
 
   say(from: string, bytes: Uint8Array, port: 'its-port' | 'another-port' = 'its-port'): void {
     this.packets.push({ from, bytes })
-    for (const listener of [...this.#sockets.keys()]) listener.heard(bytes, from, port)
+    for (const listener of [...this.#sockets.keys()]) listener.received(bytes, from, port)
   }
 
   get listening(): number {

@@ -41,7 +41,7 @@ function withDocker(names: string) {
       return index.revision
     },
     at: (address) => index.at(address),
-    sideAddresses: () => [],
+    otherAddresses: () => [],
     isPending: (address) => unnamed.has(address),
   })
   return { ...served, index, inDocker, unnamed }

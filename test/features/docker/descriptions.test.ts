@@ -45,7 +45,7 @@ async function workloadFrom(
     ...{
       operator,
       clock,
-      tell: () => undefined,
+      reportProblem: () => undefined,
       engine: engineAt(engine.host),
       driver: 'starling',
       stateDir: '/nonexistent',

@@ -50,7 +50,7 @@ async function open(clock: Clock = realClock): Promise<void> {
     silent: async (questions) =>
       questions.map(({ address }) => address).filter(({ text }) => silent.has(text)),
     clock,
-    tell: (report) => reports.push(report),
+    reportProblem: (report) => reports.push(report),
   })
 }
 

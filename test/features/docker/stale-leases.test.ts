@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Door } from '../../../src/core/addresses/lease.ts'
+import type { Grantor } from '../../../src/core/addresses/lease.ts'
 import type { Network } from '../../../src/features/docker/engine.ts'
 import { releaseStale } from '../../../src/features/docker/stale-leases.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
@@ -12,7 +12,7 @@ import { FakeOperator } from './fake-operator.ts'
 test('a lease ends only if Docker lists it neither before nor after it was silent', async () => {
   const subnet = '172.16.8.0/22'
   const operator = new FakeOperator(prefixOf(subnet))
-  const grant = async (id: string, door: Door = 'docker', mac = '02:00:00:00:00:01') => {
+  const grant = async (id: string, door: Grantor = 'docker', mac = '02:00:00:00:00:01') => {
     const attachment = { door, network: subnet, id, ifname: '' }
     await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment, mac } })
     return operator.view().ipam.of(attachment)[0]?.address.text ?? ''

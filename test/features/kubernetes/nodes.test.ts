@@ -26,7 +26,7 @@ async function setUp(t: TestContext, rng = () => 0) {
   const nodes = new Nodes(api.client, {
     clock,
     rng,
-    tell: ({ reason }) => {
+    reportProblem: ({ reason }) => {
       seen.problem = reason
     },
     changed: () => {
@@ -116,7 +116,7 @@ describe('following Nodes', () => {
     for (const namespace of ['x', 'y']) api.put('web', { metadata: { namespace } })
     api.answers.watch = refusal({ code: 403 })
     const kind = { plural: 'Pods', path: '/api/v1/pods', factsOf: (pod: Pod) => pod.status }
-    const options = { clock: new ManualClock(), rng: () => 0, tell() {}, changed() {} }
+    const options = { clock: new ManualClock(), rng: () => 0, reportProblem() {}, changed() {} }
     const pods = new Reflector(api.client, kind, options)
     await pods.round()
     assert.deepEqual([...pods.objects.keys()], ['x/web', 'y/web'])

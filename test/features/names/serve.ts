@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import packet, { type Packet, type RecordType } from 'dns-packet'
-import type { Door } from '../../../src/core/addresses/lease.ts'
+import type { Grantor } from '../../../src/core/addresses/lease.ts'
 import { createPart } from '../../../src/features/names/core/names.ts'
 import { dnsTable } from '../../../src/features/names/core/table.ts'
 import { rcode, rcodeOf, type Transport } from '../../../src/features/names/message.ts'
@@ -21,7 +21,7 @@ export const dual =
 const noContainers: DockerContainers = {
   revision: 0,
   at: () => undefined,
-  sideAddresses: () => [],
+  otherAddresses: () => [],
   isPending: () => false,
 }
 
@@ -44,7 +44,7 @@ export function serve(names: string, docker: DockerContainers = noContainers) {
     table.settle()
   }
   hear(names)
-  const containerOf = (project: string, door: Door = 'cni', names = ['client']) => {
+  const containerOf = (project: string, door: Grantor = 'cni', names = ['client']) => {
     const attachment = { door, network: '', id: `in-${project}`, ifname: '' }
     const request = { ...requestOf('', {}), attachment, naming: { names, project } }
     const asked = host.command({ type: 'allocate', request })

@@ -11,7 +11,7 @@ const nodes = Number(process.argv[2] ?? 64)
 /** Simulated hosts have no links to read. */
 const withLinks: CreatePart = (context, base) => {
   const part = createPart(context, base)
-  part.heard(linksRead())
+  part.handle(linksRead())
   return part
 }
 const takenMs = spreadTimes({

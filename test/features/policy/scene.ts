@@ -80,7 +80,7 @@ export class CompilingNode {
       ),
     ]
     const local = pods.filter(({ node }) => node === this.#index)
-    const isConcerned = this.source.heard({ type: 'objects-changed', changes })
+    const isConcerned = this.source.handle({ type: 'objects-changed', changes })
     if (!isConcerned && isEqual(local, this.#local)) return
     this.#local = local
     this.containers = this.source

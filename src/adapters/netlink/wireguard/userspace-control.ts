@@ -28,7 +28,7 @@ export class UserspaceControl implements WireguardControl {
     this.#socket = `/var/run/wireguard/${name}.sock`
   }
 
-  /** Throws if it cannot tell, because a device without a socket is removed. */
+  /** Throws if that is unknown, because a device without a socket is removed. */
   get hasSocket(): boolean {
     return statSync(this.#socket, { throwIfNoEntry: false }) !== undefined
   }

@@ -57,7 +57,7 @@ function contentsOf({ groups, bridge, probePort }: ActivityWatch): TableContents
         }),
       ],
     })),
-    sign: /update @sent/,
+    marker: /update @sent/,
     bridge,
   }
 }

@@ -57,7 +57,7 @@ function contentsOf(wanted: TunnelGuard): TableContents {
         rules: own.map(({ prefix }) => accepting(prefix)),
       })),
     ],
-    sign: /^\s*udp dport \d+ drop$/m,
+    marker: /^\s*udp dport \d+ drop$/m,
   }
 }
 

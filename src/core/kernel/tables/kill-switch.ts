@@ -81,7 +81,7 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
       },
       ...translationChains(killSwitch),
     ],
-    sign: /daddr @covered4 .* drop$/m,
+    marker: /daddr @covered4 .* drop$/m,
     bridge,
   }
 }

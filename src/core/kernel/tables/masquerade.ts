@@ -31,7 +31,7 @@ function contentsOf(masquerade: Masquerade): TableContents {
         rules: [sparingProbes(masquerade.probePort), ...rulesOf(masquerade)],
       },
     ],
-    sign: / masquerade$/m,
+    marker: / masquerade$/m,
     bridge: masquerade.bridge,
   }
 }

@@ -16,7 +16,7 @@ export interface Table<State = unknown> {
 
 export interface TableContents extends TableObjects {
   /** Matches nft's listing of the rule without which the table is useless. */
-  readonly sign: RegExp
+  readonly marker: RegExp
   /** The bridge that the rules name. */
   readonly bridge?: string
   /** The table of the same name in the family `bridge`. Both change in one transaction. */

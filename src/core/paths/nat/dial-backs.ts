@@ -1,4 +1,4 @@
-/** Dials peers back, and tells them whether that succeeds. A translated address alone hides nobody. */
+/** Dials peers back, and reports to them whether that succeeds. A translated address alone hides nobody. */
 
 import type { Event } from '../../event.ts'
 import { type Address, address, isAmong, isPrivate } from '../../ip/address.ts'
@@ -100,7 +100,7 @@ export class DialBacks {
     }
   }
 
-  /** The first misses are repeated out of turn, until the peer's record shows that it has heard the verdict. */
+  /** The first misses are repeated out of turn, until the peer's record shows that it has received the verdict. */
   #next(peer: NodeId, { answeredAt, misses, passes }: Dials): { at: Millis; isHasty: boolean } {
     const isHidden = !!this.#world.records.record(peer)?.nat
     const isHasty = misses > 0 && misses < hastyMax && !isHidden

@@ -24,11 +24,11 @@ type Outside = Omit<NatPlace, 'site'>
 
 /** After a restart, peers that reach this host may connect before those that do not. */
 const openAfterMs = 60_000
-/** Time for a newcomer to hear a verdict, before it presumes anything. */
+/** Time for a newcomer to receive a verdict, before it presumes anything. */
 const verdictMs = 3_000
 /** Records come in bursts, and a presumption reads all of them. */
 const burstMs = 100
-/** A hidden host looks this often whether its reasons still hold. */
+/** A hidden host checks this often whether its reasons still hold. */
 const reviewMs = 20_000
 /** New site numbers leave room below, because a site that splits steps down. */
 const siteNumbers = { min: 2 ** 30, count: 2 ** 31, step: 2 ** 16 }
@@ -75,7 +75,7 @@ export class NatDetection {
     this.met(node)
   }
 
-  heard(peer: NodeId, { dialled, outside }: Extract<SyncMessage, { type: 'nat' }>): void {
+  handle(peer: NodeId, { dialled, outside }: Extract<SyncMessage, { type: 'nat' }>): void {
     const { peers, own, isOnNetwork } = this.#world
     const at = peers.ipOf(peer)
     // The peer had an outdated record, or is a neighbour, which no NAT can separate from this host.
@@ -169,7 +169,7 @@ export class NatDetection {
       !!ip &&
       (isAmong([...record.nextHops, ...endpointsOf(record)], ip) ||
         (ip.family === 6 && isOnNetwork(ip)))
-    return isDirect && peers.isHeard(peer) && !this.#sightings.get(peer)
+    return isDirect && peers.isResponsive(peer) && !this.#sightings.get(peer)
   }
 
   #isOwn(address: Address): boolean {

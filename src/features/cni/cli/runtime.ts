@@ -39,7 +39,7 @@ async function findRemains(agent: InstalledAgent<Own>): Promise<Remains> {
       if (files === '') return
       if (owns(agent, await pluginSockets(binDir)))
         await steps.take('CNI', ['remove', files], () => uninstall({ confDir, binDir }))
-      else steps.say('CNI', `kept ${files}${ofAnother('cni')}`)
+      else steps.print('CNI', `kept ${files}${ofAnother('cni')}`)
     },
   }
 }

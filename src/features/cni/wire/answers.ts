@@ -58,7 +58,7 @@ function oldIpOf(lease: Lease, routes: readonly RouteSpec[]) {
 
 const textOf = ({ address, subnet }: Lease): string => `${address.text}/${subnet.length}`
 
-/** Undefined if the runtime does not tell. */
+/** Undefined if the runtime does not report it. */
 export type PreviousAddresses = readonly Address[] | undefined
 
 export function previousAddresses({ prevResult }: JsonObject): PreviousAddresses | Failure {
@@ -120,7 +120,7 @@ export function difference(
   )
 }
 
-/** Entries have the form `ID\0IFNAME`. Undefined if the runtime does not tell, so that nothing counts as garbage. */
+/** Entries have the form `ID\0IFNAME`. Undefined if the runtime does not report it, so that nothing counts as garbage. */
 export type ValidAttachments = ReadonlySet<string> | undefined
 
 /** libcni also writes the list under an older name. */
@@ -146,7 +146,7 @@ export function validAttachments(json: JsonObject): ValidAttachments | Failure {
 }
 
 /**
- * Returns leases whose container the runtime no longer knows. Excludes other networks and doors, and containers that
+ * Returns leases whose container the runtime no longer knows. Excludes other networks and runtimes, and containers that
  * came after the list.
  */
 export function unusedLeases(

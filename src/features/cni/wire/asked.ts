@@ -5,7 +5,7 @@ import { holds, type Prefix, parseInterface } from '../../../core/ip/prefix.ts'
 import { asObject, asTexts, type JsonObject, quoted } from '../../../wire/files/foreign-json.ts'
 import { Failure } from './failure.ts'
 
-export interface Asked {
+export interface AddressRequest {
   readonly address: Address
   readonly length: number | undefined
 }
@@ -16,7 +16,10 @@ const annotations = 'io.kubernetes.cri.pod-annotations'
 
 const askedMax = 16
 
-export function askedAddresses(json: JsonObject, given: Arguments): readonly Asked[] | Failure {
+export function requestedAddresses(
+  json: JsonObject,
+  given: Arguments,
+): readonly AddressRequest[] | Failure {
   const runtime = asObject(json.runtimeConfig)
   const args = asObject(asObject(json.args)?.cni)
   const sources: readonly (readonly [string, unknown])[] = [
@@ -25,7 +28,7 @@ export function askedAddresses(json: JsonObject, given: Arguments): readonly Ask
     ['CNI_ARGS IP', given.get('IP')],
     [`the annotation ${annotation}`, asObject(runtime?.[annotations])?.[annotation]],
   ]
-  const found = new Map<string, Asked>()
+  const found = new Map<string, AddressRequest>()
   for (const [source, value] of sources) {
     const wrong = (what: unknown) =>
       new Failure(
@@ -35,7 +38,7 @@ export function askedAddresses(json: JsonObject, given: Arguments): readonly Ask
     const texts = textsIn(value)
     if (!texts) return wrong(value)
     for (const text of texts) {
-      const asked = parseAsked(text)
+      const asked = parseRequested(text)
       if (!asked) return wrong(text)
       found.set(asked.address.text, { ...found.get(asked.address.text), ...asked })
     }
@@ -51,7 +54,7 @@ export function askedAddresses(json: JsonObject, given: Arguments): readonly Ask
 
 /** Checks the written prefix length: that of the subnet or of a single host, or none. */
 export function wrongLength(
-  asked: readonly Asked[],
+  asked: readonly AddressRequest[],
   subnets: readonly Prefix[],
 ): Failure | undefined {
   for (const { address, length } of asked) {
@@ -73,7 +76,7 @@ function textsIn(value: unknown): readonly string[] | undefined {
   return texts?.map((text) => text.trim()).filter((text) => text !== '')
 }
 
-function parseAsked(text: string): Asked | undefined {
+function parseRequested(text: string): AddressRequest | undefined {
   if (!text.includes('/')) {
     const address = parseAddress(text)
     return address && { address, length: undefined }

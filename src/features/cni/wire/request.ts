@@ -9,7 +9,13 @@ import {
   type ValidAttachments,
   validAttachments,
 } from './answers.ts'
-import { type Arguments, type Asked, askedAddresses, nameIn, parseArguments } from './asked.ts'
+import {
+  type AddressRequest,
+  type Arguments,
+  nameIn,
+  parseArguments,
+  requestedAddresses,
+} from './asked.ts'
 import type { Call } from './call.ts'
 import type { CallTime } from './call-time.ts'
 import { type Description, descriptionIn } from './description.ts'
@@ -23,7 +29,7 @@ export interface AddRequest extends Description {
   readonly name: string
   /** Empty if the plugin could not read it. */
   readonly mac: string
-  readonly asked: readonly Asked[]
+  readonly asked: readonly AddressRequest[]
   readonly witness: Witness
 }
 
@@ -154,7 +160,7 @@ const isInterface = (text: string): boolean =>
 
 function add(call: Call, conf: Netconf, attachment: Attachment): AddRequest | Failure {
   const given: Arguments = parseArguments(call.entries.get('CNI_ARGS') ?? '')
-  const asked = askedAddresses(conf.json, given)
+  const asked = requestedAddresses(conf.json, given)
   if (asked instanceof Failure) return asked
   const families = asked.map(({ address }) => address.family)
   if (!isAtLeast(conf.version, '0.3.0') && new Set(families).size < families.length) {

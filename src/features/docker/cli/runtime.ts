@@ -45,7 +45,7 @@ async function find({ dockerPlugin }: Config): Promise<Connection | false> {
   }
 }
 
-/** An IPAM driver cannot tell Docker of a resolver. */
+/** An IPAM driver cannot give Docker a resolver. */
 function advice(status: StatusResponse): string[] {
   const [address] = resolversIn(status) ?? []
   if (!address) return []
@@ -55,7 +55,7 @@ function advice(status: StatusResponse): string[] {
   ]
 }
 
-/** The agent knows a Docker network only by its id, which stays if Docker does not tell the name within a second. */
+/** The agent knows a Docker network only by its id, which stays if Docker does not report the name within a second. */
 async function reword(problem: ProblemMessage): Promise<ProblemMessage> {
   const id = /^docker network rm (\w+)/.exec(problem.mend)?.[1]
   if (!id) return problem
@@ -85,7 +85,7 @@ async function findRemains({ config, isUsual, status }: InstalledAgent<Own>): Pr
         await steps.take('Docker', ['remove', `network ${name}`], () => engine.remove(name))
         const names = listed(stopped.map((each) => each.name))
         if (names)
-          steps.say('warning', `stopped containers cannot start without that network: ${names}`)
+          steps.print('warning', `stopped containers cannot start without that network: ${names}`)
       }
       if (!steps.isDry) await rm(networkMemo(config.stateDir), { force: true })
     },

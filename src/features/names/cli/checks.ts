@@ -1,4 +1,4 @@
-/** Tells the doctor which modules the table for DNS needs. */
+/** Lists for the doctor the modules that the table for DNS needs. */
 
 import type { Need, Setup } from '../../../cli/doctor/check.ts'
 import { natModules } from '../../../cli/doctor/kernel-check.ts'

@@ -16,7 +16,7 @@ import {
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import type { AskedName, NamesView, NameView } from '../../offers.ts'
+import type { NameQuery, NamesView, NameView } from '../../offers.ts'
 import { Directory } from './directory.ts'
 import { addressesOn, containerOn, hasName, linesOf, linesWith, namesField } from './name-list.ts'
 import { Redirect } from './redirect.ts'
@@ -66,8 +66,8 @@ class Names implements FeaturePart, NamesView {
     return this.#list.text === '' ? undefined : [namesField.name, this.#list.text]
   }
 
-  heard(event: FeatureEvent): void {
-    this.#redirect.heard(event)
+  handle(event: FeatureEvent): void {
+    this.#redirect.handle(event)
   }
 
   changed({ node, after }: RecordChange): void {
@@ -99,7 +99,7 @@ class Names implements FeaturePart, NamesView {
     this.#report()
   }
 
-  resolve(asked: AskedName, turn: number): Address[] {
+  resolve(asked: NameQuery, turn: number): Address[] {
     for (const name of scoped(asked)) {
       const found = this.#find(name, turn)
       if (found) return found
@@ -107,7 +107,7 @@ class Names implements FeaturePart, NamesView {
     return []
   }
 
-  hasBelow(asked: AskedName): boolean {
+  hasBelow(asked: NameQuery): boolean {
     for (const name of scoped(asked)) {
       for (const place of this.#directory.placesOf(name)) {
         const list = this.#directory.at(place)
@@ -198,7 +198,7 @@ class Names implements FeaturePart, NamesView {
 }
 
 /** Returns the name in the asker's project, then in those around it. */
-function scoped({ name, project }: AskedName): string[] {
+function scoped({ name, project }: NameQuery): string[] {
   if (project === '') return [name]
   const labels = project.split('.')
   return [...labels.map((_, skipped) => [name, ...labels.slice(skipped)].join('.')), name]

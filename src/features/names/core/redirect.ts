@@ -52,7 +52,7 @@ export class Redirect {
     }
   }
 
-  heard(event: FeatureEvent): void {
+  handle(event: FeatureEvent): void {
     if (event.type === 'resolvers-changed') this.#fallbacks = event.fallbacks
     if (event.type === 'dns-clients-changed') this.#clients = event.clients
     this.#kernel.wake()

@@ -12,7 +12,7 @@ import {
 
 /** The agent's sockets have this port, which leaves port 53 to other programs. */
 export const dnsListenPort = 7853
-/** Longer than a restart takes, during which clients must ask again rather than hear that a name does not exist. */
+/** Longer than a restart takes, during which clients must ask again rather than learn that a name does not exist. */
 const aliveSeconds = 12
 /**
  * Queries that pass the agent by are tracked apart. Otherwise a client that keeps its socket, as nginx does, would stay
@@ -62,7 +62,7 @@ function contentsOf(redirect: DnsRedirect): TableContents {
       },
     ],
     chains: [...switchChains, ...natChains(redirect), ...portChains],
-    sign: /udp dport set \d+$/m,
+    marker: /udp dport set \d+$/m,
     bridge: redirect.bridge,
   }
 }

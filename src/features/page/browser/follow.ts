@@ -21,7 +21,7 @@ export const pools = computed(() => JSON.parse(poolsText.value) as readonly Pool
 export type Link =
   | { readonly state: 'connecting' }
   | { readonly state: 'live' }
-  /** `at`: when the agent was last heard. */
+  /** `at`: when the agent's last message arrived. */
   | { readonly state: 'lost'; readonly at: number }
   | { readonly state: 'refused'; readonly problem: string }
 export const link = signal<Link>({ state: 'connecting' })
@@ -38,7 +38,7 @@ export const missed = signal(0)
 export const agentNow = signal(Date.now())
 
 let aheadMs = 0
-let heardAt = Date.now()
+let receivedAt = Date.now()
 let count = 0
 
 export function follow(): void {
@@ -60,12 +60,12 @@ function connect(): void {
     setTimeout(connect, afterMs)
   }
   const lost = (): void => {
-    if (link.value.state !== 'refused') link.value = { state: 'lost', at: heardAt }
+    if (link.value.state !== 'refused') link.value = { state: 'lost', at: receivedAt }
     again(retryMs)
   }
   const begunAt = Date.now()
   const watchdog = setInterval(() => {
-    if (Date.now() - Math.max(heardAt, begunAt) > silenceMs) lost()
+    if (Date.now() - Math.max(receivedAt, begunAt) > silenceMs) lost()
   }, 5_000)
   source.addEventListener('error', lost)
   source.addEventListener('refused', ({ data }: MessageEvent<string>) => {
@@ -73,9 +73,9 @@ function connect(): void {
     link.value = { state: 'refused', problem }
     again(refusedMs)
   })
-  const on = <T>(name: string, take: (told: T) => void): void => {
+  const on = <T>(name: string, take: (data: T) => void): void => {
     source.addEventListener(name, ({ data }: MessageEvent<string>) => {
-      heardAt = Date.now()
+      receivedAt = Date.now()
       take(JSON.parse(data) as T)
     })
   }
@@ -92,13 +92,13 @@ function connect(): void {
   on<Change>('change', (change) => {
     shown.value = changed(shown.value, change)
   })
-  on<Events>('events', (told) => {
-    const more = told.events.map((event) => {
+  on<Events>('events', (data) => {
+    const more = data.events.map((event) => {
       count += 1
       return { ...event, number: count }
     })
     events.value = [...events.value, ...more].slice(-eventsMax)
-    missed.value += told.missed
+    missed.value += data.missed
   })
 }
 

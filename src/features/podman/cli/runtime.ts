@@ -32,7 +32,7 @@ async function findRemains(agent: InstalledAgent): Promise<Remains> {
       if (!existsSync(plugin)) return
       if (isOwn)
         await steps.take('podman', ['remove', plugin], () => removePlugin(podmanPluginDir, driver))
-      else steps.say('podman', `kept ${plugin}${ofAnother('podman')}`)
+      else steps.print('podman', `kept ${plugin}${ofAnother('podman')}`)
     },
   }
 }

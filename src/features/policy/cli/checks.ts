@@ -1,4 +1,4 @@
-/** Tells the doctor which modules network policy needs. */
+/** Lists for the doctor the modules that network policy needs. */
 
 import type { Need, Setup } from '../../../cli/doctor/check.ts'
 import { natModules } from '../../../cli/doctor/kernel-check.ts'

@@ -57,7 +57,7 @@ export function contentsOf(layout: Layout): TableContents {
     ],
     chains: parts.flatMap(({ chains }) => chains),
     frames: framesOf(layout),
-    sign: /goto from_bridge$/m,
+    marker: /goto from_bridge$/m,
     bridge: layout.bridge,
   }
 }
@@ -70,7 +70,7 @@ function sourceCheck({ bridge, uplink, pools }: Layout): TableObjects {
       rules: [
         `meta mark & ${checked} != 0 meta mark set meta mark & ${~checked >>> 0} accept`,
         `${linkControl} accept`,
-        // The host hears its own multicast as if it came from the bridge.
+        // The host receives its own multicast as if it came from the bridge.
         'meta pkttype != host fib saddr type local accept',
         'drop',
       ],

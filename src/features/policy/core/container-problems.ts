@@ -1,4 +1,4 @@
-/** Reports the containers that lose packets although no rule says so. */
+/** Reports the containers that lose packets although no rule demands that. */
 
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'

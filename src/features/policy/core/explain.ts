@@ -1,4 +1,4 @@
-/** Says whether one of this host's containers lets a connection pass, and what decides that. */
+/** Explains whether one of this host's containers lets a connection pass, and what decides that. */
 
 import { type Address, isAmong } from '../../../core/ip/address.ts'
 import { type Step, step } from '../../../core/paths/explain/step.ts'

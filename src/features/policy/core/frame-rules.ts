@@ -56,7 +56,7 @@ function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
     const own = pinned.flatMap(({ port, mac, addresses }) =>
       texts(addresses).map((address) => ({ port, mac, address })),
     )
-    const sides = pinned.flatMap(({ side }) =>
+    const others = pinned.flatMap(({ side }) =>
       texts(side.addresses).flatMap((address) =>
         side.ports.map((port) => `"${port}" . ${address}`),
       ),
@@ -79,7 +79,7 @@ function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
         expected.flatMap(({ family, mac, text }) => (family === v ? `${mac} . ${text}` : [])),
       ),
       set(`sides${v}`, type, texts(pinned.flatMap(({ side }) => side.addresses))),
-      set(`side_sources${v}`, `ifname . ${type}`, sides),
+      set(`side_sources${v}`, `ifname . ${type}`, others),
     ]
   }
   return [
@@ -166,7 +166,7 @@ function delivering(layout: Layout): TableChain[] {
     {
       name: 'new_source',
       rules: [
-        // Its own solicitations tell the others where it is.
+        // Its own solicitations show the others where it is.
         'icmpv6 type { nd-neighbor-advert, nd-router-advert, nd-redirect } drop',
         ...isExpected('saddr').map((match) => `${match} return`),
         'ether saddr . arp saddr ip @expected4 return',

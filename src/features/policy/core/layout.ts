@@ -40,7 +40,7 @@ export interface LocalContainer extends Container {
   readonly leases: Attached
 }
 
-/** The bit of the packet mark that tells the `inet` table that the bridge's table has checked the source. */
+/** The bit of the packet mark that shows the `inet` table that the bridge's table has checked the source. */
 export const checked = 0x1000
 
 export const neighbourDiscovery = 'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }'

@@ -1,4 +1,4 @@
-/** The rules for the lists in which nodes tell each other who has their addresses. */
+/** The rules for the lists in which nodes publish who has their addresses. */
 
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'

@@ -1,4 +1,4 @@
-/** The words by which hosts tell each other, exactly, which project a container is in and what labels may call it. */
+/** The words by which hosts publish exactly which project a container is in and what labels may call it. */
 
 import { nameLengthMax, namesMax } from '../../../core/addresses/naming.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'

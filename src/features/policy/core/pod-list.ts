@@ -1,5 +1,5 @@
 /**
- * Tells other nodes who has this node's addresses, wherever the API server would mislead them: kubelet reports an address
+ * Publishes who has this node's addresses, wherever the API server would mislead them: kubelet reports an address
  * only when all containers of its Pod have started, and a Pod that is long gone may still show one. A line has the
  * address, and unless that belongs to no Pod, the Pod's key and its time of creation:
  *
@@ -30,7 +30,7 @@ const admittedMs = 100
 
 interface Line {
   readonly text: string
-  /** When the API server began to say the same. */
+  /** When the API server began to show the same. */
   readonly agreedAt?: Millis
   /** When it first was in this node's record. */
   sentAt?: Millis | undefined

@@ -75,7 +75,7 @@ export class Pods implements Source {
   /** The Pods of one classification share their rules. The key of a variant is the named ports of its Pods. */
   #rules = new Map<PolicyRule, Map<string, Rule>>()
 
-  /** Without a list, only the API server tells of other nodes' Pods. */
+  /** Without a list, only the API server reports other nodes' Pods. */
   constructor(listOf?: (index: PodIndex) => PodList) {
     this.#list = listOf?.(this.#groups.index)
   }
@@ -92,7 +92,7 @@ export class Pods implements Source {
     return this.#list?.text ? [podsField.name, this.#list.text] : undefined
   }
 
-  heard(event: FeatureEvent): boolean {
+  handle(event: FeatureEvent): boolean {
     if (event.type === 'lists-late') this.#late = event.kinds
     if (event.type !== 'objects-changed') return event.type === 'lists-late'
     const hadPolicies = this.#policies.size > 0
@@ -186,7 +186,7 @@ export class Pods implements Source {
     return this.#namespaces.has(namespace)
   }
 
-  /** A Pod of the same name with another uid is an earlier or later one. Without a name, the address must tell. */
+  /** A Pod of the same name with another uid is an earlier or later one. Without a name, the address decides. */
   #podOf(lease: Lease): readonly [key: string, pod: Pod] | undefined {
     const key = podKeyOf(lease) ?? this.#newestAt(lease.address.text) ?? ''
     const pod = this.#pods.get(key)

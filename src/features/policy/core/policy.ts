@@ -47,10 +47,10 @@ export interface Source extends Pick<FeaturePart, 'extension' | 'touched'> {
   readonly groups: Groups
   /** Until it is, the rules of the last run stay. */
   readonly isKnown: boolean
-  /** It is not known, and no problem says so yet. */
+  /** It is not known, and no problem reports that yet. */
   readonly isAwaited?: boolean
   /** Returns true if the containers must be classified again. */
-  heard?(event: FeatureEvent): boolean
+  handle?(event: FeatureEvent): boolean
   /** Returns the same. */
   changed(change: RecordChange): boolean
   /** Expects all containers, and returns one result for each. */
@@ -165,12 +165,12 @@ export class Policy implements FeaturePart, PolicyView {
     return this.#source.extension()
   }
 
-  heard(event: FeatureEvent): void {
+  handle(event: FeatureEvent): void {
     if (event.type === 'links-read') this.#linksRead(event.links)
     if (event.type === 'links-unreadable') this.#readError = event.error
     if (event.type === 'conntrack-checked') this.#conntrackLack = event.lack
     this.#reportObstacle()
-    if (this.#source.heard?.(event)) this.#reclassify()
+    if (this.#source.handle?.(event)) this.#reclassify()
     this.#context.wake('host')
   }
 
@@ -228,11 +228,11 @@ export class Policy implements FeaturePart, PolicyView {
       const isHeld = waitsUntil !== undefined
       const port = leases.map(({ port }) => port).find((port) => port && seen.has(port.name))
       // Its packets from a side address would get the held one.
-      const sides = (port && !isHeld ? leases[0].workload?.sideAddresses : undefined) ?? []
+      const otherAddresses = (port && !isHeld ? leases[0].workload?.sideAddresses : undefined) ?? []
       const [{ mac }] = leases
       const isExpected = mac !== '' && !isolation.egress.rules && leases.every(({ port }) => !port)
       const side = {
-        addresses: sides.flatMap((text) => parseAddress(text) ?? []),
+        addresses: otherAddresses.flatMap((text) => parseAddress(text) ?? []),
         ports: seen.get(port?.name ?? '')?.siblings ?? [],
       }
       const addresses = leases.map(({ address }) => address)

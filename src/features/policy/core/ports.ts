@@ -53,7 +53,7 @@ export function newPorts(
   })
 }
 
-/** Leases that no runtime asked for do not say whether they belong together. */
+/** Leases that no runtime asked for do not show whether they belong together. */
 const mayShare = (a: Lease, b: Lease): boolean =>
   containerKey(a) === containerKey(b) ||
   [a, b].every(({ attachment: { door } }) => door === 'manual' || door === 'grpc')

@@ -1,4 +1,4 @@
-/** Isolates containers by their projects and labels, and tells other hosts who belongs where. */
+/** Isolates containers by their projects and labels, and publishes who belongs where. */
 
 import { isFound, type Lease } from '../../../core/addresses/lease.ts'
 import type { Base, CreatePart } from '../../../core/feature-part.ts'

@@ -13,7 +13,7 @@ interface Holder {
   readonly identity: Isolation['identity']
 }
 
-/** How long other hosts may need to hear that an address was released. */
+/** How long other hosts may need to learn that an address was released. */
 const spreadMs = { fullMesh: 2_000, large: 10_000 }
 const recheckMs = 250
 /** Equal to the identity of no container. */
@@ -62,7 +62,7 @@ export class Reuse {
       else this.#released.set(address, { ...holder, releasedAtMs: this.#context.wallMs })
     }
     for (const [address, { releasedAtMs }] of this.#released)
-      if (this.#isHeard(releasedAtMs)) this.#released.delete(address)
+      if (this.#hasSpread(releasedAtMs)) this.#released.delete(address)
     this.#holders = holders
   }
 
@@ -70,8 +70,8 @@ export class Reuse {
   waitsUntil(leases: Attached, { identity }: Isolation): Millis | undefined {
     const untils = leases.flatMap(({ attachment, address, former }) => {
       if (!former) return []
-      if (former.identity !== identity && !this.#isHeard(former.releasedAtMs))
-        return this.#heardAt(former.releasedAtMs)
+      if (former.identity !== identity && !this.#hasSpread(former.releasedAtMs))
+        return this.#spreadAt(former.releasedAtMs)
       this.#base.ipam.describe(attachment, address, { former: undefined })
       return []
     })
@@ -83,7 +83,7 @@ export class Reuse {
     const last = this.#holders.get(address.text)
     const known = last ? { ...last, releasedAtMs: wallMs } : this.#released.get(address.text)
     const { lease, releasedAtMs = 0 } = known ?? rest ?? {}
-    if (this.#isHeard(releasedAtMs)) return undefined
+    if (this.#hasSpread(releasedAtMs)) return undefined
     if (!lease) {
       const isReserved = this.#base.ipam.allocator.free(address)?.isReserved(address)
       return isReserved ? { identity: unknownIdentity, releasedAtMs } : undefined
@@ -91,18 +91,18 @@ export class Reuse {
     if (!known && releasedAtMs + this.#spreadMs < this.#lastRunUntil()) return undefined
     // The last holder may have been waiting for an earlier one itself.
     const earlier =
-      lease.former && !this.#isHeard(lease.former.releasedAtMs) && lease.former.identity
+      lease.former && !this.#hasSpread(lease.former.releasedAtMs) && lease.former.identity
     const identities = new Set([known ? known.identity : this.#identityOf(lease), earlier])
     const [identity, another] = [...identities].flatMap((each) => each || [])
     return identity ? { identity: another ? unknownIdentity : identity, releasedAtMs } : undefined
   }
 
-  #isHeard(releasedAtMs: number): boolean {
-    return this.#heardAt(releasedAtMs) <= this.#context.now
+  #hasSpread(releasedAtMs: number): boolean {
+    return this.#spreadAt(releasedAtMs) <= this.#context.now
   }
 
   /** The last run may have ended before it published a release. Other hosts then learn of it only when this run joins. */
-  #heardAt(releasedAtMs: number): Millis {
+  #spreadAt(releasedAtMs: number): Millis {
     const { now, wallMs } = this.#context
     this.noticeSync()
     if (this.#inSyncAt === undefined) return now + recheckMs

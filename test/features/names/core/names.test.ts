@@ -320,7 +320,7 @@ describe('convergence', () => {
     const [table, host] = started()
     host.push({ type: 'peer-connected', peer: b.id, address: b.nextHop.text })
     tell(table, host, b, {})
-    host.push({ type: 'digest-heard', peer: b.id, root: host.agent.view().root })
+    host.push({ type: 'digest-received', peer: b.id, root: host.agent.view().root })
     table.settle()
     return [table, host, () => host.agent.view().convergence.digestsEqual]
   }

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Door, Lease } from '../../../../src/core/addresses/lease.ts'
+import type { Grantor, Lease } from '../../../../src/core/addresses/lease.ts'
 import { newPorts } from '../../../../src/features/policy/core/ports.ts'
 import { addressOf, prefixOf } from '../../../core/specimens.ts'
 import { linksOf } from '../links.ts'
 
-const leaseOf = (last: number, door: Door, more: Partial<Lease> = {}): Lease => ({
+const leaseOf = (last: number, door: Grantor, more: Partial<Lease> = {}): Lease => ({
   attachment: { door, network: '', id: `${last}`, ifname: '' },
   ...{ address: addressOf(`10.0.0.${last}`), subnet: prefixOf('10.0.0.0/24') },
   ...{ name: '', sinceMs: 0, seenBy: '', mac: '', witness: { bootId: '', path: '', inode: '' } },
