@@ -1,4 +1,4 @@
-/** Checks that docs/guides/troubleshooting.md lists every line of the doctor as the table of checks does. */
+/** Checks that docs/reference/doctor.md lists every line of the doctor as the table of checks does. */
 
 import { test } from 'node:test'
 import { checksWith, groups } from '../../src/cli/doctor/checks.ts'
@@ -8,9 +8,9 @@ import { assertGenerated } from './generated.ts'
 
 const checks = checksWith(await checksOf(features))
 
-const path = new URL('../../docs/guides/troubleshooting.md', import.meta.url)
+const path = new URL('../../docs/reference/doctor.md', import.meta.url)
 
-test('docs/guides/troubleshooting.md equals what the table of checks generates', () => {
+test('docs/reference/doctor.md equals what the table of checks generates', () => {
   assertGenerated(path, tables())
 })
 
@@ -21,7 +21,7 @@ function tables(): string {
         .filter((check) => check.group === group)
         .map(({ code, wrong, fix }) => `| \`${code}\` | ${wrong} | ${fix} |`)
       return [
-        `\n### ${group}\n`,
+        `\n## ${group}\n`,
         '| code | warns or fails | fix |',
         '| --- | --- | --- |',
         ...rows,

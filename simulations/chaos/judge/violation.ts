@@ -3,28 +3,28 @@
 import type { Millis } from '../../../src/core/step/rng.ts'
 
 export type Checker =
-  | 'echo'
-  | 'responder'
-  | 'source'
-  | 'stream'
+  // A packet was lost, or a TCP connection stalled for 1 s or broke, without a fault that explains it.
+  | ('echo' | 'stream')
+  // The wrong container answered, or the sender's address changed.
+  | ('responder' | 'source')
+  // An unused address, or a host that has been dead for 6 s, gave silence instead of an error.
   | 'probe'
-  | 'leak'
-  | 'plaintext'
-  | 'right'
-  | 'quiet'
+  // Packets for the pool reached the LAN's gateway, or the switch saw one that should be encrypted.
+  | ('leak' | 'plaintext')
+  // Kernels got the correct routes too late or never, or routes changed without a fault.
+  | ('right' | 'observed' | 'quiet')
+  // A fault had no effect.
   | 'witness'
-  | 'observed'
-  | 'subnet'
-  | 'incarnation'
-  | 'stranger'
-  | 'own-subnet'
-  | 'alien'
+  // A node lost its subnet, or its incarnation fell.
+  | ('subnet' | 'incarnation')
+  // A route leads to an unclaimed subnet or the host's own, or a foreign route is gone.
+  | ('stranger' | 'own-subnet' | 'alien')
+  // An address was lost, kept after its release, or granted twice.
   | 'lease'
-  | 'crash'
-  | 'memory'
-  | 'descriptors'
-  | 'chatter'
-  | 'error'
+  // An agent restarted, or logged an error, without a fault.
+  | ('crash' | 'error')
+  // An agent used over 400 MB or grew by 100 MB, held 600 files, or logged 1,000 events a minute.
+  | ('memory' | 'descriptors' | 'chatter')
 
 export interface Violation {
   readonly checker: Checker

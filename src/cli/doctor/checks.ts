@@ -1,4 +1,4 @@
-/** The list of all checks. The output, docs/guides/troubleshooting.md and the tests are derived from it. */
+/** The list of all checks. The output, docs/reference/doctor.md and the tests are derived from it. */
 
 import type { Check, Facts, FeatureChecks, Group, Line, Verdict } from './check.ts'
 import { clusterChecks } from './cluster-checks.ts'

@@ -56,7 +56,7 @@ export const clusterChecks: readonly Check[] = [
   },
   {
     code: 'problem',
-    wrong: '[codes.md](../reference/codes.md) explains each.',
+    wrong: '[codes.md](codes.md) explains each.',
     fix: 'Follow the advice in the message.',
     judge: ({ agent }) => (agent ? judgeProblems(agent) : []),
   },
@@ -85,7 +85,7 @@ export const clusterChecks: readonly Check[] = [
     code: 'version',
     wrong:
       'Nodes run different versions, for example during an upgrade; or this command and the agent do.',
-    fix: 'Upgrade all nodes to the newest: [operations.md](operations.md#upgrade).',
+    fix: 'Upgrade all nodes to the newest: [operations.md](../guides/operations.md#upgrade).',
     judge: ({ agent, ownSoftware }) => (agent ? judgeVersions(agent, ownSoftware) : []),
   },
   {

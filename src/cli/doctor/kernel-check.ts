@@ -24,7 +24,8 @@ import {
 
 export const kernelCheck: Check = {
   code: 'kernel',
-  wrong: 'The kernel lacks a [module](#kernel-modules) that the settings need.',
+  wrong:
+    'The kernel lacks a [module](../guides/troubleshooting.md#kernel-modules) that the settings need.',
   fix: 'Install the package that the line names, or reboot after a kernel upgrade.',
   judge,
 }

@@ -1,4 +1,4 @@
-/** `npm run cyclonus -- FILE [--no-packets]` checks the compiler and the kernel against expected results. docs/internals/testing.md has the format. */
+/** `npm run cyclonus -- FILE [--no-packets]` checks the compiler and the kernel against expected results. */
 
 import { readFile } from 'node:fs/promises'
 import { parseArgs } from 'node:util'
@@ -7,11 +7,14 @@ import { withLab } from '../../e2e/lab.ts'
 import { CompilingNode, type Labels, type Probe, type Scene } from './scene.ts'
 import { type Place, Stage } from './stage.ts'
 
+/** One line of FILE, in JSON, as the tool Cyclonus can give it. Pods' names are NAMESPACE/NAME. */
 interface Line extends Pick<Scene, 'namespaces'> {
   readonly policies: Scene['policies'] | null
   readonly case: string
   readonly pods: readonly { readonly name: string; readonly labels: Labels; readonly ip: string }[]
+  /** Such as `{"TCP/80": "http"}`, for all Pods. */
   readonly portNames: Readonly<Record<string, string>>
+  /** For each such port, one text per calling Pod with a character per server: `.` passes, `X` does not. */
   readonly expected: Readonly<Record<string, readonly string[]>>
 }
 

@@ -22,7 +22,7 @@ test('podman', (t) =>
   withPair('podman', { starling: project }, async (pair, images) => {
     const [h1, h2] = pair
     const seed = h1.host.address
-    const [agent, ...dockerSteps] = blockOf('docs/guides/docker.md', 'Docker', 0, {
+    const [agent, ...dockerSteps] = blockOf('docs/guides/docker.md', 'The network', 0, {
       '10.0.1.71,10.0.1.72': `${seed} ${pools}`,
       IMAGE: `-d ${named.IMAGE}`,
     }).split('\n')
