@@ -45,12 +45,12 @@ export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
       return claims(context, cluster)
     },
     get routes() {
-      return [...kernel.router.view()]
+      return [...kernel.router.states.views()]
     },
     get nodes() {
       return [...nodes(context, world)]
     },
-    lazily: () => ({ routes: kernel.router.view(), nodes: nodes(context, world) }),
+    lazily: () => ({ routes: kernel.router.states.views(), nodes: nodes(context, world) }),
     get problems() {
       return [...problemsIn(reported), ...problems(context, world)]
     },
@@ -119,7 +119,7 @@ function problems(context: Context, world: Parts): Problem[] {
   return [
     ...ownClock(context),
     ...admission.problems(),
-    ...kernel.router.problems(),
+    ...kernel.router.states.problems,
     ...refusedAnnouncements(context, world),
     ...leaks.problems(),
     ...world.offChecks.flatMap((check) => check(world)),

@@ -29,8 +29,9 @@ import { Bridge } from './bridge.ts'
 import { guardResource, masqueradeResource, openingResource, tableResource } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
 import { ForwardingSwitch } from './forwarding.ts'
+import { KernelFollower } from './kernel-follower.ts'
 import { killSwitchResource } from './kill-switch.ts'
-import { passesProbes } from './probe-readiness.ts'
+import { readinessOf } from './probe-readiness.ts'
 import { Reconciler, type Resource } from './reconciler.ts'
 import { Router, type RouterWorld } from './router.ts'
 import { Staleness } from './staleness.ts'
@@ -54,6 +55,7 @@ export class HostKernel {
   readonly #context: Context
   readonly #world: HostWorld
   readonly #staleness: Staleness
+  readonly #follower: KernelFollower
   readonly #bridge: Bridge
   readonly #forwarding: ForwardingSwitch
   readonly #reconciler: Reconciler
@@ -78,6 +80,7 @@ export class HostKernel {
       ...world.own.extras,
     ])
     const { router } = this
+    this.#follower = new KernelFollower(context, router, this.#staleness)
     const recheck = context.timer('resources', () => this.wake())
     const isHeld = () => this.withholdsAddresses
     this.#resyncTimer = context.timer('kernel', () => this.resync())
@@ -139,7 +142,13 @@ export class HostKernel {
   get isEqual(): boolean {
     const isServed = this.#subnets.length === this.#world.claimant.confirmed.length
     const isSearching = this.#bridge.searched.length > 0
-    return isServed && !isSearching && this.router.kernelEqual && this.isBridgeSettled
+    return (
+      isServed &&
+      !isSearching &&
+      this.router.settled &&
+      this.router.states.areInUse &&
+      this.isBridgeSettled
+    )
   }
 
   /** Nothing is due or in progress, or it has failed. */
@@ -166,7 +175,7 @@ export class HostKernel {
   }
 
   start(): void {
-    this.router.wantDump()
+    this.#follower.wantDump()
     this.locateUplink()
     this.#resyncTimer.dueIn(this.#context.config.timing.resyncMs)
     this.wake()
@@ -174,7 +183,7 @@ export class HostKernel {
 
   /** Called for a periodic full check and to retry failed writes. */
   resync(): void {
-    this.router.wantDump()
+    this.#follower.wantDump()
     this.#markAllStale(1)
     this.#staleness.settle('fib')
     this.#resyncTimer.dueIn(this.#context.config.timing.resyncMs)
@@ -190,7 +199,7 @@ export class HostKernel {
    */
   allowRemovals(): void {
     this.router.mode = 'active'
-    const routes = this.#isKnown ? this.router.leftovers : 0
+    const routes = this.#isKnown ? this.router.states.leftovers.length : 0
     if (routes > 0) this.#context.note({ code: 'pruned', routes })
     this.wake()
   }
@@ -267,9 +276,7 @@ export class HostKernel {
   }
 
   readiness(path: Path, candidate: Candidate): Readiness {
-    const readiness = this.router.readiness(path, candidate)
-    if (readiness !== 'ready') return readiness
-    return passesProbes(path, candidate, this.router.paths, this.#reconciler) ? 'ready' : 'unready'
+    return readinessOf(path, candidate, this.router, this.#reconciler)
   }
 
   #checkForwarding(): void {
@@ -289,7 +296,7 @@ export class HostKernel {
       case 'kernel-dumped':
         return this.#dumped(event.dump)
       case 'kernel-unreadable':
-        this.router.dumpFailed()
+        this.#follower.dumpFailed()
         this.#context.report('kernel', { code: 'kernel-unreadable', reason: event.reason })
         return this.#resyncTimer.dueIn(writeBackoff.minMs)
       case 'kernel-changed':
@@ -300,7 +307,7 @@ export class HostKernel {
       case 'routes-applied':
         return this.#applied(event.results)
       case 'next-hops-looked-up':
-        return this.router.lookedUp(event.answers)
+        return this.#follower.lookedUp(event.answers)
       case 'usage-looked-up':
         return this.router.checks.answered(event.answers)
       case 'reconciled':
@@ -339,7 +346,7 @@ export class HostKernel {
   #reconciled({ resource, outcome }: Extract<Event, { type: 'reconciled' }>): void {
     const wasWithholding = this.withholdsAddresses
     if (outcome.wasRemoved) this.#bridge.filter('off')
-    if (this.#reconciler.answered(resource, outcome)) this.router.wantDump()
+    if (this.#reconciler.answered(resource, outcome)) this.#follower.wantDump()
     const isReleased = wasWithholding && !this.withholdsAddresses
     if (resource === 'bridge' || isReleased) this.#checkForwarding()
     if (isReleased) this.#context.wake('subnets')
@@ -348,7 +355,7 @@ export class HostKernel {
   #dumped(dump: KernelDump): void {
     const isFirst = !this.#isKnown
     this.#context.markMet('kernel')
-    this.router.dumped(dump, isFirst ? 'first' : 'later')
+    this.#follower.dumped(dump, isFirst ? 'first' : 'later')
     this.#staleness.settle('fib')
     this.#staleness.raise('dumped')
     this.#bridge.dumped()
@@ -356,7 +363,7 @@ export class HostKernel {
     this.#context.report('kernel')
     if (isFirst) {
       // Requests that had to wait for the first dump.
-      this.router.ask('next-hops')
+      this.#follower.ask('next-hops')
       if (this.router.mode === 'active') this.allowRemovals()
     }
     this.#exclude()
@@ -364,7 +371,7 @@ export class HostKernel {
 
   /** Retries writes that failed for no known reason, less and less often. */
   #applied(results: readonly RouteResult[]): void {
-    this.router.applied(results)
+    this.#follower.applied(results)
     if (results.some(({ outcome }) => outcome === 'failed' || outcome === 'forbidden')) {
       this.#failedWrites += 1
       this.#resyncTimer.dueIn(backoffMs(writeBackoff, this.#failedWrites))
@@ -374,7 +381,7 @@ export class HostKernel {
   #changedByOthers(changes: readonly KernelChange[]): void {
     const { config, now } = this.#context
     for (const change of changes) this.#bridge.changed(change)
-    this.router.changed(changes)
+    this.#follower.changed(changes)
     if (this.#exclusionTimer.isSet) return
     if (!changes.some((change) => this.#mayChangeExclusions(change))) return
     const at = Math.max(now, this.#excludedAt + config.timing.exclusionMs)
@@ -394,7 +401,7 @@ export class HostKernel {
     for (const belief of stale) {
       if (belief === 'uplink') this.locateUplink()
       else if (belief === 'forwarding') this.#checkForwarding()
-      else this.router.ask(belief)
+      else this.#follower.ask(belief)
       if (belief === 'usage' || belief === 'marked-usage') this.router.checks.ask()
     }
   }

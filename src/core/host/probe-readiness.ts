@@ -1,15 +1,43 @@
-/** Checks whether this host's own rules and devices are ready for the probes of a candidate. */
+/** Checks whether this host's own routes, rules and devices are ready for the probes of a candidate. */
 
+import { gatewayOf } from '../ip/pool.ts'
 import { contains, type Prefix } from '../ip/prefix.ts'
+import { sameTarget } from '../kernel/kernel-routes.ts'
 import { guardTable } from '../kernel/tables/guard.ts'
 import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import { type Candidate, isEncrypted } from '../paths/candidates.ts'
 import type { Path } from '../paths/path.ts'
 import type { Paths } from '../paths/paths.ts'
+import type { Readiness } from '../paths/probe.ts'
 import type { Reconciler } from './reconciler.ts'
+import type { Router } from './router.ts'
 import { peerKeyOf } from './wireguard-device.ts'
 
-export function passesProbes(
+export function readinessOf(
+  path: Path,
+  candidate: Candidate,
+  router: Router,
+  reconciler: Reconciler,
+): Readiness {
+  const { subnet, testRoute, family } = path
+  const { paths, host, rib, kernel, checks } = router
+  const { keyOf, of: wantedAt } = router.wanted
+  const own = paths.subnetOf(family)
+  if (!subnet || !own) return 'unready'
+  const isCaptured =
+    candidate.kind === 'vxlan' && rib.covering(candidate.far).some((prefix) => paths.target(prefix))
+  // A host keeps the gateway of a lost subnet for its remaining containers.
+  const isLocal = host.has(gatewayOf(subnet)) && !path.sharesGateway
+  if (isCaptured || isLocal || checks.usage.bypass(keyOf(subnet))) return 'unable'
+  const key = keyOf(testRoute ?? subnet)
+  const [wanted, owned] = [wantedAt(key), kernel.fib.owned(key)]
+  const isRouted =
+    wanted && owned && sameTarget(wanted.target, owned.target) && !kernel.isInFlight(key)
+  if (!isRouted || !host.has(path.probeAddressIn(own))) return 'unready'
+  return passesProbes(path, candidate, paths, reconciler) ? 'ready' : 'unready'
+}
+
+function passesProbes(
   path: Path,
   candidate: Candidate,
   paths: Paths,

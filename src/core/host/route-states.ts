@@ -1,53 +1,84 @@
 /** Determines the state of each wanted route, for the operator. */
 
+import type { Cluster } from '../claims/cluster.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import { type Failure, sameTarget, type Wanted } from '../kernel/kernel-routes.ts'
+import { type KernelRoutes, sameTarget } from '../kernel/kernel-routes.ts'
+import type { LocalNetworks } from '../kernel/networks.ts'
 import type { KernelRoute, RouteKey } from '../kernel/route.ts'
+import type { LivenessJudge } from '../liveness/liveness.ts'
 import type { Problem } from '../note.ts'
-import type { OffLink, PathView } from '../paths/findings.ts'
-import type { NodeId } from '../records/record.ts'
+import { pathView } from '../paths/diagnosis.ts'
+import type { OffLink } from '../paths/findings.ts'
+import type { Paths } from '../paths/paths.ts'
+import type { Peers } from '../records/peers.ts'
+import type { Context } from '../step/context.ts'
 import type { RouteState, RouteView } from '../view.ts'
-import { isLeftOut, type Selected } from './rib.ts'
+import { isLeftOut, type Rib, type Selected, type WantedFib } from './rib.ts'
 import type { Bypass } from './usage.ts'
+import type { UsageChecks } from './usage-checks.ts'
 
-export interface RouteFacts {
-  selected(text: string): Selected | undefined
-  /** True if the kernel has reported whether it uses the route. */
-  isChecked(key: RouteKey): boolean
-  keyOf(prefix: Prefix): RouteKey
-  wanted(key: RouteKey): Wanted | undefined
-  owned(key: RouteKey): KernelRoute | undefined
-  alien(key: RouteKey): KernelRoute | undefined
-  localNetwork(prefix: Prefix): string | undefined
-  path(prefix: Prefix): PathView | undefined
-  /** Why the next hop is out of reach. Undefined if it is reachable. */
-  offLink(prefix: Prefix): OffLink | undefined
-  failure(key: RouteKey): Failure | undefined
-  bypass(key: RouteKey): Bypass | undefined
-  /** The address at which the node is connected. Undefined if it is not. */
-  connectionOf(node: NodeId): string | undefined
+interface Routes {
+  readonly rib: Rib
+  readonly wanted: WantedFib
+  readonly kernel: KernelRoutes
+  readonly paths: Paths
+  readonly locals: LocalNetworks
+  readonly checks: UsageChecks
+}
+
+export interface Nodes {
+  readonly cluster: Cluster
+  readonly liveness: LivenessJudge
+  readonly peers: Peers
 }
 
 export class RouteStates {
-  readonly #facts: RouteFacts
+  readonly #context: Context
+  readonly #router: Routes
+  readonly #world: Nodes
   readonly #reported = new Map<string, RouteState>()
   readonly #changed = new Set<string>()
   /** The routes that were not known to be in use after their last change. */
   readonly #unused = new Set<string>()
+  #isFull = false
 
-  constructor(facts: RouteFacts) {
-    this.#facts = facts
+  constructor(context: Context, router: Routes, world: Nodes) {
+    this.#context = context
+    this.#router = router
+    this.#world = world
+  }
+
+  /** The owned routes that nobody announces or that have an earlier metric. */
+  get leftovers(): KernelRoute[] {
+    const { kernel, wanted } = this.#router
+    return [...kernel.fib.allOwned()].filter((route) => !wanted.isSelected(route))
+  }
+
+  get problems(): Problem[] {
+    const full = this.#router.rib.problem
+    const ofRoutes = this.#open.flatMap((selected) => this.#problem(selected) ?? [])
+    return full ? [full, ...ofRoutes] : ofRoutes
+  }
+
+  *views(): Generator<RouteView> {
+    const { rib, kernel, wanted } = this.#router
+    for (const prefix of rib.prefixes()) {
+      const selected = rib.get(prefix)
+      if (selected) yield this.#view(selected)
+    }
+    for (const route of [...kernel.fib.allOwned()])
+      if (!wanted.isSelected(route)) yield leftoverView(route)
   }
 
   /** The routes that may have a problem. A status need not check the thousands of others. */
-  get open(): Selected[] {
+  get #open(): Selected[] {
     const texts = new Set([...this.#unused, ...this.#changed])
-    return [...texts].flatMap((text) => this.#facts.selected(text) ?? [])
+    return [...texts].flatMap((text) => this.#router.rib.get({ text }) ?? [])
   }
 
-  /** True if the kernel uses every route that is not refused. */
+  /** True if the kernel uses every route that is not refused, and has no other. */
   get areInUse(): boolean {
-    return this.open.every((selected) => {
+    const areUsed = this.#open.every((selected) => {
       const state = this.of(selected)
       if (state === 'refused') return true
       if (!this.#isChecked(selected)) return false
@@ -55,6 +86,7 @@ export class RouteStates {
       // More specific routes rightly take their part of a prefix. That is reported, but is no fault.
       return state === 'installed' || (bypass?.type === 'shadowed' && bypass.part === 'some')
     })
+    return areUsed && this.leftovers.length === 0
   }
 
   /** Must be called whenever one of the facts about a route may have changed. */
@@ -62,37 +94,39 @@ export class RouteStates {
     this.#changed.add(text)
   }
 
-  /** Returns the problems of the routes that have entered a bad state since the last call. */
-  takeNews(): Problem[] {
-    const news: Problem[] = []
+  /** Notes each route once when it enters a bad state. */
+  noteNews(): void {
+    const { rib } = this.#router
+    const full = rib.problem
+    if (full && !this.#isFull) this.#context.note(full)
+    this.#isFull = full !== undefined
     for (const text of this.#changed) {
       this.#unused.delete(text)
-      const selected = this.#facts.selected(text)
+      const selected = rib.get({ text })
       if (!selected) continue
       const state = this.of(selected)
       if (state !== 'installed' || !this.#isChecked(selected)) this.#unused.add(text)
       // A retry that fails again is not reported.
       if (state === 'missing' || this.#reported.get(text) === state) continue
       this.#reported.set(text, state)
-      const problem = this.problem(selected)
-      if (problem) news.push(problem)
+      const problem = this.#problem(selected)
+      if (problem) this.#context.note(problem)
     }
     this.#changed.clear()
-    return news
   }
 
   of({ prefix, outcome }: Selected): RouteState {
-    const facts = this.#facts
-    const key = facts.keyOf(prefix)
+    const { kernel, wanted: wantedFib } = this.#router
+    const key = wantedFib.keyOf(prefix)
     if ('refusal' in outcome) return 'refused'
-    if (facts.offLink(prefix)) return 'not-on-link'
-    const wanted = facts.wanted(key)
-    const owned = facts.owned(key)
+    if (wantedFib.offLink(prefix)) return 'not-on-link'
+    const wanted = wantedFib.of(key)
+    const owned = kernel.fib.owned(key)
     if (owned && wanted && sameTarget(owned.target, wanted.target)) {
-      return facts.bypass(key)?.type ?? 'installed'
+      return this.#bypass(prefix)?.type ?? 'installed'
     }
-    if (facts.alien(key)) return 'alien'
-    const failure = facts.failure(key)
+    if (this.#alien(key)) return 'alien'
+    const failure = kernel.failure(key)
     // Until a dump shows what blocks it, the route only counts as missing.
     return failure && failure.outcome !== 'alien' ? failure.outcome : 'missing'
   }
@@ -102,7 +136,7 @@ export class RouteStates {
     this.#reported.delete(prefix.text)
   }
 
-  problem(selected: Selected): Problem | undefined {
+  #problem(selected: Selected): Problem | undefined {
     const { prefix, origin, outcome } = selected
     const route = { prefix: prefix.text, origin }
     // A node may keep thousands of addresses. The route to its subnet already reports a problem with the next hop.
@@ -112,7 +146,7 @@ export class RouteStates {
         if (!('refusal' in outcome) || isLeftOut(selected) || isOneOfMany) return undefined
         const { kind, name } = selected
         const by = this.#refusedFor(selected)
-        const via = this.#facts.connectionOf(origin)
+        const via = this.#world.peers.get(origin)?.address
         return {
           ...{ code: 'route-refused', ...route, name, kind, why: outcome.refusal },
           ...(by !== undefined && { by }),
@@ -138,18 +172,22 @@ export class RouteStates {
     }
   }
 
-  view(selected: Selected): RouteView {
+  #view(selected: Selected): RouteView {
     const { prefix, origin, name, kind, outcome } = selected
-    const key = this.#facts.keyOf(prefix)
-    const path = this.#facts.path(prefix)
+    const { wanted, kernel, paths } = this.#router
+    const { liveness, cluster } = this.#world
+    const key = wanted.keyOf(prefix)
+    const found = paths.of(prefix)
+    const path =
+      found && pathView(found, liveness.of(found.node), this.#context.config, cluster.records)
     const state = this.of(selected)
     return {
       prefix,
       origin,
       name,
       kind,
-      wanted: this.#facts.wanted(key)?.target,
-      kernel: this.#facts.owned(key) ?? this.#facts.alien(key),
+      wanted: wanted.of(key)?.target,
+      kernel: kernel.fib.owned(key) ?? this.#alien(key),
       state,
       refusal: 'refusal' in outcome ? outcome.refusal : undefined,
       refusedFor: this.#refusedFor(selected) ?? '',
@@ -164,12 +202,12 @@ export class RouteStates {
   #refusedFor({ prefix, outcome }: Selected): string | undefined {
     if (!('refusal' in outcome)) return undefined
     const isLocal = outcome.refusal === 'own-address' || outcome.refusal === 'local-network'
-    return isLocal ? this.#facts.localNetwork(prefix) : outcome.by
+    return isLocal ? this.#router.locals.overlapping(prefix) : outcome.by
   }
 
   #offLink({ prefix, outcome }: Selected): OffLink | undefined {
     if (!('hop' in outcome)) return undefined
-    return this.#facts.offLink(prefix) ?? { nextHop: outcome.hop.address.text }
+    return this.#router.wanted.offLink(prefix) ?? { nextHop: outcome.hop.address.text }
   }
 
   #shadowNote({ prefix, name }: Selected): Problem | undefined {
@@ -179,21 +217,26 @@ export class RouteStates {
     return { code: 'route-shadowed', prefix: prefix.text, name, ...shadow }
   }
 
+  #alien(key: RouteKey): KernelRoute | undefined {
+    const { locals, kernel } = this.#router
+    return locals.isLeaving(key.prefix) ? undefined : kernel.fib.alien(key)
+  }
+
   #isChecked({ prefix }: Selected): boolean {
-    return this.#facts.isChecked(this.#facts.keyOf(prefix))
+    return this.#router.checks.usage.isKnown(this.#router.wanted.keyOf(prefix))
   }
 
   #bypass(prefix: Prefix): Bypass | undefined {
-    return this.#facts.bypass(this.#facts.keyOf(prefix))
+    return this.#router.checks.usage.bypass(this.#router.wanted.keyOf(prefix))
   }
 
   #errorOf(prefix: Prefix): string {
-    return this.#facts.failure(this.#facts.keyOf(prefix))?.error ?? ''
+    return this.#router.kernel.failure(this.#router.wanted.keyOf(prefix))?.error ?? ''
   }
 }
 
 /** Describes an owned route that nobody announces, or one with an earlier metric. */
-export const leftoverView = (kernel: KernelRoute): RouteView => ({
+const leftoverView = (kernel: KernelRoute): RouteView => ({
   prefix: kernel.prefix,
   origin: undefined,
   name: '',

@@ -1,0 +1,192 @@
+/** Applies the kernel's dumps, notifications and answers, and has the router judge again the routes that they affect. */
+
+import { address } from '../ip/address.ts'
+import { isSubnet } from '../ip/pool.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { KernelChange, KernelDump, Link, NextHopAnswer, RouteResult } from '../kernel/route.ts'
+import type { Context } from '../step/context.ts'
+import { isEqual } from '../step/equal.ts'
+import { isVolatile } from './rib.ts'
+import type { Drift } from './route-writer.ts'
+import type { Router } from './router.ts'
+import { type Belief, causesOf, concerns, type Situation, type Staleness } from './staleness.ts'
+
+export class KernelFollower {
+  readonly #context: Context
+  readonly #router: Router
+  readonly #staleness: Staleness
+  readonly #situation: Situation = {
+    link: (ifindex) => this.#router.host.link(ifindex),
+    matters: (link) => this.#matters(link),
+    seeksLinks: () => this.#router.nextHops.anyOffLink(),
+    anyObstacle: () => this.#router.kernel.anyObstacle,
+  }
+  /** A link or an address has changed since all prefixes were last judged. */
+  #isOutdated = false
+
+  constructor(context: Context, router: Router, staleness: Staleness) {
+    this.#context = context
+    this.#router = router
+    this.#staleness = staleness
+  }
+
+  wantDump(): void {
+    this.#router.kernel.forgetTries()
+    this.#router.kernel.needDump()
+  }
+
+  /** Marks one of this part's assumptions as stale. Those of other parts are ignored. */
+  ask(belief: Belief): void {
+    const { kernel, nextHops, writer, checks } = this.#router
+    if (belief === 'fib') kernel.needDump()
+    if (belief === 'next-hops') {
+      nextHops.markStale()
+      for (const { key, outcome } of kernel.failures) {
+        if (outcome === 'alien') continue
+        kernel.retry(key)
+        writer.mark(key)
+      }
+      if (this.#isOutdated) this.#reselectAll()
+    }
+    if (belief === 'usage') checks.markAllStale()
+  }
+
+  /** Judges only what the dump shows to be different, unless it is the first. */
+  dumped(dump: KernelDump, which: 'first' | 'later'): void {
+    const { rib, kernel, wanted, writer, host, paths } = this.#router
+    // A dump may overtake a notification, which then seems to change nothing.
+    if (which === 'later') for (const change of host.changesTo(dump)) this.#raise(change)
+    host.replace(dump)
+    this.#findSubnets()
+    const { keys, hasOtherAliens } = kernel.dumped(dump.routes)
+    for (const key of keys) writer.mark(key)
+    this.#router.markUnannounced()
+    if (which === 'first') this.#router.reselect(rib.prefixes())
+    else if (this.#isOutdated || hasOtherAliens) this.#reselectAll()
+    else this.#router.reselectSoon(rib.prefixes((selected) => isVolatile(selected, paths.here)))
+    kernel.giveUpBlocked((key) => wanted.isSelected(key))
+  }
+
+  dumpFailed(): void {
+    this.#router.kernel.dumpEnded()
+  }
+
+  changed(changes: readonly KernelChange[]): void {
+    const drifted: Drift[] = []
+    for (const change of changes) this.#change(change, drifted)
+    const isConcerned = changes.some(
+      (change) => 'address' in change && concerns(change.address, this.#situation),
+    )
+    if (isConcerned) {
+      this.#findSubnets()
+      this.#reselectAll()
+    }
+    const [first] = drifted
+    if (!first) return
+    const facts = { prefix: first.prefix.text, by: first.by, more: drifted.length - 1 }
+    this.#context.note({ code: 'route-drifted', ...facts })
+  }
+
+  applied(results: readonly RouteResult[]): void {
+    const { kernel, writer, checks } = this.#router
+    let added = 0
+    let removed = 0
+    for (const result of results) {
+      kernel.applied(result)
+      const { change, outcome } = result
+      if (outcome === 'done' && !this.#isForTests(change.key.prefix)) {
+        if (change.type === 'add') added += 1
+        else removed += 1
+        checks.markStaleAround(change.key.prefix)
+      }
+      // Compares again, since things may have changed. Failed writes wait for news.
+      writer.mark(change.key)
+    }
+    if (added + removed > 0) {
+      this.#staleness.raise('written')
+      this.#context.note({ code: 'routes-written', added, removed })
+    }
+    if (results.some(({ outcome }) => outcome === 'forbidden')) {
+      this.#context.note({ code: 'kernel-forbidden' })
+    }
+  }
+
+  lookedUp(answers: readonly NextHopAnswer[]): void {
+    const { rib, nextHops, host } = this.#router
+    const links = nextHops.links()
+    // A prefix that is routed into WireGuard looks like a LAN, and may hold the next hop of its own node.
+    const moved = answers.flatMap(({ question, ifindex }) => {
+      const isOwn = ifindex !== undefined && this.#router.isDevice(host.nameOf(ifindex))
+      return nextHops.answer({ question, ifindex: isOwn ? undefined : ifindex })
+    })
+    this.#router.touchUsersOf(moved)
+    for (const address of moved) this.#router.reselect(rib.covering(address))
+    if (!isEqual(links, nextHops.links())) this.#staleness.raise('next-hop-moved')
+  }
+
+  /** Tests route single addresses that no container has, several times a minute. */
+  #isForTests({ family, first, last }: Prefix): boolean {
+    const around = first === last ? this.#router.rib.covering(address(family, first)) : []
+    return around.some(
+      (subnet) => this.#router.rib.get(subnet)?.kind === 'claim' && first - subnet.first < 2n,
+    )
+  }
+
+  #change(change: KernelChange, drifted: Drift[]): void {
+    const { rib, writer, host, locals } = this.#router
+    this.#raise(change)
+    switch (change.type) {
+      case 'route-added':
+      case 'route-removed':
+        writer.routeChanged(change.route, change.type, drifted)
+        if (change.route.owned || !locals.isInPools(change.route.prefix)) return
+        return this.#router.reselect(rib.overlapping(change.route.prefix))
+      case 'link-changed':
+        host.putLink(change.link)
+        return this.#linkMoved(change.link.name)
+      case 'link-removed':
+        host.dropLink(change.ifindex)
+        return this.#linkMoved(change.name)
+      case 'address-added':
+        return host.putAddress(change.address)
+      case 'address-removed':
+        return host.dropAddress(change.address)
+    }
+  }
+
+  #raise(change: KernelChange): void {
+    const count = change.type === 'foreign-routes-changed' ? change.count : 1
+    for (const cause of causesOf(change, this.#situation)) {
+      this.#staleness.raise(cause, count)
+      this.#isOutdated ||= /^(link|address)-/.test(cause)
+    }
+  }
+
+  #linkMoved(name: string): void {
+    if (this.#router.isDevice(name)) this.#router.touchAll()
+  }
+
+  #findSubnets(): void {
+    const isOfPool = (subnet: Prefix) =>
+      this.#context.config.pools.some((pool) => isSubnet(pool, subnet))
+    this.#router.paths.subnets = this.#router.locals.subnets.filter(isOfPool)
+  }
+
+  #matters({ ifindex, name }: Link): boolean {
+    if (ifindex === this.#router.uplink || name === this.#context.config.bridge) return true
+    if (this.#router.isDevice(name)) return true
+    if (this.#router.nextHops.usesLink(ifindex)) return true
+    for (const { target } of this.#router.kernel.fib.allAliens()) {
+      // The links of a multipath route's next hops are not known here.
+      if (target.type === 'other' && target.ifindex === undefined) return true
+      if (target.type !== 'unreachable' && target.ifindex === ifindex) return true
+    }
+    return false
+  }
+
+  #reselectAll(): void {
+    this.#isOutdated = false
+    this.#router.markUnannounced()
+    this.#router.reselectSoon(this.#router.rib.prefixes())
+  }
+}
