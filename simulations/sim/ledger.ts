@@ -31,7 +31,10 @@ export class Ledger {
       }
     }
     const before = this.#entries.get(body.origin)
-    if (before && !supersedes(entry, before)) return
+    // Nodes drop a record with a revoked certificate, so its version hides no other.
+    const isReadmitted =
+      before && this.#isOut(before.body.certificate) && !this.#isOut(body.certificate)
+    if (before && !isReadmitted && !supersedes(entry, before)) return
     this.#entries.set(body.origin, entry)
     this.#witnesses.update(body.origin, { before: witnessedBy(before), after: witnessedBy(entry) })
   }

@@ -6,11 +6,18 @@ import type { Host } from '../../simulations/sim/host.ts'
 import { wide } from '../../simulations/sim/scenario.ts'
 import { Swarm } from '../../simulations/sim/swarm.ts'
 import { World } from '../../simulations/sim/world.ts'
-import { nodeOf, restart } from './stories.ts'
+import { nodeOf, reach, restart } from './stories.ts'
 
-function cluster(nodes: number): Swarm {
+function cluster(nodes: number, { isSigned = false } = {}): Swarm {
   const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
-  const swarm = new Swarm({ world: new World(1), nodes, faults, pool: wide(), seeds: [0] })
+  const swarm = new Swarm({
+    world: new World(1),
+    nodes,
+    faults,
+    pool: wide(),
+    seeds: [0],
+    isSigned,
+  })
   swarm.start(swarm.hosts, 500)
   swarm.settle('start')
   swarm.world.runFor(60_000)
@@ -61,4 +68,23 @@ test('a host that died without an uplink counts as down, although its watchers h
     swarm.running.map((host) => nodeOf(host, dead)?.liveness),
     ['host-down', 'host-down'],
   )
+})
+
+test('a revoked host is routed again with a new certificate, although an older state has lowered its version', () => {
+  const swarm = cluster(3, { isSigned: true })
+  const host = swarm.host(2)
+  const copy = host.store.load()
+  for (let round = 0; round < 2; round += 1) {
+    restart(swarm, host)
+    swarm.world.runFor(5_000)
+  }
+  swarm.revoke(host)
+  swarm.world.runFor(5_000)
+  restart(swarm, host, () => swarm.restore(host, copy))
+  swarm.world.runFor(5_000)
+  swarm.certify(host)
+  swarm.world.runFor(30_000)
+  assert.ok(reach(swarm, swarm.host(0), host))
+  swarm.settle('the checkers agree', 1_000)
+  assert.deepEqual(swarm.violations, [])
 })
