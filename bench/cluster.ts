@@ -124,10 +124,11 @@ const patienceMs = 120_000
 
 /** Resolves with the time when the last of `places` kernels got the last of its `routes`. */
 export function completion(
-  observer: Observer,
+  observer: Pick<Observer, 'listen'>,
   { places, routes, protocol: wanted }: { places: number; routes: number; protocol: number },
 ): Promise<number> {
-  const tables = Array.from({ length: places }, () => new Set<string>())
+  // A second route with the next metric covers each change of a route.
+  const tables = Array.from({ length: places }, () => new Map<string, Set<number>>())
   return new Promise((resolve, reject) => {
     let quiet: NodeJS.Timeout | undefined
     const end = (how: () => void) => {
@@ -140,11 +141,12 @@ export function completion(
       () => end(() => reject(new Error(`no complete kernels: ${tables.map(({ size }) => size)}`))),
       patienceMs,
     )
-    const stop = observer.listen(({ place, type, destination, protocol, at }) => {
-      if (protocol !== wanted || place >= places) return
+    const stop = observer.listen(({ place, type, destination, metric, protocol, at }) => {
       const table = tables[place]
-      if (type === 'added') table?.add(destination)
-      else table?.delete(destination)
+      if (protocol !== wanted || !table) return
+      const metrics = table.get(destination) ?? new Set()
+      if (type === 'added') table.set(destination, metrics.add(metric))
+      else if (metrics.delete(metric) && metrics.size === 0) table.delete(destination)
       clearTimeout(quiet)
       if (tables.every(({ size }) => size === routes)) {
         quiet = setTimeout(() => end(() => resolve(at)), quietMs)
