@@ -39,7 +39,9 @@ export function review(path: Path, facts: PathFacts): void {
   const [ours, theirs] = [config.encryption?.offer, path.record.wireguard]
   if ((ours && theirs) || ours?.isRequired || theirs?.isRequired) reviewEncrypted(path, facts)
   else reviewPlain(path, facts)
-  const { current } = path
+  const { current, candidates, trial } = path
+  // A candidate keeps its id when the other host moves.
+  path.trial = trial && candidates.find(({ id }) => id === trial.id)
   const mtu = installed && 'mtu' in installed ? installed.mtu : undefined
   const isFound = isNew && current && mayStay(path, config) && isTargetOf(current, installed)
   if (isFound && mtu && mtu < current.mtu && !config.mtu) path.measuredMtu = mtu
@@ -57,7 +59,6 @@ function reviewEncrypted(path: Path, facts: PathFacts): void {
   path.candidates = candidates
   path.lack = found === 'no-address' ? found : undefined
   path.refusal = typeof found === 'string' && found !== 'no-address' ? found : undefined
-  path.trial = candidates.find(({ id }) => id === path.trial?.id)
   // An older agent follows only the records, so nothing but a trial may lead away from the best.
   const relays =
     detour && mayStay(path, config) ? candidates.filter((one) => one.kind === 'relay') : []

@@ -105,7 +105,9 @@ export class Tester {
     const { path, candidate, purpose, rest = [] } = test.plan
     this.#context.wake('paths')
     if (purpose === 'try') this.#outbox.sendStep(test, result === 'works' ? 'use' : 'discard')
-    if (purpose === 'try' && result === 'works') return this.use(path, candidate)
+    const { trial } = path
+    if (purpose === 'try' && result === 'works')
+      return trial ? this.use(path, trial) : this.end(path)
     this.end(path)
     if (purpose === 'check') this.#repeatIfInconclusive(path, result, occasion)
     if (result === 'works') this.#passed(test, occasion)

@@ -7,7 +7,7 @@ import type { Conditions } from '../../../simulations/sim/underlay.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
-import type { NodeRecord } from '../../../src/core/records/record.ts'
+import { type NodeRecord, recordIn } from '../../../src/core/records/record.ts'
 import { describe as describeNote } from '../../product.ts'
 import { requestOf } from '../addresses/desk.ts'
 import { addressOf, claimOf, defaultPool, nodeOf, prefixOf, recordOf } from '../specimens.ts'
@@ -495,4 +495,31 @@ it('a newcomer that is slow to write its gateway causes no silence, and is teste
   b.kernelIsSlow = false
   table.pass(2_000)
   assert.deepEqual([a, b].map(pathText), ['direct 1500 works', 'direct 1500 works'])
+})
+
+it('a trial follows the other host to its new address', () => {
+  const { table, a, b } = pair({ checksSources: true })
+  const record = recordIn(b.stored.own.entry)
+  assert.ok(record)
+  b.end()
+  const ask = (step: 'try' | 'check') => {
+    const message = {
+      type: 'path',
+      step,
+      family: 4,
+      candidate: 'direct',
+      test: 1,
+      mtu: 1500,
+    } as const
+    a.push({ type: 'sync-received', peer: b.node.id, message })
+    table.settle()
+  }
+  ask('try')
+  const moved = address(4, b.place.value + 1n)
+  const version = { incarnation: record.version.incarnation + 1, seqno: 1 }
+  a.hear(b.node.seal({ ...record, version, nextHops: [moved] }))
+  table.settle()
+  // The result of the trial was lost, and this question implies it.
+  ask('check')
+  assert.deepEqual(a.routes, [`${b.claims[0]} via ${moved.text}`])
 })
