@@ -1,8 +1,10 @@
 /** Bundles src/ with esbuild, and lists the packages in the bundle. */
 
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild'
+import { readProto } from '../src/api/read-proto.ts'
 import { buildPage, buildPageInMemory } from './page.ts'
 import { editing, parsersAlone, plainOrder, quietEnd } from './source-edits.ts'
 
@@ -39,6 +41,20 @@ const agentApart: Plugin = {
   },
 }
 
+/** Leaves the parser of .proto files out of the bundle, and its work out of each start. */
+const parsedProtos: Plugin = {
+  name: 'parsed-protos',
+  setup: ({ onLoad }) =>
+    onLoad({ filter: /\/src\/(api|features)\/.*\.ts$/ }, ({ path }) => ({
+      loader: 'ts',
+      contents: readFileSync(path, 'utf8')
+        .replace(/^import \{ readProto \}.*/m, '')
+        .replace(/readProto\(new URL\('(.+?)', import\.meta\.url\)\)/g, (_, file: string) =>
+          JSON.stringify(readProto(new URL(file, pathToFileURL(path)))),
+        ),
+    })),
+}
+
 /** The agent and the command line each leave out the code that only the other one loads of a feature. */
 const leavingOut = (filter: RegExp): Plugin => ({
   name: 'leaving-out',
@@ -70,7 +86,13 @@ const common = {
 
 const modules = {
   ...common,
-  plugins: [requiredHttp, editing(parsersAlone), agentApart, leavingOut(/^[.]\/(agent[.]|core\/)/)],
+  plugins: [
+    requiredHttp,
+    parsedProtos,
+    editing(parsersAlone),
+    agentApart,
+    leavingOut(/^[.]\/(agent[.]|core\/)/),
+  ],
   outdir: 'dist',
   entryPoints: {
     starling: 'src/starling.ts',
@@ -95,6 +117,7 @@ const script = {
   ...common,
   plugins: [
     requiredHttp,
+    parsedProtos,
     ...[parsersAlone, plainOrder, quietEnd].map(editing),
     leavingOut(/^[.]\/cli\//),
   ],

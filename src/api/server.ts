@@ -9,8 +9,6 @@ import type { Listener } from '../ports/listener.ts'
 import type { Operator } from '../ports/operator.ts'
 import type { Remote } from '../ports/remote.ts'
 import baseFiles from '../wire/proto/files.json' with { type: 'json' }
-import health from '../wire/proto/health.json' with { type: 'json' }
-import reflection from '../wire/proto/reflection.json' with { type: 'json' }
 import type { ExplainResponse } from '../wire/proto/starling.ts'
 import { answer } from './answer.ts'
 import { explainAddress } from './explain.ts'
@@ -18,6 +16,7 @@ import { answerForwarded, askHostBy, askLeaseBy } from './forward.ts'
 import { operatorHandlers, type SelfKnowledge } from './handlers.ts'
 import { healthHandlers } from './health.ts'
 import { LastingCalls } from './lasting.ts'
+import { readProto } from './read-proto.ts'
 import { reflectionHandlers } from './reflection.ts'
 import {
   type FeatureService,
@@ -29,6 +28,10 @@ import {
   serviceNames,
 } from './service.ts'
 import { giveToGroup, gracefully, graceMs, groupId, listenOnSocket } from './socket.ts'
+
+const reflection = readProto(new URL('../wire/proto/reflection.proto', import.meta.url))
+
+const health = readProto(new URL('../wire/proto/health.proto', import.meta.url))
 
 export { SocketError } from './socket.ts'
 
@@ -68,8 +71,8 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
   ]
   const files = [
     ...baseFiles,
-    ...protos.map(({ file }) => file),
-    ...services.flatMap(({ files }) => files),
+
+    ...[...protos, ...services].flatMap(({ files }) => files),
   ]
   const group = groupId(options.group, '--socket-group')
   const readGroup = groupId(options.readGroup, '--socket-read-group')

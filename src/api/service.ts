@@ -1,13 +1,12 @@
-/**
- * Provides the API's services to grpc. The .proto files are parsed at build time, because that would slow down every
- * start.
- */
+/** Provides the API's services to grpc. */
 
 import type { Server } from 'node:net'
 import type { ServerCredentials, ServiceDefinition } from '@grpc/grpc-js'
 import protobuf from 'protobufjs/light.js'
 import { invariant } from '../core/step/invariant.ts'
-import descriptor from '../wire/proto/starling.json' with { type: 'json' }
+import { readProto } from './read-proto.ts'
+
+const descriptor = readProto(new URL('../wire/proto/starling.proto', import.meta.url))
 
 export interface Service {
   readonly definition: ServiceDefinition
@@ -47,7 +46,7 @@ export interface ProtoFile {
 export interface ProtoPart {
   /** JSON of protobufjs. */
   readonly descriptor: object
-  readonly file: ProtoFile
+  readonly files: readonly ProtoFile[]
 }
 
 export interface Codec {

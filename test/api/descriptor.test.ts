@@ -8,10 +8,11 @@ import { execFileSync } from 'node:child_process'
 import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, dirname, join } from 'node:path'
-import test, { type TestContext } from 'node:test'
+import test from 'node:test'
 import protobuf from 'protobufjs'
 import descriptors from 'protobufjs/ext/descriptor/index.js'
 import { joinedProto } from '../../packaging/proto.ts'
+import { parseProto } from '../../src/api/read-proto.ts'
 import { joinedFile } from '../../src/api/reflection.ts'
 import { descriptorWith, type ProtoFile } from '../../src/api/service.ts'
 import { protosOf } from '../../src/cli/feature.ts'
@@ -21,7 +22,6 @@ import { project } from '../tiers.ts'
 import { messageTypes } from './message-types.ts'
 import { reflectionProto } from './reflection-proto.ts'
 
-const empty = 'google/protobuf/empty.proto'
 const base = 'src/wire/proto'
 
 for (const [folder, paths] of Map.groupBy(
@@ -39,38 +39,23 @@ for (const [folder, paths] of Map.groupBy(
       t.assert.fileSnapshot(messageTypes(at('starling.proto'), { isPart }), at('starling.ts'), {
         serializers: [String],
       })
-    if (operator && isPart)
-      return snapshot(
-        t,
-        { descriptor: descriptorOf(operator), file: compiled(texts)[0] },
-        at('starling.json'),
-      )
-    for (const [name, text] of texts)
-      snapshot(t, descriptorOf(text), at(name.replace('.proto', '.json')))
     if (!isPart) texts.set('reflection_v1alpha.proto', reflectionProto('v1alpha'))
-    snapshot(t, compiled(texts), at('files.json'))
+    t.assert.fileSnapshot(compiled(texts), at('files.json'), {
+      serializers: [(files) => JSON.stringify(files, null, 2)],
+    })
   })
 }
 
 test('the parts that the agent joins equal the starling.proto that it ships', async () => {
   const text = joinedProto(project)
   const parts = await protosOf(features)
-  assert.deepEqual(descriptorWith(parts), descriptorOf(text))
+  assert.deepEqual(descriptorWith(parts), parseProto(text))
 
   const own = baseFiles.filter(({ name }) => name === 'starling.proto')
-  const reflected = joinedFile([...own, ...parts.map(({ file }) => file)])
+  const reflected = joinedFile([...own, ...parts.flatMap(({ files }) => files)])
   const shipped = joinedFile(compiled(new Map([['starling.proto', text]])))
   assert.deepEqual(decoded(reflected), decoded(shipped))
 })
-
-const snapshot = (t: TestContext, value: unknown, path: string): void =>
-  t.assert.fileSnapshot(value, path, { serializers: [(each) => JSON.stringify(each, null, 2)] })
-
-function descriptorOf(text: string): unknown {
-  const { root, imports = [] } = protobuf.parse(text)
-  if (imports.includes(empty)) root.addJSON(protobuf.common.get(empty)?.nested ?? {})
-  return JSON.parse(JSON.stringify(root.toJSON()))
-}
 
 /** Runs protoc on texts by their file names. Includes the files that they import. */
 function compiled(texts: ReadonlyMap<string, string>): ProtoFile[] {

@@ -3,11 +3,16 @@
 import { Refused } from '../../api/answer.ts'
 import type { FeatureApi } from '../../api/feature.ts'
 import { inTurns } from '../../api/in-turns.ts'
+import { readProto } from '../../api/read-proto.ts'
 import { domain, nameserver } from '../../core/addresses/naming.ts'
 import type { AgentView } from '../../core/view.ts'
+import files from './proto/files.json' with { type: 'json' }
 import type { NameMessage } from './proto/starling.ts'
 
-export { default as proto } from './proto/starling.json' with { type: 'json' }
+export const proto = {
+  descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
+  files,
+}
 
 export const calls: FeatureApi['calls'] = ({ operator }) => ({
   Names: async () => ({ names: await nameMessages(operator.view()) }),

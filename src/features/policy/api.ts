@@ -2,9 +2,14 @@
 
 import { Refused } from '../../api/answer.ts'
 import type { FeatureApi } from '../../api/feature.ts'
+import { readProto } from '../../api/read-proto.ts'
+import files from './proto/files.json' with { type: 'json' }
 import type { ContainerPolicyMessage, FoundContainersMessage } from './proto/starling.ts'
 
-export { default as proto } from './proto/starling.json' with { type: 'json' }
+export const proto = {
+  descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
+  files,
+}
 
 declare module '../../ports/offers.ts' {
   interface Offers {

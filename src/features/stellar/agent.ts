@@ -2,13 +2,15 @@
 
 import { Refused } from '../../api/answer.ts'
 import { carry } from '../../api/forward.ts'
+import { readProto } from '../../api/read-proto.ts'
 import { type FeatureService, loadService, type Perform } from '../../api/service.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { Own } from './feature.ts'
 import { StellarNetwork } from './network.ts'
 import files from './proto/files.json' with { type: 'json' }
-import descriptor from './proto/network.json' with { type: 'json' }
 import { listenOnTcp, type TcpEndpoint } from './tcp.ts'
+
+const descriptor = readProto(new URL('./proto/network.proto', import.meta.url))
 
 const name = 'stellar.services.network.v1.Network'
 const forwarded = [

@@ -8,11 +8,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import grpc from '@grpc/grpc-js'
+import { readProto } from '../../../src/api/read-proto.ts'
 import { type ApiServer, serveApi } from '../../../src/api/server.ts'
 import { loadService } from '../../../src/api/service.ts'
 import { SocketError } from '../../../src/api/socket.ts'
 import { stellarService } from '../../../src/features/stellar/agent.ts'
-import network from '../../../src/features/stellar/proto/network.json' with { type: 'json' }
 import type { TcpEndpoint } from '../../../src/features/stellar/tcp.ts'
 import { describeBase } from '../../../src/messages/catalogue.ts'
 import type { Operator } from '../../../src/ports/operator.ts'
@@ -23,6 +23,10 @@ import {
   noRemote,
   realClock,
 } from '../../cli/fake-agent.ts'
+
+const network = readProto(
+  new URL('../../../src/features/stellar/proto/network.proto', import.meta.url),
+)
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-tcp-'))
 const file = (name: string): string => join(directory, name)

@@ -13,11 +13,15 @@ import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
 import { executable, type LabHost } from '../../../../simulations/lab/host.ts'
 import { ip } from '../../../../simulations/lab/iproute.ts'
 import { ended } from '../../../../simulations/lab/programs.ts'
+import { readProto } from '../../../../src/api/read-proto.ts'
 import { loadService } from '../../../../src/api/service.ts'
-import network from '../../../../src/features/stellar/proto/network.json' with { type: 'json' }
 import { inNamespace } from '../../../adapters/netlink/in-namespace.ts'
 import { converged, leases, ready, shell, startHosts, until, withLab } from '../../../e2e/lab.ts'
 import { withContainerds } from './containerds.ts'
+
+const network = readProto(
+  new URL('../../../../src/features/stellar/proto/network.proto', import.meta.url),
+)
 
 const run = promisify(execFile)
 
