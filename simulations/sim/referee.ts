@@ -53,6 +53,8 @@ const pollMs = 100
 /** Time for pending gossip to end after the last kernel is complete. */
 const drainMs = 10_000
 const quietMs = 60_000
+/** A node knows within this time whether its peers agree. */
+const agreementMs = 3_000
 /** Interval between checks of permanent conditions. */
 const checkMs = 500
 
@@ -182,11 +184,19 @@ export class Referee implements Watcher {
     this.#phase = this.#newPhase()
   }
 
-  /** If all nodes agree, each host must say so. */
+  /** If all nodes agree, each host must say so. One that has just got a new peer cannot know that yet. */
   #untruths(): Violation[] {
-    return this.#swarm.running
-      .filter(({ agent }) => agent?.view().convergence.digestsEqual === false)
-      .map(({ name }) => ({ checker: 'truth', host: name, what: 'it does not say that it agrees' }))
+    let unsure = this.#swarm.running
+    const haveAgreed = () => {
+      unsure = unsure.filter(({ agent }) => agent?.view().convergence.digestsEqual === false)
+      return unsure.length === 0
+    }
+    this.#swarm.world.runUntil(haveAgreed, { withinMs: agreementMs, everyMs: pollMs })
+    return unsure.map(({ name }) => ({
+      checker: 'truth',
+      host: name,
+      what: 'it does not say that it agrees',
+    }))
   }
 
   wrote(host: Host, entry: Entry): void {

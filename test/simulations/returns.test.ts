@@ -88,3 +88,15 @@ test('a revoked host is routed again with a new certificate, although an older s
   swarm.settle('the checkers agree', 1_000)
   assert.deepEqual(swarm.violations, [])
 })
+
+test('the checker of agreement waits for the answer on a connection that has just opened', () => {
+  const swarm = cluster(34)
+  const host = swarm.host(1)
+  swarm.world.after(69_999, () => {
+    const stranger = swarm.hosts.find((other) => other !== host && !nodeOf(host, other)?.connected)
+    assert.ok(stranger)
+    host.connectNow(stranger)
+  })
+  swarm.referee.stayQuiet('calm')
+  assert.deepEqual(swarm.violations, [])
+})

@@ -76,6 +76,7 @@ export class Comparison {
     const { records, admission } = this.#world
     const isFirst = this.#context.config.self < peer
     this.#sendClock(peer)
+    this.#agreementMs = agreementMs
     this.#agreementTimer.dueIn(agreementMs)
     if (isFirst) admission.compare(peer)
     // One side starts. A joining node always does, because it waits for the answer.

@@ -208,3 +208,20 @@ describe('the verdict on gossip', () => {
     )
   })
 })
+
+it('a new peer is asked again each second, however long an earlier one has not answered', () => {
+  const [self, mute, late] = nodesInOrder(3) as [Specimen, Specimen, Specimen]
+  const table = new Table()
+  const host = table.running(self, { timing: { antiEntropyMs: 600_000 } })
+  table.pass(3_000)
+  host.push({ type: 'peer-connected', peer: mute.id, address: mute.nextHop.text })
+  table.pass(30_000)
+  host.push({ type: 'peer-disconnected', peer: mute.id })
+  table.pass(10_000)
+  host.push({ type: 'peer-connected', peer: late.id, address: late.nextHop.text })
+  table.pass(2_100)
+  const probes = host
+    .of('send')
+    .filter(({ peer, message }) => peer === late.id && message.type === 'probe')
+  assert.equal(probes.length, 3)
+})
