@@ -83,12 +83,31 @@ test('two halves with the same subnets converge to distinct ones, and containers
         await until(`${from.name} reaches ${address} of ${to.name}`, isReached, 30_000)
       }
     }
+    // Both hosts have the gateway of that subnet, and still test their paths.
+    for (const [host, other] of [
+      [a1, b1],
+      [b1, a1],
+    ] as const) {
+      const since = Date.now()
+      await until(
+        `${host.name} gets answers from ${other.name}`,
+        async () => {
+          const { peers } = await host.ask('Peers')
+          const paths = peers.find(({ name }) => name === other.name)?.paths ?? []
+          return paths.filter(({ answeredAt }) => Date.parse(answeredAt) > since).length === 2
+        },
+        60_000,
+      )
+    }
     const refused = await a1.cli('ip', 'allocate', 'thief', '--address', kept.address)
     assert.equal(refused.exitCode, 1)
     assert.match(refused.stderr, /172\.16\.0\.20 belongs to a container on a node that held/)
 
     // The loser of the subnet also loses addresses that both have granted, and says so.
-    assert.ok((await problems(b1)).has('addresses-lost'))
+    assert.deepEqual(
+      [...(await problems(b1)).keys()].filter((code) => /^(addresses|route)-/.test(code)),
+      ['addresses-lost'],
+    )
     const status = await b1.cli('status')
     assert.equal(status.exitCode, 1)
     assert.match(status.stdout, /1 container of this host lost its address to/)

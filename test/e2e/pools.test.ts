@@ -136,7 +136,8 @@ test('a corrected pool keeps the subnet length of the typo only for containers o
       await host.stopAgent()
       const after = host.lines.length
       await host.startAgent(['--pool', '10.48.0.0/12', ...options])
-      await host.note('uplink-located', { after })
+      // Until its new claim, a host shows the one that it has stored.
+      await host.note(host === h1 ? 'claim-confirmed' : 'uplink-located', { after })
       const subnet = await until('it has a subnet', () => subnetOf(host))
       return [subnet, (await problems(host)).has('subnets-cramped')]
     }

@@ -133,8 +133,11 @@ export class UsageChecks {
   }
 
   *#insiders(prefix: Prefix): Generator<{ prefix: Prefix; text: string }> {
-    for (const alien of this.#world.kernel.aliensWithin(prefix)) {
-      yield { prefix: alien.prefix, text: routeText(alien, this.#world.host.nameOf) }
+    const { kernel, host, locals } = this.#world
+    for (const alien of kernel.aliensWithin(prefix)) {
+      // In IPv6, the kept gateway of a lost subnet has a route of its own.
+      if (alien.prefix.first === alien.prefix.last && locals.isLeaving(alien.prefix)) continue
+      yield { prefix: alien.prefix, text: routeText(alien, host.nameOf) }
     }
   }
 }
