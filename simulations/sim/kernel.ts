@@ -1,7 +1,7 @@
 /** A simulated network stack that behaves like Linux: what it removes silently, rejects and reports. */
 
 import { type Address, bitsOf, isUnroutable } from '../../src/core/ip/address.ts'
-import { contains, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
+import { contains, holds, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type {
   BridgeState,
   FirewallRequest,
@@ -394,6 +394,10 @@ export class FakeKernel {
       if (!found?.owned) return ['absent', 'ESRCH']
       if (leadsElsewhere(found.target, change.nextHop)) return ['absent', 'ESRCH']
       this.#routes.delete(key)
+      // Linux keeps the route of an address behind an earlier one with the same key.
+      for (const held of this.#addresses)
+        if (held.length === key.prefix.length && holds(key.prefix, held.address))
+          this.#connect(held)
       return ['done', '']
     }
     if (found) {

@@ -6,6 +6,7 @@ import type { Host } from '../../simulations/sim/host.ts'
 import { wide } from '../../simulations/sim/scenario.ts'
 import { Swarm } from '../../simulations/sim/swarm.ts'
 import { World } from '../../simulations/sim/world.ts'
+import { gatewayOf } from '../../src/core/ip/pool.ts'
 import { nodeOf, reach, restart } from './stories.ts'
 
 function cluster(nodes: number, { isSigned = false } = {}): Swarm {
@@ -99,4 +100,15 @@ test('the checker of agreement waits for the answer on a connection that has jus
   })
   swarm.referee.stayQuiet('calm')
   assert.deepEqual(swarm.violations, [])
+})
+
+test('the simulated kernel has the route of an address that came while an owned route had its key', () => {
+  const { kernel } = cluster(3).host(0)
+  const route = kernel.routes.find(({ owned }) => owned)
+  assert.ok(route)
+  const { prefix, metric } = route
+  const ifindex = kernel.addLink('other')
+  kernel.addAddress({ ifindex, address: gatewayOf(prefix), length: prefix.length })
+  kernel.apply([{ type: 'remove', key: { prefix, metric } }])
+  assert.deepEqual(kernel.routeTo(gatewayOf(prefix)), { type: 'other', ifindex, text: '' })
 })
