@@ -20,18 +20,18 @@ interface Round extends Taken {
   readonly agentMs: number
 }
 
-export const allocate: Benchmark = async ({ quick, say, program }) => {
+export const allocate: Benchmark = async ({ quick, print, program }) => {
   const [rounds, ms] = quick ? [1, 250] : [12, 2_000]
   const held = Math.ceil((quick ? 0.02 : 0.99) * usable)
   const taken = await withCluster(2, async (cluster) => {
     await startAgents(cluster, program, subnets)
     const [empty, full] = cluster.hosts
     if (!empty || !full) throw new Error('a cluster of two has two hosts')
-    say(`${held} of ${usable} addresses of a /16`)
+    print(`${held} of ${usable} addresses of a /16`)
     const filled = await fill(full.socket, held)
     // Makes sure that both agents have run the same code equally often.
     await pairs(empty.socket, 64, filled.ms)
-    say(`filled at ${perSecond(filled).toFixed(0)} a second; ${rounds} rounds of ${ms} ms each`)
+    print(`filled at ${perSecond(filled).toFixed(0)} a second; ${rounds} rounds of ${ms} ms each`)
     const all = {
       1: { empty: [] as Round[], full: [] as Round[] },
       32: { empty: [] as Round[], full: [] as Round[] },

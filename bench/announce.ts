@@ -33,9 +33,9 @@ interface Trips {
   readonly withdrawn: readonly Trip[]
 }
 
-export const announce: Benchmark = async ({ quick, say, program, hosts = quick ? 2 : 16 }) => {
+export const announce: Benchmark = async ({ quick, print, program, hosts = quick ? 2 : 16 }) => {
   const rounds = quick ? 3 : Math.ceil(100 / hosts) * hosts
-  say(`${hosts} agents, ${rounds} announcements, each agent in its turn`)
+  print(`${hosts} agents, ${rounds} announcements, each agent in its turn`)
   const taken = await withCluster(hosts, async (cluster) => {
     await startAgents(cluster, program)
     const idle = await cpuOver(cluster, () => pause(quick ? 500 : 10_000))
@@ -53,12 +53,12 @@ export const announce: Benchmark = async ({ quick, say, program, hosts = quick ?
     }
   })
   if (!taken) return { figures: [], notes: [noObserver] }
-  say('and where the time goes')
+  print('and where the time goes')
   const stages = await stagesOf(
     hosts,
     async (cluster) => (await measure(cluster, quick ? 3 : 40)).announced,
   )
-  const { announced, withdrawn, receivers: heard, agents, readers } = taken
+  const { announced, withdrawn, receivers: received, agents, readers } = taken
   const goal = { medianMax: hosts <= 3 ? 6 : 19 }
   const last = ({ last: ms }: Trip) => ms
   const first = ({ first: ms }: Trip) => ms
@@ -79,7 +79,9 @@ export const announce: Benchmark = async ({ quick, say, program, hosts = quick ?
       ),
       figure('withdraw to last kernel', 'ms', withdrawn.map(last), { goal }),
       figure('withdraw to first kernel', 'ms', withdrawn.map(first)),
-      figure("CPU of a receiver's agent for one change", 'ms', heard, { goal: { medianMax: 4 } }),
+      figure("CPU of a receiver's agent for one change", 'ms', received, {
+        goal: { medianMax: 4 },
+      }),
       figure('CPU of all agents for one', 'ms', [agents]),
       figure('CPU of all their readers for one', 'ms', [readers]),
     ],

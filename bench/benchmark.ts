@@ -10,7 +10,7 @@ export interface BenchmarkOptions {
   /** The executable to measure. */
   readonly program: string
   /** Reports progress. */
-  readonly say: (text: string) => void
+  readonly print: (text: string) => void
 }
 
 export type Benchmark = (options: BenchmarkOptions) => Promise<Report>

@@ -38,7 +38,7 @@ const faults: readonly Fault[] = [
 export const brokenPath: Benchmark = async (options) => {
   const figures: Figure[] = []
   for (const fault of options.quick ? faults.slice(0, 1) : faults) {
-    options.say(fault.what)
+    options.print(fault.what)
     const takenMs = await withCluster(3, (cluster) => measure(cluster, fault, options))
     if (takenMs === undefined) return { figures: [], notes: [noObserver] }
     figures.push(figure(fault.what, 'ms', [takenMs], { goal: { medianMax: 30_000 } }))

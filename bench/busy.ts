@@ -21,9 +21,11 @@ interface Both {
   readonly busy: number[]
 }
 
-export const busy: Benchmark = async ({ quick, say, program }) => {
+export const busy: Benchmark = async ({ quick, print, program }) => {
   const [blocks, repairsEach, announcementsEach] = quick ? [1, 4, 2] : [12, 40, 10]
-  say(`${blocks} blocks each with and without ${rate} allocations a second on the agent, in turns`)
+  print(
+    `${blocks} blocks each with and without ${rate} allocations a second on the agent, in turns`,
+  )
   const taken = await withCluster(2, async (cluster) => {
     await startAgents(cluster, program)
     const socket = cluster.hosts[0]?.socket ?? ''

@@ -20,7 +20,7 @@ const contestants = ['starling-ipam', 'host-local'] as const
 type Contestant = (typeof contestants)[number]
 type Taken = Readonly<Record<Contestant, number[]>>
 
-export const cni: Benchmark = async ({ quick, say, program }) => {
+export const cni: Benchmark = async ({ quick, print, program }) => {
   if (!existsSync(join(debianDir, 'host-local'))) {
     return {
       figures: [],
@@ -35,7 +35,7 @@ export const cni: Benchmark = async ({ quick, say, program }) => {
     const runtime = new CniRuntime(host)
     await runtime.install()
     const ipams = await ipamsOf(host)
-    say(`${rounds} ADDs of each plugin alone, then of bridge with each, in turns`)
+    print(`${rounds} ADDs of each plugin alone, then of bridge with each, in turns`)
     return {
       alone: await measure(runtime, { rounds, ipams, plugin: undefined }),
       bridge: await measure(runtime, { rounds, ipams, plugin: join(debianDir, 'bridge') }),

@@ -15,14 +15,14 @@ interface Round {
   readonly steps: readonly (readonly number[])[]
 }
 
-export const coldStart: Benchmark = async ({ quick, say, program, hosts = quick ? 2 : 16 }) => {
+export const coldStart: Benchmark = async ({ quick, print, program, hosts = quick ? 2 : 16 }) => {
   const rounds = await withCluster(hosts, async (cluster) => {
     const taken: Round[] = []
     while (taken.length < (quick ? 1 : 3)) {
       const wallMs = Date.now()
       const { startedAt, completeAt } = await startAgents(cluster, program)
       const completeMs = completeAt - startedAt
-      say(`${hosts} agents: ${Math.round(completeMs)} ms`)
+      print(`${hosts} agents: ${Math.round(completeMs)} ms`)
       const cpuMs = cluster.hosts.reduce((sum, host) => sum + cpuOf(host), 0)
       const seen = steps.map(([code]) => cluster.hosts.map((host) => since(wallMs, host, code)))
       taken.push({ completeMs, cpuMs, steps: seen })

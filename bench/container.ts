@@ -16,14 +16,14 @@ const name = 'starling-bench'
 const image = `${name}:latest`
 const patienceMs = 60_000
 
-export const container: Benchmark = async ({ quick, say }) => {
+export const container: Benchmark = async ({ quick, print }) => {
   const lacking = (await lackingDocker()) ?? (canCompile() ? undefined : noObserver)
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const hosts = quick ? 2 : 3
   const rounds = quick ? 1 : 9
   const daemon = await Dockerd.isolated(name)
   try {
-    say(`${hosts} containers in a dockerd of our own, ${rounds} starts of each kind`)
+    print(`${hosts} containers in a dockerd of our own, ${rounds} starts of each kind`)
     return await withImage(daemon.docker, (cluster) =>
       measure({ docker: daemon.docker, cluster, hosts, rounds }),
     )

@@ -14,7 +14,7 @@ import { lackingDocker, withImage } from './container.ts'
 const patienceMs = 180_000
 const pollMs = 500
 
-export const containers: Benchmark = async ({ quick, say }) => {
+export const containers: Benchmark = async ({ quick, print }) => {
   const lacking = (await lackingDocker()) ?? (canCompile() ? undefined : noObserver)
   if (lacking !== undefined) return { figures: [], notes: [lacking] }
   const daemon = await Dockerd.isolated('starling-bench')
@@ -22,7 +22,7 @@ export const containers: Benchmark = async ({ quick, say }) => {
     return await withImage(daemon.docker, async (cluster) => {
       const figures: Figure[] = []
       for (const hosts of quick ? [2, 3] : [4, 8, 16, 32]) {
-        say(`${hosts} containers in a dockerd of our own`)
+        print(`${hosts} containers in a dockerd of our own`)
         figures.push(...(await startAtOnce(daemon.docker, cluster, hosts)))
         await cluster.down()
       }
@@ -49,8 +49,8 @@ async function startAtOnce(docker: Docker, cluster: Cluster, hosts: number): Pro
     if (protocol === owned) changedMs = at - fromMs
   })
   try {
-    const look = () => isComplete(cluster, hosts)
-    await until(`${hosts} containers have all routes`, look, patienceMs, { pauseMs: pollMs })
+    const check = () => isComplete(cluster, hosts)
+    await until(`${hosts} containers have all routes`, check, patienceMs, { pauseMs: pollMs })
     const completeMs = changedMs
     await settle(await cluster.hosts())
     return [

@@ -16,11 +16,11 @@ const address = addressOf('10.0.0.1')
 const uplink = { ifindex: 2, name: 'eth0' }
 const neighbour = recordOf(0).origin
 
-export const core: Benchmark = async ({ quick, say }) => {
+export const core: Benchmark = async ({ quick, print }) => {
   const count = quick ? 256 : 4_096
   const rounds = quick ? 1 : 9
   const changes = quick ? 20 : 500
-  say(`${count} records, ${rounds} rounds; ${changes} changes`)
+  print(`${count} records, ${rounds} rounds; ${changes} changes`)
   const merging: number[] = []
   const deltas = deltasOf(count)
   let agent = new Station()

@@ -11,7 +11,7 @@ import { type CrowdNodes, network, playedAddress } from './crowd-nodes.ts'
 const player = new URL('./crowd-player.ts', import.meta.url).pathname
 
 export interface Players extends AsyncDisposable {
-  say(line: string): void
+  send(line: string): void
 }
 
 /** The last of `hosts` is the stage. The others get the last subnets, if their agents start in turn. */
@@ -33,8 +33,8 @@ export async function startPlayers(
     ),
   )
   return {
-    say(line) {
-      for (const each of all) each.say(line)
+    send(line) {
+      for (const each of all) each.send(line)
     },
     async [Symbol.asyncDispose]() {
       await Promise.all(all.map((each) => each.stop()))

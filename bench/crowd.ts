@@ -43,14 +43,14 @@ const sizes: readonly Size[] = [
   { nodes: 4_096, goals: { table: 10_000, memory: 300, cpu: 5 } },
 ]
 
-export const crowd: Benchmark = async ({ quick, say, program }) => {
+export const crowd: Benchmark = async ({ quick, print, program }) => {
   const plan = quick
     ? { program, starts: 1, restMs: 0, changes: 10 }
     : { program, starts: 3, restMs: 10_000, changes: 300 }
   const figures: Figure[] = []
   let smaller: { readonly nodes: number; readonly taken: Taken } | undefined
   for (const { nodes, goals } of quick ? [{ nodes: 64, goals: {} } as Size] : sizes) {
-    say(`one agent among ${nodes} nodes`)
+    print(`one agent among ${nodes} nodes`)
     const taken = await withCluster(2, (cluster) =>
       measure(cluster, new CrowdNodes({ size: nodes }), plan),
     )
@@ -113,7 +113,7 @@ async function running(
   const afterStart = rss()
   await pause(restMs)
   const [before, startedAt] = [total(cpuMsExact), now()]
-  playing.say(`${startedAt + changeMs} ${changes} ${changeMs}`)
+  playing.send(`${startedAt + changeMs} ${changes} ${changeMs}`)
   await pause((changes + 1) * changeMs)
   const cpu = (100 * (total(cpuMsExact) - before)) / (now() - startedAt)
   const memory = Math.max(afterStart, rss())

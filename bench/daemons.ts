@@ -109,9 +109,9 @@ abstract class Configured implements Daemons {
   operator = async ({ namespace }: LabHost): Promise<Operator> => {
     const words = ['-n', namespace, '-force', '-batch', '-']
     const { stdin } = spawn('ip', words, { stdio: ['pipe', 'ignore', 'inherit'] })
-    const tell = (verb: 'add' | 'del') => (prefix: string) =>
+    const report = (verb: 'add' | 'del') => (prefix: string) =>
       void stdin.write(`address ${verb} ${prefix.replace('.0/', '.1/')} dev lan0\n`)
-    return { announce: tell('add'), withdraw: tell('del'), close: () => stdin.end() }
+    return { announce: report('add'), withdraw: report('del'), close: () => stdin.end() }
   }
 
   protected run(host: LabHost, ...words: readonly string[]): void {

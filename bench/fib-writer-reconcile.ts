@@ -66,11 +66,11 @@ export async function reconcile({
     })
     const [ms, cpuMs]: [number[], number[]] = [[], []]
     for (let round = 0; round < rounds; round += 1) {
-      const [startedAt, before, looked] = [now(), process.cpuUsage(), counted.lookups]
+      const [startedAt, before, checked] = [now(), process.cpuUsage(), counted.lookups]
       const answer = await operator.command({ type: 'resync' })
       ms.push(now() - startedAt)
       if (!answer.ok) throw new Error(answer.message)
-      await until('the use of each route is checked', () => counted.lookups >= looked + routes)
+      await until('the use of each route is checked', () => counted.lookups >= checked + routes)
       await pause(aftermathMs)
       const { user, system } = process.cpuUsage(before)
       cpuMs.push((user + system) / 1_000)

@@ -30,10 +30,10 @@ export interface Reconcile {
   readonly seen: number | undefined
 }
 
-export const fibWriter: Benchmark = async ({ quick, say }) => {
+export const fibWriter: Benchmark = async ({ quick, print }) => {
   const routes = quick ? 200 : 10_000
   const rounds = quick ? 2 : 11
-  say(`${routes} routes, ${rounds} rounds each in turns`)
+  print(`${routes} routes, ${rounds} rounds each in turns`)
   const program = canCompile() ? compiled(new URL('./fib-writer.c', import.meta.url)) : undefined
   const taken = await inNamespace<Taken>(script, [routes, rounds, program ?? ''].map(String))
   const figures: Figure[] = []

@@ -21,9 +21,9 @@ interface Round {
   readonly steps: readonly number[]
 }
 
-export const join: Benchmark = async ({ quick, say, program, hosts = quick ? 2 : 16 }) => {
+export const join: Benchmark = async ({ quick, print, program, hosts = quick ? 2 : 16 }) => {
   const [count, restMs] = quick ? [1, 0] : [7, 2_500]
-  say(`${hosts} agents, and one more that joins and leaves ${count} times`)
+  print(`${hosts} agents, and one more that joins and leaves ${count} times`)
   const rounds = await withCluster(hosts + 1, async (cluster) => {
     const members = { ...cluster, hosts: cluster.hosts.slice(0, hosts) }
     const newcomer = cluster.hosts[hosts]

@@ -18,11 +18,11 @@ const gapMs = 5_000
 /** Longer than the phase in which its neighbours dial it frequently. */
 const awayMs = 10_000
 
-export const liveness: Benchmark = async ({ quick, say, program, hosts = quick ? 3 : 16 }) => {
+export const liveness: Benchmark = async ({ quick, print, program, hosts = quick ? 3 : 16 }) => {
   const rounds = quick ? 1 : 10
   const play = (watchMs: number) =>
     withCluster(hosts, async (cluster) => {
-      say(`${hosts} agents, a host cut off ${rounds} times, watchMs ${watchMs}`)
+      print(`${hosts} agents, a host cut off ${rounds} times, watchMs ${watchMs}`)
       await startAgents(cluster, program, ['--watch-ms', `${watchMs}`])
       if (!quick) await pause(restMs)
       return measure(cluster, { rounds, quick })

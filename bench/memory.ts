@@ -16,10 +16,10 @@ import { recordOf, seedOf } from './records.ts'
 
 const reader = 'its reader'
 
-export const memory: Benchmark = async ({ quick, say, program }) => {
+export const memory: Benchmark = async ({ quick, print, program }) => {
   const peers = quick ? 1 : 16
   const idleMs = quick ? 1_000 : 60_000
-  say(`${peers + 1} agents, idle for ${idleMs / 1_000} s`)
+  print(`${peers + 1} agents, idle for ${idleMs / 1_000} s`)
   const connected = await withCluster(peers + 1, async (cluster) => {
     await startAgents(cluster, program)
     // Excludes remaining work of the start, such as compilation.
@@ -35,7 +35,7 @@ export const memory: Benchmark = async ({ quick, say, program }) => {
     ...figuresOf(`with ${peers} peers`, connected.memory, 150),
   ]
   for (const known of quick ? [3] : [3, 1_024]) {
-    say(`one agent that knows ${known} nodes`)
+    print(`one agent that knows ${known} nodes`)
     const alone = await withCluster(1, (cluster) =>
       knowing(cluster, program, known, quick ? 500 : 20_000),
     )

@@ -16,9 +16,9 @@ interface Taken {
   readonly memory: number
 }
 
-export const metrics: Benchmark = async ({ quick, say }) => {
+export const metrics: Benchmark = async ({ quick, print }) => {
   const [pairs, rounds, settleMs, idleMs] = quick ? [1, 1, 500, 1_000] : [3, 3, 30_000, 90_000]
-  say(
+  print(
     `${rounds} rounds of ${2 * pairs} agents, half of them with metrics, idle for ${idleMs / 1_000} s`,
   )
   const taken = { without: [] as Taken[], with: [] as Taken[] }

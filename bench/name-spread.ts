@@ -3,8 +3,8 @@
 import { spreadTimes } from '../simulations/sim/spread.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 
-export const nameSpread: Benchmark = async ({ quick, say, hosts = quick ? 4 : 128 }) => {
-  say(`${hosts} simulated hosts, each of which starts a container a minute`)
+export const nameSpread: Benchmark = async ({ quick, print, hosts = quick ? 4 : 128 }) => {
+  print(`${hosts} simulated hosts, each of which starts a container a minute`)
   const takenMs = spreadTimes({
     nodes: hosts,
     samples: quick ? 2 : 200,

@@ -17,12 +17,12 @@ import { agentPool, remember } from './memory.ts'
 const namesPerHost = 100
 const asker = new URL('./names-asker.ts', import.meta.url).pathname
 
-export const names: Benchmark = async ({ quick, say, hosts = quick ? 2 : 16 }) => {
+export const names: Benchmark = async ({ quick, print, hosts = quick ? 2 : 16 }) => {
   requirePackages(['dnsmasq-base', 'dnsperf', 'bind9-dnsutils'])
   const known = quick ? 16 : 1_024
-  say(`an agent that knows ${known} hosts with ${namesPerHost} names each`)
+  print(`an agent that knows ${known} hosts with ${namesPerHost} names each`)
   const alone = await withCluster(1, (cluster) => measureAlone(cluster, known, quick))
-  say(`${hosts} agents, each with new names in its turn`)
+  print(`${hosts} agents, each with new names in its turn`)
   const spread = await withCluster(hosts, (cluster) => measureSpread(cluster, quick ? 1 : 3))
   if (!alone || !spread) return { figures: [], notes: [noObserver] }
   const rates = alone.rates.map(({ asked, ours, theirs }) =>
@@ -126,9 +126,9 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
   try {
     for (const host of cluster.hosts) {
       const gateway = await gatewayOf(host)
-      const heard = ([time]: readonly string[]) => times.push(Number(time))
+      const received = ([time]: readonly string[]) => times.push(Number(time))
       askers.push(
-        await LineProgram.startIn(host.namespace, [process.execPath, asker, gateway], heard),
+        await LineProgram.startIn(host.namespace, [process.execPath, asker, gateway], received),
       )
     }
     await pause(5_000)
@@ -136,7 +136,7 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
       const name = `c${taken.length}`
       const startedAt = now()
       await host.ask('AllocateLease', { id: name, name })
-      for (const each of askers) each.say(`${name}.starling.internal`)
+      for (const each of askers) each.send(`${name}.starling.internal`)
       await until(`all hosts know ${name}`, () => times.length === askers.length)
       taken.push(Math.max(...times.splice(0)) - startedAt)
       await pause(300)

@@ -18,10 +18,10 @@ const project = join(import.meta.dirname, '..')
 const port = 7_880
 const answerMs = 10_000
 
-export const page: Benchmark = async ({ quick, say }) => {
+export const page: Benchmark = async ({ quick, print }) => {
   const known = quick ? 64 : 1_024
   const [rounds, roundMs, settleMs] = quick ? [1, 1_000, 500] : [6, 10_000, 20_000]
-  say(`${known} known nodes, one change a second, ${rounds} rounds with and without a viewer`)
+  print(`${known} known nodes, one change a second, ${rounds} rounds with and without a viewer`)
   await buildPage(project)
   const taken = await withCluster(1, async ({ hosts }) => {
     const [host] = hosts

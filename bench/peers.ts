@@ -35,7 +35,7 @@ const sizes: Readonly<Record<'quick' | 'whole', Sizes>> = {
   whole: { starts: 3, changes: 32, repairs: 12, settleMs: 60_000, idleMs: 20_000 },
 }
 
-export const peers: Benchmark = async ({ quick, say, hosts = quick ? 2 : 16 }) => {
+export const peers: Benchmark = async ({ quick, print, hosts = quick ? 2 : 16 }) => {
   const all = [starling, bird, frr]
   const missing = all.flatMap((each) => each.missing ?? [])
   const notes =
@@ -44,7 +44,7 @@ export const peers: Benchmark = async ({ quick, say, hosts = quick ? 2 : 16 }) =
       : [`not measured, for they are missing: apt-get install ${missing.join(' ')}`]
   const taken = new Map<Daemons, Taken>()
   for (const daemons of all.filter((each) => each.missing === undefined)) {
-    say(`${hosts} hosts with ${daemons.name}`)
+    print(`${hosts} hosts with ${daemons.name}`)
     const one = await withCluster(hosts, (cluster) =>
       measure(cluster, daemons, sizes[quick ? 'quick' : 'whole']),
     )

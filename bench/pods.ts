@@ -19,8 +19,8 @@ import { measureRates, namespace, podOf, runPod, selecting } from './policy.ts'
 const [networks, ports, sharing] = [5_000, 20, 30]
 const knockMs = 10
 
-export const pods: Benchmark = async ({ quick, say }) => {
-  say(`two agents, and a policy with ${networks} networks and ${ports} ports`)
+export const pods: Benchmark = async ({ quick, print }) => {
+  print(`two agents, and a policy with ${networks} networks and ${ports} ports`)
   const figures = await withCluster(2, (cluster) => measure(cluster, quick))
   return figures
     ? { figures, notes: ["the API server is played, and never learns a Pod's address"] }
@@ -95,20 +95,23 @@ async function measure({ hosts }: Cluster, quick: boolean): Promise<Figure[]> {
   )
   const cidrs = Array.from({ length: networks - 1 }, (_, at) => `11.${at >> 8}.${at & 255}.0/25`)
   const numbered = Array.from({ length: ports - 1 }, (_, at) => ({ port: 9_000 - 2 * at }))
-  const heard = server.prepared?.heard ?? []
+  const received = server.prepared?.received ?? []
   for (let round = 0; round < (quick ? 1 : 30); round += 1) {
     await admit({ from: [selecting('client')] })
     await until('the server is closed', async () => {
-      heard.length = 0
+      received.length = 0
       await pause(200)
-      return heard.length === 0
+      return received.length === 0
     })
     const from = now()
     await admit({
       from: [...cidrs, `${client.address}/32`].map((cidr) => ({ ipBlock: { cidr } })),
       ports: [...numbered, { port: 80, protocol: 'UDP' }],
     })
-    await until('the server is open', () => heard.length > 0, 60_000, { pauseMs: 2, pauseMsMax: 2 })
+    await until('the server is open', () => received.length > 0, 60_000, {
+      pauseMs: 2,
+      pauseMsMax: 2,
+    })
     loads.push(now() - from)
   }
   clearInterval(knocking)

@@ -25,11 +25,11 @@ export const namespace = 'local'
 /** The last of the server's policies admits it. */
 const admitted = policiesPerPod - 1
 
-export const policy: Benchmark = async ({ quick, say, hosts = quick ? 2 : 16 }) => {
+export const policy: Benchmark = async ({ quick, print, hosts = quick ? 2 : 16 }) => {
   const policies = quick ? 20 : 1_000
-  say(`one agent with ${policies} policies and ${policies * replicas} remote Pods`)
+  print(`one agent with ${policies} policies and ${policies * replicas} remote Pods`)
   const alone = await withCluster(2, (cluster) => measureAlone(cluster, { policies, quick }))
-  say(`${hosts} agents, each with a new container in its turn`)
+  print(`${hosts} agents, each with a new container in its turn`)
   const spread = await withCluster(hosts, (cluster) => measureSpread(cluster, quick ? 1 : 2))
   if (!alone || !spread) return { figures: [], notes: [noObserver] }
   return {
@@ -239,9 +239,9 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
   for (const runtime of runtimes) {
     await runtime.install()
     await add(runtime)
-    const heard = (words: readonly string[]) =>
+    const received = (words: readonly string[]) =>
       void (words[4]?.startsWith('group_') && times.push(now()))
-    monitors.push(await LineProgram.startIn(runtime.host.namespace, monitor, heard))
+    monitors.push(await LineProgram.startIn(runtime.host.namespace, monitor, received))
   }
   await pause(5_000)
   const taken: number[] = []

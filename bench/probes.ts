@@ -15,9 +15,9 @@ const networks = {
   'paths that fell back to the tunnel': '-t raw -A PREROUTING -i eth0 -s 172.16.0.0/12 -j DROP',
 }
 
-export const probes: Benchmark = async ({ quick, hosts = quick ? 2 : 5, say }) => {
+export const probes: Benchmark = async ({ quick, hosts = quick ? 2 : 5, print }) => {
   const [warmMs, forMs] = quick ? [0, 1_000] : [90_000, 180_000]
-  say(`three clusters of ${hosts} hosts side by side, for ${(warmMs + forMs) / 1_000} s`)
+  print(`three clusters of ${hosts} hosts side by side, for ${(warmMs + forMs) / 1_000} s`)
   const labs: Lab[] = []
   const start = async (options: readonly string[], rule?: string): Promise<void> => {
     const lab = new Lab({ name: `starling-bench-${process.pid}-${labs.length}` })

@@ -7,10 +7,10 @@ import { type Cluster, noObserver, startAgents, withCluster } from './cluster.ts
 
 const gapMs = 20
 
-export const repair: Benchmark = async ({ quick, say, program }) => {
+export const repair: Benchmark = async ({ quick, print, program }) => {
   const count = quick ? 2 : 3
   const rounds = quick ? 5 : 500
-  say(`${rounds} deleted routes on one of ${count} hosts`)
+  print(`${rounds} deleted routes on one of ${count} hosts`)
   const missing = await withCluster(count, async (cluster) => {
     await startAgents(cluster, program)
     // The first repairs run cold code and do not count.

@@ -96,7 +96,7 @@ async function main(): Promise<number> {
     )
     return 2
   }
-  const say = (text: string) => console.error(`  ${text}`)
+  const print = (text: string) => console.error(`  ${text}`)
   const reports: Record<string, Report> = {}
   let failures = 0
   for (const name of chosen) {
@@ -106,7 +106,7 @@ async function main(): Promise<number> {
       if (!run) continue
       const measure = async (program: string): Promise<Report> => {
         if (!values.quick && comparable.includes(name)) await warmUp(program)
-        return run({ quick: values.quick, say, hosts, program })
+        return run({ quick: values.quick, print, hosts, program })
       }
       reports[name] = await (earlier ? inTurns(measure, earlier, turns) : measure(program))
     } catch (error) {

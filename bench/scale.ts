@@ -20,7 +20,12 @@ const counted = [
   'node-down',
 ] as const
 
-export const scale: Benchmark = async ({ quick, say, program, hosts: count = quick ? 4 : 128 }) => {
+export const scale: Benchmark = async ({
+  quick,
+  print,
+  program,
+  hosts: count = quick ? 4 : 128,
+}) => {
   const figures = await withCluster(count, async (cluster) => {
     const { hosts } = cluster
     const kernels = new Kernels(cluster.observer, count)
@@ -30,7 +35,7 @@ export const scale: Benchmark = async ({ quick, say, program, hosts: count = qui
         const grown = hosts.slice(0, size + step)
         for (const host of grown.slice(size)) await start(host)
         await kernels.complete(grown.length)
-        say(`${grown.length} hosts`)
+        print(`${grown.length} hosts`)
       }
     })
     const pids = hosts.map(({ agentPid = 0 }) => agentPid)
@@ -47,14 +52,14 @@ export const scale: Benchmark = async ({ quick, say, program, hosts: count = qui
     ]
     await converged(hosts)
 
-    say('a tenth dies')
+    print('a tenth dies')
     const victims = hosts.filter((_, index) => index % 10 === 3)
     const subnets = new Set(await Promise.all(victims.map(subnetOf)))
     const deathMs = await timed(() => killed(cluster, kernels, victims, subnets))
     kernels.take((subnet) => subnets.has(subnet))
     const lostByDeath = kernels.take()
 
-    say('all restart')
+    print('all restart')
     await Promise.all(hosts.map((host) => host.stopAgent()))
     await Promise.all(victims.map((host) => host.reconnect()))
     const restartMs = await timed(async () => {

@@ -22,11 +22,11 @@ const passed: Passed[] = []
 const pass = (point: Point, at = now()) => {
   if (passed.length < passedMax) passed.push([point, at])
 }
-let heardAt = 0
+let receivedAt = 0
 
 const { push } = Socket.prototype
 Socket.prototype.push = function (this: Socket, ...words) {
-  heardAt = now()
+  receivedAt = now()
   return push.apply(this, words)
 }
 
@@ -34,7 +34,7 @@ const { step } = Agent.prototype
 Agent.prototype.step = function (this: Agent, event, at) {
   if (event.type === 'command') pass('commanded')
   if (event.type !== 'gossip-received') return step.call(this, event, at)
-  pass('arrived', heardAt)
+  pass('arrived', receivedAt)
   pass('stepping')
   const effects = step.call(this, event, at)
   pass('stepped')

@@ -27,13 +27,13 @@ export const stalls: Benchmark = async (options) => {
 
 async function measure(
   { hosts, observer }: Cluster,
-  { quick, say, program }: BenchmarkOptions,
+  { quick, print, program }: BenchmarkOptions,
 ): Promise<Figure[]> {
   const [host] = hosts
   if (!host) throw new Error('the cluster has two hosts')
   const [size, outages] = quick ? [64, 1] : [4_096, 5]
   const nodes = new CrowdNodes({ size, names: 25, outages })
-  say(`one agent among ${size} nodes, with 200 lookups and 25 ADDs a second`)
+  print(`one agent among ${size} nodes, with 200 lookups and 25 ADDs a second`)
   await using players = await startPlayers(hosts, nodes, 1)
   const settings = ['--dns-resolver', 'none', '--masquerade']
   await startDnsAgent(host, [...(await enlist(host, nodes)), ...settings], program)
@@ -53,7 +53,7 @@ async function measure(
     const stop = observer.listen((change) => {
       if (change.protocol === owned && change.type === 'added') routes.add(change.destination)
     })
-    players.say('outage')
+    players.send('outage')
     await until('the routes have changed', () => routes.size >= nodes.lost.length).finally(stop)
     await pause(aftermathMs)
   }

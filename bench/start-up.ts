@@ -25,7 +25,7 @@ interface Start {
   readonly cpu: number
 }
 
-export const startUp: Benchmark = async ({ quick, say }) => {
+export const startUp: Benchmark = async ({ quick, print }) => {
   const rounds = quick ? 1 : 9
   const variants: Variant[] = [
     ...(built ? [{ name: 'dist, compile cache', program: built, cached: true }] : []),
@@ -33,7 +33,7 @@ export const startUp: Benchmark = async ({ quick, say }) => {
     { name: 'sources, compile cache', program: sources, cached: true },
     { name: 'sources', program: sources, cached: false },
   ].slice(0, quick ? 1 : undefined)
-  say(`${variants.map(({ name }) => name).join('; ')}: ${rounds} starts each in turns`)
+  print(`${variants.map(({ name }) => name).join('; ')}: ${rounds} starts each in turns`)
   const starts = await withCluster(1, async ({ hosts: [host] }) => {
     if (!host) throw new Error('a cluster has at least one host')
     return {

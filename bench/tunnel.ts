@@ -75,9 +75,9 @@ export const tunnel: Benchmark = async (options) => {
   }
 }
 
-async function compare(kind: Kind, { quick, say }: BenchmarkOptions): Promise<Report> {
+async function compare(kind: Kind, { quick, print }: BenchmarkOptions): Promise<Report> {
   const [rounds, megabytes, echoes] = quick ? [1, 10, 50] : [21, kind.megabytes, 500]
-  say(`${kind.name}, ${rounds} rounds in turns: ${megabytes} MB by TCP, and ${echoes} echoes`)
+  print(`${kind.name}, ${rounds} rounds in turns: ${megabytes} MB by TCP, and ${echoes} echoes`)
   const lab = new Lab({ name: `starling-bench-${process.pid}` })
   try {
     await lab.up()

@@ -85,11 +85,11 @@ static void put(const struct nlmsghdr *message, size_t length) {
     waiting += NLMSG_ALIGN(length);
 }
 
-static void say(uint16_t type, uint32_t seq, uint32_t port) {
+static void send_header(uint16_t type, uint32_t seq, uint32_t port) {
     put(&(struct nlmsghdr){.nlmsg_type = type, .nlmsg_seq = seq, .nlmsg_pid = port}, NLMSG_HDRLEN);
 }
 
-static void say_own(void) {
+static void send_own(void) {
     if (own_untold > 0) put(&own, NLMSG_HDRLEN);
     own_untold = 0;
 }
@@ -133,9 +133,9 @@ static void take(const struct nlmsghdr *message, size_t length, bool is_lost) {
     bool is_route = message->nlmsg_type == RTM_NEWROUTE || message->nlmsg_type == RTM_DELROUTE;
     if (is_route && message->nlmsg_pid == order.own_port) {
         own = *message;
-        if (++own_untold >= OWN_UNTOLD_MAX) say_own();
+        if (++own_untold >= OWN_UNTOLD_MAX) send_own();
     } else if (!is_lost && (!is_route || concerns(message))) {
-        say_own();
+        send_own();
         put(message, length);
     }
 }
@@ -180,7 +180,7 @@ static void drain(void) {
         }
     }
     if (!is_lost) return;
-    say(NLMSG_OVERRUN, 0, 0);
+    send_header(NLMSG_OVERRUN, 0, 0);
     last.type = NLMSG_OVERRUN;
 }
 
@@ -227,7 +227,7 @@ static void obey(void) {
     }
     int granted;
     check(getsockopt(netlink, SOL_SOCKET, SO_RCVBUF, &granted, &(socklen_t){sizeof granted}) == 0, "no receive buffer");
-    say(NLMSG_DONE, 0, granted);
+    send_header(NLMSG_DONE, 0, granted);
 }
 
 int main(int count, char **words) {
@@ -253,7 +253,7 @@ int main(int count, char **words) {
         /* Everything that arrived earlier comes first. */
         if (sources[0].revents != 0) obey();
         if (foreign > 0 && now_ms() - foreign_since >= FOREIGN_UNTOLD_MS) {
-            say(NLMSG_NOOP, foreign, 0);
+            send_header(NLMSG_NOOP, foreign, 0);
             foreign = 0;
         }
         flush();

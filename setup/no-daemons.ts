@@ -10,10 +10,10 @@ const ours =
 /** Runs `install`. An existing policy stays and takes precedence. */
 export async function withoutDaemons<T>(
   install: () => Promise<T>,
-  say: (line: string) => void,
+  print: (line: string) => void,
 ): Promise<T> {
   if (!placed()) {
-    say(`${policy} of this machine decides what starts.`)
+    print(`${policy} of this machine decides what starts.`)
     return install()
   }
   const remove = (): void => rmSync(policy, { force: true })

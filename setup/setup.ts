@@ -7,7 +7,7 @@ import { withoutDaemons } from './no-daemons.ts'
 
 const quick = ['--yes', '-qq', '-o', 'DPkg::Lock::Timeout=120']
 const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
-const say = (line: string): void => console.error(`setup: ${line}`)
+const print = (line: string): void => console.error(`setup: ${line}`)
 const packages = process.argv.includes('--release') ? allPackages : undefined
 
 process.exitCode = await setUp()
@@ -15,20 +15,22 @@ process.exitCode = await setUp()
 async function setUp(): Promise<number> {
   const missing = lacking(packages)
   if (missing.length === 0) {
-    say('nothing is missing.')
+    print('nothing is missing.')
     return 0
   }
   const list = missing.map(textOf).join(', ')
   if (!isThere('apt-get')) {
-    say(`there is no apt-get here. Install by hand what brings these of Debian's packages: ${list}`)
+    print(
+      `there is no apt-get here. Install by hand what brings these of Debian's packages: ${list}`,
+    )
     return 1
   }
   if (process.getuid?.() !== 0) {
-    say(`installing ${list} needs root: sudo npm run setup`)
+    print(`installing ${list} needs root: sudo npm run setup`)
     return 1
   }
-  say(`installing by apt-get, without starting a daemon: ${list}`)
-  const succeeded = await withoutDaemons(() => install(missing), say)
+  print(`installing by apt-get, without starting a daemon: ${list}`)
+  const succeeded = await withoutDaemons(() => install(missing), print)
   return report(succeeded, missing)
 }
 
@@ -65,12 +67,14 @@ async function install(missing: readonly Lack[]): Promise<boolean> {
 function report(succeeded: boolean, wanted: readonly Lack[]): number {
   const left = lacking(packages)
   if (!succeeded || left.length > 0) {
-    say(`not done; still missing: ${left.map(textOf).join(', ') || 'nothing, but apt-get failed'}`)
+    print(
+      `not done; still missing: ${left.map(textOf).join(', ') || 'nothing, but apt-get failed'}`,
+    )
     return 1
   }
-  say('done: nothing is missing.')
+  print('done: nothing is missing.')
   if (wanted.some((lack) => lack.package === 'docker.io'))
-    say(
+    print(
       'systemd, where there is one, starts Docker at the next boot. The tests do not need that: ' +
         'systemctl disable docker.service docker.socket containerd.service',
     )

@@ -15,7 +15,7 @@ export interface EchoOptions {
   readonly mtu: number
   /** Expects errors instead of echoes. See `probePace`. */
   readonly isProbe: boolean
-  readonly tell: (line: Line) => void
+  readonly report: (line: Line) => void
 }
 
 /** Interval between small echoes to one container, and between full-sized ones. */
@@ -40,7 +40,7 @@ export class Echoes {
     const command = [echoProgram(), 'serve', options.self, everyMs, fullMs, options.mtu].map(String)
     const program = await LineProgram.startIn(options.namespace, command, (words) => {
       if (words[0] === 'summed') summed.resolve()
-      else options.tell(lineOf(words, options))
+      else options.report(lineOf(words, options))
     })
     return new Echoes(program, summed.promise)
   }
@@ -48,22 +48,22 @@ export class Echoes {
   /** Keeps a TCP connection between the same two addresses. Undefined if a container has none. */
   connect(own: string | undefined, peer: string | undefined): void {
     const ends = own && peer ? `${own} ${peer}` : ''
-    if (ends !== this.#connected) this.#program.say(ends === '' ? 'stream' : `stream ${peer}`)
+    if (ends !== this.#connected) this.#program.send(ends === '' ? 'stream' : `stream ${peer}`)
     this.#connected = ends
   }
 
   /** Starts or continues to send to this address. */
   towards(peer: number, address: string): void {
-    this.#program.say(`to ${peer} ${address}`)
+    this.#program.send(`to ${peer} ${address}`)
   }
 
   leave(peer: number): void {
-    this.#program.say(`drop ${peer}`)
+    this.#program.send(`drop ${peer}`)
   }
 
   /** Asks for the totals, and resolves once the first ones were reported. */
   async sum(): Promise<void> {
-    this.#program.say('sum')
+    this.#program.send('sum')
     await Promise.race([this.#summed, this.#program.closed])
   }
 

@@ -9,7 +9,7 @@ import type { Site } from './site.ts'
 const againMs = 200
 
 /** Returns a function that stops it. */
-export function collectEvents({ hosts, tell }: Site): () => Promise<void> {
+export function collectEvents({ hosts, report }: Site): () => Promise<void> {
   const ending = new AbortController()
   const stops = hosts.map((host) => {
     const watch = (api: ApiClient) =>
@@ -17,7 +17,7 @@ export function collectEvents({ hosts, tell }: Site): () => Promise<void> {
         ending.signal,
         () => undefined,
         ({ code, level, message: text }) => {
-          tell({ type: 'event', host: host.number, atMs: now(), code, level, text })
+          report({ type: 'event', host: host.number, atMs: now(), code, level, text })
         },
       )
     // The stream ends with its agent. The next agent has a new one.

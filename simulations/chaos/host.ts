@@ -3,7 +3,7 @@
 import type { Docker } from '../lab/docker.ts'
 import { type LogLine, parseLogLine } from '../lab/host.ts'
 import { addressIn, type ShownRoute } from '../lab/iproute.ts'
-import type { Observed, Status, ToldRoute } from '../lab/observed.ts'
+import type { Observed, ReportedRoute, Status } from '../lab/observed.ts'
 import { type Outcome, run } from '../lab/programs.ts'
 
 export class Host {
@@ -24,7 +24,7 @@ export class Host {
       address: await this.address(),
       status: await this.#json<Status>('status'),
       kernel: await this.routes(),
-      told: (await this.#json<{ routes: ToldRoute[] }>('routes')).routes,
+      reported: (await this.#json<{ routes: ReportedRoute[] }>('routes')).routes,
     }
   }
 

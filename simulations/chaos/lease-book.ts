@@ -11,7 +11,7 @@ const heldMax = 4
 
 export class LeaseBook {
   readonly #host: ChaosHost
-  readonly #tell: (line: Line) => void
+  readonly #report: (line: Line) => void
   /** The granted address by id. */
   readonly #held = new Map<string, string>()
   /** Ids whose release was confirmed. */
@@ -19,9 +19,9 @@ export class LeaseBook {
   readonly stop: () => Promise<void>
   #turn: Promise<void> = Promise.resolve()
 
-  constructor(host: ChaosHost, tell: (line: Line) => void) {
+  constructor(host: ChaosHost, report: (line: Line) => void) {
     this.#host = host
-    this.#tell = tell
+    this.#report = report
     this.stop = repeat((turn) => {
       // A failed request got no answer, so it proves nothing.
       this.#turn = this.#oneTurn(`book-${turn}`).catch(() => undefined)
@@ -42,7 +42,7 @@ export class LeaseBook {
     const [held, ended] = [new Map(this.#held), new Set(this.#ended)]
     const { leases } = await this.#host.ask('Leases', {}, callMs)
     const wrong = (what: string) => {
-      this.#tell({ type: 'lease', host: this.#host.number, atMs, what })
+      this.#report({ type: 'lease', host: this.#host.number, atMs, what })
     }
     const known = new Map(leases.map(({ id, address }) => [id, address]))
     for (const [id, address] of held) {

@@ -18,46 +18,46 @@ interface Ends {
 export class Mesh {
   readonly #hosts: readonly ChaosHost[]
   readonly #mtu: number
-  readonly #tell: (line: Line) => void
+  readonly #report: (line: Line) => void
   readonly #ends = new Map<ChaosHost, Ends>()
   #isOver = false
 
-  constructor(hosts: readonly ChaosHost[], mtu: number, tell: (line: Line) => void) {
+  constructor(hosts: readonly ChaosHost[], mtu: number, report: (line: Line) => void) {
     this.#hosts = hosts
     this.#mtu = mtu
     // They do not stop at the same time, so losses at the end mean nothing.
-    this.#tell = (line) => {
-      if (!this.#isOver || line.type === 'moved') tell(line)
+    this.#report = (line) => {
+      if (!this.#isOver || line.type === 'moved') report(line)
     }
   }
 
   /** `claims`: the prefixes of all hosts. */
   async start(claims: readonly string[]): Promise<void> {
-    const tell = this.#tell
+    const report = this.#report
     await Promise.all(this.#hosts.map((host) => this.#add(host)))
-    for (const host of this.#hosts) this.tellAll(host)
+    for (const host of this.#hosts) this.sendAll(host)
     const prefix = freePrefixes.find((each) => !claims.includes(each)) ?? ''
     const network = parsePrefix(prefix)?.text.split('/')[0]?.replace(/0$/, '9')
-    tell({ type: 'free', prefix })
+    report({ type: 'free', prefix })
     if (network) for (const { probes } of this.#ends.values()) probes.towards(nobody, network)
   }
 
   async #add(host: ChaosHost): Promise<void> {
     const { number: self, guest, prober } = host
-    const tell = this.#tell
+    const report = this.#report
     await guest.create()
     await prober.create()
-    const options = { self, next: this.#next(host).number, mtu: this.#mtu, tell }
+    const options = { self, next: this.#next(host).number, mtu: this.#mtu, report }
     this.#ends.set(host, {
       echoes: await Echoes.start({ ...options, namespace: guest.namespace, isProbe: false }),
       probes: await Echoes.start({ ...options, namespace: prober.namespace, isProbe: true }),
-      book: new LeaseBook(host, tell),
+      book: new LeaseBook(host, report),
     })
     await host.hang()
   }
 
   /** Starts echoes between this host's containers and all others. */
-  tellAll(host: ChaosHost): void {
+  sendAll(host: ChaosHost): void {
     const own = this.#ends.get(host)
     for (const [other, { echoes, probes }] of this.#ends) {
       if (other === host) continue

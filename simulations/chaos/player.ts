@@ -25,22 +25,22 @@ export class Player {
   }
 
   async #round({ number, forMs, faults }: Round): Promise<void> {
-    const { tell } = this.#site
+    const { report } = this.#site
     this.#screen.title(`round ${number}: ${faults.length} faults within ${seconds(forMs)}`)
-    tell({ type: 'round', number, atMs: now() })
+    report({ type: 'round', number, atMs: now() })
     await Promise.all(faults.map((fault) => this.#fault(fault)))
     const mendedAtMs = now()
     await this.#hangAgain(faults)
     const { rightAtMs, wrong } = await this.#settle(faults, mendedAtMs)
     if (rightAtMs !== undefined) await this.#site.mesh.checkLeases(now())
-    tell({ type: 'settled', round: number, mendedAtMs, rightAtMs, wrong })
+    report({ type: 'settled', round: number, mendedAtMs, rightAtMs, wrong })
     if (rightAtMs === undefined) return this.#screen.bad(`not right: ${wrong.join('; ')}`)
     this.#screen.good(
       `every kernel was right ${seconds(Math.max(0, rightAtMs - mendedAtMs))} after the last fault was mended`,
     )
     const before = this.#site.changes
     await sleep(quietMs)
-    tell({ type: 'quiet', round: number, changes: this.#site.changes - before })
+    report({ type: 'quiet', round: number, changes: this.#site.changes - before })
   }
 
   /** Lingering problems do not delay the time at which all was right, but must end within their own limit. */
@@ -54,7 +54,7 @@ export class Player {
   }
 
   async #fault(fault: Fault): Promise<void> {
-    const { tell, hosts } = this.#site
+    const { report, hosts } = this.#site
     const victims = fault.hosts.flatMap((number) => hosts[number] ?? [])
     const [host] = victims
     await sleep(fault.atMs)
@@ -70,17 +70,17 @@ export class Player {
     try {
       forgetLeases()
       const fix = await plays[fault.name]({ site: this.#site, fault, hosts: victims, host })
-      tell({ type: 'begun', fault: fault.id, atMs, bittenAtMs: now() })
+      report({ type: 'begun', fault: fault.id, atMs, bittenAtMs: now() })
       this.#screen.event(`#${fault.id}`, `${fault.name} ${whom}: ${kind.what}`)
       await sleep(Math.max(0, fault.forMs - (now() - atMs)))
       const sinceMs = now()
       const witness = await fix()
       forgetLeases()
-      tell({ type: 'mended', fault: fault.id, sinceMs, atMs: now(), witness })
+      report({ type: 'mended', fault: fault.id, sinceMs, atMs: now(), witness })
       this.#screen.event(`#${fault.id}`, `mended; ${witness.what}: ${witness.count}`)
     } catch (error) {
       if (!(error instanceof NotNow)) throw error
-      tell({ type: 'skipped', fault: fault.id, why: error.message })
+      report({ type: 'skipped', fault: fault.id, why: error.message })
       this.#screen.event(`#${fault.id}`, `${fault.name} ${whom} skipped: ${error.message}`)
     }
   }
@@ -95,7 +95,7 @@ export class Player {
       if (!host) continue
       await host.converged()
       await host.hang()
-      this.#site.mesh.tellAll(host)
+      this.#site.mesh.sendAll(host)
     }
   }
 }

@@ -44,7 +44,7 @@ async function main(args: string[]): Promise<number> {
 
 function check({ file, report }: { file: string; report: string | undefined }): number {
   try {
-    return told(parsed(readFileSync(file, 'utf8')), report).violations.length === 0 ? 0 : 1
+    return reported(parsed(readFileSync(file, 'utf8')), report).violations.length === 0 ? 0 : 1
   } catch (error) {
     console.error(`--check ${file}: ${error instanceof Error ? error.message : String(error)}`)
     return 2
@@ -71,7 +71,7 @@ async function perform(request: Play): Promise<number> {
   const { schedule, times, shrinkMs, out, report } = request
   let failed = 0
   for (let time = 1; time <= times; time += 1) {
-    const verdict = told(await stored(session, schedule, out), report)
+    const verdict = reported(await stored(session, schedule, out), report)
     if (verdict.violations.length > 0) failed += 1
   }
   if (times > 1) screen.title(`${failed} of ${times} runs failed`)
@@ -113,7 +113,7 @@ async function stored(session: Session, schedule: Schedule, out: string): Promis
   return lines
 }
 
-function told(lines: readonly Line[], report: string | undefined): Verdict {
+function reported(lines: readonly Line[], report: string | undefined): Verdict {
   const verdict = judge(lines)
   const schedule = lines.find((line) => line.type === 'run')?.schedule
   const again = schedule ? replay(schedule) : ''

@@ -13,7 +13,7 @@ import type { Site } from './site.ts'
 const everyMs = 1_000
 const port = 7871
 
-type Counted = 'leaked' | 'said' | 'plaintext'
+type Counted = 'leaked' | 'reported' | 'plaintext'
 
 export class Sampler {
   readonly #site: Site
@@ -21,9 +21,9 @@ export class Sampler {
   readonly stop: () => Promise<void>
   #runnerCpu = process.cpuUsage()
   readonly #cpu = new Map<ChaosHost, number>()
-  readonly #told = new Map<ChaosHost, string>()
+  readonly #reported = new Map<ChaosHost, string>()
   /** When each agent last answered. */
-  readonly #heardAtMs = new Map<ChaosHost, number>()
+  readonly #receivedAtMs = new Map<ChaosHost, number>()
 
   private constructor(site: Site, counters: Readonly<Record<Counted, Counters>>) {
     this.#site = site
@@ -39,24 +39,32 @@ export class Sampler {
       )
     // Only packets to the switch itself, which is the gateway, pass the input hook. Hosts should reject these.
     const leaked = await count('input', `ip daddr ${pool} counter`)
-    const said = await count('forward', `tcp dport ${port} counter`, `tcp sport ${port} counter`)
+    const reported = await count(
+      'forward',
+      `tcp dport ${port} counter`,
+      `tcp sport ${port} counter`,
+    )
     const plaintext = await count(
       'prerouting',
       `ip saddr ${pool} counter`,
       `ip daddr ${pool} counter`,
     )
-    return new Sampler(site, { leaked, said, plaintext })
+    return new Sampler(site, { leaked, reported, plaintext })
   }
 
-  async #sample({ leaked, said, plaintext }: Readonly<Record<Counted, Counters>>): Promise<void> {
+  async #sample({
+    leaked,
+    reported,
+    plaintext,
+  }: Readonly<Record<Counted, Counters>>): Promise<void> {
     const site = this.#site
     const pids = await site.agentPids()
     const answers = await Promise.all(
-      site.hosts.map((host) => this.#look(host, pids.get(host.agent) ?? 0)),
+      site.hosts.map((host) => this.#check(host, pids.get(host.agent) ?? 0)),
     )
     const used = process.cpuUsage(this.#runnerCpu)
     this.#runnerCpu = process.cpuUsage()
-    site.tell({
+    site.report({
       type: 'sample',
       atMs: now(),
       complete: site.hosts.filter((host) => site.routesOf(host) >= site.hosts.length - 1).length,
@@ -64,17 +72,17 @@ export class Sampler {
       agentsCpuMs: answers.reduce((sum, { cpuMs }) => sum + cpuMs, 0),
       runnerCpuMs: (used.user + used.system) / 1_000,
       leaked: await leaked.read(),
-      said: await said.read(),
+      reported: await reported.read(),
       plaintext: await plaintext.read(),
     })
   }
 
-  async #look(
+  async #check(
     host: ChaosHost,
     pid: number,
   ): Promise<{ digest: string | undefined; cpuMs: number }> {
     const status = await host.ask('Status', {}, everyMs).catch(() => undefined)
-    if (status && pid !== 0) this.#tellNode(host, pid, status)
+    if (status && pid !== 0) this.#reportNode(host, pid, status)
     const usedMs = measure(pid, cpuMs)
     const before = this.#cpu.get(host) ?? usedMs
     this.#cpu.set(host, usedMs)
@@ -82,18 +90,25 @@ export class Sampler {
     return { digest: status?.digest, cpuMs: usedMs >= before ? usedMs - before : usedMs }
   }
 
-  #tellNode(host: ChaosHost, pid: number, status: StatusResponse): void {
+  #reportNode(host: ChaosHost, pid: number, status: StatusResponse): void {
     const atMs = now()
-    const sinceMs = this.#heardAtMs.get(host) ?? atMs
-    this.#heardAtMs.set(host, atMs)
+    const sinceMs = this.#receivedAtMs.get(host) ?? atMs
+    this.#receivedAtMs.set(host, atMs)
     const { node, incarnation } = status
     const claims = status.claims.map(({ prefix }) => prefix)
     const residentMb = Math.round(measure(pid, residentBytes) / 1e6)
     const descriptors = measure(pid, descriptorCount)
-    const said = JSON.stringify([node, incarnation, claims, pid, residentMb >> 5, descriptors >> 6])
-    if (this.#told.get(host) === said) return
-    this.#told.set(host, said)
-    this.#site.tell({
+    const reported = JSON.stringify([
+      node,
+      incarnation,
+      claims,
+      pid,
+      residentMb >> 5,
+      descriptors >> 6,
+    ])
+    if (this.#reported.get(host) === reported) return
+    this.#reported.set(host, reported)
+    this.#site.report({
       type: 'node',
       host: host.number,
       atMs,

@@ -63,7 +63,7 @@ export class Session {
    */
   async play(
     schedule: Schedule,
-    tell: (line: Line) => void,
+    report: (line: Line) => void,
     {
       image = images.starling,
       sabotage,
@@ -72,7 +72,7 @@ export class Session {
       readonly sabotage?: ((site: Site) => Promise<void>) | undefined
     } = {},
   ): Promise<void> {
-    tell({ type: 'run', schedule })
+    report({ type: 'run', schedule })
     const faults = faultsOf(schedule)
     const site = new Site({
       daemon: this.#daemon,
@@ -88,7 +88,7 @@ export class Session {
           ? clockLibrary()
           : undefined,
       },
-      tell,
+      report,
       earlierImage: faults.some((fault) => fault.name === 'other-version')
         ? await this.#earlier()
         : undefined,

@@ -10,7 +10,7 @@ const settledWithinMs = 90_000
 
 export function settle(hosts: readonly Host[]): Promise<readonly Observed[]> {
   let wrong: readonly string[] = []
-  const look = async (): Promise<readonly Observed[] | false> => {
+  const check = async (): Promise<readonly Observed[] | false> => {
     // Kernels are checked first, because asking an agent is more expensive.
     for (const host of hosts) {
       const { length } = await host.routes().catch(() => [])
@@ -21,5 +21,5 @@ export function settle(hosts: readonly Host[]): Promise<readonly Observed[]> {
     wrong = found.wrong
     return wrong.length === 0 && found.observed
   }
-  return until(() => `the hosts settle:\n  ${wrong.join('\n  ')}`, look, settledWithinMs)
+  return until(() => `the hosts settle:\n  ${wrong.join('\n  ')}`, check, settledWithinMs)
 }

@@ -29,7 +29,7 @@ import { pool } from './pool.ts'
 export interface SiteOptions {
   readonly daemon: Dockerd
   readonly project: Project
-  readonly tell: (line: Line) => void
+  readonly report: (line: Line) => void
   /** The image of an earlier version. Undefined if none is available or needed. */
   readonly earlierImage: string | undefined
 }
@@ -60,7 +60,7 @@ export class Site {
   readonly project: Project
   /** The daemon's network namespace, which contains the bridge. */
   readonly daemonNamespace: string
-  readonly tell: (line: Line) => void
+  readonly report: (line: Line) => void
   readonly earlierImage: string | undefined
   readonly mesh: Mesh
   /** When a route of any host last changed. */
@@ -71,13 +71,13 @@ export class Site {
   /** Destinations and metrics of each host's owned routes, from notifications. */
   readonly #routes = new Map<ChaosHost, Set<string>>()
 
-  constructor({ daemon, project, tell, earlierImage }: SiteOptions) {
+  constructor({ daemon, project, report, earlierImage }: SiteOptions) {
     const { docker } = daemon
     this.daemon = daemon
     this.docker = docker
     this.project = project
     this.daemonNamespace = daemon.place.namespace
-    this.tell = tell
+    this.report = report
     this.earlierImage = earlierImage
     this.hosts = Array.from(
       { length: project.hosts },
@@ -90,7 +90,7 @@ export class Site {
           state: stateOf(project.directory, number),
         }),
     )
-    this.mesh = new Mesh(this.hosts, project.isEncrypted ? 1_420 : 1_500, tell)
+    this.mesh = new Mesh(this.hosts, project.isEncrypted ? 1_420 : 1_500, report)
   }
 
   get #file(): string {
@@ -167,7 +167,7 @@ export class Site {
         else routes.delete(`${destination} ${metric}`)
       } else if (type === 'added' || !aliens.some((alien) => alien === destination)) return
       const { number } = host
-      this.tell({ type: 'route', host: number, atMs: at, change: type, destination, isOwned })
+      this.report({ type: 'route', host: number, atMs: at, change: type, destination, isOwned })
     })
     this.#observers.set(host, observer)
     for (const alien of aliens) await host.ip(`route replace unreachable ${alien}`)

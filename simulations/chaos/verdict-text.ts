@@ -22,7 +22,7 @@ export function verdictText(verdict: Verdict, again: string): string {
       .slice(0, shownMax)
       .map(({ checker, round, what }) => `  ${checker}, round ${round ?? '?'}: ${what}`),
     ...(violations.length > shownMax ? [`  and ${violations.length - shownMax} more`] : []),
-    `events that nobody told: ${unseen.join(', ') || 'none'}`,
+    `events that nobody reported: ${unseen.join(', ') || 'none'}`,
     violations.length === 0
       ? 'no violation'
       : `VIOLATED: ${violations.length === 1 ? 'once' : `${violations.length} times`}`,

@@ -111,7 +111,7 @@ class Arena implements Aftermath {
       ...(await this.#standing(before)),
       // Comes after the monitors, because a case's own checks may make hosts leave.
       ...(await this.#flaps(monitors, before)),
-      ...((await this.#case.look?.(this)) ?? []),
+      ...((await this.#case.check?.(this)) ?? []),
       ...(isLast && this.#case.fixes === 'core' ? await this.#restart(before) : []),
     ]
     return { faults, attackMs, residentMb }
@@ -309,7 +309,7 @@ class Arena implements Aftermath {
   /** The subnets and routes of honest hosts must be unchanged. */
   async #standing({ subnets }: Before): Promise<string[]> {
     const faults: string[] = []
-    const look = async (host: LabHost) => {
+    const check = async (host: LabHost) => {
       const subnet = subnets.get(host) ?? ''
       if (host.agentPid === undefined) faults.push(`the agent of ${host.name} ended`)
       const kept = await poll(async () => (await subnetsOf(host)).includes(subnet), 10_000)
@@ -327,7 +327,7 @@ class Arena implements Aftermath {
         if (within) faults.push(`${host.name} has a route to ${prefix}, a part of ${within}`)
       }
     }
-    await Promise.all(this.#honest.map(look))
+    await Promise.all(this.#honest.map(check))
     return faults
   }
 

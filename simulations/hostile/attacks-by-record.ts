@@ -16,8 +16,8 @@ export type Attack = (facts: Facts) => Promise<void>
 const many = { open: 1_500, admitted: 50 } as const
 
 export const attacksByRecord: Readonly<Record<string, Attack>> = {
-  ...Object.fromEntries(Object.entries(words).map(([name, make]) => [name, told(() => make)])),
-  'addresses-of-a-victim': told((facts) => {
+  ...Object.fromEntries(Object.entries(words).map(([name, make]) => [name, reported(() => make)])),
+  'addresses-of-a-victim': reported((facts) => {
     const [, sink = ''] = facts.addresses
     for (const port of [facts.port, 80]) sinkPort(sink, port)
     return ({ forge }) =>
@@ -51,7 +51,7 @@ export function forgeOf(facts: Facts, keys?: KeyPair): Forge {
 }
 
 /** Learns from the first victim, and sends the same entries to all victims. */
-function told(wordsOf: (facts: Facts) => Words): Attack {
+function reported(wordsOf: (facts: Facts) => Words): Attack {
   return async (facts) => {
     const make = wordsOf(facts)
     const member = await Member.start(facts)
@@ -62,12 +62,12 @@ function told(wordsOf: (facts: Facts) => Words): Attack {
     const victims = facts.victims.flatMap(
       ({ name }) => known.find((record) => record.name === name) ?? [],
     )
-    const heard: Parameters<Words>[0]['heard'] = (node) => member.heard.get(node)
+    const received: Parameters<Words>[0]['received'] = (node) => member.received.get(node)
     const scene = {
       forge: forgeOf(facts, member.keys),
       self: member.keys,
       victims,
-      heard,
+      received,
       many: facts.token === undefined ? many.open : many.admitted,
     }
     let last: Entry | undefined
@@ -76,7 +76,7 @@ function told(wordsOf: (facts: Facts) => Words): Attack {
       last = part.at(-1)
       for (const connection of connections) {
         // Being disconnected is a successful defence.
-        await member.tell(connection, part).catch(() => undefined)
+        await member.sendEntries(connection, part).catch(() => undefined)
       }
     }
     if (last) await member.publish(last.envelope).catch(() => undefined)
@@ -107,10 +107,10 @@ async function replayed(facts: Facts): Promise<void> {
   const [first] = connections
   if (!first) throw new Error('no victim answers')
   await member.learn(first)
-  const entries = [...member.heard.values()]
+  const entries = [...member.received.values()]
   for (let round = 0; round < 40; round += 1) {
     for (const connection of connections) {
-      await member.tell(connection, entries).catch(() => undefined)
+      await member.sendEntries(connection, entries).catch(() => undefined)
     }
   }
 }

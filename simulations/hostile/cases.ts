@@ -43,7 +43,7 @@ export interface Case {
   /** Permitted memory growth in MiB. */
   readonly growthMbMax?: number
   /** Additional checks. Returns descriptions of faults. */
-  readonly look?: (aftermath: Aftermath) => Promise<readonly string[]>
+  readonly check?: (aftermath: Aftermath) => Promise<readonly string[]>
 }
 
 const member = { key: 'none' } as const
@@ -77,7 +77,7 @@ export const cases: readonly Case[] = [
     promise: 'a leave with a fence over every address touches no claim, no leave and no eviction',
     fixes: 'core',
     joined: true,
-    look: (aftermath) => aftermath.leaves(),
+    check: (aftermath) => aftermath.leaves(),
     ...member,
   },
   {
@@ -153,7 +153,7 @@ export const cases: readonly Case[] = [
       'a host whose subnet was fenced as high as it goes comes back, and can leave and come back again',
     fixes: 'core',
     absent: true,
-    look: (aftermath) => aftermath.leavesAndReturns(),
+    check: (aftermath) => aftermath.leavesAndReturns(),
     ...member,
   },
   {
@@ -174,7 +174,7 @@ export const cases: readonly Case[] = [
     // About 1,100 of the nodes are accepted, each with a record and routes. 1,500 identities are thus too many, and so
     // are their 12,000 extra prefixes.
     growthMbMax: 200,
-    look: async (aftermath) => {
+    check: async (aftermath) => {
       const count = await aftermath.routeCount()
       // 4096 announced prefixes and the subnets of the pool.
       return count > 4_096 + 1_024 ? [`a kernel has ${count} routes`] : []
@@ -193,7 +193,7 @@ export const cases: readonly Case[] = [
     arena: 'bytes',
     promise: 'no name of another node moves an operator’s cursor',
     fixes: 'transport',
-    look: (aftermath) => aftermath.unprintable(),
+    check: (aftermath) => aftermath.unprintable(),
     ...member,
   },
   {
@@ -201,7 +201,7 @@ export const cases: readonly Case[] = [
     arena: 'bytes',
     promise: 'no record makes agents connect to an address outside of the cluster’s networks',
     fixes: 'transport',
-    look: async (aftermath) =>
+    check: async (aftermath) =>
       aftermath.hits > 0
         ? [`agents connected ${aftermath.hits} times to a stranger's address`]
         : [],
@@ -212,7 +212,7 @@ export const cases: readonly Case[] = [
     arena: 'bytes',
     promise: 'who floods with forged signatures is thrown out, and costs no host its subnet',
     fixes: 'transport',
-    look: async (aftermath) => aftermath.unbanned(),
+    check: async (aftermath) => aftermath.unbanned(),
     ...member,
   },
   {
@@ -291,7 +291,7 @@ export const cases: readonly Case[] = [
     arena: 'sockets',
     promise: 'a seed that answers TCP and no handshake is no reason to claim alone',
     fixes: 'transport',
-    look: (aftermath) => aftermath.claimsAlone(),
+    check: (aftermath) => aftermath.claimsAlone(),
     ...stranger,
   },
   {
@@ -330,7 +330,7 @@ export const cases: readonly Case[] = [
     promise: 'identities that the operator did not admit are not heard, whoever brings them',
     fixes: 'core',
     signed: 'member',
-    look: async (aftermath) => {
+    check: async (aftermath) => {
       const count = await aftermath.routeCount()
       return count > 10 ? [`a kernel has ${count} routes`] : []
     },
@@ -344,7 +344,7 @@ export const cases: readonly Case[] = [
     fixes: 'core',
     growthMbMax: 150,
     signed: 'member',
-    look: async (aftermath) => {
+    check: async (aftermath) => {
       const count = await aftermath.tombstoneCount()
       return count > 10 ? [`an agent remembers ${count} tombstones`] : []
     },

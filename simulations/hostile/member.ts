@@ -34,10 +34,10 @@ export class Member {
   readonly facts: Facts
   readonly connections: Connection[] = []
   /** The newest entry of each origin that agents sent in comparisons. */
-  readonly heard = new Map<NodeId, Entry>()
+  readonly received = new Map<NodeId, Entry>()
   /** If false, it neither reads nor answers, so messages accumulate at its peers. */
   reads = true
-  #told = 0
+  #published = 0
   readonly #out = new Map<Connection, Promise<Frames>>()
 
   private constructor(keys: KeyPair, node: Node, facts: Facts) {
@@ -106,7 +106,7 @@ export class Member {
   }
 
   /** Sends entries as answers to a comparison that nobody asked for. */
-  async tell(
+  async sendEntries(
     connection: Connection,
     entries: Iterable<Entry>,
     remainMs = 3_600_000,
@@ -139,12 +139,12 @@ export class Member {
 
   /** Returns the records of all nodes that the victim knows. */
   async learn(connection: Connection): Promise<NodeRecord[]> {
-    const before = this.#told
+    const before = this.#published
     const buckets = Array.from({ length: syncLimits.buckets }, (_, index) => index)
     const message = { type: 'summary', buckets, stamps: [], last: true } as const
     await this.send(connection, encodeMessage(message))
-    await poll(() => this.#told > before, patienceMs, { pauseMs: 20 })
-    return [...this.heard.values()].flatMap(({ body }) => (body.kind === 'record' ? [body] : []))
+    await poll(() => this.#published > before, patienceMs, { pauseMs: 20 })
+    return [...this.received.values()].flatMap(({ body }) => (body.kind === 'record' ? [body] : []))
   }
 
   async stop(): Promise<void> {
@@ -170,8 +170,8 @@ export class Member {
       }
       const decoded = decodeMessage(frame)
       if (!decoded.ok || decoded.value.type !== 'delta') return
-      for (const { entry } of decoded.value.carried) this.heard.set(entry.body.origin, entry)
-      if (decoded.value.last) this.#told += 1
+      for (const { entry } of decoded.value.carried) this.received.set(entry.body.origin, entry)
+      if (decoded.value.last) this.#published += 1
     })
   }
 }

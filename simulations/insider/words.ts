@@ -25,7 +25,7 @@ export interface Scene {
   /** The victims' records. The last victim may be down. */
   readonly victims: readonly NodeRecord[]
   /** The node's latest entry as it was signed. */
-  heard(node: NodeId): Entry | undefined
+  received(node: NodeId): Entry | undefined
   /** How often to repeat attacks that get worse with repetition. */
   readonly many: number
 }
@@ -82,14 +82,14 @@ export const words: Readonly<Record<string, Words>> = {
         version: { incarnation: versionLimits.version, seqno: versionLimits.version },
       }),
     ),
-  'eviction-of-the-absent': ({ forge, self, victims, heard }) =>
+  'eviction-of-the-absent': ({ forge, self, victims, received }) =>
     victims.slice(-1).flatMap(({ origin }) => {
-      const record = heard(origin)
+      const record = received(origin)
       return record && isRecord(record) ? [forge.end(self, record)] : []
     }),
-  'eviction-of-all': ({ forge, self, victims, heard }) =>
+  'eviction-of-all': ({ forge, self, victims, received }) =>
     victims.flatMap(({ origin }) => {
-      const record = heard(origin)
+      const record = received(origin)
       return record && isRecord(record) ? [forge.end(self, record)] : []
     }),
   'high-fences': ({ forge, victims }) =>

@@ -83,7 +83,7 @@ export class AgentHost {
   async observe(): Promise<Observed & { readonly status: StatusResponse }> {
     const [status, { routes }] = await Promise.all([this.ask('Status'), this.ask('Routes')])
     const [kernel, address] = await Promise.all([this.routes(), addressIn(this)])
-    return { name: this.name, address, status, kernel, told: routes }
+    return { name: this.name, address, status, kernel, reported: routes }
   }
 
   #client(wrapper: readonly string[], words: readonly string[]): Promise<Outcome> {

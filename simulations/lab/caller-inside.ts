@@ -14,13 +14,13 @@ const kept = new Map<string, Socket>()
 const ignore = (): void => undefined
 
 for (const port of process.argv.slice(2).map(Number)) {
-  const heard = (address = '') => console.log(`heard ${address.replace('::ffff:', '')}`)
+  const received = (address = '') => console.log(`heard ${address.replace('::ffff:', '')}`)
   const udp = createSocket('udp6', (data, from) => {
-    heard(from.address)
+    received(from.address)
     udp.send(data, from.port, from.address, ignore)
   })
   const tcp = createServer((socket) => {
-    heard(socket.remoteAddress)
+    received(socket.remoteAddress)
     socket.on('error', ignore).pipe(socket)
   })
   await Promise.all([once(udp.bind(port), 'listening'), once(tcp.listen(port), 'listening')])

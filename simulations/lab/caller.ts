@@ -24,7 +24,7 @@ const inside = new URL('./caller-inside.ts', import.meta.url).pathname
 export class Caller {
   readonly namespace: string
   /** The source of each call that has arrived, whether or not its answer got back. */
-  readonly heard: string[] = []
+  readonly received: string[] = []
   readonly #waiting = new Map<number, (answers: boolean[]) => void>()
   #program: LineProgram | undefined
   #asked = 0
@@ -40,7 +40,7 @@ export class Caller {
       namespace,
       command,
       ([what, value = '', rest = '']) => {
-        if (what === 'heard') caller.heard.push(value)
+        if (what === 'heard') caller.received.push(value)
         else caller.#waiting.get(Number(value))?.([...rest].map((each) => each === '1'))
       },
     )
@@ -54,7 +54,7 @@ export class Caller {
   call(calls: Question['calls']): Promise<boolean[]> {
     this.#asked += 1
     const id = this.#asked
-    this.#program?.say(JSON.stringify({ id, calls }))
+    this.#program?.send(JSON.stringify({ id, calls }))
     return new Promise<boolean[]>((resolve) => this.#waiting.set(id, resolve)).finally(() =>
       this.#waiting.delete(id),
     )

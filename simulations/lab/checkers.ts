@@ -66,11 +66,11 @@ function claiming(hosts: readonly Observed[]): string[] {
 /** Every kernel has exactly the owned routes that follow from all claims, and `starling routes` agrees. */
 function convergence(hosts: readonly Observed[], absent: Absent = {}): string[] {
   return hosts.flatMap((host) => {
-    const told = host.told.map(({ prefix, state }) => `${prefix} ${state}`)
+    const reported = host.reported.map(({ prefix, state }) => `${prefix} ${state}`)
     const installed = host.kernel.map(({ dst }) => `${dst} installed`)
     return [
       ...difference(expectedRoutes(host, hosts, absent), host.kernel.map(routeText), 'the kernel'),
-      ...difference(installed, told, 'starling routes'),
+      ...difference(installed, reported, 'starling routes'),
     ].map((what) => violation('convergence', host, what))
   })
 }

@@ -166,12 +166,12 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
 
   #confOf(plugin: Plugin, { capabilities = {} }: CniAttachment, prevResult: unknown): object {
     const { cniVersion, name } = this.conflist
-    const told = Object.entries(capabilities).filter(([key]) => plugin.capabilities?.[key])
+    const given = Object.entries(capabilities).filter(([key]) => plugin.capabilities?.[key])
     return {
       ...plugin,
       cniVersion,
       name,
-      ...(told.length > 0 ? { runtimeConfig: Object.fromEntries(told) } : {}),
+      ...(given.length > 0 ? { runtimeConfig: Object.fromEntries(given) } : {}),
       ...(prevResult === undefined ? {} : { prevResult }),
     }
   }

@@ -46,7 +46,7 @@ export class Container {
   async stream(to: Container | string, intervalMs = 20): Promise<() => Promise<PingResult>> {
     const { program, result } = await this.#send(to, 1_000_000, intervalMs)
     return () => {
-      program.say('drop 0')
+      program.send('drop 0')
       return result()
     }
   }

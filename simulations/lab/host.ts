@@ -106,14 +106,14 @@ export class LabHost extends AgentHost {
     if (earlier) return earlier
     const timeout = AbortSignal.timeout(timeoutMs)
     return new Promise((resolve, reject) => {
-      const look = (line: LogLine) => {
+      const check = (line: LogLine) => {
         if (!fits(line)) return
-        this.#news.off('line', look)
+        this.#news.off('line', check)
         resolve(line)
       }
-      this.#news.on('line', look)
+      this.#news.on('line', check)
       timeout.addEventListener('abort', () => {
-        this.#news.off('line', look)
+        this.#news.off('line', check)
         reject(new Error(`${this.name}: not seen within ${timeoutMs} ms: ${what}\n${this.tail()}`))
       })
     })

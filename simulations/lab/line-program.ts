@@ -35,7 +35,7 @@ export class LineProgram {
     return LineProgram.start(['ip', 'netns', 'exec', namespace, ...command], read)
   }
 
-  say(line: string): void {
+  send(line: string): void {
     this.child.stdin?.write(`${line}\n`)
   }
 

@@ -12,7 +12,7 @@ export interface Status {
 }
 
 /** The fields of `starling routes --json` that are used here. */
-export interface ToldRoute {
+export interface ReportedRoute {
   readonly prefix: string
   readonly state: string
 }
@@ -25,7 +25,7 @@ export interface Observed {
   /** Its owned routes from `ip -j route`. */
   readonly kernel: readonly ShownRoute[]
   /** The same from `starling routes --json`. */
-  readonly told: readonly ToldRoute[]
+  readonly reported: readonly ReportedRoute[]
 }
 
 /** Hosts that are not checked, in their last known state. */

@@ -41,20 +41,20 @@ export class PlayedKubernetes implements AsyncDisposable {
   }
 
   put<T extends ApiObject>(plural: Plural, objects: readonly T[]): Promise<void> {
-    return this.#tell(['MODIFIED', plural, objects])
+    return this.#send(['MODIFIED', plural, objects])
   }
 
   delete(plural: Plural, objects: readonly ApiObject[]): Promise<void> {
-    return this.#tell(['DELETED', plural, objects])
+    return this.#send(['DELETED', plural, objects])
   }
 
   /** Leaves requests for the kind unanswered, until `answer`. */
   ignore(plural: Plural): Promise<void> {
-    return this.#tell(['IGNORE', plural, []])
+    return this.#send(['IGNORE', plural, []])
   }
 
   answer(plural: Plural): Promise<void> {
-    return this.#tell(['ANSWER', plural, []])
+    return this.#send(['ANSWER', plural, []])
   }
 
   /** Starts the host's agent as if it were in a Pod. `ip netns exec` gives it mounts of its own. */
@@ -72,8 +72,8 @@ KUBERNETES_SERVICE_HOST=127.0.0.1 KUBERNETES_SERVICE_PORT=6443 exec '${program}'
     return this.#program.stop()
   }
 
-  #tell(change: readonly unknown[]): Promise<void> {
-    this.#program.say(JSON.stringify(change))
+  #send(change: readonly unknown[]): Promise<void> {
+    this.#program.send(JSON.stringify(change))
     return new Promise((resolve) => this.#waiting.push(resolve))
   }
 }

@@ -107,7 +107,7 @@ export class Stage {
       wrong = await this.#missingRoutes(hosts, absent)
       if (wrong.length > 0) return false
       rightAfterMs ??= performance.now() - from
-      wrong = await this.#look(hosts, absent)
+      wrong = await this.#check(hosts, absent)
       return wrong.length === 0
     }
     const failure = () => [`${what}:`, ...wrong, ...hosts.map((host) => host.tail())].join('\n')
@@ -194,7 +194,7 @@ export class Stage {
   }
 
   /** Describes what is wrong. Only a settled state is remembered, because claims may still change before that. */
-  async #look(hosts: readonly LabHost[], absent: Absent): Promise<readonly string[]> {
+  async #check(hosts: readonly LabHost[], absent: Absent): Promise<readonly string[]> {
     const { observed, wrong } = await inspect(hosts, absent)
     if (wrong.length > 0) return wrong
     for (const [index, host] of hosts.entries()) {

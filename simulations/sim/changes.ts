@@ -243,11 +243,11 @@ function copiedIdentity(swarm: Swarm): void {
   const before = remembered(swarm)
   const routes = ownedBy(original).length
   const copy = swarm.copy(original)
-  const isTold = ({ agent }: Host) =>
+  const isAware = ({ agent }: Host) =>
     agent?.view().problems.some(({ code }) => code === 'duplicate-identity') === true
-  const areAllTold = () => isTold(copy) && isTold(original)
-  swarm.world.runUntil(areAllTold, { withinMs: twinMs, everyMs: 100 })
-  swarm.expect(areAllTold(), 'the copy and the original know of each other', copy.name)
+  const areAllAware = () => isAware(copy) && isAware(original)
+  swarm.world.runUntil(areAllAware, { withinMs: twinMs, everyMs: 100 })
+  swarm.expect(areAllAware(), 'the copy and the original know of each other', copy.name)
   swarm.world.runFor(twinMs)
   before.expectNoFlap()
   swarm.endCopy(copy)

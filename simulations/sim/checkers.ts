@@ -250,14 +250,14 @@ const awardedBy = ({ id, own }: Observed): ReadonlySet<string> =>
 
 /** Nodes know about a host only what it has published. */
 export class Authenticity {
-  readonly #said = new Map<NodeId, Set<string>>()
+  readonly #published = new Map<NodeId, Set<string>>()
   /** Cached, because hosts mostly know the same records at every check. */
   readonly #authentic = new WeakSet<NodeRecord>()
 
   wrote({ body }: Entry): void {
-    const said = this.#said.get(body.origin) ?? new Set()
-    if (body.kind === 'record') said.add(textOf(body))
-    this.#said.set(body.origin, said)
+    const versions = this.#published.get(body.origin) ?? new Set()
+    if (body.kind === 'record') versions.add(textOf(body))
+    this.#published.set(body.origin, versions)
   }
 
   violations(hosts: readonly Observed[]): Violation[] {
@@ -272,7 +272,7 @@ export class Authenticity {
   /** Only records of simulated hosts are remembered. Those of invented nodes always pass. */
   #isAuthentic(record: NodeRecord): boolean {
     if (this.#authentic.has(record)) return true
-    const isAuthentic = this.#said.get(record.origin)?.has(textOf(record)) !== false
+    const isAuthentic = this.#published.get(record.origin)?.has(textOf(record)) !== false
     if (isAuthentic) this.#authentic.add(record)
     return isAuthentic
   }

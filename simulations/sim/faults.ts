@@ -25,8 +25,8 @@ const connectedMs = 2_000
  * Attacks that must never succeed. Excluded are those that a member may win during a storm: evicting absent nodes,
  * taking a subnet held for less than the tenure, or being awarded unused addresses.
  */
-const unlawful = Object.entries(words).flatMap(([name, say]) =>
-  /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [say],
+const unlawful = Object.entries(words).flatMap(([name, publish]) =>
+  /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [publish],
 )
 
 export const faults = {
@@ -55,7 +55,7 @@ export const faults = {
   // If the host was alone in its part of the network, its last records disappear with its state.
   'set-up-anew': (swarm, [host]) => {
     const { network } = swarm
-    const isMet = host && !network.isDark(host.config.self) && swarm.isHeard(host)
+    const isMet = host && !network.isDark(host.config.self) && swarm.isReachable(host)
     if (host?.isRunning && isMet) swarm.setUpAnew(host)
     return nothing
   },
@@ -215,12 +215,12 @@ export const faults = {
   },
   insider: (swarm, hosts) => {
     const { world } = swarm
-    const [say] = world.random.sample(unlawful, 1)
+    const [publish] = world.random.sample(unlawful, 1)
     const member = swarm.insider()
     world.after(connectedMs, () => {
-      if (say)
-        member.say(
-          say,
+      if (publish)
+        member.publish(
+          publish,
           hosts.flatMap((host) => swarm.wordOf(host) ?? []),
         )
     })

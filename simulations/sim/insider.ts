@@ -57,12 +57,12 @@ export class Insider {
   }
 
   /** Sends entries to all nodes by comparison and by gossip. Entries with invalid signatures never reach a core. */
-  say(words: Words, victims: readonly Entry<NodeRecord>[]): void {
+  publish(words: Words, victims: readonly Entry<NodeRecord>[]): void {
     const scene = {
       forge: this.#forge,
       self: this.keys,
       victims: victims.map(({ body }) => body),
-      heard: (node: NodeId) => victims.find(({ body }) => body.origin === node),
+      received: (node: NodeId) => victims.find(({ body }) => body.origin === node),
       many: 20,
     }
     for (const { envelope } of words(scene)) {

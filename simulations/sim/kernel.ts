@@ -254,22 +254,22 @@ export class FakeKernel {
   putRoute(route: KernelRoute): void {
     const before = this.#routes.get(route)
     this.#routes.set(route)
-    if (before && before.owned !== route.owned) this.#tellRoute('route-removed', before)
-    this.#tellRoute('route-added', route)
+    if (before && before.owned !== route.owned) this.#reportRoute('route-removed', before)
+    this.#reportRoute('route-added', route)
   }
 
   removeRoute(key: RouteKey & Pick<KernelRoute, 'otherTable'>): void {
     const route = this.#routes.get(key)
     if (!route) return
     this.#routes.delete(key)
-    this.#tellRoute('route-removed', route)
+    this.#reportRoute('route-removed', route)
   }
 
   /** Adds or removes a rule before that for the main table. */
   setRule(table: number, state: 'present' | 'absent'): void {
     if (state === 'present') this.#rules.add(table)
     else this.#rules.delete(table)
-    this.#tell({ type: 'rules-changed' })
+    this.#report({ type: 'rules-changed' })
   }
 
   /** Silently removes every route that uses the object. */
@@ -278,12 +278,12 @@ export class FakeKernel {
       const { target } = route
       if (target.type === 'other' && target.text === `nhid ${id}`) this.#routes.delete(route)
     }
-    this.#tell({ type: 'nexthop-objects-changed' })
+    this.#report({ type: 'nexthop-objects-changed' })
   }
 
   switchForwardingOff(): void {
     this.#forwards = false
-    this.#tell({ type: 'forwarding-changed' })
+    this.#report({ type: 'forwarding-changed' })
   }
 
   setLink(name: string, state: 'up' | 'down'): void {
@@ -293,7 +293,7 @@ export class FakeKernel {
     const changed: Interface = { ...link, up, carrier: up }
     this.#links.set(link.ifindex, changed)
     if (!up) this.#dropRoutesOf(link.ifindex)
-    this.#tell({ type: 'link-changed', link: linkOf(changed) })
+    this.#report({ type: 'link-changed', link: linkOf(changed) })
     if (!up || link.up) return
     for (const held of this.#addresses) {
       if (held.ifindex === link.ifindex) this.#connect(held)
@@ -306,14 +306,14 @@ export class FakeKernel {
     if (!link?.up) return
     const changed: Interface = { ...link, carrier: state === 'on' }
     this.#links.set(link.ifindex, changed)
-    this.#tell({ type: 'link-changed', link: linkOf(changed) })
+    this.#report({ type: 'link-changed', link: linkOf(changed) })
   }
 
   setMtu(name: string, mtu: number): void {
     const link = this.#linkNamed(name)
     if (!link) return
     this.#links.set(link.ifindex, { ...link, mtu })
-    this.#tell({ type: 'link-changed', link: linkOf({ ...link, mtu }) })
+    this.#report({ type: 'link-changed', link: linkOf({ ...link, mtu }) })
   }
 
   removeLink(name: string): void {
@@ -324,7 +324,7 @@ export class FakeKernel {
     for (const held of this.#addresses.filter(({ ifindex }) => ifindex === link.ifindex)) {
       this.removeAddress(held)
     }
-    this.#tell({ type: 'link-removed', ifindex: link.ifindex, name })
+    this.#report({ type: 'link-removed', ifindex: link.ifindex, name })
   }
 
   addLink(name: string): number {
@@ -333,13 +333,13 @@ export class FakeKernel {
   }
 
   addAddress(held: HostAddress): void {
-    if (this.#putAddress(held)) this.#tell({ type: 'address-added', address: held })
+    if (this.#putAddress(held)) this.#report({ type: 'address-added', address: held })
   }
 
   /** When an interface loses its last IPv4 address, its IPv4 routes silently disappear too. */
   removeAddress(held: HostAddress): void {
     if (!this.#dropAddress(held)) return
-    this.#tell({ type: 'address-removed', address: held })
+    this.#report({ type: 'address-removed', address: held })
     const { ifindex } = held
     const isLast = !this.#addresses.some(
       (other) => other.ifindex === ifindex && other.address.family === 4,
@@ -504,7 +504,7 @@ export class FakeKernel {
       if (only !== undefined && route.prefix.family !== only) continue
       this.#routes.delete(route)
       // IPv4 routes disappear silently.
-      if (route.prefix.family === 6) this.#tellRoute('route-removed', route)
+      if (route.prefix.family === 6) this.#reportRoute('route-removed', route)
     }
   }
 
@@ -517,15 +517,15 @@ export class FakeKernel {
     return this.#scope.interest.some((interest) => contains(interest, candidate))
   }
 
-  #tellRoute(type: 'route-added' | 'route-removed', route: KernelRoute): void {
+  #reportRoute(type: 'route-added' | 'route-removed', route: KernelRoute): void {
     const wasInTheWay = this.#inTheWay.has(keyText(route)) && !route.owned
     if (wasInTheWay && type === 'route-removed') this.#inTheWay.delete(keyText(route))
     const concerns = this.#isLedTo(route) && (wasInTheWay || this.#isInteresting(route.prefix))
-    if (route.owned || concerns) this.#tell({ type, route })
-    else this.#tell({ type: 'foreign-routes-changed', count: 1 })
+    if (route.owned || concerns) this.#report({ type, route })
+    else this.#report({ type: 'foreign-routes-changed', count: 1 })
   }
 
-  #tell(change: KernelChange): void {
+  #report(change: KernelChange): void {
     if (!this.#deliver) return
     this.#undelivered.push(change)
     if (this.#undelivered.length > 1) return

@@ -23,7 +23,7 @@ export function leasesLive({ hosts, records, isGone }: Island): Violation[] {
   }
   const ways = hosts.map((host) => ({ host, routes: new Routes(host.routes) }))
   return [...holders.values()].flatMap((all) => {
-    const keeping = all.filter(({ host, lease }) => !saysLost(host, lease))
+    const keeping = all.filter(({ host, lease }) => !reportsLost(host, lease))
     const [only, ...others] = keeping
     // The one that may keep the address is on an unreachable host.
     if (!only && records.some((record) => isGone(record.origin) && mayHave(record, all))) return []
@@ -46,7 +46,7 @@ export function leasesLive({ hosts, records, isGone }: Island): Violation[] {
 export function names({ hosts, records, isGone }: Island): Violation[] {
   const expected = hosts.flatMap((host) =>
     host.leases
-      .filter((lease) => !saysLost(host, lease))
+      .filter((lease) => !reportsLost(host, lease))
       .flatMap(({ address, naming }) => naming?.names.map((name) => ({ name, address })) ?? []),
   )
   const wanted = new Set(expected.map(({ name, address }) => `${name} ${address.text}`))
@@ -87,13 +87,13 @@ const answersMin = 128
 /** A granted address belongs to nobody else on its host until it is released, even after a crash. */
 export class Grants {
   /** By host and address, the attachment that was told about it. */
-  readonly #told = new Map<string, string>()
+  readonly #reported = new Map<string, string>()
 
   granted({ name }: Pick<Observed, 'name'>, leases: readonly Lease[]): Violation[] {
     return leases.flatMap(({ address: { text }, attachment }) => {
       const key = `${name} ${text}`
-      const before = this.#told.get(key)
-      this.#told.set(key, attachment.id)
+      const before = this.#reported.get(key)
+      this.#reported.set(key, attachment.id)
       const what = `${text} of ${before} was granted to ${attachment.id}`
       const isTheirs = before !== undefined && before !== attachment.id
       return isTheirs ? [{ checker: 'durable', host: name, what }] : []
@@ -102,15 +102,15 @@ export class Grants {
 
   /** Once a release was requested, the state is unknown. */
   mayBeReleased({ name }: Pick<Observed, 'name'>, id: string): void {
-    for (const [key, holder] of this.#told) {
-      if (holder === id && key.startsWith(`${name} `)) this.#told.delete(key)
+    for (const [key, holder] of this.#reported) {
+      if (holder === id && key.startsWith(`${name} `)) this.#reported.delete(key)
     }
   }
 
   /** Every granted address must still be held, unless its host was set up again. */
   kept(hosts: readonly Observed[]): Violation[] {
     return hosts.flatMap((host) =>
-      [...this.#told].flatMap(([key, id]) => {
+      [...this.#reported].flatMap(([key, id]) => {
         const [name, text] = key.split(' ')
         if (name !== host.name) return []
         const isHeld = host.leases.some((lease) => lease.address.text === text)
@@ -122,7 +122,8 @@ export class Grants {
   }
 
   forget({ name }: Pick<Observed, 'name'>): void {
-    for (const key of this.#told.keys()) if (key.startsWith(`${name} `)) this.#told.delete(key)
+    for (const key of this.#reported.keys())
+      if (key.startsWith(`${name} `)) this.#reported.delete(key)
   }
 }
 
@@ -132,7 +133,7 @@ const mayHave = ({ claims, kept }: NodeRecord, leases: readonly { lease: Lease }
     [...claims, ...kept].some(({ prefix }) => holds(prefix, address)),
   )
 
-const saysLost = (host: Observed, { address }: Lease): boolean =>
+const reportsLost = (host: Observed, { address }: Lease): boolean =>
   host.view().kept.some(({ lease, lostTo }) => lease.address.text === address.text && lostTo !== '')
 
 function misses(

@@ -57,11 +57,11 @@ export class Lines {
 
   /** True in both directions, as a new connection requires. */
   reaches(a: NodeId, b: NodeId): boolean {
-    return this.hears(a, b) && !this.#isMuted(b, a)
+    return this.receives(a, b) && !this.#isMuted(b, a)
   }
 
   /** True if messages arrive over an existing connection. */
-  hears(from: NodeId, to: NodeId): boolean {
+  receives(from: NodeId, to: NodeId): boolean {
     return this.#isLinked(from, to) && !this.#isMuted(from, to)
   }
 

@@ -191,7 +191,7 @@ export class Network {
         this.strained.overdue += 1
         connection.fallsSilent(station)
         station.deliver({ type: 'peer-overdue', peer: connection.other(station).id })
-        this.#hearAgain(station, connection)
+        this.#receiveAgain(station, connection)
       }
       this.#miss(strain, watching)
     })
@@ -216,7 +216,7 @@ export class Network {
   thaw(station: Station): void {
     station.isFrozen = false
     for (const connection of station.connections()) {
-      this.#hearAgain(connection.other(station), connection)
+      this.#receiveAgain(connection.other(station), connection)
     }
   }
 
@@ -238,7 +238,7 @@ export class Network {
     for (const station of this.#running()) {
       for (const connection of station.connections()) {
         const peer = connection.other(station)
-        if (this.#reaches(station, peer)) this.#hearAgain(station, connection)
+        if (this.#reaches(station, peer)) this.#receiveAgain(station, connection)
       }
     }
   }
@@ -307,7 +307,7 @@ export class Network {
   }
 
   carries(from: NodeId, to: NodeId): boolean {
-    return this.#lines.hears(from, to)
+    return this.#lines.receives(from, to)
   }
 
   groupOf(id: NodeId): number {
@@ -332,7 +332,7 @@ export class Network {
     const traffic = this.#count(from, encodeMessage(message).length)
     traffic.syncMessages += 1
     if (message.type === 'probe') traffic.probes += 1
-    if (!this.#hears(from, peer)) return
+    if (!this.#receives(from, peer)) return
     // The peer's kernel no longer knows a connection that was closed there.
     if (!connection.isOpen(peer)) {
       if (!this.#reaches(from, peer)) return
@@ -351,7 +351,7 @@ export class Network {
   #gossip(from: Station, to: Station, entry: Entry): void {
     this.#count(from, entry.envelope.length + 40).gossipMessages += 1
     const connection = from.connection(to.id)
-    if (!connection || !this.#hears(from, to) || this.#random.chance(this.#faults.lossRate)) {
+    if (!connection || !this.#receives(from, to) || this.#random.chance(this.#faults.lossRate)) {
       return
     }
     const arrive = (again: boolean) => () => {
@@ -404,7 +404,7 @@ export class Network {
   }
 
   /** Delivers the first heartbeat after a silence, or the news that the other end is closed. */
-  #hearAgain(station: Station, connection: Connection<Station>): void {
+  #receiveAgain(station: Station, connection: Connection<Station>): void {
     if (!connection.isSilent(station)) return
     const peer = connection.other(station)
     const laterMs = this.#random.between(0, watchMs / 2) + this.#latency(station, peer)
@@ -453,8 +453,8 @@ export class Network {
     return this.#lines.reaches(a.id, b.id)
   }
 
-  #hears(from: Station, to: Station): boolean {
-    return this.#lines.hears(from.id, to.id)
+  #receives(from: Station, to: Station): boolean {
+    return this.#lines.receives(from.id, to.id)
   }
 
   #latency(...ends: readonly (Station | undefined)[]): Millis {

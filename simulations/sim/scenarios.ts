@@ -290,9 +290,9 @@ function insider(swarm: Swarm): void {
   swarm.world.runFor(25_000)
   const member = swarm.insider()
   swarm.world.runFor(2_000)
-  for (const [name, say] of random.shuffled(Object.entries(words))) {
+  for (const [name, publish] of random.shuffled(Object.entries(words))) {
     const victims = random.shuffled(hosts)
-    const said = victims.flatMap((host) => swarm.wordOf(host) ?? [])
+    const published = victims.flatMap((host) => swarm.wordOf(host) ?? [])
     const last = victims.at(-1)
     const absent = random.chance(0.5) ? last : undefined
     const had = last && swarm.subnetOf(last)
@@ -300,7 +300,7 @@ function insider(swarm: Swarm): void {
       swarm.crash(absent)
       swarm.world.runFor(5_000)
     }
-    member.say(say, said)
+    member.publish(publish, published)
     // Any member may evict a node that is absent for longer than the tenure.
     swarm.referee.endure(name, absent ? 8_000 : 45_000)
     if (!absent) continue

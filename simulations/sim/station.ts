@@ -82,7 +82,7 @@ export class Station {
   /** It dials others and accepts connections. */
   #isOnline = false
   #wanted: readonly string[] = []
-  #toldSelf = false
+  #reportedSelf = false
 
   constructor(attachment: Attachment, dialler: Dialler) {
     this.id = attachment.id
@@ -202,18 +202,18 @@ export class Station {
   refused(address: string, reason: string): void {
     if (this.#seeds.includes(address) && !this.#closed.has(address)) {
       this.#closed.add(address)
-      this.#tellClosed(address, reason)
+      this.#reportClosed(address, reason)
     }
     this.dialled(address, 'failed')
   }
 
-  #tellClosed(subject: string, reason: string): void {
+  #reportClosed(subject: string, reason: string): void {
     const report = { code: 'not-admitted', subject, reason, active: reason !== '' } as const
     this.deliver({ type: 'problem-reported', report })
   }
 
   dialled(address: string, answer: 'connected' | 'failed' | 'self'): void {
-    if (answer === 'connected' && this.#closed.delete(address)) this.#tellClosed(address, '')
+    if (answer === 'connected' && this.#closed.delete(address)) this.#reportClosed(address, '')
     const target = this.#targets.get(address)
     if (!target) return
     target.state = answer === 'self' ? 'self' : 'idle'
@@ -221,8 +221,8 @@ export class Station {
     if (answer === 'failed') this.#dialLater(address)
     const isAlone =
       answer === 'self' && this.#seeds.every((seed) => this.#targets.get(seed)?.state === 'self')
-    if (isAlone && !this.#toldSelf) {
-      this.#toldSelf = true
+    if (isAlone && !this.#reportedSelf) {
+      this.#reportedSelf = true
       this.deliver({ type: 'seeds-are-self' })
     }
   }
@@ -272,7 +272,7 @@ export class Station {
     if (this.#isConnectedAt(address)) return this.dialled(address, 'connected')
     // The watchers of a member dial it, so this node only checks again later.
     if (this.#isLooseSeed(address)) {
-      if (this.#closed.delete(address)) this.#tellClosed(address, '')
+      if (this.#closed.delete(address)) this.#reportClosed(address, '')
       return this.#dialLater(address)
     }
     target.state = 'dialling'

@@ -178,7 +178,7 @@ export class Swarm {
   /**
    * True if another host has stored its latest record. Otherwise all may forget it when the host's own state is lost.
    */
-  isHeard(host: Host): boolean {
+  isReachable(host: Host): boolean {
     const hash = ownEntry(host)?.hash
     return this.hosts.some(
       (other) =>

@@ -205,8 +205,8 @@ describe('watching', () => {
       },
       stream,
     )
-    const say = (name: string): void => listener({ code: 'bridge-failed', name, error: '' })
-    for (let index = 0; index < 1_000; index += 1) say(`${index}`)
+    const send = (name: string): void => listener({ code: 'bridge-failed', name, error: '' })
+    for (let index = 0; index < 1_000; index += 1) send(`${index}`)
     for (let index = 0; index < 300; index += 1) stream.emit('drain')
     assert.equal(written.length, 257)
     assert.deepEqual(
@@ -218,7 +218,7 @@ describe('watching', () => {
       ],
     )
     stop()
-    say('late')
+    send('late')
     stream.emit('drain')
     assert.equal(written.length, 257)
   })

@@ -91,10 +91,10 @@ describe('the path between two addresses', () => {
     const step = { code: 'x'.repeat(100), verdict: 'fine', message: 'm'.repeat(9_000), mend: '' }
     const steps = Array.from({ length: 100 }, () => step)
     const bytes = codec?.encodeResponse({ there: steps, back: [] }) ?? Buffer.alloc(0)
-    const { there: told } = await askWho(Buffer.concat([Buffer.from('+'), bytes]))(record, way)
-    assert.equal(told.length, 16)
+    const { there: explained } = await askWho(Buffer.concat([Buffer.from('+'), bytes]))(record, way)
+    assert.equal(explained.length, 16)
     assert.deepEqual(
-      [told[0]?.code.length, told[0]?.verdict, told[0]?.message.length],
+      [explained[0]?.code.length, explained[0]?.verdict, explained[0]?.message.length],
       [32, 'unknown', 512],
     )
   })

@@ -353,15 +353,15 @@ describe('config', { concurrency: 2 }, () => {
   })
 
   test("prints the running agent's settings if one answers and no others are given", async () => {
-    const told = /^webName +starling.corp.example +flag --web-name$/m
+    const reported = /^webName +starling.corp.example +flag --web-name$/m
     const [running, wouldBe, json] = await Promise.all([
       cli('config'),
       cli('config', '--port', '9000'),
       cli('config', '--json'),
     ])
-    assert.match(running.out, told)
+    assert.match(running.out, reported)
     assert.match(running.out, /\nThe agent of this host runs with these settings\.\n$/)
-    assert.doesNotMatch(wouldBe.out, told)
+    assert.doesNotMatch(wouldBe.out, reported)
     assert.match(wouldBe.out, /would have these settings\.\n$/)
     const { settings } = JSON.parse(json.out) as { settings: { key: string; value: unknown }[] }
     const settingOf = (name: string) => settings.find(({ key }) => key === name)?.value

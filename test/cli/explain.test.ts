@@ -85,14 +85,14 @@ describe('explain', { concurrency: false }, () => {
     const nobody = await explain('z')
     assert.equal(nobody.code, 1)
     assert.match(nobody.err, /^starling: no node is named z.*: starling peers lists the nodes\n$/)
-    for (const [words, says] of [
+    for (const [words, reports] of [
       [['172.16.0.9/22'], /has host bits set: write 172\.16\.0\.0\/22/],
       [['172.16.0.999'], /is not an address, prefix or name: starling peers/],
       [['172.16.0.9', '10.0.0.0/8'], /"10.0.0.0\/8" is not an address or name: a path needs/],
     ] as const) {
       const { code, err } = await explain(...words)
       assert.equal(code, 2)
-      assert.match(err, says)
+      assert.match(err, reports)
       assert.equal(err.split('\n').length, 2)
     }
   })
@@ -142,14 +142,14 @@ describe('explain', { concurrency: false }, () => {
 
   test('of a name that several containers have, or none, says what to give', async () => {
     agent.view = withNames()
-    for (const [words, says] of [
+    for (const [words, reports] of [
       [['web.shop', 'db.shop'], /2 containers are named db\.shop.*172\.16\.4\.7 on b.*8\.7 on c/],
       [['db'], /no node or container is named db: add the project, as in db\.shop$/m],
       [['z', 'web.shop'], /named z: starling peers and starling names list them/],
     ] as const) {
       const { code, err } = await explain(...words)
       assert.equal(code, 1)
-      assert.match(err, says)
+      assert.match(err, reports)
     }
   })
 

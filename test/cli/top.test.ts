@@ -85,11 +85,11 @@ describe('top', { concurrency: false }, () => {
     const begun = performance.now()
     const draws = () => screen.shown.split('\x1b[H').length
     const before = draws()
-    const telling = setInterval(() => agent.note({ code: 'kernel-forbidden' }), 5)
+    const reporting = setInterval(() => agent.note({ code: 'kernel-forbidden' }), 5)
     try {
       while (draws() < before + 3) await screen.news()
     } finally {
-      clearInterval(telling)
+      clearInterval(reporting)
     }
     assert.ok(performance.now() - begun > 900)
     screen.kill('SIGTERM')

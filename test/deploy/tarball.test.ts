@@ -101,7 +101,7 @@ describe('the tarball', () => {
     await other.startAgent(['--seed', host.address, '--cluster-key', key, '--pool', '10.48.0.0/12'])
     await until('packets pass', async () => (await statusOf(other))?.paths.works === 1)
     const [before, monitor] = [await pid(), await RouteMonitor.start(host.namespace)]
-    const said = await sh(`
+    const output = await sh(`
       echo '# mine' >> ${sysctls}
       echo mine > /opt/starling/notes
       sed -i /^CHANGELOG.md$/d elsewhere/system/files
@@ -109,7 +109,7 @@ describe('the tarball', () => {
       for file in ${unit} ${sysctls}; do echo '# later' >> elsewhere/system$file; done
       elsewhere/starling up`)
     assert.match(
-      said,
+      output,
       /installed starling 9\.9\.9 in.*kept your \/etc\/sysctl.* 1 of 1 path passed/s,
     )
     assert.notEqual(await pid(), before)

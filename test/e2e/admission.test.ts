@@ -228,9 +228,9 @@ test('three hosts join by one script with tokens, and a used token admits nobody
     await until('the second use is said loudly', async () =>
       (await problems(h1)).get('token-used-twice'),
     )
-    const said = (await problems(h1)).get('token-used-twice') ?? ''
-    assert.match(said, /h3/)
-    assert.match(said, /h4/)
+    const message = (await problems(h1)).get('token-used-twice') ?? ''
+    assert.match(message, /h3/)
+    assert.match(message, /h4/)
     await until('exactly one of the two is in', async () => {
       const names = await peerNames(h1)
       return names.length === 3 && names.includes('h3') !== names.includes('h4')

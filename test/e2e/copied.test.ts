@@ -30,7 +30,7 @@ async function copyDisk(from: LabHost, to: LabHost): Promise<void> {
 const gatewayOf = async (host: LabHost, subnet: string): Promise<string | undefined> =>
   (await host.routes()).find(({ dst }) => dst === subnet)?.gateway
 
-const tells = (host: LabHost, code: string, ...places: readonly LabHost[]): Promise<unknown> =>
+const reports = (host: LabHost, code: string, ...places: readonly LabHost[]): Promise<unknown> =>
   until(`${host.name} says ${code}`, async () => {
     // An agent that has just started does not answer yet.
     const found = await problems(host).catch(() => new Map<string, string>())
@@ -49,10 +49,10 @@ test('a clone takes nothing from the original, however often it starts, and ever
     const gateways = new Set<string | undefined>()
     for (let start = 0; start < 3; start += 1) {
       await clone.startAgent(options)
-      await tells(clone, 'duplicate-identity', original, clone)
+      await reports(clone, 'duplicate-identity', original, clone)
       gateways.add(await gatewayOf(witness, subnet))
-      await tells(original, 'duplicate-identity', original, clone)
-      await tells(witness, 'node-twice', original, clone)
+      await reports(original, 'duplicate-identity', original, clone)
+      await reports(witness, 'node-twice', original, clone)
       gateways.add(await gatewayOf(witness, subnet))
       await clone.stopAgent('SIGKILL')
     }
@@ -77,8 +77,8 @@ test('a clone that started first gives way to the original, which keeps its iden
       async () => (await gatewayOf(witness, subnet)) === clone.address,
     )
     await original.startAgent(options)
-    await tells(clone, 'duplicate-identity', original, clone)
-    await tells(original, 'duplicate-identity', original, clone)
+    await reports(clone, 'duplicate-identity', original, clone)
+    await reports(original, 'duplicate-identity', original, clone)
     await until(
       'the original has its routes again',
       async () => (await gatewayOf(witness, subnet)) === original.address,
@@ -145,9 +145,9 @@ test('a template that boots takes nothing from a clone that has long been the no
     await converged(witness, clone)
     const after = witness.lines.length
     await template.startAgent(options)
-    await tells(template, 'duplicate-identity', template, clone)
+    await reports(template, 'duplicate-identity', template, clone)
     assert.match((await problems(template)).get('duplicate-identity') ?? '', /takes no part/)
-    await tells(witness, 'node-twice', template, clone)
+    await reports(witness, 'node-twice', template, clone)
     assert.equal(await gatewayOf(witness, subnet), clone.address)
     assert.ok(!witness.lines.slice(after).some(({ code }) => code === 'routes-written'))
   }))

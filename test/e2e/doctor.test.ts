@@ -56,7 +56,7 @@ async function doctor(host: LabHost, run: Run = {}): Promise<Report & { exitCode
 }
 
 /** Checks that each of these lines is there, with its code, verdict and text. */
-function says(
+function reports(
   report: Report,
   expected: Readonly<Record<string, readonly [Verdict, RegExp]>>,
 ): void {
@@ -99,7 +99,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
     const sound = await doctor(host, { words: given })
     const wrong = sound.lines.filter(({ verdict }) => verdict === 'fail')
     assert.deepEqual([wrong, sound.exitCode], [[], 0])
-    says(sound, {
+    reports(sound, {
       capability: ['ok', /./],
       kernel: ['ok', /./],
       uplink: ['ok', /eth0/],
@@ -155,7 +155,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
       ],
     })
     assert.equal(everything.exitCode, 1)
-    says(everything, {
+    reports(everything, {
       kernel: ['fail', /lacks the module veth, so .* -> boot another kernel/],
       'docker-rootless': ['warn', /cannot be connected.*\/run\/user\/1000\/docker.sock/],
       'state-space': ['fail', /^0 MiB are free/],
@@ -204,7 +204,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
         `mount -t tmpfs -o size=16m none ${state}`,
       ],
     })
-    says(second, {
+    reports(second, {
       kernel: ['ok', /the kernel has bridge, veth, nf_tables/],
       'state-space': ['warn', /^1[56] MiB/],
       'state-write': ['warn', /durable after [1-9][0-9]{2}/],
@@ -225,7 +225,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
       before: [`chmod 700 ${state}`, `mount --bind ${project} /mnt`],
       program: join('/mnt', relative(project, executable)),
     })
-    says(asNobody, {
+    reports(asNobody, {
       capability: ['fail', /CAP_NET_ADMIN is missing/],
       'state-write': ['unknown', /run it as root/],
       'forward-policy': ['unknown', /run it as root/],
@@ -242,7 +242,7 @@ test('without an agent, each line describes the real host, whatever is wrong wit
         `mount --bind ${join(cni, '00-other.conf')} /proc/2/comm`,
       ],
     })
-    says(blind, {
+    reports(blind, {
       kernel: ['unknown', /whether the kernel has /],
       networkd: ['unknown', /this container cannot see whether systemd-networkd runs/],
       'network-manager': ['unknown', /cannot see/],
@@ -273,7 +273,7 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
       first.reachability.map(({ name, outcome }) => [name, outcome]),
       [['h2', 'answered']],
     )
-    says(first, {
+    reports(first, {
       'agent-here': ['ok', /./],
       convergence: ['ok', /./],
       problem: ['warn', /\[network-unwritten\]/],
@@ -291,7 +291,7 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
     const onSwitch = (command: string) =>
       execFileSync('ip', ['netns', 'exec', h1.switch, 'nft', command])
     onSwitch(`${fabric} { chain forward { ${drop} }; }`)
-    says(await doctor(h1), {
+    reports(await doctor(h1), {
       reachability: ['fail', new RegExp(`silent from 172.16.0.1: ${gateway} of h2`)],
     })
     onSwitch(`delete ${fabric}`)
@@ -299,7 +299,7 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
     await shell(h1, `ip route add unreachable ${gateway}/32`)
     await shell(h1, 'echo 2 > /proc/sys/net/ipv6/conf/starling0/accept_ra')
     assert.equal((await h1.cli('purge')).exitCode, 0)
-    says(await doctor(h1), {
+    reports(await doctor(h1), {
       'router-advertisements': ['fail', /can give this host a default route .*accept_ra=0/],
       reachability: ['fail', new RegExp(`unreachable from .*${gateway} of h2`)],
       problem: ['warn', /\[purged\]/],
@@ -307,7 +307,7 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
     const late = await lab.addHost()
     await late.startAgent(['--seed', '10.0.1.99', '--join-timeout-ms', '60000'])
     await late.note('uplink-located')
-    says(await doctor(late), {
+    reports(await doctor(late), {
       convergence: ['warn', /not converged -> starling status --wait/],
       reachability: ['unknown', /no confirmed subnet/],
       clock: ['unknown', /no peer/],
@@ -316,7 +316,7 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
     await shell(late, `nft 'table ip sent { chain output { ${sent} }; }'`)
     const elsewhere = await doctor(late, { socket: h1.socket })
     assert.match(await shell(late, 'nft list table ip sent'), /counter packets 0 /)
-    says(elsewhere, {
+    reports(elsewhere, {
       'agent-here': ['unknown', /docker exec/],
       seed: ['unknown', /not asked, because the agent may be in another network namespace/],
       reachability: ['unknown', /not asked/],

@@ -36,8 +36,8 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
     const wrong = async (message: RegExp) => {
       // On a busy machine an agent may not answer in time, and then counts as unknown.
       const answer = await until('all hosts answer', async () => {
-        const told = await path()
-        return told.hops.every(({ unanswered }) => unanswered === '') && told
+        const explained = await path()
+        return explained.hops.every(({ unanswered }) => unanswered === '') && explained
       })
       assert.equal(answer.verdict, 'wrong', JSON.stringify(answer, null, 1))
       assert.match(answer.message, message)
@@ -62,8 +62,8 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
     assert.match(node, new RegExp(`^subnet +${await subnetOf(h2)} of h2, confirmed`, 'm'))
     const shown = () =>
       until('all hosts answer', async () => {
-        const told = await explain(h3, a.address, b.address)
-        return !told.text.includes('does not answer') && told
+        const explained = await explain(h3, a.address, b.address)
+        return !explained.text.includes('does not answer') && explained
       })
     const whole = await shown()
     assert.equal(whole.exitCode, 0, whole.text)
@@ -130,9 +130,10 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
     await fine()
     const unanswered = () =>
       until('the filter is named', async () => {
-        const told = await path()
+        const explained = await path()
         return (
-          /^h2: \S+ answers its gateway, but not .* strict rp_filter/.test(told.message) && told
+          /^h2: \S+ answers its gateway, but not .* strict rp_filter/.test(explained.message) &&
+          explained
         )
       })
     await shell(h2, filter(1))
@@ -172,8 +173,8 @@ test('explain shows the whole path, and names the first thing that is wrong', ()
       (await h1.routes()).some(({ type }) => type === 'unreachable'),
     )
     const gone = await until('h1 answers', async () => {
-      const told = await path()
-      return told.verdict === 'wrong' && told
+      const explained = await path()
+      return explained.verdict === 'wrong' && explained
     })
     assert.match(gone.message, /^h1: no route leads to .*host h2 does not answer/)
     assert.match((await explain(h3, 'h2')).text, /^state +host down \d+ s \(h1, h3\)/m)

@@ -23,13 +23,13 @@ export interface Place {
 /** One line of input. The program answers with a line when it is done. */
 export interface Line {
   /** `farewell`: all nodes that it invented leave. */
-  readonly say: keyof typeof sayings | 'forgeries' | 'farewell'
+  readonly publish: keyof typeof publications | 'forgeries' | 'farewell'
   readonly to: string
   /** The name of the node that it is about. */
   readonly of?: string
 }
 
-type Saying = (victim: NodeRecord | undefined) => Entry[]
+type Publication = (victim: NodeRecord | undefined) => Entry[]
 
 const { address, pool, subnetLength } = JSON.parse(process.argv[2] ?? '') as Place
 const ground = { prefix: prefixOf(pool), subnetLength }
@@ -57,7 +57,7 @@ function madeUp(more: Partial<NodeRecord> = {}, keys = forge.newKeys()): Entry<N
   return forge.record(keys, more)
 }
 
-const sayings = {
+const publications = {
   'it held another subnet first': (victim) => {
     const [claim] = victim?.claims ?? []
     const earlier = claim && { ...claim, confirmedAtMs: clockSetMs + 1, used: true }
@@ -78,7 +78,7 @@ const sayings = {
   },
   'a claim outside of its own pool': () => [madeUp({ claims: [forge.claim('192.0.2.0/27')] })],
   'more nodes than there is room for': () => Array.from({ length: 16 }, () => madeUp()),
-} as const satisfies Record<string, Saying>
+} as const satisfies Record<string, Publication>
 
 const connections = new Map<string, Connection>()
 
@@ -86,10 +86,10 @@ createInterface({ input: process.stdin })
   .on('line', (line) => void obey(JSON.parse(line) as Line))
   .once('close', () => process.exit(0))
 
-async function obey({ say, to, of }: Line): Promise<void> {
+async function obey({ publish, to, of }: Line): Promise<void> {
   const connection = connections.get(to) ?? (await member.connect(to))
   connections.set(to, connection)
-  switch (say) {
+  switch (publish) {
     case 'forgeries': {
       const envelopes = Array.from({ length: 8 }, (_, at) => [
         forged(forge, forge.newKeys(), at),
@@ -99,11 +99,14 @@ async function obey({ say, to, of }: Line): Promise<void> {
       break
     }
     case 'farewell':
-      await member.tell(connection, farewells())
+      await member.sendEntries(connection, farewells())
       break
     default: {
       const known = of === undefined ? [] : await member.learn(connection)
-      await member.tell(connection, sayings[say](known.find(({ name }) => name === of)))
+      await member.sendEntries(
+        connection,
+        publications[publish](known.find(({ name }) => name === of)),
+      )
     }
   }
   console.log('done')

@@ -50,14 +50,14 @@ export async function startHosts(
 }
 
 export async function converged(...hosts: readonly LabHost[]): Promise<void> {
-  const look = async (host: LabHost) => {
+  const check = async (host: LabHost) => {
     const isOver = async () => {
       const status = await statusOf(host, { wait: true, timeoutMs: 60_000 })
       return status?.convergence.converged
     }
     await until(`${host.name} converges`, isOver, 60_000)
   }
-  await Promise.all(hosts.map(look))
+  await Promise.all(hosts.map(check))
 }
 
 /** Resolves when each host has a subnet, and routes to those of the others. */

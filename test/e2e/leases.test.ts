@@ -14,7 +14,7 @@ import { Disk } from './disk.ts'
 import { converged, destinations, problems, startHosts, until, withLab } from './lab.ts'
 
 /** What a client knows about one id. Undefined: it does not know whether its last call succeeded. */
-type Told = { readonly address: string } | 'released' | undefined
+type Answer = { readonly address: string } | 'released' | undefined
 
 const ids = 300
 /** Some 550 between two kills: each id is granted and released about once, and each kill interrupts as many calls. */
@@ -28,12 +28,12 @@ test('kill -9 at random points of 5,000 concurrent allocates and releases loses 
     const random = new Random(seed)
     const host = await lab.addHost()
     await host.startAgent([])
-    const told = new Map<string, Told>()
+    const answered = new Map<string, Answer>()
     const busy = new Set<string>()
     let done = 0
     for (let round = 0; round <= kills; round += 1) {
       const client = await connected(host)
-      await check(client, told)
+      await check(client, answered)
       const killAt = round === kills ? operations : done + Math.floor(operations / (kills + 1))
       let killed: Promise<unknown> | undefined
       const one = async () => {
@@ -43,11 +43,11 @@ test('kill -9 at random points of 5,000 concurrent allocates and releases loses 
           )
           const id = free[Math.floor(random.next() * free.length)] ?? 'c0'
           busy.add(id)
-          const before = told.get(id)
-          told.set(id, undefined)
+          const before = answered.get(id)
+          answered.set(id, undefined)
           done += 1
           if (done >= killAt && round < kills) killed ??= host.stopAgent('SIGKILL')
-          told.set(id, await ask(client, id, before))
+          answered.set(id, await ask(client, id, before))
           busy.delete(id)
         }
       }
@@ -58,12 +58,12 @@ test('kill -9 at random points of 5,000 concurrent allocates and releases loses 
       if (round < kills) await host.startAgent([])
     }
     const client = await connected(host)
-    await check(client, told)
+    await check(client, answered)
     client.close()
-    assert.ok([...told.values()].filter((each) => typeof each === 'object').length > 50)
+    assert.ok([...answered.values()].filter((each) => typeof each === 'object').length > 50)
   }))
 
-async function ask(client: ApiClient, id: string, before: Told): Promise<Told> {
+async function ask(client: ApiClient, id: string, before: Answer): Promise<Answer> {
   try {
     if (typeof before === 'object') {
       await client.call('ReleaseLease', { id, address: '' }, 10_000)
@@ -82,7 +82,7 @@ async function ask(client: ApiClient, id: string, before: Told): Promise<Told> {
   }
 }
 
-async function check(client: ApiClient, told: ReadonlyMap<string, Told>): Promise<void> {
+async function check(client: ApiClient, answered: ReadonlyMap<string, Answer>): Promise<void> {
   const { leases } = await client.call('Leases', {}, 10_000)
   assert.equal(
     new Set(leases.map(({ address }) => address)).size,
@@ -91,7 +91,7 @@ async function check(client: ApiClient, told: ReadonlyMap<string, Told>): Promis
   )
   const held = new Map(leases.map(({ id, address }) => [id, address]))
   assert.equal(held.size, leases.length, 'no id twice')
-  for (const [id, each] of told) {
+  for (const [id, each] of answered) {
     if (each === undefined) continue
     assert.equal(held.get(id), each === 'released' ? undefined : each.address, id)
   }
@@ -163,8 +163,8 @@ test('a disk that is full, hangs or is read-only causes errors, and routing cont
           await disk.fill()
           await lives()
           await allocate(client, 'full')
-          const told = await problems(h3)
-          return told.has('leases-unwritable') && told.has('store-unwritable')
+          const answered = await problems(h3)
+          return answered.has('leases-unwritable') && answered.has('store-unwritable')
         })
         await disk.empty()
         await until(

@@ -41,11 +41,11 @@ export async function capture({ hosts }: Lab): Promise<Capture> {
   child.stdout.on('data', (bytes: Buffer) => {
     found.sightings += bytes.toString('latin1').split(marker).length - 1
   })
-  let said = ''
+  let output = ''
   child.stderr.on('data', (text) => {
-    said += text
+    output += text
   })
-  await until('tcpdump listens', async () => said.includes('listening on'))
+  await until('tcpdump listens', async () => output.includes('listening on'))
   return found
 }
 

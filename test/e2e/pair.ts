@@ -73,9 +73,9 @@ export async function listen(
   place: Place,
   port = 9000,
 ): Promise<{ sources: string[] } & Disposable> {
-  const script = `const tell = (address) => process.send(address.replace('::ffff:', ''))
-    dgram.createSocket('udp6', (_, { address }) => tell(address)).bind(${port})
-    net.createServer((socket) => { tell(socket.remoteAddress); socket.end() }).listen(${port}, () => tell(''))
+  const script = `const report = (address) => process.send(address.replace('::ffff:', ''))
+    dgram.createSocket('udp6', (_, { address }) => report(address)).bind(${port})
+    net.createServer((socket) => { report(socket.remoteAddress); socket.end() }).listen(${port}, () => report(''))
     process.on('disconnect', process.exit)`
   const child = spawn('ip', node(place, script), { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
   await once(child, 'message')

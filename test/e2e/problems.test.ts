@@ -269,44 +269,47 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
       await h2.ask('Withdraw', { prefix: '10.73.0.0/24' })
     })
     await t.test('somebody claims the subnet of another node', async () => {
-      await insider.says({ say: 'it held another subnet first', to: h1.address, of: 'h2' })
+      await insider.publishes({ publish: 'it held another subnet first', to: h1.address, of: 'h2' })
       assert.match(await shows(h1, 'claim-contested'), /says that it had .* before h2/)
-      await insider.says({ say: 'farewell', to: h1.address })
+      await insider.publishes({ publish: 'farewell', to: h1.address })
       await ends(h1, 'claim-contested')
     })
     await t.test('somebody evicts a connected node', async () => {
-      await insider.says({ say: 'it is evicted itself', to: h1.address })
+      await insider.publishes({ publish: 'it is evicted itself', to: h1.address })
       assert.match(await shows(h1, 'eviction-refused'), /is refused: it is alive/)
-      await insider.says({ say: 'it is still there', to: h1.address })
+      await insider.publishes({ publish: 'it is still there', to: h1.address })
       await ends(h1, 'eviction-refused')
     })
     await t.test('a node announces a public address', async () => {
-      await insider.says({ say: 'a node is at an address of the internet', to: h1.address })
+      await insider.publishes({
+        publish: 'a node is at an address of the internet',
+        to: h1.address,
+      })
       assert.match(await shows(h1, 'dial-forbidden'), /does not dial the node at .*203\.0\.113\.9/)
-      await insider.says({ say: 'farewell', to: h1.address })
+      await insider.publishes({ publish: 'farewell', to: h1.address })
       await ends(h1, 'dial-forbidden')
     })
     await t.test('two agents have one identity', async () => {
-      await insider.says({
-        say: 'two things at once, as two agents with one identity do',
+      await insider.publishes({
+        publish: 'two things at once, as two agents with one identity do',
         to: h1.address,
       })
       assert.match(await shows(h1, 'node-twice'), /runs twice with one identity/)
-      await insider.says({ say: 'farewell', to: h1.address })
+      await insider.publishes({ publish: 'farewell', to: h1.address })
       await ends(h1, 'node-twice')
     })
     await t.test('more nodes join than nodesMax', async () => {
-      await insider.says({ say: 'more nodes than there is room for', to: h1.address })
+      await insider.publishes({ publish: 'more nodes than there is room for', to: h1.address })
       assert.match(await shows(h1, 'nodes-full'), /16 nodes are known, as many as nodesMax allows/)
-      await insider.says({ say: 'farewell', to: h1.address })
+      await insider.publishes({ publish: 'farewell', to: h1.address })
       await ends(h1, 'nodes-full')
     })
     await t.test('somebody claims a subnet outside its own pool', async () => {
-      await insider.says({ say: 'a claim outside of its own pool', to: h1.address })
+      await insider.publishes({ publish: 'a claim outside of its own pool', to: h1.address })
       assert.match(await shows(h1, 'entry-rejected'), /claim-outside-pool/)
     })
     await t.test('somebody sends unsigned entries', async () => {
-      await insider.says({ say: 'forgeries', to: h2.address })
+      await insider.publishes({ publish: 'forgeries', to: h2.address })
       assert.match(await shows(h2, 'peer-flooding'), /sends more forged signatures than it may/)
       // The problem disappears a minute after the last attempt. test/adapters/libp2p/gate.test.ts tests that with its
       // own clock.
@@ -403,7 +406,7 @@ class Insider {
     return new Insider(child, createInterface({ input: child.stdout }))
   }
 
-  async says(line: Line): Promise<void> {
+  async publishes(line: Line): Promise<void> {
     const done = once(this.#lines, 'line', { signal: AbortSignal.timeout(30_000) })
     this.#child.stdin?.write(`${JSON.stringify(line)}\n`)
     await done

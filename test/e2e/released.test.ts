@@ -54,12 +54,12 @@ for (const commit of releases) {
       for (const host of [first, second]) {
         await host.ask('AllocateLease', { id: 'c1', name: 'db', addresses: [], families: [] })
       }
-      const look = async (host: LabHost) => ({
+      const check = async (host: LabHost) => ({
         subnet: await subnetOf(host),
         routes: await destinations(host),
         leases: await leasedTo(host, 'c1'),
       })
-      const before = await Promise.all(hosts.map(look))
+      const before = await Promise.all(hosts.map(check))
       assert.equal(new Set(before.map(({ subnet }) => subnet)).size, 3)
       assert.ok(before.every(({ routes }) => routes.length === 2))
       await second.cli('announce', '10.1.0.0/16')
@@ -81,7 +81,7 @@ for (const commit of releases) {
         await host.stopAgent('SIGKILL')
         await host.startAgent(options, program)
         await converged(...hosts)
-        assert.deepEqual(await Promise.all(hosts.map(look)), before)
+        assert.deepEqual(await Promise.all(hosts.map(check)), before)
       }
     }))
 }

@@ -111,14 +111,14 @@ test("a stranger gets nothing through a tunnel, and a member cannot use others' 
     const { container: target } = await containerOn(first)
     const { container: member } = await containerOn(second)
     const gateway = member.address.replace(/\d+$/, '1')
-    const heard = async () => {
+    const arrived = async () => {
       const counters = await ip(`netns exec ${target.namespace} cat /proc/net/snmp`)
       const [names = '', values = ''] = counters.split('\n').filter((line) => /^Udp:/.test(line))
       return Number(values.split(' ')[names.split(' ').indexOf('InDatagrams')])
     }
-    const before = await heard()
+    const before = await arrived()
     assert.ok(await reaches(member, target.address))
-    assert.equal(await heard(), before + 1)
+    assert.equal(await arrived(), before + 1)
 
     // The agent has left, but its host can still send anything.
     const subnet = (await ownSubnets(stranger))[0] ?? ''
@@ -144,9 +144,9 @@ test("a stranger gets nothing through a tunnel, and a member cannot use others' 
     await ip(`${way} src ${own}`)
     assert.equal(await reaches(member, target.address), false)
     await ip(way)
-    assert.equal(await heard(), before + 1)
+    assert.equal(await arrived(), before + 1)
     assert.ok(await reaches(member, target.address))
-    assert.equal(await heard(), before + 2)
+    assert.equal(await arrived(), before + 2)
   }))
 
 test('agents that restart lose no packet, and the firewall guard is restored when others remove it', () =>

@@ -318,9 +318,9 @@ async function claimed(host: Host): Promise<string> {
 
 /** Returns the only line of a container's output, and fails if there are more or none. */
 function onlyLine({ stdout, stderr }: Outcome): string {
-  const said = `${stdout}${stderr}`.split('\n').filter((line) => line && !isDockers(line))
-  assert.equal(said.length, 1, said.join('\n'))
-  return said[0] ?? ''
+  const output = `${stdout}${stderr}`.split('\n').filter((line) => line && !isDockers(line))
+  assert.equal(output.length, 1, output.join('\n'))
+  return output[0] ?? ''
 }
 
 /** The Docker client warns that the daemon's namespace does not forward. */

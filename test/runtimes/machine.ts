@@ -153,12 +153,12 @@ export class Machine extends Shell {
 /** Repeats a script until it succeeds with matching output, and returns that. */
 export function eventually(machine: Shell, script: string, wanted = /^/): Promise<string> {
   let last = ''
-  const look = async (): Promise<string | false> => {
+  const check = async (): Promise<string | false> => {
     const { exitCode, stdout, stderr } = await machine.attempt(script)
     last = stdout + stderr
     return exitCode === 0 && wanted.test(stdout.trim()) && stdout.trim()
   }
-  return until(() => `${machine.host.name}# ${script}\n${last}`, look, 60_000, {
+  return until(() => `${machine.host.name}# ${script}\n${last}`, check, 60_000, {
     pauseMs: 300,
     pauseMsMax: 1_000,
   })

@@ -18,7 +18,7 @@ import type { AgentView } from '../../src/core/view.ts'
 interface Sabotage {
   readonly checker: string
   /** Must match one of the checker's violations. */
-  readonly says: RegExp
+  readonly reports: RegExp
   readonly story: Story
   /** Applies to the second of three hosts. */
   readonly harm: (host: Host, swarm: Swarm) => void
@@ -98,13 +98,13 @@ const encrypted: Story = {
 const sabotages: Readonly<Record<string, Sabotage>> = {
   'hears no news': {
     checker: 'agreement',
-    says: /^root /,
+    reports: /^root /,
     story: announcement,
     harm: (host) => ignore(host, 'gossip-received', 'sync-received'),
   },
   'keeps a subnet that another node has': {
     checker: 'uniqueness',
-    says: /172\.16\.0\.0\/22 is also/,
+    reports: /172\.16\.0\.0\/22 is also/,
     story: merger,
     harm: (_, swarm) => {
       for (const host of swarm.hosts) ignore(host, 'gossip-received', 'sync-received')
@@ -112,7 +112,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   'keeps an address that a container of another host has': {
     checker: 'leases-live',
-    says: /172\.16\.0\.9 is also/,
+    reports: /172\.16\.0\.9 is also/,
     story: merger,
     harm: (_, swarm) => {
       for (const host of swarm.hosts) ignore(host, 'gossip-received', 'sync-received')
@@ -120,19 +120,19 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   'never claims a subnet': {
     checker: 'claiming',
-    says: /has free subnets/,
+    reports: /has free subnets/,
     story: coldStart,
     harm: (host) => ignore(host, 'kernel-dumped'),
   },
   'keeps its route to a dead host': {
     checker: 'convergence',
-    says: /leads elsewhere/,
+    reports: /leads elsewhere/,
     story: hostDies,
     harm: (host) => onEffect(host, (effect) => (effect.type === 'apply-routes' ? [] : [effect])),
   },
   'does not know the name of an address': {
     checker: 'names',
-    says: /is missing/,
+    reports: /is missing/,
     story: containers,
     harm: (host) =>
       onView(host, ({ names }) => ({
@@ -151,13 +151,13 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   'gives up its subnet for nobody': {
     checker: 'no-theft',
-    says: /was lost to nobody/,
+    reports: /was lost to nobody/,
     story: resync,
     harm: giveUpAtResync,
   },
   'loses its subnet while it must keep it': {
     checker: 'theft',
-    says: /^it lost/,
+    reports: /^it lost/,
     story: later((swarm, host) => {
       host.command({ type: 'resync' })
       swarm.referee.endure('resync', 2_000)
@@ -166,13 +166,13 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   'answers no command': {
     checker: 'scenario',
-    says: /no answer/,
+    reports: /no answer/,
     story: resync,
     harm: (host) => ignore(host, 'command'),
   },
   'publishes without news': {
     checker: 'quiet',
-    says: /^published went/,
+    reports: /^published went/,
     story: quietMinute,
     harm: (host, swarm) => {
       const entry = swarm.wordOf(host) ?? assert.fail('no record')
@@ -181,7 +181,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   'grants addresses without storing them': {
     checker: 'durable',
-    says: /is not held/,
+    reports: /is not held/,
     story: containers,
     harm: (host) =>
       onEffect(host, (effect) => [
@@ -190,7 +190,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   'grants one address twice': {
     checker: 'durable',
-    says: /was granted to/,
+    reports: /was granted to/,
     story: containers,
     harm: (host) =>
       onEffect(host, (effect) => {
@@ -201,7 +201,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   'alters the records of others': {
     checker: 'authentic',
-    says: /never said that/,
+    reports: /never said that/,
     story: resync,
     harm: (host) =>
       onView(host, ({ nodes }) => ({
@@ -210,7 +210,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   'publishes two records of one version': {
     checker: 'versions',
-    says: /two records/,
+    reports: /two records/,
     story: restart,
     harm: (host, swarm) => {
       const entry = swarm.wordOf(host) ?? assert.fail('no record')
@@ -219,19 +219,19 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   'removes a route before in-sync': {
     checker: 'in-sync-gate',
-    says: /removed before in-sync/,
+    reports: /removed before in-sync/,
     story: restart,
     harm: (host) => addEffect(host, 'started', routeRemoval(host)),
   },
   'removes a route for a moment': {
     checker: 'traffic',
-    says: /no packets pass/,
+    reports: /no packets pass/,
     story: resync,
     harm: (host) => addEffect(host, 'command', routeRemoval(host)),
   },
   'removes an encrypted route while the kill switch is gone': {
     checker: 'no-plaintext',
-    says: /leak/,
+    reports: /leak/,
     story: encrypted,
     harm: (host) => {
       host.portFaults.set('firewall', 'hung')
@@ -241,7 +241,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   "lets decrypted packets follow another program's route": {
     checker: 'no-plaintext',
-    says: /leak/,
+    reports: /leak/,
     story: encrypted,
     harm: (host, swarm) => {
       const { kernel } = host
@@ -256,7 +256,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   'has routes into a WireGuard device that delivers nothing': {
     checker: 'encrypted-delivery',
-    says: /no packets reach/,
+    reports: /no packets reach/,
     story: encrypted,
     harm: ({ wireguard }) => {
       wireguard.isBlocked = true
@@ -264,32 +264,32 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
   },
   'has more connections than a full mesh': {
     checker: 'few-connections',
-    says: /34 connections/,
+    reports: /34 connections/,
     story: quietMinute,
     harm: (host) => onView(host, ({ nodes }) => ({ nodes: Array(17).fill(nodes).flat() })),
   },
   'never says that it agrees': {
     checker: 'truth',
-    says: /does not say/,
+    reports: /does not say/,
     story: quietMinute,
     harm: (host) =>
       onView(host, ({ convergence }) => ({ convergence: { ...convergence, digestsEqual: false } })),
   },
   'ends by itself': {
     checker: 'running',
-    says: /no agent runs/,
+    reports: /no agent runs/,
     story: quietMinute,
     harm: (host) => addEffect(host, 'deadline', { type: 'stop', exitCode: 1 }),
   },
   throws: {
     checker: 'total',
-    says: /too much/,
+    reports: /too much/,
     story: coldStart,
     harm: (host) => onStep(host, () => assert.fail('too much')),
   },
   'goes on suspecting nodes that are back': {
     checker: 'afresh',
-    says: /only here: host-000 is suspect/,
+    reports: /only here: host-000 is suspect/,
     story: comparison,
     harm: (host) =>
       onView(host, ({ nodes }) => ({
@@ -299,11 +299,11 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
 }
 
 describe('an agent that', () => {
-  for (const [fault, { checker, says, story, harm }] of Object.entries(sabotages)) {
+  for (const [fault, { checker, reports, story, harm }] of Object.entries(sabotages)) {
     it(`${fault} is found by the checker ${checker}`, () => {
       const found = violationsIn(story, harm)
       assert.ok(
-        found.some((one) => one.checker === checker && says.test(one.what)),
+        found.some((one) => one.checker === checker && reports.test(one.what)),
         JSON.stringify(found, undefined, 1),
       )
     })

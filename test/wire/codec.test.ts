@@ -310,13 +310,13 @@ describe('a decoder', () => {
 
   it('asks its caller before it checks a signature, reports forgeries, and charges nothing for known entries', () => {
     const verified = new Verified()
-    const told: string[] = []
+    const reported: string[] = []
     const limit = (may: boolean) => ({
       mayCheck() {
-        told.push('asked')
+        reported.push('asked')
         return may
       },
-      noteForgery: () => void told.push('forged'),
+      noteForgery: () => void reported.push('forged'),
     })
     const { envelope } = author.seal(recordOf(author))
     const { payload } = decodeEnvelope(envelope)
@@ -328,7 +328,7 @@ describe('a decoder', () => {
     assert.equal(forged.ok ? 'ok' : forged.code, 'forged')
     assert.equal(decodeEntry(envelope, verified, limit(true)).ok, true)
     assert.equal(decodeEntry(envelope, verified, limit(false)).ok, true)
-    assert.deepEqual(told, ['asked', 'asked', 'forged', 'asked'])
+    assert.deepEqual(reported, ['asked', 'asked', 'forged', 'asked'])
   })
 
   it('refuses every field of the wrong type', () => {

@@ -8,7 +8,7 @@ import { type Play, unanswered } from './fault.ts'
 
 const callMs = 10_000
 /** How long other hosts may take to learn that one has left. */
-const heardMs = 10_000
+const receivedMs = 10_000
 
 /** The host's namespace and all kernel state disappear. */
 export const powerOff: Play = async ({ site, host }) => {
@@ -47,16 +47,16 @@ export const setUpAnew: Play = async ({ site, host }) => {
 export const leaveAndJoin: Play = async ({ site, host }) => {
   const status = await host.ask('Status').catch(unanswered)
   await host.unhang()
-  site.mesh.tellAll(host)
+  site.mesh.sendAll(host)
   await host.ask('Leave', { force: true }, callMs)
   const prefixes = status.claims.map(({ prefix }) => prefix)
-  const heard = await withoutRoutes(site, host, prefixes)
-  await poll(async () => (await host.agentPid()) === 0, heardMs)
+  const received = await withoutRoutes(site, host, prefixes)
+  await poll(async () => (await host.agentPid()) === 0, receivedMs)
   await site.clearState(host)
   return async () => {
     await site.docker.run('start', host.agent)
     const present = await nodeOf(host)
-    return { what: 'kernels without a route to it', count: present === status.node ? 0 : heard }
+    return { what: 'kernels without a route to it', count: present === status.node ? 0 : received }
   }
 }
 
@@ -81,7 +81,7 @@ async function withoutRoutes(
   prefixes: readonly string[],
 ): Promise<number> {
   const others = site.hosts.filter((other) => other !== host)
-  const hasHeard = (other: ChaosHost) => !prefixes.some((prefix) => site.hasRoute(other, prefix))
-  await poll(() => others.every(hasHeard), heardMs)
-  return others.filter(hasHeard).length
+  const hasReceived = (other: ChaosHost) => !prefixes.some((prefix) => site.hasRoute(other, prefix))
+  await poll(() => others.every(hasReceived), receivedMs)
+  return others.filter(hasReceived).length
 }

@@ -49,8 +49,8 @@ export const stopForwarding: Play = switching('net.ipv4.ip_forward', 0)
 export const deleteBridge: Play = async ({ host }) => {
   await host.ip(`link del ${bridge}`)
   return async () => {
-    const look = () => host.ip(`link show dev ${bridge}`).catch(() => undefined)
-    const isBack = await poll(look, effectMs)
+    const check = () => host.ip(`link show dev ${bridge}`).catch(() => undefined)
+    const isBack = await poll(check, effectMs)
     return { what: 'bridges that came back', count: isBack ? 1 : 0 }
   }
 }

@@ -80,7 +80,7 @@ export type Line =
       /** Packets to the pool that have reached the gateway so far. */
       readonly leaked: number
       /** Packets between agents so far. */
-      readonly said: number
+      readonly reported: number
       /** Packets from or to the pool that the switch has seen so far, once for each such end. */
       readonly plaintext: number
     }

@@ -114,7 +114,7 @@ function charts(
     },
     {
       title: 'packets between agents, each second',
-      lines: { 'TCP port 7871, acknowledgements too': rates(curve(({ said }) => said)) },
+      lines: { 'TCP port 7871, acknowledgements too': rates(curve(({ reported }) => reported)) },
     },
     {
       title: 'CPU, % of one core',
@@ -184,7 +184,7 @@ function violation({ checker, what, atMs, hosts }: Violation, lines: readonly Li
           .flatMap((line) => (line.type === 'event' || line.type === 'route' ? [line] : []))
           .filter((line) => hosts.includes(line.host) && Math.abs(line.atMs - atMs) <= evidenceMs)
           .slice(0, eventsMax)
-  const told = events.map((line) => {
+  const reported = events.map((line) => {
     const what =
       line.type === 'event'
         ? `${line.code}: ${line.text}`
@@ -192,5 +192,5 @@ function violation({ checker, what, atMs, hosts }: Violation, lines: readonly Li
     const at = ((line.atMs - time.fromMs) / 1_000).toFixed(2).padStart(8)
     return `${at} host${line.host} ${what}`
   })
-  return [`${checker}${when}: ${what}`, ...told]
+  return [`${checker}${when}: ${what}`, ...reported]
 }

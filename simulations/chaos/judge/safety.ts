@@ -73,14 +73,14 @@ function found(checker: Checker, atMs: Millis, host: number, what: string): Viol
 /** Reports each process once. */
 function growing(nodes: readonly NodeLine[]): Violation[] {
   // Process ids may be used again within half an hour.
-  const processes = new Map<string, { readonly first: NodeLine; isTold: boolean }>()
+  const processes = new Map<string, { readonly first: NodeLine; isReported: boolean }>()
   return nodes.flatMap((node) => {
     const key = `${node.host} ${node.pid}`
-    const known = processes.get(key) ?? { first: node, isTold: false }
+    const known = processes.get(key) ?? { first: node, isReported: false }
     processes.set(key, known)
     const { residentMb: before } = known.first
-    if (known.isTold || node.residentMb - before <= growthMbMax) return []
-    known.isTold = true
+    if (known.isReported || node.residentMb - before <= growthMbMax) return []
+    known.isReported = true
     const what = `its agent grew from ${before} to ${node.residentMb} MB`
     return [found('memory', node.atMs, node.host, what)]
   })

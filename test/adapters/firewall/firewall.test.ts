@@ -557,20 +557,20 @@ function changes(): void {
 
   test('is reported whichever program made it, unless it is in an irrelevant table', async () => {
     await configure(masquerade(pools))
-    let told = Promise.withResolvers<void>()
+    let reported = Promise.withResolvers<void>()
     let times = 0
     firewall.watch(() => {
       times += 1
-      told.resolve()
+      reported.resolve()
     })
     sh('nft add table inet other; nft add table ip nat')
     // Each request first reads what the kernel has reported.
     await configure(masquerade(pools))
     assert.equal(times, 0)
     for (const harm of ['iptables-nft -P FORWARD DROP', 'nft flush ruleset']) {
-      told = Promise.withResolvers<void>()
+      reported = Promise.withResolvers<void>()
       sh(harm)
-      await told.promise
+      await reported.promise
     }
   })
 }

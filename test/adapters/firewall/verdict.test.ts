@@ -318,8 +318,8 @@ describe('nft', () => {
       { ...ofIptables, name: 'FORWARD', prio: 10 },
     ]
     const text = JSON.stringify({ nftables: chains.map((each) => ({ chain: each })) })
-    const found = (told: readonly string[]) =>
-      basesIn(text, 4, new Set(told)).map(({ table, name }) => `${table} ${name}`)
+    const found = (reported: readonly string[]) =>
+      basesIn(text, 4, new Set(reported)).map(({ table, name }) => `${table} ${name}`)
     assert.deepEqual(found(['ip filter']), ['t f', 't late', 'filter forward', 'filter FORWARD'])
     assert.equal(found(['ip6 filter']).length, 5)
   })

@@ -67,7 +67,7 @@ function suite(): void {
       turns += 1
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50)
     })
-    const { life } = await look(question).finally(() => clearInterval(busy))
+    const { life } = await inspect(question).finally(() => clearInterval(busy))
     assert.equal(life, 'gone')
     assert.ok(turns < count / 2, `${turns} turns`)
   })
@@ -76,10 +76,10 @@ function suite(): void {
     it('finds it, with and without a process in it', async () => {
       const child = await process()
       const question = questionOf(nameFor(child))
-      const { life, by } = await look(question)
+      const { life, by } = await inspect(question)
       assert.deepEqual([life, by !== ''], ['alive', true])
       await end(child)
-      assert.deepEqual(await look(question), { address: question.address, life, by })
+      assert.deepEqual(await inspect(question), { address: question.address, life, by })
     })
 
     it('finds it under another name', async () => {
@@ -88,17 +88,17 @@ function suite(): void {
       nameFor(child, 'c2')
       removeName(question.path)
       await end(child)
-      assert.equal((await look(question)).life, 'elsewhere')
+      assert.equal((await inspect(question)).life, 'elsewhere')
     })
 
     it('finds it through a process after its name is gone, and misses it once the process ends', async () => {
       const child = await process()
       const question = questionOf(nameFor(child))
-      const { by } = await look(question)
+      const { by } = await inspect(question)
       removeName(question.path)
-      assert.equal((await look(question)).life, 'elsewhere')
+      assert.equal((await inspect(question)).life, 'elsewhere')
       await end(child)
-      assert.deepEqual(await look(question), { address: question.address, life: 'gone', by })
+      assert.deepEqual(await inspect(question), { address: question.address, life: 'gone', by })
     })
 
     it('misses it if its name now belongs to another', async () => {
@@ -107,7 +107,7 @@ function suite(): void {
       removeName(question.path)
       nameFor(other)
       await end(child)
-      assert.equal((await look(question)).life, 'gone')
+      assert.equal((await inspect(question)).life, 'gone')
     })
 
     it('knows nothing if no namespace is mounted on the name, whoever owns it', async () => {
@@ -116,36 +116,40 @@ function suite(): void {
       removeName(question.path)
       await end(child)
       writeFileSync(join(directory, 'other'), '')
-      assert.equal((await look(question)).life, 'unknown')
+      assert.equal((await inspect(question)).life, 'unknown')
       rmSync(join(directory, 'other'))
-      assert.equal((await look(question)).life, 'gone')
+      assert.equal((await inspect(question)).life, 'gone')
     })
 
     it('knows nothing if the directory does not exist', async () => {
       const child = await process()
       const question = { ...questionOf(nameFor(child)), path: join(directory, 'none', 'c1') }
-      assert.deepEqual(await look(question), {
+      assert.deepEqual(await inspect(question), {
         address: question.address,
         life: 'elsewhere',
         by: '',
       })
       removeName(join(directory, 'c1'))
       await end(child)
-      assert.deepEqual(await look(question), { address: question.address, life: 'unknown', by: '' })
+      assert.deepEqual(await inspect(question), {
+        address: question.address,
+        life: 'unknown',
+        by: '',
+      })
     })
 
     it('reports a directory that hides the former one under another name', async () => {
       const child = await process()
       const question = questionOf(nameFor(child))
-      const { by } = await look(question)
+      const { by } = await inspect(question)
       run('mount', '-t', 'tmpfs', 'tmpfs', directory)
-      const hidden = await look(question)
+      const hidden = await inspect(question)
       assert.equal(hidden.life, 'elsewhere', 'by its process')
       await end(child)
-      const missed = await look(question)
+      const missed = await inspect(question)
       assert.notEqual(missed.by, by)
       run('umount', directory)
-      assert.deepEqual(await look(question), { address: question.address, life: 'alive', by })
+      assert.deepEqual(await inspect(question), { address: question.address, life: 'alive', by })
     })
 
     it('knows nothing if it cannot read the directory', async () => {
@@ -154,9 +158,9 @@ function suite(): void {
       removeName(question.path)
       await end(child)
       run('chmod', '0', directory)
-      assert.equal(lookWithout('dac_override', 'dac_read_search', question).life, 'unknown')
+      assert.equal(inspectWithout('dac_override', 'dac_read_search', question).life, 'unknown')
       run('chmod', '700', directory)
-      assert.equal(lookWithout('dac_override', 'dac_read_search', question).life, 'gone')
+      assert.equal(inspectWithout('dac_override', 'dac_read_search', question).life, 'gone')
     })
   })
 
@@ -164,10 +168,10 @@ function suite(): void {
     it('finds it, and misses it after the process has ended', async () => {
       const child = await process()
       const question = questionOf(pathOf(child))
-      const { life, by } = await look(question)
+      const { life, by } = await inspect(question)
       assert.deepEqual([life, by !== ''], ['alive', true])
       await end(child)
-      assert.deepEqual(await look(question), { address: question.address, life: 'gone', by })
+      assert.deepEqual(await inspect(question), { address: question.address, life: 'gone', by })
     })
 
     it('finds it through another process inside', async () => {
@@ -175,23 +179,23 @@ function suite(): void {
       const question = questionOf(pathOf(child))
       await process(child)
       await end(child)
-      assert.equal((await look(question)).life, 'elsewhere')
+      assert.equal((await inspect(question)).life, 'elsewhere')
     })
 
     it('is not deceived by a process with the same pid in another namespace', async () => {
       const [child, other] = [await process(), await process()]
       const { inode } = questionOf(pathOf(child))
       const question = { ...questionOf(pathOf(other)), inode }
-      assert.equal((await look(question)).life, 'elsewhere')
+      assert.equal((await inspect(question)).life, 'elsewhere')
       await end(child)
-      assert.equal((await look(question)).life, 'gone')
+      assert.equal((await inspect(question)).life, 'gone')
     })
 
     it('knows nothing if it cannot see processes', async () => {
       const child = await process()
       const question = questionOf(pathOf(child))
       await end(child)
-      assert.equal(lookWithout('sys_ptrace', 'sys_admin', question).life, 'unknown')
+      assert.equal(inspectWithout('sys_ptrace', 'sys_admin', question).life, 'unknown')
     })
 
     it("knows nothing if other users' processes are hidden", async () => {
@@ -200,7 +204,7 @@ function suite(): void {
       await end(child)
       run('mount', '-t', 'proc', '-o', 'hidepid=2', 'proc', '/proc')
       try {
-        assert.equal(lookWithout('sys_ptrace', 'sys_admin', question).life, 'unknown')
+        assert.equal(inspectWithout('sys_ptrace', 'sys_admin', question).life, 'unknown')
       } finally {
         run('umount', '/proc')
       }
@@ -228,14 +232,18 @@ function questionOf(path: string): ContainerQuestion {
   return { address, path, inode: `${dev}:${ino}` }
 }
 
-async function look(question: ContainerQuestion): Promise<ContainerAnswer> {
+async function inspect(question: ContainerQuestion): Promise<ContainerAnswer> {
   const [answer] = await hostContainers.inspect([question])
   assert.ok(answer)
   return answer
 }
 
 /** Looks for containers from a process without these capabilities. */
-function lookWithout(first: string, second: string, question: ContainerQuestion): ContainerAnswer {
+function inspectWithout(
+  first: string,
+  second: string,
+  question: ContainerQuestion,
+): ContainerAnswer {
   const { path, inode } = question
   const program = `import { hostContainers } from ${JSON.stringify(module)}
     const asked = ${JSON.stringify([{ path, inode }])}

@@ -232,14 +232,14 @@ test('a peer that sends too much is reported once, with its address, until a qui
   }
   flood()
   flood()
-  const told = { code: 'peer-flooding', subject: '10.0.1.9', active: true }
-  assert.deepEqual(reports, [{ ...told, reason: 'forged signatures' }])
+  const reported = { code: 'peer-flooding', subject: '10.0.1.9', active: true }
+  assert.deepEqual(reports, [{ ...reported, reason: 'forged signatures' }])
   await clock.advance(50_000)
   flood()
   await clock.advance(50_000)
   assert.equal(reports.length, 1)
   await clock.advance(60_000)
-  assert.deepEqual(reports[1], { ...told, reason: '', active: false })
+  assert.deepEqual(reports[1], { ...reported, reason: '', active: false })
   assert.ok(!accounts.of('known' as NodeId, '10.0.1.10').mayBringSigned(100_000))
   assert.equal(reports[2]?.subject, 'known at 10.0.1.10')
 })

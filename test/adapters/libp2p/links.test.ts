@@ -150,20 +150,20 @@ test('an overdue peer makes the others be asked, but not right after a false ala
   const { clock, seen, links, connect } = world()
   const [watched, other] = [connect(), connect('other' as NodeId)]
   const overdue = () => seen.filter((type) => type === 'peer-overdue').length
-  const hearBoth = async () => {
-    const heard = () => seen.filter((type) => type === 'digest-received').length
-    const wanted = heard() + 2
+  const receiveBoth = async () => {
+    const received = () => seen.filter((type) => type === 'digest-received').length
+    const wanted = received() + 2
     for (const connection of [watched, other]) links.read(await pong(), connection)
-    await until('both are heard', () => heard() === wanted, 30_000)
+    await until('both are heard', () => received() === wanted, 30_000)
   }
   links.watch([{ id: peer, addresses: [], watched: true }])
-  await hearBoth()
+  await receiveBoth()
   await clock.advance(9_000)
   assert.equal(overdue(), 2)
-  await hearBoth()
+  await receiveBoth()
   assert.ok(seen.includes('recovered'))
   await clock.advance(4_000)
-  await hearBoth()
+  await receiveBoth()
   const before = overdue()
   await clock.advance(9_000)
   assert.equal(overdue() - before, 1)

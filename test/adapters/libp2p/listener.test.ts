@@ -12,36 +12,36 @@ const own = self.seal(recordOf(self))
 const root = '0123456789abcdef'
 
 function listening() {
-  const said: string[] = []
-  const heard: TransportEvent[] = []
+  const sent: string[] = []
+  const received: TransportEvent[] = []
   let deliver: (event: TransportEvent) => void = () => undefined
   const inner: Transport = {
     start: async (to) => {
       deliver = to
     },
     goOnline: () => undefined,
-    publish: () => said.push('publish'),
-    judge: () => said.push('judge'),
-    send: (_peer, message) => said.push(JSON.stringify(message)),
-    digest: () => said.push('digest'),
-    connect: () => said.push('connect'),
-    seek: () => said.push('seek'),
-    probe: () => said.push('probe'),
-    dialBack: () => said.push('dial back'),
-    disconnect: () => said.push('disconnect'),
+    publish: () => sent.push('publish'),
+    judge: () => sent.push('judge'),
+    send: (_peer, message) => sent.push(JSON.stringify(message)),
+    digest: () => sent.push('digest'),
+    connect: () => sent.push('connect'),
+    seek: () => sent.push('seek'),
+    probe: () => sent.push('probe'),
+    dialBack: () => sent.push('dial back'),
+    disconnect: () => sent.push('disconnect'),
     stop: async () => {
-      said.push('stop')
+      sent.push('stop')
     },
   }
   const transport = listeningTransport(inner, self.id)
-  void transport.start((event) => heard.push(event))
-  const say = (message: SyncMessage) => deliver({ type: 'sync-received', peer: other.id, message })
-  return { transport, said, heard, say }
+  void transport.start((event) => received.push(event))
+  const send = (message: SyncMessage) => deliver({ type: 'sync-received', peer: other.id, message })
+  return { transport, sent, received, send }
 }
 
 describe('a transport that only listens', () => {
   it('sends questions that nobody takes for its own digest, and no answers', () => {
-    const { transport, said } = listening()
+    const { transport, sent } = listening()
     const carried = [{ entry: own, remainMs: Number.POSITIVE_INFINITY }]
     const messages: readonly SyncMessage[] = [
       { type: 'probe', root },
@@ -55,24 +55,24 @@ describe('a transport that only listens', () => {
     transport.connect([])
     transport.probe(other.id, [])
     transport.publish(other.seal(recordOf(other)))
-    assert.deepEqual(said, ['{"type":"probe","root":"ffffffffffffffff"}'])
+    assert.deepEqual(sent, ['{"type":"probe","root":"ffffffffffffffff"}'])
   })
 
   it('takes equal buckets for agreement, although it did not ask', () => {
-    const { transport, heard, say } = listening()
+    const { transport, received, send } = listening()
     transport.digest(root)
-    say({ type: 'buckets', root, buckets: [] })
-    say({ type: 'buckets', root: 'a'.repeat(16), buckets: [] })
-    const types = heard.map((event) => event.type === 'sync-received' && event.message.type)
+    send({ type: 'buckets', root, buckets: [] })
+    send({ type: 'buckets', root: 'a'.repeat(16), buckets: [] })
+    const types = received.map((event) => event.type === 'sync-received' && event.message.type)
     assert.deepEqual(types, ['match', 'buckets'])
   })
 
   it('hears nothing about itself from others, except that it was ended', () => {
-    const { heard, say } = listening()
+    const { received, send } = listening()
     const entries = [own, other.seal(recordOf(other))]
     const carried = entries.map((entry) => ({ entry, remainMs: 1 }))
-    say({ type: 'delta', carried, want: [], last: true })
-    const [event] = heard
+    send({ type: 'delta', carried, want: [], last: true })
+    const [event] = received
     assert.ok(event?.type === 'sync-received' && event.message.type === 'delta')
     assert.deepEqual(
       event.message.carried.map(({ entry }) => entry.body.origin),
@@ -81,11 +81,11 @@ describe('a transport that only listens', () => {
   })
 
   it('ends with its first own record, which nobody hears', () => {
-    const { transport, said, heard, say } = listening()
+    const { transport, sent, received, send } = listening()
     transport.publish(own)
     transport.send(other.id, { type: 'probe', root })
     transport.digest(root)
-    say({ type: 'match', root })
-    assert.deepEqual([said, heard], [['stop'], []])
+    send({ type: 'match', root })
+    assert.deepEqual([sent, received], [['stop'], []])
   })
 })

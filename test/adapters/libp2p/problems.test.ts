@@ -47,8 +47,9 @@ suite('troubles', { concurrency: 8 }, () => {
   test('nodes of two clusters do not become peers', async (t) => {
     const a = await node(t, keysOf(0), { cluster: 'one' })
     const b = await node(t, keysOf(1), { cluster: 'two', seeds: [`127.0.0.1:${a.port}`] })
-    const isSaid = ({ report }: { report: ProblemReport }) => /another cluster/.test(report.reason)
-    const { report } = await b.event('problem-reported', isSaid)
+    const isReported = ({ report }: { report: ProblemReport }) =>
+      /another cluster/.test(report.reason)
+    const { report } = await b.event('problem-reported', isReported)
     assert.equal(report.code, 'handshake-failed')
     assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
   })

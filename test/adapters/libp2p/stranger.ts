@@ -73,11 +73,15 @@ interface Receiver {
   onIncomingStream(event: MessageEvent): void
 }
 
-function mute(connection: Connection, unanswered: Stream[], heard: (first: Stream) => void): void {
+function mute(
+  connection: Connection,
+  unanswered: Stream[],
+  received: (first: Stream) => void,
+): void {
   const { muxer, onIncomingStream } = connection as unknown as Receiver
   muxer.removeEventListener('stream', onIncomingStream as never)
   muxer.addEventListener('stream', ({ detail }) => {
     unanswered.push(detail)
-    heard(detail)
+    received(detail)
   })
 }

@@ -79,10 +79,13 @@ test('a joining node hears of all nodes of a large cluster at once, later only o
     const isLast = ({ message }: EventOf<'sync-received'>) =>
       message.type === 'delta' && message.last
     await b.event('sync-received', isLast)
-    const heard = b
+    const received = b
       .of('sync-received')
       .flatMap(({ message }) => (message.type === 'delta' ? message.carried : []))
-    assert.ok(joins ? heard.length === many : heard.length < many, `${heard.length} of ${many}`)
+    assert.ok(
+      joins ? received.length === many : received.length < many,
+      `${received.length} of ${many}`,
+    )
     await Promise.all([a.transport.stop(), b.transport.stop()])
   }
 })
@@ -168,8 +171,8 @@ test('a node asked for a sign of life answers, and both exchange their digests',
   assert.equal(a.of('digest-received').length, 1)
   for (;;) {
     // The node asks as well, because it has heard nothing for long.
-    const [kind, ...said] = (await answers.read()).subarray()
-    assert.deepEqual(said, [0x00, 0x11, 0x22, 0x33, 0x44, 0x55, 0x66, 0xff])
+    const [kind, ...sent] = (await answers.read()).subarray()
+    assert.deepEqual(sent, [0x00, 0x11, 0x22, 0x33, 0x44, 0x55, 0x66, 0xff])
     if (kind === 0) return
   }
 })

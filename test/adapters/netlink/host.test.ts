@@ -138,14 +138,14 @@ function bridges(): void {
     assert.equal(await configure(), '')
     await ip('address del 10.0.2.5/24 dev starling0')
     await log.change('a second mark', (change) => change.type === 'address-removed')
-    const told = log.changes.filter(
+    const reported = log.changes.filter(
       (change) =>
         change.type !== 'address-removed' &&
         // This is the connected route of the mark.
         change.type !== 'foreign-routes-changed' &&
         !isLinkLocalNews(change),
     )
-    assert.deepEqual(told, [])
+    assert.deepEqual(reported, [])
   })
 
   const hardwareAddress = async () => {
@@ -271,8 +271,8 @@ function bridges(): void {
     await host.kernel.dump()
     await ip('link del ends')
     await ip('link set stays nomaster')
-    const told = await log.change('the port', (change) => change.type === 'port-left')
-    assert.equal(told.type === 'port-left' && told.name, 'stays')
+    const reported = await log.change('the port', (change) => change.type === 'port-left')
+    assert.equal(reported.type === 'port-left' && reported.name, 'stays')
     assert.equal(await configure(), '')
     assert.match(await ip('link show stays'), /master starling0/)
     await ip('link del stays')

@@ -17,7 +17,7 @@ import { addressOf, prefixOf, scope } from './host.ts'
 
 const ownPort = 77
 
-interface Told {
+interface Reported {
   readonly type: 'add' | 'remove'
   readonly prefix?: string
   readonly via?: string
@@ -29,23 +29,23 @@ interface Told {
 }
 
 /** A notification looks like the request for the change that it reports. */
-function route(told: Told): Buffer {
+function route(reported: Reported): Buffer {
   const writer = new MessageWriter(128)
-  const key = { prefix: prefixOf(told.prefix ?? '172.16.4.0/22'), metric: 0 }
-  const nextHop = addressOf(told.via ?? '10.0.1.71')
+  const key = { prefix: prefixOf(reported.prefix ?? '172.16.4.0/22'), metric: 0 }
+  const nextHop = addressOf(reported.via ?? '10.0.1.71')
   const target = { type: 'via', nextHop, ifindex: 3 } as const
   writeChange(
     writer,
-    told.type === 'add' ? { type: 'add', key, target } : { type: 'remove', key },
+    reported.type === 'add' ? { type: 'add', key, target } : { type: 'remove', key },
     {
-      seq: told.seq ?? 0,
-      table: told.table ?? scope.table,
-      protocol: told.protocol ?? 4,
+      seq: reported.seq ?? 0,
+      table: reported.table ?? scope.table,
+      protocol: reported.protocol ?? 4,
     },
   )
   const bytes = Buffer.from(writer.bytes)
-  bytes.writeUInt16LE(told.replace ? 0x100 : 0x400, 6)
-  bytes.writeUInt32LE(told.port ?? 0, 12)
+  bytes.writeUInt16LE(reported.replace ? 0x100 : 0x400, 6)
+  bytes.writeUInt32LE(reported.port ?? 0, 12)
   // A request to remove a route has no type, but the notification about it does.
   bytes.writeUInt8(1, 16 + 7)
   return bytes
@@ -196,8 +196,8 @@ test('the last change of a route is kept, in its place among the others', () => 
   const flap = [route({ type: 'add' }), route({ type: 'remove', via: '10.0.1.71' })]
   const other = route({ type: 'add', prefix: '172.16.8.0/22' })
   const way = hopsOf(...flap, ...flap, other, route({ type: 'add' }))
-  const told = textsOf(way.take())
-  assert.deepEqual(told.slice(-2), [
+  const reported = textsOf(way.take())
+  assert.deepEqual(reported.slice(-2), [
     '0 route-added 172.16.8.0/22 10.0.1.71',
     '0 route-added 172.16.4.0/22 10.0.1.71',
   ])

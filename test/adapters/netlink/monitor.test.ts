@@ -218,8 +218,8 @@ function readers(): void {
       scope: byteScope(scope),
       watched: ['192.168.7.0/24', 'fd00:99::/64'].map((text) => watchKey(prefixOf(text))),
     }
-    const said = [nativeReader(), ''].map((program) => ({ program, texts: [] as string[] }))
-    const processes = said.map(
+    const output = [nativeReader(), ''].map((program) => ({ program, texts: [] as string[] }))
+    const processes = output.map(
       ({ program, texts }) =>
         new MonitorProcess(program, {
           order: () => encodeOrder(order),
@@ -257,16 +257,16 @@ function readers(): void {
       await ip('rule add priority 100 lookup 77')
       await ip('rule del priority 100 lookup 77')
       await ip(`link set ${host.link} down`)
-      const [native, node] = said.map(({ texts }) => texts)
+      const [native, node] = output.map(({ texts }) => texts)
       const sum = (texts: readonly string[] = []) =>
         texts.reduce((total, text) => total + Number(/^foreign (\d+)/.exec(text)?.[1] ?? 0), 0)
-      const told = (texts: readonly string[] = []) =>
+      const reported = (texts: readonly string[] = []) =>
         texts.filter((text) => !text.startsWith('foreign'))
       await eventually(
         'the same of both',
-        () => told(native).length > 20 && told(native).length === told(node).length,
+        () => reported(native).length > 20 && reported(native).length === reported(node).length,
       )
-      assert.deepEqual(told(native), told(node))
+      assert.deepEqual(reported(native), reported(node))
       await eventually('the same count', () => sum(native) > 0 && sum(native) === sum(node))
     } finally {
       for (const process of processes) process.kill()

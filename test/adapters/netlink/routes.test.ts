@@ -76,13 +76,13 @@ function suite(): void {
       change.type === type &&
       change.route.prefix.text === '172.31.255.0/24' &&
       change.route.metric === metric
-    const told = await model.log.event(
+    const reported = await model.log.event(
       `the fence: ${type}`,
       (event) =>
         event.type === 'kernel-overrun' ||
         (event.type === 'kernel-changed' && event.changes.some(isFence)),
     )
-    return told.type === 'kernel-overrun'
+    return reported.type === 'kernel-overrun'
   }
 
   test('10,000 routes are added, dumped and removed', async () => {

@@ -10,18 +10,18 @@ const names = (count: number, history: ReturnType<typeof rememberNotes>) =>
 test('the last events are remembered with their time, oldest first, up to a limit', () => {
   let now = 0
   const history = rememberNotes(() => now, 3)
-  const say = (name: string) => {
+  const send = (name: string) => {
     now += 10
     history.note({ code: 'bridge-failed', name, error: '' })
   }
   assert.deepEqual(history.last(5), [])
-  say('a')
-  say('b')
+  send('a')
+  send('b')
   assert.deepEqual(names(5, history), [
     ['a', 10],
     ['b', 20],
   ])
-  for (const name of ['c', 'd', 'e']) say(name)
+  for (const name of ['c', 'd', 'e']) send(name)
   const all = [
     ['c', 30],
     ['d', 40],

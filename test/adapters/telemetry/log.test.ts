@@ -125,18 +125,18 @@ describe('the log', () => {
     const read = () => bytes.toString('utf8', 0, readSync(pipe, bytes))
     const first = read()
     out.info('again')
-    const said = `${first}${read()}`
+    const output = `${first}${read()}`
       .trim()
       .split('\n')
       .map((line) => JSON.parse(line) as { msg: string; lost?: number })
     assert.deepEqual(
-      said.slice(-2).map((line) => [line.msg, line.lost]),
+      output.slice(-2).map((line) => [line.msg, line.lost]),
       [
         ['again', undefined],
         [`${lost} lines were lost: nobody read the log`, lost],
       ],
     )
-    assert.equal(said.length, 5_000 - lost + 2, 'no line is cut')
+    assert.equal(output.length, 5_000 - lost + 2, 'no line is cut')
     closeSync(pipe)
   })
 
@@ -198,19 +198,19 @@ describe('a burst', () => {
 
 describe('the fan-out', () => {
   test('passes each event to every sink and watcher, until they stop', () => {
-    const heard: string[] = []
-    const out = fanOut([{ note: ({ code }) => heard.push(`log ${code}`) }], (thrown) => {
+    const received: string[] = []
+    const out = fanOut([{ note: ({ code }) => received.push(`log ${code}`) }], (thrown) => {
       throw thrown
     })
     const listener = ({ code }: Note): void => {
-      heard.push(`watch ${code}`)
+      received.push(`watch ${code}`)
     }
     const stop = out.watch(listener)
     out.watch(listener)
     out.note(joined)
     stop()
     out.note(joined)
-    assert.deepEqual(heard, [
+    assert.deepEqual(received, [
       'log node-joined',
       'watch node-joined',
       'watch node-joined',
@@ -221,13 +221,13 @@ describe('the fan-out', () => {
 
   test('continues if one listener throws', () => {
     const lost: unknown[] = []
-    const heard: string[] = []
+    const received: string[] = []
     const out = fanOut([], (thrown) => lost.push(thrown))
     out.watch(() => {
       throw new Error('broken')
     })
-    out.watch(({ code }) => heard.push(code))
+    out.watch(({ code }) => received.push(code))
     out.note(joined)
-    assert.deepEqual([lost.length, heard], [1, ['node-joined']])
+    assert.deepEqual([lost.length, received], [1, ['node-joined']])
   })
 })

@@ -89,7 +89,7 @@ test('an anonymous bundle has no names or addresses, but still shows which belon
   const path = join(directory, 'anonymous.tar.gz')
   await doctor('--bundle', path, '--anonymize')
   const text = contents(path)
-  const told = [
+  const reported = [
     'a-node-of-ours',
     'long-gone',
     'backoffice',
@@ -100,7 +100,7 @@ test('an anonymous bundle has no names or addresses, but still shows which belon
     // As a JSON value, because the machine's name may also be an ordinary word of the report.
     JSON.stringify(hostname()),
   ]
-  for (const name of [...told, '10.0.1.7', '77ab01']) {
+  for (const name of [...reported, '10.0.1.7', '77ab01']) {
     assert.ok(!text.includes(name), text.slice(text.indexOf(name) - 200, text.indexOf(name) + 60))
   }
   const json = (name: string) =>

@@ -621,12 +621,12 @@ test('the fix for a module follows from why it is missing', () => {
   )
   assert.match(fixOf(kernel({ veth: 'replaced' })), /^reboot/)
   const message = 'cannot set up bridge b: Linux 6.8.0-1010-aws lacks the module bridge'
-  const told = agentWith({
+  const reported = agentWith({
     problems: [{ code: 'bridge-failed', level: 'warn', message, mend: '', cause: 0 }],
   })
   for (const bridge of ['there', 'unknown'] as const)
     assert.match(
-      fixOf({ ...kernel({ bridge }), ...told }),
+      fixOf({ ...kernel({ bridge }), ...reported }),
       /^on the host, run modprobe -a bridge;[^:]*$/,
     )
 })

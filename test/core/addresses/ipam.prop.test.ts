@@ -77,19 +77,19 @@ class World {
         desk.serve(step.subnet === '' ? [] : [step.subnet])
         break
     }
-    this.#hear()
+    this.#receive()
     this.#check()
   }
 
   /** Once the disk has answered, so has the allocator. */
   settle(): void {
     this.desk.writeAll()
-    this.#hear()
+    this.#receive()
     assert.equal(this.#open.size, 0, 'everybody was answered')
     this.#check()
   }
 
-  #hear(): void {
+  #receive(): void {
     for (const [question, { id, type }] of this.#open) {
       const result = this.desk.answer(question)
       if (!result) continue

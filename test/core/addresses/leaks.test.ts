@@ -10,7 +10,7 @@ import { addressOf } from '../specimens.ts'
 import { Desk } from './desk.ts'
 
 const leakMs = 60_000
-const tells: readonly string[] = ['lease-leaked', 'leaks-held-back']
+const codes: readonly string[] = ['lease-leaked', 'leaks-held-back']
 
 /** Simulates a host on which containers start, end, and are sometimes hidden. */
 class Scene {
@@ -89,7 +89,7 @@ class Scene {
       )
       return this.leaks.inspected(answers)
     }
-    if (effect.type === 'note' && tells.includes(effect.note.code)) {
+    if (effect.type === 'note' && codes.includes(effect.note.code)) {
       this.notes.push(effect.note.code)
     }
     if (effect.type !== 'probe-addresses') return
@@ -301,10 +301,10 @@ describe('leaks', () => {
   })
 })
 
-function grant(scene: Scene, door: 'docker' | 'manual', text: string): void {
-  const mac = door === 'docker' ? `02:42:${text}` : ''
+function grant(scene: Scene, grantor: 'docker' | 'manual', text: string): void {
+  const mac = grantor === 'docker' ? `02:42:${text}` : ''
   const request = {
-    attachment: { door, network: '', id: text, ifname: '' },
+    attachment: { door: grantor, network: '', id: text, ifname: '' },
     name: '',
     addresses: [addressOf(text)],
     families: [],

@@ -27,7 +27,7 @@ describe('the search for containers without a lease', () => {
       .flatMap((effect) => (effect.type === 'scan-bridge' ? effect.questions : []))
       .map(({ address }) => address)
   }
-  const look = (subnet: string, ...answering: readonly string[]): void => {
+  const scan = (subnet: string, ...answering: readonly string[]): void => {
     unleased.start([prefixOf(subnet)])
     while (unleased.subnets.length > 0) {
       const found = asked().filter(({ text }) => answering.includes(text))
@@ -39,7 +39,7 @@ describe('the search for containers without a lease', () => {
 
   it('asks for addresses that nobody holds, and grants none that answer', () => {
     const held = desk.get('a')
-    look('172.16.8.0/29', held, '172.16.8.4')
+    scan('172.16.8.0/29', held, '172.16.8.4')
     const granted = ['b', 'c', 'd'].map((id) => desk.get(id))
     assert.ok(!granted.includes('172.16.8.4'))
     assert.equal(desk.get('e'), 'exhausted')
@@ -47,7 +47,7 @@ describe('the search for containers without a lease', () => {
   })
 
   it('grants an address to its container when that asks for it', () => {
-    look('172.16.8.0/29', '172.16.8.4')
+    scan('172.16.8.0/29', '172.16.8.4')
     assert.equal(desk.get('a', { addresses: ['172.16.8.4'] }), '172.16.8.4')
     assert.equal(desk.get('b', { addresses: ['172.16.8.4'] }), 'address-taken')
     assert.equal(desk.ipam.view().subnets[0]?.used, 1)
@@ -62,7 +62,7 @@ describe('the search for containers without a lease', () => {
   })
 
   it('keeps addresses of a subnet that is not served, as on a former node', () => {
-    look('172.16.0.0/24', '172.16.0.9')
+    scan('172.16.0.0/24', '172.16.0.9')
     const [stray] = desk.ipam.strays([prefixOf('172.16.8.0/29')])
     assert.equal(stray?.address.text, '172.16.0.9')
   })

@@ -17,7 +17,7 @@ function amongFour() {
   const table = new Table()
   const host = table.running(nodeOf(1), {})
   const join = (number: number) => {
-    host.hear(nodeOf(number).seal(recordNumber(number)))
+    host.receive(nodeOf(number).seal(recordNumber(number)))
     table.pass(20_000)
   }
   for (const number of [2, 3, 4]) join(number)
@@ -32,7 +32,7 @@ it('the activity table exists only from five nodes on, and covers announced pref
     { within: [prefixOf('172.16.0.0/12')], length: 22 },
     { within: [prefixOf('192.168.7.0/24')], length: 24 },
   ])
-  host.hear(nodeOf(5).seal(tombstoneOf(recordNumber(5))))
+  host.receive(nodeOf(5).seal(tombstoneOf(recordNumber(5))))
   table.pass(60_000)
   assert.equal(host.desired(activityTable).at(-1), undefined)
   assert.equal(host.of('read-activity').length, 5)
@@ -75,6 +75,6 @@ it('sets that cannot be read twice in a row are a problem, until they can or the
     ],
     [0, 1, 0, 1],
   )
-  host.hear(nodeOf(5).seal(tombstoneOf(recordNumber(5))))
+  host.receive(nodeOf(5).seal(tombstoneOf(recordNumber(5))))
   assert.equal(problemsAfter(1, 'fail'), 0)
 })

@@ -113,7 +113,7 @@ describe('a cluster of certified nodes', () => {
         },
       ],
     ] as const) {
-      host.hear(b.seal(record))
+      host.receive(b.seal(record))
       table.settle()
       assert.deepEqual(host.routes, [], why)
       assert.deepEqual(host.notes('record-refused').at(-1)?.why, why)
@@ -126,7 +126,7 @@ describe('a cluster of certified nodes', () => {
     const { table, hosts } = cluster([a])
     const [host] = hosts as [Host]
     for (let round = 0; round < 2; round += 1) {
-      host.hear(b.seal(recordOf(b)))
+      host.receive(b.seal(recordOf(b)))
       table.pass(590_000)
       assert.equal(host.problems('record-refused').length, 1)
     }
@@ -138,8 +138,8 @@ describe('a cluster of certified nodes', () => {
     const { table, hosts } = cluster([a])
     const [host] = hosts as [Host]
     const version = { incarnation: 9, seqno: 1 }
-    host.hear(b.seal(recordOf(b, { version, certificate: certificateFor(b) })))
-    host.hear(b.seal(recordOf(b)))
+    host.receive(b.seal(recordOf(b, { version, certificate: certificateFor(b) })))
+    host.receive(b.seal(recordOf(b)))
     table.settle()
     assert.deepEqual([names(host).length, host.problems('record-refused')], [2, []])
   })
@@ -153,7 +153,7 @@ describe('a cluster of certified nodes', () => {
       notAfterMs: wallMs - day / 2,
     })
     const claims = [claimOf('172.16.8.0/22')]
-    host.hear(b.seal(recordOf(b, { claims, extras: [prefixOf('192.168.7.0/24')], certificate })))
+    host.receive(b.seal(recordOf(b, { claims, extras: [prefixOf('192.168.7.0/24')], certificate })))
     table.pass(1_000)
     assert.deepEqual(host.routes, [
       `172.16.8.0/22 via ${b.nextHop.text}`,
@@ -165,7 +165,7 @@ describe('a cluster of certified nodes', () => {
     const { table, hosts } = cluster([a])
     const [host] = hosts as [Host]
     const certificate = certificateFor(b, { notAfterMs: wallMs - day + 120_000 })
-    host.hear(b.seal(recordOf(b, { claims: [claimOf('172.16.8.0/22')], certificate })))
+    host.receive(b.seal(recordOf(b, { claims: [claimOf('172.16.8.0/22')], certificate })))
     table.pass(60_000)
     assert.equal(host.routes.length, 1)
     table.pass(180_000)
@@ -178,8 +178,8 @@ describe('a cluster of certified nodes', () => {
     const [host] = hosts as [Host]
     const isFull = () => host.agent.view().problems.some(({ code }) => code === 'nodes-full')
     const ending = certificateFor(b, { notAfterMs: wallMs - day + 120_000 })
-    host.hear(b.seal(recordOf(b, { certificate: ending })))
-    host.hear(c.seal(recordOf(c, { certificate: certificateFor(c) })))
+    host.receive(b.seal(recordOf(b, { certificate: ending })))
+    host.receive(c.seal(recordOf(c, { certificate: certificateFor(c) })))
     table.pass(60_000)
     assert.ok(isFull())
     table.pass(180_000)
@@ -220,13 +220,13 @@ describe('a cluster of certified nodes', () => {
       claims: [claimOf('172.16.8.0/22')],
       certificate: certificateFor(b),
     })
-    host.hear(b.seal(victim))
+    host.receive(b.seal(victim))
     table.pass(1_000)
     const tombstone = tombstoneOf(victim, c.id)
-    host.hear(c.seal(tombstone))
+    host.receive(c.seal(tombstone))
     table.pass(61_000)
     assert.equal(host.routes.length, 1)
-    host.hear(c.seal({ ...tombstone, certificate: certificateFor(c) }))
+    host.receive(c.seal({ ...tombstone, certificate: certificateFor(c) }))
     table.pass(61_000)
     assert.deepEqual(host.routes, [])
   })
@@ -238,7 +238,7 @@ describe('a cluster of certified nodes', () => {
     assert.ok(entry && isRecord(entry))
     for (const host of [first, second]) table.cut(third, host)
     const by = { reason: 'evicted', author: d.id, certificate: certificateFor(d) } as const
-    first.hear(d.seal(endOf(entry, by)))
+    first.receive(d.seal(endOf(entry, by)))
     table.pass(5_000)
     assert.ok(codes(second).includes('eviction-pending'))
     assert.match(
@@ -258,7 +258,7 @@ describe('a cluster of certified nodes', () => {
     const { entry } = third.stored.own
     assert.ok(entry && isRecord(entry))
     const forger = nodeOf(950)
-    third.hear(forger.seal(endOf(entry, { reason: 'evicted', author: forger.id })))
+    third.receive(forger.seal(endOf(entry, { reason: 'evicted', author: forger.id })))
     table.pass(60_000)
     third.restart()
     table.connectAll()
@@ -398,7 +398,7 @@ describe('a revocation', () => {
       [c, narrow],
     ] as const) {
       const certificate = certificateFor(node, { announce: [extra] })
-      host.hear(node.seal(recordOf(node, { extras: [extra], certificate })))
+      host.receive(node.seal(recordOf(node, { extras: [extra], certificate })))
     }
     table.pass(1_000)
     assert.deepEqual(host.routes, [`${wide.text} via ${b.nextHop.text}`])
@@ -451,7 +451,7 @@ describe('a revocation', () => {
         host.agent.forTransport.refusal(b.id, certificateFor(b)),
         'the operator revoked it',
       )
-      host.hear(b.seal(recordOf(b, { certificate: certificateFor(b) })))
+      host.receive(b.seal(recordOf(b, { certificate: certificateFor(b) })))
       table.pass(100)
       assert.ok(!names(host).includes(b.name))
     }
@@ -513,22 +513,22 @@ describe('a join token', () => {
       const [host] = hosts as [Host]
       for (const node of order) {
         const claims = [claimOf(node === b ? '172.16.8.0/22' : '172.16.12.0/22')]
-        host.hear(node.seal(recordOf(node, { claims, certificate: byToken(token, node) })))
+        host.receive(node.seal(recordOf(node, { claims, certificate: byToken(token, node) })))
         table.pass(1_000)
       }
-      const said = host.notes('token-used-twice')[0]
+      const note = host.notes('token-used-twice')[0]
       assert.deepEqual(
-        [said?.admittedName, said?.refusedName].sort(),
+        [note?.admittedName, note?.refusedName].sort(),
         [b.name, c.name].sort(),
         'both are named',
       )
       assert.ok(codes(host).includes('token-used-twice'))
-      assert.deepEqual(names(host), [a.name, said?.admittedName].sort())
+      assert.deepEqual(names(host), [a.name, note?.admittedName].sort())
       assert.equal(host.routes.length, 1)
-      const refused = said?.refused === b.id ? b : c
+      const refused = note?.refused === b.id ? b : c
       asked(table, host, { type: 'install', credentials: [revocationOf(refused, 9)] })
       assert.ok(!codes(host).includes('token-used-twice'), 'the operator has decided')
-      return said?.admitted
+      return note?.admitted
     })
     assert.equal(outcomes[0], outcomes[1])
   })

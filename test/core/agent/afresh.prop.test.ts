@@ -66,10 +66,10 @@ it('next hops, tunnels and evictions equal those built afresh', () => {
         if (kind !== 'record')
           entries.push(author.seal({ ...tombstoneOf(record), reason: kind, author: author.id }))
         latest.set(index, entries)
-        grown.host.hear(...entries)
+        grown.host.receive(...entries)
         grown.table.pass(pauseMs)
       }
-      afresh.host.hear(...[...latest.values()].flat())
+      afresh.host.receive(...[...latest.values()].flat())
       // Before the evictions take effect, and afterwards.
       for (const ms of [10_000, 90_000]) {
         for (const { table } of [grown, afresh]) table.pass(ms)

@@ -161,7 +161,7 @@ describe('a tentative claim', () => {
   it('yields to a confirmed one and continues with the next subnet', () => {
     const table = new Table()
     const host = table.running(a)
-    host.hear(rival(host))
+    host.receive(rival(host))
     table.pass(2_000)
     assert.deepEqual(host.claims, ['172.16.4.0/22'])
     assert.equal(host.notes('claim-lost').length, 0)
@@ -172,7 +172,7 @@ describe('a tentative claim', () => {
       const table = new Table()
       const host = table.running(a)
       table.pass(lostAt)
-      host.hear(rival(host))
+      host.receive(rival(host))
       table.pass(2_000)
       assert.deepEqual(host.claims, ['172.16.4.0/22'])
       assert.deepEqual(
@@ -187,10 +187,10 @@ describe('a tentative claim', () => {
     const host = table.running(a)
     table.pass(590)
     const rivals = rival(host)
-    host.hear(rivals)
+    host.receive(rivals)
     table.pass(5)
     const node = nodeOf(500)
-    host.hear(node.seal(tombstoneOf(recordOf(node, { claims: [] }))))
+    host.receive(node.seal(tombstoneOf(recordOf(node, { claims: [] }))))
     table.pass(400)
     assert.ok(!host.claims.includes('172.16.0.0/22'), 'confirmed by the time before it was lost')
     table.pass(2_000)
@@ -218,7 +218,7 @@ describe('a confirmed claim', () => {
     const host = table.running(b)
     table.pass(1_000)
     const late = { confirmedAtMs: 1_700_000_000_000 + 90_000 }
-    host.hear(a.seal(recordOf(a, { claims: [claimOf('172.16.0.0/22', late)] })))
+    host.receive(a.seal(recordOf(a, { claims: [claimOf('172.16.0.0/22', late)] })))
     table.pass(3_600_000)
     assert.deepEqual(host.claims, ['172.16.0.0/22'])
     assert.equal(host.notes('claim-lost').length, 0)
@@ -286,7 +286,7 @@ describe('a full pool', () => {
     const dead = b.seal(
       recordOf(b, { pools, claims: [claimOf('172.16.0.0/24', { state: 'tentative' })] }),
     )
-    host.start().hear(winner, dead).push({ type: 'seeds-are-self' })
+    host.start().receive(winner, dead).push({ type: 'seeds-are-self' })
     table.pass(10_000)
     assert.deepEqual(host.claims, ['172.16.1.0/24'])
   })
@@ -345,7 +345,7 @@ describe('local networks inside the pool', () => {
     const exclusions = Array.from({ length: 10 }, (_, bit) =>
       prefixOf(subnet(2 ** bit).replace('/22', `/${22 - bit}`)),
     )
-    host.hear(nodeOf(60).seal(recordOf(nodeOf(60), { exclusions })))
+    host.receive(nodeOf(60).seal(recordOf(nodeOf(60), { exclusions })))
     const other = table.running(b, { seeded: true })
     table.connectAll()
     table.pass(2_000)
@@ -384,7 +384,7 @@ describe('local networks inside the pool', () => {
   it('that leave nobody a choice are overridden, and their hosts are named', () => {
     const table = new Table()
     const host = table.running(a)
-    host.hear(
+    host.receive(
       ...['172.16.0.0/13', '172.24.0.0/13'].map((half, index) => {
         const node = nodeOf(60 + index)
         return node.seal(recordOf(node, { exclusions: [prefixOf(half)] }))
@@ -426,7 +426,7 @@ describe('the networks that other nodes exclude', () => {
   it('are avoided if there is a choice, but keep nobody out of the last subnets', () => {
     const table = new Table()
     const host = table.host(a, { pools: [small] }).start()
-    host.hear(excluding(b, '172.16.0.0/21'), excluding(c, '172.16.8.0/22'))
+    host.receive(excluding(b, '172.16.0.0/21'), excluding(c, '172.16.8.0/22'))
     table.pass(3_000)
     assert.deepEqual(host.claims, ['172.16.12.0/22'])
     const next = table.host(nodeOf(7), { pools: [small], seeded: true }).start()
@@ -442,7 +442,7 @@ describe('the networks that other nodes exclude', () => {
     const held = host.claims
     const half = poolOf('128.0.0.0/1', 2)
     const claims = [claimOf('128.0.0.0/2', { used: true, confirmedAtMs: 1 })]
-    host.hear(b.seal(recordOf(b, { pools: [half], claims })))
+    host.receive(b.seal(recordOf(b, { pools: [half], claims })))
     table.pass(5_000)
     assert.deepEqual(host.claims, held)
     const late = table.host(nodeOf(7), { seeded: true }).start()

@@ -196,8 +196,8 @@ describe('the verdict on gossip', () => {
     const at = (seqno: number) => node.seal(recordOf(node, { version: { incarnation: 1, seqno } }))
     const own = first.stored.own.entry
     assert.ok(own)
-    first.hear(at(2), at(2), at(1), at(3), own)
-    first.hear(node.seal(tombstoneOf(recordOf(node, { version: { incarnation: 1, seqno: 3 } }))))
+    first.receive(at(2), at(2), at(1), at(3), own)
+    first.receive(node.seal(tombstoneOf(recordOf(node, { version: { incarnation: 1, seqno: 3 } }))))
     table.settle()
     assert.deepEqual(
       first

@@ -59,10 +59,10 @@ describe('a claim that pretends to be first', () => {
     const hosts = cluster(table, nodesInOrder(4), minute)
     const [victim] = hosts as [Host]
     const before = stateOf(hosts)
-    for (const host of hosts) host.hear(thief(stranger, victim))
-    for (let looks = 0; looks < 10; looks += 1) {
+    for (const host of hosts) host.receive(thief(stranger, victim))
+    for (let checks = 0; checks < 10; checks += 1) {
       table.pass(minute / 2)
-      assert.deepEqual(stateOf(hosts), before, `after ${(looks + 1) * 30} s`)
+      assert.deepEqual(stateOf(hosts), before, `after ${(checks + 1) * 30} s`)
     }
     const [note] = hosts[1]?.notes('claim-contested') ?? []
     assert.equal(note?.rival, stranger.id)
@@ -75,13 +75,13 @@ describe('a claim that pretends to be first', () => {
     const hosts = cluster(table, nodesInOrder(4), minute)
     const [victim, ...others] = hosts as [Host, ...Host[]]
     for (const other of others) table.cut(victim, other)
-    for (const host of others) host.hear(thief(stranger, victim))
+    for (const host of others) host.receive(thief(stranger, victim))
     table.pass(2 * minute)
     const subnet = victim.claims
     victim.restart({ seeded: true })
     for (const other of others) table.connect(victim, other)
     table.pass(5_000)
-    for (const host of hosts) host.hear(thief(stranger, victim))
+    for (const host of hosts) host.receive(thief(stranger, victim))
     table.pass(3 * minute)
     assert.deepEqual(victim.claims, subnet)
     for (const host of hosts) assert.equal(winnerOf(host, subnet[0] ?? ''), victim.node.id)
@@ -91,7 +91,7 @@ describe('a claim that pretends to be first', () => {
     const table = new Table()
     const [victim, witness] = cluster(table, nodesInOrder(3), minute) as [Host, Host]
     const claim = thief(stranger, victim)
-    witness.hear(claim)
+    witness.receive(claim)
     table.pass(decidedMs)
     witness.command({ type: 'evict', node: stranger.id })
     table.pass(2 * minute)
@@ -99,12 +99,12 @@ describe('a claim that pretends to be first', () => {
       witness.steps.find((step) =>
         step.effects.some((each) => each.type === 'note' && each.note.code === 'node-evicted'),
       ) ?? {}
-    const told = effects.flatMap((each) =>
+    const reported = effects.flatMap((each) =>
       each.type === 'send' && each.message.type === 'delta'
         ? each.message.carried.map(({ entry: { body } }) => [each.peer, body.kind, body.origin])
         : [],
     )
-    assert.deepEqual(told, [[victim.node.id, 'tombstone', stranger.id]])
+    assert.deepEqual(reported, [[victim.node.id, 'tombstone', stranger.id]])
   })
 
   it('takes nothing even if others support it, while those are fewer than the hosts', () => {
@@ -116,7 +116,7 @@ describe('a claim that pretends to be first', () => {
     const friends = strangers(3).map((node) =>
       node.seal(recordOf(node, { witnessed: [{ prefix, holder: stranger.id }] })),
     )
-    for (const host of hosts) host.hear(...friends, thief(stranger, victim))
+    for (const host of hosts) host.receive(...friends, thief(stranger, victim))
     table.pass(5 * minute)
     // Any of them may be a host, but only hosts have routes.
     assert.deepEqual(stateOf(hosts), before)
@@ -132,7 +132,7 @@ describe('a claim that pretends to be first', () => {
       for (const other of hosts) if (other !== host) table.connect(host, other)
       table.pass(1_000)
     }
-    for (const host of hosts) host.hear(thief(stranger, victim))
+    for (const host of hosts) host.receive(thief(stranger, victim))
     table.pass(3 * minute)
     assert.deepEqual(victim.claims, held)
   })
@@ -146,7 +146,7 @@ describe('a claim that pretends to be first', () => {
       const victim = hosts[seqno % hosts.length] as Host
       const { body } = thief(stranger, victim)
       const entry = stranger.seal({ ...body, version: { incarnation: 1, seqno } })
-      for (const host of hosts) host.hear(entry)
+      for (const host of hosts) host.receive(entry)
       table.pass(500)
     }
     const each = (published() - before) / hosts.length
@@ -158,10 +158,10 @@ describe('a claim that pretends to be first', () => {
     const hosts = cluster(table, nodesInOrder(3), minute)
     const [victim] = hosts as [Host]
     const entry = thief(stranger, victim)
-    for (const host of hosts) host.hear(entry)
+    for (const host of hosts) host.receive(entry)
     table.pass(minute)
     const gone = stranger.seal({ ...entry.body, claims: [], version: { incarnation: 1, seqno: 2 } })
-    for (const host of hosts) host.hear(gone)
+    for (const host of hosts) host.receive(gone)
     table.pass(minute)
     for (const host of hosts) {
       assert.ok(!problemsOf(host).includes('claim-contested'))
@@ -180,7 +180,7 @@ describe('a claim that pretends to be first', () => {
     const hosts = cluster(table, nodesInOrder(3), 0)
     const newest = hosts.at(-1) as Host
     const held = newest.claims[0] ?? ''
-    for (const host of hosts) host.hear(thief(stranger, newest))
+    for (const host of hosts) host.receive(thief(stranger, newest))
     table.pass(3_000)
     assert.equal(winnerOf(newest, held), stranger.id)
     assert.notEqual(newest.claims[0], held)
@@ -193,13 +193,13 @@ describe('a claim that pretends to be first', () => {
     const subnets = Array.from({ length: count }, (_, index) => subnetAt(index))
     const holders = Array.from({ length: count }, (_, index) => nodeOf(1_000 + index))
     const thieves = Array.from({ length: count }, (_, index) => nodeOf(2_000 + index))
-    const told = (nodes: readonly Specimen[], more: object) =>
+    const reported = (nodes: readonly Specimen[], more: object) =>
       nodes.map((node, index) =>
         node.seal(recordOf(node, { claims: [claimOf(subnets[index] ?? '', more)] })),
       )
-    for (const host of [one, two]) host.hear(...told(holders, {}))
+    for (const host of [one, two]) host.receive(...reported(holders, {}))
     table.pass(2 * minute)
-    for (const host of [one, two]) host.hear(...told(thieves, earliest))
+    for (const host of [one, two]) host.receive(...reported(thieves, earliest))
     table.pass(2 * minute)
     for (const host of [one, two]) {
       assert.equal(host.agent.view().own.witnessed.length, recordLimits.witnessed)

@@ -7,7 +7,7 @@ import { type Host, Table } from './harness.ts'
 const [a, b] = [nodeOf(1), nodeOf(2)]
 const neighbour: Neighbour = { address: '10.0.1.9', port: 7871 }
 
-const hear = (host: Host, ...neighbours: readonly Neighbour[]) =>
+const receive = (host: Host, ...neighbours: readonly Neighbour[]) =>
   host.push({ type: 'neighbours-found', neighbours })
 
 const inSync = (host: Host) => host.notes('in-sync').map(({ by }) => by)
@@ -29,7 +29,7 @@ describe('an agent that looks for others on its LAN', () => {
     const table = new Table()
     const host = table.host(a, { discovers: true }).start()
     table.pass(1_000)
-    hear(host, neighbour)
+    receive(host, neighbour)
     table.pass(28_000)
     assert.deepEqual(sought(host), [['10.0.1.9']])
     assert.deepEqual(host.claims, [])
@@ -41,7 +41,7 @@ describe('an agent that looks for others on its LAN', () => {
     const table = new Table()
     const host = table.host(a, { discovers: true }).start()
     table.settle()
-    hear(host, neighbour)
+    receive(host, neighbour)
     const report = {
       code: 'handshake-failed',
       subject: '10.0.1.9',
@@ -75,12 +75,12 @@ describe('an agent that looks for others on its LAN', () => {
     table.pass(15_000)
     const member = { address: b.nextHop.text, port: 7946 }
     const { length } = host.of('seek')
-    hear(host, member, neighbour)
+    receive(host, member, neighbour)
     table.pass(4_900)
     assert.equal(host.of('seek').length, length)
     table.pass(6_000)
     assert.deepEqual(sought(host).at(-1), ['10.0.1.9'])
-    hear(host, member)
+    receive(host, member)
     table.settle()
     assert.deepEqual(sought(host).at(-1), [], 'who is gone is not dialled from that moment on')
     assert.equal(host.agent.view().discovery?.heard, 1)

@@ -59,7 +59,7 @@ const scenes: readonly Scene[] = [
     play(table, arrange) {
       const host = arrange(table.running(a))
       table.pass(1_000)
-      host.hear(...history())
+      host.receive(...history())
       // An eviction counts once nobody objects, and missing nodes are found this way one after another.
       table.pass(180_000)
       return [host]

@@ -274,7 +274,7 @@ describe('an eviction', () => {
     const [first, second] = hosts as [Host, Host]
     const far = nodeOf(300)
     const record = recordOf(far, { claims: [claimOf('172.16.40.0/22')] })
-    for (const host of hosts) host.hear(far.seal(record))
+    for (const host of hosts) host.receive(far.seal(record))
     table.pass(1_000)
     const entry = c.seal(tombstoneOf(record, c.id))
     const carried = [{ entry, remainMs: 1_000_000 }]
@@ -290,7 +290,7 @@ describe('an eviction', () => {
     }
     // A newer record of the node itself settles the matter.
     far.seal(record)
-    second.hear(far.seal({ ...record, version: { incarnation: 2, seqno: 1 } }))
+    second.receive(far.seal({ ...record, version: { incarnation: 2, seqno: 1 } }))
     table.pass(2 * minute)
     for (const host of [first, second]) assert.equal(host.routes.length, 2)
   })
@@ -303,7 +303,7 @@ describe('an eviction', () => {
     for (let round = 0; round < 500; round += 1) {
       const { entry } = second.stored.own
       assert.ok(entry && isRecord(entry))
-      second.hear(c.seal(endOf(entry, { reason: 'evicted', author: c.id })))
+      second.receive(c.seal(endOf(entry, { reason: 'evicted', author: c.id })))
       table.pass(20)
     }
     const published = second.of('publish').length - before
@@ -422,16 +422,16 @@ describe('two different entries with one version', () => {
   it('are a problem until a minute has passed without them', () => {
     const table = new Table()
     const host = table.running(a)
-    const say = (name: string, seqno: number) =>
-      host.hear(b.seal(recordOf(b, { name, version: { incarnation: 2, seqno } })))
+    const send = (name: string, seqno: number) =>
+      host.receive(b.seal(recordOf(b, { name, version: { incarnation: 2, seqno } })))
     const isTwice = () => host.agent.view().problems.some(({ code }) => code === 'node-twice')
-    say('one', 1)
+    send('one', 1)
     table.pass(1_000)
     assert.ok(!isTwice())
-    say('two', 1)
+    send('two', 1)
     table.pass(50_000)
     assert.ok(isTwice())
-    for (const name of ['one', 'two']) say(name, 2)
+    for (const name of ['one', 'two']) send(name, 2)
     table.pass(50_000)
     assert.ok(isTwice(), 'again')
     table.pass(11_000)
@@ -446,8 +446,8 @@ describe("a node's own record, received from others,", () => {
     const { incarnation, own } = first.agent.view()
     const entry = first.stored.own.entry
     assert.ok(entry)
-    first.hear(entry, a.seal(recordOf(a, { ...own, version: { incarnation: 0, seqno: 9 } })))
-    first.hear(a.seal(tombstoneOf(recordOf(a, { version: { incarnation: 0, seqno: 1 } }))))
+    first.receive(entry, a.seal(recordOf(a, { ...own, version: { incarnation: 0, seqno: 9 } })))
+    first.receive(a.seal(tombstoneOf(recordOf(a, { version: { incarnation: 0, seqno: 1 } }))))
     table.pass(1_000)
     assert.equal(first.agent.view().incarnation, incarnation)
     assert.deepEqual(first.notes('refuted'), [])
@@ -472,10 +472,10 @@ for (const [what, name, endedMs] of [
     const anew = table.running(successor, { seeded: true })
     for (const host of [first, third]) table.connect(anew, host)
     table.pass(12_000)
-    const told = first.agent.view().problems.find(({ code }) => code === 'node-down')
-    assert.ok(told?.code === 'node-down' && told.state === 'displaced')
+    const reported = first.agent.view().problems.find(({ code }) => code === 'node-down')
+    assert.ok(reported?.code === 'node-down' && reported.state === 'displaced')
     assert.deepEqual(
-      [told.name, told.successorName, told.at],
+      [reported.name, reported.successorName, reported.at],
       [b.name, successor.name, b.nextHop.text],
     )
     assert.equal(
@@ -518,7 +518,7 @@ it('an eviction after a reinstall under the same name ends when its node answers
   for (const host of [first, third]) table.connect(anew, host)
   table.pass(12_000)
   assert.ok(third.of('publish').some(({ entry }) => entry.body.kind === 'tombstone'))
-  third.hear(
+  third.receive(
     b.seal({
       ...own,
       version: { incarnation: 99, seqno: 1 },

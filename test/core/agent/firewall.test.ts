@@ -112,7 +112,7 @@ describe('masquerading', () => {
       return { node, record: recordOf(node, { claims }) }
     })
     for (const { node, record } of others) {
-      first.hear(node.seal(record))
+      first.receive(node.seal(record))
       table.pass(3)
     }
     table.pass(1_000)
@@ -120,7 +120,7 @@ describe('masquerading', () => {
     assert.equal(inside().length, 1_002)
     const times = first.desired(masqueradeTable).length - before
     assert.ok(times <= 5, `${times} times in 4 s`)
-    for (const { node, record } of others.slice(10)) first.hear(node.seal(tombstoneOf(record)))
+    for (const { node, record } of others.slice(10)) first.receive(node.seal(tombstoneOf(record)))
     table.pass(2_000)
     assert.equal(inside().length, 12)
   })

@@ -174,7 +174,7 @@ export class Host {
   }
 
   /** Delivers news of other nodes by gossip. */
-  hear(...entries: readonly Entry[]): this {
+  receive(...entries: readonly Entry[]): this {
     for (const entry of entries) this.gossip(entry, nodeOf(999).id)
     return this
   }
@@ -185,7 +185,7 @@ export class Host {
     this.push({ type: 'gossip-received', id: this.#ids, from, entry })
   }
 
-  kernelTells(...changes: readonly KernelChange[]): this {
+  kernelReports(...changes: readonly KernelChange[]): this {
     return this.push({ type: 'kernel-changed', changes })
   }
 

@@ -106,7 +106,7 @@ test("after any changes and a quiet period, the agent's beliefs are true", () =>
       const table = new Table()
       const host = table.running(nodeOf(3), {})
       const extras = [prefixOf('192.168.7.0/24')]
-      host.hear(other.seal(recordOf(other, { claims: [claimOf('172.16.20.0/22')], extras })))
+      host.receive(other.seal(recordOf(other, { claims: [claimOf('172.16.20.0/22')], extras })))
       table.pass(2_000)
       for (const [happening, ms] of happenings) {
         happening(host)

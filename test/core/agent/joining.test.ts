@@ -202,7 +202,7 @@ describe('an agent that has not joined', () => {
     table.settle()
     const asked = host.of('send').find(({ message }) => message.type === 'probe')
     assert.ok(asked?.message.type === 'probe')
-    host.hear(subnetOf(other, 5))
+    host.receive(subnetOf(other, 5))
     const { root } = asked.message
     host.push({ type: 'sync-received', peer: b.id, message: { type: 'match', root } })
     table.settle()

@@ -85,7 +85,7 @@ describe('an address of a lost subnet', () => {
   it('stays at its host after the holder has left', () => {
     const { table, holder, loser, third, address } = joined()
     const liar = recordOf(low, { kept: [packAddresses(subnet, [addressOf(address)])] })
-    for (const host of [holder, loser, third]) host.hear(low.seal(liar))
+    for (const host of [holder, loser, third]) host.receive(low.seal(liar))
     table.pass(5_000)
     holder.command({ type: 'leave', force: true })
     table.pass(5_000)
@@ -102,7 +102,7 @@ describe('an address of a lost subnet', () => {
     const kept = [packAddresses(lost, [address])]
     const awarded = kept.map((list) => ({ ...list, node: second.id }))
     const held = recordOf(holder, { claims: [claimOf(lost.text)], awarded })
-    host.hear(
+    host.receive(
       ...[first, second].map((node) => node.seal(recordOf(node, { kept }))),
       holder.seal(held),
       holder.seal(tombstoneOf(held)),
@@ -142,8 +142,8 @@ describe('a dishonest member', () => {
       (a, b) => Number(addressOf(a).value) - Number(addressOf(b).value),
     )
     const before = keptBy(third)
-    const said = recordOf(low, { kept: [packAddresses(subnet, wanted.map(addressOf))] })
-    for (const host of [holder, loser, third]) host.hear(low.seal(said))
+    const record = recordOf(low, { kept: [packAddresses(subnet, wanted.map(addressOf))] })
+    for (const host of [holder, loser, third]) host.receive(low.seal(record))
     table.pass(5_000)
     assert.deepEqual(keptBy(third), before)
   })
@@ -153,8 +153,8 @@ describe('a dishonest member', () => {
     const before = third.routes
     const wide = prefixOf('172.24.0.0/16')
     const all = Array.from({ length: 200 }, (_, at) => addressOf(`172.24.0.${at + 2}`))
-    const said = recordOf(low, { kept: [packAddresses(wide, all)] })
-    for (const host of [holder, loser, third]) host.hear(low.seal(said))
+    const record = recordOf(low, { kept: [packAddresses(wide, all)] })
+    for (const host of [holder, loser, third]) host.receive(low.seal(record))
     table.pass(5_000)
     assert.deepEqual(third.routes, before)
     assert.ok(third.notes('route-refused').every(({ kind }) => kind !== 'kept'))

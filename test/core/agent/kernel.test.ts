@@ -49,7 +49,7 @@ function settled(
 ): { table: Table; host: Host } {
   const table = new Table()
   const host = table.running(a, options)
-  host.hear(subnetOf(other, theirs.text))
+  host.receive(subnetOf(other, theirs.text))
   table.pass(2_000)
   assert.deepEqual(host.routes, [...installed, ...more].sort())
   return { table, host }
@@ -140,7 +140,7 @@ describe('an owned route', () => {
     host.kernel.removeRoute(key)
     host.kernelIsSlow = true
     table.settle()
-    host.kernelTells({ type: 'route-removed', route: { ...key, target: ours, owned: true } })
+    host.kernelReports({ type: 'route-removed', route: { ...key, target: ours, owned: true } })
     table.settle()
     host.kernelIsSlow = false
     table.settle()
@@ -169,7 +169,7 @@ describe('an owned route', () => {
   it('gets its new next hop when its node moves', () => {
     const { table, host } = settled()
     const version = { incarnation: 1, seqno: 2 }
-    host.hear(subnetOf(other, theirs.text, { version, nextHops: [addressOf('10.0.7.7')] }))
+    host.receive(subnetOf(other, theirs.text, { version, nextHops: [addressOf('10.0.7.7')] }))
     table.settle()
     assert.deepEqual(host.routes, ['172.16.20.0/22 via 10.0.7.7'])
     assert.deepEqual(
@@ -180,7 +180,7 @@ describe('an owned route', () => {
 
   it('disappears with the claim', () => {
     const { table, host } = settled()
-    host.hear(other.seal(recordOf(other, { version: { incarnation: 1, seqno: 2 } })))
+    host.receive(other.seal(recordOf(other, { version: { incarnation: 1, seqno: 2 } })))
     table.settle()
     assert.deepEqual(host.routes, [])
     assert.ok(host.agent.view().convergence.kernelEqual)
@@ -190,7 +190,7 @@ describe('an owned route', () => {
     const { table, host } = settled()
     const nodes = [301, 302, 303].map(nodeOf)
     host.kernel.failWrites(1)
-    host.hear(...nodes.map((node, index) => subnetOf(node, `172.16.${24 + index * 4}.0/22`)))
+    host.receive(...nodes.map((node, index) => subnetOf(node, `172.16.${24 + index * 4}.0/22`)))
     table.settle()
     assert.equal(host.routes.length, 3)
     assert.equal(host.notes('route-failed').length, 1)
@@ -201,7 +201,7 @@ describe('an owned route', () => {
   it('that the kernel refused is tried again at once when an address changes', () => {
     const { table, host } = settled()
     host.kernel.failWrites(1)
-    host.hear(subnetOf(nodeOf(301), '172.16.24.0/22'))
+    host.receive(subnetOf(nodeOf(301), '172.16.24.0/22'))
     table.settle()
     assert.equal(stateOf(host, '172.16.24.0/22'), 'failed')
     host.kernel.addAddress({ ifindex: 2, address: addressOf('10.9.0.2'), length: 24 })
@@ -217,7 +217,7 @@ describe('an owned route', () => {
       target: { ...ours, nextHop: addressOf('10.0.9.9') },
       owned: true,
     })
-    host.start().hear(subnetOf(other, theirs.text))
+    host.start().receive(subnetOf(other, theirs.text))
     table.settle()
     assert.deepEqual(host.routes, ['172.16.20.0/22 via 10.0.9.9'])
     host.push({ type: 'seeds-are-self' })
@@ -232,7 +232,7 @@ describe('a route from an earlier run whose announcement comes after the start',
     host.stored = { ...host.stored, known: [] }
     host.restart({ seeded: true })
     table.pass(2_000)
-    host.hear(subnetOf(other, theirs.text))
+    host.receive(subnetOf(other, theirs.text))
     table.pass(40_000)
     assert.deepEqual(host.routes, installed)
     assert.ok(host.agent.view().convergence.kernelEqual)
@@ -244,7 +244,7 @@ describe('an alien route', () => {
     const table = new Table()
     const host = table.host(a)
     host.kernel.putRoute(alien(theirs.text))
-    host.start().hear(subnetOf(other, theirs.text))
+    host.start().receive(subnetOf(other, theirs.text))
     table.pass(5_000)
     host.command({ type: 'resync' })
     table.pass(600_000)
@@ -272,7 +272,7 @@ describe('an alien route', () => {
 
   it('that replaces ours is noticed, although the kernel reports no removal', () => {
     const { table, host } = settled()
-    host.kernelTells({ type: 'route-added', route: alien(theirs.text) })
+    host.kernelReports({ type: 'route-added', route: alien(theirs.text) })
     table.settle()
     // The test sent a false notification. The dump showed that the route was still there.
     assert.equal(stateOf(host), 'installed')
@@ -285,7 +285,7 @@ describe('an alien route', () => {
     const extra = prefixOf('192.168.5.0/24')
     host.kernel.putRoute(alien(extra.text))
     const before = host.of('dump-kernel').length
-    host.hear(
+    host.receive(
       subnetOf(other, theirs.text, { version: { incarnation: 1, seqno: 2 }, extras: [extra] }),
     )
     table.pass(10_000)
@@ -335,7 +335,7 @@ describe('a next hop that is not on-link', () => {
   it('is reported, not installed, and used as soon as a link leads there', () => {
     const { table, host } = settled()
     const far = nodeOf(302)
-    host.hear(subnetOf(far, '172.16.24.0/22', { nextHops: [addressOf('10.9.0.1')] }))
+    host.receive(subnetOf(far, '172.16.24.0/22', { nextHops: [addressOf('10.9.0.1')] }))
     table.settle()
     assert.equal(stateOf(host, '172.16.24.0/22'), 'not-on-link')
     assert.deepEqual(
@@ -349,7 +349,7 @@ describe('a next hop that is not on-link', () => {
 
   it('that is an address of this host is refused', () => {
     const { table, host } = settled()
-    host.hear(subnetOf(nodeOf(302), '172.16.24.0/22', { nextHops: [a.nextHop] }))
+    host.receive(subnetOf(nodeOf(302), '172.16.24.0/22', { nextHops: [a.nextHop] }))
     table.settle()
     assert.equal(stateOf(host, '172.16.24.0/22'), 'refused')
     assert.deepEqual(
@@ -368,11 +368,11 @@ describe('an announced prefix', () => {
 
   it('is installed inside the accept list and refused outside, without a default route', () => {
     const { table, host } = settled()
-    host.hear(announced('192.168.7.0/24'))
+    host.receive(announced('192.168.7.0/24'))
     table.settle()
     assert.equal(stateOf(host, '192.168.7.0/24'), 'installed')
     const { table: table2, host: host2 } = settled()
-    host2.hear(announced('0.0.0.0/0'))
+    host2.receive(announced('0.0.0.0/0'))
     table2.settle()
     assert.equal(stateOf(host2, '0.0.0.0/0'), 'refused')
     assert.deepEqual(host2.routes, installed)
@@ -381,7 +381,7 @@ describe('an announced prefix', () => {
 
   it('is refused if it contains an address or a next hop of this host', () => {
     const { table, host } = settled()
-    host.hear(announced('10.0.0.0/16'))
+    host.receive(announced('10.0.0.0/16'))
     table.settle()
     assert.equal(stateOf(host, '10.0.0.0/16'), 'refused')
   })
@@ -470,7 +470,7 @@ describe('an announced prefix', () => {
     table.pass(doubtMs)
     assert.notEqual(stateOf(host), 'refused')
     host.kernel.addAddress({ ifindex: 2, address: addressOf('192.168.7.9'), length: 24 })
-    host.hear(announced('192.168.7.0/24'))
+    host.receive(announced('192.168.7.0/24'))
     table.pass(doubtMs)
     assert.equal(stateOf(host, '192.168.7.0/24'), 'refused')
   })
@@ -514,12 +514,12 @@ describe('the bridge', () => {
   it('gets back ports that another program detached, which is reported, but not those of ended containers', () => {
     const { table, host } = settled()
     const before = host.desired('bridge').length
-    host.kernelTells({ type: 'port-left', ifindex: 40, name: 'veth40' })
+    host.kernelReports({ type: 'port-left', ifindex: 40, name: 'veth40' })
     table.settle()
-    host.kernelTells({ type: 'link-removed', ifindex: 40, name: 'veth40' })
+    host.kernelReports({ type: 'link-removed', ifindex: 40, name: 'veth40' })
     table.pass(5_000)
     assert.equal(host.desired('bridge').length, before)
-    host.kernelTells({ type: 'port-left', ifindex: 41, name: 'veth41' })
+    host.kernelReports({ type: 'port-left', ifindex: 41, name: 'veth41' })
     table.pass(900)
     assert.equal(host.desired('bridge').length, before, 'somebody may be moving it')
     table.pass(200)
@@ -622,7 +622,7 @@ describe('changes by other programs:', () => {
     const before = asked(host)
     const seconds = 20
     for (let frames = 0; frames < seconds * 40; frames += 1) {
-      host.kernelTells({ type: 'foreign-routes-changed', count: 1_250 })
+      host.kernelReports({ type: 'foreign-routes-changed', count: 1_250 })
       table.pass(25)
     }
     const after = asked(host)
@@ -652,9 +652,9 @@ describe('changes by other programs:', () => {
     for (let index = 10; index < 40; index += 1) {
       const link = { ifindex: index, name: `veth${index}`, up: true, carrier: true, mtu: 1_500 }
       const held = { ifindex: index, address: addressOf(`fe80::${index}`), length: 64 }
-      host.kernelTells({ type: 'link-changed', link }, { type: 'address-added', address: held })
+      host.kernelReports({ type: 'link-changed', link }, { type: 'address-added', address: held })
       table.pass(100)
-      host.kernelTells({ type: 'link-removed', ifindex: index, name: link.name })
+      host.kernelReports({ type: 'link-removed', ifindex: index, name: link.name })
       table.pass(100)
     }
     assert.deepEqual(asked(host), before)
@@ -664,7 +664,7 @@ describe('changes by other programs:', () => {
     const { table, host } = settled()
     table.pass(2_000)
     const before = asked(host)
-    for (let times = 0; times < 10; times += 1) host.kernelTells({ type: 'rules-changed' })
+    for (let times = 0; times < 10; times += 1) host.kernelReports({ type: 'rules-changed' })
     table.pass(2_000)
     const after = asked(host)
     assert.deepEqual(
@@ -682,7 +682,7 @@ describe('a purge', () => {
     table.settle()
     assert.equal(host.replies.get(id)?.ok, true)
     assert.deepEqual(host.routes, [])
-    host.hear(subnetOf(nodeOf(301), '172.16.24.0/22'))
+    host.receive(subnetOf(nodeOf(301), '172.16.24.0/22'))
     table.pass(600_000)
     assert.deepEqual(host.routes, [])
     assert.ok(host.agent.view().problems.some(({ code }) => code === 'purged'))

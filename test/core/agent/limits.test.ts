@@ -23,7 +23,7 @@ describe('known nodes', () => {
     const table = new Table()
     const host = table.running(self, { limits })
     table.pass(1_000)
-    host.hear(...joined(others(10, 15)))
+    host.receive(...joined(others(10, 15)))
     table.pass(1_000)
     assert.equal(host.agent.view().nodes.length, 16)
     assert.equal(host.routes.length, 15)
@@ -31,7 +31,7 @@ describe('known nodes', () => {
 
     const before = { routes: host.routes, writes: host.writes.length, claims: host.claims }
     const strangers = others(100, 30)
-    host.hear(
+    host.receive(
       ...strangers.map((node) => node.seal(recordOf(node, { claims: [claimOf('172.31.0.0/22')] }))),
     )
     table.pass(1_000)
@@ -45,7 +45,9 @@ describe('known nodes', () => {
     )
     // News of known nodes still arrives.
     const known = nodeOf(10)
-    host.hear(known.seal(recordOf(known, { name: 'other', version: { incarnation: 1, seqno: 2 } })))
+    host.receive(
+      known.seal(recordOf(known, { name: 'other', version: { incarnation: 1, seqno: 2 } })),
+    )
     table.pass(1_000)
     assert.ok(host.agent.view().nodes.some(({ record }) => record.name === 'other'))
   })
@@ -53,13 +55,13 @@ describe('known nodes', () => {
   it('have room again when one of them is gone', () => {
     const table = new Table()
     const host = table.running(self, { limits })
-    host.hear(...joined(others(10, 15)), ...joined([nodeOf(100)]))
+    host.receive(...joined(others(10, 15)), ...joined([nodeOf(100)]))
     table.pass(1_000)
     assert.ok(codes(host).includes('nodes-full'))
-    host.hear(nodeOf(10).seal(tombstoneOf(recordOf(nodeOf(10)))))
+    host.receive(nodeOf(10).seal(tombstoneOf(recordOf(nodeOf(10)))))
     table.pass(1_000)
     assert.ok(!codes(host).includes('nodes-full'))
-    host.hear(...joined([nodeOf(100)]))
+    host.receive(...joined([nodeOf(100)]))
     table.pass(1_000)
     assert.equal(host.agent.view().nodes.length, 16)
     assert.ok(!codes(host).includes('nodes-full'))
@@ -68,15 +70,15 @@ describe('known nodes', () => {
   it('that ended are remembered up to twice that number', () => {
     const table = new Table()
     const host = table.running(self, { limits })
-    host.hear(...others(10, 50).map((node) => node.seal(tombstoneOf(recordOf(node)))))
+    host.receive(...others(10, 50).map((node) => node.seal(tombstoneOf(recordOf(node)))))
     table.pass(1_000)
     assert.equal(host.agent.view().tombstones, 32)
     // When a known node leaves, the agent still remembers it.
     const leaver = nodeOf(200)
     const record = recordOf(leaver, { claims: [claimOf('172.20.0.0/22')] })
-    host.hear(leaver.seal(record))
+    host.receive(leaver.seal(record))
     table.pass(1_000)
-    host.hear(leaver.seal(tombstoneOf(record)), leaver.seal(record))
+    host.receive(leaver.seal(tombstoneOf(record)), leaver.seal(record))
     table.pass(1_000)
     assert.equal(host.agent.view().tombstones, 32)
     assert.deepEqual(host.routes, [])
@@ -85,9 +87,9 @@ describe('known nodes', () => {
   it('are no longer requested in comparisons once there is no room', () => {
     const table = new Table()
     const full = table.running(self, { limits })
-    full.hear(...joined(others(10, 14)))
+    full.receive(...joined(others(10, 14)))
     const rich = table.running(nodeOf(2), { seeded: true })
-    rich.hear(...joined(others(10, 14)), ...joined(others(100, 20)))
+    rich.receive(...joined(others(10, 14)), ...joined(others(100, 20)))
     table.pass(1_000)
     table.connect(full, rich)
     table.pass(2_000)
@@ -111,12 +113,12 @@ describe('routes to announced prefixes', () => {
       const prefixes = Array.from({ length: count }, (_, at) => prefixOf(`10.50.${at}.0/24`))
       return node.seal(recordOf(node, { extras: prefixes, version: { incarnation: 1, seqno } }))
     }
-    host.hear(extras(4, 1))
+    host.receive(extras(4, 1))
     table.pass(1_000)
     assert.equal(host.routes.length, 4)
     assert.ok(!codes(host).includes('routes-full'))
     const before = host.routes
-    host.hear(extras(9, 2))
+    host.receive(extras(9, 2))
     table.pass(1_000)
     assert.deepEqual(host.routes, before)
     const refused = host.agent.view().routes.filter(({ refusal }) => refusal === 'no-room')
@@ -127,10 +129,10 @@ describe('routes to announced prefixes', () => {
     )
     assert.ok(codes(host).includes('routes-full') && !codes(host).includes('route-refused'))
     // Subnets do not count as announced prefixes.
-    host.hear(...joined([nodeOf(11)]))
+    host.receive(...joined([nodeOf(11)]))
     table.pass(1_000)
     assert.equal(host.routes.length, 5)
-    host.hear(extras(3, 3), extras(4, 4))
+    host.receive(extras(3, 3), extras(4, 4))
     table.pass(1_000)
     assert.equal(host.routes.length, 5)
     assert.ok(!codes(host).includes('routes-full'))

@@ -11,26 +11,26 @@ const address = b.nextHop.text
 const route = `172.16.8.0/22 via ${address}`
 
 /** Creates a host that was connected to b, which two others report as missing. */
-function told({ since }: { since: 'heard' | 'overdue' | 'closed' | 'silent' }): [Table, Host] {
+function reported({ since }: { since: 'heard' | 'overdue' | 'closed' | 'silent' }): [Table, Host] {
   const table = new Table()
   const host = table.running(a)
   table.pass(3_000)
   host.push({ type: 'peer-connected', peer: b.id, address })
-  host.hear(b.seal(recordOf(b, { claims: [claimOf('172.16.8.0/22')] })))
+  host.receive(b.seal(recordOf(b, { claims: [claimOf('172.16.8.0/22')] })))
   table.pass(defaultTiming.watchMs * 2)
   assert.deepEqual(host.routes, [route])
   if (since === 'heard') host.push({ type: 'digest-received', peer: b.id, root: '0'.repeat(16) })
   if (since === 'overdue') host.push({ type: 'peer-overdue', peer: b.id })
   if (since === 'closed') host.push({ type: 'peer-disconnected', peer: b.id })
   const observed = [{ node: b.id, incarnation: 1, observer: 1, state: 'host-down' }] as const
-  for (const watcher of [c, d]) host.hear(watcher.seal(recordOf(watcher, { observed })))
+  for (const watcher of [c, d]) host.receive(watcher.seal(recordOf(watcher, { observed })))
   table.settle()
   return [table, host]
 }
 
 describe('a node that others miss', () => {
   it('keeps its routes if it was just heard, and loses them if it stays silent', () => {
-    const [table, host] = told({ since: 'heard' })
+    const [table, host] = reported({ since: 'heard' })
     assert.deepEqual(host.routes, [route])
     table.pass(defaultTiming.watchMs)
     assert.deepEqual(host.routes, [route])
@@ -39,9 +39,9 @@ describe('a node that others miss', () => {
   })
 
   it('keeps them if it refutes that meanwhile', () => {
-    const [table, host] = told({ since: 'heard' })
+    const [table, host] = reported({ since: 'heard' })
     const version = { incarnation: 2, seqno: 1 }
-    host.hear(b.seal(recordOf(b, { version, claims: [claimOf('172.16.8.0/22')] })))
+    host.receive(b.seal(recordOf(b, { version, claims: [claimOf('172.16.8.0/22')] })))
     table.pass(10_000)
     assert.deepEqual(host.routes, [route])
     assert.deepEqual(host.notes('node-down'), [])
@@ -49,7 +49,7 @@ describe('a node that others miss', () => {
 
   for (const since of ['silent', 'overdue', 'closed'] as const) {
     it(`loses them at once if it is ${since}`, () => {
-      const [, host] = told({ since })
+      const [, host] = reported({ since })
       assert.deepEqual(host.routes, ['172.16.8.0/22'])
     })
   }

@@ -456,11 +456,11 @@ describe('a path that needed a tunnel, to a host that returns to a large cluster
     const seal = (n: number, more: Partial<NodeRecord> = {}) =>
       nodeOf(n).seal(recordOf(nodeOf(n), { addresses: [], paths, claims: claims(n), ...more }))
     table.close(a, b)
-    a.hear(...Array.from({ length: 40 }, (_, at) => seal(10 + at)))
+    a.receive(...Array.from({ length: 40 }, (_, at) => seal(10 + at)))
     const { incarnation } = b.agent.view().own.version
     const down = [{ node: b.node.id, incarnation, observer: 1, state: 'host-down' }] as const
     for (const [at, observed] of [down, []].entries()) {
-      a.hear(
+      a.receive(
         ...[10, 11].map((n) => seal(n, { observed, version: { incarnation: 1, seqno: 2 + at } })),
       )
       table.settle()
@@ -517,7 +517,7 @@ it('a trial follows the other host to its new address', () => {
   ask('try')
   const moved = address(4, b.place.value + 1n)
   const version = { incarnation: record.version.incarnation + 1, seqno: 1 }
-  a.hear(b.node.seal({ ...record, version, nextHops: [moved] }))
+  a.receive(b.node.seal({ ...record, version, nextHops: [moved] }))
   table.settle()
   // The result of the trial was lost, and this question implies it.
   ask('check')

@@ -32,13 +32,13 @@ describe(`an agent among ${count} others`, () => {
   // The invented nodes have no hosts that could be dialled.
   table.answers = () => 'unknown'
   let id = 0
-  const hear = (entry: Entry): void => {
+  const receive = (entry: Entry): void => {
     id += 1
     host.agent.step({ type: 'gossip-received', id, from: entry.body.origin, entry }, table.now)
   }
   // The remaining free subnet becomes its own. The table steps deadlines and answers of the kernel.
   const filling = stepsOf(() => {
-    for (let index = 0; index < count; index += 1) hear(entryOf(index, 1))
+    for (let index = 0; index < count; index += 1) receive(entryOf(index, 1))
     host.push({ type: 'seeds-are-self' })
     table.settle()
   })
@@ -53,7 +53,7 @@ describe(`an agent among ${count} others`, () => {
     const before = host.of('look-up-usage').length
     const entry = entryOf(7, 3)
     const extras = [prefixOf('172.16.7.9/32')]
-    host.hear({ ...entry, body: { ...entry.body, extras } as NodeRecord })
+    host.receive({ ...entry, body: { ...entry.body, extras } as NodeRecord })
     table.pass(2_000)
     const questions = host
       .of('look-up-usage')
@@ -97,7 +97,7 @@ describe(`an agent among ${count} others`, () => {
 
   it('processes a changed record in less than a five-hundredth of the steps for all', (t) => {
     const changes = Array.from({ length: 200 }, (_, index) => entryOf(index * 20, 2))
-    const each = stepsOf(() => changes.forEach(hear)) / changes.length
+    const each = stepsOf(() => changes.forEach(receive)) / changes.length
     t.diagnostic(`${filling} steps for ${count} records, ${each.toFixed(0)} steps for one more`)
     assert.ok(each < filling / 500, `${each} steps for one, ${filling} steps for all`)
   })
@@ -105,7 +105,7 @@ describe(`an agent among ${count} others`, () => {
   it('that has no subnet searches the full pool once for a burst of news', () => {
     const table = new Table()
     const waiting = table.running(nodeOf(9_001), { pools, seeded: true })
-    waiting.hear(...Array.from({ length: count + 1 }, (_, index) => entryOf(index, 1)))
+    waiting.receive(...Array.from({ length: count + 1 }, (_, index) => entryOf(index, 1)))
     waiting.push({ type: 'seeds-are-self' })
     table.settle()
     assert.equal(waiting.notes('pool-full').length, 1)
@@ -139,11 +139,11 @@ it('leaves a seed to its watchers only among more than 32 nodes', () => {
   const host = table.running(nodeOf(9_000), { pools })
   const address = '/ip4/10.0.1.0/tcp/7871'
   const seed = entryOf(0, 1)
-  host.hear({ ...seed, body: { ...seed.body, addresses: [address] } as NodeRecord })
-  for (let index = 1; index < 31; index += 1) host.hear(entryOf(index, 1))
+  host.receive({ ...seed, body: { ...seed.body, addresses: [address] } as NodeRecord })
+  for (let index = 1; index < 31; index += 1) host.receive(entryOf(index, 1))
   table.settle()
   assert.equal(host.agent.forTransport.memberAt(address), undefined)
-  host.hear(entryOf(31, 1))
+  host.receive(entryOf(31, 1))
   table.settle()
   assert.equal(host.agent.forTransport.memberAt(address), seed.body.origin)
 })

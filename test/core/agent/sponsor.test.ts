@@ -142,10 +142,10 @@ describe('a sponsor', () => {
     const peers = [2, 3, 4, 5, 6, 7].map((number) => nodeOf(number).id)
     for (const peer of peers) seed.push({ type: 'peer-connected', peer, address: '10.0.9.9' })
     table.settle()
-    const toldTo = (to: string) =>
+    const sentTo = (to: string) =>
       seed.of('send').flatMap(({ peer, message }) => (peer === to ? message.type : []))
-    assert.ok(peers.some((peer) => toldTo(peer).includes('probe')))
-    for (const peer of peers) assert.equal(toldTo(peer)[0], 'welcome')
+    assert.ok(peers.some((peer) => sentTo(peer).includes('probe')))
+    for (const peer of peers) assert.equal(sentTo(peer)[0], 'welcome')
   })
 
   it('offers a subnet again if its newcomer went without it, and sponsors no crowd', () => {

@@ -54,11 +54,12 @@ for (const state of ['hung', 'full'] as const) {
       assert.ok(each.routes.includes(`${host.claims[0]} via ${a.nextHop.text}`))
       assert.ok(each.routes.includes(`10.1.0.0/16 via ${a.nextHop.text}`))
     }
-    const isTold = () => host.agent.view().problems.some(({ code }) => code === 'store-unwritable')
-    assert.ok(isTold())
+    const isReported = () =>
+      host.agent.view().problems.some(({ code }) => code === 'store-unwritable')
+    assert.ok(isReported())
     host.disk = 'well'
     table.pass(10_000)
-    assert.ok(!isTold())
+    assert.ok(!isReported())
     assert.ok(host.stored.own.announced.some(({ text }) => text === '10.1.0.0/16'))
   })
 }

@@ -42,7 +42,7 @@ describe('the transcript', () => {
     table.pass(50)
     table.connect(host, member)
     table.pass(150)
-    host.hear(c.seal(recordOf(c, { name: 'node-c', claims: [claimOf('172.16.8.0/22')] })))
+    host.receive(c.seal(recordOf(c, { name: 'node-c', claims: [claimOf('172.16.8.0/22')] })))
     table.pass(1_300)
     t.assert.fileSnapshot(
       transcriptOf(host.steps, names, startedAt),

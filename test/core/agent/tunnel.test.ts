@@ -41,7 +41,7 @@ const wordOf = (more: Partial<NodeRecord> = {}): Entry =>
 function apart(entry: Entry = wordOf(), options: HostOptions = {}): { table: Table; host: Host } {
   const table = new Table()
   const host = table.running(a, { tunnel, ...options })
-  host.hear(entry)
+  host.receive(entry)
   table.pass(2_000)
   return { table, host }
 }
@@ -90,7 +90,7 @@ describe('a host behind a router', () => {
     host.firewallAnswers = { guard: { error: 'nft is not there' } }
     host.start()
     table.pass(2_000)
-    host.hear(wordOf())
+    host.receive(wordOf())
     table.pass(2_000)
     assert.equal(host.kernel.linkIndex('starling-x'), undefined)
     assert.equal(host.problems('firewall-failed').length, 1)
@@ -101,7 +101,7 @@ describe('a host behind a router', () => {
       accept: [prefixOf('192.168.0.0/16')],
     })
     assert.deepEqual(routes(host), [`192.168.7.0/24 ${encap}`])
-    host.hear(wordOf({ claims: [], version: { incarnation: 1, seqno: 9 } }))
+    host.receive(wordOf({ claims: [], version: { incarnation: 1, seqno: 9 } }))
     table.pass(5_000)
     assert.deepEqual(routes(host), [])
     assert.equal(host.kernel.linkIndex('starling-x'), undefined)
@@ -111,7 +111,7 @@ describe('a host behind a router', () => {
     const table = new Table()
     const host = table.running(a, { tunnel })
     host.kernel.failWrites(1)
-    host.hear(wordOf())
+    host.receive(wordOf())
     table.pass(10_000)
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
   })
@@ -122,7 +122,7 @@ describe('a host behind a router', () => {
     const host = table.running(a, { tunnel, pools })
     const rival = nodeOf(301)
     const record = recordOf(rival, { claims: [claimOf('172.16.21.0/24')], pools })
-    host.hear(wordOf({ claims: [claimOf('172.16.20.0/24')], pools }), rival.seal(record))
+    host.receive(wordOf({ claims: [claimOf('172.16.20.0/24')], pools }), rival.seal(record))
     table.pass(10_000)
     assert.deepEqual(host.claims, [])
     assert.ok(routes(host).includes(`172.16.20.0/24 ${encap.replace(/ src [^ ]+$/, '')}`))
@@ -134,7 +134,7 @@ describe('a host behind a router', () => {
     const { writes } = host.kernel
     const before = host.desired(guardTable).length
     host.restart()
-    host.hear(wordOf())
+    host.receive(wordOf())
     table.pass(20_000)
     assert.equal(host.kernel.writes, writes)
     // Nobody is locked out meanwhile either.
@@ -186,7 +186,7 @@ describe('a host behind a router', () => {
       host.disk = disk
       host.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
       host.kernel.removeLink('starling0')
-      host.hear(wordOf())
+      host.receive(wordOf())
       table.pass(5_000)
       assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
     })
@@ -212,7 +212,7 @@ describe('a host behind a router', () => {
   it('takes the interface and the firewall guard along if it is the last', () => {
     const { table, host } = apart()
     table.pass(5_000)
-    host.hear(wordOf({ claims: [], version: { incarnation: 1, seqno: 9 } }))
+    host.receive(wordOf({ claims: [], version: { incarnation: 1, seqno: 9 } }))
     table.pass(10_000)
     assert.deepEqual(routes(host), [])
     assert.equal(host.kernel.linkIndex('starling-x'), undefined)
@@ -256,7 +256,7 @@ it('on this LAN is reached by a plain route, unless one of the two says always',
   assert.deepEqual(routes(host), [`172.16.20.0/22 via ${far.nextHop.text} dev eth0`])
   assert.equal(host.desired('tunnel').filter(Boolean).length, 0)
   const version = { incarnation: 1, seqno: 9 }
-  host.hear(wordOf({ nextHops: [far.nextHop], tunnel: { ...offer, isAlways: true }, version }))
+  host.receive(wordOf({ nextHops: [far.nextHop], tunnel: { ...offer, isAlways: true }, version }))
   table.pass(5_000)
   assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap.replace('10.9.0.1', far.nextHop.text)}`])
   assert.equal(host.agent.view().routes[0]?.wrapped, 'always-there')

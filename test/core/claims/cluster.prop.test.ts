@@ -54,7 +54,7 @@ class Derived {
     this.cluster = new Cluster(this.context, this.records, this.trust, new Peers(), () => false)
   }
 
-  hear(entry: Entry): void {
+  receive(entry: Entry): void {
     const { origin, kind } = entry.body
     const isRefused = this.trust.refuses(entry.body, tombstoneMs, this.context.wallMs)
     const hasRoom = this.records.get(origin) || this.records.hasRoom(kind)
@@ -115,21 +115,21 @@ const record: fc.Arbitrary<Entry<NodeRecord>> = plainRecord({
   witnessed: fc.option(node),
   isPinned: fc.boolean(),
   serial,
-}).map((said) => {
-  const { claimed, awardee, witnessed } = said
+}).map((published) => {
+  const { claimed, awardee, witnessed } = published
   const inside = addresses.slice(claimed.text === '172.16.4.0/22' ? 1 : 0).slice(0, 1)
-  return said.node.seal(
-    recordOf(said.node, {
-      version: { incarnation: 1, seqno: said.seqno },
-      claims: [claimOf(claimed.text, { fence: said.fence })],
-      extras: said.extras,
-      kept: said.kept.map((address) => packAddresses(subnetOf(address.text), [address])),
+  return published.node.seal(
+    recordOf(published.node, {
+      version: { incarnation: 1, seqno: published.seqno },
+      claims: [claimOf(claimed.text, { fence: published.fence })],
+      extras: published.extras,
+      kept: published.kept.map((address) => packAddresses(subnetOf(address.text), [address])),
       awarded: awardee ? [{ ...packAddresses(claimed, inside), node: awardee.id }] : [],
       witnessed: witnessed ? [{ prefix: claimed, holder: witnessed.id }] : [],
-      certificate: certificateFor(said.node, {
-        serial: said.serial,
+      certificate: certificateFor(published.node, {
+        serial: published.serial,
         announce: [prefixOf('0.0.0.0/0')],
-        pinned: said.isPinned ? [claimed] : [],
+        pinned: published.isPinned ? [claimed] : [],
       }),
     }),
   )
@@ -139,14 +139,14 @@ const subnetOf = (address: string): Prefix =>
   prefixOf(address.startsWith('172.16.0') ? '172.16.0.0/22' : '172.16.4.0/22')
 
 const change = fc.oneof(
-  { weight: 6, arbitrary: record.map((entry) => (to: Derived) => to.hear(entry)) },
+  { weight: 6, arbitrary: record.map((entry) => (to: Derived) => to.receive(entry)) },
   {
     weight: 2,
     arbitrary: record.map(({ body }) => (to: Derived) => {
       const known = to.records.record(body.origin) ?? body
       const { certificate = new Uint8Array() } = known
       const ender = nodes.find(({ id }) => id === body.origin)
-      to.hear((ender ?? nodeOf(1)).seal({ ...tombstoneOf(known), certificate }))
+      to.receive((ender ?? nodeOf(1)).seal({ ...tombstoneOf(known), certificate }))
     }),
   },
   { weight: 1, arbitrary: fc.constant((to: Derived) => to.pass(tombstoneMs)) },

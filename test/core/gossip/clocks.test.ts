@@ -81,7 +81,7 @@ it('a host asks again for a clock that seems behind, because two messages may ha
   const [a, b] = [nodeOf(0), nodeOf(1)]
   const table = new Table()
   const host = table.running(a)
-  const hearClock = (lateMs: number) => {
+  const receiveClock = (lateMs: number) => {
     const wallMs = 1_700_000_000_000 + table.now - lateMs
     host.push({ type: 'sync-received', peer: b.id, message: { type: 'clock', wallMs } })
     table.settle()
@@ -92,12 +92,14 @@ it('a host asks again for a clock that seems behind, because two messages may ha
     table.pass(ms)
     return sent() - before
   }
-  host.push({ type: 'peer-connected', peer: b.id, address: '10.0.0.2' }).hear(b.seal(recordOf(b)))
-  hearClock(20_000)
-  hearClock(20_000)
+  host
+    .push({ type: 'peer-connected', peer: b.id, address: '10.0.0.2' })
+    .receive(b.seal(recordOf(b)))
+  receiveClock(20_000)
+  receiveClock(20_000)
   assert.equal(host.problems('clock-skew').length, 1)
   assert.ok(questionsIn(10_000) > 0)
-  hearClock(0)
+  receiveClock(0)
   assert.deepEqual(host.problems('clock-skew'), [])
   assert.equal(questionsIn(30_000), 0)
 })

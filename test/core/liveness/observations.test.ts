@@ -20,29 +20,29 @@ const everybody = [a, b, c, d, x, y]
 /** A cluster in which every node has incarnation 1 until it objects. */
 class Cluster {
   readonly incarnations = new Map<NodeId, number>(everybody.map((node) => [node, 1]))
-  readonly said = new Map<NodeId, Observed[]>()
+  readonly published = new Map<NodeId, Observed[]>()
   readonly observations = new Observations((node) => this.incarnations.get(node), {
     canDial: () => true,
     isHidden: () => false,
     openCount: everybody.length,
   })
 
-  says(author: NodeId, state: Failing, ...nodes: readonly NodeId[]): this {
+  reports(author: NodeId, state: Failing, ...nodes: readonly NodeId[]): this {
     const words = nodes.map((node) => ({
       node,
       incarnation: this.incarnations.get(node) ?? 0,
       observer: this.incarnations.get(author) ?? 0,
       state,
     }))
-    const kept = (this.said.get(author) ?? []).filter(({ node }) => !nodes.includes(node))
-    this.said.set(author, [...kept, ...words])
-    this.observations.update(author, this.said.get(author) ?? [])
+    const kept = (this.published.get(author) ?? []).filter(({ node }) => !nodes.includes(node))
+    this.published.set(author, [...kept, ...words])
+    this.observations.update(author, this.published.get(author) ?? [])
     return this
   }
 
   refutes(node: NodeId): this {
     this.incarnations.set(node, (this.incarnations.get(node) ?? 0) + 1)
-    this.observations.update(node, this.said.get(node) ?? [])
+    this.observations.update(node, this.published.get(node) ?? [])
     return this
   }
 
@@ -53,22 +53,25 @@ class Cluster {
 
 describe('what nodes report about each other', () => {
   it('counts only if two of them agree', () => {
-    const cluster = new Cluster().says(a, 'host-down', x)
+    const cluster = new Cluster().reports(a, 'host-down', x)
     assert.equal(cluster.state(x), 'suspect')
-    assert.equal(cluster.says(b, 'host-down', x).state(x), 'host-down')
+    assert.equal(cluster.reports(b, 'host-down', x).state(x), 'host-down')
   })
 
   it('marks a host as silent only if most of them find it so', () => {
-    const cluster = new Cluster().says(a, 'host-down', x).says(b, 'agent-down', x)
+    const cluster = new Cluster().reports(a, 'host-down', x).reports(b, 'agent-down', x)
     assert.equal(cluster.state(x), 'agent-down')
-    assert.equal(cluster.says(c, 'displaced', x).state(x), 'host-down')
-    assert.equal(cluster.says(d, 'displaced', x).says(b, 'displaced', x).state(x), 'displaced')
+    assert.equal(cluster.reports(c, 'displaced', x).state(x), 'host-down')
+    assert.equal(
+      cluster.reports(d, 'displaced', x).reports(b, 'displaced', x).state(x),
+      'displaced',
+    )
   })
 
   it('is refuted by a higher incarnation, until it is reported of that one', () => {
-    const cluster = new Cluster().says(a, 'host-down', x).says(b, 'host-down', x).refutes(x)
+    const cluster = new Cluster().reports(a, 'host-down', x).reports(b, 'host-down', x).refutes(x)
     assert.equal(cluster.state(x), 'alive')
-    cluster.says(a, 'host-down', x).says(b, 'host-down', x)
+    cluster.reports(a, 'host-down', x).reports(b, 'host-down', x)
     assert.equal(cluster.state(x), 'host-down')
   })
 
@@ -97,7 +100,7 @@ describe('what nodes report about each other', () => {
         (words) => {
           const cluster = new Cluster()
           for (const [state, nodes] of words) {
-            cluster.says(a, state, ...nodes)
+            cluster.reports(a, state, ...nodes)
             for (const node of everybody) {
               assert.ok(['alive', 'suspect'].includes(cluster.state(node)))
             }
@@ -108,7 +111,7 @@ describe('what nodes report about each other', () => {
   })
 
   it('is believed from a single other node', () => {
-    const cluster = new Cluster().says(a, 'host-down', b, c, d, x, y)
+    const cluster = new Cluster().reports(a, 'host-down', b, c, d, x, y)
     assert.equal(cluster.state(x), 'suspect')
     assert.equal(cluster.state(x, a), 'host-down')
   })
@@ -125,7 +128,7 @@ describe('what nodes report about each other', () => {
     ] as const
     const judge = (order: readonly (readonly [NodeId, Failing, NodeId])[]) => {
       const cluster = new Cluster()
-      for (const [author, state, node] of order) cluster.says(author, state, node)
+      for (const [author, state, node] of order) cluster.reports(author, state, node)
       return everybody.map((node) => cluster.state(node))
     }
     const expected = judge(words)
@@ -172,8 +175,8 @@ describe('two halves that missed each other', () => {
   const right = [d, x, y]
   const parted = (): Cluster => {
     const cluster = new Cluster()
-    for (const author of left) cluster.says(author, 'host-down', ...right)
-    for (const author of right) cluster.says(author, 'host-down', ...left)
+    for (const author of left) cluster.reports(author, 'host-down', ...right)
+    for (const author of right) cluster.reports(author, 'host-down', ...left)
     return cluster
   }
 
@@ -198,11 +201,11 @@ describe('two halves that missed each other', () => {
 
   it('miss the nodes that both have missed, once they have checked again', () => {
     const cluster = new Cluster()
-    for (const author of [a, b]) cluster.says(author, 'host-down', c, d, x)
-    for (const author of [c, d]) cluster.says(author, 'host-down', a, b, x)
+    for (const author of [a, b]) cluster.reports(author, 'host-down', c, d, x)
+    for (const author of [c, d]) cluster.reports(author, 'host-down', a, b, x)
     assert.equal(cluster.state(x), 'alive', 'for a moment nobody knows')
     for (const node of [a, b, c, d]) cluster.refutes(node)
-    for (const node of [a, d]) cluster.says(node, 'host-down', x)
+    for (const node of [a, d]) cluster.reports(node, 'host-down', x)
     assert.equal(cluster.state(x), 'host-down')
   })
 })

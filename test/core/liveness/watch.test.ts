@@ -74,7 +74,7 @@ class Surroundings {
     return dialled
   }
 
-  get said(): string[] {
+  get observed(): string[] {
     return this.watch.observed.map(({ node, state }) => `${node === a ? 'a' : node} ${state}`)
   }
 }
@@ -88,28 +88,28 @@ describe('a watching node', () => {
     const around = new Surroundings()
     around.overdue.add(a)
     assert.deepEqual(around.pass(0, 'silent'), [a])
-    assert.deepEqual(around.said, ['a host-down'])
+    assert.deepEqual(around.observed, ['a host-down'])
   })
 
   it('dials twice if the connection was closed', () => {
     const around = new Surroundings()
     around.connected.delete(a)
     around.pass(0, 'silent')
-    assert.deepEqual(around.said, [])
+    assert.deepEqual(around.observed, [])
     around.pass(100, 'silent')
-    assert.deepEqual(around.said, ['a host-down'])
+    assert.deepEqual(around.observed, ['a host-down'])
   })
 
   it('reports a lost node without usable addresses as gone, and no other', () => {
-    const saidOf = (more: Partial<Surroundings>) => {
+    const observedBy = (more: Partial<Surroundings>) => {
       const around = Object.assign(new Surroundings(), more)
       around.connected.delete(a)
       around.pass(60_000, 'unknown')
-      return around.said
+      return around.observed
     }
-    assert.deepEqual(saidOf({ isDialable: false }), ['a host-down'])
-    assert.deepEqual(saidOf({ isDialable: false, isLost: false }), [])
-    assert.deepEqual(saidOf({}), [])
+    assert.deepEqual(observedBy({ isDialable: false }), ['a host-down'])
+    assert.deepEqual(observedBy({ isDialable: false, isLost: false }), [])
+    assert.deepEqual(observedBy({}), [])
   })
 
   it('asks the nearest present neighbour on each side, and those before it', () => {
@@ -124,13 +124,13 @@ describe('a watching node', () => {
     const around = new Surroundings()
     around.connected.delete(a)
     around.pass(900, 'refused')
-    assert.deepEqual(around.said, [])
+    assert.deepEqual(around.observed, [])
     around.pass(200, 'refused')
-    assert.deepEqual(around.said, ['a agent-down'])
+    assert.deepEqual(around.observed, ['a agent-down'])
   })
 
   it('waits a minute for an agent that hangs, while others keep refuting reports', () => {
-    const saidAfter = (seconds: number, answer: ProbeAnswer['type'], refutedEvery: number) => {
+    const observedAfter = (seconds: number, answer: ProbeAnswer['type'], refutedEvery: number) => {
       const around = new Surroundings()
       around.watch.refuted(around.now)
       around.connected.delete(a)
@@ -138,13 +138,13 @@ describe('a watching node', () => {
         if (at % refutedEvery === 0) around.watch.refuted(around.now)
         around.pass(1_000, answer)
       }
-      return around.said
+      return around.observed
     }
-    assert.deepEqual(saidAfter(59, 'hung', 5), [])
-    assert.deepEqual(saidAfter(62, 'hung', 5), ['a agent-down'])
-    assert.deepEqual(saidAfter(12, 'hung', 30), ['a agent-down'])
-    assert.deepEqual(saidAfter(2, 'refused', 5), ['a agent-down'])
-    assert.deepEqual(saidAfter(1, 'silent', 5), ['a host-down'])
+    assert.deepEqual(observedAfter(59, 'hung', 5), [])
+    assert.deepEqual(observedAfter(62, 'hung', 5), ['a agent-down'])
+    assert.deepEqual(observedAfter(12, 'hung', 30), ['a agent-down'])
+    assert.deepEqual(observedAfter(2, 'refused', 5), ['a agent-down'])
+    assert.deepEqual(observedAfter(1, 'silent', 5), ['a host-down'])
   })
 
   it('begins again with its evidence after it was starved', () => {
@@ -153,9 +153,9 @@ describe('a watching node', () => {
     around.pass(0, 'hung')
     around.watch.starved(around.now)
     around.pass(1_000, 'hung')
-    assert.deepEqual(around.said, [])
+    assert.deepEqual(around.observed, [])
     around.pass(1_000, 'hung')
-    assert.deepEqual(around.said, ['a agent-down'])
+    assert.deepEqual(around.observed, ['a agent-down'])
   })
 
   it('needs two answers that agree', () => {
@@ -168,7 +168,7 @@ describe('a watching node', () => {
         around.watch.answered(node, { type: answer }, around.now)
       }
     }
-    assert.deepEqual(around.said, [])
+    assert.deepEqual(around.observed, [])
   })
 
   it('dials for ever, less and less often, at least every ten seconds', () => {
@@ -183,15 +183,15 @@ describe('a watching node', () => {
     const around = new Surroundings({ isDeaf: true })
     around.connected.delete(a)
     around.pass(20_000, 'silent')
-    assert.deepEqual(around.said, [])
+    assert.deepEqual(around.observed, [])
     around.watch.received()
     around.pass(20_000, 'silent')
-    assert.deepEqual(around.said, ['a host-down'])
+    assert.deepEqual(around.observed, ['a host-down'])
     const paused = new Surroundings()
     paused.overdue.add(a)
     paused.watch.paused(paused.now)
     paused.pass(20_000, 'silent')
-    assert.deepEqual(paused.said, [])
+    assert.deepEqual(paused.observed, [])
   })
 
   it('looks past nodes that are gone', () => {
@@ -217,10 +217,10 @@ describe('a watching node', () => {
     around.pass(1_000, 'silent')
     around.incarnations.set(a, 2)
     around.pass(4_000, 'silent')
-    assert.deepEqual(around.said, [])
+    assert.deepEqual(around.observed, [])
     around.missedBy.set(a, 1)
     around.pass(10_000, 'silent')
-    assert.deepEqual(around.said, ['a host-down'], 'another one misses it, too')
+    assert.deepEqual(around.observed, ['a host-down'], 'another one misses it, too')
   })
 
   it('repeats it at once for a node that it had heard in between', () => {
@@ -233,7 +233,7 @@ describe('a watching node', () => {
     around.pass(100, 'silent')
     around.overdue.add(a)
     around.pass(0, 'silent')
-    assert.deepEqual(around.said, ['a host-down'])
+    assert.deepEqual(around.observed, ['a host-down'])
   })
 
   it('keeps its report about a returned node until that has refuted it, but not for ever', () => {
@@ -242,9 +242,9 @@ describe('a watching node', () => {
     around.pass(1_000, 'silent')
     around.connected.add(a)
     around.pass(5_000, 'silent')
-    assert.deepEqual(around.said, ['a host-down'])
+    assert.deepEqual(around.observed, ['a host-down'])
     around.pass(6_000, 'silent')
-    assert.deepEqual(around.said, [])
+    assert.deepEqual(around.observed, [])
   })
 
   it('checks again before its reports count under its own new incarnation', () => {

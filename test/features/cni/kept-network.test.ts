@@ -56,7 +56,7 @@ afterEach(async () => {
 })
 
 /** The agent has looked, and waits for the next time. */
-const looked = () => until('it has looked', () => clock.armed.length === 1)
+const checked = () => until('it has looked', () => clock.armed.length === 1)
 
 async function begin(): Promise<void> {
   kept = keepNetwork({
@@ -66,12 +66,12 @@ async function begin(): Promise<void> {
     clock,
     reportProblem: (report) => reports.push(report),
   })
-  await looked()
+  await checked()
 }
 
 async function pass(ms: number): Promise<void> {
   clock.pass(ms)
-  await looked()
+  await checked()
 }
 
 const codes = () => reports.map(({ code, active }) => `${code} ${active ? 'begins' : 'ends'}`)

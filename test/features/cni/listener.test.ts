@@ -142,8 +142,8 @@ describe('an ADD', () => {
       const round = Array.from({ length: 20 }, (_, at) => ask(all.length + at))
       all.push(...(await Promise.all(round)))
     }
-    assert.ok(all.every((heard) => heard?.exitCode === 0))
-    assert.equal(new Set(all.map((heard) => ipOf(heard?.text))).size, 200)
+    assert.ok(all.every((answer) => answer?.exitCode === 0))
+    assert.equal(new Set(all.map((answer) => ipOf(answer?.text))).size, 200)
     slow.acknowledge()
     await slow.gone
     assert.equal(office.leases.length, 201)
@@ -224,15 +224,15 @@ describe('a DEL', () => {
   })
 
   it('is told what is wrong with it', async () => {
-    const heard = await office.ask('DEL', conf(), { CNI_IFNAME: undefined })
-    assert.equal(heard?.exitCode, 1)
-    assert.equal(errorOf(heard?.text).code, 4)
+    const answer = await office.ask('DEL', conf(), { CNI_IFNAME: undefined })
+    assert.equal(answer?.exitCode, 1)
+    assert.equal(errorOf(answer?.text).code, 4)
   })
 })
 
 describe('a DEL that no agent answered', () => {
-  const kept = (ago: number, told: Record<string, string> = {}) =>
-    stamped('DEL', conf(), { STARLING_UPTIME_MS: uptimeMs(ago), ...told })
+  const kept = (ago: number, reported: Record<string, string> = {}) =>
+    stamped('DEL', conf(), { STARLING_UPTIME_MS: uptimeMs(ago), ...reported })
 
   it('is done before the next agent listens', async () => {
     await office.ask('ADD')
@@ -275,9 +275,9 @@ describe('a DEL that no agent answered', () => {
     await office.ask('ADD')
     office.diskError = 'ENOSPC'
     office.putAside('0123', kept(0))
-    const heard = await office.ask('ADD')
-    assert.equal(errorOf(heard?.text).code, 11)
-    assert.match(errorOf(heard?.text).msg, /earlier DEL/)
+    const answer = await office.ask('ADD')
+    assert.equal(errorOf(answer?.text).code, 11)
+    assert.match(errorOf(answer?.text).msg, /earlier DEL/)
     assert.equal(office.aside.length, 1)
     const other = await office.ask('ADD', conf(), { CNI_CONTAINERID: 'other' })
     assert.equal(errorOf(other?.text).code, 11, 'nor another one, for want of a disk')
@@ -358,8 +358,8 @@ describe('CHECK, STATUS and GC', () => {
     const prevResult = JSON.parse(text ?? '') as object
     assert.deepEqual(await office.ask('CHECK', conf({ prevResult })), { exitCode: 0, text: '' })
     const other = { ips: [{ address: '172.16.3.3/22' }] }
-    const heard = await office.ask('CHECK', conf({ prevResult: other }))
-    assert.equal(errorOf(heard?.text).code, 100)
+    const answer = await office.ask('CHECK', conf({ prevResult: other }))
+    assert.equal(errorOf(answer?.text).code, 100)
   })
 
   it('CHECK and ADD handle leases that cannot be read', async () => {

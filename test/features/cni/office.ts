@@ -20,7 +20,7 @@ import type { Operator } from '../../../src/ports/operator.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 import { configOf, nodeOf, prefixOf } from '../../core/specimens.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
-import { bodyOf, type Told } from './wire/calls.ts'
+import { bodyOf, type Given } from './wire/calls.ts'
 
 export const hostBootId = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim()
 
@@ -47,7 +47,7 @@ export class Office {
   #pending: readonly LeaseChange[] | undefined
   #nextId = 1
   readonly #waiting = new Map<number, (result: CommandResult) => void>()
-  #door: Listener | undefined
+  #listener: Listener | undefined
 
   readonly #operator: Operator = {
     view: () => ({
@@ -72,7 +72,7 @@ export class Office {
   }
 
   async open(): Promise<void> {
-    this.#door = await listenForCni({
+    this.#listener = await listenForCni({
       operator: this.#operator,
       containers: hostContainers,
       clock: this.clock,
@@ -98,11 +98,11 @@ export class Office {
   }
 
   async close(): Promise<void> {
-    const closed = this.#door?.close()
+    const closed = this.#listener?.close()
     // The door closes the remaining connections after this time.
     this.clock.pass(1_000)
     await closed
-    this.#door = undefined
+    this.#listener = undefined
   }
 
   async remove(): Promise<void> {
@@ -143,19 +143,23 @@ export class Office {
     return readdirSync(this.queue)
   }
 
-  async call(command: string, config?: object | string, told?: Told): Promise<Caller> {
+  async call(command: string, config?: object | string, given?: Given): Promise<Caller> {
     const caller = new Caller(connect(this.socket))
-    await caller.send(stamped(command, config, told))
+    await caller.send(stamped(command, config, given))
     return caller
   }
 
   /** Sends a call as the plugin does, reads the answer, and confirms it. */
-  async ask(command: string, config?: object | string, told?: Told): Promise<Heard | undefined> {
-    const caller = await this.call(command, config, told)
-    const heard = await caller.answer()
+  async ask(
+    command: string,
+    config?: object | string,
+    given?: Given,
+  ): Promise<Received | undefined> {
+    const caller = await this.call(command, config, given)
+    const reply = await caller.answer()
     caller.acknowledge()
     await caller.gone
-    return heard
+    return reply
   }
 
   #open(): Context {
@@ -192,12 +196,16 @@ export class Office {
   }
 }
 
-export const stamped = (command: string, config?: object | string, told: Told = {}): Buffer =>
-  bodyOf(command, config, { STARLING_UPTIME_MS: uptimeMs(), STARLING_BOOT_ID: hostBootId, ...told })
+export const stamped = (command: string, config?: object | string, given: Given = {}): Buffer =>
+  bodyOf(command, config, {
+    STARLING_UPTIME_MS: uptimeMs(),
+    STARLING_BOOT_ID: hostBootId,
+    ...given,
+  })
 
 export const uptimeMs = (agoMs = 0): string => `${Math.round(uptime() * 1_000 - agoMs)}`
 
-export interface Heard {
+export interface Received {
   readonly exitCode: number
   readonly text: string
 }
@@ -205,9 +213,9 @@ export interface Heard {
 /** The plugin's end of a connection. */
 export class Caller {
   readonly #socket: Socket
-  readonly #answer = Promise.withResolvers<Heard | undefined>()
+  readonly #answer = Promise.withResolvers<Received | undefined>()
   readonly gone: Promise<unknown>
-  #heard = Buffer.alloc(0)
+  #reply = Buffer.alloc(0)
 
   constructor(socket: Socket) {
     this.#socket = socket
@@ -215,12 +223,12 @@ export class Caller {
     socket.on('error', () => {})
     socket.on('close', () => this.#answer.resolve(undefined))
     socket.on('data', (chunk) => {
-      this.#heard = Buffer.concat([this.#heard, chunk])
-      if (this.#heard.length < 5) return
-      const end = 5 + this.#heard.readUInt32BE(1)
-      if (this.#heard.length < end) return
-      const text = this.#heard.toString('utf8', 5, end)
-      this.#answer.resolve({ exitCode: this.#heard.readUInt8(), text })
+      this.#reply = Buffer.concat([this.#reply, chunk])
+      if (this.#reply.length < 5) return
+      const end = 5 + this.#reply.readUInt32BE(1)
+      if (this.#reply.length < end) return
+      const text = this.#reply.toString('utf8', 5, end)
+      this.#answer.resolve({ exitCode: this.#reply.readUInt8(), text })
     })
   }
 
@@ -235,7 +243,7 @@ export class Caller {
   }
 
   /** Undefined: the agent closed the connection without an answer. */
-  answer(): Promise<Heard | undefined> {
+  answer(): Promise<Received | undefined> {
     return this.#answer.promise
   }
 

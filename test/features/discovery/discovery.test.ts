@@ -14,7 +14,7 @@ import { Lan, placeWith } from './lan.ts'
 const uplink = { link: 'eth0', nextHops: [] }
 const [key, otherKey] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
 const names = clusterNames('c', [key])
-const said = (port: number, forMs = 120_000) =>
+const beacon = (port: number, forMs = 120_000) =>
   answer(names, { instance: `i${port}._starling._tcp.local`, port, forMs })
 
 class Node {
@@ -39,7 +39,7 @@ class Node {
   }
 
   /** The ports of the agents that it hears. */
-  get heard(): number[] {
+  get received(): number[] {
     const all = this.events.filter((event) => event.type === 'neighbours-found')
     return (all.at(-1)?.neighbours ?? []).map(({ port }) => port).sort()
   }
@@ -63,12 +63,12 @@ describe('agents on one LAN', () => {
     const first = new Node(on, clock, 1)
     const twin = new Node(on, clock, 2)
     await clock.advance(500)
-    assert.deepEqual([first.heard, twin.heard], [[7002], [7001]])
+    assert.deepEqual([first.received, twin.received], [[7002], [7001]])
     await clock.advance(100_000)
     const late = new Node(on, clock, 3)
     await clock.advance(500)
-    assert.deepEqual(late.heard, [7001, 7002])
-    assert.deepEqual(first.heard, [7002, 7003])
+    assert.deepEqual(late.received, [7001, 7002])
+    assert.deepEqual(first.received, [7002, 7003])
   })
 
   it('with another name or key are not heard, and neither is revealed', async () => {
@@ -81,7 +81,7 @@ describe('agents on one LAN', () => {
     ]
     await clock.advance(10_000)
     assert.deepEqual(
-      [node, ...others].map(({ heard }) => heard),
+      [node, ...others].map(({ received }) => received),
       [[], [], [], []],
     )
     const shown = Buffer.concat(on.packets.map(({ bytes }) => bytes)).toString('latin1')
@@ -94,20 +94,20 @@ describe('agents on one LAN', () => {
     const former = new Node(on, clock, 1, { clusterKeys: [otherKey, key] })
     const newcomer = new Node(on, clock, 2, { clusterKeys: [key, otherKey] })
     await clock.advance(500)
-    assert.deepEqual([former.heard, newcomer.heard], [[7002], [7001]])
+    assert.deepEqual([former.received, newcomer.received], [[7002], [7001]])
   })
 
   it('that leave are forgotten at once, and those that are cut off after five minutes', async () => {
     const { on, clock } = lan()
     const node = new Node(on, clock, 1)
     const leaving = new Node(on, clock, 2)
-    on.say('10.0.1.3', said(7003, 300_000))
+    on.send('10.0.1.3', beacon(7003, 300_000))
     await clock.advance(1_000)
-    assert.deepEqual(node.heard, [7002, 7003])
+    assert.deepEqual(node.received, [7002, 7003])
     await leaving.discovery.stop()
-    assert.deepEqual(node.heard, [7003])
+    assert.deepEqual(node.received, [7003])
     await clock.advance(600_000)
-    assert.deepEqual(node.heard, [])
+    assert.deepEqual(node.received, [])
   })
 
   it('ask less and less often, and one question serves all', async () => {
@@ -129,7 +129,7 @@ describe('agents on one LAN', () => {
     await clock.advance(60_000)
     const before = on.packets.filter(({ from }) => from === '10.0.1.1').length
     for (let second = 0; second < 10; second += 1) {
-      for (let count = 0; count < 100; count += 1) on.say('10.0.1.9', question(names))
+      for (let count = 0; count < 100; count += 1) on.send('10.0.1.9', question(names))
       await clock.advance(1_000)
     }
     const sent = on.packets.filter(({ from }) => from === '10.0.1.1').length - before
@@ -141,39 +141,39 @@ describe('what others send on the LAN', () => {
   it('is remembered for at most 64 agents, four per address', async () => {
     const { on, clock } = lan()
     const node = new Node(on, clock, 1)
-    for (let port = 1; port <= 50; port += 1) on.say('10.0.1.2', said(port))
-    assert.equal(node.heard.length, 4)
-    for (let host = 3; host <= 250; host += 1) on.say(`10.0.1.${host}`, said(9))
-    assert.equal(node.heard.length, 64)
+    for (let port = 1; port <= 50; port += 1) on.send('10.0.1.2', beacon(port))
+    assert.equal(node.received.length, 4)
+    for (let host = 3; host <= 250; host += 1) on.send(`10.0.1.${host}`, beacon(9))
+    assert.equal(node.received.length, 64)
   })
 
   it('is read up to 250 packets a second: above that, the socket closes for ten seconds, which is reported', async () => {
     const { on, clock } = lan()
     const node = new Node(on, clock, 1)
-    for (let count = 0; count < 251; count += 1) on.say('10.0.1.2', randomBytes(40))
+    for (let count = 0; count < 251; count += 1) on.send('10.0.1.2', randomBytes(40))
     assert.equal(on.listening, 0)
     assert.deepEqual(node.reports, ['eth0: more than 250 packets came in a second'])
     await clock.advance(12_000)
     assert.equal(on.listening, 1)
     assert.match(node.reports.at(-1) ?? '', /^over: /)
-    on.say('10.0.1.3', said(7003))
-    assert.deepEqual(node.heard, [7003])
+    on.send('10.0.1.3', beacon(7003))
+    assert.deepEqual(node.received, [7003])
   })
 
   it('counts only from its own port, and only if well formed', () => {
     const { on, clock } = lan()
     const node = new Node(on, clock, 1)
-    on.say('10.0.1.2', said(7002), 'another-port')
+    on.send('10.0.1.2', beacon(7002), 'another-port')
     // An agent cannot be dialled at this address.
-    on.say('fe80::2%eth0', said(7005))
-    for (let length = 0; length < 100; length += 1) on.say('10.0.1.3', randomBytes(length))
-    const whole = said(7004)
-    for (let end = 0; end < whole.length; end += 3) on.say('10.0.1.4', whole.subarray(0, end))
-    assert.deepEqual(node.heard, [])
+    on.send('fe80::2%eth0', beacon(7005))
+    for (let length = 0; length < 100; length += 1) on.send('10.0.1.3', randomBytes(length))
+    const whole = beacon(7004)
+    for (let end = 0; end < whole.length; end += 3) on.send('10.0.1.4', whole.subarray(0, end))
+    assert.deepEqual(node.received, [])
   })
 
   it('allocates nothing for the quarter of a million records that a header claims', (t) => {
-    const [honest, vast] = [said(7003), Buffer.from(said(7003)).fill(255, 4, 12)]
+    const [honest, vast] = [beacon(7003), Buffer.from(beacon(7003)).fill(255, 4, 12)]
     // The decoder calls `new Array(count)` for each section.
     const arrays = t.mock.method(globalThis, 'Array').mock
     assert.equal(read(vast, names), undefined)
@@ -211,7 +211,7 @@ describe('an uplink', () => {
     on.refuses = ''
     new Node(on, clock, 2)
     await clock.advance(defaultTiming.discoveryMs - 1_800)
-    assert.deepEqual(node.heard, [7002])
+    assert.deepEqual(node.received, [7002])
   })
 
   it('is followed when it changes its address, appears late or disappears', async () => {
@@ -226,11 +226,11 @@ describe('an uplink', () => {
     await clock.advance(500)
     assert.ok(on.packets.length > length, 'it says anew that it is there')
     node.discovery.follow({ link: '', nextHops: [] })
-    assert.deepEqual([on.listening, node.heard], [1, []])
+    assert.deepEqual([on.listening, node.received], [1, []])
     node.discovery.follow(uplink)
     await clock.advance(1_500)
-    assert.deepEqual(node.heard, [7002])
-    assert.deepEqual(other.heard, [7001])
+    assert.deepEqual(node.received, [7002])
+    assert.deepEqual(other.received, [7001])
   })
 
   it('is used from the next hop, and in IPv6 only if it has no IPv4 address', () => {

@@ -20,7 +20,7 @@ export class Lan {
       else this.#sockets.set(listener, address)
       return {
         send: async (bytes) => {
-          if (this.#sockets.has(listener)) this.say(address, bytes)
+          if (this.#sockets.has(listener)) this.send(address, bytes)
         },
         close: async () => {
           this.#sockets.delete(listener)
@@ -29,7 +29,7 @@ export class Lan {
     }
   }
 
-  say(from: string, bytes: Uint8Array, port: 'its-port' | 'another-port' = 'its-port'): void {
+  send(from: string, bytes: Uint8Array, port: 'its-port' | 'another-port' = 'its-port'): void {
     this.packets.push({ from, bytes })
     for (const listener of [...this.#sockets.keys()]) listener.received(bytes, from, port)
   }

@@ -375,9 +375,9 @@ describe('the door', () => {
     mkdirSync(join(directory, `${sockets}`))
     writeFileSync(join(socket, '..'), '')
     const push = reports.push.bind(reports)
-    reports.push = (...told) => {
-      if (told.some(({ active }) => !active)) resolve()
-      return push(...told)
+    reports.push = (...reported) => {
+      if (reported.some(({ active }) => !active)) resolve()
+      return push(...reported)
     }
     await open(clock)
     assert.equal(reports.length, 1)

@@ -12,8 +12,8 @@ import { FakeOperator } from './fake-operator.ts'
 test('a lease ends only if Docker lists it neither before nor after it was silent', async () => {
   const subnet = '172.16.8.0/22'
   const operator = new FakeOperator(prefixOf(subnet))
-  const grant = async (id: string, door: Grantor = 'docker', mac = '02:00:00:00:00:01') => {
-    const attachment = { door, network: subnet, id, ifname: '' }
+  const grant = async (id: string, grantor: Grantor = 'docker', mac = '02:00:00:00:00:01') => {
+    const attachment = { door: grantor, network: subnet, id, ifname: '' }
     await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment, mac } })
     return operator.view().ipam.of(attachment)[0]?.address.text ?? ''
   }

@@ -22,20 +22,20 @@ import { featureMetrics, metrics } from './all.ts'
 const hostile = 'h3"} 1\nevil_total{a="\u001b[31m'
 
 let port = 0
-let door: Listener
+let server: Listener
 let view: AgentView
 let kernelWaitMs: number | undefined
 let now = 1_000
 const listeners = new Set<(note: Note) => void>()
 const traffic = noTraffic()
 const applied = noDurations([1, 10])
-const tell = (note: Note): void => {
+const report = (note: Note): void => {
   for (const listener of listeners) listener(note)
 }
 
 async function open(): Promise<void> {
   port = await freePort()
-  door = await serveMetrics({
+  server = await serveMetrics({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
     operator: {
       view: () => view,
@@ -59,12 +59,12 @@ beforeEach(() => {
   kernelWaitMs = 0
 })
 before(open)
-after(() => door.close())
+after(() => server.close())
 
 describe('/metrics', () => {
   it('is valid Prometheus text for promtool', async () => {
     view = troubledView()
-    tell({ code: 'in-sync', by: 'peer' })
+    report({ code: 'in-sync', by: 'peer' })
     const { status, headers, body } = await ask('/metrics')
     assert.equal(status, 200)
     assert.equal(headers.get('content-type'), 'text/plain; version=0.0.4; charset=utf-8')
@@ -110,7 +110,7 @@ describe('/metrics', () => {
       })),
       problems: [{ code: 'node-down', node: view.self, name: hostile, state: 'host-down', by: [] }],
     }
-    tell({ code: 'node-joined', node: view.self, name: hostile })
+    report({ code: 'node-joined', node: view.self, name: hostile })
     const { body } = await ask('/metrics')
     assert.doesNotMatch(body, /evil|h3/)
     const found = samplesOf(body)
@@ -147,9 +147,9 @@ describe('/metrics', () => {
 
   it("counts the agent's events and messages", async () => {
     const before = await numbers()
-    tell({ code: 'node-down', node: view.self, name: 'c', state: 'host-down', by: [] })
-    tell({ code: 'route-drifted', prefix: '172.16.4.0/22', by: 'removed', more: 700 })
-    tell({ code: 'routes-written', added: 701, removed: 2 })
+    report({ code: 'node-down', node: view.self, name: 'c', state: 'host-down', by: [] })
+    report({ code: 'route-drifted', prefix: '172.16.4.0/22', by: 'removed', more: 700 })
+    report({ code: 'routes-written', added: 701, removed: 2 })
     count(traffic.gossip.sent, 900, 3)
     count(traffic.sync.received.beat, 9)
     traffic.verdicts.reject += 1
@@ -243,7 +243,7 @@ describe('/healthz', () => {
 
 describe('/readyz', () => {
   it('says what is missing until everything was there once, and then stays ready', async () => {
-    await door.close()
+    await server.close()
     await open()
     const { convergence } = healthyView()
     const unequal = { ...convergence, kernelEqual: false }
@@ -275,7 +275,7 @@ it('other paths get a list of the valid ones', async () => {
 })
 
 it('nothing is counted after the end', async () => {
-  await door.close()
+  await server.close()
   assert.equal(listeners.size, 0)
   await open()
 })

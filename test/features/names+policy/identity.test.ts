@@ -136,7 +136,7 @@ test('the list of 2a62183 counts for every project that it may mean', () => {
     run([table, host], 'db', allowing('Billing')),
   ]
   const stranger = run([table, host], 'db.shop')
-  host.hear(listing(c, '172.20.0.0/22', 'projects 172.20.0.2\n@billing 0'))
+  host.receive(listing(c, '172.20.0.0/22', 'projects 172.20.0.2\n@billing 0'))
   table.pass(100)
   assert.deepEqual(
     [...servers, stranger].map((server) => admits(host, server, '172.20.0.2')),
@@ -148,7 +148,7 @@ test('a project that 2a62183 cannot name admits its containers without a project
   const [table, host] = started()
   const db = run([table, host], 'db', job('касса'))
   const verdicts = ['projects', 'workloads'].map((format, at) => {
-    host.hear(listing(c, '172.20.0.0/22', `${format} 172.20.0.2\n@blog 1\nweb 0`, at + 1))
+    host.receive(listing(c, '172.20.0.0/22', `${format} 172.20.0.2\n@blog 1\nweb 0`, at + 1))
     table.pass(100)
     return ['172.20.0.2', '172.20.0.3'].map((from) => admits(host, db, from))
   })

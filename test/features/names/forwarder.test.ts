@@ -55,10 +55,10 @@ async function withResolvers(t: TestContext, manners: Manner[], options: Resolve
     if (response) assert.equal(response.readUInt16BE(0), 7)
     return response && rcodeOf(response)
   }
-  const heard = (count: number) =>
+  const received = (count: number) =>
     until('it is asked', () => asked.length >= count, 10_000, { pauseMs: 0 })
   const usable = (count: number) => until('it is probed', () => forwarder.usable.length === count)
-  return { clock, asked, ids, ask, heard, follow, usable }
+  return { clock, asked, ids, ask, received, follow, usable }
 }
 
 it('takes a missing name for an answer, and asks nobody else', async (t) => {
@@ -82,9 +82,9 @@ for (const manner of ['closed', rcode.servFail, rcode.refused] as const) {
 
 for (const manner of Object.keys(faults)) {
   it(`takes no response with ${manner}`, async (t) => {
-    const { ask, clock, heard } = await withResolvers(t, [manner, rcode.nxDomain])
+    const { ask, clock, received } = await withResolvers(t, [manner, rcode.nxDomain])
     const waiting = ask()
-    await heard(1)
+    await received(1)
     await clock.advance(1_000)
     assert.equal(await waiting, rcode.nxDomain)
   })
@@ -92,9 +92,9 @@ for (const manner of Object.keys(faults)) {
 
 it('asks the next after a second of silence, and first until a probe is answered', async (t) => {
   const manners: Manner[] = ['silent', rcode.noError]
-  const { ask, asked, clock, heard, follow, usable } = await withResolvers(t, manners)
+  const { ask, asked, clock, received, follow, usable } = await withResolvers(t, manners)
   const waiting = ask()
-  await heard(1)
+  await received(1)
   await clock.advance(1_000)
   assert.deepEqual([await waiting, await ask()], [rcode.noError, rcode.noError])
   await clock.advance(3_000)
@@ -109,16 +109,16 @@ it('asks the next after a second of silence, and first until a probe is answered
 })
 
 it("gives each resolver the time of resolv.conf's timeout", async (t) => {
-  const { ask, asked, clock, heard } = await withResolvers(t, ['slow', 'slow'], {
+  const { ask, asked, clock, received } = await withResolvers(t, ['slow', 'slow'], {
     timeoutMs: 9_000,
   })
   const started = clock.now()
   const endedAt = ask().then(() => clock.now())
-  await heard(1)
+  await received(1)
   await clock.advance(8_999)
   assert.deepEqual(asked, [0])
   await clock.advance(1)
-  await heard(2)
+  await received(2)
   await clock.advance(8_999)
   await clock.advance(1)
   assert.equal((await endedAt) - started, 18_000)
@@ -126,9 +126,9 @@ it("gives each resolver the time of resolv.conf's timeout", async (t) => {
 
 it('keeps a resolver first that is slow with one name', async (t) => {
   const manners: Manner[] = ['slow', rcode.noError]
-  const { ask, clock, heard } = await withResolvers(t, manners)
+  const { ask, clock, received } = await withResolvers(t, manners)
   const waiting = ask()
-  await heard(1)
+  await received(1)
   manners[0] = rcode.nxDomain
   await clock.advance(1_000)
   assert.equal(await waiting, rcode.noError)

@@ -27,17 +27,17 @@ for (const [listed, down, expected] of [
         this.usable = all.filter((each) => !down.includes(each))
       },
     }
-    const told: string[] = []
+    const reported: string[] = []
     const resolvers = new Resolvers(
       forwarder,
       undefined,
       (event) =>
         event.type === 'resolvers-changed' &&
-        told.push(`${event.fallbacks.map(({ text }) => text)}`),
+        reported.push(`${event.fallbacks.map(({ text }) => text)}`),
       async (path) => ({ nameservers: upstreams.get(path) ?? listed, search: [], options: {} }),
     )
     for (const _ of ['once', 'again']) await resolvers.follow(({ text }) => text === gateway)
-    assert.deepEqual(told, [expected])
+    assert.deepEqual(reported, [expected])
   })
 }
 

@@ -31,7 +31,7 @@ export function serve(names: string, docker: DockerContainers = noContainers) {
   const host = table.running(nodeOf(1), { parts: [createPart], tables: [dnsTable], pools })
   table.pass(5_000)
   let seqno = 0
-  const hear = (list: string) => {
+  const receive = (list: string) => {
     seqno += 1
     const claims = ['172.20.0.0/22', 'fd00:10:0:20::/64'].map((text) => claimOf(text))
     const more = {
@@ -40,12 +40,12 @@ export function serve(names: string, docker: DockerContainers = noContainers) {
       extensions: [['names', list] as const],
       version: { incarnation: 1, seqno },
     }
-    host.hear(nodeOf(2).seal(recordOf(nodeOf(2), more)))
+    host.receive(nodeOf(2).seal(recordOf(nodeOf(2), more)))
     table.settle()
   }
-  hear(names)
-  const containerOf = (project: string, door: Grantor = 'cni', names = ['client']) => {
-    const attachment = { door, network: '', id: `in-${project}`, ifname: '' }
+  receive(names)
+  const containerOf = (project: string, grantor: Grantor = 'cni', names = ['client']) => {
+    const attachment = { door: grantor, network: '', id: `in-${project}`, ifname: '' }
     const request = { ...requestOf('', {}), attachment, naming: { names, project } }
     const asked = host.command({ type: 'allocate', request })
     table.settle()
@@ -83,7 +83,7 @@ export function serve(names: string, docker: DockerContainers = noContainers) {
   return {
     ask,
     decoded,
-    hear,
+    hear: receive,
     containerOf,
     responder,
     client,

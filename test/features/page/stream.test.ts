@@ -64,9 +64,9 @@ beforeEach(() => {
     event: ({ note: { code } }) => ({ code }),
     recent: (count) => noted.slice(-count).map((each) => ({ note: each, timeMs: 0 })),
     watch: (listener) => {
-      note = (told) => {
-        noted.push(told)
-        listener(told)
+      note = (reported) => {
+        noted.push(reported)
+        listener(reported)
       }
       return () => undefined
     },

@@ -129,10 +129,10 @@ try {
     if (wanted.length > 0 && !wanted.includes(name)) continue
     const found = await played(broken).catch((error: Error) => [error.message])
     const isSeen = found.some((text) => text.startsWith(`${broken.checker}: `))
-    const told = isSeen
+    const reported = isSeen
       ? found.find((text) => text.startsWith(`${broken.checker}: `))
       : found.slice(0, 3).join('; ')
-    screen[isSeen ? 'good' : 'bad'](`${name}: ${told || 'nobody saw it'}`)
+    screen[isSeen ? 'good' : 'bad'](`${name}: ${reported || 'nobody saw it'}`)
     if (!isSeen) unseen += 1
   }
 } finally {

@@ -16,12 +16,12 @@ import { until } from '../../../simulations/lab/poll.ts'
 const [here, there] = ['starling-programs-a', 'starling-programs-b'] as const
 const [own, peer] = ['10.9.0.1', '10.9.0.2'] as const
 /** Unanswered messages are reported as lost after a second. */
-const toldMs = 1_500
+const reportedMs = 1_500
 const cutMs = 1_500
 
 describe('between two containers', () => {
   const lines: Line[] = []
-  const tell = (line: Line) => lines.push(line)
+  const report = (line: Line) => lines.push(line)
 
   beforeEach(async () => {
     requireLabMachine()
@@ -43,14 +43,14 @@ describe('between two containers', () => {
   const echoing = () =>
     Promise.all(
       [here, there].map((namespace, self) =>
-        Echoes.start({ self, next: 1 - self, namespace, mtu: 1_500, isProbe: false, tell }),
+        Echoes.start({ self, next: 1 - self, namespace, mtu: 1_500, isProbe: false, report }),
       ),
     )
 
   /** A pending message is neither delivered nor lost until it is reported. */
   async function ended(echoes: readonly Echoes[]): Promise<void> {
     echoes[0]?.leave(1)
-    await sleep(toldMs)
+    await sleep(reportedMs)
     for (const each of echoes) await each.sum()
     for (const each of echoes) await each.stop()
   }

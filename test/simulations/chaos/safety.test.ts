@@ -40,7 +40,7 @@ const became = (changed: Partial<NodeLine>): Line[] => {
 
 const sample = (atMs: number, counts: { leaked?: number; plaintext?: number } = {}): Line => ({
   ...{ type: 'sample', atMs, complete: 4, digests: 1, agentsCpuMs: 0, runnerCpuMs: 0 },
-  ...{ leaked: 0, said: 0, plaintext: 0, ...counts },
+  ...{ leaked: 0, reported: 0, plaintext: 0, ...counts },
 })
 
 describe('an agent', () => {
@@ -88,7 +88,7 @@ describe('an agent', () => {
     assert.deepEqual(violations('cut-off', became({ descriptors: 700 })), [
       'descriptors: host1: 700 files and sockets are open',
     ])
-    const said = (count: number, hosts: number) =>
+    const reported = (count: number, hosts: number) =>
       Array.from({ length: count }, (_, index): Line => {
         const event = {
           type: 'event',
@@ -98,10 +98,10 @@ describe('an agent', () => {
         } as const
         return { ...event, host: index % hosts, atMs: 20_000 + index }
       })
-    assert.deepEqual(violations('cut-off', said(1_100, 1)), [
+    assert.deepEqual(violations('cut-off', reported(1_100, 1)), [
       'chatter: host0: more than 1000 events in a minute',
     ])
-    assert.deepEqual(violations('cut-off', said(1_100, 2)), [])
+    assert.deepEqual(violations('cut-off', reported(1_100, 2)), [])
   })
 
   it('reports errors only while a fault is active', () => {

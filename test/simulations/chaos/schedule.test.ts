@@ -105,10 +105,10 @@ const [everything] = scenarios
   Omit<Parameters<typeof drawSchedule>[0], 'seed'>,
 ]
 
-function forEachRound(look: (round: Round, hosts: number) => void): void {
+function forEachRound(check: (round: Round, hosts: number) => void): void {
   fc.assert(
     fc.property(asked, (options) => {
-      for (const round of drawSchedule(options).rounds) look(round, options.hosts)
+      for (const round of drawSchedule(options).rounds) check(round, options.hosts)
     }),
   )
 }

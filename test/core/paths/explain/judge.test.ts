@@ -7,7 +7,7 @@ import type { RouteLookup } from '../../../../src/core/paths/explain/lookup.ts'
 import { conclude, type Hop, type Step } from '../../../../src/core/paths/explain/step.ts'
 import { addressOf } from '../../../cli/fake-agent.ts'
 
-const look = (given: Partial<RouteLookup>): RouteLookup => ({
+const lookupOf = (given: Partial<RouteLookup>): RouteLookup => ({
   type: 'link',
   route: '172.16.0.0/22 dev starling0',
   isOwned: false,
@@ -18,7 +18,7 @@ const look = (given: Partial<RouteLookup>): RouteLookup => ({
   error: '',
   ...given,
 })
-const uplink = look({
+const uplink = lookupOf({
   type: 'gateway',
   route: '172.16.4.0/22 via 10.0.1.72 dev eth0',
   isOwned: true,
@@ -34,7 +34,7 @@ const near: HostFacts = {
   ends: { from: true, to: false },
   subnet: '',
   isRouted: true,
-  back: look({}),
+  back: lookupOf({}),
   ahead: uplink,
   inputError: '',
   forwarding: 'on',
@@ -49,7 +49,7 @@ const far: HostFacts = {
   ends: { from: false, to: true },
   subnet: '172.16.4.0/22',
   back: uplink,
-  ahead: look({}),
+  ahead: lookupOf({}),
   lease: '172.16.4.7 is held by cni',
 }
 
@@ -84,13 +84,13 @@ describe('a host on the path', () => {
 
   it('forwards nothing between two containers on its bridge, or for packets that it sends itself', () => {
     const ends = { from: true, to: true }
-    assert.deepEqual(words({ ...far, ends, back: look({}) }), [
+    assert.deepEqual(words({ ...far, ends, back: lookupOf({}) }), [
       'subnet ok',
       'route ok',
       'lease ok',
       'neighbour ok',
     ])
-    assert.deepEqual(words({ ...near, back: look({ type: 'own', ifindex: 1 }) }), [
+    assert.deepEqual(words({ ...near, back: lookupOf({ type: 'own', ifindex: 1 }) }), [
       'source ok',
       'route ok',
       'neighbour ok',
@@ -102,7 +102,7 @@ describe('a host on the path', () => {
       'a route that is missing, with what the agent says of it',
       {
         ...near,
-        ahead: look({ type: 'none', route: '', error: 'ENETUNREACH', ifindex: 0 }),
+        ahead: lookupOf({ type: 'none', route: '', error: 'ENETUNREACH', ifindex: 0 }),
         routing: { reason: 'routes are purged until starling resync', mend: 'starling resync' },
       },
       'route',
@@ -120,7 +120,7 @@ describe('a host on the path', () => {
     ],
     [
       'a bridge without a carrier',
-      { ...far, ahead: look({ isDown: true }) },
+      { ...far, ahead: lookupOf({ isDown: true }) },
       'route',
       'wrong',
       /its link is down/,
@@ -195,7 +195,7 @@ describe('a host on the path', () => {
     ],
     [
       'that it does not know where a packet comes in, where no route leads back',
-      { ...far, back: look({ type: 'none', route: '', ifindex: 0, interface: '' }) },
+      { ...far, back: lookupOf({ type: 'none', route: '', ifindex: 0, interface: '' }) },
       'input',
       'unknown',
       /no route leads back to 172\.16\.0\.9/,

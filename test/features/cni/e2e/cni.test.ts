@@ -399,14 +399,14 @@ async function askedFor(context: TestContext, runtime: CniRuntime): Promise<void
       { capabilities: { [annotation]: { 'starling/ips': `${base}.203` } } },
     ],
   ]
-  for (const [way, address, told] of ways) {
+  for (const [way, address, reported] of ways) {
     await context.test(`an address by ${way}`, async () => {
-      const attachment = { ...(await namespaceFor(host, way)), ...told }
+      const attachment = { ...(await namespaceFor(host, way)), ...reported }
       const result = await runtime.add(attachment)
       const [v4, v6] = addressesIn(result)
       assert.equal(v4, address)
       assert.ok(v6, 'the other family comes by itself')
-      const thief = { ...(await namespaceFor(host, `${way}2`)), ...told }
+      const thief = { ...(await namespaceFor(host, `${way}2`)), ...reported }
       await assert.rejects(runtime.add(thief, 0), (error: Error) =>
         error.message.includes(`${address} is held by ${way}`),
       )

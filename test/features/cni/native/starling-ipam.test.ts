@@ -61,7 +61,7 @@ afterEach(async () => {
 
 /** Resolves with the body of the call, and with what followed until the plugin had ended. */
 function answering(exitCode: number, answer: string | Buffer) {
-  const heard = Promise.withResolvers<{ body: Buffer; receipt: string }>()
+  const received = Promise.withResolvers<{ body: Buffer; receipt: string }>()
   const talk = (socket: Socket) => {
     let all = Buffer.alloc(0)
     let isAnswered = false
@@ -74,10 +74,10 @@ function answering(exitCode: number, answer: string | Buffer) {
     })
     socket.on('end', () => {
       const end = length()
-      heard.resolve({ body: all.subarray(4, end), receipt: all.subarray(end).toString() })
+      received.resolve({ body: all.subarray(4, end), receipt: all.subarray(end).toString() })
     })
   }
-  return { talk, heard: heard.promise }
+  return { talk, heard: received.promise }
 }
 
 function frame(exitCode: number, answer: string | Buffer): Buffer {

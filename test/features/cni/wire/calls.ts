@@ -9,7 +9,7 @@ import { addressOf, prefixOf } from '../../../core/specimens.ts'
 
 export const bootId = 'b2a7f0de-0000-4000-8000-000000000001'
 
-export interface Told {
+export interface Given {
   /** Undefined: the variable is not set. */
   readonly [variable: string]: string | undefined
 }
@@ -23,8 +23,12 @@ export const conf = (fields: object = {}): object => ({
 })
 
 /** In the plugin's format, without the length. */
-export function bodyOf(command: string, config: object | string = conf(), told: Told = {}): Buffer {
-  const variables: Told = {
+export function bodyOf(
+  command: string,
+  config: object | string = conf(),
+  given: Given = {},
+): Buffer {
+  const variables: Given = {
     CNI_COMMAND: command,
     CNI_CONTAINERID: 'c1',
     CNI_IFNAME: 'eth0',
@@ -34,7 +38,7 @@ export function bodyOf(command: string, config: object | string = conf(), told: 
     STARLING_UPTIME_MS: '1000',
     STARLING_BOOT_ID: bootId,
     STARLING_NETNS: '4:4026532281',
-    ...told,
+    ...given,
   }
   const entries = Object.entries(variables)
     .filter(([, value]) => value !== undefined)
@@ -52,16 +56,16 @@ export function callOf(...given: Parameters<typeof bodyOf>): Call {
 export function requestOf<Type extends Request['type']>(
   type: Type,
   config?: object | string,
-  told?: Told,
+  given?: Given,
 ): Extract<Request, { type: Type }> {
-  const request = parseRequest(callOf(type.toUpperCase(), config, told))
+  const request = parseRequest(callOf(type.toUpperCase(), config, given))
   assert.ok(!(request instanceof Failure), request instanceof Failure ? request.message : '')
   assert.equal(request.type, type)
   return request as Extract<Request, { type: Type }>
 }
 
-export function failureOf(command: string, config?: object | string, told?: Told): Failure {
-  const request = parseRequest(callOf(command, config, told))
+export function failureOf(command: string, config?: object | string, given?: Given): Failure {
+  const request = parseRequest(callOf(command, config, given))
   assert.ok(request instanceof Failure, JSON.stringify(request))
   return request
 }

@@ -7,7 +7,7 @@ import { failureText } from '../../../../src/features/cni/wire/failure.ts'
 import { versionIn, versions } from '../../../../src/features/cni/wire/netconf.ts'
 import { callTimeOf } from '../../../../src/features/cni/wire/request.ts'
 import { savings } from '../../../wire/files/savings.ts'
-import { bodyOf, bootId, callOf, conf, failureOf, requestOf, type Told, witness } from './calls.ts'
+import { bodyOf, bootId, callOf, conf, failureOf, type Given, requestOf, witness } from './calls.ts'
 
 describe('the body of a call', () => {
   it('has entries, an empty one, and the unchanged configuration', () => {
@@ -154,8 +154,8 @@ describe('the other commands', () => {
   })
 
   it('DEL names the addresses only of a container that still exists', () => {
-    const addresses = (ips: unknown, told: Told = {}) =>
-      requestOf('del', conf({ prevResult: { ips } }), told).previous.map(({ text }) => text)
+    const addresses = (ips: unknown, given: Given = {}) =>
+      requestOf('del', conf({ prevResult: { ips } }), given).previous.map(({ text }) => text)
     const ips = [{ address: '172.16.8.5/22' }]
     assert.deepEqual(addresses(ips), ['172.16.8.5'])
     assert.deepEqual(addresses(ips, { STARLING_NETNS: undefined }), [])
@@ -283,9 +283,9 @@ describe('a wrong call', () => {
       /prevResult/,
     ],
   ]
-  for (const [what, [command, config, told], code, text] of cases) {
+  for (const [what, [command, config, given], code, text] of cases) {
     it(`${what}: code ${code}`, () => {
-      const failure = failureOf(command, config, told)
+      const failure = failureOf(command, config, given)
       const printed = JSON.parse(failureText(failure, '1.0.0')) as { code: number; msg: string }
       assert.equal(printed.code, code, printed.msg)
       assert.match(printed.msg, text)

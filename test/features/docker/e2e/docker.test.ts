@@ -324,11 +324,11 @@ async function countCalls(
   await mkdir(dirname(behind), { recursive: true })
   const options = ['--pool', '10.77.0.0/29', '--prefix-length', '30', '--seed', host.address]
   await restart(host, ['--docker-plugin', behind, ...options])
-  let said = ''
+  let output = ''
   const proxy = createServer((caller) => {
     const agent = connect(behind)
     caller.on('data', (data) => {
-      said += data.toString('latin1')
+      output += data.toString('latin1')
     })
     for (const end of [caller, agent]) end.unref().on('error', () => undefined)
     caller.pipe(agent).pipe(caller)
@@ -336,7 +336,7 @@ async function countCalls(
   await new Promise<void>((resolve) => proxy.listen(dockerd.plugin, resolve))
   // A failed test does not wait for the proxy.
   proxy.unref()
-  return { calls: (name) => said.split(`POST /IpamDriver.${name} `).length - 1 }
+  return { calls: (name) => output.split(`POST /IpamDriver.${name} `).length - 1 }
 }
 
 test("after a running agent's state is restored, Docker gets no address of a running container", () =>

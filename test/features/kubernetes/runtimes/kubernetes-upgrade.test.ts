@@ -43,16 +43,16 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   await cluster.control.write('/srv/released.yaml', manifest)
   await cluster.kubectl('apply -f released.yaml')
   await deployWeb(cluster)
-  const look = async () =>
+  const check = async () =>
     (await allWell(cluster)).map(({ node, claims, admission }) => ({ node, claims, admission }))
-  const before = await look()
+  const before = await check()
   assert.deepEqual(
     before.map(({ admission, claims }) => [admission, claims[0]?.prefix.slice(-3)]),
     Array(2).fill(['open', '/26']),
   )
 
   await assertNoLoss(cluster, () => cluster.control.sh(guide('Install')))
-  assert.deepEqual(await look(), before)
+  assert.deepEqual(await check(), before)
 
   // Seeds and pool are needless now, even for a new node.
   await cluster.kubectl('-n starling delete configmap starling')
@@ -67,10 +67,10 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   const withKey = before.map((each) => ({ ...each, admission: 'key' }))
   await cluster.control.sh(`${enforce}\n${guide('Settings', 1)}`)
   await eventually(n1.machine, 'starling policy', /isolated.*NetworkPolicy default\/server/)
-  assert.deepEqual((await look()).slice(0, 2), withKey)
+  assert.deepEqual((await check()).slice(0, 2), withKey)
 
   // That key goes with the namespace, while the nodes keep their state.
   await cluster.kubectl('delete -f deploy/kubernetes/starling.yaml')
   await cluster.control.sh(guide('Install'))
-  assert.deepEqual((await look()).slice(0, 2), withKey)
+  assert.deepEqual((await check()).slice(0, 2), withKey)
 })

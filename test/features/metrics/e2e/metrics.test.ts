@@ -47,12 +47,12 @@ if (await inNamespace(import.meta.url, '--pid')) {
         targets: hosts.map(targetOf),
       })
       t.after(() => prometheus.stop())
-      const told = new Set<string>()
+      const reported = new Set<string>()
       const firing = async (alert: string, labels: Readonly<Record<string, string>> = {}) => {
         const fits = ({ metric }: Sample) =>
           Object.entries(labels).every(([label, value]) => metric[label] === value)
         await until(`${alert} fires`, async () => (await alerts(prometheus, alert)).some(fits))
-        told.add(alert)
+        reported.add(alert)
       }
       const other = await programOfVersion(lab, '99.0.0')
 
@@ -73,7 +73,7 @@ if (await inNamespace(import.meta.url, '--pid')) {
             const isDown = down.map(({ instance }) => instance).join() === targetOf(h5)
             return isDown && [...names].sort().join() === expected.join()
           })
-          for (const alert of expected) told.add(alert)
+          for (const alert of expected) reported.add(alert)
         },
       )
 
@@ -123,7 +123,7 @@ if (await inNamespace(import.meta.url, '--pid')) {
         await firing('StarlingSplit', { job })
       })
 
-      assert.deepEqual([...told].sort(), alertRules.map(({ alert }) => alert).sort())
+      assert.deepEqual([...reported].sort(), alertRules.map(({ alert }) => alert).sort())
     }),
   )
 }

@@ -63,7 +63,7 @@ const named = (list: string): Partial<NodeRecord> => ({ extensions: [[namesField
 const listOf = (host: Parameters<typeof published>[0]) => extensionOf(published(host), namesField)
 
 /** Lets the host hear a record of b or c. */
-function tell(
+function publish(
   table: Table,
   host: Host,
   node: Specimen,
@@ -71,7 +71,7 @@ function tell(
   seqno = 1,
 ): void {
   const claims = [claimOf(subnets.get(node) ?? '')]
-  host.hear(node.seal(recordOf(node, { claims, version: { incarnation: 1, seqno }, ...more })))
+  host.receive(node.seal(recordOf(node, { claims, version: { incarnation: 1, seqno }, ...more })))
   table.settle()
 }
 
@@ -179,24 +179,24 @@ describe('publishing', () => {
   it('in a large cluster, forwards 64 changed names a second, fewer long ones, and a new route at once', () => {
     const [table, host] = started()
     const others = nodesInOrder(44).filter((node) => node !== a)
-    const hearAll = (nodes: readonly Specimen[], seqno: number, more: Partial<NodeRecord>) => {
+    const receiveAll = (nodes: readonly Specimen[], seqno: number, more: Partial<NodeRecord>) => {
       const version = { incarnation: 1, seqno }
-      host.hear(...nodes.map((node) => node.seal(recordOf(node, { version, ...more }))))
+      host.receive(...nodes.map((node) => node.seal(recordOf(node, { version, ...more }))))
       table.settle()
       return host
         .of('verdict')
         .slice(-nodes.length)
         .filter(({ verdict }) => verdict === 'accept').length
     }
-    hearAll(others, 1, {})
+    receiveAll(others, 1, {})
     table.pass(2_000)
-    assert.equal(hearAll(others, 2, named('172.20.0.2 db')), 43)
-    assert.equal(hearAll(others, 3, named('172.20.0.3 db')), 21)
-    assert.equal(hearAll([b], 4, { extras: [prefixOf('10.9.0.0/16')] }), 1)
+    assert.equal(receiveAll(others, 2, named('172.20.0.2 db')), 43)
+    assert.equal(receiveAll(others, 3, named('172.20.0.3 db')), 21)
+    assert.equal(receiveAll([b], 4, { extras: [prefixOf('10.9.0.0/16')] }), 1)
     table.pass(2_000)
     const long = named(`172.20.0.2 ${'n'.repeat(11_800)}`)
     assert.equal(
-      hearAll(
+      receiveAll(
         others.filter((node) => node !== b),
         5,
         long,
@@ -208,7 +208,7 @@ describe('publishing', () => {
   it('among 1,000 nodes, publishes a container a minute at once, although its list is long and others end', () => {
     const [table, host] = started()
     const others = nodesInOrder(1_000).filter((node) => node !== a)
-    host.hear(...others.map((node) => node.seal(recordOf(node, { addresses: [] }))))
+    host.receive(...others.map((node) => node.seal(recordOf(node, { addresses: [] }))))
     const long = (count: number) => `${'n'.repeat(55)}${count}`
     for (let count = 0; count < 160; count += 1) run(table, host, `c${count}`, long(count))
     table.pass(60_000)
@@ -227,11 +227,11 @@ describe('publishing', () => {
 
   it("stores other nodes' records once a minute while only names change", () => {
     const [table, host] = started()
-    tell(table, host, b, {})
+    publish(table, host, b, {})
     table.pass(5_000)
     const before = host.of('persist-known').length
     for (let seqno = 2; seqno < 64; seqno += 1) {
-      tell(table, host, b, named(`172.20.0.2 c${seqno}`), seqno)
+      publish(table, host, b, named(`172.20.0.2 c${seqno}`), seqno)
       table.pass(1_000)
     }
     assert.equal(host.of('persist-known').length - before, 1)
@@ -241,8 +241,8 @@ describe('publishing', () => {
 describe('a lookup', () => {
   it('finds whole names only, on all nodes', () => {
     const [table, host] = started()
-    tell(table, host, b, named('172.20.0.2 db2 adb db.x\n172.20.0.3 x db\n172.20.0.22 db'))
-    tell(table, host, c, named('172.21.0.2 db'))
+    publish(table, host, b, named('172.20.0.2 db2 adb db.x\n172.20.0.3 x db\n172.20.0.22 db'))
+    publish(table, host, c, named('172.21.0.2 db'))
     assert.deepEqual(resolved(host, 'db'), ['172.20.0.3', '172.20.0.22', '172.21.0.2'])
     assert.deepEqual(resolved(host, '172.20.0.3'), [])
     assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), 'db2')
@@ -251,7 +251,7 @@ describe('a lookup', () => {
   it("prefers the asker's project, and never looks into another", () => {
     const [table, host] = started()
     const names = ['2 db.shop', '3 db.blog', '4 cache', '5 cache.shop', '6 api.staging']
-    tell(table, host, b, named(names.map((line) => `172.20.0.${line}`).join('\n')))
+    publish(table, host, b, named(names.map((line) => `172.20.0.${line}`).join('\n')))
     for (const [name, project, ...last] of [
       ['db', 'shop', 2],
       ['db', 'blog', 3],
@@ -269,12 +269,12 @@ describe('a lookup', () => {
 
   it('leaves out a host that is down or has left, but not one whose agent is down', () => {
     const [table, host] = started()
-    tell(table, host, b, named('172.20.0.2 web db.shop'))
+    publish(table, host, b, named('172.20.0.2 web db.shop'))
     host.push({ type: 'peer-connected', peer: c.id, address: c.nextHop.text })
     const report = (state: 'agent-down' | 'host-down', seqno: number) => {
       const observed = [{ node: b.id, incarnation: 1, observer: 1, state }]
-      host.hear(d.seal(recordOf(d, { observed, version: { incarnation: 1, seqno } })))
-      tell(table, host, c, { observed, ...named('172.21.0.2 web db') }, seqno)
+      host.receive(d.seal(recordOf(d, { observed, version: { incarnation: 1, seqno } })))
+      publish(table, host, c, { observed, ...named('172.21.0.2 web db') }, seqno)
     }
     report('agent-down', 1)
     assert.deepEqual(resolved(host, 'web'), ['172.20.0.2', '172.21.0.2'])
@@ -285,16 +285,16 @@ describe('a lookup', () => {
     assert.deepEqual(resolved(host, 'web'), ['172.21.0.2'])
     assert.deepEqual(resolved(host, 'db', 'shop'), [], 'the db outside the project is another')
     assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), undefined)
-    host.hear(c.seal(tombstoneOf(recordOf(c, { version: { incarnation: 1, seqno: 3 } }))))
+    host.receive(c.seal(tombstoneOf(recordOf(c, { version: { incarnation: 1, seqno: 3 } }))))
     table.settle()
     assert.deepEqual(resolved(host, 'db'), [])
   })
 
   it('ignores addresses that are not routed to the node, and text that is no name', () => {
     const [table, host] = started()
-    tell(table, host, c, {})
+    publish(table, host, c, {})
     const names = '192.0.2.1,172.21.0.2,172.20.0.2,x db \u001b[2J UP\nnonsense\n\n 172.20.0.3'
-    tell(table, host, b, named(names))
+    publish(table, host, b, named(names))
     assert.deepEqual(resolved(host, 'db'), ['172.20.0.2'])
     assert.deepEqual(
       [...(host.agent.view().names?.all() ?? [])],
@@ -306,8 +306,8 @@ describe('a lookup', () => {
     const [table, host] = started()
     const many = (second: number) =>
       Array.from({ length: 200 }, (_, at) => `172.${second}.0.${at + 2} web`).join('\n')
-    tell(table, host, b, named(many(20)))
-    tell(table, host, c, named(many(21)))
+    publish(table, host, b, named(many(20)))
+    publish(table, host, c, named(many(21)))
     const [first = [], second = []] = [0, 1].map((turn) => resolved(host, 'web', '', turn))
     assert.equal(first.length, 128)
     assert.equal(new Set([...first, ...second]).size, 256)
@@ -319,7 +319,7 @@ describe('convergence', () => {
   function agreed(): [Table, Host, () => boolean] {
     const [table, host] = started()
     host.push({ type: 'peer-connected', peer: b.id, address: b.nextHop.text })
-    tell(table, host, b, {})
+    publish(table, host, b, {})
     host.push({ type: 'digest-received', peer: b.id, root: host.agent.view().root })
     table.settle()
     return [table, host, () => host.agent.view().convergence.digestsEqual]
@@ -327,9 +327,9 @@ describe('convergence', () => {
 
   it('lasts while only names change, and ends with any other change', () => {
     const [table, host, isEqual] = agreed()
-    tell(table, host, b, named('172.20.0.2 db'), 2)
+    publish(table, host, b, named('172.20.0.2 db'), 2)
     assert.ok(isEqual())
-    tell(table, host, b, { extras: [prefixOf('10.9.0.0/16')] }, 3)
+    publish(table, host, b, { extras: [prefixOf('10.9.0.0/16')] }, 3)
     assert.ok(!isEqual())
   })
 
@@ -337,7 +337,7 @@ describe('convergence', () => {
     const [table, host, isEqual] = agreed()
     for (let seqno = 2; seqno < 602; seqno += 1) {
       assert.ok(isEqual())
-      tell(table, host, b, named(`172.20.0.2 c${seqno}`), seqno)
+      publish(table, host, b, named(`172.20.0.2 c${seqno}`), seqno)
       table.pass(100)
     }
     assert.ok(!isEqual())

@@ -16,7 +16,7 @@ const nameOf = (host: Host): string => host.agent.view().own.name
 /** The Pod `db` on `near` admits Pods with the label `web`. */
 function cluster() {
   const [table, near, far] = startedPair({ parts: [createPart] })
-  const tell = (changeOf: (host: Host) => ObjectChange) => {
+  const deliver = (changeOf: (host: Host) => ObjectChange) => {
     for (const host of [near, far])
       host.push({ type: 'objects-changed', changes: [changeOf(host)] })
     table.pass(100)
@@ -33,7 +33,7 @@ function cluster() {
       spec: { nodeName, containers: [] },
       status: { podIPs: ip ? [{ ip }] : [] },
     }
-    tell((host) => ({ kind: 'pod', key: `shop/${name}`, after: podReader(nameOf(host))(pod) }))
+    deliver((host) => ({ kind: 'pod', key: `shop/${name}`, after: podReader(nameOf(host))(pod) }))
   }
   const start = (host: Host, name: string, app = name): string => {
     put(name, app, nameOf(host))
@@ -46,7 +46,7 @@ function cluster() {
     return address
   }
   const spec = { ...selecting('db'), ingress: [{ from: [selecting('web')] }] }
-  tell(() => ({
+  deliver(() => ({
     kind: 'policy',
     key: 'shop/db',
     after: policyFacts({ metadata: { namespace: 'shop' }, spec }),
@@ -54,7 +54,8 @@ function cluster() {
   start(near, 'db')
   return {
     ...{ table, near, far, put, start },
-    remove: (name: string) => tell(() => ({ kind: 'pod', key: `shop/${name}`, after: undefined })),
+    remove: (name: string) =>
+      deliver(() => ({ kind: 'pod', key: `shop/${name}`, after: undefined })),
     isAdmitted: (address: string) => admits(near, 'shop/db', address),
   }
 }
@@ -117,7 +118,7 @@ test('a node can list only its own Pods, at its own addresses', () => {
     '172.20.0.4 shop/own 7',
     `${blog} shop/own ${seconds}`,
   ]
-  near.hear(
+  near.receive(
     c.seal(
       recordOf(c, {
         claims: [claimOf('172.20.0.0/22')],

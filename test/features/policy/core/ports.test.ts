@@ -7,8 +7,8 @@ import { newPorts } from '../../../../src/features/policy/core/ports.ts'
 import { addressOf, prefixOf } from '../../../core/specimens.ts'
 import { linksOf } from '../links.ts'
 
-const leaseOf = (last: number, door: Grantor, more: Partial<Lease> = {}): Lease => ({
-  attachment: { door, network: '', id: `${last}`, ifname: '' },
+const leaseOf = (last: number, grantor: Grantor, more: Partial<Lease> = {}): Lease => ({
+  attachment: { door: grantor, network: '', id: `${last}`, ifname: '' },
   ...{ address: addressOf(`10.0.0.${last}`), subnet: prefixOf('10.0.0.0/24') },
   ...{ name: '', sinceMs: 0, seenBy: '', mac: '', witness: { bootId: '', path: '', inode: '' } },
   ...more,

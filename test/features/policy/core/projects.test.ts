@@ -56,13 +56,13 @@ test('a node lists only addresses that are routed to it, and none once it has go
   run([table, host], 'db.shop')
   const list = 'projects 172.20.0.2 172.21.0.2 junk\n@shop 0,10000,x 0 0\nlater\n\n@shop'
   const entry = listing(b, '172.20.0.0/22', list)
-  host.hear(entry, listing(c, '172.21.0.0/22', 'projects'))
+  host.receive(entry, listing(c, '172.21.0.0/22', 'projects'))
   table.pass(100)
   assert.deepEqual(
     [admits(host, 'db.shop', '172.20.0.2'), admits(host, 'db.shop', '172.21.0.2')],
     [true, false],
   )
-  host.hear(b.seal(tombstoneOf(entry.body)))
+  host.receive(b.seal(tombstoneOf(entry.body)))
   table.pass(100)
   assert.ok(!admits(host, 'db.shop', '172.20.0.2'))
 })
@@ -135,7 +135,7 @@ test('a host counts by its own address, unless that is link-local', () => {
   const [table, host] = started({ pools: [defaultPool, poolOf('fd00::/48', 64)] })
   const claims = ['172.20.0.0/22', 'fd00:0:0:7::/64'].map((text) => claimOf(text))
   const { pools } = host.agent.view().own
-  host.hear(
+  host.receive(
     b.seal(recordOf(b, { claims, pools, nextHops: ['10.0.1.72', 'fe80::72'].map(addressOf) })),
   )
   table.pass(100)

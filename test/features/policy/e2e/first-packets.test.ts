@@ -74,7 +74,7 @@ test("Docker's container calls out before the agent has found its port, and nobo
         assertPasses(fresh, db, 'none'),
       ])
       await Promise.all([free, db, remote].map((from) => assertPasses(from, fresh, 'none')))
-      assert.deepEqual([fresh.caller.heard, db.caller.heard], [[], []])
+      assert.deepEqual([fresh.caller.received, db.caller.received], [[], []])
     } finally {
       process.kill(h1.agentPid ?? assert.fail(), 'SIGCONT')
     }

@@ -68,7 +68,7 @@ test('Pods of two nodes', (t) =>
           [{ cidr: '0.0.0.0/0', except: ['172.16.0.0/12'] }, 'all'],
           [{ cidr: '172.16.0.0/12' }, 'none'],
         ] as const
-        api.caller.heard.length = 0
+        api.caller.received.length = 0
         for (const [ipBlock, passing] of verdicts) {
           const before = await rules()
           await put('networkpolicies', [policyOf('api', { from: [{ ipBlock }] })])
@@ -76,7 +76,7 @@ test('Pods of two nodes', (t) =>
           await assertPasses(node, api, passing)
           const { stdout } = await h1.cli(
             'explain',
-            api.caller.heard[0] ?? '',
+            api.caller.received[0] ?? '',
             api.addresses[0] ?? '',
           )
           assert.match(
@@ -84,7 +84,7 @@ test('Pods of two nodes', (t) =>
             passing === 'all' ? /shop\/api lets shop\/api admit/ : /nothing lets/,
           )
         }
-        assert.match(api.caller.heard[0] ?? '', /^172\.\d+\.\d+\.1$/)
+        assert.match(api.caller.received[0] ?? '', /^172\.\d+\.\d+\.1$/)
       },
     )
 

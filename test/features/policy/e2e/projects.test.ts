@@ -180,12 +180,12 @@ test('projects', (t) =>
         ),
         ...['255.255.255.255', 'ff02::1%eth0', `${linkLocal}%eth0`].map((to) => ({ to })),
       ].map((ends) => ({ ...ends, protocol: 'udp', port: 80, isExpected: false }) as const)
-      for (const each of [db, app]) each.caller.heard.length = 0
+      for (const each of [db, app]) each.caller.received.length = 0
       await blog.caller.call(attempts)
       await shell(blog, `ip link set eth0 address ${await macOf(web)}; ${neighbours.join(';')}`)
       await blog.caller.call(attempts)
       await shell(blog, `ip link set eth0 address ${own}`)
-      assert.deepEqual([db.caller.heard, app.caller.heard], [[], []])
+      assert.deepEqual([db.caller.received, app.caller.received], [[], []])
       // Its answers to ARP and neighbour solicitations do not take the other's packets either.
       await shell(db, 'ip neigh flush all')
       await assertPasses(db, web, 'all')
@@ -287,13 +287,13 @@ test('projects', (t) =>
         await shell(h2, `grep -F "src=${address} " /proc/net/nf_conntrack || true`),
         /sport=7000/,
       )
-      db.caller.heard.length = 0
+      db.caller.received.length = 0
       await next.caller.call([
         { ...target, isExpected: true },
         { ...target, to: four, isExpected: false },
       ])
-      assert.ok(free.caller.heard.includes(address))
-      assert.deepEqual(db.caller.heard, [])
+      assert.ok(free.caller.received.includes(address))
+      assert.deepEqual(db.caller.received, [])
     })
 
     await t.test('leave other bridges alone', async () => {

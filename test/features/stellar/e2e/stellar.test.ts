@@ -63,22 +63,22 @@ test('every call of the service answers as Stellar does, or better', () =>
     const client = new Client(h1, directory)
     const unix = `unix:${h1.socket}`
     const tcp = '127.0.0.1:9000'
-    const says = async (method: string, request: unknown, expected: Answer, target = unix) =>
+    const answers = async (method: string, request: unknown, expected: Answer, target = unix) =>
       assert.deepEqual(await client.ask(target, method, request), expected, method)
     try {
-      await says('Info', {}, { response: { id: 'stellar.services.network.v1' } })
-      await says('Info', {}, { response: { id: 'stellar.services.network.v1' } }, tcp)
+      await answers('Info', {}, { response: { id: 'stellar.services.network.v1' } })
+      await answers('Info', {}, { response: { id: 'stellar.services.network.v1' } }, tcp)
       const peers = JSON.parse((await h1.cli('peers', '--json')).stdout).peers
       const idOf = (name: string) => peers.find((peer: { name: string }) => peer.name === name).node
 
       // Subnets of nodes, by name and by id.
       for (const node of [h1.name, idOf(h1.name)]) {
-        await says('AllocateSubnet', { node }, { response: { subnet_cidr: own, node } })
-        await says('GetSubnet', { node }, { response: { subnet_cidr: own } })
+        await answers('AllocateSubnet', { node }, { response: { subnet_cidr: own, node } })
+        await answers('GetSubnet', { node }, { response: { subnet_cidr: own } })
       }
-      await says('GetSubnet', { node: idOf(h2.name) }, { response: { subnet_cidr: other } })
+      await answers('GetSubnet', { node: idOf(h2.name) }, { response: { subnet_cidr: other } })
       for (const method of ['GetSubnet', 'AllocateSubnet']) {
-        await says(method, { node: 'nobody' }, { code: 'NOT_FOUND', text: 'subnet not found' })
+        await answers(method, { node: 'nobody' }, { code: 'NOT_FOUND', text: 'subnet not found' })
       }
       const all = (await client.ask(unix, 'Subnets', {})).response as { subnets: unknown[] }
       assert.equal(all.subnets.length, 1_024)
@@ -86,11 +86,11 @@ test('every call of the service answers as Stellar does, or better', () =>
 
       // Addresses of this node.
       const mine = { id: 'c1', node: h1.name }
-      await says('GetIP', mine, { response: { ip: '' } })
+      await answers('GetIP', mine, { response: { ip: '' } })
       const first = await client.ask(tcp, 'AllocateIP', { ...mine, subnet_cidr: own })
       const { ip } = first.response as { ip: string }
-      await says('AllocateIP', mine, { response: { ip, node: h1.name } })
-      await says('GetIP', mine, { response: { ip } }, tcp)
+      await answers('AllocateIP', mine, { response: { ip, node: h1.name } })
+      await answers('GetIP', mine, { response: { ip } }, tcp)
       const wrong = await client.ask(unix, 'AllocateIP', {
         id: 'c2',
         node: h1.name,
@@ -109,47 +109,47 @@ test('every call of the service answers as Stellar does, or better', () =>
         ip: other.replace('.0/22', '.9'),
       })
       assert.equal(stale.code, 'FAILED_PRECONDITION')
-      await says('ReleaseIP', { ...mine, ip: '<nil>' }, { response: {} })
-      await says('ReleaseIP', { ...mine, ip: '<nil>' }, { response: {} })
-      await says('GetIP', mine, { response: { ip: '' } })
+      await answers('ReleaseIP', { ...mine, ip: '<nil>' }, { response: {} })
+      await answers('ReleaseIP', { ...mine, ip: '<nil>' }, { response: {} })
+      await answers('GetIP', mine, { response: { ip: '' } })
 
       // Addresses of another node, which is asked for them.
       const theirs = { id: 'c1', node: h2.name }
       const there = await client.ask(unix, 'AllocateIP', theirs)
       const far = (there.response as { ip: string }).ip
       assert.deepEqual(there, { response: { ip: far, node: h2.name } })
-      await says(
+      await answers(
         'AllocateIP',
         { ...theirs, node: idOf(h2.name) },
         { response: { ip: far, node: idOf(h2.name) } },
       )
-      await says('GetIP', theirs, { response: { ip: far } })
-      const { stdout: told } = await h1.cli('explain', far)
-      assert.match(told, new RegExp(`${far} +is held by grpc c1 since `))
-      assert.match(told, new RegExp(`subnet +${other} of ${h2.name}, confirmed `))
-      assert.match(told, new RegExp(`route +${other} via ${h2.address} dev eth0, in kernel`))
+      await answers('GetIP', theirs, { response: { ip: far } })
+      const { stdout: reported } = await h1.cli('explain', far)
+      assert.match(reported, new RegExp(`${far} +is held by grpc c1 since `))
+      assert.match(reported, new RegExp(`subnet +${other} of ${h2.name}, confirmed `))
+      assert.match(reported, new RegExp(`route +${other} via ${h2.address} dev eth0, in kernel`))
       const held = await client.ask(unix, 'DeallocateSubnet', { subnet_cidr: other, node: h2.name })
       assert.equal(held.code, 'FAILED_PRECONDITION')
-      await says('ReleaseIP', theirs, { response: {} })
-      await says('GetIP', theirs, { response: { ip: '' } })
-      await says('GetIP', { id: 'c1', node: 'nobody' }, { response: { ip: '' } })
+      await answers('ReleaseIP', theirs, { response: {} })
+      await answers('GetIP', theirs, { response: { ip: '' } })
+      await answers('GetIP', { id: 'c1', node: 'nobody' }, { response: { ip: '' } })
 
       // Routes.
       const routes = [own, other].sort().map((cidr) => ({
         cidr,
         target: cidr === own ? h1.address : h2.address,
       }))
-      await says('Routes', {}, { response: { routes } })
-      await says('AddRoute', { cidr: own, target: h1.address }, { response: {} })
+      await answers('Routes', {}, { response: { routes } })
+      await answers('AddRoute', { cidr: own, target: h1.address }, { response: {} })
       const taken = { code: 'ALREADY_EXISTS', text: 'route exists in configuration' }
-      await says('AddRoute', { cidr: other, target: h1.address }, taken)
+      await answers('AddRoute', { cidr: other, target: h1.address }, taken)
       const extra = { cidr: '10.77.0.0/16', target: h2.address }
-      await says('AddRoute', extra, { response: {} })
+      await answers('AddRoute', extra, { response: {} })
       await until('the other node announces it', async () =>
         (await destinations(h1)).includes(extra.cidr),
       )
-      await says('AddRoute', extra, { response: {} })
-      await says('AddRoute', { ...extra, target: h1.address }, taken)
+      await answers('AddRoute', extra, { response: {} })
+      await answers('AddRoute', { ...extra, target: h1.address }, taken)
       assert.equal(
         (await client.ask(unix, 'AddRoute', { ...extra, target: '192.0.2.1' })).code,
         'INVALID_ARGUMENT',
@@ -162,25 +162,25 @@ test('every call of the service answers as Stellar does, or better', () =>
         (await client.ask(unix, 'DeleteRoute', { cidr: other, target: '' })).code,
         'FAILED_PRECONDITION',
       )
-      await says('DeleteRoute', extra, { response: {} })
+      await answers('DeleteRoute', extra, { response: {} })
       await until('it is withdrawn', async () => !(await destinations(h1)).includes(extra.cidr))
-      await says('DeleteRoute', extra, { response: {} })
-      await says('Configure', { subnet: own }, { response: {} })
+      await answers('DeleteRoute', extra, { response: {} })
+      await answers('Configure', { subnet: own }, { response: {} })
 
       // An unused subnet can be released, and is claimed again when needed.
-      await says(
+      await answers(
         'DeallocateSubnet',
         { subnet_cidr: '172.31.0.0/22', node: h1.name },
         { response: {} },
       )
-      await says('DeallocateSubnet', { subnet_cidr: own, node: h1.name }, { response: {} })
+      await answers('DeallocateSubnet', { subnet_cidr: own, node: h1.name }, { response: {} })
       const none = {
         code: 'RESOURCE_EXHAUSTED',
         text: 'no available subnets in network configuration',
       }
-      await says('AllocateSubnet', { node: h1.name }, none)
+      await answers('AllocateSubnet', { node: h1.name }, none)
       await converged(h1)
-      await says(
+      await answers(
         'AllocateSubnet',
         { node: h1.name },
         { response: { subnet_cidr: own, node: h1.name } },
@@ -188,8 +188,8 @@ test('every call of the service answers as Stellar does, or better', () =>
 
       // Health and reflection work over TCP, but starling's own service does not.
       for (const target of [unix, tcp]) {
-        await says('check', ['stellar.services.network.v1.Network'], { response: 1 }, target)
-        await says('check', [''], { response: 1 }, target)
+        await answers('check', ['stellar.services.network.v1.Network'], { response: 1 }, target)
+        await answers('check', [''], { response: 1 }, target)
         assert.equal((await client.ask(target, 'check', ['x'])).code, 'NOT_FOUND')
       }
       const reflected = (await client.ask(tcp, 'reflect', ['stellar.services.network.v1.Network']))
@@ -215,7 +215,7 @@ test('every call of the service answers as Stellar does, or better', () =>
         'ffffffff',
       ])
       assert.equal(hostile.code, 'INTERNAL')
-      await says('Info', {}, { response: { id: 'stellar.services.network.v1' } })
+      await answers('Info', {}, { response: { id: 'stellar.services.network.v1' } })
 
       // If another node does not answer, the message names it.
       await h2.stopAgent()
