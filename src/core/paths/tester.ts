@@ -26,6 +26,8 @@ export interface TesterWorld extends OutboxWorld {
 /** The kernel also refuses a single datagram if two of one flow race for conntrack. */
 const refusalsMax = 3
 const repeatBackoff: Backoff = { minMs: 4_000, maxMs: 30_000 }
+/** A repeat may dial, so a host that can never test would otherwise get handshakes from all others for good. */
+const repeatsMax = 8
 
 /**
  * How long each passing condition of a path lasts. A trial must outlast the patience of the agent that leads it.
@@ -192,11 +194,11 @@ export class Tester {
 
   /** The routine would take minutes to return to a path for which there is a reason to check. */
   #repeatIfInconclusive(path: Path, result: TestResult, occasion: Occasion): void {
-    if (result !== 'unknown' && result !== 'unable') {
+    const count = 1 + (this.#inconclusive.get(path) ?? 0)
+    if ((result !== 'unknown' && result !== 'unable') || count > repeatsMax) {
       this.#inconclusive.delete(path)
       this.expiries.get(path)?.delete('doubted')
     } else if (!path.isSilent && (occasion === 'news' || occasion === 'retry')) {
-      const count = 1 + (this.#inconclusive.get(path) ?? 0)
       this.#inconclusive.set(path, count)
       this.limit(path, 'doubted', backoffMs(repeatBackoff, count, this.#context.rng))
     }

@@ -467,8 +467,9 @@ describe('a path that needed a tunnel, to a host that returns to a large cluster
     }
     assert.equal(pathOf(a)?.kind, 'direct')
     b.probes = undefined
-    const probes = () => a.of('send-probes').filter(({ node }) => node === b.node.id).length
-    return { table, probes }
+    const sent = () => a.of('send-probes').filter(({ node }) => node === b.node.id)
+    const checks = () => new Set(sent().map(({ test }) => test)).size
+    return { table, probes: () => sent().length, checks }
   }
 
   it('is checked soon, and again while its agent does not take part', () => {
@@ -479,6 +480,15 @@ describe('a path that needed a tunnel, to a host that returns to a large cluster
       assert.ok(probes() > before, `${withinMs}`)
       table.pass(8_000)
     }
+  })
+
+  it('is left to the routine if its agent never takes part', () => {
+    const { table, checks } = returned()
+    table.pass(400_000)
+    const before = checks()
+    table.pass(300_000)
+    // The routine returns to each of 41 paths after 164 s.
+    assert.ok(checks() - before <= 2, `${checks() - before} checks`)
   })
 })
 
