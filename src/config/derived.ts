@@ -75,9 +75,9 @@ export const zipPools = (
       defaultSubnetLength(prefix),
   }))
 
-/** True for subnets of fewer than 256 addresses. */
+/** True for subnets of at most 16 addresses, which a typo in the pool explains better than a plan. */
 export const hasSmallSubnets = ({ prefix, subnetLength }: Pool): boolean =>
-  bitsOf(prefix.family) - subnetLength < 8
+  bitsOf(prefix.family) - subnetLength <= 4
 
 /** The pools whose small subnets nobody asked for, and whose default would be at least eight times as large. */
 export const crampedPools = ({ pools, prefixLength }: Config): Pool[] =>

@@ -178,6 +178,7 @@ describe('the settings', () => {
   it('do not fix the tiny subnets of a pool that may be a typo', () => {
     const written = (pool: string) => [...plan({ args: ['--pool', pool] }).files.values()].join()
     assert.match(written('10.48.0.0/12'), /^prefixLength/m)
+    assert.match(written('10.48.0.0/17'), /^prefixLength/m)
     assert.doesNotMatch(written('10.48.0.0/21'), /^prefixLength/m)
   })
 

@@ -6,12 +6,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
 import { type ConfigResult, loadConfig, printProblems } from '../../src/config/config.ts'
-import type { Config } from '../../src/config/derived.ts'
+import { type Config, crampedPools } from '../../src/config/derived.ts'
 import { flagOf, variableOf } from '../../src/config/names.ts'
 import type { EffectiveSetting } from '../../src/config/source.ts'
 import { defaultTiming } from '../../src/core/config.ts'
 import { schema } from '../product.ts'
 import { savings } from '../wire/files/savings.ts'
+import { configOf } from './configured.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-config-'))
 after(() => rmSync(directory, { recursive: true }))
@@ -600,4 +601,16 @@ test('flags that belong to the caller are passed back', () => {
     host,
   })
   assert.ok(result.ok)
+})
+
+test('only tiny subnets that nobody asked for are cramped, not those of a planned widening', () => {
+  const isCramped = (subnetLength: number, ...args: readonly string[]) => {
+    const config = configOf('--pool', '10.48.0.0/12', ...args)
+    const pools = config.pools.map((pool) => ({ ...pool, subnetLength }))
+    return crampedPools({ ...config, pools }).length > 0
+  }
+  assert.deepEqual(
+    [isCramped(27), isCramped(28), isCramped(28, '--prefix-length', '28')],
+    [false, true, false],
+  )
 })
