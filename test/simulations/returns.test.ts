@@ -112,3 +112,22 @@ test('the simulated kernel has the route of an address that came while an owned 
   kernel.apply([{ type: 'remove', key: { prefix, metric } }])
   assert.deepEqual(kernel.routeTo(gatewayOf(prefix)), { type: 'other', ifindex, text: '' })
 })
+
+test('a host that has just returned turns away the routes of a peer that dies next, as soon as the others do', () => {
+  const swarm = cluster(16)
+  const { world, hosts } = swarm
+  for (const victim of hosts.slice(1, 6)) {
+    const others = hosts.filter((host) => host !== victim)
+    const subnet = swarm.subnetOf(victim)
+    swarm.partition([others, [victim]])
+    world.runFor(5_000)
+    const late = others.filter((host) => !isTurned(host, subnet))
+    assert.deepEqual(
+      late.map(({ name }) => name),
+      [],
+    )
+    world.runFor(10_000)
+    swarm.heal()
+    world.runFor(4_000)
+  }
+})

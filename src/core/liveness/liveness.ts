@@ -367,7 +367,9 @@ export class LivenessJudge {
   #mayBeBack(node: NodeId): boolean {
     const { known, until } = this.#returned
     const isRecent = !this.#context.isInSync || this.#context.now < until
-    return (isRecent || this.#doubted.has(node)) && known.has(node) && this.sites.canDial(node)
+    // A connected node is not dialled. If it has fallen silent since this one returned, the reports are news.
+    const mayBeStale = isRecent && (!this.#world.peers.isResponsive(node) || this.#isFresh(node))
+    return (mayBeStale || this.#doubted.has(node)) && known.has(node) && this.sites.canDial(node)
   }
 
   /** Answers a majority at once, and repeated single reports less and less often. */
