@@ -88,7 +88,7 @@ export class LivenessJudge {
   readonly #suspects = new Set<NodeId>()
   /** The nodes that this one knew when it returned, and whose hosts it has not found silent since. */
   #returned = { until: 0, known: new Set<NodeId>() }
-  /** Those of them that others report as down. They are dialled; the number counts dials in a row that proved nothing. */
+  /** Known nodes that others report as down and that this one dials first, with their count of inconclusive dials in a row. */
   readonly #doubted = new Map<NodeId, number>()
   /** When this node last answered reports about itself. */
   #answeredAt: Millis = Number.NEGATIVE_INFINITY
