@@ -59,6 +59,7 @@ export class Agent {
     const context = this.#context
     const { liveness, comparison, joining, identity, finder, kernel, addresses } = this.#parts
     context.from = undefined
+    context.isByGossip = event.type === 'gossip-received'
     switch (event.type) {
       case 'started':
         return this.#start()

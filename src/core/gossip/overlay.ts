@@ -119,14 +119,14 @@ export class Overlay {
   #draw(): void {
     const liveness = this.#world.liveness
     const living = this.#world.records.members.filter((node) => !isDown(liveness.of(node)))
-    const { sites, watched } = liveness
+    const { sites } = liveness
     const wanted = this.#wanted(living)
     const mayBeHidden = this.#mayBeHidden
     this.#drawn = new Set(this.#withoutWaiting(wanted))
     const peers = [...this.#drawn].map(
       (id): WantedPeer => ({
         id,
-        watched: watched.nearest.has(id),
+        watched: liveness.isAsked(id),
         addresses: sites.dialable(id, this.#world.records.record(id)?.addresses ?? []),
         ...(mayBeHidden && !sites.isHidden(id) && { mustDial: true }),
       }),
@@ -163,7 +163,7 @@ export class Overlay {
       this.#timer.dueBy(grownAt)
       const sparse = new Set(neighbours(self, possible, growing))
       const isWanted = (node: NodeId) =>
-        sparse.has(node) || watched.span.has(node) || this.#world.peers.has(node)
+        sparse.has(node) || watched.has(node) || this.#world.peers.has(node)
       return possible.filter(isWanted)
     }
     const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
@@ -172,7 +172,7 @@ export class Overlay {
     // Two networks behind one outside address need a common relay to test their paths together.
     const isSplit = alike.some((node) => sites.isHidden(node) && !sites.canConnect(node))
     const relays = (isSplit && this.#world.records.record(self)?.wireguard?.relays) || []
-    const isWanted = (node: NodeId) => watched.span.has(node) || relays.includes(node)
+    const isWanted = (node: NodeId) => watched.has(node) || relays.includes(node)
     return [...neighbours(self, alike, { hashOf: this.#hashOf }), ...others.filter(isWanted)]
   }
 
@@ -218,7 +218,7 @@ export class Overlay {
     const { watched, sites } = this.#world.liveness
     // The side that can dial knows whether it needs the connection.
     if (!sites.canDial(node)) return false
-    if (!record || watched.span.has(node) || this.#world.liveness.of(node) !== 'alive') return false
+    if (!record || watched.has(node) || this.#world.liveness.of(node) !== 'alive') return false
     // A node watches the next one in the ring after those that it misses, which may be this node.
     const misses = new Set(record.observed.map((each) => each.node))
     if (misses.size === 0) return true

@@ -274,7 +274,7 @@ export class Endings {
     const { records, liveness } = this.#world
     if (!this.#context.isInSync || !records.record(node)) return true
     // Watchers withdraw their reports soon after an eviction, and a hidden node cannot be dialled instead.
-    if (!liveness.sites.canDial(node) && !liveness.watched.span.has(node)) return true
+    if (!liveness.sites.canDial(node) && !liveness.watched.has(node)) return true
     return isDown(liveness.of(node)) || liveness.misses(node)
   }
 

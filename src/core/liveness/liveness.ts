@@ -25,6 +25,7 @@ import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import { Doubts } from './doubts.ts'
 import { isDown, isGone, type Liveness, Observations } from './observations.ts'
 import { type ProbeAnswer, Watch } from './watch.ts'
 
@@ -39,10 +40,6 @@ const freshShare = 2
 const rememberMs = 100
 /** Withdrawing a report is not urgent, because no route depends on it. */
 const retractMs = 4_000
-/** For this long after its own return, a node may still receive reports from the time of its absence. */
-const returnMs = 10_000
-/** After so many dials that prove nothing, the reports of others count. */
-const unknownMax = 3
 /** The hosts of a site change their records together, and those of a rack fail together. */
 const redrawMs = 100
 /** Minimum time between two answers to nodes that miss this one: initially, and after repeated reports. */
@@ -86,10 +83,9 @@ export class LivenessJudge {
   readonly #missed = new Map<NodeId, Missed>()
   /** Nodes that others miss although they have sent this one a message recently. */
   readonly #suspects = new Set<NodeId>()
-  /** The nodes that this one knew when it returned, and whose hosts it has not found silent since. */
-  #returned = { until: 0, known: new Set<NodeId>() }
-  /** Known nodes that others report as down and that this one dials first, with their count of inconclusive dials in a row. */
-  readonly #doubted = new Map<NodeId, number>()
+  readonly #doubts: Doubts
+  /** Nodes that keep their routes only because the reports may be outdated. This node dials them itself. */
+  readonly #doubted = new Set<NodeId>()
   /** When this node last answered reports about itself. */
   #answeredAt: Millis = Number.NEGATIVE_INFINITY
   /** Answers since the last calm minute. */
@@ -116,12 +112,13 @@ export class LivenessJudge {
         incarnationOf,
         missedBy: (node) =>
           this.#observations.votes(node).filter(({ author }) => author !== self).length,
-        ending: () => [...ending(), ...this.#doubted.keys()],
+        ending: () => [...ending(), ...this.#doubted],
         unreachable,
         incarnation: () => own.incarnation,
       },
       context.rng,
     )
+    this.#doubts = new Doubts(context, (node) => this.#judge(node))
     this.#watchTimer = context.timer('watch', () => context.wake('liveness'))
     this.#suspectTimer = context.timer('suspects', () => this.#judgeSuspects())
     this.#refuteTimer = context.timer('refute', () => this.#refute())
@@ -140,8 +137,13 @@ export class LivenessJudge {
     return this.#watch.observed
   }
 
-  get watched(): Pick<Watch, 'span' | 'nearest'> {
-    return this.#watch
+  get watched(): ReadonlySet<NodeId> {
+    return this.#watch.span
+  }
+
+  /** True if the node is asked for heartbeats. A connected node is not dialled, so only they show that it has died. */
+  isAsked(node: NodeId): boolean {
+    return this.#watch.nearest.has(node) || this.#doubted.has(node)
   }
 
   misses(node: NodeId): boolean {
@@ -164,7 +166,6 @@ export class LivenessJudge {
   enteredSync(): void {
     const since = this.#context.now
     for (const [node, { state }] of this.#missed) this.#missed.set(node, { state, since })
-    this.#returned.until = since + returnMs
     this.#context.wake('liveness')
   }
 
@@ -178,6 +179,7 @@ export class LivenessJudge {
     const isSilent = observed.length + publishedBefore.length === 0
     if (isSilent && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return
     if (isRestarted && this.#missed.has(node)) this.#watch.refuted(this.#context.now)
+    this.#doubts.changed(change)
     this.#judgeAll(this.#observations.update(node, observed))
     if (isMoved) {
       this.#judgeAll(this.#observations.subjects)
@@ -189,8 +191,7 @@ export class LivenessJudge {
   connected(peer: NodeId, address: string): void {
     const { peers, records } = this.#world
     const { now } = this.#context
-    if (peers.size === 0)
-      this.#returned = { until: now + returnMs, known: new Set(records.members) }
+    if (peers.size === 0) this.#doubts.returned(records.members)
     peers.connected(peer, address, now)
     this.#watch.received()
     // A node that had lost all connections and missed the others was itself missed. It answers without waiting for the
@@ -225,12 +226,7 @@ export class LivenessJudge {
       this.#context.now,
     )
     if (answer.type === 'connected') this.received(peer)
-    const unknown = answer.type === 'unknown' ? 1 + (this.#doubted.get(peer) ?? 0) : 0
-    if (this.#doubted.has(peer)) this.#doubted.set(peer, unknown)
-    if (answer.type === 'silent' || answer.type === 'displaced' || unknown >= unknownMax) {
-      this.#returned.known.delete(peer)
-      if (this.#doubted.delete(peer)) this.#judge(peer)
-    }
+    if (answer.type === 'silent' || answer.type === 'displaced') this.#doubts.end(peer)
     this.#context.wake('liveness')
   }
 
@@ -323,11 +319,14 @@ export class LivenessJudge {
     const loner = peers.size === 0 ? self : undefined
     const found = record ? this.#observations.state(node, loner) : 'alive'
     const was = this.of(node)
-    if (found === 'host-down' && !isGone(was) && this.#mayBeBack(node))
-      this.#doubted.set(node, this.#doubted.get(node) ?? 0)
-    else this.#doubted.delete(node)
-    const isSpared =
-      isGone(found) && !isGone(was) && (this.#isFresh(node) || this.#doubted.has(node))
+    const isDoubted = found === 'host-down' && !isGone(was) && !!record && this.#mayBeBack(record)
+    if (!isDoubted) this.#doubted.delete(node)
+    else if (!this.#doubted.has(node)) {
+      this.#doubted.add(node)
+      this.#world.redrawIn(redrawMs)
+      context.wake('liveness')
+    }
+    const isSpared = isDoubted || (isGone(found) && !isGone(was) && this.#isFresh(node))
     const is = isSpared ? 'suspect' : found
     if (is === was) return
     if (is === 'alive') this.#missed.delete(node)
@@ -360,16 +359,9 @@ export class LivenessJudge {
     return true
   }
 
-  /**
-   * True if the reports may be about an outage that this node shared. Hosts that return together receive the reports
-   * about each other before the refutations, so such a node keeps its routes until a dial from here finds silence.
-   */
-  #mayBeBack(node: NodeId): boolean {
-    const { known, until } = this.#returned
-    const isRecent = !this.#context.isInSync || this.#context.now < until
-    // A connected node is not dialled. If it has fallen silent since this one returned, the reports are news.
-    const mayBeStale = isRecent && (!this.#world.peers.isResponsive(node) || this.#isFresh(node))
-    return (mayBeStale || this.#doubted.has(node)) && known.has(node) && this.sites.canDial(node)
+  #mayBeBack({ origin, version, addresses }: NodeRecord): boolean {
+    const canDial = addresses.length > 0 && this.sites.canDial(origin)
+    return canDial && this.#doubts.has(origin, version.incarnation)
   }
 
   /** Answers a majority at once, and repeated single reports less and less often. */

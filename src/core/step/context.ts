@@ -53,6 +53,7 @@ export class Context {
   now: Millis
   /** The peer whose message caused this step. */
   from: NodeId | undefined
+  isByGossip = false
   /** True from `starling purge` until the next resync. */
   isPurged = false
   readonly #deadlines: Deadlines = new Map()

@@ -1,0 +1,57 @@
+/**
+ * Decides which reports may be about an outage that this node shared. Hosts that return together receive the reports
+ * about each other before the refutations, so such a host keeps its routes until a dial from here finds silence.
+ */
+
+import { type NodeId, recordIn } from '../records/record.ts'
+import type { RecordChange } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import { isEqual } from '../step/equal.ts'
+import type { Timer } from '../step/timer.ts'
+
+/** For this long after its return, a node may still receive reports from its absence. Busy agents need about a minute. */
+const returnMs = 120_000
+
+export class Doubts {
+  readonly #context: Context
+  readonly #judge: (node: NodeId) => void
+  readonly #timer: Timer
+  /** The nodes that this one knew when it returned, and has not found silent since. */
+  #known = new Set<NodeId>()
+  /** For each of them, the incarnation about which there is a report of unknown age. */
+  readonly #reported = new Map<NodeId, number>()
+
+  constructor(context: Context, judge: (node: NodeId) => void) {
+    this.#context = context
+    this.#judge = judge
+    this.#timer = context.timer('doubts', () => {
+      for (const node of this.#known) this.end(node)
+    })
+  }
+
+  returned(known: readonly NodeId[]): void {
+    this.#known = new Set([...known, ...this.#reported.keys()])
+    this.#timer.dueAt(this.#context.now + returnMs)
+  }
+
+  has(node: NodeId, incarnation: number): boolean {
+    return this.#reported.get(node) === incarnation
+  }
+
+  end(node: NodeId): void {
+    this.#known.delete(node)
+    if (this.#reported.delete(node)) this.#judge(node)
+  }
+
+  changed({ before, after }: RecordChange): void {
+    const [old, record] = [recordIn(before), recordIn(after)]
+    const next = old && { ...old.version, seqno: old.version.seqno + 1 }
+    // What gossip adds to the version before it was found just now.
+    if (!record || (this.#context.isByGossip && isEqual(record.version, next))) return
+    for (const { node, incarnation, state } of record.observed) {
+      const isNewest = incarnation >= (this.#reported.get(node) ?? 0)
+      if (state === 'host-down' && isNewest && this.#known.has(node))
+        this.#reported.set(node, incarnation)
+    }
+  }
+}
