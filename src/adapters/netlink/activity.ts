@@ -39,12 +39,11 @@ export class ActivityReader {
   #elements(set: keyof Activity, family: Family): Promise<Address[][]> {
     return dump(
       this.#socket,
-      (writer, seq) => {
-        writer.begin(getElements, messageFlag.dump, seq)
-        for (const byte of [familyInet, 0, 0, 0]) writer.u8(byte)
+      (writer) => {
+        writer.begin(getElements, messageFlag.dump)
+        writer.u8(familyInet, 0, 0, 0)
         writer.attributeText(attribute.table, this.#table)
         writer.attributeText(attribute.set, set + family)
-        writer.end()
       },
       (message) => addressesIn(message, family),
     )

@@ -72,7 +72,6 @@ export interface AddressWrite {
   readonly ifindex: number
   /** Marks the address as this agent's. Old kernels ignore it. */
   readonly protocol: number
-  readonly seq: number
   /** Both add no route. The kernel never chooses a `hidden` address as a source. */
   readonly role?: 'source' | 'hidden'
 }
@@ -86,12 +85,9 @@ export function writeAddress(
   writer.begin(
     adding ? messageType.newAddress : messageType.delAddress,
     adding ? messageFlag.create | messageFlag.exclusive : 0,
-    address.seq,
   )
-  writer.u8(familyNumber[address.family])
-  writer.u8(address.length)
-  writer.u8(0)
-  writer.u8(address.role === 'hidden' ? routeScope.link : routeScope.universe)
+  const scope = address.role === 'hidden' ? routeScope.link : routeScope.universe
+  writer.u8(familyNumber[address.family], address.length, 0, scope)
   writer.u32(address.ifindex)
   writer.attributeAddress(addressAttribute.local, address.family, address.value)
   writer.attributeAddress(addressAttribute.address, address.family, address.value)
@@ -102,5 +98,4 @@ export function writeAddress(
     writer.attributeU32(addressAttribute.flags, addressFlag.noDuplicateDetection | routeless)
     if (address.role === 'hidden') writer.attributeBytes(addressAttribute.lifetimes, deprecated)
   }
-  writer.end()
 }

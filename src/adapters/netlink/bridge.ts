@@ -14,7 +14,7 @@ import type { BridgePorts } from './bridge-ports.ts'
 import { distrustPorts, ensure } from './forwarding.ts'
 import type { Addressed, LinkEditor } from './link-editor.ts'
 import type { LinkFacts } from './link-message.ts'
-import type { ProxiedNeighbour } from './neighbour-message.ts'
+import type { NeighbourFacts } from './neighbour-message.ts'
 import type { KernelAddress } from './reader.ts'
 import { NetlinkError } from './socket.ts'
 import { isLanBridge } from './uplink.ts'
@@ -256,11 +256,11 @@ function obsoleteAddresses(
 
 /** `held`: the bridge's present entries. Those of other programs stay. */
 function proxyChanges(
-  held: readonly ProxiedNeighbour[],
+  held: readonly NeighbourFacts[],
   wanted: readonly Address[],
   ours: number,
 ): { readonly add: readonly Address[]; readonly remove: readonly Address[] } {
-  const isWanted = ({ value }: ProxiedNeighbour) => wanted.some((each) => each.value === value)
+  const isWanted = ({ value }: NeighbourFacts) => wanted.some((each) => each.value === value)
   return {
     add: wanted.filter((each) => !held.some(({ value }) => value === each.value)),
     remove: held

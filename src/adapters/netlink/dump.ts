@@ -1,6 +1,6 @@
 /** Reads all objects of a kind from the kernel. */
 
-import { errnoOf, type Message, type MessageWriter } from './message.ts'
+import { errnoOf, type Message, type Write } from './message.ts'
 import * as rt from './rtnetlink.ts'
 import { errorName, NetlinkError, type RequestSocket } from './socket.ts'
 
@@ -9,14 +9,14 @@ const dumpTries = 3
 
 export async function dump<T>(
   socket: RequestSocket,
-  write: (writer: MessageWriter, seq: number) => void,
+  write: Write,
   read: (message: Message) => T | undefined,
 ): Promise<T[]> {
   for (let tries = 1; ; tries += 1) {
     const found: T[] = []
     let interrupted = false
     let failure = 0
-    await socket.ask(1, write, (message) => {
+    await socket.ask(write, (message) => {
       interrupted ||= (message.flags & rt.messageFlag.dumpInterrupted) !== 0
       if (message.type === rt.messageType.error || message.type === rt.messageType.done) {
         if (message.end >= message.start + rt.headerBytes + 4) failure = errnoOf(message)
@@ -32,9 +32,8 @@ export async function dump<T>(
 
 /** Writes a request for all objects of a kind. `rest`: the header after the family. */
 export const allOf =
-  (type: number, family: rt.NumberedFamily, ...rest: readonly number[]) =>
-  (writer: MessageWriter, seq: number): void => {
-    writer.begin(type, rt.messageFlag.dump, seq)
+  (type: number, family: rt.NumberedFamily, ...rest: readonly number[]): Write =>
+  (writer) => {
+    writer.begin(type, rt.messageFlag.dump)
     writer.header(family, ...rest)
-    writer.end()
   }

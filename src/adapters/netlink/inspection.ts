@@ -12,8 +12,8 @@ import type { KernelScope } from '../../ports/kernel.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { Interner } from './interner.ts'
 import { readLink, writeLinkQuestion } from './link-message.ts'
-import type { Message, MessageWriter } from './message.ts'
-import { readNeighbourState, writeNeighbourRequest } from './neighbour-message.ts'
+import type { Message, Write } from './message.ts'
+import { readNeighbour, writeNeighbourRequest } from './neighbour-message.ts'
 import { readLookup, writeLookup } from './route-message.ts'
 import { neighbourState, nextHopFlag, routeType } from './rtnetlink.ts'
 import { byteScope, ScopeFilter } from './scope.ts'
@@ -60,14 +60,13 @@ class Inspector {
 
   async lookUp(to: Address): Promise<RouteLookup> {
     const { answer, error } = await this.#ask(
-      (writer, seq) => writeLookup(writer, to, { seq, oif: 0, answer: 'entry' }),
+      (writer) => writeLookup(writer, { destination: to, answer: 'entry' }),
       readLookup,
     )
     if (!answer) return { ...nowhere, error: error || 'ENETUNREACH' }
     const { family, type, oif, gatewayAt, flags, message } = answer
     const link = await this.#linkName(oif)
-    const isOwned = this.#filter.isOwned(answer)
-    const route = this.#interner.route(answer, isOwned, this.#filter.otherTable(answer))
+    const route = this.#interner.route(answer, this.#filter)
     const isOwn = type === routeType.local
     const leads = type === routeType.unicast
     const { target } = route
@@ -78,7 +77,7 @@ class Inspector {
     return {
       type: isOwn ? 'own' : leads ? leading : 'none',
       route: isOwn ? `local ${route.prefix.text} dev ${link}` : routeText(route, () => link),
-      isOwned,
+      isOwned: route.owned,
       isDown: (flags & (nextHopFlag.dead | nextHopFlag.linkDown)) !== 0,
       ifindex: oif,
       interface: link,
@@ -89,8 +88,8 @@ class Inspector {
 
   async comeIn({ from, to, ifindex }: Incoming): Promise<string | undefined> {
     const { answer, error } = await this.#ask(
-      (writer, seq) =>
-        writeLookup(writer, to, { seq, oif: 0, answer: 'route', input: { from, ifindex } }),
+      (writer) =>
+        writeLookup(writer, { destination: to, answer: 'route', input: { from, ifindex } }),
       readLookup,
     )
     if (answer) return ''
@@ -117,8 +116,8 @@ class Inspector {
 
   async #neighbour(address: Address, ifindex: number): Promise<Neighbour> {
     const { answer = 0 } = await this.#ask(
-      (writer, seq) => writeNeighbourRequest(writer, 'getNeighbour', { address, ifindex, seq }),
-      readNeighbourState,
+      (writer) => writeNeighbourRequest(writer, 'getNeighbour', { address, ifindex }),
+      (message) => readNeighbour(message, address.family)?.state,
     )
     if ((answer & neighbourState.failed) !== 0) return 'silent'
     if ((answer & neighbourState.noArp) !== 0) return 'none'
@@ -129,21 +128,19 @@ class Inspector {
 
   async #linkName(ifindex: number): Promise<string> {
     if (ifindex === 0) return ''
-    const write = (writer: MessageWriter, seq: number) =>
-      writeLinkQuestion(writer, { ifindex, seq })
-    const { answer } = await this.#ask(write, readLink)
+    const { answer } = await this.#ask((writer) => writeLinkQuestion(writer, { ifindex }), readLink)
     return answer?.name ?? `if${ifindex}`
   }
 
   /** If the kernel cannot be asked, the answer is unknown. */
   async #ask<T>(
-    write: (writer: MessageWriter, seq: number) => void,
+    write: Write,
     read: (message: Message) => T | undefined,
   ): Promise<{ answer: T | undefined; error: string }> {
     let answer: T | undefined
     let error = ''
     try {
-      await this.#socket.ask(1, write, (message) => {
+      await this.#socket.ask(write, (message) => {
         answer ??= read(message)
         error ||= failureOf(message) ?? ''
       })

@@ -11,6 +11,7 @@ import type { LinkFacts } from './link-message.ts'
 import { walkAttributes } from './message.ts'
 import { gatewaysAt, type RouteFacts } from './route-message.ts'
 import { encapsulationAttribute, routeType } from './rtnetlink.ts'
+import type { ScopeFilter } from './scope.ts'
 
 /** At this limit the cache is cleared. */
 const cachedMax = 65_536
@@ -19,8 +20,8 @@ export class Interner {
   readonly #prefixes = new Map<string, Prefix>()
   readonly #addresses = new Map<string, Address>()
 
-  /** `otherTable`: the route's table, if it is not the agent's. */
-  route(facts: RouteFacts, owned: boolean, otherTable?: number): KernelRoute {
+  route(facts: RouteFacts, filter: ScopeFilter): KernelRoute {
+    const [owned, otherTable] = [filter.isOwned(facts), filter.otherTable(facts)]
     const route = {
       prefix: this.#prefix(facts),
       metric: facts.metric,

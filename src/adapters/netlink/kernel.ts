@@ -20,7 +20,8 @@ import { Ledger } from './ledger.ts'
 import { kernelEditor, type LinkEditor } from './link-editor.ts'
 import { Monitor, nativeReader } from './monitor.ts'
 import type { News } from './monitor-queue.ts'
-import { forgetNeighbours, probeNeighbours, scanBridge } from './neighbours.ts'
+import { writeNeighbourRequest } from './neighbour-message.ts'
+import { probeNeighbours, scanBridge } from './neighbours.ts'
 import { readNotifications } from './notification.ts'
 import { type KernelAddress, Reader } from './reader.ts'
 import { RouteWriter, type WriteOutcome } from './route-writer.ts'
@@ -163,8 +164,12 @@ export class NetlinkKernel implements Kernel {
     return checkForwarding({ families, links, uplinks })
   }
 
-  forgetNeighbours: Kernel['forgetNeighbours'] = (addresses) =>
-    forgetNeighbours(this.#socket, this.#ports.bridge, addresses)
+  forgetNeighbours: Kernel['forgetNeighbours'] = (addresses) => {
+    const ifindex = this.#ports.bridge
+    return this.#socket.askEach(ifindex === 0 ? [] : addresses, (writer, address) =>
+      writeNeighbourRequest(writer, 'delNeighbour', { address, ifindex }),
+    )
+  }
 
   async probeNeighbours(questions: readonly NeighbourQuestion[]): Promise<NeighbourAnswers> {
     // Forgets old entries first, because a neighbour may have gone a moment ago.

@@ -10,12 +10,12 @@ import { type AddressWrite, writeAddress } from './address-message.ts'
 import { kernelSettings, type Settings } from './forwarding.ts'
 import {
   type LinkChange,
-  writeBridge,
+  type NewLink,
   writeLinkChange,
   writeLinkRemoval,
-  writeTunnelDevice,
-  writeWireguardDevice,
+  writeNewLink,
 } from './link-message.ts'
+import type { Write } from './message.ts'
 import { writePromptProxy, writeProxiedNeighbour, writeProxyArp } from './neighbour-message.ts'
 import type { Reader } from './reader.ts'
 import { writeBroadcastRemoval, writeLearnedRemoval } from './route-message.ts'
@@ -32,9 +32,7 @@ export interface LinkEditor extends Pick<Reader, 'links' | 'addresses' | 'proxie
 export type Addressed = Omit<HostAddress, 'ifindex'>
 
 export type LinkEdit =
-  | { readonly type: 'bridge'; readonly name: string; readonly mac: Uint8Array }
-  | { readonly type: 'vxlan'; readonly name: string; readonly port: number }
-  | { readonly type: 'wireguard'; readonly name: string }
+  | NewLink
   | (Pick<Link, 'ifindex'> &
       (
         | { readonly type: 'remove' }
@@ -71,7 +69,7 @@ export const kernelEditor = (
   learned: () => reader.learned(),
   async write(failure, edit) {
     const message = encoder(edit, protocol)
-    if (edit.type === 'forget-broadcast') await socket.ask(1, message, () => undefined)
+    if (edit.type === 'forget-broadcast') await socket.ask(message)
     else
       await socket.perform(failure, message).catch((thrown) => {
         // Only new links have a name, and their types are those of their modules.
@@ -81,31 +79,29 @@ export const kernelEditor = (
 })
 
 const encoder =
-  (edit: LinkEdit, protocol: number): Parameters<RequestSocket['perform']>[1] =>
-  (writer, seq) => {
+  (edit: LinkEdit, protocol: number): Write =>
+  (writer) => {
     switch (edit.type) {
       case 'bridge':
-        return writeBridge(writer, { ...edit, seq })
       case 'vxlan':
-        return writeTunnelDevice(writer, { ...edit, seq })
       case 'wireguard':
-        return writeWireguardDevice(writer, { ...edit, seq })
+        return writeNewLink(writer, edit)
       case 'remove':
-        return writeLinkRemoval(writer, { ...edit, seq })
+        return writeLinkRemoval(writer, edit.ifindex)
       case 'change':
-        return writeLinkChange(writer, edit.change, { ...edit, seq })
+        return writeLinkChange(writer, edit.ifindex, edit.change)
       case 'address':
-        return writeAddress(writer, edit.action, { ...edit, ...edit.address, protocol, seq })
+        return writeAddress(writer, edit.action, { ...edit, ...edit.address, protocol })
       case 'proxy':
-        return writeProxiedNeighbour(writer, edit.action, { ...edit, protocol, seq })
+        return writeProxiedNeighbour(writer, edit.action, { ...edit, protocol })
       case 'proxy-arp':
-        return writeProxyArp(writer, { ...edit, seq })
+        return writeProxyArp(writer, edit)
       case 'prompt-proxy':
-        return writePromptProxy(writer, { ...edit, seq })
+        return writePromptProxy(writer, edit)
       case 'forget-route':
-        return writeLearnedRemoval(writer, edit.route, seq)
+        return writeLearnedRemoval(writer, edit.route)
       case 'forget-broadcast':
-        return writeBroadcastRemoval(writer, edit.address, seq)
+        return writeBroadcastRemoval(writer, edit.address)
       default:
         return unreachable(edit)
     }

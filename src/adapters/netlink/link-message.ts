@@ -93,74 +93,42 @@ const noBytes = new Uint8Array()
 /** `ifindex` 0 requests all links. `namespaceId`: asks about another network namespace. */
 export function writeLinkQuestion(
   writer: MessageWriter,
-  { ifindex, namespaceId, seq }: { ifindex: number; namespaceId?: number; seq: number },
+  { ifindex, namespaceId }: { ifindex: number; namespaceId?: number } = { ifindex: 0 },
 ): void {
-  writer.begin(rt.messageType.getLink, ifindex === 0 ? rt.messageFlag.dump : 0, seq)
+  writer.begin(rt.messageType.getLink, ifindex === 0 ? rt.messageFlag.dump : 0)
   writer.header('any', ifindex, 0, 0)
   writer.attributeU32(rt.linkAttribute.extensionMask, rt.linkFilterSkipStatistics)
   if (namespaceId !== undefined) writer.attributeU32(rt.linkAttribute.targetNamespace, namespaceId)
-  writer.end()
 }
 
-/**
- * Creates a bridge that is down, with its own hardware address. Otherwise it would take that of a port and change with
- * every container.
- */
-export function writeBridge(
-  writer: MessageWriter,
-  { name, mac, seq }: { name: string; mac: Uint8Array; seq: number },
-): void {
-  writer.begin(rt.messageType.newLink, rt.messageFlag.create | rt.messageFlag.exclusive, seq)
-  writer.header('any', 0, 0, 0)
-  writer.attributeText(rt.linkAttribute.name, name)
-  writer.attributeBytes(rt.linkAttribute.address, mac)
-  writer.attributeNested(rt.linkAttribute.linkInfo, () => {
-    writer.attributeBytes(rt.linkInfoKind, Buffer.from('bridge'))
-  })
-  writer.end()
-}
+export type NewLink =
+  /** Without its own hardware address, a bridge would take that of a port and change with every container. */
+  | { readonly type: 'bridge'; readonly name: string; readonly mac: Uint8Array }
+  /** Routes and packets contain all addresses, so it has no neighbours. */
+  | { readonly type: 'vxlan'; readonly name: string; readonly port: number }
+  | { readonly type: 'wireguard'; readonly name: string }
 
-/** Creates a device that is down. Routes and packets contain all addresses, so there are no neighbours. */
-export function writeTunnelDevice(
-  writer: MessageWriter,
-  { name, port, seq }: { name: string; port: number; seq: number },
-): void {
-  writer.begin(rt.messageType.newLink, rt.messageFlag.create | rt.messageFlag.exclusive, seq)
+/** Creates a link that is down. The kernel loads the module if it has one. */
+export function writeNewLink(writer: MessageWriter, link: NewLink): void {
+  writer.begin(rt.messageType.newLink, rt.messageFlag.create | rt.messageFlag.exclusive)
   writer.header('any', 0, 0, 0)
-  writer.attributeText(rt.linkAttribute.name, name)
+  writer.attributeText(rt.linkAttribute.name, link.name)
+  if (link.type === 'bridge') writer.attributeBytes(rt.linkAttribute.address, link.mac)
   writer.attributeNested(rt.linkAttribute.linkInfo, () => {
-    writer.attributeBytes(rt.linkInfoKind, Buffer.from('vxlan'))
+    writer.attributeText(rt.linkInfoKind, link.type)
+    if (link.type !== 'vxlan') return
     writer.attributeNested(rt.linkInfoData, () => {
-      writer.attributeBytes(rt.vxlanAttribute.port, Uint8Array.of(port >> 8, port))
+      writer.attributeBytes(rt.vxlanAttribute.port, Uint8Array.of(link.port >> 8, link.port))
       writer.attributeBytes(rt.vxlanAttribute.learning, Uint8Array.of(0))
       writer.attributeBytes(rt.vxlanAttribute.collectMetadata, Uint8Array.of(1))
       writer.attributeBytes(rt.vxlanAttribute.gpe, new Uint8Array())
     })
   })
-  writer.end()
 }
 
-/** Creates a device that is down. The kernel loads the module if it has one. */
-export function writeWireguardDevice(
-  writer: MessageWriter,
-  { name, seq }: { name: string; seq: number },
-): void {
-  writer.begin(rt.messageType.newLink, rt.messageFlag.create | rt.messageFlag.exclusive, seq)
-  writer.header('any', 0, 0, 0)
-  writer.attributeText(rt.linkAttribute.name, name)
-  writer.attributeNested(rt.linkAttribute.linkInfo, () =>
-    writer.attributeText(rt.linkInfoKind, 'wireguard'),
-  )
-  writer.end()
-}
-
-export function writeLinkRemoval(
-  writer: MessageWriter,
-  { ifindex, seq }: { ifindex: number; seq: number },
-): void {
-  writer.begin(rt.messageType.delLink, 0, seq)
+export function writeLinkRemoval(writer: MessageWriter, ifindex: number): void {
+  writer.begin(rt.messageType.delLink)
   writer.header('any', ifindex, 0, 0)
-  writer.end()
 }
 
 /** Changes to a link. Absent properties stay as they are. */
@@ -176,11 +144,11 @@ export interface LinkChange {
 
 export function writeLinkChange(
   writer: MessageWriter,
+  ifindex: number,
   { up, mac, master, mtu, isFiltered }: LinkChange,
-  { ifindex, seq }: { ifindex: number; seq: number },
 ): void {
   const flags = up ? rt.linkFlagUp : 0
-  writer.begin(rt.messageType.newLink, 0, seq)
+  writer.begin(rt.messageType.newLink)
   writer.header('any', ifindex, flags, flags)
   if (mac) writer.attributeBytes(rt.linkAttribute.address, mac)
   if (mtu) writer.attributeU32(rt.linkAttribute.mtu, mtu)
@@ -194,7 +162,6 @@ export function writeLinkChange(
       })
     })
   }
-  writer.end()
 }
 
 function textIn(data: Buffer, from: number, end: number): string {

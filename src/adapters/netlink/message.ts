@@ -7,6 +7,8 @@ import { familyNumber, headerBytes, messageFlag, type NumberedFamily } from './r
 
 /** Appends messages to a buffer that is reused after `clear`. */
 export class MessageWriter {
+  /** The sequence number of the next message. */
+  seq = 0
   #bytes: Buffer
   #view: DataView
   #length = 0
@@ -32,14 +34,14 @@ export class MessageWriter {
     this.#length = 0
   }
 
-  begin(type: number, flags: number, seq: number): void {
+  /** Starts a message. All that is written until the next one belongs to it. */
+  begin(type: number, flags = 0): void {
     this.#start = this.#length
     this.#reserve(headerBytes)
     const view = this.#view
     view.setUint16(this.#start + 4, type, true)
     view.setUint16(this.#start + 6, flags | messageFlag.request, true)
-    view.setUint32(this.#start + 8, seq, true)
-    view.setUint32(this.#start + 12, 0, true)
+    view.setUint32(this.#start + 8, this.seq, true)
   }
 
   /** Writes the usual header: the family and further 32-bit words. */
@@ -48,23 +50,14 @@ export class MessageWriter {
     for (const word of rest) this.u32(word)
   }
 
-  end(): void {
-    this.#view.setUint32(this.#start, this.#length - this.#start, true)
-  }
-
   acknowledgeLast(): void {
     const at = this.#start + 6
     this.#view.setUint16(at, this.#view.getUint16(at, true) | messageFlag.ack, true)
   }
 
-  u8(value: number): void {
-    const at = this.#reserve(1)
-    this.#view.setUint8(at, value)
-  }
-
-  u16(value: number): void {
-    const at = this.#reserve(2)
-    this.#view.setUint16(at, value, true)
+  u8(...values: readonly number[]): void {
+    const at = this.#reserve(values.length)
+    this.#bytes.set(values, at)
   }
 
   u32(value: number): void {
@@ -122,6 +115,7 @@ export class MessageWriter {
     const at = this.#length
     this.#length += count
     if (this.#length > this.#bytes.length) this.#grow()
+    this.#view.setUint32(this.#start, this.#length - this.#start, true)
     return at
   }
 
@@ -132,6 +126,8 @@ export class MessageWriter {
     this.#view = viewOf(bytes)
   }
 }
+
+export type Write = (writer: MessageWriter) => void
 
 export interface Message {
   readonly data: Buffer

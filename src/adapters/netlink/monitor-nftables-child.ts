@@ -29,8 +29,7 @@ socket.on('message', (data) => {
 
 // The kernel's acknowledgement arrives after all earlier notifications.
 const request = new MessageWriter(16)
-request.begin(messageType.noop, messageFlag.ack, 0)
-request.end()
+request.begin(messageType.noop, messageFlag.ack)
 process.stdin.on('data', (order: Buffer) => {
   socket.setRecvBufferSize(order.readUInt32LE())
   socket.send(request.bytes)

@@ -9,13 +9,15 @@ const neighbourHeaderBytes = 12
 
 /** An entry of the neighbour table, or of a bridge's forwarding table. */
 export interface NeighbourFacts {
-  /** The address as a number. Undefined in a forwarding table. */
-  readonly value: bigint | undefined
+  /** The address as a number. */
+  readonly value: bigint
   /** The link or, in a forwarding table, the port. */
   readonly ifindex: number
   readonly state: number
   /** In hex. Empty if unknown. */
   readonly mac: string
+  /** The program that added the entry. 0 if the kernel does not report it. */
+  readonly protocol: number
 }
 
 export type NeighbourTable = 4 | 6 | 'bridge'
@@ -23,39 +25,27 @@ export type NeighbourTable = 4 | 6 | 'bridge'
 export function writeNeighbourRequest(
   writer: MessageWriter,
   type: 'getNeighbour' | 'delNeighbour',
-  { address, ifindex, seq }: { address: Address; ifindex: number; seq: number },
+  { address, ifindex }: { address: Address; ifindex: number },
 ): void {
-  writer.begin(rt.messageType[type], 0, seq)
+  writer.begin(rt.messageType[type])
   writer.header(address.family, ifindex, 0)
   writer.attributeAddress(rt.neighbourAttribute.destination, address.family, address.value)
-  writer.end()
 }
 
-/** Returns the state bits, or undefined for any other message. */
-export function readNeighbourState({ type, view, start, end }: Message): number | undefined {
+/** Returns undefined for other messages, and for entries of another table. */
+export function readNeighbour(message: Message, table: NeighbourTable): NeighbourFacts | undefined {
+  const { view, data, type, start, end } = message
   const at = start + rt.headerBytes
   if (type !== rt.messageType.newNeighbour || at + neighbourHeaderBytes > end) return undefined
-  return view.getUint16(at + 8, true)
-}
-
-/** Returns undefined for entries of the other table and for the bridge's own addresses. */
-export function readNeighbour(message: Message, table: NeighbourTable): NeighbourFacts | undefined {
-  if (message.type !== rt.messageType.newNeighbour) return undefined
-  const { view, data } = message
-  const at = message.start + rt.headerBytes
-  if (at + neighbourHeaderBytes > message.end || view.getUint8(at) !== rt.familyNumber[table]) {
-    return undefined
-  }
-  const state = view.getUint16(at + 8, true)
-  if ((state & rt.neighbourState.permanent) !== 0) return undefined
-  let value: bigint | undefined
-  let mac = ''
-  walkAttributes(view, { from: at + neighbourHeaderBytes, end: message.end }, (type, from, end) => {
-    const hex = Buffer.from(data.buffer, data.byteOffset + from, end - from).toString('hex')
-    if (type === rt.neighbourAttribute.destination && table !== 'bridge') value = BigInt(`0x${hex}`)
-    if (type === rt.neighbourAttribute.hardwareAddress) mac = hex
+  if (view.getUint8(at) !== rt.familyNumber[table]) return undefined
+  const facts = { value: 0n, mac: '', protocol: 0 }
+  walkAttributes(view, { from: at + neighbourHeaderBytes, end }, (attribute, from, until) => {
+    const hex = data.toString('hex', from, until)
+    if (attribute === rt.neighbourAttribute.destination) facts.value = BigInt(`0x${hex}`)
+    if (attribute === rt.neighbourAttribute.hardwareAddress) facts.mac = hex
+    if (attribute === rt.neighbourAttribute.protocol) facts.protocol = view.getUint8(from)
   })
-  return { value, ifindex: view.getInt32(at + 4, true), state, mac }
+  return { ...facts, ifindex: view.getInt32(at + 4, true), state: view.getUint16(at + 8, true) }
 }
 
 /** Index of the setting in struct in_device (linux/ip.h), from 1. */
@@ -65,9 +55,9 @@ const inetConfiguration = 1
 /** Uses netlink, because /proc/sys may be read-only in a container. */
 export function writeProxyArp(
   writer: MessageWriter,
-  { ifindex, on, seq }: { ifindex: number; on: boolean; seq: number },
+  { ifindex, on }: { ifindex: number; on: boolean },
 ): void {
-  writer.begin(rt.messageType.newLink, 0, seq)
+  writer.begin(rt.messageType.newLink)
   writer.header('any', ifindex, 0, 0)
   writer.attributeNested(rt.linkAttribute.familySettings, () => {
     writer.attributeNested(rt.familyNumber[4], () => {
@@ -76,72 +66,37 @@ export function writeProxyArp(
       })
     })
   })
-  writer.end()
 }
 
 /** By default the kernel waits up to 0.8 s before it answers for another address. */
 export function writePromptProxy(
   writer: MessageWriter,
-  { family, ifindex, seq }: { family: 4 | 6; ifindex: number; seq: number },
+  { family, ifindex }: { family: 4 | 6; ifindex: number },
 ): void {
-  writer.begin(rt.messageType.setNeighbourTable, 0, seq)
+  writer.begin(rt.messageType.setNeighbourTable)
   writer.header(family)
   writer.attributeText(rt.neighbourTableAttribute.name, family === 4 ? 'arp_cache' : 'ndisc_cache')
   writer.attributeNested(rt.neighbourTableAttribute.parameters, () => {
     writer.attributeU32(rt.neighbourTableParameter.ifindex, ifindex)
     writer.attributeBytes(rt.neighbourTableParameter.proxyDelayMs, new Uint8Array(8))
   })
-  writer.end()
 }
 
 export function writeProxiedNeighbour(
   writer: MessageWriter,
   action: 'add' | 'remove',
-  {
-    address,
-    ifindex,
-    protocol,
-    seq,
-  }: { address: Address; ifindex: number; protocol: number; seq: number },
+  { address, ifindex, protocol }: { address: Address; ifindex: number; protocol: number },
 ): void {
   const adding = action === 'add'
   writer.begin(
     adding ? rt.messageType.newNeighbour : rt.messageType.delNeighbour,
     adding ? rt.messageFlag.create | rt.messageFlag.replace : 0,
-    seq,
   )
   // Permanent, because other entries go with the carrier, which a bridge loses with its last container.
   writer.header(address.family, ifindex, rt.neighbourState.permanent | proxyWord)
   writer.attributeAddress(rt.neighbourAttribute.destination, address.family, address.value)
   if (adding) writer.attributeBytes(rt.neighbourAttribute.protocol, Uint8Array.of(protocol))
-  writer.end()
 }
 
 /** The proxy flag within the last word of the header, above the state. */
 export const proxyWord = rt.neighbourFlagProxy << 16
-
-export interface ProxiedNeighbour {
-  readonly value: bigint
-  readonly ifindex: number
-  /** The program that added the entry. 0 if the kernel does not report it. */
-  readonly protocol: number
-}
-
-export function readProxied(message: Message): ProxiedNeighbour | undefined {
-  if (message.type !== rt.messageType.newNeighbour) return undefined
-  const { view, data } = message
-  const at = message.start + rt.headerBytes
-  if (at + neighbourHeaderBytes > message.end || view.getUint8(at) !== rt.familyNumber[6]) {
-    return undefined
-  }
-  if ((view.getUint8(at + 10) & rt.neighbourFlagProxy) === 0) return undefined
-  let value: bigint | undefined
-  let protocol = 0
-  walkAttributes(view, { from: at + neighbourHeaderBytes, end: message.end }, (type, from) => {
-    if (type === rt.neighbourAttribute.destination) {
-      value = (data.readBigUInt64BE(from) << 64n) | data.readBigUInt64BE(from + 8)
-    }
-    if (type === rt.neighbourAttribute.protocol) protocol = view.getUint8(from)
-  })
-  return value === undefined ? undefined : { value, ifindex: view.getInt32(at + 4, true), protocol }
-}

@@ -4,10 +4,8 @@ import { createSocket, type Socket } from 'node:dgram'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Address } from '../../core/ip/address.ts'
 import type { BridgeScan, NeighbourAnswers, NeighbourQuestion } from '../../core/kernel/route.ts'
-import { writeNeighbourRequest } from './neighbour-message.ts'
 import type { Reader } from './reader.ts'
 import { neighbourState } from './rtnetlink.ts'
-import type { RequestSocket } from './socket.ts'
 
 /** The kernel trusts an old entry for 5 s after its use and then asks three times. */
 const patienceMs = 12_000
@@ -179,26 +177,4 @@ function verdictOf(neighbour: Neighbour | undefined): Verdict {
   if (port !== undefined || (state & neighbourState.reachable) !== 0) return 'answers'
   if ((state & neighbourState.failed) !== 0) return 'silent'
   return (state & askingStates) !== 0 ? 'asking' : 'idle'
-}
-
-/** Each error answer takes 1 KiB of the receive buffer, and most neighbours have no entry. */
-const removalsPerExchange = 32
-
-export async function forgetNeighbours(
-  socket: RequestSocket,
-  ifindex: number,
-  addresses: readonly Address[],
-): Promise<void> {
-  if (ifindex === 0) return
-  for (let from = 0; from < addresses.length; from += removalsPerExchange) {
-    const chunk = addresses.slice(from, from + removalsPerExchange)
-    await socket.ask(
-      chunk.length,
-      (writer, seq, place) => {
-        const address = chunk[place] as Address
-        writeNeighbourRequest(writer, 'delNeighbour', { address, ifindex, seq })
-      },
-      () => undefined,
-    )
-  }
 }

@@ -167,11 +167,9 @@ export class NftablesListener implements NftListener {
     try {
       this.#socket ??= new RequestSocket(4_096, { protocol: protocolNetfilter })
       await this.#socket.ask(
-        1,
-        (writer, seq) => {
-          writer.begin(messageType.getGeneration, 0, seq)
+        (writer) => {
+          writer.begin(messageType.getGeneration)
           writer.u32(0)
-          writer.end()
         },
         (message) => {
           if (message.type === messageType.newGeneration) generation = generationIn(message)

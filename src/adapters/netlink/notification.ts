@@ -47,7 +47,7 @@ function changeOf(
   if (facts) {
     // The monitor does not know the policy rules and passes on routes of all tables.
     if (!filter.admits(facts)) return { type: 'foreign-routes-changed', count: 1 }
-    const route = interner.route(facts, filter.isOwned(facts), filter.otherTable(facts))
+    const route = interner.route(facts, filter)
     return { type: facts.removed ? 'route-removed' : 'route-added', route }
   }
   const bare = bareChanges.get(message.type)

@@ -1,6 +1,6 @@
 /** Reads links, addresses and routes from the kernel, and looks up routes. */
 
-import { type Address, isLinkLocal } from '../../core/ip/address.ts'
+import { type Address, type Family, isLinkLocal } from '../../core/ip/address.ts'
 import { keyText } from '../../core/kernel/kernel-routes.ts'
 import type {
   HostAddress,
@@ -19,13 +19,12 @@ import type { Message } from './message.ts'
 import {
   type NeighbourFacts,
   type NeighbourTable,
-  type ProxiedNeighbour,
   proxyWord,
   readNeighbour,
-  readProxied,
 } from './neighbour-message.ts'
 import {
   type LearnedRoute,
+  type RouteQuestion,
   readLearned,
   readLookup,
   readRoute,
@@ -35,9 +34,6 @@ import {
 import * as rt from './rtnetlink.ts'
 import type { ScopeFilter } from './scope.ts'
 import { failureOf, NetlinkError, type RequestSocket } from './socket.ts'
-
-/** Each answer takes a page of the receive buffer, which has 52 pages by default. */
-const lookupsPerExchange = 32
 
 export interface KernelAddress extends HostAddress {
   readonly scope: 'global' | 'link' | 'other'
@@ -54,12 +50,6 @@ export interface Lookup {
   readonly type: 'link' | 'gateway' | 'own' | 'none'
   readonly ifindex: number
   readonly source: Address | undefined
-}
-
-interface LookupQuestion {
-  readonly destination: Address
-  /** 0 for any interface. */
-  readonly oif: number
 }
 
 type RouteEntry =
@@ -87,66 +77,40 @@ export class Reader {
 
   /** Covers all tables that policy rules lead to now. */
   async routes(): Promise<KernelRoute[]> {
-    this.#filter.tables = await this.#tables()
-    const found: KernelRoute[] = []
-    for (const family of [4, 6] as const) {
-      const ofFamily = await dump(
-        this.#socket,
-        allOf(rt.messageType.getRoute, family, 0, 0),
-        (message) => {
-          const facts = readRoute(message)
-          // Without IPv6, the kernel answers with IPv4 routes.
-          if (facts?.family !== family || !this.#filter.admits(facts)) return undefined
-          return this.#interner.route(
-            facts,
-            this.#filter.isOwned(facts),
-            this.#filter.otherTable(facts),
-          )
-        },
-      )
-      for (const route of ofFamily) found.push(route)
-    }
-    return found
+    this.#filter.tables = new Set(
+      await this.#dumpBoth(rt.messageType.getRule, [0, 0], readRuleTable),
+    )
+    return this.#dumpBoth(rt.messageType.getRoute, [0, 0], (message, family) => {
+      const facts = readRoute(message)
+      // Without IPv6, the kernel answers with IPv4 routes.
+      if (facts?.family !== family || !this.#filter.admits(facts)) return undefined
+      return this.#interner.route(facts, this.#filter)
+    })
   }
 
   async links(): Promise<LinkFacts[]> {
-    const links = await dump(
-      this.#socket,
-      (writer, seq) => writeLinkQuestion(writer, { ifindex: 0, seq }),
-      readLink,
-    )
+    const links = await dumpLinks(this.#socket)
     this.#names.clear()
     for (const { ifindex, name } of links) this.#names.set(ifindex, name)
     return links
   }
 
-  async addresses(): Promise<KernelAddress[]> {
-    const found: KernelAddress[] = []
-    for (const family of [4, 6] as const) {
-      const ofFamily = await dump(
-        this.#socket,
-        allOf(rt.messageType.getAddress, family, 0),
-        (message) => {
-          const facts = readAddress(message)
-          if (facts?.family !== family) return undefined
-          return {
-            ...this.#interner.hostAddress(facts, this.#protocol),
-            protocol: facts.protocol,
-            scope: scopeOf(facts.scope),
-            lasting: (facts.flags & unlasting[family]) === 0,
-            isLearned: family === 6 && (facts.flags & rt.addressFlag.permanent) === 0,
-          }
-        },
-      )
-      found.push(...ofFamily)
-    }
-    return found
+  addresses(): Promise<KernelAddress[]> {
+    return this.#dumpBoth(rt.messageType.getAddress, [0], (message, family) => {
+      const facts = readAddress(message)
+      if (facts?.family !== family) return undefined
+      return {
+        ...this.#interner.hostAddress(facts, this.#protocol),
+        protocol: facts.protocol,
+        scope: scopeOf(facts.scope),
+        lasting: (facts.flags & unlasting[family]) === 0,
+        isLearned: family === 6 && (facts.flags & rt.addressFlag.permanent) === 0,
+      }
+    })
   }
 
   neighbours(table: NeighbourTable): Promise<NeighbourFacts[]> {
-    return dump(this.#socket, allOf(rt.messageType.getNeighbour, table, 0, 0), (message) =>
-      readNeighbour(message, table),
-    )
+    return dumpNeighbours(this.#socket, table)
   }
 
   /** Returns IPv6 routes from router advertisements in any table. */
@@ -155,13 +119,14 @@ export class Reader {
   }
 
   /** Returns the IPv6 addresses that links answer for. */
-  proxied(): Promise<ProxiedNeighbour[]> {
-    return dump(this.#socket, allOf(rt.messageType.getNeighbour, 6, 0, proxyWord), readProxied)
+  proxied(): Promise<NeighbourFacts[]> {
+    const proxies = allOf(rt.messageType.getNeighbour, 6, 0, proxyWord)
+    return dump(this.#socket, proxies, (message) => readNeighbour(message, 6))
   }
 
   /** Returns one answer per destination, in order. */
   async lookUp(destinations: readonly Address[]): Promise<Lookup[]> {
-    const asked = destinations.map((destination) => ({ destination, oif: 0 }))
+    const asked = destinations.map((destination) => ({ destination }))
     return this.#ask(asked, 'route', nowhere, (message) => this.#readLookup(message))
   }
 
@@ -178,9 +143,8 @@ export class Reader {
   }
 
   async lookUpUsage(questions: readonly UsageQuestion[]): Promise<UsageAnswer[]> {
-    const asked = questions.map(({ destination }) => ({ destination, oif: 0 }))
     const none = { type: 'none', error: 'ENETUNREACH' } as const
-    const entries = await this.#ask<RouteEntry>(asked, 'entry', none, (message) =>
+    const entries = await this.#ask<RouteEntry>(questions, 'entry', none, (message) =>
       this.#readEntry(message),
     )
     return questions.map((question, index) => ({
@@ -191,33 +155,25 @@ export class Reader {
 
   /** Returns one answer per question, in order. `none`: the answer if the kernel gives none that `read` understands. */
   async #ask<T>(
-    questions: readonly LookupQuestion[],
-    answer: 'route' | 'entry',
+    questions: readonly Omit<RouteQuestion, 'answer'>[],
+    answer: RouteQuestion['answer'],
     none: T,
     read: (message: Message) => T | undefined,
   ): Promise<T[]> {
-    const found: T[] = []
-    for (let from = 0; from < questions.length; from += lookupsPerExchange) {
-      const chunk = questions.slice(from, from + lookupsPerExchange)
-      const ofChunk: T[] = new Array(chunk.length).fill(none)
-      let shortage: string | undefined
-      await this.#socket.ask(
-        chunk.length,
-        (writer, seq, place) => {
-          const { destination, oif } = chunk[place] as LookupQuestion
-          writeLookup(writer, destination, { seq, oif, answer })
-        },
-        (message, place) => {
-          const failure = failureOf(message)
-          if (failure === 'ENOMEM' || failure === 'ENOBUFS') shortage = failure
-          const one = read(message)
-          if (one !== undefined) ofChunk[place] = one
-        },
-      )
-      // These errors prove nothing about the route.
-      if (shortage) throw new NetlinkError(shortage, 'the kernel cannot look up a route')
-      for (const one of ofChunk) found.push(one)
-    }
+    const found: T[] = new Array(questions.length).fill(none)
+    let shortage: string | undefined
+    await this.#socket.askEach(
+      [...questions.entries()],
+      (writer, [, question]) => writeLookup(writer, { ...question, answer }),
+      (message, [place]) => {
+        const failure = failureOf(message)
+        if (failure === 'ENOMEM' || failure === 'ENOBUFS') shortage = failure
+        const one = read(message)
+        if (one !== undefined) found[place] = one
+      },
+    )
+    // These errors prove nothing about the route.
+    if (shortage) throw new NetlinkError(shortage, 'the kernel cannot look up a route')
     return found
   }
 
@@ -240,10 +196,9 @@ export class Reader {
     if (failure !== undefined) return { type: 'none', error: failure }
     const facts = readLookup(message)
     if (facts === undefined) return undefined
-    const isOwned = this.#filter.isOwned(facts)
     return {
       type: 'entry',
-      route: this.#interner.route(facts, isOwned, this.#filter.otherTable(facts)),
+      route: this.#interner.route(facts, this.#filter),
       isDown: (facts.flags & (rt.nextHopFlag.dead | rt.nextHopFlag.linkDown)) !== 0,
     }
   }
@@ -252,20 +207,30 @@ export class Reader {
     return this.#names.get(ifindex) ?? `if${ifindex}`
   }
 
-  /** Returns the tables of both families' rules. Without policy routing there are no rules, and all tables count. */
-  async #tables(): Promise<ReadonlySet<number>> {
-    const tables = new Set<number>()
-    for (const family of [4, 6] as const) {
-      const ofFamily = await dump(
-        this.#socket,
-        allOf(rt.messageType.getRule, family, 0, 0),
-        readRuleTable,
-      )
-      for (const table of ofFamily) tables.add(table)
-    }
-    return tables
+  /** `rest`: the request's header after the family. */
+  async #dumpBoth<T>(
+    type: number,
+    rest: readonly number[],
+    read: (message: Message, family: Family) => T | undefined,
+  ): Promise<T[]> {
+    const of = (family: Family) =>
+      dump(this.#socket, allOf(type, family, ...rest), (message) => read(message, family))
+    return (await of(4)).concat(await of(6))
   }
 }
+
+export const dumpLinks = (socket: RequestSocket): Promise<LinkFacts[]> =>
+  dump(socket, writeLinkQuestion, readLink)
+
+/** Leaves out permanent entries, such as a bridge's own addresses. */
+export const dumpNeighbours = (
+  socket: RequestSocket,
+  table: NeighbourTable,
+): Promise<NeighbourFacts[]> =>
+  dump(socket, allOf(rt.messageType.getNeighbour, table, 0, 0), (message) => {
+    const facts = readNeighbour(message, table)
+    return facts && (facts.state & rt.neighbourState.permanent) === 0 ? facts : undefined
+  })
 
 function useOf(
   { key }: UsageQuestion,

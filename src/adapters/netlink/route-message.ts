@@ -1,6 +1,6 @@
 /** Encodes route requests, and decodes routes and policy rules. */
 
-import type { Address } from '../../core/ip/address.ts'
+import { type Address, bitsOf } from '../../core/ip/address.ts'
 import { type RouteChange, type RouteTarget, tunnelTtl } from '../../core/kernel/route.ts'
 import { type Message, type MessageWriter, walkAttributes } from './message.ts'
 import * as rt from './rtnetlink.ts'
@@ -178,12 +178,10 @@ const identifying: ReadonlySet<number> = new Set([
 export function writeLearnedRemoval(
   writer: MessageWriter,
   { header, attributes }: LearnedRoute,
-  seq: number,
 ): void {
-  writer.begin(rt.messageType.delRoute, 0, seq)
-  for (const byte of header) writer.u8(byte)
+  writer.begin(rt.messageType.delRoute)
+  writer.u8(...header)
   for (const { type, value } of attributes) writer.attributeBytes(type, value)
-  writer.end()
 }
 
 /** Returns the positions of the gateways of a route with several next hops (struct rtnexthop). */
@@ -212,20 +210,15 @@ export function isWritable(change: RouteChange): boolean {
 export function writeChange(
   writer: MessageWriter,
   change: RouteChange,
-  { seq, table, protocol }: { seq: number; table: number; protocol: number },
+  { table, protocol }: { table: number; protocol: number },
 ): void {
   const adding = change.type === 'add'
   const { prefix, metric } = change.key
   writer.begin(
     adding ? rt.messageType.newRoute : rt.messageType.delRoute,
     adding ? rt.messageFlag.create | rt.messageFlag.exclusive : 0,
-    seq,
   )
-  writer.u8(rt.familyNumber[prefix.family])
-  writer.u8(prefix.length)
-  writer.u16(0)
-  writer.u8(table > 255 ? 0 : table)
-  writer.u8(protocol)
+  writer.u8(rt.familyNumber[prefix.family], prefix.length, 0, 0, table > 255 ? 0 : table, protocol)
   writer.u8(adding ? scopeOf(change) : rt.routeScope.nowhere)
   writer.u8(adding ? typeOf(change) : rt.routeType.unspecified)
   writer.u32(0)
@@ -237,7 +230,6 @@ export function writeChange(
     writer.attributeAddress(rt.routeAttribute.gateway, change.nextHop.family, change.nextHop.value)
   }
   if (adding) writeTarget(writer, change.target)
-  writer.end()
 }
 
 function writeTarget(writer: MessageWriter, target: RouteTarget): void {
@@ -251,19 +243,13 @@ function writeTarget(writer: MessageWriter, target: RouteTarget): void {
   if ('mtu' in target) writeMtu(writer, target.mtu)
 }
 
-export function writeBroadcastRemoval(
-  writer: MessageWriter,
-  { value }: Address,
-  seq: number,
-): void {
+export function writeBroadcastRemoval(writer: MessageWriter, { value }: Address): void {
   const [localTable, kernelProtocol] = [255, 2]
-  writer.begin(rt.messageType.delRoute, 0, seq)
-  for (const byte of [rt.familyNumber[4], 32, 0, 0, localTable, kernelProtocol]) writer.u8(byte)
-  writer.u8(rt.routeScope.nowhere)
-  writer.u8(rt.routeType.broadcast)
+  writer.begin(rt.messageType.delRoute)
+  writer.u8(rt.familyNumber[4], 32, 0, 0, localTable, kernelProtocol)
+  writer.u8(rt.routeScope.nowhere, rt.routeType.broadcast)
   writer.u32(0)
   writer.attributeAddress(rt.routeAttribute.destination, 4, value)
-  writer.end()
 }
 
 function writeMtu(writer: MessageWriter, mtu: number): void {
@@ -298,40 +284,29 @@ const scopeOf = (change: Extract<RouteChange, { type: 'add' }>): number =>
 const typeOf = (change: Extract<RouteChange, { type: 'add' }>): number =>
   change.target.type === 'unreachable' ? rt.routeType.unreachable : rt.routeType.unicast
 
-/**
- * Asks for the kernel's route to `destination`. `oif`: the interface to use, or 0. `entry`: return the matching table
- * entry instead of the result for this destination. `input`: treat it as a packet that arrives on this interface,
- * including the kernel's checks.
- */
-export function writeLookup(
-  writer: MessageWriter,
-  destination: Address,
-  {
-    seq,
-    oif,
-    answer,
-    input,
-  }: {
-    seq: number
-    oif: number
-    answer: 'route' | 'entry'
-    input?: { readonly from: Address; readonly ifindex: number }
-  },
-): void {
-  writer.begin(rt.messageType.getRoute, 0, seq)
-  writer.u8(rt.familyNumber[destination.family])
-  writer.u8(destination.family === 4 ? 32 : 128)
-  writer.u8(input ? (destination.family === 4 ? 32 : 128) : 0)
-  writer.u8(0)
+export interface RouteQuestion {
+  readonly destination: Address
+  /** The interface to use. Absent or 0 for any. */
+  readonly oif?: number
+  /** `entry`: the matching table entry. `route`: the result for this destination. */
+  readonly answer: 'route' | 'entry'
+  /** Treats it as a packet that arrives on this interface, including the kernel's checks. */
+  readonly input?: { readonly from: Address; readonly ifindex: number }
+}
+
+export function writeLookup(writer: MessageWriter, question: RouteQuestion): void {
+  const { destination, oif, answer, input } = question
+  const bits = bitsOf(destination.family)
+  writer.begin(rt.messageType.getRoute)
+  writer.u8(rt.familyNumber[destination.family], bits, input ? bits : 0, 0)
   writer.u32(0)
   writer.u32(answer === 'entry' ? rt.routeFlagFibMatch | rt.routeFlagLookupTable : 0)
   writer.attributeAddress(rt.routeAttribute.destination, destination.family, destination.value)
-  if (oif !== 0) writer.attributeU32(rt.routeAttribute.oif, oif)
+  if (oif) writer.attributeU32(rt.routeAttribute.oif, oif)
   if (input) {
     writer.attributeAddress(rt.routeAttribute.source, input.from.family, input.from.value)
     writer.attributeU32(rt.routeAttribute.iif, input.ifindex)
   }
-  writer.end()
 }
 
 /** Size of struct fib_rule_hdr. */

@@ -31,16 +31,14 @@ interface Chunk {
 
 export class RouteWriter {
   readonly #socket: RequestSocket
-  readonly #table: number
-  readonly #protocol: number
+  readonly #scope: { table: number; protocol: number }
   readonly #chunkSize: number
   readonly #writer: MessageWriter
 
   /** Nothing else may write through `socket`, because the sequence numbers must be consecutive. */
   constructor(socket: RequestSocket, scope: { table: number; protocol: number }) {
     this.#socket = socket
-    this.#table = scope.table
-    this.#protocol = scope.protocol
+    this.#scope = scope
     this.#chunkSize = Math.min(chunkSizeMax, Math.floor(socket.receiveBytes / bufferBytesPerChange))
     this.#writer = new MessageWriter(this.#chunkSize * messageBytesMax)
   }
@@ -92,11 +90,8 @@ export class RouteWriter {
         continue
       }
       lastSeq = (firstSeq + index) >>> 0
-      writeChange(this.#writer, change, {
-        seq: lastSeq,
-        table: this.#table,
-        protocol: this.#protocol,
-      })
+      this.#writer.seq = lastSeq
+      writeChange(this.#writer, change, this.#scope)
     }
     if (lastSeq !== undefined) this.#writer.acknowledgeLast()
     return lastSeq

@@ -3,11 +3,14 @@
 import { getSystemErrorName } from 'node:util'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
 import { CodedError, errorOf } from '../../ports/thrown.ts'
-import { errnoOf, type Message, MessageWriter, walkMessages } from './message.ts'
+import { errnoOf, type Message, MessageWriter, type Write, walkMessages } from './message.ts'
 import { messageType, protocolRoute } from './rtnetlink.ts'
 
 /** The kernel silently limits this to twice net.core.rmem_max. */
 const receiveBytesWanted = 4 * 1024 * 1024
+
+/** An answer may take two pages of the receive buffer, which has 52 by default. */
+const requestsPerExchange = 16
 
 /** The kernel answers immediately, so only a lost answer takes longer. */
 const patienceMsDefault = 2_500
@@ -65,12 +68,9 @@ export class RequestSocket {
   }
 
   /** Sends one request. If the kernel refuses it, rejects with a NetlinkError that names `failing`. */
-  async perform(
-    failing: string,
-    write: (writer: MessageWriter, seq: number) => void,
-  ): Promise<void> {
+  async perform(failing: string, write: Write): Promise<void> {
     let failure: string | undefined
-    await this.ask(1, write, (message) => {
+    await this.ask(write, (message) => {
       failure = failureOf(message)
     })
     if (failure !== undefined) throw new NetlinkError(failure, failing)
@@ -94,26 +94,31 @@ export class RequestSocket {
     return first
   }
 
-  /**
-   * Sends `count` requests and calls `visit` with each answer and the index of its request. Only the last request is
-   * acknowledged. The others are answered only if they fail.
-   */
-  ask(
-    count: number,
-    write: (writer: MessageWriter, seq: number, place: number) => void,
-    visit: (message: Message, place: number) => void,
+  ask(write: Write, visit?: (message: Message) => void): Promise<void> {
+    return this.askEach([undefined], write, visit)
+  }
+
+  /** Sends one request for each item, and calls `visit` with each answer. A change may be answered only if it fails. */
+  async askEach<T>(
+    items: readonly T[],
+    write: (writer: MessageWriter, item: T) => void,
+    visit?: (message: Message, item: T) => void,
   ): Promise<void> {
-    const firstSeq = this.reserve(count)
-    const seqOf = (place: number) => (firstSeq + place) >>> 0
-    const writer = new MessageWriter(count * 64)
-    for (let place = 0; place < count; place += 1) write(writer, seqOf(place), place)
-    writer.acknowledgeLast()
-    return this.exchange({
-      bytes: writer.bytes,
-      firstSeq,
-      lastSeq: seqOf(count - 1),
-      visit: (message) => visit(message, (message.seq - firstSeq) >>> 0),
-    })
+    for (const chunk of chunksOf(items, requestsPerExchange)) {
+      const firstSeq = this.reserve(chunk.length)
+      const writer = new MessageWriter(chunk.length * 64)
+      for (const [place, item] of chunk.entries()) {
+        writer.seq = (firstSeq + place) >>> 0
+        write(writer, item)
+      }
+      writer.acknowledgeLast()
+      await this.exchange({
+        bytes: writer.bytes,
+        firstSeq,
+        lastSeq: writer.seq,
+        visit: (message) => visit?.(message, chunk[(message.seq - firstSeq) >>> 0] as T),
+      })
+    }
   }
 
   exchange(exchange: Exchange): Promise<void> {
@@ -241,6 +246,10 @@ export function failureOf(message: Message): string | undefined {
 }
 
 export const errorName = (errno: number): string => getSystemErrorName(-errno)
+
+export const chunksOf = <T>(all: readonly T[], size: number): T[][] => [
+  ...Map.groupBy(all, (_, at) => Math.floor(at / size)).values(),
+]
 
 const offset = ({ firstSeq }: Exchange, seq: number): number => (seq - firstSeq) >>> 0
 

@@ -3,7 +3,7 @@
 import { release } from 'node:os'
 import { dump } from '../../adapters/netlink/dump.ts'
 import { type Message, type MessageWriter, walkAttributes } from '../../adapters/netlink/message.ts'
-import { headerBytes, messageFlag } from '../../adapters/netlink/rtnetlink.ts'
+import { headerBytes, messageFlag, protocolNetfilter } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
@@ -12,7 +12,6 @@ import { lackText } from '../../core/text/kernel-modules.ts'
 import { codeOf, reasonOf } from '../../ports/thrown.ts'
 
 // From linux/netfilter/nfnetlink_conntrack.h.
-const protocolNetfilter = 12
 const messageType = { get: 0x101, delete: 0x102, statistics: 0x105 } as const
 const attribute = { original: 1, status: 3, zone: 18, filter: 25 } as const
 const tupleAddresses = 1
@@ -96,38 +95,33 @@ export class Conntrack {
   }
 
   async #readStatistics(): Promise<void> {
-    await this.#socket.perform('cannot read the statistics', (writer, seq) => {
-      writer.begin(messageType.statistics, 0, seq)
+    await this.#socket.perform('cannot read the statistics', (writer) => {
+      writer.begin(messageType.statistics)
       writer.header(4)
-      writer.end()
     })
   }
 
   async #remove(from: Address, isMeant: (entry: Entry) => boolean): Promise<void> {
     const entries = await dump(
       this.#socket,
-      (writer, seq) => writeQuestion(writer, from, seq),
+      (writer) => writeQuestion(writer, from),
       (message) => {
         const entry = readEntry(message, from)
         return entry.from === from.value && isMeant(entry) ? entry : undefined
       },
     )
-    for (const { key } of entries) {
-      const write = (writer: MessageWriter, seq: number): void => {
-        writer.begin(messageType.delete, 0, seq)
-        writer.header(from.family)
-        for (const [type, value] of key) writer.attributeBytes(type, value)
-        writer.end()
-      }
-      // An entry may have expired meanwhile.
-      await this.#socket.ask(1, write, () => undefined)
-    }
+    // An entry may have expired meanwhile, so errors do not count.
+    await this.#socket.askEach(entries, (writer, { key }) => {
+      writer.begin(messageType.delete)
+      writer.header(from.family)
+      for (const [type, value] of key) writer.attributeBytes(type, value)
+    })
   }
 }
 
 /** The kernel ignores the filter before Linux 5.8, and some versions invert it for IPv6. */
-function writeQuestion(writer: MessageWriter, { family, value }: Address, seq: number): void {
-  writer.begin(messageType.get, messageFlag.dump, seq)
+function writeQuestion(writer: MessageWriter, { family, value }: Address): void {
+  writer.begin(messageType.get, messageFlag.dump)
   writer.header(family)
   if (family === 4) {
     writer.attributeNested(attribute.original | nested, () =>
@@ -139,7 +133,6 @@ function writeQuestion(writer: MessageWriter, { family, value }: Address, seq: n
       writer.attributeU32(filterOriginal, filterBySource),
     )
   }
-  writer.end()
 }
 
 function readEntry({ view, data, start, end }: Message, { family }: Address): Entry {

@@ -3,10 +3,8 @@
 import { createSocket } from 'node:dgram'
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { allOf, dump } from '../../adapters/netlink/dump.ts'
 import { type LinkFacts, readLink, writeLinkQuestion } from '../../adapters/netlink/link-message.ts'
-import { type NeighbourTable, readNeighbour } from '../../adapters/netlink/neighbour-message.ts'
-import { messageType } from '../../adapters/netlink/rtnetlink.ts'
+import { dumpLinks, dumpNeighbours } from '../../adapters/netlink/reader.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import { type Address, address } from '../../core/ip/address.ts'
@@ -23,8 +21,6 @@ const macsMs = 60_000
 /** A container's kernel answers at once. */
 const answerMs = 20
 const discardPort = 9
-/** The answers must fit into the smallest receive buffer. */
-const linksPerExchange = 16
 
 export function followLinks(context: DaemonContext): { read(): void; close(): Promise<void> } {
   const { config, operator, clock, deliver, wallMs } = context
@@ -74,11 +70,7 @@ async function readLinks(
   { leases, subnets }: { leases: readonly Lease[]; subnets: readonly Prefix[] },
   macs: Map<number, string>,
 ): Promise<{ links: Links; unbound: Lease[] }> {
-  const all = await dump(
-    socket,
-    (writer, seq) => writeLinkQuestion(writer, { ifindex: 0, seq }),
-    readLink,
-  )
+  const all = await dumpLinks(socket)
   const bridge = all.find((link) => link.name === name && link.kind === 'bridge')
   const attached = all.filter((link) => link.master === bridge?.ifindex && isNameable(link.name))
   const present = new Set(attached.map((link) => link.name))
@@ -120,18 +112,14 @@ async function peerMacs(
 ): Promise<Map<number, string>> {
   const macs = new Map<number, string>()
   const veths = ports.flatMap(({ ifindex, peer }) => (peer ? { ifindex, peer } : []))
-  while (veths.length > 0) {
-    const chunk = veths.splice(0, linksPerExchange)
-    const at = (place: number) => chunk[place] as (typeof chunk)[number]
-    await socket.ask(
-      chunk.length,
-      (writer, seq, place) => writeLinkQuestion(writer, { ...at(place).peer, seq }),
-      (message, place) => {
-        const link = readLink(message)
-        if (link) macs.set(at(place).ifindex, macText(Buffer.from(link.mac).toString('hex')))
-      },
-    )
-  }
+  await socket.askEach(
+    veths,
+    (writer, { peer }) => writeLinkQuestion(writer, peer),
+    (message, { ifindex }) => {
+      const link = readLink(message)
+      if (link) macs.set(ifindex, macText(Buffer.from(link.mac).toString('hex')))
+    },
+  )
   return macs
 }
 
@@ -148,7 +136,7 @@ async function askNeighbours(
     for (const { text } of asked) sender.send('', discardPort, text)
     await sleep(answerMs)
     sender.close()
-    const neighbours = await neighboursIn(socket, family)
+    const neighbours = await dumpNeighbours(socket, family)
     const macs = new Map(
       neighbours.filter((each) => each.ifindex === ifindex).map(({ value, mac }) => [value, mac]),
     )
@@ -168,19 +156,14 @@ async function addressesBehind(
 ): Promise<Map<number, string[]>> {
   const found = new Map(ports.map(({ ifindex }) => [ifindex, [] as string[]]))
   if (ports.length === 0) return found
-  const learned = await neighboursIn(socket, 'bridge')
+  const learned = await dumpNeighbours(socket, 'bridge')
   const byMac = new Map(learned.map(({ mac, ifindex }) => [mac, found.get(ifindex)]))
   for (const subnet of subnets)
-    for (const { value = 0n, mac } of await neighboursIn(socket, subnet.family)) {
+    for (const { value, mac } of await dumpNeighbours(socket, subnet.family)) {
       const neighbour = address(subnet.family, value)
       if (holds(subnet, neighbour)) byMac.get(mac)?.push(neighbour.text)
     }
   return found
 }
-
-const neighboursIn = (socket: RequestSocket, table: NeighbourTable) =>
-  dump(socket, allOf(messageType.getNeighbour, table, 0, 0), (message) =>
-    readNeighbour(message, table),
-  )
 
 const macText = (hex: string): string => hex.replace(/..(?!$)/g, '$&:')

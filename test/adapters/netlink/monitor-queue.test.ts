@@ -34,11 +34,11 @@ function route(reported: Reported): Buffer {
   const key = { prefix: prefixOf(reported.prefix ?? '172.16.4.0/22'), metric: 0 }
   const nextHop = addressOf(reported.via ?? '10.0.1.71')
   const target = { type: 'via', nextHop, ifindex: 3 } as const
+  writer.seq = reported.seq ?? 0
   writeChange(
     writer,
     reported.type === 'add' ? { type: 'add', key, target } : { type: 'remove', key },
     {
-      seq: reported.seq ?? 0,
       table: reported.table ?? scope.table,
       protocol: reported.protocol ?? 4,
     },
@@ -54,7 +54,7 @@ function route(reported: Reported): Buffer {
 function address(action: 'add' | 'remove', text: string): Buffer {
   const writer = new MessageWriter(128)
   const { family, value } = addressOf(text)
-  writeAddress(writer, action, { family, value, length: 24, ifindex: 3, protocol: 83, seq: 0 })
+  writeAddress(writer, action, { family, value, length: 24, ifindex: 3, protocol: 83 })
   return Buffer.from(writer.bytes)
 }
 
@@ -64,7 +64,7 @@ function link(state: 'up' | 'down'): Buffer {
 
 function linkWith(flags: number, mtu = 1500): Buffer {
   const writer = new MessageWriter(128)
-  writeLinkChange(writer, { up: true, mtu }, { ifindex: 3, seq: 0 })
+  writeLinkChange(writer, 3, { up: true, mtu })
   const bytes = Buffer.from(writer.bytes)
   bytes.writeUInt32LE(flags, 16 + 8)
   return bytes

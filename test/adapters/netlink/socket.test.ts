@@ -9,7 +9,8 @@ import { type Exchange, RequestSocket } from '../../../src/adapters/netlink/sock
 function dump(socket: RequestSocket, visit: Exchange['visit']): Promise<void> {
   const writer = new MessageWriter(64)
   const seq = socket.reserve(1)
-  writeLinkQuestion(writer, { ifindex: 0, seq: seq })
+  writer.seq = seq
+  writeLinkQuestion(writer)
   return socket.exchange({ bytes: writer.bytes, firstSeq: seq, lastSeq: seq, visit })
 }
 
@@ -17,8 +18,8 @@ function dump(socket: RequestSocket, visit: Exchange['visit']): Promise<void> {
 function ask(socket: RequestSocket): Promise<void> {
   const writer = new MessageWriter(64)
   const seq = socket.reserve(1)
-  writer.begin(1, 0, seq)
-  writer.end()
+  writer.seq = seq
+  writer.begin(1)
   return socket.exchange({
     bytes: writer.bytes,
     firstSeq: seq,

@@ -8,12 +8,18 @@ import type {
   PeerEndpoint,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { valueAt } from '../interner.ts'
-import { errnoOf, type Message, type MessageWriter, walkAttributes } from '../message.ts'
+import {
+  errnoOf,
+  type MessageWriter,
+  type Write,
+  walkAttributes,
+} from '../message.ts'
 import { familyNumber, familyOf, headerBytes, messageFlag, messageType } from '../rtnetlink.ts'
-import { errorName, NetlinkError, RequestSocket } from '../socket.ts'
+import { chunksOf, errorName, NetlinkError, RequestSocket } from '../socket.ts'
 import type { DeviceContents, DeviceSettings, WireguardControl } from './control.ts'
 
 const protocolGeneric = 16
+const version = 1
 const controller = { id: 16, getFamily: 3, familyId: 1, familyName: 2 } as const
 const command = { get: 0, set: 1 } as const
 const ofDevice = { name: 2, privateKey: 3, port: 6, peers: 8 } as const
@@ -42,12 +48,13 @@ export class KernelControl implements WireguardControl {
 
   async read(): Promise<DeviceContents> {
     // The id changes when the module is loaded again.
-    const [family] = await this.#ask((writer, seq) => {
-      begin(writer, { type: controller.id, command: controller.getFamily, flags: 0, seq })
+    const [family] = await this.#ask((writer) => {
+      writer.begin(controller.id)
+      writer.u8(controller.getFamily, version, 0, 0)
       writer.attributeText(controller.familyName, 'wireguard')
     })
     this.#familyId = family?.get(controller.familyId)?.readUInt16LE() ?? 0
-    const parts = await this.#ask((writer, seq) => this.#begin(writer, 'get', seq))
+    const parts = await this.#ask((writer) => this.#begin(writer, 'get'))
     const peers = new Map<string, DevicePeer>()
     for (const peer of parts.flatMap((part) => listIn(part.get(ofDevice.peers))).map(peerFrom)) {
       // A peer with many prefixes continues in the next part.
@@ -65,11 +72,10 @@ export class KernelControl implements WireguardControl {
   }
 
   writeSettings({ privateKey, port }: DeviceSettings): Promise<void> {
-    return this.#socket.perform(`cannot give ${this.#name} UDP port ${port}`, (writer, seq) => {
-      this.#begin(writer, 'set', seq)
+    return this.#socket.perform(`cannot give ${this.#name} UDP port ${port}`, (writer) => {
+      this.#begin(writer, 'set')
       writer.attributeBytes(ofDevice.privateKey, privateKey)
       writer.attributeU16(ofDevice.port, port)
-      writer.end()
     })
   }
 
@@ -80,10 +86,9 @@ export class KernelControl implements WireguardControl {
         : change,
     )
     for (const chunk of chunksOf(small, batch.peers)) {
-      await this.#socket.perform(`cannot set the peers of ${this.#name}`, (writer, seq) => {
-        this.#begin(writer, 'set', seq)
+      await this.#socket.perform(`cannot set the peers of ${this.#name}`, (writer) => {
+        this.#begin(writer, 'set')
         writeList(writer, ofDevice.peers, chunk, writePeer)
-        writer.end()
       })
     }
   }
@@ -92,44 +97,23 @@ export class KernelControl implements WireguardControl {
     return this.#socket.close()
   }
 
-  #begin(writer: MessageWriter, name: keyof typeof command, seq: number): void {
-    begin(writer, {
-      type: this.#familyId,
-      command: command[name],
-      flags: name === 'get' ? messageFlag.dump : 0,
-      seq,
-    })
+  #begin(writer: MessageWriter, name: keyof typeof command): void {
+    writer.begin(this.#familyId, name === 'get' ? messageFlag.dump : 0)
+    writer.u8(command[name], version, 0, 0)
     writer.attributeText(ofDevice.name, this.#name)
   }
 
-  async #ask(write: (writer: MessageWriter, seq: number) => void): Promise<Attributes[]> {
+  async #ask(write: Write): Promise<Attributes[]> {
     const parts: Attributes[] = []
-    const visit = (message: Message): void => {
+    await this.#socket.ask(write, (message) => {
       const { type, data, start, end } = message
       if (type !== messageType.error && type !== messageType.done)
         parts.push(new Map(attributesIn(Buffer.from(data.subarray(start + headerBytes + 4, end)))))
       else if (errnoOf(message) > 0)
         throw new NetlinkError(errorName(errnoOf(message)), `cannot read ${this.#name}`)
-    }
-    await this.#socket.ask(
-      1,
-      (writer, seq) => {
-        write(writer, seq)
-        writer.end()
-      },
-      visit,
-    )
+    })
     return parts
   }
-}
-
-function begin(
-  writer: MessageWriter,
-  head: Record<'type' | 'command' | 'flags' | 'seq', number>,
-): void {
-  const version = 1
-  writer.begin(head.type, head.flags, head.seq)
-  for (const byte of [head.command, version, 0, 0]) writer.u8(byte)
 }
 
 function writePeer(
@@ -205,7 +189,3 @@ function attributesIn(bytes: Buffer): [number, Buffer][] {
 
 const listIn = (bytes: Buffer | undefined): Attributes[] =>
   bytes ? attributesIn(bytes).map(([, item]) => new Map(attributesIn(item))) : []
-
-const chunksOf = <T>(all: readonly T[], size: number): T[][] => [
-  ...Map.groupBy(all, (_, at) => Math.floor(at / size)).values(),
-]
