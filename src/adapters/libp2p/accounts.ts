@@ -3,10 +3,10 @@
 import QuickLRU from 'quick-lru'
 import type { ProblemReport } from '../../core/event.ts'
 import type { Body, NodeId } from '../../core/records/record.ts'
+import { Bucket, type Rate } from '../../core/step/bucket.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { SignatureLimit } from '../../wire/verified.ts'
-import { Bucket, type Rate } from './bucket.ts'
 
 export interface Allowances {
   /** Checks of signatures on entries and credentials. Each takes 75 us. */
@@ -52,13 +52,12 @@ export class Account implements SignatureLimit {
   #bannedUntil: Millis = Number.NEGATIVE_INFINITY
 
   constructor(host: AccountsHost, given: Allowances, exceeds: (excess: Excess) => void) {
-    const now = host.clock.now()
     this.#host = host
     this.#exceeds = exceeds
     this.#allowances = given
-    this.#checks = new Bucket(given.checks, now)
-    this.#identities = new Bucket(given.identities, now)
-    this.#forgeries = new Bucket(given.forgeries, now)
+    this.#checks = new Bucket(given.checks)
+    this.#identities = new Bucket(given.identities)
+    this.#forgeries = new Bucket(given.forgeries)
   }
 
   get isBanned(): boolean {

@@ -9,9 +9,9 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import QuickLRU from 'quick-lru'
 import { parseAddress, address as toText } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
+import { Bucket, type Rate } from '../../core/step/bucket.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Accounts } from './accounts.ts'
-import { Bucket, type Rate } from './bucket.ts'
 import { Shares, type SharesLimits } from './shares.ts'
 
 export interface GateLimits {
@@ -79,7 +79,7 @@ export class Gate {
     const address = addressKey(connection.remoteAddr)
     const now = this.#host.clock.now()
     if (!this.#handshakesOf(address).use(1, now)) return true
-    const bytes = new Bucket(this.#limits.bytes, now)
+    const bytes = new Bucket(this.#limits.bytes)
     const visitor: Visitor = { connection, address, bytes, handshakeBytes: 0, peer: undefined }
     const { admitted, displaced } = this.#halfOpen.take(address, visitor)
     displaced?.connection.abort(new Error('too many connections without a handshake'))
@@ -145,7 +145,7 @@ export class Gate {
   #handshakesOf(address: string): Bucket {
     const known = this.#handshakes.get(address)
     if (known) return known
-    const bucket = new Bucket(this.#limits.handshakes, this.#host.clock.now())
+    const bucket = new Bucket(this.#limits.handshakes)
     this.#handshakes.set(address, bucket)
     return bucket
   }

@@ -22,6 +22,7 @@ import {
   recordIn,
 } from '../records/record.ts'
 import { type RecordChange, type RecordMap, supersedes } from '../records/record-map.ts'
+import { Bucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Carried } from '../sync-message.ts'
@@ -30,10 +31,10 @@ import type { Identity } from './identity.ts'
 import type { Sponsor } from './sponsor.ts'
 
 /**
- * Limits on the entries that are passed on individually per second. Changed names have their own, above the pace that
+ * Limits on the entries that are passed on individually. Changed names have their own, above the pace that
  * their authors keep, so they neither wait for comparisons nor delay routes.
  */
-const perSecond = { news: 16, names: 64 }
+const rates = { news: { burst: 16, perMinute: 16 * 60 }, names: { burst: 64, perMinute: 64 * 60 } }
 /** A longer record of names counts as several. */
 const namesBytesEach = 6_000
 /** Limit on remembered untrusted nodes, so that strangers cannot fill the list. */
@@ -65,8 +66,7 @@ interface Reception {
 export class Receiver {
   readonly #context: Context
   readonly #world: ReceiverWorld
-  /** How many more entries may be passed on, and when that was calculated. */
-  readonly #credits = { news: { left: 0, at: 0 }, names: { left: 0, at: 0 } }
+  readonly #credits = { news: new Bucket(rates.news), names: new Bucket(rates.names) }
   /** The last eviction that was sent to each connected node. */
   readonly #evictionsSent = new Map<NodeId, string>()
   /** Each timer ends the report about a node. */
@@ -144,13 +144,9 @@ export class Receiver {
    * True if comparing is the cheaper way to spread this much news. In a cluster that is not fully meshed, gossip
    * delivers each entry several times, a comparison only once.
    */
-  isBurst(kind: keyof typeof perSecond = 'news', cost = 1): boolean {
+  isBurst(kind: keyof typeof rates = 'news', cost = 1): boolean {
     if (this.#world.records.size <= fullMeshMax) return false
-    const { now } = this.#context
-    const { left, at } = this.#credits[kind]
-    const credit = Math.min(perSecond[kind], left + ((now - at) / 1_000) * perSecond[kind])
-    const isSpent = credit < cost
-    this.#credits[kind] = { left: isSpent ? credit : credit - cost, at: now }
+    const isSpent = !this.#credits[kind].use(cost, this.#context.now)
     if (isSpent) this.#world.spreadSoon()
     return isSpent
   }

@@ -4,6 +4,7 @@ import { type Failing, type NodeId, type Observed, recordLimits } from '../recor
 import { spanOf } from '../records/ring.ts'
 import type { Sites } from '../records/sites.ts'
 import { type Backoff, backoffMs, dialBackoff } from '../step/backoff.ts'
+import { Bucket } from '../step/bucket.ts'
 import type { Millis, Rng } from '../step/rng.ts'
 
 export type ProbeAnswer =
@@ -71,8 +72,7 @@ const graceMs = 5_000
  * all at once.
  */
 const gapGraceMs = 500
-const hasteMax = 8
-const hasteMs = 5_000
+const haste = { burst: 8, perMinute: 12 }
 /** A restarting agent is back within this time. Waiting costs nothing, because its routes stay. */
 const restartMs = 1_000
 /** A node that cannot be dialled gets the time for one more dial of its own. */
@@ -103,8 +103,7 @@ export class Watch {
   readonly #retractAt = new Map<NodeId, Millis>()
   #span: ReadonlySet<NodeId> = new Set()
   #nearest: ReadonlySet<NodeId> = new Set()
-  /** How many early attempts are allowed, and when that was calculated. */
-  readonly #haste = { credit: hasteMax, at: Number.NEGATIVE_INFINITY }
+  readonly #haste = new Bucket(haste)
   /** Nothing has been received since the process started or was suspended. Silence may then be this node's own fault. */
   #isDeaf = true
   #unrestUntil: Millis = 0
@@ -252,17 +251,8 @@ export class Watch {
   #delayMs(node: NodeId, isBehindGap: boolean, now: Millis): Millis {
     if (this.#world.isLost(node)) return 0
     if (this.#world.missedBy(node) > 0) return 1_000 * this.#rng()
-    const base = isBehindGap && this.#mayHaste(now) ? gapGraceMs : graceMs
+    const base = isBehindGap && this.#haste.use(1, now) ? gapGraceMs : graceMs
     return base * (1 + this.#rng())
-  }
-
-  #mayHaste(now: Millis): boolean {
-    const haste = this.#haste
-    haste.credit = Math.min(hasteMax, haste.credit + (now - haste.at) / hasteMs)
-    haste.at = now
-    if (haste.credit < 1) return false
-    haste.credit -= 1
-    return true
   }
 
   /** Returns the nodes to dial now. `answered` must be called for each. */
@@ -321,14 +311,7 @@ export class Watch {
       else next = Math.min(next, target.dueAt)
     }
     if (probing >= probesMax) next = Number.POSITIVE_INFINITY
-    return Math.min(next, this.reviewAt())
-  }
-
-  /** When `review` must be called even if nothing changed. */
-  reviewAt(): Millis {
-    let next = Number.POSITIVE_INFINITY
-    for (const at of this.#retractAt.values()) next = Math.min(next, at)
-    return next
+    return Math.min(next, ...this.#retractAt.values())
   }
 
   #stands(node: NodeId): boolean {

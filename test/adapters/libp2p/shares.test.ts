@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Bucket } from '../../../src/adapters/libp2p/bucket.ts'
 import { Shares } from '../../../src/adapters/libp2p/shares.ts'
 
 const holder = (name: string) => ({ name })
@@ -53,19 +52,4 @@ test('below the limit there is room again', () => {
   assert.equal(shares.take('a', holder('b')).admitted, false)
   shares.free(first)
   assert.equal(shares.take('a', holder('b')).admitted, true)
-})
-
-test('a bucket is empty at its limit, and full again after its time', () => {
-  const bucket = new Bucket({ burst: 2, perMinute: 60 }, 0)
-  assert.ok(bucket.use(1, 0) && bucket.use(1, 0))
-  assert.equal(bucket.use(1, 999), false)
-  assert.equal(bucket.use(1, 1_000), true)
-  assert.equal(bucket.use(3, 600_000), false, 'it never holds more than its burst')
-})
-
-test('a debt to a bucket says how long it takes to repay', () => {
-  const bucket = new Bucket({ burst: 10, perMinute: 60 }, 0)
-  assert.equal(bucket.owe(10, 0), 0)
-  assert.equal(bucket.owe(5, 0), 5_000)
-  assert.equal(bucket.owe(0, 5_000), 0)
 })

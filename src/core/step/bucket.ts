@@ -1,6 +1,6 @@
 /** A token bucket that may go into debt. */
 
-import type { Millis } from '../../core/step/rng.ts'
+import type { Millis } from './rng.ts'
 
 export interface Rate {
   readonly burst: number
@@ -10,19 +10,14 @@ export interface Rate {
 const minuteMs = 60_000
 
 export class Bucket {
-  #rate: Rate
+  readonly #rate: Rate
   #left: number
-  #at: Millis
+  #at = Number.NEGATIVE_INFINITY
 
-  constructor(rate: Rate, now: Millis) {
+  /** It starts full. */
+  constructor(rate: Rate) {
     this.#rate = rate
     this.#left = rate.burst
-    this.#at = now
-  }
-
-  /** Keeps the present number of tokens. */
-  set rate(rate: Rate) {
-    this.#rate = rate
   }
 
   /** Returns false, and takes nothing, if there are too few tokens. */

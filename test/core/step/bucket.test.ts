@@ -1,0 +1,20 @@
+/** Tests the token bucket. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Bucket } from '../../../src/core/step/bucket.ts'
+
+test('a bucket is empty at its limit, and full again after its time', () => {
+  const bucket = new Bucket({ burst: 2, perMinute: 60 })
+  assert.ok(bucket.use(1, 0) && bucket.use(1, 0))
+  assert.equal(bucket.use(1, 999), false)
+  assert.equal(bucket.use(1, 1_000), true)
+  assert.equal(bucket.use(3, 600_000), false, 'it never holds more than its burst')
+})
+
+test('a debt to a bucket says how long it takes to repay', () => {
+  const bucket = new Bucket({ burst: 10, perMinute: 60 })
+  assert.equal(bucket.owe(10, 0), 0)
+  assert.equal(bucket.owe(5, 0), 5_000)
+  assert.equal(bucket.owe(0, 5_000), 0)
+})
