@@ -4,7 +4,7 @@ import type { Family } from '../../core/ip/address.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type {
   Blockage,
-  DnsQueries,
+  Inbound,
   OuterPackets,
   Survey,
   SurveyFindings,
@@ -13,7 +13,7 @@ import type { HostRules } from './host-rules.ts'
 import { type BaseChain, type Chain, type Flow, isForwarding, judge } from './verdict.ts'
 
 export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFindings> {
-  const { pools, bridge, links, outer, relay, querying = [] } = asked
+  const { pools, bridge, links, outer, relay, inbound = [] } = asked
   let blockage: Blockage | undefined
   for (const pool of pools) {
     const chains = (await rules.chains(pool.family)) ?? []
@@ -26,20 +26,20 @@ export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFin
     const chains = await rules.chains(family)
     if (chains && !needsTracking(chains, family, port)) untracked.push({ family, port })
   }
-  let dnsBlockage: SurveyFindings['dnsBlockage']
-  for (const queries of querying)
-    dnsBlockage ??= dnsBlockageOf((await rules.chains(queries.to.family)) ?? [], queries)
+  let inboundBlockage: SurveyFindings['inboundBlockage']
+  for (const flow of inbound)
+    inboundBlockage ??= inboundBlockageOf((await rules.chains(flow.to.family)) ?? [], flow)
   return {
     blockage,
     untracked: rules.isCurrent ? untracked : [],
-    ...(dnsBlockage && { dnsBlockage }),
+    ...(inboundBlockage && { inboundBlockage }),
   }
 }
 
-export function dnsBlockageOf(
+export function inboundBlockageOf(
   chains: readonly BaseChain[],
-  { bridge, from, to }: DnsQueries,
-): SurveyFindings['dnsBlockage'] {
+  { bridge, from, to, port }: Inbound,
+): SurveyFindings['inboundBlockage'] {
   const { family } = to
   const arriving = chains.filter(({ hook }) => hook === 'prerouting' || hook === 'input')
   const flow = {
@@ -47,7 +47,7 @@ export function dnsBlockageOf(
     from,
     to,
     iif: bridge,
-    port: 53,
+    port,
     isReply: false,
     way: 'to this host',
   } as const

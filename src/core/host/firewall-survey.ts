@@ -1,8 +1,8 @@
-/** The resource that reads other programs' firewall rules while there are other hosts or DNS is on. It writes nothing. */
+/** The resource that reads other programs' firewall rules while there are other hosts or a feature serves containers. It writes nothing. */
 
 import type { Family } from '../ip/address.ts'
 import type {
-  DnsQueries,
+  Inbound,
   OuterPackets,
   ResourceOutcome,
   Survey,
@@ -19,17 +19,17 @@ import type { Router } from './router.ts'
 /** The time that `--open-forward` gets to undo a drop before it is reported. */
 const openingMs = 3_000
 
-interface DnsSurvey {
-  queries(): readonly DnsQueries[]
-  judged(blockage: SurveyFindings['dnsBlockage']): void
+interface InboundSurvey {
+  flows(): readonly Inbound[]
+  judged(blockage: SurveyFindings['inboundBlockage']): void
 }
 
 export class FirewallSurvey implements Resource<Survey | undefined> {
   readonly backoff = { minMs: 10_000, maxMs: 60_000 }
   readonly spacingMs = 250
   readonly recheckMs = 10_000
-  /** Set by the feature that answers DNS. */
-  dns: DnsSurvey | undefined
+  /** Set by a feature that containers reach at an address of this host. */
+  inbound: InboundSurvey | undefined
   /** The rules then apply between this host's own containers too. */
   isBridgeFiltered = false
   readonly #context: Context
@@ -57,9 +57,9 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const revision =
       router.reachableRevision + router.paths.revision + router.paths.encryptedRevision
     const { passages } = router
-    const querying = this.dns?.queries() ?? []
-    const own = [passages, querying]
-    const survey = this.#follow({ own, revision }, () => this.#surveyOf(passages, querying))
+    const inbound = this.inbound?.flows() ?? []
+    const own = [passages, inbound]
+    const survey = this.#follow({ own, revision }, () => this.#surveyOf(passages, inbound))
     this.#wasDesired ||= survey !== undefined
     // An earlier run leaves nothing to sweep.
     return this.#wasDesired ? survey : 'undecided'
@@ -67,9 +67,9 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
 
   applied(_: Survey | undefined, { findings }: ResourceOutcome): void {
     const { config, now } = this.#context
-    const { blockage, dnsBlockage, untracked = [] } = findings ?? {}
+    const { blockage, inboundBlockage, untracked = [] } = findings ?? {}
     const { bridge } = config
-    this.dns?.judged(dnsBlockage)
+    this.inbound?.judged(inboundBlockage)
     this.#untracked = untracked
     const since = this.#blockedSince ?? now
     this.#blockedSince = blockage && since
@@ -89,7 +89,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     return undefined
   }
 
-  #surveyOf(passages: readonly string[], querying: readonly DnsQueries[]): Survey | undefined {
+  #surveyOf(passages: readonly string[], inbound: readonly Inbound[]): Survey | undefined {
     const { self, bridge, pools, tunnel, encryption, wireguardDevice } = this.#context.config
     const { reachable, paths } = this.#router
     const { senders } = paths
@@ -110,11 +110,11 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const relay =
       [...paths.encrypted].some(({ record }) => record.wireguard?.relays.includes(self)) &&
       wireguardDevice
-    if (links.length + outer.length + querying.length === 0) return undefined
+    if (links.length + outer.length + inbound.length === 0) return undefined
     return {
       ...{ bridge, links, outer, pools: pools.map(({ prefix }) => prefix) },
       ...(relay && { relay }),
-      ...(querying.length > 0 && { querying }),
+      ...(inbound.length > 0 && { inbound }),
     }
   }
 }

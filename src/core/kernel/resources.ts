@@ -113,17 +113,15 @@ export interface Survey {
   /** The device on which this host relays. */
   readonly relay?: string
   readonly outer: readonly OuterPackets[]
-  readonly querying?: readonly DnsQueries[]
+  readonly inbound?: readonly Inbound[]
 }
 
-/** A network of containers that use the agent's resolver. */
-export interface DnsClients {
+/** TCP and UDP from a network of containers to a port of this host. */
+export interface Inbound {
   readonly bridge: string
   readonly from: Prefix
-}
-
-export interface DnsQueries extends DnsClients {
   readonly to: Address
+  readonly port: number
 }
 
 /** The UDP packets of a tunnel. */
@@ -136,7 +134,7 @@ export interface SurveyFindings {
   readonly blockage: Blockage | undefined
   /** The outer packets that the host's rules are known to pass without connection tracking. */
   readonly untracked: readonly OuterPackets[]
-  readonly dnsBlockage?: Required<Pick<Blockage, 'family' | 'bridge' | 'rule'>>
+  readonly inboundBlockage?: Required<Pick<Blockage, 'family' | 'bridge' | 'rule'>>
 }
 
 /** A rule or policy that drops all connections from the bridge to `link`, or back. */

@@ -3,8 +3,8 @@
 import { networkInterfaces } from 'node:os'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { holds, hostPrefix, type Prefix, parseInterface } from '../../core/ip/prefix.ts'
-import type { DnsClients } from '../../core/kernel/resources.ts'
 import type { Millis } from '../../core/step/rng.ts'
+import type { DnsClients } from './core/redirect.ts'
 
 /** A container's query takes its default route, which may be on any of its networks. */
 const runtimeBridge = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdctl0|nomad)$/

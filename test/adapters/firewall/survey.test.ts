@@ -3,7 +3,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseSaved } from '../../../src/adapters/firewall/iptables-chains.ts'
-import { blockageOf, dnsBlockageOf, needsTracking } from '../../../src/adapters/firewall/survey.ts'
+import {
+  blockageOf,
+  inboundBlockageOf,
+  needsTracking,
+} from '../../../src/adapters/firewall/survey.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
 
@@ -81,10 +85,11 @@ test('DNS counts as dropped only if no rule may accept it', () => {
     [false, '-s 172.16.0.0/12 -j ACCEPT'],
     [false, '-m set --match-set allowed src -j ACCEPT'],
   ] as const) {
-    const found = dnsBlockageOf(dropping('INPUT', rules), {
+    const found = inboundBlockageOf(dropping('INPUT', rules), {
       bridge: 'starling0',
       from: subnet,
       to: gatewayOf(subnet),
+      port: 53,
     })
     assert.equal(found !== undefined, isDropped, rules)
   }
@@ -92,10 +97,10 @@ test('DNS counts as dropped only if no rule may accept it', () => {
 
 test('dropped DNS is blamed on the rule that drops it, behind a chain like that of ufw', () => {
   const subnet = prefixOf('172.16.8.0/22')
-  const queries = { bridge: 'starling0', from: subnet, to: gatewayOf(subnet) }
+  const queries = { bridge: 'starling0', from: subnet, to: gatewayOf(subnet), port: 53 }
   const local =
     '-j not-local; -A not-local -m addrtype --dst-type LOCAL -j RETURN; -A not-local -j DROP'
-  const blamed = (rules: string) => dnsBlockageOf(dropping('INPUT', rules), queries)?.rule
+  const blamed = (rules: string) => inboundBlockageOf(dropping('INPUT', rules), queries)?.rule
   assert.match(blamed(local) ?? '', /^policy drop of INPUT/)
   assert.match(blamed(`${local}; -p udp -j REJECT`) ?? '', /-p udp -j REJECT$/)
   assert.equal(blamed(`${local}; -i starling0 -j ACCEPT`), undefined)

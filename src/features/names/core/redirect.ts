@@ -5,7 +5,7 @@ import { tableResource } from '../../../core/host/firewall.ts'
 import type { HostKernel } from '../../../core/host/kernel.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
-import type { DnsClients, DnsQueries } from '../../../core/kernel/resources.ts'
+import type { Inbound } from '../../../core/kernel/resources.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { dnsTable } from './table.ts'
 
@@ -14,6 +14,8 @@ declare module '../../../core/event.ts' {
     names: RedirectEvent
   }
 }
+
+export type DnsClients = Pick<Inbound, 'bridge' | 'from'>
 
 type RedirectEvent =
   /** `fallbacks`: the host's resolvers to which the kernel can forward a container's query, the best first. */
@@ -46,8 +48,8 @@ export class Redirect {
         resource.applied?.(undefined, outcome)
       },
     })
-    kernel.survey.dns = {
-      queries: () => this.#queries(),
+    kernel.survey.inbound = {
+      flows: () => this.#queries(),
       judged: (blockage) => context.report('dns', blockage && { code: 'dns-dropped', ...blockage }),
     }
   }
@@ -58,11 +60,11 @@ export class Redirect {
     this.#kernel.wake()
   }
 
-  #queries(): DnsQueries[] {
+  #queries(): Inbound[] {
     return this.#kernel.subnets.flatMap((subnet) =>
       [{ bridge: this.#bridge, from: subnet }, ...this.#clients]
         .filter(({ from }) => from.family === subnet.family)
-        .map((clients) => ({ ...clients, to: gatewayOf(subnet) })),
+        .map((clients) => ({ ...clients, to: gatewayOf(subnet), port: 53 })),
     )
   }
 }
