@@ -1,18 +1,13 @@
 /** Limits the addresses that this node dials because of a record, so that nobody can aim a cluster at a stranger. */
 
-import { type Address, isUnroutable, parseAddress } from '../../core/ip/address.ts'
-import { holds, type Prefix, parsePrefix, prefix } from '../../core/ip/prefix.ts'
-
-/** Private, shared (RFC 6598) and link-local networks. */
-const usual: readonly Prefix[] = [
-  '10.0.0.0/8',
-  '100.64.0.0/10',
-  '169.254.0.0/16',
-  '172.16.0.0/12',
-  '192.168.0.0/16',
-  'fc00::/7',
-  'fe80::/10',
-].flatMap((text) => parsePrefix(text) ?? [])
+import {
+  type Address,
+  isLoopback,
+  isPrivate,
+  isUnroutable,
+  parseAddress,
+} from '../../core/ip/address.ts'
+import { holds, type Prefix, prefix } from '../../core/ip/prefix.ts'
 
 /** Nodes near a seed are assumed to be in the same /24 or /64. */
 const lengthOfSeeds = { 4: 24, 6: 64 } as const
@@ -49,7 +44,9 @@ export class DialNetworks {
     if (!address) return false
     if (this.#configured) return isIn(this.#configured, address)
     if ((this.#isPublic || this.#isListed?.(address.text)) && !isUnroutable(address)) return true
-    return isIn(usual, address) || isIn([...this.#ofSeeds.values()], address)
+    return (
+      (isPrivate(address) && !isLoopback(address)) || isIn([...this.#ofSeeds.values()], address)
+    )
   }
 }
 

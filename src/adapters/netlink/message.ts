@@ -19,10 +19,6 @@ export class MessageWriter {
     this.#view = viewOf(this.#bytes)
   }
 
-  get length(): number {
-    return this.#length
-  }
-
   /** Valid only until the next write. */
   get bytes(): Buffer {
     return this.#bytes.subarray(0, this.#length)

@@ -57,11 +57,6 @@ export class Usage {
     this.#due.set(keyText(key), key)
   }
 
-  forget(key: RouteKey): void {
-    this.#answers.delete(keyText(key))
-    this.#due.delete(keyText(key))
-  }
-
   /** Returns the next batch of lookups to request, and marks them as requested. */
   ask(isThere: (key: RouteKey) => boolean): UsageQuestion[] {
     const questions: UsageQuestion[] = []

@@ -247,26 +247,7 @@ export interface ReconcileOptions {
   readonly removals: 'allowed' | 'held'
 }
 
-/** Returns all changes that make the kernel's routes match the wanted ones. */
-export function reconcile(
-  rib: Iterable<Wanted>,
-  fib: FibView,
-  options: ReconcileOptions,
-): RouteChange[] {
-  const changes: RouteChange[] = []
-  const wantedKeys = new Set<string>()
-  for (const wanted of rib) {
-    wantedKeys.add(keyText(wanted))
-    changes.push(...reconcileKey(wanted, wanted, fib, options))
-  }
-  for (const owned of fib.allOwned()) {
-    if (wantedKeys.has(keyText(owned))) continue
-    changes.push(...reconcileKey(owned, undefined, fib, options))
-  }
-  return changes
-}
-
-/** The same for one key. An undefined `wanted` means that we should have no route there. */
+/** Returns the changes that make one key right. An undefined `wanted` means that we should have no route there. */
 export function reconcileKey(
   key: RouteKey,
   wanted: Wanted | undefined,

@@ -6,7 +6,8 @@ import { prefix } from '../../../src/core/ip/prefix.ts'
 import {
   FibView,
   keyText,
-  reconcile,
+  type ReconcileOptions,
+  reconcileKey,
   sameTarget,
   type Wanted,
 } from '../../../src/core/kernel/kernel-routes.ts'
@@ -55,6 +56,16 @@ const fib: fc.Arbitrary<KernelRoute[]> = fc.uniqueArray(
   fc.tuple(key, anyTarget, fc.boolean()).map(([at, target, owned]) => ({ ...at, target, owned })),
   { maxLength: 12, selector: keyText },
 )
+
+function reconcile(
+  rib: readonly Wanted[],
+  view: FibView,
+  options: ReconcileOptions,
+): RouteChange[] {
+  const wanted = new Map(rib.map((route) => [keyText(route), route]))
+  const keys = new Map([...rib, ...view.allOwned()].map((route) => [keyText(route), route]))
+  return [...keys].flatMap(([text, at]) => reconcileKey(at, wanted.get(text), view, options))
+}
 
 /** Refuses what a kernel refuses. Here, a refusal means a needless change. */
 class ModelKernel {

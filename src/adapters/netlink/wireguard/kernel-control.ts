@@ -8,12 +8,7 @@ import type {
   PeerEndpoint,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { valueAt } from '../interner.ts'
-import {
-  errnoOf,
-  type MessageWriter,
-  type Write,
-  walkAttributes,
-} from '../message.ts'
+import { errnoOf, type MessageWriter, type Write, walkAttributes } from '../message.ts'
 import { familyNumber, familyOf, headerBytes, messageFlag, messageType } from '../rtnetlink.ts'
 import { chunksOf, errorName, NetlinkError, RequestSocket } from '../socket.ts'
 import type { DeviceContents, DeviceSettings, WireguardControl } from './control.ts'
