@@ -1,5 +1,5 @@
 /*
- * Calls CNI plugins as a runtime does, in turns, and says how long each ADD took: from the fork until its output has
+ * Calls CNI plugins as a runtime does, in turns, and prints how long each ADD took: from the fork until its output has
  * ended and it is gone. Each is followed by a DEL that is not timed.
  *
  *     plugins ROUNDS { NAME PLUGIN CONFIGURATION NETNS }...       (the configuration is a file)

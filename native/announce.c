@@ -1,4 +1,4 @@
-/* Tells a container's neighbours its hardware address. */
+/* Announces a container's hardware address to its neighbours. */
 
 #define _GNU_SOURCE
 #include "announce.h"

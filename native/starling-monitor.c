@@ -33,8 +33,8 @@
 /* Only messages about links may be longer, and their beginning is enough. */
 #define MESSAGE_BYTES 8192
 #define PREFIXES_MAX 8192
-#define OWN_UNTOLD_MAX 64
-#define FOREIGN_UNTOLD_MS 25
+#define OWN_UNSENT_MAX 64
+#define FOREIGN_UNSENT_MS 25
 
 struct prefix {
     uint8_t family, length, unused[2], address[16];
@@ -53,7 +53,7 @@ static bool is_nftables, reads_routes;
 static _Alignas(struct nlmsghdr) char output[64 * 1024];
 static size_t waiting;
 static struct nlmsghdr own;
-static unsigned own_untold, foreign;
+static unsigned own_unsent, foreign;
 static int64_t foreign_since;
 
 static void check(bool holds, const char *what) {
@@ -68,7 +68,7 @@ static int64_t now_ms(void) {
     return now.tv_sec * 1000ll + now.tv_nsec / 1000000;
 }
 
-/* Blocks while the agent is busy. The receive buffer then fills, and the agent is told if it overflows. */
+/* Blocks while the agent is busy. The receive buffer then fills, and an overflow is reported. */
 static void flush(void) {
     for (size_t done = 0; done < waiting;) {
         ssize_t written = write(STDOUT_FILENO, output + done, waiting - done);
@@ -90,8 +90,8 @@ static void send_header(uint16_t type, uint32_t seq, uint32_t port) {
 }
 
 static void send_own(void) {
-    if (own_untold > 0) put(&own, NLMSG_HDRLEN);
-    own_untold = 0;
+    if (own_unsent > 0) put(&own, NLMSG_HDRLEN);
+    own_unsent = 0;
 }
 
 static bool is_inside(const struct prefix *outer, const struct prefix *inner) {
@@ -133,7 +133,7 @@ static void take(const struct nlmsghdr *message, size_t length, bool is_lost) {
     bool is_route = message->nlmsg_type == RTM_NEWROUTE || message->nlmsg_type == RTM_DELROUTE;
     if (is_route && message->nlmsg_pid == order.own_port) {
         own = *message;
-        if (++own_untold >= OWN_UNTOLD_MAX) send_own();
+        if (++own_unsent >= OWN_UNSENT_MAX) send_own();
     } else if (!is_lost && (!is_route || concerns(message))) {
         send_own();
         put(message, length);
@@ -247,12 +247,12 @@ int main(int count, char **words) {
 
     for (;;) {
         struct pollfd sources[] = {{.fd = STDIN_FILENO, .events = POLLIN}, {.fd = netlink, .events = POLLIN}};
-        int64_t left = foreign_since + FOREIGN_UNTOLD_MS - now_ms();
+        int64_t left = foreign_since + FOREIGN_UNSENT_MS - now_ms();
         poll(sources, 2, foreign == 0 ? -1 : left > 0 ? (int)left : 0);
         drain();
         /* Everything that arrived earlier comes first. */
         if (sources[0].revents != 0) obey();
-        if (foreign > 0 && now_ms() - foreign_since >= FOREIGN_UNTOLD_MS) {
+        if (foreign > 0 && now_ms() - foreign_since >= FOREIGN_UNSENT_MS) {
             send_header(NLMSG_NOOP, foreign, 0);
             foreign = 0;
         }

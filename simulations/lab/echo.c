@@ -193,7 +193,7 @@ static void answered(const struct message *message, double time) {
     char detail[INET6_ADDRSTRLEN];
     if (ping_count > 0) printf("answer %u %.4f\n", message->number, took);
     if (!echo->waits || took >= ANSWER_MS) {
-        /* Silence is told of each that is late, before it came or now. */
+        /* Silence is reported for each that is late, before it came or now. */
         if (echo->waits) bad(from, stream, SILENCE, echo->sent_at, "-");
         bad(from, stream, LATE, echo->sent_at, "-");
     } else if (message->responder != from) {

@@ -86,7 +86,7 @@ const answersMin = 128
 
 /** A granted address belongs to nobody else on its host until it is released, even after a crash. */
 export class Grants {
-  /** By host and address, the attachment that was told about it. */
+  /** By host and address, the attachment that received it. */
   readonly #reported = new Map<string, string>()
 
   granted({ name }: Pick<Observed, 'name'>, leases: readonly Lease[]): Violation[] {

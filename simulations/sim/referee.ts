@@ -184,7 +184,7 @@ export class Referee implements Watcher {
     this.#phase = this.#newPhase()
   }
 
-  /** If all nodes agree, each host must say so. One that has just got a new peer cannot know that yet. */
+  /** If all nodes agree, each host must report that. One that has just got a new peer cannot know that yet. */
   #untruths(): Violation[] {
     let unsure = this.#swarm.running
     const haveAgreed = () => {

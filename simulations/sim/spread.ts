@@ -26,7 +26,7 @@ export function spreadTimes({ samples, knows, ...options }: SpreadOptions): Mill
   swarm.settle('cold start')
 
   let containers = 0
-  /** Returns a function that says whether all hosts know the new container. */
+  /** Returns a function that checks whether all hosts know the new container. */
   const run = (host: Host): (() => boolean) => {
     containers += 1
     const name = `shop-web-${containers}`

@@ -36,7 +36,7 @@ export class FakeWireguard {
   /** The port that this device gets at the outside of its NAT. */
   outsidePort = 1
   isBlocked = false
-  /** Set by the host. `reached`: the devices of the hosts that hear this one. */
+  /** Set by the host. `reached`: the devices of the hosts that this one reaches. */
   around = { now: (): Millis => 0, reached: (): readonly FakeWireguard[] => [] }
   readonly kernel: FakeKernel
   readonly #peers = new Map<string, Peer>()

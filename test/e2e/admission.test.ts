@@ -105,7 +105,7 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
     assert.deepEqual(await h4.routes(), [])
     await h4.stopAgent()
 
-    // As an agent of the signed cluster it claims nothing, and says what it lacks.
+    // As an agent of the signed cluster it claims nothing, and reports what it lacks.
     await h4.startAgent(options)
     const lack = await h4.note('not-admitted-self')
     assert.match(String(lack.mend), new RegExp(`starling admin admit ${id} --name h4`))

@@ -103,7 +103,7 @@ test('two halves with the same subnets converge to distinct ones, and containers
     assert.equal(refused.exitCode, 1)
     assert.match(refused.stderr, /172\.16\.0\.20 belongs to a container on a node that held/)
 
-    // The loser of the subnet also loses addresses that both have granted, and says so.
+    // The loser of the subnet also loses addresses that both have granted, and reports that.
     assert.deepEqual(
       [...(await problems(b1)).keys()].filter((code) => /^(addresses|route)-/.test(code)),
       ['addresses-lost'],

@@ -1,5 +1,5 @@
 /**
- * Plays a member of the cluster in a network namespace of the lab. Each line of input names what to say or take back.
+ * Plays a member of the cluster in a network namespace of the lab. Each line of input names what to publish or withdraw.
  */
 
 import { randomBytes } from 'node:crypto'

@@ -1,4 +1,4 @@
-/** Tests the tunnel's table with real packets: source NAT, connection tracking, and what explain and doctor say. */
+/** Tests the tunnel's table with real packets: source NAT, connection tracking, and what explain and doctor print. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

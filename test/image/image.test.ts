@@ -1,4 +1,4 @@
-/** Tests the image in Docker: what it needs, what it says if that is missing, and what a restart costs. */
+/** Tests the image in Docker: what it needs, what it prints if that is missing, and what a restart costs. */
 
 import assert from 'node:assert/strict'
 import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'

@@ -162,7 +162,7 @@ test('starling is a guest', (t) =>
       await h1.sh(`${compose} up -d`)
       const inProxy = 'docker exec blog-proxy-1'
       assert.equal(await h1.sh(`${inProxy} ${whoIs('web')}`), 'blog-web')
-      // This lookup comes before Docker has told the agent about the container.
+      // This lookup comes before Docker has reported the container to the agent.
       assert.equal(await h1.sh(`${compose} run --rm -T proxy ${whoIs('web')}`), 'blog-web')
       assert.equal(await h1.sh(`${inWeb} ${whoIs('web')}`), await idOf(h1, 'shop-web'))
       assert.equal(await h1.sh(`${inProxy} ${whoIs('cache')}`), await idOf(h2, '^cache'))

@@ -126,7 +126,7 @@ test('starling up connects the containers of two hosts', (t) =>
           await first.sh(`docker exec blog_web_1 ${whoIs('db')}`),
           await idOf(first, blog),
         )
-        // This lookup comes before Docker has told the agent about the container.
+        // This lookup comes before Docker has reported the container to the agent.
         const atOnce = `${shop}; docker compose run --rm --no-deps -T web ${whoIs('db')}`
         assert.equal(await first.sh(atOnce), await idOf(second, 'docker compose'))
         assert.match(await second.sh('starling names'), /^db\.blog .* h1\ndb\.shop .* h2$/m)

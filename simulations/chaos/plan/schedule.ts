@@ -184,7 +184,7 @@ function hitBy(
     case 'all':
       return free.length === hosts ? free : []
     case 'ring':
-      // In smaller clusters every host would hear all others.
+      // In smaller clusters every host would reach all others.
       return free.length === hosts && hosts > 3 ? free : []
   }
 }

@@ -53,7 +53,7 @@ export class NftOpening {
   }
 
   /**
-   * Opens everything that can be opened, then rejects with a ProgramError if something failed. `told`: tables that
+   * Opens everything that can be opened, then rejects with a ProgramError if something failed. `shown`: tables that
    * iptables handles.
    */
   async keep(opening: Opening, shown: IptablesTables): Promise<TableOutcome> {
@@ -116,7 +116,7 @@ export class NftOpening {
   }
 
   /**
-   * Rejects with a ProgramError. Also removes rules made by iptables, except in tables in `told`. iptables shows no
+   * Rejects with a ProgramError. Also removes rules made by iptables, except in tables in `shown`. iptables shows no
    * table that has rules unknown to it.
    */
   async remove(shown: IptablesTables): Promise<void> {

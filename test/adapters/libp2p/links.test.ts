@@ -133,7 +133,7 @@ test('a watched peer that does not answer is overdue within seconds, and reporte
   const connection = connect()
   links.watch([{ id: peer, addresses: [], watched: true }])
   links.met(peer)
-  // The peer must open streams before it can be heard.
+  // The peer must open streams before its messages arrive.
   await clock.advance(7_000)
   assert.deepEqual(seen, ['peer-connected'])
   await clock.advance(3_000)

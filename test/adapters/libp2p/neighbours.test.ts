@@ -1,4 +1,4 @@
-/** Tests that nodes heard on the LAN are dialled, and that their problems are reported. */
+/** Tests that nodes discovered on the LAN are dialled, and that their problems are reported. */
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'

@@ -170,7 +170,7 @@ test('a node asked for a sign of life answers, and both exchange their digests',
   assert.equal(root, 'abcd000000000012')
   assert.equal(a.of('digest-received').length, 1)
   for (;;) {
-    // The node asks as well, because it has heard nothing for long.
+    // The node asks as well, because it has received nothing for long.
     const [kind, ...sent] = (await answers.read()).subarray()
     assert.deepEqual(sent, [0x00, 0x11, 0x22, 0x33, 0x44, 0x55, 0x66, 0xff])
     if (kind === 0) return

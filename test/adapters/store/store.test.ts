@@ -1,4 +1,4 @@
-/** Runs the conformance suite on the directory store, and tests what it says about damaged files. */
+/** Runs the conformance suite on the directory store, and tests what it reports about damaged files. */
 
 import assert from 'node:assert/strict'
 import { mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'

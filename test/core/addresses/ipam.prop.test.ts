@@ -43,7 +43,7 @@ const step = fc.oneof(
 )
 type Step = typeof step extends fc.Arbitrary<infer T> ? T : never
 
-/** What clients were told, and may rely on. */
+/** The answers that clients received, and may rely on. */
 class World {
   readonly desk = new Desk(['172.16.8.0/29'], { rng: () => 0.3 })
   readonly held = new Map<string, Map<string, string>>()

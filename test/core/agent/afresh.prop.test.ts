@@ -1,4 +1,4 @@
-/** Whatever happened before: next hops, tunnels and evictions are those of an agent that hears only the outcome. */
+/** Whatever happened before: next hops, tunnels and evictions are those of an agent that receives only the outcome. */
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'

@@ -85,7 +85,7 @@ describe('agents that compare', () => {
       }
     }
     table.pass(20_000)
-    // One change reaches everybody, and makes outdated what all peers said before.
+    // One change reaches everybody, and makes outdated what all peers sent before.
     hosts[0]?.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
     table.pass(3_000)
     assert.equal(new Set(hosts.map(({ agent }) => agent.view().root)).size, 1)

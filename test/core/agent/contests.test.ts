@@ -9,7 +9,7 @@ import { claimOf, nodeOf, nodesInOrder, prefixOf, recordOf, type Specimen } from
 import { type Host, Table } from './harness.ts'
 
 const minute = 60_000
-/** Long enough to decide a contest: one minute, and the time until all have said what they saw. */
+/** Long enough to decide a contest: one minute, and the time until all have published what they saw. */
 const decidedMs = 75_000
 
 const earliest = { used: true, confirmedAtMs: clockSetMs + 1 }

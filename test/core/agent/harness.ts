@@ -511,7 +511,7 @@ export class Table {
   }
 
   /**
-   * Returns the result of a dial. Hosts that were cut apart do not hear each other, and nobody listens where no host
+   * Returns the result of a dial. Hosts that were cut apart do not reach each other, and nobody listens where no host
    * ever was.
    */
   answers(host: Host, peer: NodeId): ProbeAnswer['type'] {
@@ -527,7 +527,7 @@ export class Table {
     return this.#cut.has(pairOf(host, there)) ? 'silent' : 'unknown'
   }
 
-  /** Returns what a host finds when it looks for its own identity there. A host with that identity hears who looked. */
+  /** Returns what a host finds when it looks for its own identity there. A host with that identity learns who dialled. */
   twinAt(host: Host, addresses: readonly string[]): ProbeAnswer['type'] {
     const isThere = ({ place }: Host) => addresses.some((at) => at.includes(`/${place.text}/`))
     const all = this.#hosts.filter((other) => other !== host && isThere(other))

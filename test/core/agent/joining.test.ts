@@ -222,7 +222,7 @@ describe('an agent that has not joined', () => {
       peer: b.id,
       message: { type: 'summary' as const, buckets: [bucketOf(stamp.id)], stamps: [stamp], last },
     })
-    /** The member's answers to each wish that it has heard. */
+    /** The member's answers to each request that it has received. */
     const answers = () =>
       host
         .of('send')

@@ -1,4 +1,4 @@
-/** Tests what a node does when others say that a node is gone which it still hears. */
+/** Tests what a node does when others report a node as gone whose messages it still receives. */
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'

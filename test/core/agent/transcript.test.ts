@@ -1,4 +1,4 @@
-/** Compares what an agent says and does, in order, with stored transcripts. */
+/** Compares what an agent sends and does, in order, with stored transcripts. */
 
 import { join } from 'node:path'
 import { describe, it } from 'node:test'

@@ -1,4 +1,4 @@
-/** Tests the CNI door: a lease exists only if its container was told the address, even if a process ends half-way. */
+/** Tests the CNI listener: a lease exists only if its container received the address, even if a process ends half-way. */
 
 import assert from 'node:assert/strict'
 import { mkdirSync, rmdirSync, statSync, utimesSync, writeFileSync } from 'node:fs'
@@ -134,7 +134,7 @@ describe('an ADD', () => {
   it('lets others run meanwhile', async () => {
     const slow = await office.call('ADD')
     await slow.answer()
-    // The plugin is stopped and says nothing.
+    // The plugin is stopped and sends nothing.
     const ask = (at: number) => office.ask('ADD', conf(), { CNI_CONTAINERID: `n${at}` })
     const all: Awaited<ReturnType<typeof ask>>[] = []
     // In batches: if all came at once on a busy machine, the last ones would wait longer than a plugin does.

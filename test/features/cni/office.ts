@@ -1,4 +1,4 @@
-/** Runs the CNI door with the real allocator, on a disk that answers only when a test says so. */
+/** Runs the CNI listener with the real allocator, on a disk that answers only when a test says so. */
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -99,7 +99,7 @@ export class Office {
 
   async close(): Promise<void> {
     const closed = this.#listener?.close()
-    // The door closes the remaining connections after this time.
+    // The listener closes the remaining connections after this time.
     this.clock.pass(1_000)
     await closed
     this.#listener = undefined
@@ -260,6 +260,6 @@ export class Caller {
 
 const wallOffsetMs = Date.now() - performance.now()
 
-/** Looks after each turn of the event loop, so that no step of the door is missed. */
+/** Checks after each turn of the event loop, so that no step of the listener is missed. */
 export const until = (what: string, holds: () => boolean): Promise<true> =>
   pollUntil(what, holds, 10_000, { pauseMs: 0 })

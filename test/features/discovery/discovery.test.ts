@@ -38,7 +38,7 @@ class Node {
     this.discovery.follow(uplink)
   }
 
-  /** The ports of the agents that it hears. */
+  /** The ports of the agents that it finds. */
   get received(): number[] {
     const all = this.events.filter((event) => event.type === 'neighbours-found')
     return (all.at(-1)?.neighbours ?? []).map(({ port }) => port).sort()

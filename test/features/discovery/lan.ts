@@ -1,4 +1,4 @@
-/** Simulates a LAN: each socket hears what any other one sends to the group. */
+/** Simulates a LAN: each socket receives what any other one sends to the group. */
 
 import type { MulticastLink } from '../../../src/features/discovery/link.ts'
 import type { openSocket } from '../../../src/features/discovery/socket.ts'

@@ -1,4 +1,4 @@
-/** Checks that the page shows what the agent says, although it receives only changes. */
+/** Checks that the page shows what the agent reports, although it receives only changes. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'

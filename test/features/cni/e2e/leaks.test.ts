@@ -242,7 +242,7 @@ function withStage(name: string, use: (stage: Stage) => Promise<void>): Promise<
 
 /**
  * Before an address is freed, the agent asks for it on the wire. The kernel takes some ten seconds to report that
- * nobody answers: it trusts what it heard for half a minute, waits five seconds, and asks three times within three.
+ * nobody answers: it trusts an answer for half a minute, waits five seconds, and asks three times within three.
  * Here, all neighbours answer within a quarter of a second.
  */
 async function forgetSoon(host: LabHost): Promise<void> {

@@ -176,7 +176,7 @@ async function spoken(
   return { packets: Number(packets), isMember: groups.includes('224.0.0.251') }
 }
 
-/** Starts another program that speaks multicast DNS, and prints every packet that it hears. */
+/** Starts another program that speaks multicast DNS, and prints every packet that it receives. */
 async function listenOn5353(
   host: LabHost,
   { shared }: { readonly shared: boolean },

@@ -130,7 +130,7 @@ if (await inNamespace(import.meta.url, '--pid')) {
 
 const targetOf = ({ address }: LabHost): string => `${address}:${port}`
 
-/** The agents no longer hear each other, but Prometheus still hears them. */
+/** The agents no longer reach each other, but Prometheus still reaches them. */
 const cutOff = `nft -f - <<'.'
 table inet cut {
   chain in { type filter hook input priority 0; tcp dport 7871 drop; tcp sport 7871 drop; }

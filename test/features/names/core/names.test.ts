@@ -62,7 +62,7 @@ const named = (list: string): Partial<NodeRecord> => ({ extensions: [[namesField
 
 const listOf = (host: Parameters<typeof published>[0]) => extensionOf(published(host), namesField)
 
-/** Lets the host hear a record of b or c. */
+/** Lets the host receive a record of b or c. */
 function publish(
   table: Table,
   host: Host,
@@ -315,7 +315,7 @@ describe('a lookup', () => {
 })
 
 describe('convergence', () => {
-  /** The peer agrees at first, and says nothing by itself. */
+  /** The peer agrees at first, and sends nothing by itself. */
   function agreed(): [Table, Host, () => boolean] {
     const [table, host] = started()
     host.push({ type: 'peer-connected', peer: b.id, address: b.nextHop.text })
