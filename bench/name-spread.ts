@@ -1,4 +1,9 @@
-/** Simulates how long a new name takes to the last host of a large cluster. */
+/**
+ * Simulates how long a new name takes to the last host of a large cluster. The simulator grows with the square of the
+ * nodes, so 1,000 need 13 minutes and 10 GB:
+ *
+ *     node --max-old-space-size=15000 --max-semi-space-size=128 bench/run.ts name-spread --hosts 1000
+ */
 
 import { spreadTimes } from '../simulations/sim/spread.ts'
 import { type Benchmark, figure } from './benchmark.ts'
