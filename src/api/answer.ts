@@ -8,7 +8,7 @@ import grpc, {
 import type { CommandResult } from '../core/effect.ts'
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/thrown.ts'
-import type { BaseCalls, Calls } from '../wire/proto/starling.ts'
+import type { BaseCalls } from '../wire/proto/starling.ts'
 import { codeKey } from './service.ts'
 
 export class Refused extends CodedError<FailureCode> {
@@ -31,25 +31,21 @@ export type Handlers<Of extends Record<keyof Of, [unknown, unknown]> = BaseCalls
   ) => Promise<Of[Name][1]>
 }
 
-export const answers = (handlers: Partial<Handlers<Calls>>): UntypedServiceImplementation =>
+export const answers = (
+  handlers: Readonly<Record<string, (request: never, call: never) => Promise<object>>>,
+): UntypedServiceImplementation =>
   Object.fromEntries(
     Object.entries(handlers).map(([name, handle]) => [
       name,
-      // The types above pair each request with its call, but `Object.entries` loses that.
-      answer<unknown, unknown>((call) => handle(call.request as never, call as never)),
+      (call: ServerUnaryCall<unknown, object>, reply: sendUnaryData<object>): void => {
+        // The callers' types pair each request with its call, but `Object.entries` loses that.
+        handle(call.request as never, call as never).then(
+          (response) => reply(null, response),
+          (thrown: unknown) => reply(serviceError(thrown)),
+        )
+      },
     ]),
   )
-
-export function answer<Request, Response>(
-  handle: (call: ServerUnaryCall<Request, Response>) => Promise<Response>,
-) {
-  return (call: ServerUnaryCall<Request, Response>, reply: sendUnaryData<Response>): void => {
-    handle(call).then(
-      (response) => reply(null, response),
-      (thrown: unknown) => reply(serviceError(thrown)),
-    )
-  }
-}
 
 export function accepted(result: CommandResult): Extract<CommandResult, { ok: true }> {
   if (result.ok) return result

@@ -2,11 +2,11 @@
 
 import { once } from 'node:events'
 import { connect } from 'node:net'
-import grpc, { type ClientReadableStream, type ServiceError } from '@grpc/grpc-js'
+import grpc, { type ServiceError } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/thrown.ts'
 import type { Calls, EventMessage, WatchRequest } from '../wire/proto/starling.ts'
-import { codeKey, operatorServiceWith, type ProtoPart } from './service.ts'
+import { codeKey, methodOf, operatorServiceWith, type ProtoPart } from './service.ts'
 
 export interface ApiClient {
   call<Name extends keyof Calls>(
@@ -41,28 +41,29 @@ export async function connectApi(
   protos: readonly ProtoPart[] = [],
 ): Promise<ApiClient> {
   await knock(socket)
-  const Client = grpc.makeGenericClientConstructor(
-    operatorServiceWith(protos).definition,
-    'Operator',
-  )
-  const client = new Client(`unix:${socket}`, grpc.credentials.createInsecure(), {
+  const service = operatorServiceWith(protos)
+  const client = new grpc.Client(`unix:${socket}`, grpc.credentials.createInsecure(), {
     // An answer about a thousand nodes takes about 0.5 MB.
     'grpc.max_receive_message_length': 64 * 1_048_576,
   })
-  // grpc creates a method for each call of the service.
-  const methods = client as unknown as Record<string, Method>
   return {
     call: (name, request, timeoutMs) =>
       new Promise((resolve, reject) => {
+        const { path, requestSerialize: write, responseDeserialize: read } = methodOf(service, name)
         const deadline = Date.now() + timeoutMs
-        methods[name]?.call(client, request, { deadline }, (error, response) => {
+        client.makeUnaryRequest(path, write, read, request, { deadline }, (error, response) => {
           if (error) reject(apiError(error, socket))
-          else resolve(response as Calls[typeof name][1])
+          else resolve(response)
         })
       }),
     watch: (signal, started, event, request = { last: 0 }) =>
       new Promise((resolve, reject) => {
-        const stream = (client as unknown as { Watch: OpenStream }).Watch(request)
+        const {
+          path,
+          requestSerialize: write,
+          responseDeserialize: read,
+        } = methodOf(service, 'Watch')
+        const stream = client.makeServerStreamRequest(path, write, read, request)
         signal.addEventListener('abort', () => stream.cancel())
         stream.on('metadata', started)
         stream.on('data', event)
@@ -95,14 +96,6 @@ export async function talkTo<T>(
     throw thrown
   }
 }
-
-type Method = (
-  request: unknown,
-  options: { deadline: number },
-  callback: (error: ServiceError | null, response: unknown) => void,
-) => void
-
-type OpenStream = (request: WatchRequest) => ClientReadableStream<EventMessage>
 
 /** The kernel's error is faster, and more exact than grpc's. */
 async function knock(socket: string): Promise<void> {

@@ -1,11 +1,10 @@
 /** Forwards calls of the API from one agent to another, with the same messages over libp2p. */
 
-import grpc from '@grpc/grpc-js'
+import grpc, { type ServiceDefinition } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { Clock } from '../ports/clock.ts'
-import type { Inspection } from '../ports/inspection.ts'
-import { type Flow, protocols } from '../ports/inspection.ts'
+import { type Flow, type Inspection, protocols } from '../ports/inspection.ts'
 import type { Operator } from '../ports/operator.ts'
 import type { Remote } from '../ports/remote.ts'
 import { reasonOf } from '../ports/thrown.ts'
@@ -16,13 +15,7 @@ import { type AskHost, boundedSteps } from './explain-path.ts'
 import { inspectHost } from './inspect.ts'
 import { rateLimit } from './lasting.ts'
 import { addressOf } from './leases.ts'
-import {
-  type Codec,
-  type FeatureService,
-  operatorServiceWith,
-  type Perform,
-  type Service,
-} from './service.ts'
+import { type FeatureService, methodOf, operatorServiceWith, type Perform } from './service.ts'
 
 // A request is the call's name, a line feed and the message. An answer is `+` and the
 // message, or `-` and the failure as JSON: [status, code, text].
@@ -32,36 +25,35 @@ const operatorService = operatorServiceWith([])
 export const askLeaseBy =
   (remote: Remote): AskLease =>
   async (node, { text: address }) => {
-    const codec = operatorService.codec('Explain')
-    const answered = await carry(remote, node, { method: 'Explain', codec, request: { address } })
-    return answered as api.ExplainResponse
+    const call = { service: operatorService, method: 'Explain', request: { address } }
+    return (await carry(remote, node, call)) as api.ExplainResponse
   }
 
 export const askHostBy =
   (remote: Remote): AskHost =>
   async (node, { from, to, port }) => {
-    const codec = operatorService.codec('Inspect')
     const request: api.ExplainPathRequest = {
       from: from.text,
       to: to.text,
       port: port?.number ?? 0,
       protocol: port?.protocol ?? '',
     }
-    const answered = await carry(remote, node, { method: 'Inspect', codec, request })
-    const { there, back } = answered as api.InspectResponse
+    const call = { service: operatorService, method: 'Inspect', request }
+    const { there, back } = (await carry(remote, node, call)) as api.InspectResponse
     return { there: boundedSteps(there), back: boundedSteps(back) }
   }
 
 export async function carry(
   remote: Remote,
   node: NodeRecord,
-  { method, codec, request }: { method: string; codec: Codec; request: object },
+  { service, method, request }: { service: ServiceDefinition; method: string; request: object },
 ): Promise<object> {
-  const bytes = Buffer.concat([Buffer.from(`${method}\n`), codec.encodeRequest(request)])
+  const { requestSerialize, responseDeserialize } = methodOf(service, method)
+  const bytes = Buffer.concat([Buffer.from(`${method}\n`), requestSerialize(request)])
   const answered = Buffer.from(await asked(remote, node, bytes))
   const rest = answered.subarray(1)
   if (answered[0] !== success) throw refusedBy(node, rest.toString())
-  return codec.decodeResponse(rest)
+  return responseDeserialize(rest)
 }
 
 /** Answers calls from other nodes. A forwarded call is not forwarded again. */
@@ -77,9 +69,9 @@ export function answerForwarded(
     await turn()
     return inspectHost(operator.view(), inspection, endsOf(request))
   }
-  const calls = new Map<string, readonly [Service, Perform]>([
-    ...services.flatMap((service) =>
-      [...service.forwarded].map(([name, perform]) => [name, [service, perform]] as const),
+  const calls = new Map<string, readonly [ServiceDefinition, Perform]>([
+    ...services.flatMap(({ definition, forwarded }) =>
+      Object.entries(forwarded).map(([name, perform]) => [name, [definition, perform]] as const),
     ),
     ['Explain', [operatorService, explain]],
     ['Inspect', [operatorService, inspect]],
@@ -91,9 +83,11 @@ export function answerForwarded(
       const [service, perform] = calls.get(name) ?? []
       if (!service || !perform)
         throw new Refused('unsupported', 'this agent does not support that call')
-      const codec = service.codec(name)
-      const response = await perform(codec.decodeRequest(request.subarray(end + 1)) as never)
-      return Buffer.concat([Buffer.from([success]), codec.encodeResponse(response)])
+      const { requestDeserialize, responseSerialize } = methodOf(service, name)
+      const response = await perform(
+        requestDeserialize(Buffer.from(request.subarray(end + 1))) as never,
+      )
+      return Buffer.concat([Buffer.from([success]), responseSerialize(response)])
     } catch (thrown) {
       const { status, code, message } = asRefused(thrown)
       return Buffer.from(`-${JSON.stringify([status, code, message])}`)

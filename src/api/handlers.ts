@@ -1,6 +1,5 @@
 /** Answers the calls of the API. */
 
-import type { ServerUnaryCall, sendUnaryData } from '@grpc/grpc-js'
 import grpc, { type ServerWritableStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
 import type { Command } from '../core/event.ts'
 import { type Prefix, parseInterface, parsePrefix } from '../core/ip/prefix.ts'
@@ -11,7 +10,7 @@ import type { Offers } from '../ports/offers.ts'
 import type { Operator } from '../ports/operator.ts'
 import type { Noted } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
-import { accepted, answers, type Handlers, Refused, serviceError } from './answer.ts'
+import { accepted, answers, type Handlers, Refused } from './answer.ts'
 import { type AskLease, explainAddress } from './explain.ts'
 import { explainNode, explainPrefix } from './explain-node.ts'
 import { type AskHost, explainPath } from './explain-path.ts'
@@ -111,14 +110,12 @@ export function operatorHandlers(
     }),
     Settings: async () => ({ settings }),
   }
-  const base = Object.entries({ ...answers(handlers), Watch: watch }).map(([name, handle]) => [
+  const permitted = Object.entries(handlers).map(([name, handle]) => [
     name,
     access === 'all' || reading.has(name) ? handle : refuse,
   ])
-  return Object.assign(
-    Object.fromEntries(base),
-    ...features.map((feature) => answers(feature.calls(parts))),
-  )
+  const added = features.flatMap((feature) => Object.entries(feature.calls(parts)))
+  return { ...answers(Object.fromEntries([...permitted, ...added])), Watch: watch }
 }
 
 /** Limit per call, because each one requires a signature check. */
@@ -161,15 +158,15 @@ export function explainHandlers(parts: ExplainParts) {
   } satisfies Partial<Handlers>
 }
 
-/** All other calls are refused, including those of later versions. */
+/** All other unary calls are refused, including those of later versions. */
 const reading: ReadonlySet<string> = new Set([
-  ...['Status', 'Claims', 'Routes', 'Peers', 'Leases', 'Watch', 'Events', 'Settings'],
+  ...['Status', 'Claims', 'Routes', 'Peers', 'Leases', 'Events', 'Settings'],
   ...['Explain', 'ExplainPrefix', 'ExplainNode', 'ExplainPath', 'Inspect'],
 ])
 
-function refuse(_call: ServerUnaryCall<unknown, unknown>, reply: sendUnaryData<unknown>): void {
+async function refuse(): Promise<never> {
   const message = 'this socket is read-only: use the main socket, as root or in socketGroup'
-  reply(serviceError(new Refused('read-only', message)))
+  throw new Refused('read-only', message)
 }
 
 export function prefixOf({ prefix }: { readonly prefix: string }): Prefix {

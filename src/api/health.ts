@@ -1,11 +1,7 @@
 /** gRPC's health service. An agent that answers is serving. The health of the cluster is shown by `starling status`. */
 
-import type {
-  ServerUnaryCall,
-  ServerWritableStream,
-  UntypedServiceImplementation,
-} from '@grpc/grpc-js'
-import { answer, Refused } from './answer.ts'
+import type { ServerWritableStream, UntypedServiceImplementation } from '@grpc/grpc-js'
+import { answers, Refused } from './answer.ts'
 import type { LastingCalls } from './lasting.ts'
 
 interface Request {
@@ -22,12 +18,12 @@ export function healthHandlers(
   lasting: LastingCalls,
 ): UntypedServiceImplementation {
   const isServed = (service: string) => service === '' || services.includes(service)
+  const check = async ({ service }: Request): Promise<Response> => {
+    if (isServed(service)) return { status: 'SERVING' }
+    throw new Refused('unknown-service', `no service ${service.slice(0, 128)} is served here`)
+  }
   return {
-    Check: answer(async ({ request }: ServerUnaryCall<Request, Response>): Promise<Response> => {
-      if (isServed(request.service)) return { status: 'SERVING' }
-      const message = `no service ${request.service.slice(0, 128)} is served here`
-      throw new Refused('unknown-service', message)
-    }),
+    ...answers({ Check: check }),
     // The state never changes, so the stream stays open until the agent stops.
     Watch: lasting.stream((call: ServerWritableStream<Request, Response>) =>
       call.write({ status: isServed(call.request.service) ? 'SERVING' : 'SERVICE_UNKNOWN' }),

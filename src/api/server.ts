@@ -10,7 +10,7 @@ import type { Operator } from '../ports/operator.ts'
 import type { Remote } from '../ports/remote.ts'
 import baseFiles from '../wire/proto/files.json' with { type: 'json' }
 import type { ExplainResponse } from '../wire/proto/starling.ts'
-import { answer } from './answer.ts'
+import { answers } from './answer.ts'
 import { explainAddress } from './explain.ts'
 import { answerForwarded, askHostBy, askLeaseBy } from './forward.ts'
 import { operatorHandlers, type SelfKnowledge } from './handlers.ts'
@@ -23,8 +23,6 @@ import {
   loadService,
   operatorServiceWith,
   type ProtoFile,
-  renamed,
-  type Service,
   serviceNames,
 } from './service.ts'
 import { giveToGroup, gracefully, graceMs, groupId, listenOnSocket } from './socket.ts'
@@ -32,8 +30,6 @@ import { giveToGroup, gracefully, graceMs, groupId, listenOnSocket } from './soc
 const reflection = readProto(new URL('../wire/proto/reflection.proto', import.meta.url))
 
 const health = readProto(new URL('../wire/proto/health.proto', import.meta.url))
-
-export { SocketError } from './socket.ts'
 
 export interface ApiServer extends Listener {
   explain(address: Address): Promise<ExplainResponse>
@@ -52,7 +48,11 @@ export interface ApiOptions extends SelfKnowledge {
   readonly clock: Clock
 }
 
-type Offer = readonly [name: string, service: Service, handlers: grpc.UntypedServiceImplementation]
+type Offer = readonly [
+  name: string,
+  service: grpc.ServiceDefinition,
+  handlers: grpc.UntypedServiceImplementation,
+]
 
 /** Rejects with a SocketError: `already-running` if another agent answers on the socket. */
 export async function serveApi(options: ApiOptions): Promise<ApiServer> {
@@ -133,32 +133,29 @@ function serverOf(
 ): grpc.Server {
   const { health: healthName, reflection: current, reflectionAlpha: former } = serviceNames
   const names = [...offers.map(([name]) => name), healthName, current, former]
-  const reflectionService = loadService(reflection, current)
   const reflecting = reflectionHandlers(names, files, lasting)
   const standard: readonly Offer[] = [
     [healthName, loadService(health, healthName), healthHandlers(names, lasting)],
-    [current, reflectionService, reflecting],
+    [current, loadService(reflection, current), reflecting],
     // Evans, grpcui and Postman support only this version.
-    [former, renamed(reflectionService, former), reflecting],
+    [former, loadService(reflection, current, former), reflecting],
   ]
   const server = new grpc.Server({
     'grpc.max_receive_message_length': 65_536,
     // Disables statistics that nobody can query.
     'grpc.enable_channelz': 0,
   })
-  for (const [, { definition }, handlers] of [...offers, ...standard]) {
+  for (const [, definition, handlers] of [...offers, ...standard]) {
     server.addService(definition, handlers)
   }
   return server
 }
 
-function offerOf(service: FeatureService): Offer {
-  const handlers = [...service.calls].map(([name, perform]) => [
-    name,
-    answer<never, object>(({ request }) => perform(request)),
-  ])
-  return [service.name, service, Object.fromEntries(handlers)]
-}
+const offerOf = ({ name, definition, calls }: FeatureService): Offer => [
+  name,
+  definition,
+  answers(calls),
+]
 
 /** Further connections wait in the kernel's backlog, which is limited. */
 const connectionsMax = 256

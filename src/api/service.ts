@@ -8,19 +8,15 @@ import { readProto } from './read-proto.ts'
 
 const descriptor = readProto(new URL('../wire/proto/starling.proto', import.meta.url))
 
-export interface Service {
-  readonly definition: ServiceDefinition
-  codec(method: string): Codec
-}
-
 /** A service that a feature offers beside the operator's. All its calls are unary. */
-export interface FeatureService extends Service {
+export interface FeatureService {
   readonly name: string
+  readonly definition: ServiceDefinition
   /** Its .proto file, and those that it imports. */
   readonly files: readonly ProtoFile[]
-  readonly calls: ReadonlyMap<string, Perform>
+  readonly calls: Readonly<Record<string, Perform>>
   /** The calls that other agents may forward to this one. */
-  readonly forwarded: ReadonlyMap<string, Perform>
+  readonly forwarded: Readonly<Record<string, Perform>>
   /** Offers the service on TCP too. Throws a SocketError. */
   readonly tcp?: (() => TcpOffer) | undefined
 }
@@ -49,15 +45,8 @@ export interface ProtoPart {
   readonly files: readonly ProtoFile[]
 }
 
-export interface Codec {
-  encodeRequest(value: object): Buffer
-  decodeRequest(bytes: Uint8Array): object
-  encodeResponse(value: object): Buffer
-  decodeResponse(bytes: Uint8Array): object
-}
-
-/** `descriptor`: JSON of protobufjs. `name`: includes the package. */
-export function loadService(descriptor: unknown, name: string): Service {
+/** `descriptor`: JSON of protobufjs. `name`: includes the package. `servedAs`: the name in the paths of its calls. */
+export function loadService(descriptor: unknown, name: string, servedAs = name): ServiceDefinition {
   let messages: protobuf.Namespace | undefined
   const type = (typeName: string): (() => protobuf.Type) => {
     let found: protobuf.Type | undefined
@@ -69,50 +58,28 @@ export function loadService(descriptor: unknown, name: string): Service {
       return found
     }
   }
-  const codecs = new Map(
+  return Object.fromEntries(
     Object.entries(methodsOf(descriptor, name)).map(([called, method]) => {
       const [request, response] = [type(method.requestType), type(method.responseType)]
-      const codec: Codec = {
-        encodeRequest: writer(request),
-        decodeRequest: reader(request),
-        encodeResponse: writer(response),
-        decodeResponse: reader(response),
+      const definition = {
+        path: `/${servedAs}/${called}`,
+        requestStream: method.requestStream === true,
+        responseStream: method.responseStream === true,
+        requestSerialize: writer(request),
+        requestDeserialize: reader(request),
+        responseSerialize: writer(response),
+        responseDeserialize: reader(response),
       }
-      return [called, { method, codec }]
+      return [called, definition]
     }),
   )
-  return {
-    codec: (method) => {
-      const known = codecs.get(method)
-      invariant(known !== undefined, 'a call that is carried is a call of its service')
-      return known.codec
-    },
-    definition: Object.fromEntries(
-      [...codecs].map(([method, { method: parsed, codec }]) => [
-        method,
-        {
-          path: `/${name}/${method}`,
-          requestStream: parsed.requestStream === true,
-          responseStream: parsed.responseStream === true,
-          requestSerialize: codec.encodeRequest,
-          requestDeserialize: codec.decodeRequest,
-          responseSerialize: codec.encodeResponse,
-          responseDeserialize: codec.decodeResponse,
-        },
-      ]),
-    ),
-  }
 }
 
-export const renamed = (service: Service, name: string): Service => ({
-  ...service,
-  definition: Object.fromEntries(
-    Object.entries(service.definition).map(([method, call]) => [
-      method,
-      { ...call, path: `/${name}/${method}` },
-    ]),
-  ),
-})
+export function methodOf(service: ServiceDefinition, name: string): ServiceDefinition[string] {
+  const method = service[name]
+  invariant(method !== undefined, 'a call is one of its service')
+  return method
+}
 
 function methodsOf(descriptor: unknown, name: string): Record<string, protobuf.IMethod> {
   const within = (space: protobuf.AnyNestedObject | undefined, part: string) =>
@@ -143,7 +110,7 @@ export const serviceNames = {
   reflectionAlpha: 'grpc.reflection.v1alpha.ServerReflection',
 } as const
 
-export const operatorServiceWith = (parts: readonly ProtoPart[]): Service =>
+export const operatorServiceWith = (parts: readonly ProtoPart[]): ServiceDefinition =>
   loadService(descriptorWith(parts), serviceNames.operator)
 
 export const descriptorWith = (parts: readonly ProtoPart[]): unknown =>

@@ -6,7 +6,7 @@ import { after, afterEach, before, describe, test } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import { until } from '../../simulations/lab/poll.ts'
 import { type ApiClient, type ApiError, connectApi } from '../../src/api/client.ts'
-import { operatorServiceWith, serviceNames } from '../../src/api/service.ts'
+import { methodOf, operatorServiceWith, serviceNames } from '../../src/api/service.ts'
 import { type EventStream, streamNotes } from '../../src/api/watchers.ts'
 import type { Note } from '../../src/core/note.ts'
 import { describeBase } from '../../src/messages/catalogue.ts'
@@ -75,10 +75,16 @@ describe('a waiting status', () => {
   test('is dropped when its caller goes away', async () => {
     agent.view = troubledView()
     const impatient = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
-    const { encodeRequest, decodeResponse } = operatorServiceWith([]).codec('Status')
+    const { requestSerialize, responseDeserialize } = methodOf(operatorServiceWith([]), 'Status')
     const request = { wait: true, timeoutMs: 60_000 }
     const path = `/${serviceNames.operator}/Status`
-    const call = impatient.makeUnaryRequest(path, encodeRequest, decodeResponse, request, () => {})
+    const call = impatient.makeUnaryRequest(
+      path,
+      requestSerialize,
+      responseDeserialize,
+      request,
+      () => {},
+    )
     await until('the call waits', async () => agent.watching() === 1)
     call.cancel()
     await until('the wait has ended', async () => agent.watching() === 0, 10_000)

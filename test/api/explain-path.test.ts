@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { explainPath } from '../../src/api/explain-path.ts'
 import { answerForwarded, askHostBy } from '../../src/api/forward.ts'
-import { operatorServiceWith } from '../../src/api/service.ts'
+import { methodOf, operatorServiceWith } from '../../src/api/service.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { Operator } from '../../src/ports/operator.ts'
 import type { Remote } from '../../src/ports/remote.ts'
@@ -87,10 +87,10 @@ describe('the path between two addresses', () => {
   })
 
   test('accepts only a limited number of steps from a peer, and only known verdicts', async () => {
-    const codec = operatorServiceWith([]).codec('Inspect')
+    const { responseSerialize } = methodOf(operatorServiceWith([]), 'Inspect')
     const step = { code: 'x'.repeat(100), verdict: 'fine', message: 'm'.repeat(9_000), mend: '' }
     const steps = Array.from({ length: 100 }, () => step)
-    const bytes = codec?.encodeResponse({ there: steps, back: [] }) ?? Buffer.alloc(0)
+    const bytes = responseSerialize({ there: steps, back: [] })
     const { there: explained } = await askWho(Buffer.concat([Buffer.from('+'), bytes]))(record, way)
     assert.equal(explained.length, 16)
     assert.deepEqual(

@@ -32,26 +32,28 @@ export function stellarService(
   { operator, remote }: Pick<DaemonContext, 'operator' | 'remote'>,
   endpoint?: TcpEndpoint,
 ): FeatureService {
-  const loaded = loadService(descriptor, name)
+  const definition = loadService(descriptor, name)
   const forClients = new StellarNetwork(operator, (node, method, request) =>
-    carry(remote, node, { method, codec: loaded.codec(method), request }),
+    carry(remote, node, { service: definition, method, request }),
   )
   const forAgents = new StellarNetwork(operator, async (node) => {
     const message = `the two nodes do not agree yet about ${node.name}: try again`
     throw new Refused('moved', message)
   })
   return {
-    ...loaded,
     name,
+    definition,
     files,
-    calls: callsOf(forClients, Object.keys(loaded.definition)),
+    calls: callsOf(forClients, Object.keys(definition)),
     forwarded: callsOf(forAgents, forwarded),
     tcp: endpoint && (() => listenOnTcp(endpoint)),
   }
 }
 
-const callsOf = (network: StellarNetwork, methods: readonly string[]): Map<string, Perform> =>
-  new Map(methods.map((method) => [method, network[method as keyof StellarNetwork].bind(network)]))
+const callsOf = (network: StellarNetwork, methods: readonly string[]): Record<string, Perform> =>
+  Object.fromEntries(
+    methods.map((method) => [method, network[method as keyof StellarNetwork].bind(network)]),
+  )
 
 function endpointOf(config: DaemonContext<Own>['config']): TcpEndpoint | undefined {
   const {

@@ -105,7 +105,7 @@ function serve(tls: TcpEndpoint['tls']): Promise<ApiServer> {
 
 /** Returns the service's id, or the status of the failure. */
 function info(credentials: grpc.ChannelCredentials): Promise<string> {
-  const { definition } = loadService(network, 'stellar.services.network.v1.Network')
+  const definition = loadService(network, 'stellar.services.network.v1.Network')
   const Client = grpc.makeGenericClientConstructor(definition, 'Network')
   const client = new Client(`127.0.0.1:${port}`, credentials)
   type Info = (

@@ -277,7 +277,7 @@ const idsOn = async (host: LabHost): Promise<string[]> =>
   (await leases(host)).map(({ id }) => id).sort()
 
 async function allocateByGrpc(host: LabHost, id: string): Promise<void> {
-  const { definition } = loadService(network, 'stellar.services.network.v1.Network')
+  const definition = loadService(network, 'stellar.services.network.v1.Network')
   const Client = grpc.makeGenericClientConstructor(definition, 'Network')
   const client = new Client(`unix:${host.socket}`, grpc.credentials.createInsecure())
   type Call = (request: object, done: (error: grpc.ServiceError | null) => void) => void
