@@ -1,12 +1,9 @@
-/** Calls the API of the agent behind a unix socket. Every failure is an ApiError. */
-
-import { once } from 'node:events'
-import { connect } from 'node:net'
 import grpc, { type ServiceError } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/thrown.ts'
 import type { Calls, EventMessage, WatchRequest } from '../wire/proto/starling.ts'
 import { codeKey, methodOf, operatorServiceWith, type ProtoPart } from './service.ts'
+import { connectionError, provesAbsence } from './socket.ts'
 
 export interface ApiClient {
   call<Name extends keyof Calls>(
@@ -40,7 +37,9 @@ export async function connectApi(
   socket: string,
   protos: readonly ProtoPart[] = [],
 ): Promise<ApiClient> {
-  await knock(socket)
+  // The kernel's error is faster, and more exact than grpc's.
+  const error = await connectionError(socket)
+  if (error) throw new ApiError('unreachable', unreachableText(error, socket), provesAbsence(error))
   const service = operatorServiceWith(protos)
   const client = new grpc.Client(`unix:${socket}`, grpc.credentials.createInsecure(), {
     // An answer about a thousand nodes takes about 0.5 MB.
@@ -94,20 +93,6 @@ export async function talkTo<T>(
   } catch (thrown) {
     if (thrown instanceof ApiError) return thrown
     throw thrown
-  }
-}
-
-/** The kernel's error is faster, and more exact than grpc's. */
-async function knock(socket: string): Promise<void> {
-  const connection = connect(socket)
-  try {
-    await once(connection, 'connect')
-  } catch (thrown) {
-    const error = thrown as NodeJS.ErrnoException
-    const isAbsence = error.code === 'ENOENT' || error.code === 'ECONNREFUSED'
-    throw new ApiError('unreachable', unreachableText(error, socket), isAbsence)
-  } finally {
-    connection.destroy()
   }
 }
 

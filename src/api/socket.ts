@@ -7,7 +7,7 @@ import { connect, type Server, type Socket } from 'node:net'
 import { dirname } from 'node:path'
 import type { Clock } from '../ports/clock.ts'
 import type { Listener } from '../ports/listener.ts'
-import { CodedError, codeOf, reasonOf, unlessAbsent } from '../ports/thrown.ts'
+import { CodedError, codeOf, errorOf, reasonOf, unlessAbsent } from '../ports/thrown.ts'
 
 export class SocketError extends CodedError<
   'already-running' | 'not-a-socket' | 'socket-unusable'
@@ -62,17 +62,18 @@ export async function clearSocket(path: string): Promise<void> {
   await unlink(path)
 }
 
+export const isAnswered = async (path: string): Promise<boolean> =>
+  !provesAbsence(await connectionError(path))
+
 /** Only a refused connection proves that nobody listens. A server that is frozen or has a full backlog is alive. */
-export async function isAnswered(path: string): Promise<boolean> {
+export const provesAbsence = (error: unknown): boolean =>
+  ['ECONNREFUSED', 'ENOENT'].includes(codeOf(error))
+
+export async function connectionError(path: string): Promise<Error | undefined> {
   const probe = connect(path)
-  try {
-    await once(probe, 'connect')
-    return true
-  } catch (error) {
-    return !['ECONNREFUSED', 'ENOENT'].includes(codeOf(error))
-  } finally {
-    probe.destroy()
-  }
+  const error = await once(probe, 'connect').then(() => undefined, errorOf)
+  probe.destroy()
+  return error
 }
 
 async function listen(server: Server, path: string, mode: number): Promise<void> {
