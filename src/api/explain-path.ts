@@ -19,10 +19,6 @@ export async function explainPath(
   ask: AskHost,
 ): Promise<ExplainPathResponse> {
   const { from, to } = ends
-  if (from.family !== to.family) {
-    const message = `${from.text} and ${to.text} are in different address families`
-    throw new Refused('invalid-address', message)
-  }
   const [near, far] = [ownerOf(view, from), ownerOf(view, to)]
   if (!near && !far) {
     const message = `neither ${from.text} nor ${to.text} belongs to a node of this cluster: give the address of a container or host (starling claims)`

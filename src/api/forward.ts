@@ -50,7 +50,7 @@ export async function carry(
 ): Promise<object> {
   const { requestSerialize, responseDeserialize } = methodOf(service, method)
   const bytes = Buffer.concat([Buffer.from(`${method}\n`), requestSerialize(request)])
-  const answered = Buffer.from(await asked(remote, node, bytes))
+  const answered = Buffer.from(await callNode(remote, node, bytes))
   const rest = answered.subarray(1)
   if (answered[0] !== success) throw refusedBy(node, rest.toString())
   return responseDeserialize(rest)
@@ -99,17 +99,26 @@ export function answerForwarded(
 const inspections = { burst: 4, perSecond: 2, waiting: 3 } as const
 
 export function endsOf(request: api.ExplainPathRequest): Flow {
-  const ends = { from: addressOf(request.from), to: addressOf(request.to) }
-  if (!request.port) return ends
+  const [from, to] = [addressOf(request.from), addressOf(request.to)]
   const protocol = protocols.find((each) => each === (request.protocol || 'tcp'))
-  if (protocol && request.port <= 65_535)
-    return { ...ends, port: { protocol, number: request.port } }
-  throw new Refused('invalid-port', 'give a port from 1 to 65535, and tcp, udp or sctp')
+  if (request.port && (!protocol || request.port > 65_535))
+    throw new Refused('invalid-port', 'give a port from 1 to 65535, and tcp, udp or sctp')
+  if (from.family !== to.family) {
+    const message = `${from.text} and ${to.text} are in different address families`
+    throw new Refused('invalid-address', message)
+  }
+  return request.port && protocol
+    ? { from, to, port: { protocol, number: request.port } }
+    : { from, to }
 }
 
 const success = '+'.charCodeAt(0)
 
-async function asked(remote: Remote, node: NodeRecord, request: Uint8Array): Promise<Uint8Array> {
+async function callNode(
+  remote: Remote,
+  node: NodeRecord,
+  request: Uint8Array,
+): Promise<Uint8Array> {
   try {
     return await remote.call(node.origin, node.addresses, request)
   } catch (thrown) {

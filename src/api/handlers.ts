@@ -49,11 +49,11 @@ export function operatorHandlers(
   access: 'all' | 'read-only',
 ): UntypedServiceImplementation {
   const { operator, clock, inabilities, settings, recent, describe, features } = parts
-  const waits = convergenceWaits(operator, clock)
+  const converged = convergenceWaits(operator, clock)
   const status: Handlers['Status'] = async ({ wait, timeoutMs }, call) => {
     if (wait && !operator.view().convergence.converged) {
       const controller = lasting.start(call)
-      await waits.converged(Math.min(timeoutMs || 30_000, 3_600_000), controller.signal)
+      await converged(Math.min(timeoutMs || 30_000, 3_600_000), controller.signal)
       controller.abort()
     }
     const view = await statusView(operator.view())

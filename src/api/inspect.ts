@@ -15,7 +15,6 @@ import type { NodeId } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
 import { describeBase } from '../messages/catalogue.ts'
 import type { Flow, Inspection } from '../ports/inspection.ts'
-import { Refused } from './answer.ts'
 import { readLinkNames } from './link-names.ts'
 import { routeMessage } from './views.ts'
 
@@ -30,12 +29,6 @@ export async function inspectHost(
   const { from, to } = flow
   // Copied, because each property is computed when it is read.
   const view = { ...live }
-  if (from.family !== to.family) {
-    throw new Refused(
-      'invalid-address',
-      `${from.text} and ${to.text} are in different address families`,
-    )
-  }
   const source = arrivingSource(view, { from, to })
   const [there, back] = await Promise.all([
     inspectDirection(view, inspection, { from: source, to, isReply: false }),

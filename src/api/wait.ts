@@ -3,49 +3,42 @@
 import type { Clock } from '../ports/clock.ts'
 import type { Operator } from '../ports/operator.ts'
 
-export interface ConvergenceWaits {
-  /** Resolves on convergence, at the timeout, or when `signal` aborts. */
-  converged(timeoutMs: number, signal: AbortSignal): Promise<void>
-}
-
-/** All waits of an agent share their probes. */
-export function convergenceWaits(operator: Operator, clock: Clock): ConvergenceWaits {
+/** A wait resolves on convergence, at the timeout, or when `signal` aborts. All waits of an agent share their probes. */
+export function convergenceWaits(operator: Operator, clock: Clock) {
   const probe = limitedProbe(operator, clock)
-  return {
-    converged: (timeoutMs, signal) =>
-      new Promise((resolve) => {
-        const endsAt = clock.now() + timeoutMs
-        let cancelTick = (): void => {}
-        let tickAt = Number.POSITIVE_INFINITY
-        const tickIn = (delayMs: number): void => {
-          const at = Math.min(clock.now() + delayMs, endsAt)
-          if (at >= tickAt) return
-          cancelTick()
-          tickAt = at
-          cancelTick = clock.schedule(at, tick)
+  return (timeoutMs: number, signal: AbortSignal): Promise<void> =>
+    new Promise((resolve) => {
+      const endsAt = clock.now() + timeoutMs
+      let cancelTick = (): void => {}
+      let tickAt = Number.POSITIVE_INFINITY
+      const tickIn = (delayMs: number): void => {
+        const at = Math.min(clock.now() + delayMs, endsAt)
+        if (at >= tickAt) return
+        cancelTick()
+        tickAt = at
+        cancelTick = clock.schedule(at, tick)
+      }
+      const tick = (): void => {
+        tickAt = Number.POSITIVE_INFINITY
+        if (operator.view().convergence.converged || clock.now() >= endsAt) {
+          finish()
+        } else {
+          probe()
+          tickIn(probeEveryMs)
         }
-        const tick = (): void => {
-          tickAt = Number.POSITIVE_INFINITY
-          if (operator.view().convergence.converged || clock.now() >= endsAt) {
-            finish()
-          } else {
-            probe()
-            tickIn(probeEveryMs)
-          }
-        }
-        const finish = (): void => {
-          cancelTick()
-          unwatch()
-          signal.removeEventListener('abort', finish)
-          resolve()
-        }
-        // Combines a burst of notes, because reading the view is expensive in a large cluster.
-        const unwatch = operator.watch(() => tickIn(noteDelayMs))
-        signal.addEventListener('abort', finish)
-        if (signal.aborted) finish()
-        else tick()
-      }),
-  }
+      }
+      const finish = (): void => {
+        cancelTick()
+        unwatch()
+        signal.removeEventListener('abort', finish)
+        resolve()
+      }
+      // Combines a burst of notes, because reading the view is expensive in a large cluster.
+      const unwatch = operator.watch(() => tickIn(noteDelayMs))
+      signal.addEventListener('abort', finish)
+      if (signal.aborted) finish()
+      else tick()
+    })
 }
 
 const probeEveryMs = 250
