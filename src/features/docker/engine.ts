@@ -1,6 +1,6 @@
 /** Calls dockerd's API over its unix socket. Every failure is an EngineError that names the fix. */
 
-import { type IncomingMessage, request } from 'node:http'
+import { type IncomingMessage, type RequestOptions, request } from 'node:http'
 import { CodedError } from '../../ports/thrown.ts'
 import { objectOf } from '../../wire/files/foreign-json.ts'
 import { linesIn } from '../../wire/lines.ts'
@@ -59,24 +59,7 @@ export type Change =
   /** A network was created or removed. */
   | { readonly type: 'networks' }
 
-export interface Engine {
-  version(): Promise<string>
-  isRootless(): Promise<boolean>
-  networks(): Promise<readonly Network[]>
-  nameOf(id: string): Promise<string>
-  create(network: Network): Promise<void>
-  remove(network: string): Promise<void>
-  /** The network's containers, including those that are still starting. */
-  attached(network: string): Promise<readonly { name: string; addresses: readonly string[] }[]>
-  /** The running containers. The list lacks their aliases. */
-  containers(): Promise<readonly Pick<Container, 'id' | 'endpoints' | 'networkOwner'>[]>
-  /** The ids of the network's containers that do not run. */
-  stopped(network: string): Promise<readonly string[]>
-  container(id: string): Promise<Container>
-  imageLabels(id: string): Promise<Labels>
-  /** The changes from a few seconds ago on. */
-  changes(signal: AbortSignal): Promise<AsyncIterable<Change>>
-}
+export type Engine = ReturnType<typeof engineAt>
 
 /** Resolves with undefined if Docker has removed the thing meanwhile. */
 export const unlessGone = <T>(answer: Promise<T>): Promise<T | undefined> =>
@@ -90,14 +73,14 @@ export const isRefusal = (thrown: unknown): boolean =>
   thrown instanceof EngineError && thrown.code === 'docker-refused'
 
 /** `host` has the format of DOCKER_HOST. Throws an EngineError if it is not a unix socket. */
-export function engineAt(host: string, withinMs = answerMs): Engine {
+export function engineAt(host: string, withinMs = answerMs) {
   const path = /^unix:\/\/(\/.+)$/.exec(host)?.[1]
   if (path === undefined) {
     const message = `Docker at ${JSON.stringify(host)} is not on this host: write --docker-host unix:///var/run/docker.sock`
     throw new EngineError('usage', message)
   }
-  const call = (method: Exchange['method'], url: string, body?: unknown) =>
-    exchange({ path, method, url, body, withinMs })
+  const call = (method: 'GET' | 'POST' | 'DELETE', url: string, body?: object) =>
+    exchange({ socketPath: path, method, path: url, signal: AbortSignal.timeout(withinMs) }, body)
   return {
     version: async () => textOf(objectOf(await call('GET', '/version')).Version),
     isRootless: async () =>
@@ -105,23 +88,24 @@ export function engineAt(host: string, withinMs = answerMs): Engine {
         'name=rootless',
       ),
     networks: async () => listOf(await call('GET', '/networks')).map(networkOf),
-    nameOf: async (id) => networkOf(await call('GET', `/networks/${id}`)).name,
-    create: async (network) => {
-      await call('POST', '/networks/create', bodyOf(network))
-    },
-    remove: async (network) => {
-      await call('DELETE', `/networks/${network}`)
-    },
-    attached: async (network) => attachedTo(await call('GET', `/networks/${network}`)),
-    stopped: async (network) => {
+    nameOf: async (id: string) => networkOf(await call('GET', `/networks/${id}`)).name,
+    create: (network: Network) => call('POST', '/networks/create', bodyOf(network)),
+    remove: (network: string) => call('DELETE', `/networks/${network}`),
+    /** The network's containers, including those that are still starting. */
+    attached: async (network: string) => attachedTo(await call('GET', `/networks/${network}`)),
+    /** The ids of the network's containers that do not run. */
+    stopped: async (network: string) => {
       const filters = JSON.stringify({ network: [network], status: ['created', 'exited'] })
       const listed = await call('GET', `/containers/json?${new URLSearchParams({ filters })}`)
       return listOf(listed).map((each) => containerOf(each).id)
     },
-    containers: async () => listOf(await call('GET', '/containers/json')).map(containerOf),
-    container: async (id) => containerOf(await call('GET', `/containers/${id}/json`)),
-    imageLabels: async (id) => labelsOf(await call('GET', `/images/${id}/json`)),
-    changes: (signal) => changes(path, signal),
+    /** The running containers. The list lacks their aliases. */
+    containers: async (): Promise<Pick<Container, 'id' | 'endpoints' | 'networkOwner'>[]> =>
+      listOf(await call('GET', '/containers/json')).map(containerOf),
+    container: async (id: string) => containerOf(await call('GET', `/containers/${id}/json`)),
+    imageLabels: async (id: string) => labelsOf(await call('GET', `/images/${id}/json`)),
+    /** The changes from a few seconds ago on. */
+    changes: (signal: AbortSignal) => changes(path, signal),
   }
 }
 
@@ -133,14 +117,14 @@ async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable
       event: ['start', 'die', 'rename', 'connect', 'disconnect', 'create', 'destroy'],
     }),
   })
-  const answer = await new Promise<IncomingMessage>((resolve, reject) => {
-    const headers = { host: 'docker' }
-    request({ socketPath: path, path: `/events?${query}`, signal, headers }, resolve)
-      .on('error', (error) => reject(unreachable(error, path)))
-      .end()
-  })
+  const options = {
+    socketPath: path,
+    path: `/events?${query}`,
+    signal,
+    headers: { host: 'docker' },
+  }
   // Whoever reads the events gets the error.
-  answer.on('error', () => {})
+  const answer = await send(options, async (events) => events.on('error', () => {}))
   if (answer.statusCode !== 200)
     throw new EngineError(
       'docker-refused',
@@ -170,50 +154,48 @@ function changeOf(event: unknown): Change | undefined {
 const answerMs = 45_000
 const answerBytesMax = 16 * 1_048_576
 
-interface Exchange {
-  readonly path: string
-  readonly method: 'GET' | 'POST' | 'DELETE'
-  readonly url: string
-  readonly body: unknown
-  readonly withinMs: number
-}
+type Target = RequestOptions & { readonly socketPath: string }
 
-async function exchange(asked: Exchange): Promise<unknown> {
-  const { status, text } = await transfer(asked)
+async function exchange(target: Target, body?: object): Promise<unknown> {
+  const read = async (message: IncomingMessage) => {
+    const text = await bodyText(message, answerBytesMax)
+    if (text === undefined) throw new Error('its answer is too long')
+    return { status: message.statusCode ?? 0, text }
+  }
+  const headers = { host: 'docker', 'content-type': 'application/json' }
+  const { status, text } = await send({ ...target, headers }, read, body)
   const answer = parse(text)
   if (status < 300) return answer
   const message = textOf(objectOf(answer).message) || `status ${status}`
   throw new (status === 404 ? NotFound : EngineError)('docker-refused', message)
 }
 
-function transfer(asked: Exchange): Promise<{ status: number; text: string }> {
-  const { path, method, url, body } = asked
-  return new Promise((resolve, reject) => {
-    const sent = request(
-      {
-        socketPath: path,
-        path: url,
-        method,
-        signal: AbortSignal.timeout(asked.withinMs),
-        headers: { host: 'docker', 'content-type': 'application/json' },
-      },
-      (answer) => {
-        const chunks: Buffer[] = []
-        let bytes = 0
-        answer.on('data', (chunk: Buffer) => {
-          chunks.push(chunk)
-          bytes += chunk.length
-          if (bytes > answerBytesMax) answer.destroy(new Error('its answer is too long'))
-        })
-        answer.on('error', (error) => reject(unreachable(error, path)))
-        answer.on('end', () =>
-          resolve({ status: answer.statusCode ?? 0, text: Buffer.concat(chunks).toString('utf8') }),
-        )
-      },
-    )
-    sent.on('error', (error) => reject(unreachable(error, path)))
-    sent.end(body === undefined ? undefined : JSON.stringify(body))
+/** Whatever fails before `read` has ended counts as a Docker that cannot be reached. */
+const send = <T>(
+  target: Target,
+  read: (answer: IncomingMessage) => Promise<T>,
+  body?: object,
+): Promise<T> =>
+  new Promise((resolve, reject) => {
+    const fail = (error: Error) => reject(unreachable(error, target.socketPath))
+    request(target, (answer) => read(answer).then(resolve, fail))
+      .on('error', fail)
+      .end(JSON.stringify(body))
   })
+
+/** Returns undefined as soon as the body exceeds `bytesMax`. */
+export async function bodyText(
+  body: AsyncIterable<Buffer>,
+  bytesMax: number,
+): Promise<string | undefined> {
+  const chunks: Buffer[] = []
+  let bytes = 0
+  for await (const chunk of body) {
+    chunks.push(chunk)
+    bytes += chunk.length
+    if (bytes > bytesMax) return undefined
+  }
+  return Buffer.concat(chunks).toString('utf8')
 }
 
 function unreachable({ code = '', message }: NodeJS.ErrnoException, path: string): EngineError {

@@ -15,6 +15,7 @@ import {
   parseBody,
   Refused,
 } from './driver.ts'
+import { bodyText } from './engine.ts'
 
 /** Resolves after the first attempt. `listen`: binds the server to the socket. */
 export async function listenForDocker(options: {
@@ -89,23 +90,14 @@ async function answerCall(
   try {
     const call = calls.get((request.url ?? '').slice(1))
     if (!call) return answer(response, 404, { Err: `there is no call ${request.url}` })
-    answer(response, 200, await call(parseBody(await read(request))))
+    // Reads on, so that the client gets an answer although it sent too much.
+    const text = await bodyText(request.iterator({ destroyOnReturn: false }), bodyBytesMax)
+    if (text === undefined) throw new Refused(`the request has more than ${bodyBytesMax} bytes`)
+    answer(response, 200, await call(parseBody(text)))
   } catch (thrown) {
     answer(response, 500, { Err: `starling: ${textOf(thrown)}` })
     request.resume()
   }
-}
-
-async function read(request: IncomingMessage): Promise<string> {
-  const chunks: Buffer[] = []
-  let bytes = 0
-  // Reads on, so that the client gets an answer although it sent too much.
-  for await (const chunk of request.iterator({ destroyOnReturn: false })) {
-    chunks.push(chunk as Buffer)
-    bytes += (chunk as Buffer).length
-    if (bytes > bodyBytesMax) throw new Refused(`the request has more than ${bodyBytesMax} bytes`)
-  }
-  return Buffer.concat(chunks).toString('utf8')
 }
 
 function answer(response: ServerResponse, status: number, body: object): void {
