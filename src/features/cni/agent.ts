@@ -21,6 +21,6 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
   })
   if (confDir === undefined) return listener
   const places = { confDir, binDir, cniSocket: unusualCniSocket(socket) }
-  const network = keepNetwork({ ...context, network: 'starling', places })
+  const network = keepNetwork({ ...context, places })
   return { close: async () => void (await Promise.all([listener.close(), network.close()])) }
 }

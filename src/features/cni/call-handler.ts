@@ -40,14 +40,15 @@ interface Adding {
   readonly deleted: PromiseWithResolvers<false>
 }
 
-interface CallHandlerHost {
+export interface CallHandlerHost {
   readonly operator: Operator
   readonly containers: Containers
   readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
   readonly startGate?: StartGate | undefined
   readonly clock: Clock
   readonly now: () => HostTime
-  readonly directory: string
+  /** The directory in which the plugin stores DELs that no agent answered. */
+  readonly queue: string
 }
 
 export class CallHandler {
@@ -63,7 +64,7 @@ export class CallHandler {
 
   constructor(host: CallHandlerHost) {
     this.#host = host
-    this.#queue = new DelQueue(host.directory, (body) => this.#late(body))
+    this.#queue = new DelQueue(host.queue, (body) => this.#late(body))
   }
 
   /** Rejects if the plugin's directory cannot be read. */

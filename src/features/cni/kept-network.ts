@@ -15,13 +15,12 @@ import { type Installed, install, precedingNetworks, type Wanted } from './insta
  * stays after the agent has ended, because containers still come and go.
  */
 export function keepNetwork(options: {
-  readonly network: string
   readonly places: Pick<Wanted, 'binDir' | 'confDir' | 'cniSocket'>
   readonly operator: Pick<Operator, 'view'>
   readonly clock: Clock
   readonly reportProblem: (report: ProblemReport) => void
 }): Listener {
-  const { network, places, operator, clock } = options
+  const { places, operator, clock } = options
   const subject = places.confDir
   const unwritten = problemReporter(options.reportProblem, { code: 'network-unwritten', subject })
   const preceded = problemReporter(options.reportProblem, { code: 'network-preceded', subject })
@@ -36,7 +35,7 @@ export function keepNetwork(options: {
     try {
       if (written === undefined || !(await isAsWritten(written))) {
         const host = { bridge: view.bridge, uplink: view.uplink, dns: view.names !== undefined }
-        written = await asWritten(await install({ ...places, ...host, networks: [network] }))
+        written = await asWritten(await install({ ...places, ...host, networks: ['starling'] }))
       }
       unwritten(undefined)
       preceded((await precedingNetworks(written.conflist)).join(', '))

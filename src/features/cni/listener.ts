@@ -7,28 +7,19 @@ import { dirname, join } from 'node:path'
 import { gracefully } from '../../api/socket.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { repeat } from '../../ports/clock.ts'
-import type { Containers } from '../../ports/containers.ts'
 import type { Listener } from '../../ports/listener.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import type { DnsServer, StartGate } from '../offers.ts'
-import { CallHandler } from './call-handler.ts'
+import { CallHandler, type CallHandlerHost } from './call-handler.ts'
 import { Caller } from './caller.ts'
-import type { HostTime } from './wire/call-time.ts'
 
 /** Resolves after the first attempt. `listen`: binds the server to the socket, which only root may use. */
 export async function listenForCni(
-  options: Pick<DaemonContext, 'operator' | 'clock' | 'bootId' | 'wallMs' | 'reportProblem'> & {
-    readonly listen: (server: Server) => Promise<void>
-    /** The directory in which the plugin stores DELs that no agent answered. */
-    readonly queue: string
-    readonly containers: Containers
-    readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
-    readonly startGate?: StartGate | undefined
-  },
+  options: Pick<DaemonContext, 'bootId' | 'wallMs' | 'reportProblem'> &
+    Omit<CallHandlerHost, 'now'> & { readonly listen: (server: Server) => Promise<void> },
 ): Promise<Listener> {
-  const { listen, queue, clock, reportProblem } = options
-  const now = hostClock(options.bootId, options.wallMs)
-  const handler = new CallHandler({ ...options, now, directory: queue })
+  const { listen, queue, clock, reportProblem, bootId, wallMs } = options
+  const now = () => ({ bootId, uptimeMs: uptime() * 1_000, wallMs: wallMs() })
+  const handler = new CallHandler({ ...options, now })
   const report = problemReporter(reportProblem, { code: 'door-shut', subject: 'CNI' })
 
   const serve = async (caller: Caller): Promise<void> => {
@@ -66,7 +57,3 @@ export async function listenForCni(
 
 const callersMax = 1_024
 const attendMs = 30_000
-
-export const hostClock =
-  (bootId: string, wallMs: () => number): (() => HostTime) =>
-  () => ({ bootId, uptimeMs: uptime() * 1_000, wallMs: wallMs() })

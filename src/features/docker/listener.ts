@@ -3,37 +3,35 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { gracefully } from '../../api/socket.ts'
 import type { ProblemReport } from '../../core/event.ts'
-import { type Clock, repeat } from '../../ports/clock.ts'
+import { repeat } from '../../ports/clock.ts'
 import type { Listener } from '../../ports/listener.ts'
-import type { Operator } from '../../ports/operator.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import {
-  type Call,
-  createCalls,
-  type DriverParts,
-  type FindSilent,
-  parseBody,
-  Refused,
-} from './driver.ts'
+import { type Call, createCalls, type DriverParts, parseBody, Refused } from './driver.ts'
 import { bodyText } from './engine.ts'
 
 /** Resolves after the first attempt. `listen`: binds the server to the socket. */
-export async function listenForDocker(options: {
-  readonly listen: (server: Server) => Promise<void>
-  readonly operator: Operator
-  readonly silent: FindSilent
-  readonly startGate?: DriverParts['startGate']
-  readonly clock: Clock
-  readonly reportProblem: (report: ProblemReport) => void
-}): Promise<Listener> {
+export async function listenForDocker(
+  options: Omit<DriverParts, 'closing'> & {
+    readonly listen: (server: Server) => Promise<void>
+    readonly reportProblem: (report: ProblemReport) => void
+  },
+): Promise<Listener> {
   const { listen, clock, reportProblem } = options
   const closing = new AbortController()
   const calls = createCalls({ ...options, closing: closing.signal })
   const report = { code: 'door-shut', subject: 'Docker' } as const
-  let server: Listener | undefined
+  const server = createServer(
+    // Disconnects clients that send nothing.
+    { requestTimeout: requestMsMax, headersTimeout: requestMsMax, maxHeaderSize: 16_384 },
+    (request, response) => void answerCall(calls, request, response),
+  )
+  // dockerd keeps its connections, and cannot repeat a request that it sends just as one is closed.
+  server.keepAliveTimeout = 0
+  server.maxConnections = connectionsMax
+  const { close } = gracefully(server, clock)
   const opening = repeat(clock, async () => {
     try {
-      server = await servePlugin({ calls, listen, clock })
+      await listen(server)
       reportProblem({ ...report, reason: '', active: false })
       return undefined
     } catch (thrown) {
@@ -46,35 +44,12 @@ export async function listenForDocker(options: {
     close: async () => {
       closing.abort()
       await opening.stop()
-      await server?.close()
+      await close()
     },
   }
 }
 
 const retryMs = 30_000
-
-/** Rejects if `listen` fails. */
-export async function servePlugin(options: {
-  readonly calls: ReadonlyMap<string, Call>
-  readonly listen: (server: Server) => Promise<void>
-  readonly clock: Clock
-}): Promise<Listener> {
-  const { calls, listen, clock } = options
-  const server = createServer(
-    // Disconnects clients that send nothing.
-    { requestTimeout: requestMsMax, headersTimeout: requestMsMax, maxHeaderSize: 16_384 },
-    (request, response) => {
-      void answerCall(calls, request, response)
-    },
-  )
-  // dockerd keeps its connections, and cannot repeat a request that it sends just as one is closed.
-  server.keepAliveTimeout = 0
-  server.maxConnections = connectionsMax
-  const listener = gracefully(server, clock)
-  await listen(server)
-  return listener
-}
-
 const connectionsMax = 64
 const requestMsMax = 10_000
 const bodyBytesMax = 65_536

@@ -60,7 +60,6 @@ const checked = () => until('it has looked', () => clock.armed.length === 1)
 
 async function begin(): Promise<void> {
   kept = keepNetwork({
-    network: 'starling',
     places: { binDir, confDir, cniSocket: undefined },
     operator: { view: () => view },
     clock,
