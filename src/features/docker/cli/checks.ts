@@ -1,6 +1,6 @@
 /** Checks that routed packets can reach Docker's containers. */
 
-import { type Flavour, savedTable } from '../../../adapters/firewall/flavours.ts'
+import { savedTable } from '../../../adapters/firewall/flavours.ts'
 import {
   type Check,
   type Facts,
@@ -31,34 +31,22 @@ const firewallChecks = ofFirewall([
       'Docker 28.2 and later drops packets to containers that arrive on another interface than their bridge.',
     fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
     judge: (facts) =>
-      judgeDocker(facts, "to containers' addresses", ({ saved }, { bridge, subnets }) =>
-        rulesOf(saved, 'raw')
-          .filter(({ chain, rule }) => {
-            if (chain !== 'PREROUTING' || !rule.endsWith('-j DROP')) return false
-            const to = parsePrefix(/(?:^| )-d (\S+)/.exec(rule)?.[1] ?? '')
-            const isOurs = to !== undefined && subnets.some((subnet) => contains(subnet, to))
-            return isOurs || rule.includes(`! -i ${bridge} `)
-          })
-          .map(({ rule }) => rule),
-      ),
+      judgeDrops(facts, "to containers' addresses", 'raw', ({ chain, rule }) => {
+        const to = parsePrefix(/(?:^| )-d (\S+)/.exec(rule)?.[1] ?? '')
+        const isOurs = to !== undefined && subnetsOf(facts).some((subnet) => contains(subnet, to))
+        return chain === 'PREROUTING' && (isOurs || rule.includes(`! -i ${facts.setup.bridge} `))
+      }),
   },
   {
     code: 'docker-filter',
     wrong: 'Docker 28 and later drops packets to ports that it does not publish.',
     fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
     judge: (facts) =>
-      judgeDocker(facts, 'to ports that it does not publish', ({ saved }, { bridge }) =>
-        rulesOf(saved, 'filter')
-          .filter(
-            ({ chain, rule }) =>
-              /^DOCKER/.test(chain) &&
-              chain !== 'DOCKER-USER' &&
-              rule.endsWith('-j DROP') &&
-              rule.includes(`-o ${bridge} `) &&
-              rule.includes(`! -i ${bridge} `),
-          )
-          .map(({ rule }) => rule),
-      ),
+      judgeDrops(facts, 'to ports that it does not publish', 'filter', ({ chain, rule }) => {
+        const { bridge } = facts.setup
+        const isInbound = rule.includes(`-o ${bridge} `) && rule.includes(`! -i ${bridge} `)
+        return /^DOCKER/.test(chain) && chain !== 'DOCKER-USER' && isInbound
+      }),
   },
   {
     code: 'docker-nft',
@@ -106,31 +94,23 @@ function judgeNft({ forwarding, setup: { bridge } }: Facts): Findings {
 const anewFix =
   'create the network again: docker network rm NAME; starling docker network NAME (it sets gateway_mode_ipv4=nat-unprotected)'
 
-interface Ours {
-  readonly bridge: string
-  readonly subnets: readonly Prefix[]
-}
+const subnetsOf = ({ agent }: Facts): Prefix[] =>
+  (agent?.status.claims ?? []).flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
 
-function judgeDocker(
-  { iptables, setup, agent }: Facts,
+/** Fails if a rule of `table` that drops packets `concerns` starling's containers. */
+function judgeDrops(
+  { iptables }: Facts,
   what: string,
-  find: (flavour: Flavour, ours: Ours) => readonly string[],
+  table: string,
+  concerns: (found: Record<'chain' | 'rule', string>) => boolean,
 ): Findings {
-  const subnets = (agent?.status.claims ?? []).flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
   return judged(iptables, "Docker's rules", (all) => {
-    const found = all.flatMap((flavour) => find(flavour, { bridge: setup.bridge, subnets }))
+    const found = all
+      .flatMap(({ saved }) => [...savedTable(saved, table).rules])
+      .flatMap(([chain, rules]) => rules.map((rule) => ({ chain, rule: rule.trim() })))
+      .filter((each) => each.rule.endsWith('-j DROP') && concerns(each))
     if (found.length === 0) return ok(`Docker drops no packets ${what}`)
     const rules = counted(found.length, 'rule')
-    return fail(`Docker drops packets ${what} (${rules}: ${found[0]})`, anewFix)
+    return fail(`Docker drops packets ${what} (${rules}: ${found[0]?.rule})`, anewFix)
   })
 }
-
-interface Rule {
-  readonly chain: string
-  readonly rule: string
-}
-
-const rulesOf = (saved: string, table: string): Rule[] =>
-  [...savedTable(saved, table).rules].flatMap(([chain, rules]) =>
-    rules.map((rule) => ({ chain, rule: rule.trim() })),
-  )
