@@ -2,7 +2,7 @@
 
 import { mtuOf } from '../adapters/host/mtu.ts'
 import { printable } from '../core/text/printable.ts'
-import { fail, print, type Shared, statusOf, withAgent } from './session.ts'
+import { CommandError, fail, print, type Shared, statusOf, withAgent } from './session.ts'
 
 export interface Place {
   readonly name: string
@@ -36,6 +36,22 @@ export async function withPlace(
     }
     return use({ name, bridge, subnets, mtu: await mtuOf(uplink) })
   })
+}
+
+/** What an existing network has, and what it must have. */
+export type Property = readonly [what: string, has: string | undefined, wanted: string]
+
+/** Accepts an existing network, or throws a CommandError that names its first wrong property. */
+export function checkNetwork(
+  runtime: string,
+  { name }: Place,
+  properties: readonly Property[],
+): void {
+  const [what, has, wanted] = properties.find(([, has = '', wanted]) => has !== wanted) ?? []
+  if (what === undefined) return
+  const how = `its ${what} is ${has || 'not set'} and must be ${wanted}`
+  const fix = `${runtime} network rm ${name}, or choose another name`
+  throw new CommandError('network-differs', `network ${name} already exists, but ${how}: ${fix}`)
 }
 
 /** `command`: the runtime's own command that creates the network. */

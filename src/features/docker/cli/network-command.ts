@@ -1,10 +1,17 @@
 /** Implements `starling docker network NAME`, which creates the network for Docker's containers. */
 
-import { type Place, printNetwork, withPlace } from '../../../cli/network-place.ts'
+import {
+  checkNetwork,
+  type Place,
+  type Property,
+  printNetwork,
+  withPlace,
+} from '../../../cli/network-place.ts'
 import { fail, type Shared } from '../../../cli/session.ts'
 import { rootless } from '../dockerd.ts'
 import { type Engine, EngineError, engineAt, type Network } from '../engine.ts'
-import { canLackIPv4, createCommand, ipamDriver, obstacleTo, wantedNetwork } from './network.ts'
+
+export const ipamDriver = 'starling'
 
 export interface DockerOptions extends Shared {
   readonly dockerHost: string
@@ -49,26 +56,16 @@ async function make(
   const { name } = wanted
   if (await engine.isRootless())
     return fail(options, 'docker-refused', `${rootless.cause}: ${rootless.fix}`)
-  const obstacle = obstacleTo(wanted, await engine.networks())
-  switch (obstacle.type) {
-    case 'there':
-      return printNetwork(options, place, createCommand(wanted), 'existed')
-    case 'differs':
-      return fail(
-        options,
-        'network-differs',
-        `network ${name} already exists, but ${obstacle.how}: docker network rm ${name}, or choose another name`,
-      )
-    case 'bridge-in-use':
-      return fail(
-        options,
-        'bridge-in-use',
-        `network ${obstacle.by} already has this host's bridge or subnet, and Docker allows only one: use it (docker run --network ${obstacle.by}), or docker network rm ${obstacle.by}`,
-      )
-    case 'nothing':
-      break
-    default:
-      return obstacle satisfies never
+  const networks = await engine.networks()
+  const existing = networks.find((each) => each.name === name)
+  if (existing) {
+    checkNetwork('docker', place, compared(existing, wanted))
+    return printNetwork(options, place, createCommand(wanted), 'existed')
+  }
+  const user = networks.find((each) => sharesPlace(each, wanted))?.name
+  if (user !== undefined) {
+    const message = `network ${user} already has this host's bridge or subnet, and Docker allows only one: use it (docker run --network ${user}), or docker network rm ${user}`
+    return fail(options, 'bridge-in-use', message)
   }
   try {
     await engine.create(wanted)
@@ -91,3 +88,79 @@ function refusal(message: string): string {
   if (!isUnknown) return message
   return `${message}: start the agent with --docker-plugin /run/docker/plugins/${ipamDriver}.sock`
 }
+
+const option = (name: string): string => `com.docker.network.bridge.${name}`
+const bridgeName = option('name')
+const mtuOption = 'com.docker.network.driver.mtu'
+/** Docker's default. */
+const dockerMtu = 1_500
+
+/** `version`: as reported by dockerd. */
+export function wantedNetwork(facts: Place & { readonly version: string }): Network {
+  const { name, bridge, subnets, version, mtu = dockerMtu } = facts
+  const families = ([4, 6] as const).filter((family) =>
+    subnets.some((subnet) => subnet.includes(':') === (family === 6)),
+  )
+  // From version 28, Docker drops packets that are routed to containers, except to published ports. Version 27 does not
+  // know this mode.
+  const modes = majorOf(version) >= 28 ? families : []
+  return {
+    name,
+    driver: 'bridge',
+    ipamDriver,
+    subnets,
+    families,
+    options: new Map([
+      // Otherwise Docker would create a second bridge with the same subnet, and half of the containers would be
+      // unreachable.
+      [bridgeName, bridge],
+      // Other hosts must see the containers' own addresses.
+      [option('enable_ip_masquerade'), 'false'],
+      ...modes.map((family) => [option(`gateway_mode_ipv${family}`), 'nat-unprotected'] as const),
+      // With a larger MTU than the uplink's, TCP would stall.
+      ...(mtu === dockerMtu ? [] : [[mtuOption, `${mtu}`] as const]),
+    ]),
+  }
+}
+
+/** From version 28, Docker supports networks without IPv4. */
+const canLackIPv4 = (version: string): boolean => majorOf(version) >= 28
+
+export function createCommand(network: Network): string {
+  const { name, driver, subnets, families, options } = network
+  return [
+    'docker network create',
+    `--driver ${driver}`,
+    `--ipam-driver ${network.ipamDriver}`,
+    ...(families.includes(4) ? [] : ['--ipv4=false']),
+    ...(families.includes(6) ? ['--ipv6'] : []),
+    ...subnets.map((subnet) => `--subnet ${subnet}`),
+    ...[...options].map(([key, value]) => `--opt ${key}=${value}`),
+    name,
+  ].join(' ')
+}
+
+const sharesPlace = (one: Network, other: Network): boolean =>
+  one.options.get(bridgeName) === other.options.get(bridgeName) ||
+  one.subnets.some((subnet) => other.subnets.includes(subnet))
+
+/** Additional options do not matter. */
+export function compared(is: Network, wanted: Network): Property[] {
+  const familiesOf = ({ families }: Network) => listText(families.map((family) => `IPv${family}`))
+  return [
+    ['driver', is.driver, wanted.driver],
+    ['IPAM driver', is.ipamDriver, wanted.ipamDriver],
+    ['subnet', listText(is.subnets), listText(wanted.subnets)],
+    ['address family', familiesOf(is), familiesOf(wanted)],
+    ...[...wanted.options]
+      // A smaller MTU than possible also works.
+      .filter(([key]) => key !== mtuOption || mtuIn(is) > mtuIn(wanted))
+      .map(([key, value]) => [`option ${key}`, is.options.get(key), value] as const),
+  ]
+}
+
+const mtuIn = ({ options }: Network): number => Number(options.get(mtuOption) ?? dockerMtu)
+
+const listText = (texts: readonly string[]): string => [...texts].sort().join(' and ')
+
+const majorOf = (version: string): number => Number.parseInt(version, 10) || 0

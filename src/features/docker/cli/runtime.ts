@@ -17,7 +17,7 @@ import { resolversIn } from '../../offers.ts'
 import { daemonJson, globalDns, networkMemo, rootless, rootlessSocket } from '../dockerd.ts'
 import { type Engine, EngineError, engineAt } from '../engine.ts'
 import type { Own } from '../feature.ts'
-import { ipamDriver } from './network.ts'
+import { ipamDriver } from './network-command.ts'
 
 export const runtime: Runtime<Own> = { name: 'Docker', find, advice, reword, findRemains }
 

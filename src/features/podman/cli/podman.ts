@@ -1,7 +1,13 @@
 /** Implements `starling podman network`, `install` and `uninstall`. */
 
 import { resolve } from 'node:path'
-import { type Place, printNetwork, withPlace } from '../../../cli/network-place.ts'
+import {
+  checkNetwork,
+  type Place,
+  type Property,
+  printNetwork,
+  withPlace,
+} from '../../../cli/network-place.ts'
 import { fail, print, type Shared } from '../../../cli/session.ts'
 import { printable } from '../../../core/text/printable.ts'
 import { printRemoved } from '../../cni/cli/install.ts'
@@ -81,11 +87,7 @@ async function make(wanted: Network, place: Place, options: NetworkOptions): Pro
       'this podman uses CNI, not netavark: run starling cni install',
     )
   const existing = (await listNetworks()).find((each) => each.name === name)
-  const how = existing && difference(existing, wanted)
-  if (how) {
-    const message = `network ${name} already exists, but ${how}: podman network rm ${name}, or choose another name`
-    return fail(options, 'network-differs', message)
-  }
+  if (existing) checkNetwork('podman', place, compared(existing, wanted))
   const { further } = await survey((existing ?? wanted).options.get('cni_path'))
   if (!further.includes('portmap'))
     console.error('starling: there is no CNI plugin portmap: containers get no published ports')
@@ -101,15 +103,13 @@ async function make(wanted: Network, place: Place, options: NetworkOptions): Pro
   return printNetwork(options, place, createCommand(wanted), 'created')
 }
 
-function difference(is: Network, wanted: Network): string | undefined {
-  if (is.driver !== driver) return `its driver is ${is.driver} and must be ${driver}`
+const compared = (is: Network, wanted: Network): Property[] => [
+  ['driver', is.driver, driver],
   // A smaller MTU than possible also works.
-  if (mtuIn(is) > mtuIn(wanted)) return `its MTU is ${mtuIn(is)} and must be ${mtuIn(wanted)}`
-  for (const [key, value] of wanted.options) {
-    const has = is.options.get(key) ?? 'not set'
-    if (key !== 'mtu' && has !== value) return `its option ${key} is ${has} and must be ${value}`
-  }
-  return undefined
-}
+  ...(mtuIn(is) > mtuIn(wanted) ? [['MTU', `${mtuIn(is)}`, `${mtuIn(wanted)}`] as const] : []),
+  ...[...wanted.options]
+    .filter(([key]) => key !== 'mtu')
+    .map(([key, value]) => [`option ${key}`, is.options.get(key), value] as const),
+]
 
 const mtuIn = ({ options }: Network): number => Number(options.get('mtu') ?? usualMtu)

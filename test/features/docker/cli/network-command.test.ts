@@ -2,12 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { after, afterEach, before, describe, test } from 'node:test'
+import { checkNetwork } from '../../../../src/cli/network-place.ts'
 import type { AgentView } from '../../../../src/core/view.ts'
 import {
+  compared,
   createCommand,
-  obstacleTo,
   wantedNetwork,
-} from '../../../../src/features/docker/cli/network.ts'
+} from '../../../../src/features/docker/cli/network-command.ts'
 import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from '../../../cli/fake-agent.ts'
 import { type FakeEngine, startFakeEngine } from '../../../cli/fake-engine.ts'
 import { type Outcome, run } from '../../../cli/run.ts'
@@ -96,9 +97,14 @@ describe('starling docker network', () => {
     assert.equal(networkOf(1_400).options.get(mtu), '1400')
     for (const usual of [1_500, undefined]) assert.ok(!networkOf(usual).options.has(mtu))
     assert.match(createCommand(networkOf(1_400)), new RegExp(` --opt ${mtu}=1400 `))
-    const differs = { type: 'differs', how: `its option ${mtu} is not set and must be 1400` }
-    assert.deepEqual(obstacleTo(networkOf(1_400), [networkOf(undefined)]), differs)
-    assert.deepEqual(obstacleTo(networkOf(9_000), [networkOf(undefined)]), { type: 'there' })
+    const check = (wanted: number) =>
+      checkNetwork(
+        'docker',
+        { ...facts, mtu: wanted },
+        compared(networkOf(undefined), networkOf(wanted)),
+      )
+    assert.throws(() => check(1_400), new RegExp(`its option ${mtu} is not set and must be 1400:`))
+    assert.doesNotThrow(() => check(9_000))
   })
 
   test('opens all ports to other hosts from Docker 28 on, and adds IPv6 if there is a subnet', async () => {
