@@ -4,41 +4,29 @@ import Registry from 'prom-client/lib/registry.js'
 import type { Durations } from '../../ports/durations.ts'
 import type { Metric, Reading, Sample, Scrape } from './metric.ts'
 
-export interface Exposition {
-  readonly contentType: string
-  readonly text: string
-}
-
-export function exposer(
+export async function expose(
   metrics: readonly Metric[],
-): (scrape: () => Scrape, accept: string) => Promise<Exposition> {
-  let current: Scrape | undefined
+  scrape: Scrape,
+  accept: string,
+): Promise<{ contentType: string; text: string }> {
   // A registry supports only one format, and changes the names of its metrics for it.
-  const registryOf = (contentType: string) => {
-    const registry = new Registry(contentType)
-    for (const metric of metrics) {
-      const { name, help, type } = metric
-      registry.registerMetric({
-        name,
-        type,
-        async get() {
-          const values = current ? valuesOf(name, metric.read(current)) : []
-          return { name: this.name, help, type, values }
-        },
-      })
-    }
-    return registry
+  const registry = new Registry(
+    prefersOpenMetrics(accept)
+      ? Registry.OPENMETRICS_CONTENT_TYPE
+      : Registry.PROMETHEUS_CONTENT_TYPE,
+  )
+  // All values are read synchronously, so they belong to the same moment.
+  for (const { name, help, type, read } of metrics) {
+    const values = valuesOf(name, read(scrape))
+    registry.registerMetric({
+      name,
+      type,
+      async get() {
+        return { name: this.name, help, type, values }
+      },
+    })
   }
-  const openMetrics = registryOf(Registry.OPENMETRICS_CONTENT_TYPE)
-  const plain = registryOf(Registry.PROMETHEUS_CONTENT_TYPE)
-  return async (scrape, accept) => {
-    const registry = prefersOpenMetrics(accept) ? openMetrics : plain
-    current = scrape()
-    // All values are read synchronously, so they belong to the same moment.
-    const text = registry.metrics()
-    current = undefined
-    return { contentType: registry.contentType, text: await text }
-  }
+  return { contentType: registry.contentType, text: await registry.metrics() }
 }
 
 /** True if the client accepts OpenMetrics at least as much as plain text. */

@@ -26,8 +26,6 @@ export interface Scrape
     AgentView,
     'claims' | 'convergence' | 'ipam' | 'kept' | 'nodes' | 'own' | 'problems' | 'root' | 'routes'
   > {
-  /** The samples of other features, by the metric's name. */
-  readonly ofFeatures: ReadonlyMap<string, readonly Sample[]>
   readonly describe: Describe
   readonly notes: NoteCounts
   readonly traffic: Traffic

@@ -1,14 +1,14 @@
 /** Serves /metrics, /healthz and /readyz. */
 
-import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { RequestListener, ServerResponse } from 'node:http'
 import { listenOnWeb, type WebEndpoint } from '../../adapters/web/listener.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
-import type { DaemonContext, FeatureMetric } from '../../daemon/hooks.ts'
+import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { Listener } from '../../ports/listener.ts'
 import type { Operator } from '../../ports/operator.ts'
 import { clusterMetrics } from './cluster.ts'
-import { exposer } from './exposition.ts'
+import { expose } from './exposition.ts'
 import { hostMetrics } from './host.ts'
 import { countNotes, type Metric, type Scrape } from './metric.ts'
 import { pathMetrics } from './paths.ts'
@@ -31,23 +31,22 @@ export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
   const { counts, stop } = countNotes(operator.watch)
   const isReady = readiness(operator.view)
   const scrape = scraper(options, counts, () => isReady() === '')
-  const expose = exposer(Object.values(metricGroups(options.metrics)).flat())
-  const answers: Readonly<
-    Record<string, (request: IncomingMessage, response: ServerResponse) => void>
-  > = {
+  const exposition = async (accept = '') => {
+    const added = await Promise.all(
+      options.metrics.map(async (metric): Promise<Metric> => {
+        const samples = await metric.read(options.offers)
+        return { ...metric, read: () => samples }
+      }),
+    )
+    return expose(Object.values(metricGroups(added)).flat(), scrape(), accept)
+  }
+  const answers: Readonly<Record<string, RequestListener>> = {
     '/metrics': (request, response) => {
-      Promise.all(
-        options.metrics.map(async ({ name, read }) => [name, await read(options.offers)] as const),
+      exposition(request.headers.accept).then(
+        ({ contentType, text }) =>
+          response.writeHead(200, { 'content-type': contentType }).end(text),
+        () => reply(response, 500, 'The agent could not answer.'),
       )
-        .then((all) =>
-          expose(() => ({ ...scrape(), ofFeatures: new Map(all) }), request.headers.accept ?? ''),
-        )
-        .then(
-          ({ contentType, text }) => {
-            response.writeHead(200, { 'content-type': contentType }).end(text)
-          },
-          () => reply(response, 500, 'The agent could not answer.'),
-        )
     },
     '/healthz': (_, response) => judge(response, liveness(kernelWaitMs())),
     '/readyz': (_, response) => judge(response, isReady()),
@@ -65,7 +64,7 @@ function scraper(
   { operator, traffic, applied, linesLost, software, clock, describe }: MetricsOptions,
   notes: Scrape['notes'],
   isReady: () => boolean,
-): () => Omit<Scrape, 'ofFeatures'> {
+): () => Scrape {
   let changed = { to: false, at: clock.now() }
   return () => {
     const { claims, convergence, ipam, kept, nodes, own, problems, root, routes } = operator.view()
@@ -133,19 +132,11 @@ function unready(view: AgentView): HealthProblem {
  * In the order of docs/reference/metrics.md. Dashboards and alerts depend on these names, so a published metric is never removed
  * and never changes its meaning.
  */
-export const metricGroups = (
-  added: readonly FeatureMetric[],
-): Readonly<Record<string, readonly Metric[]>> => ({
+export const metricGroups = <Added>(
+  added: readonly Added[],
+): Record<string, readonly (Metric | Added)[]> => ({
   'The cluster as this node sees it': clusterMetrics,
-  'Routes and addresses of this host': [
-    ...hostMetrics,
-    ...added.map(
-      (metric): Metric => ({
-        ...metric,
-        read: ({ ofFeatures }) => ofFeatures.get(metric.name) ?? [],
-      }),
-    ),
-  ],
+  'Routes and addresses of this host': [...hostMetrics, ...added],
   'Paths to other hosts': pathMetrics,
   'Gossip and the process': trafficMetrics,
 })

@@ -33,7 +33,7 @@ function metricTables(): string {
     .join('\n')
 }
 
-const labelsOf = ({ labels }: Metric): string =>
+const labelsOf = ({ labels }: Pick<Metric, 'labels'>): string =>
   Object.entries(labels)
     .map(([label, values]) => {
       const text =
