@@ -5,7 +5,7 @@
 
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http'
+import { createServer, type RequestListener, type Server, type ServerResponse } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import { isIP, type Socket } from 'node:net'
 import { type Listener, unusable } from '../../ports/listener.ts'
@@ -53,11 +53,10 @@ export async function listenOnWeb(
   })
   server.on('request', (request, response) => {
     for (const [name, value] of Object.entries(cautions)) response.setHeader(name, value)
-    const refusal = refusalOf(request, names)
-    if (refusal) {
-      response.writeHead(refusal.status, plain).end(`${refusal.text}\n`)
-      return
-    }
+    if (!isOwnHost(request.headers.host ?? '', names))
+      return reply(response, 421, 'This agent does not answer to that host name (see webName).')
+    if (request.method !== 'GET' && request.method !== 'HEAD')
+      return reply(response, 405, 'Only GET and HEAD are answered.')
     try {
       answer(request, response)
     } catch {
@@ -80,6 +79,11 @@ export async function listenOnWeb(
   }
 }
 
+/** Answers with one line of text. */
+export function reply(response: ServerResponse, status: number, text: string): void {
+  response.writeHead(status, plain).end(`${text}\n`)
+}
+
 const plain = { 'content-type': 'text/plain; charset=utf-8' }
 
 /** Pages that need more permissions override these headers. */
@@ -89,18 +93,6 @@ const cautions: Readonly<Record<string, string>> = {
   'cross-origin-resource-policy': 'same-origin',
   'referrer-policy': 'no-referrer',
   'x-content-type-options': 'nosniff',
-}
-
-function refusalOf(
-  { method, headers }: IncomingMessage,
-  names: readonly string[],
-): { readonly status: number; readonly text: string } | undefined {
-  if (!isOwnHost(headers.host ?? '', names)) {
-    return { status: 421, text: 'This agent does not answer to that host name (see webName).' }
-  }
-  if (method !== 'GET' && method !== 'HEAD')
-    return { status: 405, text: 'Only GET and HEAD are answered.' }
-  return undefined
 }
 
 /**

@@ -1,7 +1,7 @@
 /** Serves /metrics, /healthz and /readyz. */
 
 import type { RequestListener, ServerResponse } from 'node:http'
-import { listenOnWeb, type WebEndpoint } from '../../adapters/web/listener.ts'
+import { listenOnWeb, reply, type WebEndpoint } from '../../adapters/web/listener.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
@@ -81,10 +81,6 @@ function scraper(
 
 const judge = (response: ServerResponse, verdict: HealthProblem): void =>
   verdict === '' ? reply(response, 200, 'ok') : reply(response, 503, verdict)
-
-function reply(response: ServerResponse, status: number, text: string): void {
-  response.writeHead(status, { 'content-type': 'text/plain; charset=utf-8' }).end(`${text}\n`)
-}
 
 /** Empty if all is well, otherwise a line that explains the problem. */
 export type HealthProblem = string

@@ -3,7 +3,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { extname, join } from 'node:path'
-import { listenOnWeb, type WebEndpoint, WebError } from '../../adapters/web/listener.ts'
+import { listenOnWeb, reply, type WebEndpoint, WebError } from '../../adapters/web/listener.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { Listener } from '../../ports/listener.ts'
@@ -30,13 +30,13 @@ export async function openPage(options: PageOptions): Promise<Listener> {
       const { pathname, searchParams } = new URL(`http://page${request.url ?? '/'}`)
       const file = files.get(pathname)
       if (file) sendFile(request, response, file)
-      else if (!pathname.startsWith('/api/')) notFound(response)
+      else if (!pathname.startsWith('/api/')) reply(response, 404, 'Not found.')
       // Pages of other sites could not read the answer, but would use up resources.
       else if (isForeign(request))
         answer(response, 403, { problem: 'Only the page itself may request this.' })
       else if (pathname === '/api/watch') watch(stream, request, response)
       else if (pathname === '/api/explain') void explain(searchParams.get('of') ?? '', response)
-      else notFound(response)
+      else reply(response, 404, 'Not found.')
     })
     return {
       close: () => {
@@ -131,10 +131,6 @@ function answer(response: ServerResponse, status: number, body: object): void {
   response.end(printableText(body))
 }
 
-function notFound(response: ServerResponse): void {
-  response.writeHead(404, { 'content-type': 'text/plain; charset=utf-8' }).end('Not found.\n')
-}
-
 export interface PageFile {
   readonly type: string
   readonly plain: Buffer
@@ -147,33 +143,19 @@ export function readPageFiles(directory: string = builtPage): ReadonlyMap<string
     throw new WebError(`the page is not built: there is no ${directory}`, 'run npm run build')
   }
   return new Map(
-    Object.entries(fileNames).map(([path, name]) => {
+    Object.entries(pageFiles).map(([path, [name, type]]) => {
       const file = join(directory, name)
-      return [
-        path,
-        {
-          type: fileTypes[extname(name)] ?? '',
-          plain: readFileSync(file),
-          gzip: readFileSync(`${file}.gz`),
-        },
-      ]
+      return [path, { type, plain: readFileSync(file), gzip: readFileSync(`${file}.gz`) }]
     }),
   )
 }
 
-const fileNames: Readonly<Record<string, string>> = {
-  '/': 'index.html',
-  '/page.js': 'page.js',
-  '/style.css': 'style.css',
-  '/icon.svg': 'icon.svg',
-}
-
-const fileTypes: Readonly<Record<string, string>> = {
-  '.html': 'text/html; charset=utf-8',
-  '.js': 'text/javascript; charset=utf-8',
-  '.css': 'text/css; charset=utf-8',
-  '.svg': 'image/svg+xml',
-}
+const pageFiles = {
+  '/': ['index.html', 'text/html; charset=utf-8'],
+  '/page.js': ['page.js', 'text/javascript; charset=utf-8'],
+  '/style.css': ['style.css', 'text/css; charset=utf-8'],
+  '/icon.svg': ['icon.svg', 'image/svg+xml'],
+} as const
 
 /** The source file is three directories deeper than the built one. */
 const builtPage = join(
