@@ -11,13 +11,13 @@ export class Rows<T extends object, R extends object> {
   #made: ReadonlyMap<string, Made<T, R>> = new Map()
   #context: object = {}
 
-  /** Returns at most `rowsMax` rows. `context`: other data that rows depend on. */
+  /** Returns at most `rowsMax` rows. `context`: other plain data that rows depend on. */
   of(
     list: readonly T[],
     context: object,
     { key, row }: { key: (each: T) => string; row: (each: T) => R },
   ): ReadonlyMap<string, R> {
-    const before = sameFacts(this.#context, context) ? this.#made : undefined
+    const before = isEqual(this.#context, context) ? this.#made : undefined
     const made = new Map<string, Made<T, R>>()
     const rows = new Map<string, R>()
     for (const each of list) {
@@ -32,19 +32,6 @@ export class Rows<T extends object, R extends object> {
     this.#context = context
     return rows
   }
-}
-
-/** Compares properties and the items of lists. Deeper values are never changed in place. */
-function sameFacts(a: object, b: object): boolean {
-  const before = a as Readonly<Record<string, unknown>>
-  const after = b as Readonly<Record<string, unknown>>
-  for (const name in after) {
-    const [old, fact] = [before[name], after[name]]
-    if (old === fact) continue
-    if (!Array.isArray(old) || !Array.isArray(fact) || old.length !== fact.length) return false
-    if (!fact.every((each, index) => each === old[index])) return false
-  }
-  return true
 }
 
 export const rowsMax = 8_192

@@ -16,14 +16,13 @@ import { exclusionsIn } from '../../core/claims/subnets.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../core/view.ts'
+import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { Describe } from '../../messages/catalogue.ts'
-import type { Clock } from '../../ports/clock.ts'
-import type { Operator } from '../../ports/operator.ts'
 import type { Noted } from '../../ports/telemetry.ts'
 import type * as api from '../../wire/proto/starling.ts'
 import type { NamesView } from '../offers.ts'
-import type { HeadMessage, NamedMessage, PlacedClaim, Snapshot, SnapshotEvent } from './messages.ts'
-import { type PoolMessage, placeIn, poolMessage } from './pool-map.ts'
+import type { NamedMessage, PlacedClaim, Snapshot, SnapshotEvent } from './messages.ts'
+import { placeIn, poolMessage } from './pool-map.ts'
 import { Rows, rowsMax } from './rows.ts'
 
 interface HostSide {
@@ -37,17 +36,7 @@ export async function followSnapshots({
   inabilities,
   clock,
   describe,
-}: {
-  readonly describe: Describe
-  readonly operator: Operator
-  readonly inabilities: () => Promise<readonly api.InabilityMessage[]>
-  readonly clock: Clock
-}): Promise<{
-  /** Starts to follow the agent. The returned function gives the present snapshot. */
-  follow(): () => Snapshot
-  event(noted: Noted): SnapshotEvent | undefined
-  explainPrefix(prefix: Prefix): api.ExplainPrefixResponse
-}> {
+}: Pick<DaemonContext, 'operator' | 'inabilities' | 'clock' | 'describe'>) {
   const read = async (): Promise<HostSide> => {
     const [links, lacks] = await Promise.all([readLinkNames(), inabilities()])
     return { links, inabilities: lacks }
@@ -59,6 +48,7 @@ export async function followSnapshots({
     host = await read()
   }
   return {
+    /** Starts to follow the agent. The returned function gives the present snapshot. */
     follow: () => {
       const snapshot = snapshotMaker(describe)
       return () => {
@@ -66,11 +56,11 @@ export async function followSnapshots({
         return snapshot(view(), host)
       }
     },
-    event: (noted) => {
+    event: (noted: Noted): SnapshotEvent | undefined => {
       const { fields, dropped, ...event } = eventMessage(noted, describe)
       return event.level === 'debug' ? undefined : event
     },
-    explainPrefix: (prefix) => explainPrefix(view(), prefix, host.links),
+    explainPrefix: (prefix: Prefix) => explainPrefix(view(), prefix, host.links),
   }
 }
 
@@ -84,19 +74,31 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
     // Copied, because each property is computed when it is read.
     const view: AgentView = { ...live }
     const { own, phase, ipam, kept } = view
-    const { links } = host
+    const { links, inabilities } = host
     const taken = view.claims.map(({ claim }) => claim.prefix)
     const pools = own.pools.map((pool) => poolMessage(pool, taken))
     const leases = [...ipam.leases(), ...kept.map(({ lease }) => lease)]
     const excluded = exclusionsOf(view.nodes, own.pools)
     if (named.revision !== view.names?.revision) named = namedIn(view.names)
+    const { uptimeMs, problems, ...status } = statusMessage(view, 0, links, describe)
     return {
-      head: headOf(view, host, describe, {
-        pools,
-        excluded: excluded.size,
-        leases: leases.length,
+      head: {
+        ...status,
+        inabilities,
+        problems: problems.slice(0, problemsMax),
+        problemsTotal: problems.length,
+        domain: view.names ? domain : '',
         hasMoreNames: named.hasMore,
-      }),
+        bootedAtMs: own.bootedAtMs,
+        pools,
+        totals: {
+          nodes: view.nodes.length,
+          claims: view.claims.length,
+          excluded: excluded.size,
+          routes: view.routes.length,
+          leases: leases.length,
+        },
+      },
       lists: {
         nodes: nodes.of(view.nodes, {}, { key: ({ record }) => record.origin, row: peerMessage }),
         claims: claims.of(
@@ -121,7 +123,7 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
         ),
         routes: routes.of(
           differingFirst(view.routes),
-          { phase, links },
+          { phase, links: [...links] },
           {
             key: ({ prefix, origin = '', kind, wanted, kernel }) =>
               // A prefix may have several leftover routes with different metrics.
@@ -135,32 +137,6 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
         names: named.rows,
       },
     }
-  }
-}
-
-function headOf(
-  view: AgentView,
-  { links, inabilities }: HostSide,
-  describe: Describe,
-  known: { pools: readonly PoolMessage[]; excluded: number; leases: number; hasMoreNames: boolean },
-): HeadMessage {
-  const { uptimeMs, problems, ...status } = statusMessage(view, 0, links, describe)
-  return {
-    ...status,
-    inabilities,
-    problems: problems.slice(0, problemsMax),
-    problemsTotal: problems.length,
-    domain: view.names ? domain : '',
-    hasMoreNames: known.hasMoreNames,
-    bootedAtMs: view.own.bootedAtMs,
-    pools: known.pools,
-    totals: {
-      nodes: view.nodes.length,
-      claims: view.claims.length,
-      excluded: known.excluded,
-      routes: view.routes.length,
-      leases: known.leases,
-    },
   }
 }
 
