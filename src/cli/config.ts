@@ -6,30 +6,18 @@
 import { storedPools } from '../adapters/store/store.ts'
 import { loadConfig, printProblems } from '../config/config.ts'
 import { schemaOf } from '../config/schema.ts'
-import type { EffectiveSetting } from '../config/source.ts'
+import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import type { Features } from './feature.ts'
 import { type Column, table } from './layout.ts'
 import { answerMs, exitCode, printJson } from './session.ts'
 
 export async function config(args: readonly string[], features: Features): Promise<number> {
-  const json = args.includes('--json')
-  const result = loadConfig({
-    schema: schemaOf(features),
-    args,
-    env: process.env,
-    others: ['--json'],
-    storedPools,
-  })
-  if (!result.ok) {
-    if (json) printJson({ problems: result.problems })
-    console.error(printProblems(result.problems))
-    return exitCode.usage
-  }
-  for (const warning of result.warnings) console.error(`starling: ${warning}`)
+  const result = loadOrReport(args, ['--json'], features)
+  if (!result) return exitCode.usage
   const isBare = result.settings.every(({ key, from }) => from === 'default' || key === 'socket')
   const running = isBare ? await inForce(result.config.socket, result.settings) : undefined
   const settings = running ?? result.settings
-  if (json) {
+  if (args.includes('--json')) {
     printJson({
       settings,
       /** An agent is running with them. */
@@ -46,6 +34,23 @@ export async function config(args: readonly string[], features: Features): Promi
       : '\nAn agent that you start here, with the same flags and variables, would have these settings.',
   )
   return exitCode.fine
+}
+
+/** Prints what is wrong with the settings. `others`: the command's flags that are no settings. */
+export function loadOrReport(
+  args: readonly string[],
+  others: readonly string[],
+  features: Features,
+): LoadedConfig | undefined {
+  const schema = schemaOf(features)
+  const result = loadConfig({ schema, args, env: process.env, others, storedPools })
+  if (!result.ok) {
+    if (args.includes('--json')) printJson({ problems: result.problems })
+    console.error(printProblems(result.problems))
+    return undefined
+  }
+  for (const warning of result.warnings) console.error(`starling: ${warning}`)
+  return result
 }
 
 /** Returns undefined if no agent answers. `defaults` determine the type of each value. */

@@ -61,4 +61,4 @@ export type Answered = keyof typeof answers
 
 /** The JSON of a failed command, and of a wrong configuration. */
 export const failure = printedShape('src/cli/session.ts', 'fail')
-export const wrongConfiguration = printedShape('src/cli/config.ts', 'config', 'first')
+export const wrongConfiguration = printedShape('src/cli/config.ts', 'loadOrReport')

@@ -20,16 +20,12 @@ const files = [
 const program = programOf(files.map((file) => `${directory}${file}`))
 const checker = program.getTypeChecker()
 
-/** Returns the last JSON that the function `name` in `file` prints. The first may be that of a wrong configuration. */
-export function printedShape(
-  file: (typeof files)[number],
-  name: string,
-  which: 'last' | 'first' = 'last',
-): Shape {
+/** Returns the last JSON that the function `name` in `file` prints. */
+export function printedShape(file: (typeof files)[number], name: string): Shape {
   const source = program.getSourceFile(`${directory}${file}`)
   const body = source?.statements.find((statement) => declares(statement, name))
   const printed = body ? [...printedIn(body)] : []
-  const value = printed.at(which === 'last' ? -1 : 0)
+  const value = printed.at(-1)
   if (!value) throw new Error(`${name} of ${file} prints no JSON`)
   return shapeOf(checker.getTypeAtLocation(value), name)
 }

@@ -1,11 +1,8 @@
-/** Implements `starling doctor`, which checks the host and its view of the cluster, and prints fixes. */
-
-import { storedPools } from '../../adapters/store/store.ts'
-import { loadConfig, printProblems, writtenSetting } from '../../config/config.ts'
+import { writtenSetting } from '../../config/config.ts'
 import { takeOption } from '../../config/flags.ts'
-import { schemaOf } from '../../config/schema.ts'
+import { loadOrReport } from '../config.ts'
 import { checksOf, type Features } from '../feature.ts'
-import { exitCode, fail, outputOf, print, printJson } from '../session.ts'
+import { exitCode, fail, outputOf, print } from '../session.ts'
 import { setupOf } from './check.ts'
 import { checksWith, diagnose, verdictOf } from './checks.ts'
 import { gatherFacts } from './gather.ts'
@@ -21,20 +18,8 @@ export async function doctor(args: readonly string[], features: Features): Promi
   if (anonymize && bundle === undefined) {
     return fail(wanted, 'usage', '--anonymize needs --bundle FILE.tar.gz')
   }
-  const others = ['--json', '--all', '--anonymize', '--bundle']
-  const loaded = loadConfig({
-    schema: schemaOf(features),
-    args: rest,
-    env: process.env,
-    others,
-    storedPools,
-  })
-  if (!loaded.ok) {
-    if (wanted.json) printJson({ problems: loaded.problems })
-    console.error(printProblems(loaded.problems))
-    return exitCode.usage
-  }
-  for (const warning of loaded.warnings) console.error(`starling: ${warning}`)
+  const loaded = loadOrReport(rest, ['--json', '--all', '--anonymize', '--bundle'], features)
+  if (!loaded) return exitCode.usage
   const packer = bundle === undefined ? undefined : await import('./bundle.ts')
   const taken = bundle === undefined ? '' : packer?.refusal(bundle)
   if (taken) return fail(wanted, 'bundle-unwritable', taken)
