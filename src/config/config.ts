@@ -89,11 +89,14 @@ export function loadConfig(input: {
     .keysWhere(({ secret }) => secret)
     .some((key) => readings.get(key)?.where.startsWith(`${path}:`))
   const keyFiles = schema.keysWhere(({ namesSecret }) => namesSecret).map((key) => parsed.get(key))
+  // These follow from the pools unless they are set.
+  const lengths = config.pools.map(({ subnetLength }) => subnetLength)
+  parsed.set('prefixLength', lengths).set('acceptPrefixes', config.accept)
   return {
     ok: true,
     schema,
     config,
-    settings: effectiveSettings(schema, config, parsed, readings),
+    settings: effectiveSettings(schema, parsed, readings),
     warnings: [...keyFiles, hasSecret && path].flatMap((file) =>
       file ? exposureOf(String(file)) : [],
     ),

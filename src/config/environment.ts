@@ -1,6 +1,12 @@
 /** Reads settings from environment variables. */
 
-import { fileVariable, invitationVariable, nearest, variableOf, variablePrefix } from './names.ts'
+import {
+  didYouMean,
+  fileVariable,
+  invitationVariable,
+  variableOf,
+  variablePrefix,
+} from './names.ts'
 import type { Schema } from './schema.ts'
 import { type Problem, type Reading, type Source, writtenValues } from './source.ts'
 
@@ -35,12 +41,8 @@ function unknownVariable(variable: string, value: string, variables: readonly st
       mend: 'set enableServiceLinks: false in the pod',
     }
   }
-  const known = nearest(variable, [...variables, fileVariable])
-  return {
-    where: variable,
-    message: 'is an unknown variable',
-    mend: known
-      ? `did you mean ${known}?`
-      : 'unset it; docs/reference/configuration.md lists them all',
-  }
+  const mend =
+    didYouMean(variable, [...variables, fileVariable]) ??
+    'unset it; docs/reference/configuration.md lists them all'
+  return { where: variable, message: 'is an unknown variable', mend }
 }

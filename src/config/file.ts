@@ -4,7 +4,7 @@ import { readFileSync, statSync } from 'node:fs'
 import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument, stringify } from 'yaml'
 import { reasonOf } from '../ports/thrown.ts'
 import { writtenLines, writtenText } from '../wire/files/text.ts'
-import { nearest } from './names.ts'
+import { didYouMean } from './names.ts'
 import { key as clusterKey } from './parsers.ts'
 import type { Schema } from './schema.ts'
 import type { Problem, Reading, Source, Values, WrittenValue } from './source.ts'
@@ -118,7 +118,8 @@ function readYaml({ keys, fieldOf }: Schema, text: string, path: string): Source
     const where = at(keyNode?.range?.[0] ?? 0)
     const key = isScalar(keyNode) ? String(keyNode.value) : ''
     if (!keys.includes(key)) {
-      problems.push(unknownKey(key, where, keys))
+      const mend = didYouMean(key, keys) ?? 'docs/reference/configuration.md lists them all'
+      problems.push({ where, message: `${JSON.stringify(key)} is an unknown key`, mend })
       continue
     }
     const values = valuesOf({ key, list: fieldOf(key).list }, pair.value as Node | null, at)
@@ -149,13 +150,4 @@ function valuesOf(
     values.push({ text: String(item.value), where: at(item.range?.[0] ?? 0) })
   }
   return values
-}
-
-function unknownKey(name: string, where: string, keys: readonly string[]): Problem {
-  const known = nearest(name, keys)
-  return {
-    where,
-    message: `${JSON.stringify(name)} is an unknown key`,
-    mend: known ? `did you mean ${known}?` : 'docs/reference/configuration.md lists them all',
-  }
 }

@@ -3,7 +3,7 @@
 import { parseArgs } from 'node:util'
 import { unquoted } from '../wire/files/text.ts'
 import type { Field } from './field.ts'
-import { fileFlag, flagOf, nearest } from './names.ts'
+import { didYouMean, fileFlag, flagOf } from './names.ts'
 import type { Schema } from './schema.ts'
 import { type Problem, type Reading, type Source, writtenValues } from './source.ts'
 
@@ -49,7 +49,8 @@ export function readFlags(
     const { key, isSwitch, list = false } = flags.get(flag) ?? {}
     const value = token.value ?? (isSwitch ? 'true' : undefined)
     if (key === undefined && flag !== fileFlag) {
-      problems.push(unknownFlag(flag, known))
+      const mend = didYouMean(flag, known) ?? 'starling agent --help lists them all'
+      problems.push({ where: flag, message: 'is an unknown flag', mend })
     } else if (value === undefined || known.includes(value)) {
       problems.push({ where: flag, message: 'has no value', mend: `write ${flag} VALUE` })
     } else if (key === undefined) {
@@ -127,12 +128,3 @@ function joined(tokens: readonly Token[], flags: Flags): readonly Token[] {
 const belongsToMistake = (before: Token | undefined, known: readonly string[]): boolean =>
   before?.kind === 'option' &&
   (!known.includes(before.rawName) || known.includes(before.value ?? ''))
-
-function unknownFlag(flag: string, known: readonly string[]): Problem {
-  const near = nearest(flag, known)
-  return {
-    where: flag,
-    message: 'is an unknown flag',
-    mend: near ? `did you mean ${near}?` : 'starling agent --help lists them all',
-  }
-}

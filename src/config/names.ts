@@ -25,4 +25,10 @@ export function nearest(word: string, known: readonly string[]): string | undefi
     : undefined
 }
 
+/** Returns the fix for a mistyped name, or undefined if no known one is similar. */
+export function didYouMean(word: string, known: readonly string[]): string | undefined {
+  const near = nearest(word, known)
+  return near && `did you mean ${near}?`
+}
+
 const lower = (text: string): string => text.toLowerCase()

@@ -95,11 +95,7 @@ export function checkRules(
     }
   }
   if (parsed.pool?.length === 0) refuse('pool', 'pool is empty', 'name at least one prefix')
-  if (parsed.pool && parsed.prefixLength) {
-    checkLengths(parsed.pool, parsed.prefixLength, (message, fix) =>
-      refuse('prefixLength', message, fix),
-    )
-  }
+  if (parsed.pool && parsed.prefixLength) checkLengths(parsed.pool, parsed.prefixLength, refuse)
   return problems
 }
 
@@ -150,10 +146,11 @@ function checkWeb({ keysWhere }: Schema, parsed: Parsed, refuse: Refuse): void {
 function checkLengths(
   prefixes: readonly Prefix[],
   lengths: readonly number[],
-  refuse: (message: string, fix: string) => void,
+  refuse: Refuse,
 ): void {
   if (lengths.length > prefixes.length) {
     refuse(
+      'prefixLength',
       `there are more prefix lengths (${lengths.length}) than pools (${prefixes.length})`,
       'give one --prefix-length for each --pool, in the same order',
     )
@@ -162,6 +159,7 @@ function checkLengths(
     const max = subnetLengthMax[prefix.family]
     if (subnetLength > prefix.length && subnetLength <= max) continue
     refuse(
+      'prefixLength',
       `prefix length ${subnetLength} does not divide pool ${prefix.text} (IPv${prefix.family})`,
       `write ${prefix.length + 1} to ${max}`,
     )
