@@ -4,13 +4,7 @@ import type { ApiClient } from '../api/client.ts'
 import { parseAddress } from '../core/ip/address.ts'
 import { parseInterface, parsePrefix } from '../core/ip/prefix.ts'
 import { printable } from '../core/text/printable.ts'
-import {
-  dialText,
-  fenceText,
-  namesText,
-  secondText,
-  standingText,
-} from '../messages/status/facts.ts'
+import { claimFacts, dialText, namesText, secondText } from '../messages/status/facts.ts'
 import { connectionText, fullPeerText, isMissed } from '../messages/status/peer.ts'
 import { lookupText, routeStateText, wantedText } from '../messages/status/route.ts'
 import type * as api from '../wire/proto/starling.ts'
@@ -201,31 +195,20 @@ const leaseText = (lease: api.LeaseMessage): string =>
 const lastText = ({ last, released }: api.ExplainResponse): string =>
   last ? `held by ${attachmentText(last)} until ${secondText(released)}` : ''
 
-function claimText(claim: api.ClaimMessage): string {
-  const { prefix, name, own, state, confirmedAt } = claim
-  const parts = [
-    `${prefix} of ${name}${own ? ' (this node)' : ''}`,
-    confirmedAt === '' ? state : `confirmed ${secondText(confirmedAt)}`,
-    standingText(claim),
-    fenceText(claim),
-  ]
-  return parts.filter((part) => part !== '').join(', ')
-}
+const claimText = (claim: api.ClaimMessage): string =>
+  `${claim.prefix} of ${claim.name}${claim.own ? ' (this node)' : ''}, ${claimFacts(claim, secondText)}`
 
 function routeText({ route }: api.ExplainResponse, winner: api.ClaimMessage | undefined): string {
   if (!route) return winner?.own ? 'on the bridge of this host' : 'no route of starling leads to it'
   const kept = route.kind === 'kept' ? `, kept by ${route.name} from before a partition healed` : ''
-  return `${routeFacts(route)}${kept}${reasonText(route)}`
+  return wholeRoute(route, kept)
 }
 
-const wholeRoute = (route: api.RouteMessage): string => `${routeFacts(route)}${reasonText(route)}`
-
-const reasonText = ({ reason, mend: fix }: api.RouteMessage): string =>
-  `${reason === '' ? '' : `: ${reason}`}${fix === '' ? '' : ` -> ${fix}`}`
-
-function routeFacts(route: api.RouteMessage): string {
-  const { prefix, kernel, state } = route
-  return `${`${prefix} ${wantedText(route)}`.trimEnd()}, ${routeStateText(state)}${kernel && !kernel.owned ? ' (not ours)' : ''}`
+function wholeRoute(route: api.RouteMessage, remark = ''): string {
+  const { prefix, kernel, state, reason, mend: fix } = route
+  const wanted = `${prefix} ${wantedText(route)}`.trimEnd()
+  const alien = kernel && !kernel.owned ? ' (not ours)' : ''
+  return `${wanted}, ${routeStateText(state)}${alien}${remark}${reason && `: ${reason}`}${fix && ` -> ${fix}`}`
 }
 
 /** Follows a packet and its answer from host to host, and marks the first problem. */

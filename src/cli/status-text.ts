@@ -3,6 +3,7 @@
 import { counted } from '../core/text/listed.ts'
 import { encryptionFacts } from '../messages/status/encryption.ts'
 import { durationText } from '../messages/status/facts.ts'
+import { missedCounts } from '../messages/status/peer.ts'
 import { type NestedProblem, nestedProblems } from '../messages/status/problems.ts'
 import { targetText } from '../messages/status/route.ts'
 import { verdictOf } from '../messages/status/verdict.ts'
@@ -61,25 +62,12 @@ function problemText({ level, message, code, mend: fix, depth }: NestedProblem):
   return lines
 }
 
-/** Returns `, 1 host down, 2 suspect`. */
-function missedText({ missed }: StatusResponse): string {
-  const counts: readonly (readonly [number, string])[] = [
-    [missed.hostDown, missed.hostDown === 1 ? 'host down' : 'hosts down'],
-    [missed.agentDown, missed.agentDown === 1 ? 'agent down' : 'agents down'],
-    [missed.displaced, 'displaced'],
-    [missed.suspect, 'suspect'],
-  ]
-  return counts
-    .filter(([count]) => count > 0)
-    .map(([count, word]) => `, ${count} ${word}`)
-    .join('')
-}
-
 const shownMax = 8
 
 function facts(state: StatusResponse, features: readonly FeatureCommands[]): string[] {
   const others = state.nodes - 1
   const { routes } = state
+  const missed = missedCounts(state.missed).map(([count, words]) => `, ${count} ${words}`)
   const counts: readonly (readonly [number, string])[] = [
     [routes.wanted, 'wanted'],
     [routes.installed, 'in kernel'],
@@ -101,7 +89,7 @@ function facts(state: StatusResponse, features: readonly FeatureCommands[]): str
     ['node', `${state.name}  ${state.node}`],
     [
       'cluster',
-      `${state.cluster}, ${counted(others, 'other node')}, ${state.peersConnected} connected${missedText(state)}${pathsText(state)}`,
+      `${state.cluster}, ${counted(others, 'other node')}, ${state.peersConnected} connected${missed.join('')}${pathsText(state)}`,
     ],
     [
       'admission',

@@ -2,13 +2,16 @@
 
 import type { ClaimMessage, LeaseMessage } from '../../wire/proto/starling.ts'
 
-/** Returns `yielding: the claim of h2 was confirmed earlier`, or an empty text for the winner. */
-export const standingText = ({ standing, lostTo, lostBy }: ClaimMessage): string =>
-  standing === 'winner' ? '' : `${standing}: ${stepText(lostBy, lostTo || 'another node')}`
-
-/** Returns `reclaimed twice before`, or an empty text. */
-export const fenceText = ({ fence }: Pick<ClaimMessage, 'fence'>): string =>
-  fence === 0 ? '' : `reclaimed ${fence === 1 ? 'once' : `${fence} times`} before`
+/** Returns `confirmed 12:00:00, yielding: the claim of h2 was confirmed earlier, reclaimed once before`. */
+export function claimFacts(claim: ClaimMessage, timeText: (time: string) => string): string {
+  const { state, confirmedAt, standing, lostTo, lostBy, fence } = claim
+  const facts = [
+    confirmedAt === '' ? state : `confirmed ${timeText(confirmedAt)}`,
+    standing === 'winner' ? '' : `${standing}: ${stepText(lostBy, lostTo || 'another node')}`,
+    fence === 0 ? '' : `reclaimed ${fence === 1 ? 'once' : `${fence} times`} before`,
+  ]
+  return facts.filter((fact) => fact !== '').join(', ')
+}
 
 function stepText(step: string, winner: string): string {
   const text = stepTexts.get(step)

@@ -1,6 +1,6 @@
 /** Describes the state of a node. */
 
-import type { PeerMessage } from '../../wire/proto/starling.ts'
+import type { MissedMessage, PeerMessage } from '../../wire/proto/starling.ts'
 import { durationText, livenessText } from './facts.ts'
 
 export const isMissed = ({ self, liveness }: PeerMessage): boolean => !self && liveness !== 'alive'
@@ -24,4 +24,16 @@ export function connectionText({ connected, digest, draining }: PeerMessage): st
   const agrees =
     digest === 'equal' ? 'agrees' : digest === 'different' ? 'differs' : 'not compared yet'
   return `${draining ? 'leaving' : 'connected'}, ${agrees}`
+}
+
+/** Returns how many nodes are missed in each way, the worst first, and the words that follow the number. */
+export function missedCounts(missed: MissedMessage): (readonly [number, string])[] {
+  const { hostDown, agentDown, displaced, suspect } = missed
+  const counts = [
+    [hostDown, hostDown === 1 ? 'host down' : 'hosts down'],
+    [agentDown, agentDown === 1 ? 'agent down' : 'agents down'],
+    [displaced, 'displaced'],
+    [suspect, 'suspect'],
+  ] as const
+  return counts.filter(([count]) => count > 0)
 }

@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef } from 'preact/hooks'
-import { dialText, fenceText, livenessText, standingText } from '../../../messages/status/facts.ts'
+import { claimFacts, dialText, livenessText } from '../../../messages/status/facts.ts'
 import { lookupText, routeStateText, wantedText } from '../../../messages/status/route.ts'
 import type * as api from '../../../wire/proto/starling.ts'
 import { type Explained, explain, explained } from './explained.ts'
@@ -194,16 +194,11 @@ const announcerFact = ({ prefix, name, node }: api.AnnouncerMessage) => (
 )
 
 function ClaimFact({ claim }: { readonly claim: api.ClaimMessage }) {
-  const { prefix, node, name, own, state, standing, confirmedAt } = claim
-  const facts = [
-    confirmedAt === '' ? state : `confirmed ${timeText(confirmedAt)}`,
-    standingText(claim),
-    fenceText(claim),
-  ]
+  const { prefix, node, name, own, standing } = claim
   return (
     <Fact term={standing === 'winner' ? 'Subnet' : 'Also'}>
       <Ask of={prefix} /> of <Ask of={node}>{name || node}</Ask>
-      {own && ' (this node)'}, {facts.filter((part) => part !== '').join(', ')}
+      {own && ' (this node)'}, {claimFacts(claim, timeText)}
     </Fact>
   )
 }

@@ -4,7 +4,7 @@ import { computed, type Signal, useSignal } from '@preact/signals'
 import { pathText } from '../../../core/text/path.ts'
 import { durationText, livenessText } from '../../../messages/status/facts.ts'
 import { answerText, pathStateText, rttText } from '../../../messages/status/path.ts'
-import { peerText } from '../../../messages/status/peer.ts'
+import { missedCounts, peerText } from '../../../messages/status/peer.ts'
 import { routeStateText, wantedText } from '../../../messages/status/route.ts'
 import type {
   LeaseMessage,
@@ -57,12 +57,7 @@ export function Nodes() {
       wanted === '' || [name, node, ...subnets].some((text) => text.toLowerCase().includes(wanted)),
   )
   const { missed, nodes: total = 0, peersConnected = 0 } = head.value ?? {}
-  const down = [
-    [missed?.hostDown ?? 0, 'host down', 'hosts down'],
-    [missed?.agentDown ?? 0, 'agent down', 'agents down'],
-    [missed?.displaced ?? 0, 'displaced', 'displaced'],
-    [missed?.suspect ?? 0, 'suspect', 'suspect'],
-  ] as const
+  const down = missed ? missedCounts(missed) : []
   return (
     <section aria-labelledby="nodes">
       <div class="head">
@@ -71,9 +66,7 @@ export function Nodes() {
           {[
             counted(total, 'node'),
             `${grouped(peersConnected)} connected`,
-            ...down
-              .filter(([count]) => count > 0)
-              .map((words) => counted(words[0], words[1], words[2])),
+            ...down.map(([count, words]) => `${grouped(count)} ${words}`),
           ].join(', ')}
         </p>
         <Filter label="Filter nodes" text={filter} />
