@@ -1,11 +1,11 @@
-/** Determines what nftables chains outside iptables do with packets between containers of two hosts. */
+/** Reads what the host's firewalls do with packets between containers of two hosts. */
 
 import { address } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { Table } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
-import { type Flavour, tablesSeenBy } from '../firewall/flavours.ts'
+import { type Flavour, flavoursOf, tablesSeenBy } from '../firewall/flavours.ts'
 import { nftChainsOf } from '../firewall/forwarded.ts'
 import { judgeIn, type NftBase, type NftBaseChain } from '../firewall/nft-chains.ts'
 import { ProgramError } from '../firewall/program.ts'
@@ -28,6 +28,7 @@ export interface ForwardingPath {
   readonly uplink: string
 }
 
+/** Judges the chains of nftables that are outside iptables. */
 export async function readForwarding(
   iptables: Fact<readonly Flavour[]>,
   passage: ForwardingPath,
@@ -65,3 +66,19 @@ export function packetsIn(
     { direction: 'to', family, from: there, to: here, iif: uplink, oif: bridge, isReply },
   ]
 }
+
+/** Reads all variants and both families. Unknown if one cannot be read or none is installed. */
+export async function readIptables(): Promise<Fact<readonly Flavour[]>> {
+  try {
+    const all = await Promise.all(([4, 6] as const).map((family) => flavoursOf(family)))
+    const unread = all.find((each) => each.unread !== undefined)?.unread
+    const found = all.flatMap((each) => each.found)
+    if (unread === undefined && found.length > 0) return known(found)
+    return unknown(unread ?? 'the program iptables is not there', installIptables)
+  } catch (thrown) {
+    if (!(thrown instanceof ProgramError)) throw thrown
+    return unknown(thrown.message, asRoot)
+  }
+}
+
+const installIptables = 'apt-get install iptables'

@@ -1,7 +1,9 @@
-/** Reads interfaces and their kernel settings. */
+/** Reads interfaces, their kernel settings, and whether this process may change them. */
 
+import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import { textOf } from './fact.ts'
+import { hasNetAdmin } from '../host/abilities.ts'
+import { type Fact, known, textOf, unknown } from './fact.ts'
 
 /** The checked settings by their path below /proc/sys/net. Undefined if the kernel does not have the setting. */
 export type Sysctls = ReadonlyMap<string, string | undefined>
@@ -44,3 +46,8 @@ export async function isSocketHere(path: string): Promise<boolean> {
     line.split(' ')[3] === '00010000' && line.endsWith(` ${path}`)
   return (sockets ?? '').split('\n').some(listens)
 }
+
+export const readNetAdmin = async (): Promise<Fact<boolean>> =>
+  existsSync('/proc/self/status')
+    ? known(hasNetAdmin())
+    : unknown('/proc does not show capabilities', 'mount /proc')

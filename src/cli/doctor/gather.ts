@@ -1,11 +1,14 @@
 /** Collects the facts for the checks: from the agent, this host, and the paths to other hosts. */
 
 import { access, constants } from 'node:fs/promises'
-import { readForwarding } from '../../adapters/doctor/forwarding.ts'
-import { readNetAdmin } from '../../adapters/doctor/host.ts'
-import { readIptables } from '../../adapters/doctor/iptables.ts'
+import { readForwarding, readIptables } from '../../adapters/doctor/forwarding.ts'
 import { readKernel } from '../../adapters/doctor/modules.ts'
-import { isSocketHere, readLinks, readSysctls } from '../../adapters/doctor/network.ts'
+import {
+  isSocketHere,
+  readLinks,
+  readNetAdmin,
+  readSysctls,
+} from '../../adapters/doctor/network.ts'
 import { type HostRoute, readRoutes } from '../../adapters/doctor/routes.ts'
 import { readDocker, readNetworkd, readNetworkManager } from '../../adapters/doctor/services.ts'
 import { readStateDirectory, writeOnce } from '../../adapters/doctor/state-directory.ts'
