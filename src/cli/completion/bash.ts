@@ -1,6 +1,6 @@
 /** Generates the completion script for bash. */
 
-import { type Flag, type Step, type Word, withSubcommands } from './grammar.ts'
+import { type Flag, inNotation, type Step, type Word, withSubcommands } from './grammar.ts'
 
 /**
  * The script splits words itself, because bash also splits at colons, which addresses contain. Text from the agent is
@@ -107,18 +107,10 @@ const optionCases = ({ path, flags }: Step): string[] =>
 const takesValue = (flag: Flag): flag is Flag & { value: Word } => flag.value !== undefined
 
 /** `any` completes nothing. No command has that name. */
-function kindOf(word: Word): string {
-  switch (word.type) {
-    case 'anything':
-      return 'any'
-    case 'one-of':
-      return word.words.join(' ')
-    case 'asked':
-      return `ask:${word.what}`
-    case 'file':
-    case 'directory':
-      return word.type
-    default:
-      return word satisfies never
-  }
-}
+const kindOf = inNotation({
+  anything: 'any',
+  file: 'file',
+  directory: 'directory',
+  oneOf: (words) => words,
+  asked: (what) => `ask:${what}`,
+})

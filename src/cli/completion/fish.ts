@@ -1,6 +1,6 @@
 /** Generates the completion script for fish. */
 
-import { type Flag, type Step, shortened, type Word, withSubcommands } from './grammar.ts'
+import { type Flag, inNotation, type Step, shortened, withSubcommands } from './grammar.ts'
 
 export const fishScript = (program: Step): string => `# fish completion of starling
 # Written by: starling completion fish
@@ -51,21 +51,12 @@ function flagText({ names, about, value }: Flag): string {
   return `${spelt.join(' ')}${takes} -d ${quoted(shortened(about))}`
 }
 
-function wordText(word: Word): string {
-  switch (word.type) {
-    case 'anything':
-      return '-f'
-    case 'one-of':
-      return `-f -a ${quoted(word.words.join(' '))}`
-    case 'file':
-      return '-F'
-    case 'directory':
-      return `-f -a '(__fish_complete_directories)'`
-    case 'asked':
-      return `-f -a '(__starling_ask ${word.what})'`
-    default:
-      return word satisfies never
-  }
-}
+const wordText = inNotation({
+  anything: '-f',
+  file: '-F',
+  directory: `-f -a '(__fish_complete_directories)'`,
+  oneOf: (words) => `-f -a ${quoted(words)}`,
+  asked: (what) => `-f -a '(__starling_ask ${what})'`,
+})
 
 const quoted = (text: string): string => `'${text.replace(/[\\']/g, '\\$&')}'`

@@ -36,6 +36,20 @@ export function grammarOf(program: Command, topics: readonly string[]): Step {
   return stepOf(program, [], new Map([['help', oneOf([...commands, ...topics])]]))
 }
 
+/** How a shell's script asks for each type of word. */
+interface Notation extends Readonly<Record<'anything' | 'file' | 'directory', string>> {
+  /** The words are separated by blanks. */
+  oneOf(words: string): string
+  asked(what: AgentList): string
+}
+
+export const inNotation =
+  (notation: Notation) =>
+  (word: Word): string => {
+    if (word.type === 'one-of') return notation.oneOf(word.words.join(' '))
+    return word.type === 'asked' ? notation.asked(word.what) : notation[word.type]
+  }
+
 /** Returns the first sentence, which fits a shell's list. */
 export const shortened = (about: string): string =>
   about.replace(/([a-z)])[.:;] .*$/s, '$1').replace(/\.$/, '')

@@ -1,6 +1,6 @@
 /** Generates the completion script for zsh. */
 
-import { type Flag, type Step, shortened, type Word, withSubcommands } from './grammar.ts'
+import { type Flag, inNotation, type Step, shortened, withSubcommands } from './grammar.ts'
 
 export const zshScript = (program: Step): string => `#compdef starling
 # zsh completion of starling
@@ -73,22 +73,13 @@ function flagSpec({ names, about, value, isRepeatable }: Flag): string {
   return `${quoted(others)}{${spelt.join(',')}}${quoted(text)}`
 }
 
-function action(word: Word): string {
-  switch (word.type) {
-    case 'anything':
-      // A blank completes nothing.
-      return ' '
-    case 'one-of':
-      return `(${word.words.join(' ')})`
-    case 'file':
-      return '_files'
-    case 'directory':
-      return '_files -/'
-    case 'asked':
-      return `_starling_ask ${word.what}`
-    default:
-      return word satisfies never
-  }
-}
+const action = inNotation({
+  // A blank completes nothing.
+  anything: ' ',
+  file: '_files',
+  directory: '_files -/',
+  oneOf: (words) => `(${words})`,
+  asked: (what) => `_starling_ask ${what}`,
+})
 
 const quoted = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`
