@@ -50,7 +50,7 @@ async function follow(agent: ApiClient, read: () => Promise<string[]>): Promise<
       })
       const status = await read()
       if (signal.aborted) return
-      terminal.draw(frame(status, events, terminal))
+      terminal.draw(frame(status, events))
       await pause(drawMsMin, signal)
       await Promise.race([news, pause(drawMsMax - drawMsMin, signal)])
     }
@@ -64,11 +64,8 @@ async function follow(agent: ApiClient, read: () => Promise<string[]>): Promise<
 }
 
 /** Shows as many events as fit, with the latest at the bottom. */
-function frame(
-  status: readonly string[],
-  events: readonly string[],
-  { rows }: Pick<Terminal, 'rows'>,
-): string[] {
+function frame(status: readonly string[], events: readonly string[]): string[] {
+  const rows = process.stdout.rows || 24
   const lines = [...status, '', paint('dim', 'events since top started; q quits')]
   const room = rows - lines.length
   return room > 0 ? [...lines, ...events.slice(-room)] : lines.slice(0, rows)
@@ -78,21 +75,14 @@ function frame(
 const pause = (ms: number, signal: AbortSignal): Promise<void> =>
   sleep(ms, undefined, { signal }).catch(() => undefined)
 
-export interface Terminal {
-  readonly rows: number
-  draw(lines: readonly string[]): void
-  close(): void
-}
-
 // Disables line wrapping, because wrapped lines would push the top off the screen.
 const enterScreen = '\x1b[?1049h\x1b[?25l\x1b[?7l'
 const leaveScreen = '\x1b[?7h\x1b[?25h\x1b[?1049l'
 const ctrlC = '\x03'
 
 /** `changed`: the size changed. `quit`: the user pressed q or Ctrl-C, or a signal arrived. */
-export function openTerminal(calls: { changed: () => void; quit: () => void }): Terminal {
+function openTerminal({ changed, quit }: { changed: () => void; quit: () => void }) {
   const { stdin, stdout } = process
-  const { changed, quit } = calls
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
   const restore = () => stdout.write(leaveScreen)
   const typed = (keys: Buffer) => {
@@ -105,10 +95,7 @@ export function openTerminal(calls: { changed: () => void; quit: () => void }): 
   for (const signal of signals) process.on(signal, quit)
   if (stdin.isTTY) stdin.setRawMode(true).on('data', typed)
   return {
-    get rows() {
-      return stdout.rows || 24
-    },
-    draw: (lines) => {
+    draw: (lines: readonly string[]) => {
       const body = lines.map((line) => `${line}\x1b[K`).join('\r\n')
       stdout.write(`\x1b[H${body}\x1b[J`)
     },

@@ -11,7 +11,7 @@ export const isOfProcess = (path: string): boolean => /^\/proc\/[0-9]+\/ns\/net$
 
 export const hostContainers: Containers = {
   async inspect(questions) {
-    const sight = new Sight()
+    const sight: Sight = { nameOf: once(readName), view: once(readView) }
     return Promise.all(questions.map((question) => answer(question, sight)))
   },
 }
@@ -47,31 +47,23 @@ interface View {
 const blind: View = { inodes: new Set(), isWhole: false }
 
 /** The state at one moment. Each directory is read at most once, and only if needed. */
-class Sight {
-  readonly #names = new Map<string, Promise<string>>()
-  readonly #views = new Map<string, Promise<View>>()
-
+interface Sight {
   /** Identifies what is visible in a directory. Empty if nothing is. */
-  nameOf(place: string): Promise<string> {
-    return once(this.#names, place, readName)
-  }
+  nameOf(place: string): Promise<string>
+  view(place: string): Promise<View>
+}
 
-  view(place: string): Promise<View> {
-    return once(this.#views, place, place === processes ? readProcesses : readDirectory)
+function once<T>(read: (place: string) => Promise<T>): (place: string) => Promise<T> {
+  const known = new Map<string, Promise<T>>()
+  return (place) => {
+    const result = known.get(place) ?? read(place)
+    known.set(place, result)
+    return result
   }
 }
 
-function once<T>(
-  known: Map<string, Promise<T>>,
-  place: string,
-  read: (place: string) => Promise<T>,
-): Promise<T> {
-  const earlier = known.get(place)
-  if (earlier) return earlier
-  const result = read(place)
-  known.set(place, result)
-  return result
-}
+const readView = (place: string): Promise<View> =>
+  place === processes ? readProcesses() : readDirectory(place)
 
 async function readName(place: string): Promise<string> {
   const inode = await inodeOf(place === processes ? '/proc/self/ns/pid' : place)

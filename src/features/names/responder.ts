@@ -4,8 +4,7 @@ import type { Lease } from '../../core/addresses/lease.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
-import type { Clock } from '../../ports/clock.ts'
-import { until } from '../../ports/clock.ts'
+import { type Clock, until } from '../../ports/clock.ts'
 import type { DockerContainer, DockerContainers, NamesView } from '../offers.ts'
 import type { Forwarder } from './forwarder.ts'
 import type { Responder } from './listener.ts'
@@ -89,7 +88,7 @@ export class NameResponder implements Responder {
       onOwnNetworks: (name) => known.container?.resolve(name) ?? [],
       isOthersInDocker: (name) => known.isOfCompose && this.#isComposeAlias(name),
     })
-    if (!found) return this.#forward(query, bytes, client, transport)
+    if (!found) return this.#forward(query, client, transport)
     return encodeFinding(query, found, transport)
   }
 
@@ -141,13 +140,8 @@ export class NameResponder implements Responder {
     return this.respond(bytes, client, transport)
   }
 
-  async #forward(
-    query: Query,
-    bytes: Buffer,
-    client: string,
-    transport: Transport,
-  ): Promise<Buffer> {
-    const response = await this.#parts.forwarder.forward(bytes, client, transport)
+  async #forward(query: Query, client: string, transport: Transport): Promise<Buffer> {
+    const response = await this.#parts.forwarder.forward(query.bytes, client, transport)
     return response ? fitted(query, response, transport) : encodeFailure(query, rcode.servFail)
   }
 }
