@@ -6,9 +6,10 @@ import { gatewayOf } from '../../core/ip/pool.ts'
 import { invariant } from '../../core/step/invariant.ts'
 import { firewallName } from '../../core/text/device-names.ts'
 import type { DaemonContext, FeatureMetric, Running } from '../../daemon/hooks.ts'
-import { type Clock, repeat, sleep } from '../../ports/clock.ts'
+import { type Clock, repeat, until } from '../../ports/clock.ts'
 import type { FlowJudge } from '../../ports/inspection.ts'
 import { Conntrack } from './conntrack.ts'
+import { directions } from './core/connection-rules.ts'
 import { explainPolicy } from './core/explain.ts'
 import type { PolicyView } from './core/policy.ts'
 import { judgeStart } from './core/start.ts'
@@ -87,8 +88,6 @@ export const explain: FlowJudge = ({ from, to, port }, { policy, own, ipam }) =>
   return { leaving, arriving }
 }
 
-const directions = ['ingress', 'egress'] as const
-
 export const metrics: readonly FeatureMetric[] = [
   {
     name: 'starling_policy_dropped_packets_total',
@@ -113,16 +112,15 @@ async function refusalOf(
   { policy, conntrack, clock }: { policy: PolicyView; conntrack: Conntrack; clock: Clock },
 ): Promise<string> {
   const [lease] = leases
+  if (!lease) return ''
   const addresses = leases.map(({ address }) => address)
-  const from = clock.now()
-  while (lease) {
-    const { isFinal, refusal } = judgeStart(policy, lease, conntrack.errorOf(addresses))
-    const admittedAt = refusal
-      ? 0
-      : Math.min(policy.admittedAt(lease.address.text), from + admittedMsMax)
-    const isReady = isFinal && !conntrack.isBusy && clock.now() >= admittedAt
-    if (isReady || clock.now() >= from + startMsMax) return refusal
-    await sleep(clock, pollMs)
+  const judge = () => judgeStart(policy, lease, conntrack.errorOf(addresses))
+  const waitsUntil = clock.now() + admittedMsMax
+  const isReady = (): boolean => {
+    const { isFinal, refusal } = judge()
+    const admittedAt = refusal ? 0 : Math.min(policy.admittedAt(lease.address.text), waitsUntil)
+    return isFinal && !conntrack.isBusy && clock.now() >= admittedAt
   }
-  return ''
+  await until(clock, isReady, { everyMs: pollMs, withinMs: startMsMax })
+  return judge().refusal
 }

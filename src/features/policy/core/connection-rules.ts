@@ -16,7 +16,7 @@ import {
 } from '../../../core/kernel/tables/table.ts'
 import { admittingRules, client, gatewaySet, server } from './admitting-rules.ts'
 import { framesOf, leasedSets } from './frame-rules.ts'
-import { type Container, checked, type Layout, linkControl, neighbourDiscovery } from './layout.ts'
+import { checked, type Layout, linkControl, neighbourDiscovery, textsIn } from './layout.ts'
 import { SharedObjects } from './shared-objects.ts'
 
 export const directions = ['ingress', 'egress'] as const
@@ -100,29 +100,25 @@ function filter(
 ): TableObjects {
   const { own, peer, header } = ends[direction]
   const isolated = layout.containers.filter((container) => container[direction].rules)
-  const elementsOf = (v: Family, element: (address: string, container: Container) => string) =>
+  const isolatedIn = (v: Family) =>
     isolated.flatMap((container) =>
-      container.addresses.flatMap(({ family, text }) =>
-        family === v ? element(text, container) : [],
-      ),
+      textsIn(v, container.addresses).map((text) => ({ container, text })),
     )
   const chainOf = (address: string) => `${direction}_${address.replaceAll(/[.:]/g, '_')}`
   const sets = served.flatMap((v) => [
     {
       name: `${direction}${v}`,
       type: `type ipv${v}_addr : verdict`,
-      elements: elementsOf(v, (address) => `${address} : jump ${chainOf(address)}`),
+      elements: isolatedIn(v).map(({ text }) => `${text} : jump ${chainOf(text)}`),
     },
     {
       name: isolatedSet(direction, v),
       type: `type ipv${v}_addr; counter`,
-      elements: elementsOf(v, (address) => address),
+      elements: isolatedIn(v).map(({ text }) => text),
     },
   ])
   const ofContainers = served.flatMap((v) => {
-    const own = isolated.flatMap((container) =>
-      container.addresses.flatMap(({ family, text }) => (family === v ? { container, text } : [])),
-    )
+    const own = isolatedIn(v)
     const gateways = direction === 'ingress' ? layout.gateways : []
     const scope = { v, peer: peer(v), gateways, shared }
     const admitting = admittingRules(
@@ -176,7 +172,7 @@ function unleasedDrops({ bridge, subnets, containers }: Layout): string[] {
 function heldDrops({ mode, bridge, pools, containers }: Layout): string[] {
   const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))
   return pools.flatMap(({ family, text: pool }) => {
-    const texts = held.flatMap((each) => (each.family === family ? each.text : []))
+    const texts = textsIn(family, held)
     const drop = (own: string, link: string, peer: string): string => {
       const inPool = mode === 'projects' ? ` ${ip[family]} ${peer} ${pool}` : ''
       return `${ip[family]} ${own} { ${texts.join(', ')} } ${link} != "${bridge}"${inPool} drop`
@@ -195,9 +191,7 @@ function sideTranslation({ containers, remote }: Layout): TableObjects {
   const sets = families.map((v) => {
     const pairs = containers.flatMap(({ side, addresses }) => {
       const own = addresses.find(({ family }) => family === v)
-      return side.addresses.flatMap(({ family, text }) =>
-        own && family === v ? [[text, own.text] as const] : [],
-      )
+      return own ? textsIn(v, side.addresses).map((text) => [text, own.text] as const) : []
     })
     const elements = [...new Map(pairs)].map((pair) => pair.join(' : '))
     return { name: `sides${v}`, type: `type ipv${v}_addr : ipv${v}_addr`, elements }

@@ -12,7 +12,7 @@ import {
   type TableChain,
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
-import { checked, type Layout, linkControl } from './layout.ts'
+import { checked, type Layout, linkControl, textsIn } from './layout.ts'
 
 const pass = `meta mark set meta mark | ${checked} accept`
 
@@ -31,9 +31,7 @@ export const leasedSets = ({ containers }: Layout): TableObjects['sets'] =>
   families.map((v) => ({
     name: `leased${v}`,
     type: `type ipv${v}_addr`,
-    elements: containers.flatMap(({ addresses }) =>
-      addresses.flatMap(({ family, text }) => (family === v ? text : [])),
-    ),
+    elements: containers.flatMap(({ addresses }) => textsIn(v, addresses)),
   }))
 
 function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
@@ -51,13 +49,11 @@ function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
   )
   const others = trusted.map((name) => `"${name}"`)
   const ofFamily = (v: Family) => {
-    const texts = (all: readonly { family: Family; text: string }[]) =>
-      all.flatMap(({ family, text }) => (family === v ? text : []))
     const own = pinned.flatMap(({ port, mac, addresses }) =>
-      texts(addresses).map((address) => ({ port, mac, address })),
+      textsIn(v, addresses).map((address) => ({ port, mac, address })),
     )
     const others = pinned.flatMap(({ side }) =>
-      texts(side.addresses).flatMap((address) =>
+      textsIn(v, side.addresses).flatMap((address) =>
         side.ports.map((port) => `"${port}" . ${address}`),
       ),
     )
@@ -78,7 +74,11 @@ function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
         `ether_addr . ${type}`,
         expected.flatMap(({ family, mac, text }) => (family === v ? `${mac} . ${text}` : [])),
       ),
-      set(`sides${v}`, type, texts(pinned.flatMap(({ side }) => side.addresses))),
+      set(
+        `sides${v}`,
+        type,
+        pinned.flatMap(({ side }) => textsIn(v, side.addresses)),
+      ),
       set(`side_sources${v}`, `ifname . ${type}`, others),
     ]
   }

@@ -1,7 +1,7 @@
 /** Everything that the rules of one host follow from. */
 
 import type { BridgePort } from '../../../core/addresses/lease.ts'
-import type { Address } from '../../../core/ip/address.ts'
+import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { NodeGateway } from './gateways.ts'
 import type { Group } from './groups.ts'
@@ -48,3 +48,7 @@ export const neighbourDiscovery = 'icmpv6 type { nd-neighbor-solicit, nd-neighbo
 /** Neighbour discovery and MLD come from link-local addresses too. */
 export const linkControl =
   'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, mld-listener-done, mld2-listener-report }'
+
+/** Returns the texts of the addresses or prefixes of one family. */
+export const textsIn = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
+  all.flatMap(({ family, text }) => (family === v ? text : []))
