@@ -64,7 +64,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
   offers.startGate = (leases) => refusalOf(leases, { policy, conntrack, clock })
   offers.policy = {
     containers: containerLister(policy, firewallName(config.protocol) + policyTable.suffix),
-    find: (name) => (kubernetes ?? policy).find(name),
+    find: (name) => (kubernetes ?? policy.source).find?.(name) ?? [],
   }
   return {
     async close() {
@@ -118,8 +118,8 @@ async function refusalOf(
   const waitsUntil = clock.now() + admittedMsMax
   const isReady = (): boolean => {
     const { isFinal, refusal } = judge()
-    const admittedAt = refusal ? 0 : Math.min(policy.admittedAt(lease.address.text), waitsUntil)
-    return isFinal && !conntrack.isBusy && clock.now() >= admittedAt
+    const admittedAt = refusal ? 0 : (policy.source.admittedAt?.(lease.address.text) ?? 0)
+    return isFinal && !conntrack.isBusy && clock.now() >= Math.min(admittedAt, waitsUntil)
   }
   await until(clock, isReady, { everyMs: pollMs, withinMs: startMsMax })
   return judge().refusal

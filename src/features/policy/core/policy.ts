@@ -60,8 +60,9 @@ export interface Source extends Pick<FeaturePart, 'extension' | 'touched'> {
   /** Brings the groups up to date. */
   fill(): void
   problems(): Problem[]
-  find?: PolicyView['find']
-  admittedAt?: PolicyView['admittedAt']
+  find?(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
+  /** Returns when other hosts can be expected to admit a new container, as far as waiting for that pays. */
+  admittedAt?(address: string): Millis
 }
 
 export interface PolicyView {
@@ -69,13 +70,10 @@ export interface PolicyView {
   readonly containers: readonly LocalContainer[]
   /** As this run has last written them. Undefined while the kernel is not known to have rules. */
   readonly written: readonly LocalContainer[] | undefined
-  readonly isSourceKnown: boolean
+  readonly source: Pick<Source, 'isKnown' | 'find' | 'admittedAt'>
   /** Why this host cannot isolate. */
   readonly obstacle: { readonly why: Obstacle; readonly error: string } | undefined
-  find(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
   readonly gateways: readonly NodeGateway[]
-  /** Returns when other hosts can be expected to admit a new container, as far as waiting for that pays. */
-  admittedAt(address: string): Millis
 }
 
 /** The changes that come meanwhile go into one transaction. */
@@ -83,11 +81,11 @@ const spacingMs = 20
 
 export class Policy implements FeaturePart, PolicyView {
   readonly view: FeaturePart['view']
+  readonly source: Source
   containers: readonly LocalContainer[] = []
   written: readonly LocalContainer[] | undefined
   readonly #context: Context
   readonly #base: Base
-  readonly #source: Source
   readonly #timer: Timer
   readonly #problems: ContainerProblems
   readonly #reuse: Reuse
@@ -111,7 +109,7 @@ export class Policy implements FeaturePart, PolicyView {
     this.view = { policy: this, isolate: source.mode, unready }
     this.#context = context
     this.#base = base
-    this.#source = source
+    this.source = source
     this.#timer = context.timer('policy', () => this.#reclassify())
     this.#problems = new ContainerProblems(context, this.#timer)
     this.#reuse = new Reuse(context, base, (lease) => source.identityOf(lease))
@@ -136,12 +134,8 @@ export class Policy implements FeaturePart, PolicyView {
     return this.#failure ?? (error ? { why: 'no-conntrack', error } : undefined)
   }
 
-  get isSourceKnown(): boolean {
-    return this.#source.isKnown
-  }
-
   get isPending(): boolean {
-    if (this.#source.isAwaited) return true
+    if (this.source.isAwaited) return true
     return this.#links !== undefined && this.#mayEnforce && !this.written && !this.obstacle
   }
 
@@ -153,16 +147,8 @@ export class Policy implements FeaturePart, PolicyView {
     return this.#gateways.all
   }
 
-  admittedAt(address: string): Millis {
-    return this.#source.admittedAt?.(address) ?? 0
-  }
-
-  find(name: string): ReturnType<PolicyView['find']> {
-    return this.#source.find?.(name) ?? []
-  }
-
   extension(): ExtensionValue | undefined {
-    return this.#source.extension()
+    return this.source.extension()
   }
 
   handle(event: FeatureEvent): void {
@@ -170,25 +156,25 @@ export class Policy implements FeaturePart, PolicyView {
     if (event.type === 'links-unreadable') this.#readError = event.error
     if (event.type === 'conntrack-checked') this.#conntrackLack = event.lack
     this.#reportObstacle()
-    if (this.#source.handle?.(event)) this.#reclassify()
+    if (this.source.handle?.(event)) this.#reclassify()
     this.#context.wake('host')
   }
 
   changed(change: RecordChange): void {
     this.#gateways.isStale ||= hasMoved(change)
-    if (this.#source.changed(change)) this.#reclassify()
+    if (this.source.changed(change)) this.#reclassify()
     this.#context.wake('host')
   }
 
   touched(): void {
     this.#gateways.isStale = true
-    this.#source.touched()
+    this.source.touched()
     this.#context.wake('host')
   }
 
   flush(): void {
     if (this.#base.ipam.revision !== this.#leasesRevision) this.#classify()
-    this.#context.report('policy/source', ...this.#source.problems())
+    this.#context.report('policy/source', ...this.source.problems())
   }
 
   #classify(): void {
@@ -198,12 +184,12 @@ export class Policy implements FeaturePart, PolicyView {
       ipam.describe(attachment, address, { port })
     this.#leasesRevision = ipam.revision
     const attached = [...Map.groupBy(ipam.view().leases(), containerKey).values()] as [Lease][]
-    const isolations = this.#source.classify(attached)
+    const isolations = this.source.classify(attached)
     const rules = new Set(isolations.flatMap(({ ingress }) => ingress.rules ?? []))
     this.#hasBlocks = [...rules].some(({ peers }) => peers.some(({ kind }) => kind === 'blocks'))
     this.#place(isolations.map((isolation, at) => [attached[at] as Attached, isolation]))
     const ports = (this.written && this.#links?.ports) ?? []
-    this.#problems.report(this.#source.isKnown ? this.containers : [], ports)
+    this.#problems.report(this.source.isKnown ? this.containers : [], ports)
     this.#context.wake('host')
   }
 
@@ -249,7 +235,7 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   #desired(): PolicyState | undefined | 'undecided' {
-    const [links, source] = [this.#links, this.#source]
+    const [links, source] = [this.#links, this.source]
     this.#reuse.noticeSync()
     if (!this.#context.isMet('uplink')) return 'undecided'
     if (this.#isPurged || this.#isLanBridge) return undefined
@@ -312,7 +298,7 @@ export class Policy implements FeaturePart, PolicyView {
   /** Without its leases, the agent would cut all containers off. */
   get #mayEnforce(): boolean {
     const isWanted = !this.#isPurged && !this.#isLanBridge
-    return isWanted && this.#source.isKnown && !this.#base.ipam.isUnreadable
+    return isWanted && this.source.isKnown && !this.#base.ipam.isUnreadable
   }
 
   get #isLanBridge(): boolean {

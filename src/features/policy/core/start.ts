@@ -14,7 +14,7 @@ export interface Start {
 
 /** `conntrackError`: why the connections of the address's last holder could not be ended. */
 export function judgeStart(policy: PolicyView, lease: Lease, conntrackError: string): Start {
-  const { containers, written, obstacle, isSourceKnown } = policy
+  const { containers, written, obstacle, source } = policy
   const isIt = ({ leases }: LocalContainer): boolean =>
     leases.some(
       ({ address, sinceMs }) => address.text === lease.address.text && sinceMs === lease.sinceMs,
@@ -33,7 +33,7 @@ export function judgeStart(policy: PolicyView, lease: Lease, conntrackError: str
     )
   if (obstacle && !written) return { isFinal: true, refusal: '' }
   if (!written) {
-    const cause = isSourceKnown ? 'try again' : "the agent still waits for Kubernetes' API server"
+    const cause = source.isKnown ? 'try again' : "the agent still waits for Kubernetes' API server"
     return waiting(`the rules of network policy are not written yet: ${cause}`)
   }
   // Docker creates the port and describes the container only after the answer. Until then it can only call out.
