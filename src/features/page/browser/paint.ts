@@ -33,93 +33,50 @@ export interface Square {
 
 export function paintCell(
   context: CanvasRenderingContext2D,
-  square: Square,
+  { x, y, size }: Square,
   { state, tint, palette }: { state: CellState; tint: number; palette: Palette },
 ): void {
-  const { x, y, size } = square
-  const fill = (colour: string): void => {
-    context.fillStyle = colour
-    context.fillRect(x, y, size, size)
-  }
-  const node = palette.tints[tint] ?? palette.accent
-  switch (state) {
-    case 'free':
-      return fill(palette.free)
-    case 'confirmed':
-      return fill(node)
-    case 'own':
-      fill(palette.accent)
-      return dot(context, square, palette.surface)
-    case 'tentative':
-      fill(palette.free)
-      context.fillStyle = node
-      return shape(context, square, [
-        [0, 0],
-        [0, 1],
-        [1, 1],
-      ])
-    case 'suspect':
-      fill(palette.warn)
-      return dot(context, square, palette.surface)
-    case 'agent-down':
-      fill(palette.warn)
-      context.fillStyle = palette.surface
-      return context.fillRect(x + size * 0.15, y + size * 0.4, size * 0.7, size * 0.2)
-    case 'host-down':
-      fill(palette.bad)
-      strokes(context, square, palette.surface)
-      line(context, square, [0.22, 0.22, 0.78, 0.78])
-      return line(context, square, [0.22, 0.78, 0.78, 0.22])
-    case 'contested':
-      fill(palette.bad)
-      context.fillStyle = palette.surface
-      return shape(context, square, [
-        [0.5, 0.12],
-        [0.88, 0.5],
-        [0.5, 0.88],
-        [0.12, 0.5],
-      ])
-    case 'left':
-      fill(palette.free)
-      return dot(context, square, palette.ink)
-    case 'excluded':
-      fill(palette.free)
-      strokes(context, square, palette.line)
-      line(context, square, [0, 0.5, 0.5, 0])
-      line(context, square, [0, 1, 1, 0])
-      return line(context, square, [0.5, 1, 1, 0.5])
-    default:
-      return state satisfies never
-  }
-}
-
-function dot(context: CanvasRenderingContext2D, { x, y, size }: Square, colour: string): void {
-  context.fillStyle = colour
-  context.fillRect(x + size * 0.35, y + size * 0.35, size * 0.3, size * 0.3)
-}
-
-function shape(
-  context: CanvasRenderingContext2D,
-  { x, y, size }: Square,
-  corners: readonly (readonly [number, number])[],
-): void {
-  context.beginPath()
-  for (const [right, down] of corners) context.lineTo(x + size * right, y + size * down)
-  context.fill()
-}
-
-function strokes(context: CanvasRenderingContext2D, { size }: Square, colour: string): void {
-  context.strokeStyle = colour
+  const { ground, mark } = styles[state]
+  const colourOf = (name: Colour): string =>
+    name === 'node' ? (palette.tints[tint] ?? palette.accent) : palette[name]
+  context.fillStyle = colourOf(ground)
+  context.fillRect(x, y, size, size)
+  if (!mark) return
+  const path = new Path2D()
+  path.addPath(new Path2D(mark.path), { a: size, d: size, e: x, f: y })
+  context.fillStyle = colourOf(mark.colour)
+  context.strokeStyle = colourOf(mark.colour)
   context.lineWidth = Math.max(1, size / 9)
+  // Only a closed path has an area.
+  if (mark.path.endsWith('Z')) context.fill(path)
+  else context.stroke(path)
 }
 
-function line(
-  context: CanvasRenderingContext2D,
-  { x, y, size }: Square,
-  [fromX, fromY, toX, toY]: readonly [number, number, number, number],
-): void {
-  context.beginPath()
-  context.moveTo(x + size * fromX, y + size * fromY)
-  context.lineTo(x + size * toX, y + size * toY)
-  context.stroke()
+/** `node`: the tint of the cell's node. */
+type Colour = (typeof colours)[number] | 'node'
+
+interface Style {
+  readonly ground: Colour
+  /** The path is in the notation of SVG, in a square of side 1. */
+  readonly mark?: { readonly colour: Colour; readonly path: string }
+}
+
+const dot = 'M.35,.35 H.65 V.65 H.35 Z'
+const bar = 'M.15,.4 H.85 V.6 H.15 Z'
+const triangle = 'M0,0 V1 H1 Z'
+const diamond = 'M.5,.12 L.88,.5 L.5,.88 L.12,.5 Z'
+const cross = 'M.22,.22 L.78,.78 M.22,.78 L.78,.22'
+const hatching = 'M0,.5 L.5,0 M0,1 L1,0 M.5,1 L1,.5'
+
+const styles: Readonly<Record<CellState, Style>> = {
+  free: { ground: 'free' },
+  confirmed: { ground: 'node' },
+  own: { ground: 'accent', mark: { colour: 'surface', path: dot } },
+  tentative: { ground: 'free', mark: { colour: 'node', path: triangle } },
+  suspect: { ground: 'warn', mark: { colour: 'surface', path: dot } },
+  'agent-down': { ground: 'warn', mark: { colour: 'surface', path: bar } },
+  'host-down': { ground: 'bad', mark: { colour: 'surface', path: cross } },
+  contested: { ground: 'bad', mark: { colour: 'surface', path: diamond } },
+  left: { ground: 'free', mark: { colour: 'ink', path: dot } },
+  excluded: { ground: 'free', mark: { colour: 'line', path: hatching } },
 }
