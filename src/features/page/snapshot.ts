@@ -13,7 +13,6 @@ import {
 } from '../../api/views.ts'
 import { domain } from '../../core/addresses/naming.ts'
 import { exclusionsIn } from '../../core/claims/subnets.ts'
-import type { Pool } from '../../core/ip/pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../core/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
@@ -21,8 +20,14 @@ import type { Describe } from '../../messages/catalogue.ts'
 import type { Noted } from '../../ports/telemetry.ts'
 import type * as api from '../../wire/proto/starling.ts'
 import type { NamesView } from '../offers.ts'
-import type { NamedMessage, PlacedClaim, Snapshot, SnapshotEvent } from './messages.ts'
-import { placeIn, poolMessage } from './pool-map.ts'
+import type {
+  ExcludedMessage,
+  NamedMessage,
+  PlacedClaim,
+  Snapshot,
+  SnapshotEvent,
+} from './messages.ts'
+import { type PoolMessage, placeIn, poolMessage } from './pool-map.ts'
 import { Rows, rowsMax } from './rows.ts'
 
 interface HostSide {
@@ -78,7 +83,7 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
     const taken = view.claims.map(({ claim }) => claim.prefix)
     const pools = own.pools.map((pool) => poolMessage(pool, taken))
     const leases = [...ipam.leases(), ...kept.map(({ lease }) => lease)]
-    const excluded = exclusionsOf(view.nodes, own.pools)
+    const excluded = exclusionsOf(view, pools)
     if (named.revision !== view.names?.revision) named = namedIn(view.names)
     const { uptimeMs, problems, ...status } = statusMessage(view, 0, links, describe)
     return {
@@ -113,14 +118,7 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
             row: (claim) => ({ ...claimMessage(claim), ...placeIn(pools, claim.claim.prefix) }),
           },
         ),
-        excluded: new Map(
-          [...excluded]
-            .slice(0, rowsMax)
-            .map(([text, { prefix, by, nodes: count }]) => [
-              text,
-              { prefix: text, by, nodes: count, ...placeIn(pools, prefix) },
-            ]),
-        ),
+        excluded: new Map(excluded.entries().take(rowsMax)),
         routes: routes.of(
           differingFirst(view.routes),
           { phase, links: [...links] },
@@ -160,24 +158,22 @@ const differingFirst = (routes: readonly RouteView[]): readonly RouteView[] =>
     ? routes
     : routes.toSorted((a, b) => Number(a.state === 'installed') - Number(b.state === 'installed'))
 
-interface Exclusion {
-  readonly prefix: Prefix
-  readonly by: string[]
-  nodes: number
-}
-
 /** Includes only exclusions that other nodes respect. Excluding a whole pool is the host's own problem. */
 function exclusionsOf(
-  nodes: readonly NodeView[],
-  pools: readonly Pool[],
-): ReadonlyMap<string, Exclusion> {
-  const found = new Map<string, Exclusion>()
+  { nodes, own }: AgentView,
+  pools: readonly PoolMessage[],
+): Map<string, ExcludedMessage> {
+  const found = new Map<string, ExcludedMessage>()
   for (const { record } of nodes) {
-    for (const prefix of exclusionsIn(pools, record.exclusions)) {
-      const entry = found.get(prefix.text) ?? { prefix, by: [], nodes: 0 }
-      entry.nodes += 1
-      if (entry.by.length < namesMax) entry.by.push(record.name)
-      found.set(prefix.text, entry)
+    for (const prefix of exclusionsIn(own.pools, record.exclusions)) {
+      const { by = [], nodes: count = 0 } = found.get(prefix.text) ?? {}
+      const names = [...by, record.name].slice(0, namesMax)
+      found.set(prefix.text, {
+        prefix: prefix.text,
+        by: names,
+        nodes: count + 1,
+        ...placeIn(pools, prefix),
+      })
     }
   }
   return found

@@ -21,12 +21,8 @@ export class Viewers {
     this.#left = left
   }
 
-  get size(): number {
-    return this.#viewers.size
-  }
-
   get isFull(): boolean {
-    return this.size >= viewersMax
+    return this.#viewers.size >= viewersMax
   }
 
   add(stream: Stream, messages: readonly Buffer[]): void {
@@ -65,7 +61,7 @@ export class Viewers {
   }
 
   #remove(stream: Stream): void {
-    if (this.#viewers.delete(stream) && this.size === 0) this.#left()
+    if (this.#viewers.delete(stream) && this.#viewers.size === 0) this.#left()
   }
 }
 
