@@ -76,7 +76,8 @@ export class MdnsDiscovery implements Discovery {
     const place = link === '' ? undefined : find(link, nextHops)
     if (this.#socket && placeText(place) === placeText(this.#place)) return
     void this.#close()
-    if (this.#place?.link !== place?.link) this.#forgetAll()
+    const isOtherLink = this.#place?.link !== place?.link
+    if (isOtherLink && this.#neighbours.forget(Number.POSITIVE_INFINITY)) this.#report()
     this.#place = place
     if (!place) return this.#reportFailure(undefined)
     this.#open(place)
@@ -105,7 +106,6 @@ export class MdnsDiscovery implements Discovery {
   #pause(until: Millis): void {
     void this.#close()
     this.#askAt = until
-    this.#answerAt = Number.POSITIVE_INFINITY
     this.#arm()
   }
 
@@ -207,12 +207,6 @@ export class MdnsDiscovery implements Discovery {
 
   #spread(pauseMs: number): number {
     return pauseMs * (1 + this.#options.rng() / 4)
-  }
-
-  #forgetAll(): void {
-    if (this.#neighbours.all.length === 0) return
-    this.#neighbours.clear()
-    this.#report()
   }
 
   #report(): void {

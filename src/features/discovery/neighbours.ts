@@ -21,14 +21,11 @@ export class Neighbours {
     return isNew
   }
 
+  /** Forgets those that expire by then. Returns true if there were any. */
   forget(now: Millis): boolean {
     const before = this.#seen.size
     for (const [key, { until }] of this.#seen) if (until <= now) this.#seen.delete(key)
     return this.#seen.size < before
-  }
-
-  clear(): void {
-    this.#seen.clear()
   }
 
   get all(): Neighbour[] {
