@@ -7,10 +7,9 @@ import { type Address, type Family, parseAddress } from '../../core/ip/address.t
 import { holds, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { NeighbourQuestion } from '../../core/kernel/route.ts'
 import type { SubnetView } from '../../core/view.ts'
-import type { Clock } from '../../ports/clock.ts'
-import { until } from '../../ports/clock.ts'
+import { type Clock, until } from '../../ports/clock.ts'
 import type { Operator } from '../../ports/operator.ts'
-import { asObject } from '../../wire/files/foreign-json.ts'
+import { asObject, type JsonObject } from '../../wire/files/foreign-json.ts'
 import { parseJson } from '../../wire/files/json.ts'
 import type { StartGate } from '../offers.ts'
 
@@ -18,7 +17,7 @@ import type { StartGate } from '../offers.ts'
 export type FindSilent = (questions: readonly NeighbourQuestion[]) => Promise<readonly Address[]>
 
 /** Rejects with Refused. */
-export type Call = (body: Body) => Promise<object>
+export type Call = (body: JsonObject) => Promise<object>
 
 export interface DriverParts {
   readonly operator: Operator
@@ -60,7 +59,7 @@ const option = {
 } as const
 
 /** True for a repeated call after a broken connection. dockerd repeats it without its content. */
-const isCutOff = (body: Body): boolean => body.size === 0
+const isCutOff = (body: JsonObject): boolean => Object.keys(body).length === 0
 const again = 'a restart of the agent cut the call off: start the container again'
 
 const instead = 'create the network with: starling docker network NAME'
@@ -78,7 +77,7 @@ class Driver {
     this.#operator = parts.operator
   }
 
-  async requestPool(body: Body): Promise<object> {
+  async requestPool(body: JsonObject): Promise<object> {
     const pool = textIn(body, 'Pool')
     if (pool === '') {
       // Docker would reject a pool that overlaps a network of the host, as ours must, and ask again forever.
@@ -89,7 +88,7 @@ class Driver {
       throw new Refused('addresses come from the whole subnet: leave --ip-range out')
     }
     const { prefix, gateway } = await this.#served(pool)
-    const family = body.get('V6') === true ? 6 : 4
+    const family = body.V6 === true ? 6 : 4
     if (prefix.family !== family) throw new Refused(`${pool} is not a subnet of IPv${family}`)
     return {
       // Contains everything about the pool, so that it is still valid after a restart of the agent.
@@ -99,9 +98,9 @@ class Driver {
     }
   }
 
-  async requestAddress(body: Body): Promise<object> {
+  async requestAddress(body: JsonObject): Promise<object> {
     if (isCutOff(body)) throw new Refused(again)
-    const options = objectIn(body, 'Options')
+    const options = checkedObject(body.Options ?? {}, 'Options')
     const { prefix, gateway } = await this.#served(textIn(body, 'PoolID'))
     const asked = addressIn(body)
     if (textIn(options, option.type) === option.gateway) {
@@ -142,7 +141,7 @@ class Driver {
     throw new Refused(refusal)
   }
 
-  async releaseAddress(body: Body): Promise<object> {
+  async releaseAddress(body: JsonObject): Promise<object> {
     // The address is unknown, but a check of the link will find it after some minutes.
     if (isCutOff(body)) return {}
     const network = textIn(body, 'PoolID')
@@ -232,7 +231,7 @@ function notServed(pool: string, own: readonly Prefix[]): string {
     : `${pool} is not this host's subnet, which is ${texts}: ${instead}`
 }
 
-function addressIn(body: Body): Address | undefined {
+function addressIn(body: JsonObject): Address | undefined {
   // Docker requests an address without a prefix length, and releases it with or without one.
   const [text = ''] = textIn(body, 'Address').split('/')
   if (text === '') return undefined
@@ -241,7 +240,7 @@ function addressIn(body: Body): Address | undefined {
   return address
 }
 
-function macIn(options: Body): string {
+function macIn(options: JsonObject): string {
   const mac = textIn(options, option.mac).toLowerCase()
   if (mac === '' || /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(mac)) return mac
   throw new Refused(`${JSON.stringify(mac)} is not a MAC address`)
@@ -255,34 +254,27 @@ function leasesOf(result: CommandResult): readonly Lease[] {
 /** The user sees this message. */
 export class Refused extends Error {}
 
-export type Body = ReadonlyMap<string, unknown>
-
 /** An empty text counts as an empty body. Throws Refused. */
-export function parseBody(text: string): Body {
-  if (text.trim() === '') return new Map()
+export function parseBody(text: string): JsonObject {
+  if (text.trim() === '') return {}
   const parsed = parseJson(text)
   if ('faultAt' in parsed) throw new Refused('the request is not JSON')
-  return objectOf(parsed.value, 'the request')
+  return checkedObject(parsed.value, 'the request')
 }
 
 /** Returns an empty text if the field is missing. Throws Refused. */
-export function textIn(body: Body, name: string): string {
-  const value = body.get(name) ?? ''
+function textIn(body: JsonObject, name: string): string {
+  const value = body[name] ?? ''
   if (typeof value !== 'string') throw new Refused(`${name} is not text`)
   if (value.length > textLengthMax)
     throw new Refused(`${name} has more than ${textLengthMax} characters`)
   return value
 }
 
-/** Returns an empty object if the field is missing. Throws Refused. */
-export function objectIn(body: Body, name: string): Body {
-  return objectOf(body.get(name) ?? {}, name)
-}
-
 const textLengthMax = 256
 
-function objectOf(value: unknown, name: string): Body {
+function checkedObject(value: unknown, name: string): JsonObject {
   const object = asObject(value)
   if (!object) throw new Refused(`${name} is not a JSON object`)
-  return new Map(Object.entries(object))
+  return object
 }
