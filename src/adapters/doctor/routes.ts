@@ -23,15 +23,11 @@ export interface HostRoutes {
 
 export async function readRoutes(): Promise<HostRoutes> {
   // -N prints protocols as numbers, because the names depend on a file.
-  const answers = await Promise.all(
-    ['-4', '-6'].map((family) => ask('ip', '-N', '-j', family, 'route', 'show', 'table', 'all')),
-  )
-  const texts = answers.map((answer) => (answer.isKnown ? answer.value : undefined))
-  if (texts.some((text) => text === undefined)) {
-    return { routes: [...(await ofProc4()), ...(await ofProc6())], isWhole: false }
-  }
-  const routes = texts.flatMap((text, index) => parseIpRoutes(text ?? '', index === 0 ? 4 : 6))
-  return { routes, isWhole: true }
+  const show = (family: string) => ask('ip', '-N', '-j', family, 'route', 'show', 'table', 'all')
+  const [v4, v6] = await Promise.all([show('-4'), show('-6')])
+  return v4.isKnown && v6.isKnown
+    ? { routes: [...parseIpRoutes(v4.value, 4), ...parseIpRoutes(v6.value, 6)], isWhole: true }
+    : { routes: [...(await ofProc4()), ...(await ofProc6())], isWhole: false }
 }
 
 /** Types of routes for the host's own addresses, broadcast and multicast. */

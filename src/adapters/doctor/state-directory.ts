@@ -1,8 +1,10 @@
 /** Measures the free space of the state directory and the speed of durable writes. */
 
 import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { codeOf } from '../../ports/thrown.ts'
 import { type Fact, known, unknown } from './fact.ts'
 
@@ -38,32 +40,22 @@ export const patienceMs = 5_000
  * Writes and syncs a temporary file. Uses a separate process, because a process that waits for a hanging disk cannot
  * end.
  */
-export function writeOnce(directory: string): Promise<Write> {
+export async function writeOnce(directory: string): Promise<Write> {
   const path = join(directory, `.doctor-${process.pid}-${Date.now()}`)
-  return new Promise((resolve) => {
-    const child = spawn(process.execPath, ['-e', program, path], {
-      stdio: ['ignore', 'pipe', 'ignore'],
-    })
-    const timer = setTimeout(() => {
-      child.kill('SIGKILL')
-      child.unref()
-      child.stdout.destroy()
-      resolve({ error: 'ETIMEDOUT' })
-    }, patienceMs)
-    let output = ''
-    child.stdout.setEncoding('utf8').on('data', (text: string) => {
-      output += text
-    })
-    child.on('error', (error) => {
-      clearTimeout(timer)
-      resolve({ error: codeOf(error) })
-    })
-    child.on('close', () => {
-      clearTimeout(timer)
-      const ms = Number(output)
-      resolve(output !== '' && Number.isFinite(ms) ? { ms } : { error: output.trim() || 'EIO' })
-    })
+  const child = spawn(process.execPath, ['-e', program, path], {
+    stdio: ['ignore', 'pipe', 'ignore'],
+    signal: AbortSignal.timeout(patienceMs),
+    killSignal: 'SIGKILL',
   })
+  try {
+    const [output] = await Promise.all([text(child.stdout), once(child, 'close')])
+    const ms = Number(output)
+    return output !== '' && Number.isFinite(ms) ? { ms } : { error: output.trim() || 'EIO' }
+  } catch (thrown) {
+    child.unref()
+    child.stdout.destroy()
+    return { error: codeOf(thrown) === 'ABORT_ERR' ? 'ETIMEDOUT' : codeOf(thrown) }
+  }
 }
 
 const program = `

@@ -43,9 +43,14 @@ export const refusal = (path: string): string =>
 /** Resolves with an error text, or an empty one. */
 export async function packBundle(options: BundleOptions): Promise<string> {
   const { facts, path, socket } = options
-  const answers = await askFurther(socket)
+  // The checks do not need these.
+  const answers = await talkTo(socket, (agent) =>
+    Promise.all([agent.call('Leases', {}, answerMs), agent.call('Events', { last: 0 }, answerMs)]),
+  )
+  const [leases, { events }] = answers instanceof ApiError ? [undefined, { events: [] }] : answers
   const settings = facts.agent?.settings ?? options.settings
-  const missing = [...(facts.agent ? [] : [`agent: ${facts.absence}`]), ...answers.missing]
+  const missing = facts.agent ? [] : [`agent: ${facts.absence}`]
+  if (answers instanceof ApiError) missing.push(`leases, events: ${answers.message}`)
   const contents: Contents = {
     objects: {
       'doctor.json': options.report,
@@ -58,14 +63,14 @@ export async function packBundle(options: BundleOptions): Promise<string> {
         'routes.json': facts.agent.routes,
         'peers.json': facts.agent.peers,
       }),
-      ...(answers.leases && { 'leases.json': answers.leases }),
+      ...(leases && { 'leases.json': leases }),
     },
     texts: {
       'doctor.txt': stripVTControlCharacters(
         reportText(options.report.lines, facts.reachability).join('\n'),
       ),
     },
-    lines: { 'events.jsonl': answers.events.map((event) => JSON.parse(eventJson(event))) },
+    lines: { 'events.jsonl': events.map((event) => JSON.parse(eventJson(event))) },
   }
   await addHost(contents, facts, missing)
   contents.texts['missing.txt'] = missing.join('\n')
@@ -73,8 +78,8 @@ export async function packBundle(options: BundleOptions): Promise<string> {
     ? anonymizer(
         namesIn({
           agent: facts.agent,
-          leases: answers.leases?.leases ?? [],
-          events: answers.events,
+          leases: leases?.leases ?? [],
+          events,
           settings,
           links: [...facts.links.keys()],
           hostname: hostname(),
@@ -139,24 +144,6 @@ function scrubbed(text: string, secrets: readonly string[]): string {
 }
 
 const mask = '********'
-
-/** Asks the agent for data that the checks do not need. */
-async function askFurther(socket: string): Promise<{
-  readonly leases: { readonly leases: readonly api.LeaseMessage[] } | undefined
-  readonly events: readonly api.EventMessage[]
-  readonly missing: readonly string[]
-}> {
-  const answers = await talkTo(socket, async (client) => {
-    const [leases, { events }] = await Promise.all([
-      client.call('Leases', {}, answerMs),
-      client.call('Events', { last: 0 }, answerMs),
-    ])
-    return { leases, events, missing: [] }
-  })
-  return answers instanceof ApiError
-    ? { leases: undefined, events: [], missing: [`leases, events: ${answers.message}`] }
-    : answers
-}
 
 async function addHost(contents: Contents, facts: Facts, missing: string[]): Promise<void> {
   const shows = [
