@@ -15,7 +15,6 @@ import type { Answer, Caller } from './caller.ts'
 import { DelQueue } from './del-queue.ts'
 import { withPodmanLabels } from './podman-labels.ts'
 import { difference, lossAmong, resultText, unusedLeases, withDnsText } from './wire/answers.ts'
-import { wrongLength } from './wire/asked.ts'
 import { type Call, parseCall } from './wire/call.ts'
 import { areDifferent, type CallTime, type HostTime, isNewer } from './wire/call-time.ts'
 import { Failure, failureText, refusal } from './wire/failure.ts'
@@ -28,6 +27,7 @@ import {
   type GcRequest,
   parseRequest,
 } from './wire/request.ts'
+import { wrongLength } from './wire/requested.ts'
 
 const done: Answer = { exitCode: 0, text: '' }
 

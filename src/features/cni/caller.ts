@@ -67,10 +67,6 @@ export class Caller {
     // The plugin ends right after its receipt, so the first event counts.
     return Promise.race([this.#receipt.promise, this.#gone.promise])
   }
-
-  end(): void {
-    this.#socket.destroy()
-  }
 }
 
 /** Longer than the plugin itself waits, which is 2 s. */

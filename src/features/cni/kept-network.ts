@@ -1,7 +1,7 @@
 /** Writes the CNI network once this node can serve containers, and reports what prevents that. */
 
 import { existsSync } from 'node:fs'
-import { access, readFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { servesAll } from '../../core/addresses/readiness.ts'
 import type { ProblemReport } from '../../core/event.ts'
 import { type Clock, repeat } from '../../ports/clock.ts'
@@ -65,15 +65,9 @@ const isUninstalled = ({ binary, conflist }: Written): boolean =>
   !existsSync(binary) && !existsSync(conflist)
 
 /** Upgrades of other packages may empty the plugin directory. */
-async function isAsWritten({ binary, conflist, text }: Written): Promise<boolean> {
-  try {
-    await access(binary)
-    return (await readFile(conflist, 'utf8')) === text
-  } catch {
-    // Writing the files again reports the error, if it lasts.
-    return false
-  }
-}
+const isAsWritten = async ({ binary, conflist, text }: Written): Promise<boolean> =>
+  // Writing the files again reports the error, if it lasts.
+  existsSync(binary) && (await readFile(conflist, 'utf8').catch(() => undefined)) === text
 
 /** `awaitMs` is short because somebody may be waiting for the host to be ready. */
 const awaitMs = 500

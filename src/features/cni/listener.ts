@@ -1,7 +1,7 @@
 /** Opens the socket for the CNI plugin, and reports and retries failures. */
 
 import { rm } from 'node:fs/promises'
-import { createServer, type Server } from 'node:net'
+import { createServer, type Server, type Socket } from 'node:net'
 import { uptime } from 'node:os'
 import { dirname, join } from 'node:path'
 import { gracefully } from '../../api/socket.ts'
@@ -22,16 +22,17 @@ export async function listenForCni(
   const handler = new CallHandler({ ...options, now })
   const report = problemReporter(reportProblem, { code: 'door-shut', subject: 'CNI' })
 
-  const serve = async (caller: Caller): Promise<void> => {
+  const serve = async (socket: Socket): Promise<void> => {
+    const caller = new Caller(socket)
     try {
       const body = await caller.call(clock)
       if (body) await handler.serve(body, caller)
     } catch (thrown) {
       report(thrown)
     }
-    caller.end()
+    socket.destroy()
   }
-  const server = createServer((socket) => void serve(new Caller(socket)))
+  const server = createServer((socket) => void serve(socket))
   const { close } = gracefully(server, clock)
   // Further connections are refused, which looks to the plugin as if there were no agent.
   server.maxConnections = callersMax

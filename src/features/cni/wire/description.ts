@@ -10,7 +10,7 @@ import {
   workloadOf,
 } from '../../../core/addresses/workload.ts'
 import { asTexts, type JsonObject, objectOf } from '../../../wire/files/foreign-json.ts'
-import type { Arguments } from './asked.ts'
+import type { Arguments } from './requested.ts'
 
 export interface Description {
   readonly workload: Workload

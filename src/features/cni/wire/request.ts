@@ -9,18 +9,18 @@ import {
   type ValidAttachments,
   validAttachments,
 } from './answers.ts'
+import type { Call } from './call.ts'
+import type { CallTime } from './call-time.ts'
+import { type Description, descriptionIn } from './description.ts'
+import { Failure, withoutSwallowedWords } from './failure.ts'
+import { isAtLeast, isName, type Netconf, nameRule, parseNetconf } from './netconf.ts'
 import {
   type AddressRequest,
   type Arguments,
   nameIn,
   parseArguments,
   requestedAddresses,
-} from './asked.ts'
-import type { Call } from './call.ts'
-import type { CallTime } from './call-time.ts'
-import { type Description, descriptionIn } from './description.ts'
-import { Failure, withoutSwallowedWords } from './failure.ts'
-import { isAtLeast, isName, type Netconf, nameRule, parseNetconf } from './netconf.ts'
+} from './requested.ts'
 
 export interface AddRequest extends Description {
   readonly type: 'add'

@@ -12,10 +12,10 @@ import {
   resultText,
   unusedLeases,
 } from '../../../../src/features/cni/wire/answers.ts'
-import { wrongLength } from '../../../../src/features/cni/wire/asked.ts'
 import { areDifferent, isNewer } from '../../../../src/features/cni/wire/call-time.ts'
 import { failureText, refusal } from '../../../../src/features/cni/wire/failure.ts'
 import { versions } from '../../../../src/features/cni/wire/netconf.ts'
+import { wrongLength } from '../../../../src/features/cni/wire/requested.ts'
 import { healthyView } from '../../../cli/fake-agent.ts'
 import { addressOf, poolOf, prefixOf } from '../../../core/specimens.ts'
 import { bootId, conf, leaseOf, requestOf, v4, v6, witness } from './calls.ts'
