@@ -5,10 +5,9 @@ import { carry } from '../../api/forward.ts'
 import { readProto } from '../../api/read-proto.ts'
 import { type FeatureService, loadService, type Perform } from '../../api/service.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import type { Own } from './feature.ts'
 import { StellarNetwork } from './network.ts'
 import files from './proto/files.json' with { type: 'json' }
-import { listenOnTcp, type TcpEndpoint } from './tcp.ts'
+import { listenOnTcp, type TcpSettings } from './tcp.ts'
 
 const descriptor = readProto(new URL('./proto/network.proto', import.meta.url))
 
@@ -22,16 +21,12 @@ const forwarded = [
   'DeallocateSubnet',
 ]
 
-export const service = ({
+export function service({
   config,
-  ...ports
-}: Pick<DaemonContext<Own>, 'config' | 'operator' | 'remote'>): FeatureService =>
-  stellarService(ports, endpointOf(config))
-
-export function stellarService(
-  { operator, remote }: Pick<DaemonContext, 'operator' | 'remote'>,
-  endpoint?: TcpEndpoint,
-): FeatureService {
+  operator,
+  remote,
+}: Pick<DaemonContext, 'operator' | 'remote'> & { readonly config: TcpSettings }): FeatureService {
+  const { grpcListen } = config
   const definition = loadService(descriptor, name)
   const forClients = new StellarNetwork(operator, (node, method, request) =>
     carry(remote, node, { service: definition, method, request }),
@@ -46,7 +41,7 @@ export function stellarService(
     files,
     calls: callsOf(forClients, Object.keys(definition)),
     forwarded: callsOf(forAgents, forwarded),
-    tcp: endpoint && (() => listenOnTcp(endpoint)),
+    tcp: grpcListen && (() => listenOnTcp(grpcListen, config)),
   }
 }
 
@@ -54,14 +49,3 @@ const callsOf = (network: StellarNetwork, methods: readonly string[]): Record<st
   Object.fromEntries(
     methods.map((method) => [method, network[method as keyof StellarNetwork].bind(network)]),
   )
-
-function endpointOf(config: DaemonContext<Own>['config']): TcpEndpoint | undefined {
-  const {
-    grpcListen: at,
-    grpcCertFile: certificate,
-    grpcKeyFile: key,
-    grpcClientCaFile: clientCa,
-  } = config
-  const tls = certificate && key && clientCa ? { certificate, key, clientCa } : undefined
-  return at && { host: at.host.text, port: at.port, tls }
-}

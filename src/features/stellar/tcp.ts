@@ -6,33 +6,32 @@ import type { Server } from 'node:net'
 import grpc from '@grpc/grpc-js'
 import type { TcpOffer } from '../../api/service.ts'
 import { SocketError } from '../../api/socket.ts'
+import type { ValuesOf } from '../../config/field.ts'
+import type { Endpoint } from '../../config/parsers.ts'
 import { unusable } from '../../ports/listener.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { writtenText } from '../../wire/files/text.ts'
+import type { Own } from './feature.ts'
 
-export interface TcpEndpoint {
-  readonly host: string
-  readonly port: number
-  /** Paths of PEM files. Undefined for no encryption. */
-  readonly tls:
-    | { readonly certificate: string; readonly key: string; readonly clientCa: string }
-    | undefined
-}
+export type TcpSettings = Partial<ValuesOf<Own>>
 
 /** Throws a SocketError if a certificate cannot be read. */
-export function listenOnTcp({ host, port, tls }: TcpEndpoint): TcpOffer {
+export function listenOnTcp(at: Endpoint, settings: TcpSettings): TcpOffer {
+  const { grpcCertFile: certificate, grpcKeyFile: key, grpcClientCaFile: clientCa } = settings
+  const place = { host: at.host.text, port: at.port }
   const listen = async (listener: Server) => {
     try {
-      await once(listener.listen({ host, port }), 'listening')
+      await once(listener.listen(place), 'listening')
     } catch (thrown) {
-      const fault = unusable(thrown as Error, { host, port }, '--grpc-listen')
+      const fault = unusable(thrown as Error, place, '--grpc-listen')
       throw new SocketError('socket-unusable', ...fault)
     }
   }
-  if (!tls) return { credentials: grpc.ServerCredentials.createInsecure(), listen }
-  const pair = { cert_chain: read(tls.certificate), private_key: read(tls.key) }
+  if (!certificate || !key || !clientCa)
+    return { credentials: grpc.ServerCredentials.createInsecure(), listen }
+  const pair = { cert_chain: read(certificate), private_key: read(key) }
   try {
-    const credentials = grpc.ServerCredentials.createSsl(read(tls.clientCa), [pair], true)
+    const credentials = grpc.ServerCredentials.createSsl(read(clientCa), [pair], true)
     return { credentials, listen }
   } catch (thrown) {
     throw new SocketError(

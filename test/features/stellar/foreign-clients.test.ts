@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import protobuf from 'protobufjs'
-import { stellarService } from '../../../src/features/stellar/agent.ts'
+import { service as stellarService } from '../../../src/features/stellar/agent.ts'
 import { reflectionProto } from '../../api/reflection-proto.ts'
 import { type FakeAgent, noRemote, startFakeAgent } from '../../cli/fake-agent.ts'
 
@@ -12,7 +12,7 @@ let agent: FakeAgent
 let client: grpc.Client
 before(async () => {
   agent = await startFakeAgent(undefined, undefined, (operator) => [
-    stellarService({ operator, remote: noRemote }),
+    stellarService({ config: {}, operator, remote: noRemote }),
   ])
   client = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
 })

@@ -12,11 +12,11 @@ import { readProto } from '../../../src/api/read-proto.ts'
 import { type ApiServer, serveApi } from '../../../src/api/server.ts'
 import { loadService } from '../../../src/api/service.ts'
 import { SocketError } from '../../../src/api/socket.ts'
-import { stellarService } from '../../../src/features/stellar/agent.ts'
-import type { TcpEndpoint } from '../../../src/features/stellar/tcp.ts'
+import { service } from '../../../src/features/stellar/agent.ts'
 import { describeBase } from '../../../src/messages/catalogue.ts'
 import type { Operator } from '../../../src/ports/operator.ts'
 import {
+  addressOf,
   fakeInspection,
   healthyView,
   noInabilities,
@@ -88,11 +88,19 @@ const operator: Operator = {
   watch: () => () => undefined,
 }
 
-function serve(tls: TcpEndpoint['tls']): Promise<ApiServer> {
+function serve(
+  tls: Record<'certificate' | 'key' | 'clientCa', string> | undefined,
+): Promise<ApiServer> {
+  const config = {
+    grpcListen: { host: addressOf('127.0.0.1'), port, text: `127.0.0.1:${port}` },
+    grpcCertFile: tls?.certificate,
+    grpcKeyFile: tls?.key,
+    grpcClientCaFile: tls?.clientCa,
+  }
   sockets += 1
   return serveApi({
     socket: file(`${sockets}.sock`),
-    services: [stellarService({ operator, remote: noRemote }, { host: '127.0.0.1', port, tls })],
+    services: [service({ config, operator, remote: noRemote })],
     operator,
     remote: noRemote,
     inspection: fakeInspection,
