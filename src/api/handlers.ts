@@ -8,14 +8,15 @@ import type { Clock } from '../ports/clock.ts'
 import type { Inspection } from '../ports/inspection.ts'
 import type { Offers } from '../ports/offers.ts'
 import type { Operator } from '../ports/operator.ts'
+import type { Remote } from '../ports/remote.ts'
 import type { Noted } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { accepted, answers, type Handlers, Refused } from './answer.ts'
-import { type AskLease, explainAddress } from './explain.ts'
+import { explainAddress } from './explain.ts'
 import { explainNode, explainPrefix } from './explain-node.ts'
 import { type AskHost, explainPath } from './explain-path.ts'
 import type { FeatureApi } from './feature.ts'
-import { endsOf } from './forward.ts'
+import { askHostBy, askLeaseBy, endsOf } from './forward.ts'
 import { inspectHost } from './inspect.ts'
 import { type LastingCalls, rateLimit } from './lasting.ts'
 import { addressOf, leaseHandlers } from './leases.ts'
@@ -32,7 +33,11 @@ import {
 import { convergenceWaits } from './wait.ts'
 import { streamNotes } from './watchers.ts'
 
-export interface SelfKnowledge {
+export interface HandlerParts {
+  readonly operator: Operator
+  readonly remote: Remote
+  readonly inspection: Inspection
+  readonly clock: Clock
   readonly inabilities: () => Promise<readonly api.InabilityMessage[]>
   /** Secrets are masked. */
   readonly settings: readonly api.SettingMessage[]
@@ -44,7 +49,7 @@ export interface SelfKnowledge {
 }
 
 export function operatorHandlers(
-  parts: SelfKnowledge & ExplainParts,
+  parts: HandlerParts,
   lasting: LastingCalls,
   access: 'all' | 'read-only',
 ): UntypedServiceImplementation {
@@ -124,16 +129,8 @@ const credentialsMax = 64
 /** Limits questions from people and scripts, which may start programs and wait for neighbours. */
 const explaining = { burst: 8, perSecond: 4, waiting: 8 } as const
 
-export interface ExplainParts {
-  readonly operator: Operator
-  readonly clock: Clock
-  readonly askLease: AskLease
-  readonly askHost: AskHost
-  readonly inspection: Inspection
-}
-
-export function explainHandlers(parts: ExplainParts) {
-  const { operator, clock, askLease, askHost, inspection } = parts
+function explainHandlers({ operator, remote, inspection, clock }: HandlerParts) {
+  const [askLease, askHost] = [askLeaseBy(remote), askHostBy(remote)]
   const turn = rateLimit(explaining, clock)
   const ask: AskHost = (node, ends) => {
     const view = operator.view()

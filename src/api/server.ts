@@ -3,17 +3,13 @@
 import { createServer, type Server } from 'node:net'
 import grpc from '@grpc/grpc-js'
 import type { Address } from '../core/ip/address.ts'
-import type { Clock } from '../ports/clock.ts'
-import type { Inspection } from '../ports/inspection.ts'
 import type { Listener } from '../ports/listener.ts'
-import type { Operator } from '../ports/operator.ts'
-import type { Remote } from '../ports/remote.ts'
 import baseFiles from '../wire/proto/files.json' with { type: 'json' }
 import type { ExplainResponse } from '../wire/proto/starling.ts'
 import { answers } from './answer.ts'
 import { explainAddress } from './explain.ts'
-import { answerForwarded, askHostBy, askLeaseBy } from './forward.ts'
-import { operatorHandlers, type SelfKnowledge } from './handlers.ts'
+import { answerForwarded, askLeaseBy } from './forward.ts'
+import { type HandlerParts, operatorHandlers } from './handlers.ts'
 import { healthHandlers } from './health.ts'
 import { LastingCalls } from './lasting.ts'
 import { readProto } from './read-proto.ts'
@@ -35,17 +31,13 @@ export interface ApiServer extends Listener {
   explain(address: Address): Promise<ExplainResponse>
 }
 
-export interface ApiOptions extends SelfKnowledge {
+export interface ApiOptions extends HandlerParts {
   readonly socket: string
   /** The group that may use the socket. Undefined for the agent's own group. */
   readonly group?: string | undefined
   /** The group that may only read, with a separate socket. Undefined for none. */
   readonly readGroup?: string | undefined
   readonly services?: readonly FeatureService[]
-  readonly operator: Operator
-  readonly remote: Remote
-  readonly inspection: Inspection
-  readonly clock: Clock
 }
 
 type Offer = readonly [
@@ -59,7 +51,6 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
   const { operator, remote, inspection, clock, socket, services = [] } = options
   answerForwarded(remote, services, options)
   const askLease = askLeaseBy(remote)
-  const askHost = askHostBy(remote)
   const lasting = new LastingCalls()
   // Readers that wait or watch must not take places from other callers.
   const readersLasting = new LastingCalls()
@@ -67,7 +58,7 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
   const operatorOffer = (calls: LastingCalls, access: 'all' | 'read-only'): Offer => [
     serviceNames.operator,
     operatorServiceWith(protos),
-    operatorHandlers({ ...options, askLease, askHost }, calls, access),
+    operatorHandlers(options, calls, access),
   ]
   const files = [
     ...baseFiles,
