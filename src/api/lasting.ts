@@ -1,8 +1,7 @@
 /** Limits the number and rate of expensive or long calls, and ends them when the server stops. */
 
 import type { EventEmitter } from 'node:events'
-import type { Clock } from '../ports/clock.ts'
-import { sleep } from '../ports/clock.ts'
+import { type Clock, sleep } from '../ports/clock.ts'
 import { Refused, serviceError } from './answer.ts'
 
 /** Limit on simultaneous waits and watches. Further callers are refused. */
@@ -49,11 +48,8 @@ export interface Rate {
   readonly waiting: number
 }
 
-/** Resolves when the caller may go on. Rejects if too many are waiting. */
-export type RateLimit = () => Promise<void>
-
-/** Creates a rate limit: first a burst, then a number per second. Further callers wait or are refused. */
-export function rateLimit({ burst, perSecond, waiting }: Rate, clock: Clock): RateLimit {
+/** Admits a burst, then a number per second. The result resolves when a caller may go on, and rejects if too many wait. */
+export function rateLimit({ burst, perSecond, waiting }: Rate, clock: Clock): () => Promise<void> {
   let left = burst
   let at = clock.now()
   return () => {

@@ -1,7 +1,6 @@
 /** The definition of a metric: a stable name, and how its values are read. */
 
 import type { Note } from '../../core/note.ts'
-import type { Failing } from '../../core/records/record.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { FeatureMetric, Sample } from '../../daemon/hooks.ts'
 import type { Describe } from '../../messages/catalogue.ts'
@@ -27,7 +26,7 @@ export interface Scrape
     'claims' | 'convergence' | 'ipam' | 'kept' | 'nodes' | 'own' | 'problems' | 'root' | 'routes'
   > {
   readonly describe: Describe
-  readonly notes: NoteCounts
+  readonly notes: Readonly<ReturnType<typeof countNotes>['counts']>
   readonly traffic: Traffic
   readonly applied: Durations
   readonly linesLost: number
@@ -72,16 +71,8 @@ export function tally<Value extends string, Thing>(
   }))
 }
 
-/** Counters that are updated between scrapes. */
-export interface NoteCounts {
-  readonly byCode: ReadonlyMap<Note['code'], number>
-  readonly down: Readonly<Record<Failing, number>>
-  /** Routes that were added and removed. */
-  readonly added: number
-  readonly removed: number
-}
-
-export function countNotes(watch: Operator['watch']): { counts: NoteCounts; stop(): void } {
+/** Counts notes between scrapes, and the routes that they report as added and removed. */
+export function countNotes(watch: Operator['watch']) {
   const byCode = new Map<Note['code'], number>()
   const down = { 'agent-down': 0, 'host-down': 0, displaced: 0 }
   const counts = { byCode, down, added: 0, removed: 0 }

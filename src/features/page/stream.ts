@@ -61,7 +61,6 @@ export class PageStream {
     if (!this.#written) {
       this.#snapshot = this.#source.follow()
       this.#written = snapshotText(this.#snapshot())
-      this.#news = []
       this.#missed = 0
       this.#beatAt = clock.now() + beatMs
       this.#arm()

@@ -154,8 +154,6 @@ function Sample({ state }: { readonly state: CellState }) {
 
 function useCanvas(cells: readonly Cell[], bits: number) {
   const canvas = useRef<HTMLCanvasElement>(null)
-  const latest = useRef(cells)
-  latest.current = cells
   const paint = useRef(() => {})
   paint.current = () => {
     const element = canvas.current
@@ -165,7 +163,7 @@ function useCanvas(cells: readonly Cell[], bits: number) {
     const { columns, rows } = extentOf(bits)
     const side = Math.max(1, Math.floor(Math.min(room / columns, sideMax) * devicePixelRatio))
     const context = sized(element, { columns, rows, side })
-    if (context) paintAll(context, latest.current, { bits, side })
+    if (context) paintAll(context, cells, { bits, side })
   }
   useEffect(() => paint.current(), [cells, bits])
   useEffect(() => {
