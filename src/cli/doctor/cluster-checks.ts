@@ -212,31 +212,24 @@ function judgeReachability({ agent, reachability, unprobed }: Facts): Findings {
       'run it where the agent runs: docker exec CONTAINER starling doctor',
     )
   }
-  const findings: Finding[] = []
-  if (silent.length > 0) {
-    findings.push(
-      fail(
-        `silent from ${from}: ${listed(silent.map(wayText))}: something on the way drops packets of the pool`,
-        'switch source and destination checks off for all hosts (clouds), allow the pool in switches and security groups, and run starling doctor on that host',
-      ),
-    )
-  }
-  if (unrouted.length > 0) {
-    findings.push(
-      fail(
-        `silent from ${from}: ${listed(unrouted.map(wayText))}: this host has no working route there`,
-        'fix the problem above, which causes it',
-      ),
-    )
-  }
-  if (refused.length > 0) {
-    findings.push(
-      fail(
-        `unreachable from ${from}: ${listed(refused.map(wayText))}`,
-        `starling explain ${refused[0]?.gateway}; ip route get ${refused[0]?.gateway}`,
-      ),
-    )
-  }
+  const failing = (probes: readonly GatewayProbe[], cause: string, fix: string) =>
+    probes[0]
+      ? fail(`${probes[0].outcome} from ${from}: ${listed(probes.map(wayText))}${cause}`, fix)
+      : []
+  const gateway = refused[0]?.gateway
+  const findings = [
+    failing(
+      silent,
+      ': something on the way drops packets of the pool',
+      'switch source and destination checks off for all hosts (clouds), allow the pool in switches and security groups, and run starling doctor on that host',
+    ),
+    failing(
+      unrouted,
+      ': this host has no working route there',
+      'fix the problem above, which causes it',
+    ),
+    failing(refused, '', `starling explain ${gateway}; ip route get ${gateway}`),
+  ].flat()
   const left = reachability.left > 0 ? `${reachability.left} were not asked (--all asks all)` : ''
   if (reachability.probed.length === 0) {
     return [
