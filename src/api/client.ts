@@ -1,3 +1,5 @@
+/** Calls the API of the agent behind a unix socket. Every failure is an ApiError. */
+
 import grpc, { type ServiceError } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/thrown.ts'

@@ -45,8 +45,19 @@ export function release(what: string, shared: Shared): Promise<number> {
 export async function adopt(options: AdoptOptions): Promise<number> {
   const found = await readCniResults(options.from)
   if (typeof found === 'string') return fail(options, 'unreadable', found)
-  // The fields that the cache lacks arrive empty, and the agent does not need them.
-  return ask(options, 'AdoptLeases', { leases: found as readonly LeaseMessage[] }, sentence)
+  const leases = found.map((each) => ({ ...unremembered, ...each }))
+  return ask(options, 'AdoptLeases', { leases }, sentence)
+}
+
+/** Fields that the cache lacks and the agent does not need. */
+const unremembered = {
+  subnet: '',
+  name: '',
+  names: [],
+  since: '',
+  mac: '',
+  standing: '',
+  lostTo: '',
 }
 
 const columns: readonly Column<LeaseMessage>[] = [

@@ -1,3 +1,5 @@
+/** Lists the effective settings with their sources. Secrets are masked. */
+
 import type { Schema } from './schema.ts'
 import type { EffectiveSetting, Reading, Scalar } from './source.ts'
 

@@ -3,13 +3,13 @@
 import { createHmac } from 'node:crypto'
 import { type Address, address, bitsOf, type Family, parseAddress } from '../../core/ip/address.ts'
 import { holds, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
-import type * as api from '../../wire/proto/starling.ts'
-import { seedPlace } from '../../wire/seed.ts'
-import type { AgentFacts } from './check.ts'
 
 export type Anonymize = (text: string) => string
 
-export function anonymizer(names: readonly Named[], key: Uint8Array): Anonymize {
+export function anonymizer(
+  names: readonly { readonly name: string; readonly kind: string }[],
+  key: Uint8Array,
+): Anonymize {
   const labels = new Labels()
   for (const { name, kind } of names) labels.learn(name, kind)
   const mapped = prefixPreserving(key)
@@ -148,92 +148,3 @@ function prefixPreserving(key: Uint8Array): (text: string, length: string | unde
 
 const bitsText = (value: bigint, family: Family): string =>
   value.toString(2).padStart(bitsOf(family), '0')
-
-export interface Named {
-  readonly name: string
-  readonly kind: string
-}
-
-/** Collects the names that must be replaced in a support bundle. */
-export function namesIn(sources: {
-  readonly agent: AgentFacts | undefined
-  readonly leases: readonly api.LeaseMessage[]
-  readonly events: readonly api.EventMessage[]
-  readonly settings: readonly api.SettingMessage[]
-  readonly links: readonly string[]
-  readonly hostname: string
-}): readonly Named[] {
-  const { agent, leases, events, settings, links, hostname } = sources
-  const of = (kind: string, ...names: readonly string[]): Named[] =>
-    names.filter((name) => name !== '').map((name) => ({ name, kind }))
-  const setting = (key: string): readonly string[] =>
-    settings.find((each) => each.key === key)?.values ?? []
-  const places = setting('seed').map((seed) => seedPlace(seed)?.host ?? seed)
-  return [
-    ...of('node', agent?.status.name ?? '', ...setting('name'), hostname),
-    ...of('node', ...(agent?.peers ?? []).flatMap(({ name, missedBy }) => [name, ...missedBy])),
-    ...of('node', ...(agent?.claims ?? []).map(({ name }) => name)),
-    ...of('node', ...(agent?.routes ?? []).map(({ name }) => name)),
-    ...of('cluster', agent?.status.cluster ?? '', ...setting('cluster')),
-    ...of('host', ...[...places, ...setting('webName')].filter((name) => !parseAddress(name))),
-    ...leases.flatMap(({ id, name, names, network, lostTo }) => [
-      ...of('container', id, id.slice(0, 12)),
-      ...of('lease', name, ...names),
-      ...of('network', network),
-      ...of('node', lostTo),
-    ]),
-    ...events.flatMap((event) => of('name', ...namesOfEvent(event))),
-    ...of('interface', ...links.filter((link) => !isUsual(link))),
-    ...of('group', ...setting('socketGroup'), ...setting('socketReadGroup')),
-    ...of(
-      'operator',
-      ...setting('operatorKey').map((key) => key.replace('starling-operator:', '')),
-    ),
-  ]
-}
-
-/** True for usual interface names, which reveal nothing. */
-const isUsual = (link: string): boolean =>
-  /^(lo|eth\d+|en[ops]\d\w*|wl[ops]\d\w*|docker\d+|br\d+|veth.*|v-c\d+|starling\d+|wg\d+|tun\d+|tap\d+|bond\d+|cni\d+|sit\d+|tunl\d+|gre\d+|ip6tnl\d+|erspan\d+|gretap\d+|ip_vti\d+|ip6_vti\d+|ip6gre\d+)$/.test(
-    link,
-  )
-
-/** Fields of events that contain names. `subject` and `id` do so only for some codes. */
-const nameFields = [
-  'name',
-  'rivalName',
-  'winner',
-  'names',
-  'certified',
-  'admittedName',
-  'refusedName',
-]
-const seedCodes =
-  /^(seed-|join-held|handshake-failed|dial-forbidden|peer-|not-admitted|trouble-over)/
-const leaseCodes = /^(lease-|address-lost)/
-
-function namesOfEvent({ code, fields }: api.EventMessage): string[] {
-  const facts = JSON.parse(fields) as Record<string, unknown>
-  const textsAt = (...keys: string[]): string[] =>
-    keys.flatMap((key) => [facts[key] ?? []].flat()).filter((each) => typeof each === 'string')
-  // In these events the name is that of an interface.
-  const names =
-    code.startsWith('bridge-') || code.startsWith('uplink-') ? [] : textsAt(...nameFields)
-  const lists = Array.isArray(facts.by) ? textsAt('by') : []
-  const hosts = seedCodes.test(code) ? textsAt('subject', 'seeds') : []
-  const leases = leaseCodes.test(code) ? textsAt('id', 'network') : []
-  const places = hosts.map((host) => seedPlace(host)?.host ?? host)
-  const ofDocker = [
-    ...(code === 'docker-containers-down'
-      ? textsAt('reason').flatMap((all) => all.split(' '))
-      : []),
-    ...(code === 'docker-network-missing' ? textsAt('subject') : []),
-  ]
-  return [
-    ...names,
-    ...lists,
-    ...places.filter((place) => !parseAddress(place)),
-    ...leases,
-    ...ofDocker,
-  ]
-}

@@ -14,8 +14,9 @@ import { codeOf } from '../../ports/thrown.ts'
 import type * as api from '../../wire/proto/starling.ts'
 import { answerMs } from '../session.ts'
 import { eventJson } from '../watch.ts'
-import { type Anonymize, anonymizer, namesIn } from './anonymize.ts'
+import { type Anonymize, anonymizer } from './anonymize.ts'
 import type { Facts, GatewayProbe, Line, Verdict } from './check.ts'
+import { namesIn } from './names.ts'
 import { reportText } from './report.ts'
 
 export interface Report {

@@ -1,3 +1,5 @@
+/** Implements `starling doctor`, which checks the host and its view of the cluster, and prints fixes. */
+
 import { writtenSetting } from '../../config/config.ts'
 import { takeOption } from '../../config/flags.ts'
 import { loadOrReport } from '../config.ts'

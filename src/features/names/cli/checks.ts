@@ -1,7 +1,7 @@
 /** Lists for the doctor the modules that the table for DNS needs. */
 
 import type { Need, Setup } from '../../../cli/doctor/check.ts'
-import { natModules } from '../../../cli/doctor/host-checks.ts'
+import { natModules } from '../../../cli/doctor/kernel-check.ts'
 
 const need: Need = {
   modules: [...natModules, 'nft_nat', 'nft_masq', 'nft_ct'],
