@@ -10,7 +10,7 @@
  *
  * Orders come on standard input, and each replaces the one before. The end of that input ends this program.
  * For nftables an order is the size of the receive buffer, and of a run of similar messages only the first is copied.
- * src/adapters/netlink/monitor-child.ts and monitor-nftables-child.ts do the same jobs where this program cannot run.
+ * src/adapters/netlink/monitor-child.ts does the same jobs where this program cannot run.
  */
 
 #define _GNU_SOURCE

@@ -97,7 +97,6 @@ const modules = {
   entryPoints: {
     starling: 'src/starling.ts',
     'monitor-child': 'src/adapters/netlink/monitor-child.ts',
-    'monitor-nftables-child': 'src/adapters/netlink/monitor-nftables-child.ts',
     'lease-worker': 'src/adapters/store/lease-worker.ts',
   },
   // starling.js must contain nothing that an older Node cannot load, because it reports that problem.

@@ -13,7 +13,7 @@ import { codeOf } from '../../ports/thrown.ts'
 import type { BridgePorts } from './bridge-ports.ts'
 import { distrustPorts, ensure } from './forwarding.ts'
 import type { Addressed, LinkEditor } from './link-editor.ts'
-import type { LinkFacts } from './link-message.ts'
+import type { LinkChange, LinkFacts } from './link-message.ts'
 import type { NeighbourFacts } from './neighbour-message.ts'
 import type { KernelAddress } from './reader.ts'
 import { NetlinkError } from './socket.ts'
@@ -56,11 +56,7 @@ export class BridgeKeeper {
       await this.#filter(bridge, wanted)
       const { ifindex } = bridge
       if (!bridge.up) {
-        await this.#editor.write(`cannot set ${wanted.name} up`, {
-          type: 'change',
-          ifindex,
-          change: { up: true },
-        })
+        await this.#change(`cannot set ${wanted.name} up`, ifindex, { up: true })
       }
       if (wanted.addresses.some(({ address }) => address.family === 6)) {
         await keepAddressesOnDown(wanted.name, this.#editor)
@@ -92,21 +88,15 @@ export class BridgeKeeper {
     if (this.#fixed === ifindex) return
     // A container that starts before the agent creates the bridge and fails. Without ports, the address is all zeros.
     const mac = found.some((byte) => byte !== 0) ? found : macOf(this.#node)
-    await this.#editor.write(`cannot fix the hardware address of ${name}`, {
-      type: 'change',
-      ifindex,
-      change: { mac },
-    })
+    await this.#change(`cannot fix the hardware address of ${name}`, ifindex, { mac })
     this.#fixed = ifindex
   }
 
   /** The bridge's own flags, because the sysctls would change all other bridges too. */
   async #filter(bridge: LinkFacts, { isFiltered }: BridgeState): Promise<void> {
     if (isFiltered === undefined || isFiltered === (bridge.isFiltered === true)) return
-    await this.#editor.write(`cannot set nf_call_iptables of ${bridge.name}`, {
-      type: 'change',
-      ifindex: bridge.ifindex,
-      change: { isFiltered },
+    await this.#change(`cannot set nf_call_iptables of ${bridge.name}`, bridge.ifindex, {
+      isFiltered,
     })
   }
 
@@ -130,11 +120,7 @@ export class BridgeKeeper {
     if (loose.length === 0) return
     for (const { ifindex, name, master: other } of await this.#editor.links()) {
       if (other !== 0 || !loose.includes(ifindex)) continue
-      await this.#editor.write(`cannot attach ${name}`, {
-        type: 'change',
-        ifindex,
-        change: { master },
-      })
+      await this.#change(`cannot attach ${name}`, ifindex, { master })
     }
     this.#ports.read(await this.#editor.links())
   }
@@ -156,6 +142,10 @@ export class BridgeKeeper {
     for (const each of missing) if (!mustWait(each)) await add(each)
     for (const one of obsolete) await this.#writeAddress('remove', one.ifindex, one)
     for (const each of missing) if (mustWait(each)) await add(each)
+  }
+
+  #change(failure: string, ifindex: number, change: LinkChange): Promise<void> {
+    return this.#editor.write(failure, { type: 'change', ifindex, change })
   }
 
   #writeAddress(

@@ -5,10 +5,16 @@
 
 import { writeSync } from 'node:fs'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
-import { walkMessages } from './message.ts'
+import { MessageWriter, walkMessages } from './message.ts'
 import { decodeOrder } from './monitor-order.ts'
 import { bareMessage, MonitorSieve } from './monitor-sieve.ts'
-import { messageType, multicastGroup, protocolRoute } from './rtnetlink.ts'
+import {
+  messageFlag,
+  messageType,
+  multicastGroup,
+  protocolNetfilter,
+  protocolRoute,
+} from './rtnetlink.ts'
 
 const receiveBytes = 4 * 1024 * 1024
 /** The maximum length of a notification. Only those of links may be longer, and their head is enough. */
@@ -16,6 +22,7 @@ const messageBytes = 4_096
 /** Changes of unrelated routes are counted and reported together. */
 const foreignDelayMs = 25
 
+const groupNftables = 7
 const routeGroups = [multicastGroup.ipv4Route, multicastGroup.ipv6Route]
 const otherGroups = [
   multicastGroup.link,
@@ -30,38 +37,58 @@ const otherGroups = [
 
 // Ctrl-C in a terminal reaches all processes. This one must run until the agent ends.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => undefined)
-
-const sieve = new MonitorSieve()
-const socket = new RawNetlinkSocket(protocolRoute, {
-  messagePeeking: false,
-  msgBufferSize: messageBytes,
-  recvBufferSize: receiveBytes,
-  sendBufferSize: 0,
-})
-socket.on('message', take)
-socket.on('truncatedMessage', take)
-for (const group of otherGroups) socket.addMembership(group)
-
-let readsRoutes = false
-let orders: Buffer = Buffer.alloc(0)
-process.stdin.on('data', (chunk: Buffer) => {
-  orders = Buffer.concat([orders, chunk])
-  for (let next = decodeOrder(orders); next; next = decodeOrder(orders)) {
-    orders = orders.subarray(next.length)
-    sieve.order = next.order
-    if (readsRoutes !== next.order.readsRoutes) {
-      readsRoutes = next.order.readsRoutes
-      for (const group of routeGroups) {
-        if (readsRoutes) socket.addMembership(group)
-        else socket.dropMembership(group)
-      }
-    }
-    send(bareMessage(messageType.done, { port: socket.getRecvBufferSize() }))
-  }
-})
 process.stdin.on('close', () => process.exit(0))
 
+const sieve = new MonitorSieve()
 let isForeignDue = false
+
+if (process.argv[2] === 'nftables') followNftables()
+else followRoutes()
+
+function open(protocol: number, msgBufferSize: number, recvBufferSize: number): RawNetlinkSocket {
+  const options = { messagePeeking: false, msgBufferSize, recvBufferSize, sendBufferSize: 0 }
+  return new RawNetlinkSocket(protocol, options)
+}
+
+function followNftables(): void {
+  const socket = open(protocolNetfilter, 8_192, 0)
+  socket.addMembership(groupNftables)
+  socket.on('message', (data) => {
+    const isAcknowledgement = data.readUInt16LE(4) === messageType.error
+    send(isAcknowledgement ? bareMessage(messageType.done) : data)
+  })
+  // The kernel's acknowledgement arrives after all earlier notifications.
+  const request = new MessageWriter(16)
+  request.begin(messageType.noop, messageFlag.ack)
+  process.stdin.on('data', (order: Buffer) => {
+    socket.setRecvBufferSize(order.readUInt32LE())
+    socket.send(request.bytes)
+  })
+}
+
+function followRoutes(): void {
+  const socket = open(protocolRoute, messageBytes, receiveBytes)
+  socket.on('message', take)
+  socket.on('truncatedMessage', take)
+  for (const group of otherGroups) socket.addMembership(group)
+  let readsRoutes = false
+  let orders: Buffer = Buffer.alloc(0)
+  process.stdin.on('data', (chunk: Buffer) => {
+    orders = Buffer.concat([orders, chunk])
+    for (let next = decodeOrder(orders); next; next = decodeOrder(orders)) {
+      orders = orders.subarray(next.length)
+      sieve.order = next.order
+      if (readsRoutes !== next.order.readsRoutes) {
+        readsRoutes = next.order.readsRoutes
+        for (const group of routeGroups) {
+          if (readsRoutes) socket.addMembership(group)
+          else socket.dropMembership(group)
+        }
+      }
+      send(bareMessage(messageType.done, { port: socket.getRecvBufferSize() }))
+    }
+  })
+}
 
 function take(data: Buffer): void {
   // An exception in a listener would abort the process silently.

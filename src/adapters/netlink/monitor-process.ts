@@ -26,12 +26,10 @@ export interface End {
 
 type Obeyed = PromiseWithResolvers<number | undefined>
 
-const children = { routes: 'monitor-child', nftables: 'monitor-nftables-child' } as const
-type Subject = keyof typeof children
+type Subject = 'routes' | 'nftables'
 
 /** `.ts` in the sources, `.js` when compiled. */
-const childFor = (subject: Subject): string =>
-  fileURLToPath(new URL(`./${children[subject]}${extname(import.meta.url)}`, import.meta.url))
+const child = fileURLToPath(new URL(`./monitor-child${extname(import.meta.url)}`, import.meta.url))
 const childFlags = [
   '--max-old-space-size=64',
   '--max-semi-space-size=1',
@@ -53,10 +51,8 @@ export class MonitorProcess {
   /** `program`: the native monitor. Empty to use Node instead. */
   constructor(program: string, handlers: ProcessHandlers, subject: Subject = 'routes') {
     this.#handlers = handlers
-    const [file, words] = program
-      ? [program, [subject]]
-      : [process.execPath, [...childFlags, childFor(subject)]]
-    this.#process = spawn(file, words, { stdio: ['pipe', 'pipe', 'pipe'] })
+    const [file, ...words] = program ? [program] : [process.execPath, ...childFlags, child]
+    this.#process = spawn(file, [...words, subject], { stdio: ['pipe', 'pipe', 'pipe'] })
     this.#listen()
   }
 

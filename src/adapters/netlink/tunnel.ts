@@ -2,7 +2,7 @@
  * Manages the VXLAN interface that wraps packets for hosts behind routers. The routes contain the tunnel's addresses.
  */
 
-import { type Address, bitsOf } from '../../core/ip/address.ts'
+import { type Address, bitsOf, isAmong } from '../../core/ip/address.ts'
 import type { TunnelState } from '../../core/kernel/resources.ts'
 import type { Link } from '../../core/kernel/route.ts'
 import { tunnelDevice } from '../../core/text/device-names.ts'
@@ -75,13 +75,11 @@ async function readdress(
     })
   }
   const wanted = [...gateways, ...trialAddresses]
-  const lacks = (all: readonly Address[], { text }: Address) =>
-    !all.some((one) => one.text === text)
-  for (const address of wanted) if (lacks(held, address)) await write('add', address)
+  for (const address of wanted) if (!isAmong(held, address)) await write('add', address)
   // Before 5.14, Linux makes the first address of the bridge's subnet a broadcast address, which nothing can send from.
   // Later versions answer that there is no such route.
   for (const address of trialAddresses.filter(({ family }) => family === 4)) {
     await editor.write('', { type: 'forget-broadcast', address })
   }
-  for (const address of held) if (lacks(wanted, address)) await write('remove', address)
+  for (const address of held) if (!isAmong(wanted, address)) await write('remove', address)
 }

@@ -64,14 +64,7 @@ export function unframe(
   if (bytes.readUInt32BE(checksumAt) !== checksum(bytes)) return damaged('checksum')
   const found = bytes.readUInt32BE(versionAt)
   if (found > version) return { ok: false, code: 'newer-version', fact: `format ${found}` }
-  return unpackBody(bytes.subarray(bodyAt), expected)
-}
-
-function unpackBody(
-  body: Uint8Array,
-  expected: { readonly kind: FileKind; readonly owner: NodeId | 'any' },
-): Unframed {
-  const fields = unpackQuietly(body)
+  const fields = unpackQuietly(bytes.subarray(bodyAt))
   if (!Array.isArray(fields) || fields.length < 3) return damaged('contents')
   const [kind, owner, contents] = fields as unknown[]
   if (kind !== expected.kind) return damaged(`it is a file of another kind, ${String(kind)}`)
