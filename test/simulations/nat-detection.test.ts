@@ -163,6 +163,26 @@ story('a newcomer takes the number of its site', { nodes: 7, open: 1 }, (swarm) 
   }
 })
 
+story(
+  "a visitor leaves the site's number as it is, so that a dead host there stays down",
+  { nodes: 11, open: 1 },
+  (swarm) => {
+    const [dead, neighbour, laptop] = [swarm.host(1), swarm.host(4), swarm.host(2)]
+    const site = natOf(neighbour)?.site
+    for (let round = 0; round < 6; round += 1) {
+      swarm.relocate(laptop, home)
+      swarm.referee.rest(60_000)
+      swarm.powerOff(dead)
+      swarm.relocate(laptop, neighbour.location)
+      swarm.referee.rest(45_000)
+      assert.deepEqual([natOf(neighbour)?.site, natOf(laptop)?.site], [site, site])
+      assert.equal(nodeOf(swarm.host(0), dead)?.liveness, 'host-down')
+      swarm.network.power(dead.config.self, true)
+      swarm.start([dead], 0)
+    }
+  },
+)
+
 story('a site is not hidden once all other hosts have left', { nodes: 5, open: 1 }, (swarm) => {
   for (const at of [2, 3, 0]) {
     swarm.leave(swarm.host(at))

@@ -31,7 +31,7 @@ const burstMs = 100
 /** A hidden host checks this often whether its reasons still hold. */
 const reviewMs = 20_000
 /** New site numbers leave room below, because a site that splits steps down. */
-const siteNumbers = { min: 2 ** 30, count: 2 ** 31, step: 2 ** 16 }
+const siteNumbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
 export class NatDetection {
   readonly dialBacks: DialBacks
@@ -158,7 +158,10 @@ export class NatDetection {
       return record?.nat && this.#isNeighbour(record) ? record.nat.site : []
     })
     if (own !== undefined) sites.push(own)
-    return sites.length > 0 ? Math.min(...sites) : this.#draw(siteNumbers.min, siteNumbers.count)
+    if (sites.length > 0) return Math.min(...sites)
+    // A lower number would renumber the neighbours that this host has yet to meet, but not the dead among them.
+    const highest = Math.max(siteNumbers.min, ...records.records().map(({ nat }) => nat?.site ?? 0))
+    return this.#draw(Math.min(highest, siteNumbers.max) + 1, siteNumbers.count)
   }
 
   /** A connection from before a move lingers for a while. One over IPv6 may come from a temporary address. */
