@@ -131,3 +131,27 @@ test('a host that has just returned turns away the routes of a peer that dies ne
     world.runFor(4_000)
   }
 })
+
+test('an agent in a large cluster measures the MTU of a tunnel that it had no time for before its restart', () => {
+  const swarm = cluster(40)
+  const host = swarm.host(1)
+  const { kernel } = host
+  kernel.conditions = { checksSources: true, mtu: 1_400 }
+  swarm.world.runFor(300_000)
+  const mtuTo = (other: Host) => nodeOf(host, other)?.paths[0]?.mtu
+  const strangers = swarm.hosts.slice(2).filter((other) => !nodeOf(host, other)?.connected)
+  assert.ok(strangers.length > 3)
+  for (const other of strangers.slice(-3)) {
+    const route = kernel.routes.find(({ prefix }) => prefix.text === swarm.subnetOf(other))
+    assert.ok(route?.target.type === 'tunnel')
+    const [key, target] = [route, { ...route.target, mtu: 1_450 }]
+    restart(swarm, host, () =>
+      kernel.apply([
+        { type: 'remove', key },
+        { type: 'add', key, target },
+      ]),
+    )
+    swarm.world.runFor(20_000)
+    assert.equal(mtuTo(other), 1_364)
+  }
+})

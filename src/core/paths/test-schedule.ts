@@ -71,11 +71,9 @@ export class TestSchedule {
     }
   }
 
-  /** True if the path still has its defaults, which have failed for it or for others of this host. */
-  isSuspect(path: Path): boolean {
-    return (
-      (this.#degraded.size > 0 || this.#wasDegraded.has(path.node)) && !this.#degraded.has(path)
-    )
+  /** True if the path still has a default MTU, and defaults have failed for it or for others of this host. */
+  isSuspect({ node, measuredMtu }: Path): boolean {
+    return (this.#degraded.size > 0 || this.#wasDegraded.has(node)) && measuredMtu === undefined
   }
 
   delete(path: Path, isKnown: (node: NodeId) => boolean): void {
