@@ -12,12 +12,16 @@ const repository = new URL('../..', import.meta.url).pathname
 /** The last release without WireGuard, and with a Kubernetes manifest that admits everyone. */
 export const beforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
 
+/** The last release without isolation. */
+export const beforePolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
+
 /** The release that isolates projects by their DNS names. */
 export const beforeExactProjects = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
 
 /** All released versions, the latest first. */
 export const releases = [
-  'aa74f7de40fa4a7cace8429ca57b606483ef141f',
+  beforeExactProjects,
+  beforePolicy,
   beforeEncryption,
   'd371a5fe5c646280fbc74d8a26aa8ec994a1d395',
 ] as const

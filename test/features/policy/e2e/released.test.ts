@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { buildEarlier, earlierCommit } from '../../../../simulations/chaos/earlier-version.ts'
+import { beforePolicy, buildEarlier } from '../../../../simulations/chaos/earlier-version.ts'
 import { destinations, problems, ready, subnetOf, until, withLab } from '../../../e2e/lab.ts'
 import { assertPasses, Runtime } from './containers.ts'
 
-test('the latest release passes members on', (t) =>
+test('a release without isolation passes members on', (t) =>
   withLab('old-members', async (lab) => {
-    const released = await buildEarlier(join(lab.directory, 'released'), earlierCommit)
+    const released = await buildEarlier(join(lab.directory, 'released'), beforePolicy)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const [seed, first, second] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
     const options = ['--seed', seed.address, '--isolate', 'projects']
