@@ -88,33 +88,21 @@ function* valuesOf<V>(node: Node<V>): Generator<V> {
 }
 
 function insert<V>(node: Node<V> | undefined, key: Prefix, value: V): Node<V> {
-  if (!node) return leaf(key, value)
-  const shared = sharedLength(node.prefix, key)
-  if (shared < node.prefix.length) return split({ node, key, value, shared })
-  if (key.length === node.prefix.length) {
-    node.value = value
-    return node
-  }
-  if (bitAt(key, shared)) node.one = insert(node.one, key, value)
-  else node.zero = insert(node.zero, key, value)
-  return node
+  const shared = node ? sharedLength(node.prefix, key) : key.length
+  const top =
+    node?.prefix.length === shared
+      ? node
+      : branch(shared === key.length ? key : range(key.family, key.first, shared), node)
+  if (shared === key.length) top.value = value
+  else if (bitAt(key, shared)) top.one = insert(top.one, key, value)
+  else top.zero = insert(top.zero, key, value)
+  return top
 }
 
-/** Inserts a branch above `node` and `key`, which differ after `shared` bits. */
-function split<V>(at: { node: Node<V>; key: Prefix; value: V; shared: number }): Node<V> {
-  const { node, key, value, shared } = at
-  const above: Node<V> = {
-    prefix: range(key.family, key.first, shared),
-    value: shared === key.length ? value : undefined,
-    zero: undefined,
-    one: undefined,
-  }
-  if (bitAt(node.prefix, shared)) above.one = node
-  else above.zero = node
-  if (shared === key.length) return above
-  if (bitAt(key, shared)) above.one = leaf(key, value)
-  else above.zero = leaf(key, value)
-  return above
+function branch<V>(prefix: Range, below: Node<V> | undefined): Node<V> {
+  const isOne = below !== undefined && bitAt(below.prefix, prefix.length)
+  const [zero, one] = isOne ? [undefined, below] : [below, undefined]
+  return { prefix, value: undefined, zero, one }
 }
 
 function remove<V>(node: Node<V>, key: Prefix): Node<V> | undefined {
@@ -125,13 +113,6 @@ function remove<V>(node: Node<V>, key: Prefix): Node<V> | undefined {
   if (node.value !== undefined || (node.zero && node.one)) return node
   return node.zero ?? node.one
 }
-
-const leaf = <V>(key: Prefix, value: V): Node<V> => ({
-  prefix: key,
-  value,
-  zero: undefined,
-  one: undefined,
-})
 
 function bitAt(key: Range, index: number): boolean {
   const shift = bitsOf(key.family) - 1 - index
