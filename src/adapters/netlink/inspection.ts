@@ -1,6 +1,5 @@
 /** Looks up routes and neighbours for people, with a socket of its own so that the agent does not wait. */
 
-import { createSocket } from 'node:dgram'
 import { readFile } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Address, Family } from '../../core/ip/address.ts'
@@ -14,6 +13,7 @@ import { Interner } from './interner.ts'
 import { readLink, writeLinkQuestion } from './link-message.ts'
 import type { Message, Write } from './message.ts'
 import { readNeighbour, writeNeighbourRequest } from './neighbour-message.ts'
+import { solicit } from './neighbours.ts'
 import { readLookup, writeLookup } from './route-message.ts'
 import { neighbourState, nextHopFlag, routeType } from './rtnetlink.ts'
 import { byteScope, ScopeFilter } from './scope.ts'
@@ -28,8 +28,6 @@ const answerBytes = 16_384
 /** The kernel asks three times within 3 s before it gives up. */
 const patienceMs = 3_500
 const everyMs = 50
-/** The discard port. The kernel finds the neighbour before the packet is sent, and the receiver drops it. */
-const discard = 9
 
 export function inspectKernel(scope: KernelScope): KernelInspection {
   // Opened on first use, because most agents are never asked.
@@ -101,7 +99,7 @@ class Inspector {
   async neighbour(address: Address, ifindex: number): Promise<Neighbour> {
     const first = await this.#neighbour(address, ifindex)
     if (first !== 'unknown' && first !== 'silent') return first
-    await provoke(address)
+    await solicit([address], everyMs)
     for (let waitedMs = 0; waitedMs < patienceMs; waitedMs += everyMs) {
       const state = await this.#neighbour(address, ifindex)
       if (state !== 'unknown') return state
@@ -175,14 +173,4 @@ async function filtersStrictly(link: string): Promise<boolean> {
     readFile(`/proc/sys/net/ipv4/conf/${scope}/rp_filter`, 'utf8').catch(() => '0')
   const [all, own] = await Promise.all([read('all'), read(link)])
   return Math.max(Number(all), Number(own)) === 1
-}
-
-/** Sends one byte, which makes the kernel look for the neighbour. */
-function provoke({ family, text }: Address): Promise<void> {
-  return new Promise((resolve) => {
-    const socket = createSocket(family === 4 ? 'udp4' : 'udp6')
-    const end = () => socket.close(() => resolve())
-    socket.once('error', end)
-    socket.send(Buffer.alloc(1), discard, text, end)
-  })
 }

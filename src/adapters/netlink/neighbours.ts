@@ -66,6 +66,14 @@ export function scanBridge(
   })
 }
 
+/** Makes the kernel look for these neighbours of one family. Only its neighbour table shows the result. */
+export async function solicit(addresses: readonly Address[], waitMs: number): Promise<void> {
+  const socket = createSocket(addresses[0]?.family === 6 ? 'udp6' : 'udp4').on('error', () => {})
+  for (const { text } of addresses) socket.send(Buffer.alloc(1), port, text)
+  await sleep(waitMs)
+  socket.close()
+}
+
 /** Leaves out questions whose source address is on no link or cannot be used yet. */
 async function withSenders<T>(
   questions: readonly NeighbourQuestion[],

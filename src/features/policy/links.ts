@@ -1,9 +1,8 @@
 /** Reads the ports of the bridge, and what is behind them: often while a new container has none, otherwise seldom. */
 
-import { createSocket } from 'node:dgram'
 import { existsSync } from 'node:fs'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { type LinkFacts, readLink, writeLinkQuestion } from '../../adapters/netlink/link-message.ts'
+import { solicit } from '../../adapters/netlink/neighbours.ts'
 import { dumpLinks, dumpNeighbours } from '../../adapters/netlink/reader.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
@@ -20,7 +19,6 @@ const pauseMs = { min: 10, max: 10_000 }
 const macsMs = 60_000
 /** A container's kernel answers at once. */
 const answerMs = 20
-const discardPort = 9
 
 export function followLinks(context: DaemonContext): { read(): void; close(): Promise<void> } {
   const { config, operator, clock, deliver, wallMs } = context
@@ -123,7 +121,6 @@ async function peerMacs(
   return macs
 }
 
-/** The kernel looks for a neighbour when it has a packet for it. */
 async function askNeighbours(
   socket: RequestSocket,
   ifindex: number,
@@ -131,11 +128,7 @@ async function askNeighbours(
 ): Promise<Links['answers']> {
   const answers: Links['answers'][number][] = []
   for (const [family, asked] of Map.groupBy(addresses, (address) => address.family)) {
-    // An error means that nobody answered, which the neighbour table shows as well.
-    const sender = createSocket(`udp${family}`).on('error', () => {})
-    for (const { text } of asked) sender.send('', discardPort, text)
-    await sleep(answerMs)
-    sender.close()
+    await solicit(asked, answerMs)
     const neighbours = await dumpNeighbours(socket, family)
     const macs = new Map(
       neighbours.filter((each) => each.ifindex === ifindex).map(({ value, mac }) => [value, mac]),
