@@ -191,7 +191,7 @@ story(
     )
     swarm.relocate(guest, behindNat(addressOf('203.0.113.1'), 'guests'))
     const isRelayed = () => beside.every((host) => reach(swarm, guest, host))
-    assert.ok(swarm.world.runUntil(isRelayed, { withinMs: 300_000, everyMs: 5_000 }))
+    assert.ok(swarm.world.runUntil(isRelayed, { withinMs: 45_000, everyMs: 5_000 }))
   },
 )
 

@@ -26,6 +26,8 @@ export class Path {
   lack: TunnelLack | undefined
   /** Why there is no candidate at all. */
   refusal: EncryptionLack | undefined
+  /** True if both hosts are hidden, with different site numbers. */
+  crossesSites = false
   /** Counts the tests that an encrypted path has failed. */
   failures = 0
   /** True while WireGuard gets no answer from the peer of a path that probes cannot test. */

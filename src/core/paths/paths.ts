@@ -340,6 +340,7 @@ function consequencesOf(path: Path) {
       isUndecided,
       path.blockedBy,
       path.lacksHandshake,
+      path.crossesSites,
       path.better.length,
       path.candidates.length,
       path.record.paths,

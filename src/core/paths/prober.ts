@@ -142,10 +142,13 @@ export class Prober {
       this.#schedule.put(path)
       if (path.hasNewCandidate) this.#schedule.add(path, 'retry')
       path.hasNewCandidate = false
+      const delayMs = () => spreadMs * records.size * this.#context.rng()
+      // Hosts that reach each other directly would share a site number.
+      if (path.crossesSites && current.kind === 'wireguard')
+        this.tester.limit(path, 'split', delayMs())
       if (path.state !== 'untested') continue
       if (records.size > fullMeshMax && !peers.has(node)) {
-        if (this.#schedule.isSuspect(path))
-          this.tester.limit(path, 'doubted', spreadMs * records.size * this.#context.rng())
+        if (this.#schedule.isSuspect(path)) this.tester.limit(path, 'doubted', delayMs())
         continue
       }
       this.tester.awaited.add(path)

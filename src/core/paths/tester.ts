@@ -31,9 +31,9 @@ const repeatsMax = 8
 
 /**
  * How long each passing condition of a path lasts. A trial must outlast the patience of the agent that leads it.
- * A `doubted` path gets a check, unless one ends first.
+ * A `doubted` path gets a check, unless one ends first. So does a `split` one, unless its hosts agree on a site first.
  */
-const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, doubted: 0 } as const
+const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, doubted: 0, split: 0 } as const
 type Passing = keyof typeof lifetimeMs
 
 export class Tester {
@@ -164,7 +164,8 @@ export class Tester {
         times.delete(condition)
         if (condition === 'former') this.change(path, { former: undefined })
         if (condition === 'searching' && path.isSilent) this.#giveUp(path)
-        if (condition === 'doubted') this.#schedule.add(path, 'news')
+        if (condition === 'doubted' || (condition === 'split' && path.crossesSites))
+          this.#schedule.add(path, 'news')
         if (condition !== 'trial' || !path.trial || this.tests.has(path)) continue
         // The verdict was lost, so the other host may have switched.
         this.change(path, { trial: undefined })
