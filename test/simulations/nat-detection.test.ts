@@ -153,6 +153,26 @@ story(
   },
 )
 
+for (const [what, sharesAddress, recordsMax] of [
+  ['has two outside addresses', false, 6],
+  ['also has one IPv4 address twice', true, 15],
+] as const) {
+  story(`a site that ${what} comes to rest after a split`, { nodes: 11, open: 1 }, (swarm) => {
+    const [first, second, guest] = [swarm.host(1), swarm.host(4), swarm.host(10)]
+    const seqno = () => nodeOf(first, swarm.host(7))?.record.version.seqno ?? 0
+    const isRestless = () => seqno() > recordsMax
+    second.location = { ...second.location, outside: addressOf('203.0.113.99') }
+    if (sharesAddress) second.readdress([...first.place.slice(0, 1), ...second.place.slice(1)])
+    restart(swarm, second)
+    const rests = () => !swarm.world.runUntil(isRestless, { withinMs: 60_000, everyMs: 100 })
+    assert.ok(rests())
+    assert.equal(natOf(second)?.outside.text, '203.0.113.99')
+    swarm.relocate(guest, behindNat(addressOf('203.0.113.1'), 'guests'), guest.place)
+    assert.ok(rests())
+    assert.notEqual(natOf(guest)?.site, natOf(first)?.site)
+  })
+}
+
 story('a newcomer takes the number of its site', { nodes: 7, open: 1 }, (swarm) => {
   const numbers = () => swarm.hosts.map((host) => natOf(host)?.site)
   const before = numbers()

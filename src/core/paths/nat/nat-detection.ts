@@ -4,7 +4,8 @@ import { type Address, isAmong } from '../../ip/address.ts'
 import type { LivenessJudge } from '../../liveness/liveness.ts'
 import { type NatPlace, type NodeId, type NodeRecord, recordIn } from '../../records/record.ts'
 import type { RecordChange } from '../../records/record-map.ts'
-import { presumedOutside } from '../../records/sites.ts'
+import { areApart, presumedOutside } from '../../records/sites.ts'
+import { Bucket } from '../../step/bucket.ts'
 import type { Context } from '../../step/context.ts'
 import { isEqual } from '../../step/equal.ts'
 import type { Millis } from '../../step/rng.ts'
@@ -40,6 +41,8 @@ export class NatDetection {
   readonly #timer: Timer
   /** Where each connected peer sees this host. Undefined if it can dial it. */
   readonly #sightings = new Map<NodeId, Address | undefined>()
+  /** Two hosts with one private address may share a neighbour over IPv6, and would lower the number for ever. */
+  readonly #splits = new Bucket({ burst: 3, perMinute: 1 })
   #openSince: Millis | undefined
   #presumesAt = Number.POSITIVE_INFINITY
 
@@ -58,11 +61,9 @@ export class NatDetection {
     if (own.nat) this.#timer.dueIn(reviewMs)
     else if (liveness.sites.openCount < records.members.length)
       this.#timer.dueBy(Math.max(now + burstMs, this.#presumesAt))
-    const there = records.record(peer)?.nat
-    if (own.nat && there && peers.has(peer)) this.#review()
-    // Hosts with one private address never dial each other, so no failed dial would split them.
-    if (there?.outside.text !== own.nat?.outside.text && !liveness.sites.mayDial(peer))
-      this.split(peer)
+    const there = records.record(peer)
+    if (own.nat && there?.nat && peers.has(peer)) this.#review()
+    if (there && this.#isElsewhere(there) && this.#splits.use(1, now)) this.split(peer)
     this.dialBacks.met(peer)
   }
 
@@ -96,6 +97,14 @@ export class NatDetection {
     const { own, records } = this.#world
     if (!own.nat || own.nat.site !== records.record(node)?.nat?.site) return
     this.#settle({ ...own.nat, site: Math.max(0, own.nat.site - this.#draw(1, siteNumbers.step)) })
+  }
+
+  /** Hosts with one private address never dial each other, so no failed dial would split them. */
+  #isElsewhere(there: NodeRecord): boolean {
+    const { own } = this.#world
+    if (!own.nat || own.nat.site !== there.nat?.site) return false
+    // The published record may still have the previous number.
+    return own.nat.outside.text !== there.nat.outside.text && areApart(own.underlay, there)
   }
 
   #review(): void {
