@@ -85,7 +85,7 @@ export function createParts(
     refuteAbsence: (by) => publisher.refuteAbsence(by),
     retractIn: (delayMs) => publisher.retractIn(delayMs),
     redrawIn: (delayMs) => overlay.drawIn(delayMs),
-    unreachable: (node) => finder.nat.split(node),
+    unreachable: (node) => finder.nat.site.split(node),
   })
   const inventory = new Inventory(context, records, reclaimSoon)
   const endings: Endings = new Endings(context, { ...known, liveness, inventory })

@@ -16,7 +16,7 @@ type Offers = Pick<NodeRecord, 'tunnel' | 'paths' | 'nat' | 'wireguard'>
 export const packedOffers = ({ tunnel, paths, nat, wireguard }: Offers): object => ({
   ...(tunnel && { tunnel: packedTunnel(tunnel) }),
   ...(paths && { paths: packedPaths(paths) }),
-  ...(nat && { nat: [nat.outside.text, nat.site, ...(nat.isSeen ? [true] : [])] }),
+  ...(nat && { nat: packedNat(nat) }),
   ...(wireguard && { wireguard: packedWireguard(wireguard) }),
 })
 
@@ -70,12 +70,20 @@ function pathsFrom(value: unknown, parsed: Parsed): PathOffer {
   }
 }
 
+function packedNat({ outside, site, isSeen, former }: NatPlace): unknown[] {
+  return [outside.text, site, ...(former ? [!!isSeen, former] : isSeen ? [true] : [])]
+}
+
 function natFrom(value: unknown, parsed: Parsed): NatPlace {
-  const [outside, site, isSeen] = row(value, 16, 'nat')
+  const [outside, site, isSeen, former] = row(value, 16, 'nat')
+  const siteFrom = (one: unknown) => natural(one, 'a site')
   return {
     outside: parsed.address(outside, 'an outside address'),
-    site: natural(site, 'a site'),
+    site: siteFrom(site),
     ...(isSeen === true && { isSeen }),
+    ...(former !== undefined && {
+      former: list(former, recordLimits.formerSites, 'sites', siteFrom),
+    }),
   }
 }
 

@@ -203,6 +203,49 @@ story(
   },
 )
 
+/** Returns the host that it has made a guest of site 1, whose hosts have then lowered their number. */
+function renumber(swarm: Swarm): Host {
+  const [office, guest] = [swarm.host(1), swarm.host(10)]
+  const { location, place } = guest
+  const site = natOf(office)?.site
+  for (let round = 0; natOf(office)?.site === site; round += 1) {
+    assert.ok(round < 3)
+    swarm.relocate(guest, behindNat(addressOf('203.0.113.1'), 'guests'), place)
+    swarm.world.runUntil(() => natOf(guest)?.site !== natOf(office)?.site, {
+      withinMs: 60_000,
+      everyMs: 100,
+    })
+    if (natOf(office)?.site === site) swarm.relocate(guest, location, place)
+    swarm.world.runFor(5_000)
+  }
+  return guest
+}
+
+story(
+  'a site that has changed its number still reports its dead',
+  { nodes: 14, open: 1 },
+  (swarm) => {
+    const [server, dead] = [swarm.host(0), swarm.host(4)]
+    swarm.powerOff(dead)
+    const guest = renumber(swarm)
+    swarm.relocate(guest, swarm.host(1).location, guest.place)
+    swarm.referee.rest(40_000)
+    assert.equal(nodeOf(server, dead)?.liveness, 'host-down')
+  },
+)
+
+story(
+  'a guest that keeps the number keeps its routes while its agent is away',
+  { nodes: 14, open: 1 },
+  (swarm) => {
+    const guest = renumber(swarm)
+    swarm.referee.rest(60_000)
+    swarm.crash(guest)
+    swarm.referee.rest(40_000)
+    assert.equal(nodeOf(swarm.host(0), guest)?.liveness, 'agent-down')
+  },
+)
+
 story('a site is not hidden once all other hosts have left', { nodes: 5, open: 1 }, (swarm) => {
   for (const at of [2, 3, 0]) {
     swarm.leave(swarm.host(at))

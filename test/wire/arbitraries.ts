@@ -94,7 +94,14 @@ const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
       minLength: 1,
       selector: ([name]) => name,
     }),
-    nat: plainRecord({ outside: anyAddress, site: natural }),
+    nat: fc.oneof(
+      plainRecord({ outside: anyAddress, site: natural }),
+      plainRecord({
+        outside: anyAddress,
+        site: natural,
+        former: fc.array(natural, { maxLength: recordLimits.formerSites }),
+      }),
+    ),
     wireguard: plainRecord({
       port,
       publicKey: base64(32),

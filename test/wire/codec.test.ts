@@ -99,7 +99,12 @@ describe('an entry', () => {
         state: 'host-down',
       })),
       certificate: new Uint8Array(credentialLimits.bytes),
-      nat: { outside: addressOf('2001:db8:aaaa:bbbb::'), site: most },
+      nat: {
+        outside: addressOf('2001:db8:aaaa:bbbb::'),
+        site: most,
+        isSeen: true,
+        former: Array(recordLimits.formerSites).fill(most),
+      },
       wireguard: {
         ...wireguardKeyOf(new Uint8Array(32), author.id).proven,
         ...{ port: 65_535, isRequired: true, isRelay: true, isUserspace: true },

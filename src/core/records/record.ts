@@ -91,6 +91,8 @@ export interface NatPlace {
   readonly site: number
   /** A peer has failed to dial it. Absent if it only presumes that it is hidden, and in records of older agents. */
   readonly isSeen?: true
+  /** Earlier numbers of its site that no living node has. A dead host's record cannot follow to the new one. */
+  readonly former?: readonly number[]
 }
 
 /** Both in base64. The proof shows that this very node has the private key. */
@@ -249,7 +251,13 @@ function placeText({ nextHops, tunnel, paths, nat, wireguard }: NodeRecord): str
   const lists = [nextHops, paths?.publicAddresses, paths?.alternates].map((all) =>
     all?.map(({ text }) => text),
   )
-  const offers = [nat?.outside.text, nat?.site, nat?.isSeen, wireguard && Object.values(wireguard)]
+  const offers = [
+    nat?.outside.text,
+    nat?.site,
+    nat?.isSeen,
+    nat?.former,
+    wireguard && Object.values(wireguard),
+  ]
   return [...lists, ...offers, tunnel?.port, tunnel?.isAlways, paths?.probePort, paths?.mtu].join(
     ' ',
   )
@@ -280,6 +288,7 @@ export const recordLimits = {
   nextHops: 2,
   alternates: 3,
   relays: 4,
+  formerSites: 4,
   addresses: 16,
   pools: 2,
   claims: 2,

@@ -78,8 +78,8 @@ export class Sites {
   /** True if a failed dial proves something about the node. One outside address may hide networks that are not linked. */
   canDial(node: NodeId, from = this.#self): boolean {
     if (!this.isHidden(node)) return true
-    const [there, here] = [node, from].map((one) => this.#records.record(one)?.nat?.site)
-    return !this.#areApart(node, from) && (here === undefined || here === there)
+    const [there, here] = this.#places(node, from)
+    return !this.#areApart(node, from) && (!here.nat || here.nat.site === there.nat?.site)
   }
 
   /** True if this node or the other one can open a connection. */
@@ -105,8 +105,15 @@ export class Sites {
   }
 
   #areApart(...nodes: readonly [NodeId, NodeId]): boolean {
-    const [a = unknown, b = unknown] = nodes.map((node) => this.#records.record(node))
+    const [a, b] = this.#places(...nodes)
     return a !== b && areApart(a, b)
+  }
+
+  /** A node with a former number of the other one's site counts as part of that site. */
+  #places(...nodes: readonly [node: NodeId, from: NodeId]): [Place, Place] {
+    const [there = unknown, here = unknown] = nodes.map((node) => this.#records.record(node))
+    if (!there.nat || !here.nat?.former?.includes(there.nat.site)) return [there, here]
+    return [{ ...there, nat: { ...there.nat, site: here.nat.site } }, here]
   }
 }
 

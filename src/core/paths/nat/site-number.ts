@@ -1,0 +1,121 @@
+/** Chooses the site number of a hidden host, on which all hosts that reach each other agree. */
+
+import { type Address, isAmong } from '../../ip/address.ts'
+import type { LivenessJudge } from '../../liveness/liveness.ts'
+import { isDown } from '../../liveness/observations.ts'
+import { type NatPlace, type NodeId, type NodeRecord, recordLimits } from '../../records/record.ts'
+import { areApart } from '../../records/sites.ts'
+import { Bucket } from '../../step/bucket.ts'
+import type { Context } from '../../step/context.ts'
+import { isEqual } from '../../step/equal.ts'
+import type { Timer } from '../../step/timer.ts'
+import { endpointsOf } from '../candidates.ts'
+import type { DialBackWorld } from './dial-backs.ts'
+
+export interface NatWorld extends DialBackWorld {
+  readonly liveness: LivenessJudge
+  isOwnAddress(address: Address): boolean
+  /** Called when `own.nat` has changed. */
+  moved(): void
+}
+
+export type Outside = Omit<NatPlace, 'site' | 'former'>
+
+/** Time for the living hosts of a site to follow to a new number. */
+const followMs = 10_000
+const leftMax = 16
+/** New numbers leave room below, because a site that splits steps down. */
+const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
+
+export class SiteNumber {
+  readonly #context: Context
+  readonly #world: NatWorld
+  readonly #timer: Timer
+  /** Numbers that this host has left since the timer last ran. */
+  #left: number[] = []
+  /** Two hosts with one private address may share a neighbour over IPv6, and would lower the number for ever. */
+  readonly #splits = new Bucket({ burst: 3, perMinute: 1 })
+
+  constructor(context: Context, world: NatWorld) {
+    this.#context = context
+    this.#world = world
+    this.#timer = context.timer('former sites', () => this.#keepFormer())
+  }
+
+  /** `isBehindNat`: true if that peer cannot dial this host. */
+  place(view: Outside | undefined, isBehindNat: (peer: NodeId) => boolean): void {
+    const { own, peers, records } = this.#world
+    const before = own.nat?.outside.text === view?.outside.text ? own.nat : undefined
+    if (!before) this.#left = []
+    if (!view) return this.#settle(undefined)
+    const sites = peers.ids().flatMap((peer) => {
+      const record = records.record(peer)
+      return record?.nat && this.#isDirect(record) && !isBehindNat(peer) ? record.nat.site : []
+    })
+    if (before) sites.push(before.site)
+    const site = sites.length > 0 ? Math.min(...sites) : this.#drawNew()
+    if (before?.former) this.#timer.dueIn(followMs)
+    this.#settle({ ...view, site, ...(before?.former && { former: before.former }) })
+  }
+
+  /** Hosts with one private address never dial each other, so no failed dial would split them. */
+  met(there: NodeRecord): void {
+    const { own } = this.#world
+    if (!own.nat || own.nat.site !== there.nat?.site) return
+    // The published record may still have the previous number.
+    const isApart = own.nat.outside.text !== there.nat.outside.text && areApart(own.underlay, there)
+    if (isApart && this.#splits.use(1, this.#context.now)) this.split(there.origin)
+  }
+
+  /** Called for a node that lives, but that this one cannot reach. The neighbours follow to a lower number. */
+  split(node: NodeId): void {
+    const { own, records } = this.#world
+    if (!own.nat || own.nat.site !== records.record(node)?.nat?.site) return
+    this.#settle({ ...own.nat, site: Math.max(0, own.nat.site - this.#draw(1, numbers.step)) })
+  }
+
+  #settle(nat: NatPlace | undefined): void {
+    const { own, moved } = this.#world
+    if (isEqual(nat, own.nat)) return
+    const isRenumbered = own.nat?.outside.text === nat?.outside.text && own.nat?.site !== nat?.site
+    if (own.nat && isRenumbered && this.#left.length < leftMax) {
+      this.#left.unshift(own.nat.site)
+      this.#timer.dueAt(this.#context.now + followMs)
+    }
+    own.nat = nat
+    moved()
+  }
+
+  /** The last hosts to leave a number keep it, and with it the dead. Numbers that records still have come first. */
+  #keepFormer(): void {
+    const { own, records, liveness } = this.#world
+    if (!own.nat) return
+    const { former = [], ...nat } = own.nat
+    const holders = Map.groupBy(records.records(), (record) => record.nat?.site)
+    const isDead = ({ origin }: NodeRecord) => isDown(liveness.of(origin))
+    const kept = [...new Set([...this.#left.splice(0), ...former])]
+      .filter((site) => (holders.get(site) ?? []).every(isDead))
+      .sort((a, b) => Number(holders.has(b)) - Number(holders.has(a)))
+      .slice(0, recordLimits.formerSites)
+    this.#settle({ ...nat, ...(kept.length > 0 && { former: kept }) })
+  }
+
+  /** A connection from before a move lingers for a while. One over IPv6 may come from a temporary address. */
+  #isDirect(record: NodeRecord): boolean {
+    const { peers, isOnNetwork } = this.#world
+    const ip = peers.ipOf(record.origin)
+    if (!ip || !peers.isResponsive(record.origin)) return false
+    const addresses = [...record.nextHops, ...endpointsOf(record)]
+    return isAmong(addresses, ip) || (ip.family === 6 && isOnNetwork(ip))
+  }
+
+  /** A low number would renumber the neighbours that this host has yet to meet. */
+  #drawNew(): number {
+    const known = this.#world.records.records().map(({ nat }) => nat?.site ?? 0)
+    return this.#draw(1 + Math.min(Math.max(numbers.min, ...known), numbers.max), numbers.count)
+  }
+
+  #draw(min: number, count: number): number {
+    return min + Math.floor(this.#context.rng() * count)
+  }
+}
