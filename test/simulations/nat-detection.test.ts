@@ -9,6 +9,7 @@ import { travelFaults } from '../../simulations/sim/travels.ts'
 import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
 
 const home = behindNat(addressOf('203.0.113.77'))
+const guests = behindNat(addressOf('203.0.113.1'), 'guests')
 const natOf = ({ agent }: Host) => agent?.view().own.nat
 const outsides = ({ running }: Swarm) => running.map((host) => natOf(host)?.outside.text)
 
@@ -144,7 +145,6 @@ story(
   'the hosts of a site that splits do not go on missing each other',
   { nodes: 11, open: 1 },
   (swarm) => {
-    const guests = behindNat(addressOf('203.0.113.1'), 'guests')
     for (const host of [swarm.host(7), swarm.host(10)]) swarm.relocate(host, guests, host.place)
     swarm.referee.rest(90_000)
     swarm.onNote = ({ code }) => swarm.expect(!/node-down|missed-by-others/.test(code), code)
@@ -167,7 +167,7 @@ for (const [what, sharesAddress, recordsMax] of [
     const rests = () => !swarm.world.runUntil(isRestless, { withinMs: 60_000, everyMs: 100 })
     assert.ok(rests())
     assert.equal(natOf(second)?.outside.text, '203.0.113.99')
-    swarm.relocate(guest, behindNat(addressOf('203.0.113.1'), 'guests'), guest.place)
+    swarm.relocate(guest, guests, guest.place)
     assert.ok(rests())
     assert.notEqual(natOf(guest)?.site, natOf(first)?.site)
   })
@@ -203,46 +203,34 @@ story(
   },
 )
 
-/** Returns the host that it has made a guest of site 1, whose hosts have then lowered their number. */
-function renumber(swarm: Swarm): Host {
-  const [office, guest] = [swarm.host(1), swarm.host(10)]
-  const { location, place } = guest
-  const site = natOf(office)?.site
-  for (let round = 0; natOf(office)?.site === site; round += 1) {
-    assert.ok(round < 3)
-    swarm.relocate(guest, behindNat(addressOf('203.0.113.1'), 'guests'), place)
-    swarm.world.runUntil(() => natOf(guest)?.site !== natOf(office)?.site, {
-      withinMs: 60_000,
-      everyMs: 100,
-    })
-    if (natOf(office)?.site === site) swarm.relocate(guest, location, place)
-    swarm.world.runFor(5_000)
-  }
-  return guest
-}
-
 story(
   'a site that has changed its number still reports its dead',
   { nodes: 14, open: 1 },
   (swarm) => {
-    const [server, dead] = [swarm.host(0), swarm.host(4)]
+    const [office, dead, guest] = [swarm.host(1), swarm.host(4), swarm.host(10)]
+    const site = natOf(office)?.site
     swarm.powerOff(dead)
-    const guest = renumber(swarm)
-    swarm.relocate(guest, swarm.host(1).location, guest.place)
-    swarm.referee.rest(40_000)
-    assert.equal(nodeOf(server, dead)?.liveness, 'host-down')
+    swarm.relocate(guest, guests, guest.place)
+    swarm.referee.rest(20_000)
+    swarm.relocate(guest, office.location, guest.place)
+    swarm.referee.rest(30_000)
+    assert.notEqual(natOf(office)?.site, site)
+    assert.equal(nodeOf(swarm.host(0), dead)?.liveness, 'host-down')
   },
 )
 
 story(
-  'a guest that keeps the number keeps its routes while its agent is away',
-  { nodes: 14, open: 1 },
+  'a host that keeps its number in a split keeps its routes while its agent is away',
+  { nodes: 5, open: 1 },
   (swarm) => {
-    const guest = renumber(swarm)
-    swarm.referee.rest(60_000)
-    swarm.crash(guest)
+    const site = natOf(swarm.host(1))?.site
+    swarm.relocate(swarm.host(4), guests, swarm.host(4).place)
+    swarm.referee.rest(90_000)
+    const [keeper, ...others] = swarm.hosts.filter((host) => natOf(host)?.site === site)
+    assert.ok(keeper && others.length === 0)
+    swarm.crash(keeper)
     swarm.referee.rest(40_000)
-    assert.equal(nodeOf(swarm.host(0), guest)?.liveness, 'agent-down')
+    assert.equal(nodeOf(swarm.host(0), keeper)?.liveness, 'agent-down')
   },
 )
 
