@@ -102,7 +102,8 @@ const nodeColumns: readonly Column<PeerMessage>[] = [
     class: 'name',
     cell: ({ name, node }) => (
       <>
-        <i class={`swatch tint-${tintOf(node)}`} /> <Ask of={node}>{name}</Ask>
+        <i class="swatch" style={{ background: `var(--tint-${tintOf(node)})` }} />{' '}
+        <Ask of={node}>{name}</Ask>
       </>
     ),
   },
@@ -186,13 +187,15 @@ export function Routes() {
   )
 }
 
+const ownerColumn: Column<Record<'name' | 'node', string>> = {
+  title: 'Node',
+  class: 'name',
+  cell: ({ name, node }) => (node === '' ? '–' : <Ask of={node}>{name || node}</Ask>),
+}
+
 const routeColumns: readonly Column<RouteMessage>[] = [
   { title: 'Prefix', class: 'mono', cell: ({ prefix }) => <Ask of={prefix} /> },
-  {
-    title: 'Node',
-    class: 'name',
-    cell: ({ name, node }) => (node === '' ? '–' : <Ask of={node}>{name || node}</Ask>),
-  },
+  ownerColumn,
   { title: 'Wanted (RIB)', class: 'mono', cell: (route) => wantedText(route) || '–' },
   { title: 'Kernel (FIB)', class: 'mono', cell: kernelText },
   { title: 'Path', class: 'path', cell: ({ path }) => (path ? <Path path={path} /> : '–') },
@@ -337,11 +340,7 @@ export function Claims() {
 
 const claimColumns: readonly Column<PlacedClaim>[] = [
   { title: 'Subnet', class: 'mono', cell: ({ prefix }) => <Ask of={prefix} /> },
-  {
-    title: 'Node',
-    class: 'name',
-    cell: ({ name, node }) => <Ask of={node}>{name || node}</Ask>,
-  },
+  ownerColumn,
   {
     title: 'State',
     cell: ({ node, own, state, standing }) => {
