@@ -58,19 +58,15 @@ export class EffectRunner {
   }
 
   #perform(effect: Effect): void {
-    const { kernel, transport, store, containers } = this.#options
+    const { kernel, transport, store, leases, containers } = this.#options
     switch (effect.type) {
       case 'persist-own':
         return this.#write(store.persistOwn(effect.own), 'own-persisted')
       case 'persist-known':
         return this.#ask(store.persistKnown(effect.known), () => unwritable(''), unwritable)
       case 'persist-leases': {
-        const { leases } = this.#options
-        const { anew, changes } = effect
-        return this.#write(
-          anew ? leases.replace(changes) : leases.commit(changes),
-          'leases-persisted',
-        )
+        const written = effect.anew ? leases.replace(effect.changes) : leases.commit(effect.changes)
+        return this.#write(written, 'leases-persisted')
       }
       case 'inspect-containers':
         return this.#ask(

@@ -147,5 +147,5 @@ export function programFirewall({
 
 function checked<T extends { readonly bridge?: string }>(wanted: T): T {
   if (isNameable(wanted.bridge ?? '')) return wanted
-  throw new ProgramError(`no rule can name the bridge ${JSON.stringify(wanted.bridge)}`, false)
+  throw new ProgramError(`no rule can name the bridge ${JSON.stringify(wanted.bridge)}`)
 }

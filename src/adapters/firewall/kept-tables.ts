@@ -148,7 +148,7 @@ export class KeptTables {
     const cancel = this.#world.clock.schedule(at, resolve)
     const end = (): void => {
       cancel()
-      reject(new ProgramError('the agent is stopping', false))
+      reject(new ProgramError('the agent is stopping'))
     }
     this.#rests.add(end)
     return promise.finally(() => this.#rests.delete(end))

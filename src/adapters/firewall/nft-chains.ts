@@ -105,7 +105,7 @@ function objectsIn(listed: string): readonly Listed[] {
     return (JSON.parse(listed) as { nftables?: readonly Listed[] }).nftables ?? []
   } catch {
     // nft 1.0 prints invalid JSON for flags of tables.
-    throw new ProgramError('nft did not print JSON', false)
+    throw new ProgramError('nft did not print JSON')
   }
 }
 

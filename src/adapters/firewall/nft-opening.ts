@@ -81,7 +81,7 @@ export class NftOpening {
         if (!(thrown instanceof ProgramError)) throw thrown
         // Only the program that created a table with the flag `owner` can change it.
         const text = `table ${place} stays as it is (docs/guides/firewall.md): ${thrown.message}`
-        failure ??= new ProgramError(text, false)
+        failure ??= new ProgramError(text)
       }
     }
     if (failure) throw failure

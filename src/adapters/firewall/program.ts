@@ -6,7 +6,7 @@ import { attemptNft, crashExitCode, type Outcome, type Words } from './nft.ts'
 export class ProgramError extends Error {
   readonly isAbsent: boolean
 
-  constructor(message: string, isAbsent: boolean) {
+  constructor(message: string, isAbsent = false) {
     super(message)
     this.name = 'ProgramError'
     this.isAbsent = isAbsent
@@ -14,11 +14,7 @@ export class ProgramError extends Error {
 }
 
 /** The program ran to its end, and reported an error. */
-export class Refusal extends ProgramError {
-  constructor(message: string) {
-    super(message, false)
-  }
-}
+export class Refusal extends ProgramError {}
 
 /**
  * Resolves whatever the exit code. Rejects with a ProgramError if the program cannot be run, does not end, or prints
@@ -35,7 +31,7 @@ export async function attempt(
     ? attemptNft(limited, args, input)
     : limited(words, input))
   if (outcome.exitCode !== crashExitCode) return outcome
-  throw new ProgramError(outcome.stderr.trim() || `the program ${program} has crashed`, false)
+  throw new ProgramError(outcome.stderr.trim() || `the program ${program} has crashed`)
 }
 
 function execute(words: Words, input: string, charactersMax: number): Promise<Outcome> {
@@ -49,7 +45,7 @@ function execute(words: Words, input: string, charactersMax: number): Promise<Ou
         output[name] += text
         if (output[name].length <= charactersMax) return
         child.kill('SIGKILL')
-        reject(new ProgramError(`${words.join(' ')} prints more than is read`, false))
+        reject(new ProgramError(`${words.join(' ')} prints more than is read`))
       })
     }
     child.on('error', (error: NodeJS.ErrnoException) => {
@@ -59,7 +55,7 @@ function execute(words: Words, input: string, charactersMax: number): Promise<Ou
     child.on('close', (exitCode, ending) => {
       if (exitCode !== null) return resolve({ exitCode, ...output })
       if (ending === 'SIGSEGV') return resolve({ exitCode: crashExitCode, stdout: '', stderr: '' })
-      reject(new ProgramError(`the program ${program} was ended by ${ending}`, false))
+      reject(new ProgramError(`the program ${program} was ended by ${ending}`))
     })
     // The program may end without reading everything.
     child.stdin.on('error', () => {})
@@ -75,7 +71,7 @@ export async function run(words: Words, input = '', charactersMax?: number): Pro
   if (outcome.exitCode === 0) return outcome.stdout
   const message = `${words.join(' ')}: ${complaint(outcome)}`
   // A shell reports a signal as such an exit code.
-  throw outcome.exitCode > 128 ? new ProgramError(message, false) : new Refusal(message)
+  throw outcome.exitCode > 128 ? new ProgramError(message) : new Refusal(message)
 }
 
 /** Includes the directories of system programs, and the language that the parsers expect. */

@@ -3,10 +3,8 @@
 import { keyText } from '../../core/kernel/kernel-routes.ts'
 import type { ResourceOutcome, WireguardState } from '../../core/kernel/resources.ts'
 import type {
-  BridgeScan,
   KernelDump,
   KernelRoute,
-  NeighbourAnswers,
   RouteChange,
   RouteResult,
   RouteTarget,
@@ -59,9 +57,7 @@ export class DryRunKernel implements Kernel {
   }
 
   /** Changes by other programs are not watched. */
-  start(): Promise<void> {
-    return Promise.resolve()
-  }
+  start: Kernel['start'] = async () => {}
 
   async dump(): Promise<KernelDump> {
     const routes = await this.#reader.routes()
@@ -151,22 +147,14 @@ export class DryRunKernel implements Kernel {
   /** No address is granted in a dry run. */
   readActivity: Kernel['readActivity'] = async () => ({ sent: [], heard: [] })
 
-  forgetNeighbours(): Promise<void> {
-    return Promise.resolve()
-  }
+  forgetNeighbours: Kernel['forgetNeighbours'] = async () => {}
 
   /** A dry run sends no packets. */
-  probeNeighbours(): Promise<NeighbourAnswers> {
-    return Promise.resolve({ silent: [], answering: [] })
-  }
+  probeNeighbours: Kernel['probeNeighbours'] = async () => ({ silent: [], answering: [] })
 
-  scanBridge(): Promise<BridgeScan> {
-    return Promise.resolve({ answering: [], silentPorts: [] })
-  }
+  scanBridge: Kernel['scanBridge'] = async () => ({ answering: [], silentPorts: [] })
 
-  async stop(): Promise<void> {
-    await this.#socket.close()
-  }
+  stop: Kernel['stop'] = () => this.#socket.close()
 
   #routeCommand(change: RouteChange, nameOf: (ifindex: number) => string): string {
     const { prefix, metric } = change.key

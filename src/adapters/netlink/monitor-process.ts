@@ -67,9 +67,10 @@ export class MonitorProcess {
     return promise
   }
 
-  /** It has nothing to lose, and a suspended process reacts to no other signal. */
-  kill(): void {
+  /** Resolves at its end. It has nothing to lose, and a suspended process reacts to no other signal. */
+  kill(): Promise<void> {
     this.#process.kill('SIGKILL')
+    return new Promise((resolve) => this.#process.once('close', () => resolve()))
   }
 
   #listen(): void {

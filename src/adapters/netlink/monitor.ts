@@ -58,8 +58,7 @@ export class Monitor {
   #deaths = 0
   #reported = false
   #timer: NodeJS.Timeout | undefined
-  /** Set by `stop`, which waits for the end of the process. */
-  #stopped: (() => void) | undefined
+  #isStopped = false
 
   /** `program`: the native monitor. Empty to use Node instead. */
   constructor(program: string, handlers: MonitorHandlers) {
@@ -102,12 +101,8 @@ export class Monitor {
 
   async stop(): Promise<void> {
     clearTimeout(this.#timer)
-    const stopped = new Promise<void>((resolve) => {
-      this.#stopped = resolve
-    })
-    if (!this.#reader) return
-    this.#reader.kill()
-    await stopped
+    this.#isStopped = true
+    await this.#reader?.kill()
   }
 
   #spawn(missed: string | undefined): Promise<void> {
@@ -140,7 +135,7 @@ export class Monitor {
     if (order === this.#beginning) return void (await order)
     this.#beginning = order
     const receiveBytes = await order
-    if (receiveBytes === undefined || this.#stopped) return
+    if (receiveBytes === undefined || this.#isStopped) return
     this.#hasRead = true
     this.#queue.skipOwn(seq)
     this.#capacity = Math.floor(receiveBytes / bytesPerNotification)
@@ -155,7 +150,7 @@ export class Monitor {
   }
 
   #announce(): void {
-    if (this.#isAnnounced || this.#stopped || !this.#queue.hasNews) return
+    if (this.#isAnnounced || this.#isStopped || !this.#queue.hasNews) return
     this.#isAnnounced = true
     this.#handlers.news(() => {
       this.#isAnnounced = false
@@ -167,7 +162,7 @@ export class Monitor {
     this.#reader = undefined
     this.#capacity = 0
     clearTimeout(this.#timer)
-    if (this.#stopped) return this.#stopped()
+    if (this.#isStopped) return
     if (!this.#hasRead && this.#program !== '') {
       // The native monitor cannot run here, for example because its disk does not allow programs.
       this.#program = ''

@@ -46,7 +46,7 @@ export class NftablesListener implements NftListener {
   #hasWorked = false
   #deaths = 0
   #timer: NodeJS.Timeout | undefined
-  #stopped: (() => void) | undefined
+  #isStopped = false
 
   /** `program`: the native monitor. Empty to use Node instead. */
   constructor(
@@ -76,11 +76,8 @@ export class NftablesListener implements NftListener {
 
   async stop(): Promise<void> {
     clearTimeout(this.#timer)
-    const { promise, resolve } = Promise.withResolvers<void>()
-    this.#stopped = resolve
-    if (this.#monitor) this.#monitor.kill()
-    else resolve()
-    await Promise.all([promise, this.#socket?.close()])
+    this.#isStopped = true
+    await Promise.all([this.#monitor?.kill(), this.#socket?.close()])
   }
 
   #spawn(): void {
@@ -106,7 +103,7 @@ export class NftablesListener implements NftListener {
     let isWaiting = true
     // After a stall of this process, the timer fires before a waiting answer is read.
     const timer = setTimeout(
-      () => setImmediate(() => isWaiting && monitor.kill()),
+      () => setImmediate(() => isWaiting && void monitor.kill()),
       patienceMs[this.#hasAnswered ? 'running' : 'starting'],
     )
     const answer = await monitor.order()
@@ -122,7 +119,7 @@ export class NftablesListener implements NftListener {
   #ended(): void {
     this.#monitor = undefined
     this.#loss = {}
-    if (this.#stopped) return this.#stopped()
+    if (this.#isStopped) return
     // The native monitor may be unable to run here, for example because its disk does not allow programs.
     if (!this.#hasWorked) this.#program = ''
     this.#deaths += 1
@@ -162,7 +159,7 @@ export class NftablesListener implements NftListener {
 
   /** Undefined if the kernel has no nftables, or this process may not use them. */
   async #readGeneration(): Promise<number | undefined> {
-    if (this.#stopped) return undefined
+    if (this.#isStopped) return undefined
     let generation: number | undefined
     try {
       this.#socket ??= new RequestSocket(4_096, { protocol: protocolNetfilter })

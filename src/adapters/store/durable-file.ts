@@ -89,12 +89,8 @@ const ifPresent = <T>(path: string, read: (path: string) => Promise<T>): Promise
   })
 
 export async function syncDirectory(directory: string): Promise<void> {
-  const handle = await open(directory, 'r')
-  try {
-    await handle.sync()
-  } finally {
-    await handle.close()
-  }
+  await using handle = await open(directory, 'r')
+  await handle.sync()
 }
 
 async function replaceFile(place: FileLocation, contents: Uint8Array): Promise<void> {
@@ -110,13 +106,9 @@ async function replaceFile(place: FileLocation, contents: Uint8Array): Promise<v
 }
 
 async function writeDurably(path: string, contents: Uint8Array): Promise<void> {
-  const handle = await open(path, 'wx', 0o600)
-  try {
-    await handle.writeFile(contents)
-    await handle.datasync()
-  } finally {
-    await handle.close()
-  }
+  await using handle = await open(path, 'wx', 0o600)
+  await handle.writeFile(contents)
+  await handle.datasync()
 }
 
 // The name is random because two agents with the same directory must not share a temporary file, and in containers both

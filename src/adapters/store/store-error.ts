@@ -58,9 +58,7 @@ export function leaseFileError(code: LeaseFileCode, file: string, fact: string):
 
 export type LeaseFileCode = 'damaged' | 'newer-version' | 'foreign-key' | 'missing' | 'unreadable'
 
-export class LeaseFileError extends Error {
-  override readonly name = 'LeaseFileError'
-}
+export class LeaseFileError extends Error {}
 
 const leaseProblems: Readonly<Record<LeaseFileCode, (fact: string) => string>> = {
   ...faults,

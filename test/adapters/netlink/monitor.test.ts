@@ -269,7 +269,7 @@ function readers(): void {
       assert.deepEqual(reported(native), reported(node))
       await eventually('the same count', () => sum(native) > 0 && sum(native) === sum(node))
     } finally {
-      for (const process of processes) process.kill()
+      for (const process of processes) void process.kill()
       await host.stop()
     }
   })
