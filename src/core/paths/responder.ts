@@ -138,7 +138,11 @@ export class Responder {
     const isCurrent = message.candidate === path.current?.id
     switch (step) {
       case 'works':
-        return path.state === 'works' ? undefined : this.#schedule.add(path, 'news')
+        if (path.state !== 'works') return this.#schedule.add(path, 'news')
+        if (isCurrent || isEncrypted(path.current)) return
+        // Different candidates work only while a slow guard still admits a trial. Both agents check until they agree.
+        this.#tester.owed.add(path)
+        return this.#tester.limit(path, 'doubted', startMs)
       case 'dropped':
         return isCurrent ? this.#tester.fellSilent(path, step) : undefined
       case 'use': {
