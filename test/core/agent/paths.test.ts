@@ -69,6 +69,30 @@ it('a silent path stays a problem on both hosts while one agent is behind', () =
   assert.match(pathText(b), /path-silent/)
 })
 
+it('an agent reports its path again if the other one has found another candidate working', () => {
+  const { table, a, b } = pair()
+  const reportsAfter = (candidate: string): number => {
+    const before = a.effects.length
+    const message = {
+      type: 'path',
+      step: 'works',
+      family: 4,
+      test: 1,
+      mtu: 1500,
+      candidate,
+    } as const
+    a.push({ type: 'sync-received', peer: b.node.id, message })
+    table.pass(20_000)
+    return a.effects
+      .slice(before)
+      .filter(
+        (one) => one.type === 'send' && one.message.type === 'path' && one.message.step === 'works',
+      ).length
+  }
+  assert.equal(reportsAfter('direct'), 0)
+  assert.equal(reportsAfter('10.0.0.1 10.0.0.2'), 1)
+})
+
 describe('a path that works', () => {
   it('is tested without a tunnel, a write or a message', () => {
     const { table, a, assertBoth } = pair()
