@@ -59,12 +59,8 @@ export async function connectApi(
       }),
     watch: (signal, started, event, request = { last: 0 }) =>
       new Promise((resolve, reject) => {
-        const {
-          path,
-          requestSerialize: write,
-          responseDeserialize: read,
-        } = methodOf(service, 'Watch')
-        const stream = client.makeServerStreamRequest(path, write, read, request)
+        const { path, requestSerialize, responseDeserialize: read } = methodOf(service, 'Watch')
+        const stream = client.makeServerStreamRequest(path, requestSerialize, read, request)
         signal.addEventListener('abort', () => stream.cancel())
         stream.on('metadata', started)
         stream.on('data', event)

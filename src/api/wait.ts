@@ -20,12 +20,9 @@ export function convergenceWaits(operator: Operator, clock: Clock) {
       }
       const tick = (): void => {
         tickAt = Number.POSITIVE_INFINITY
-        if (operator.view().convergence.converged || clock.now() >= endsAt) {
-          finish()
-        } else {
-          probe()
-          tickIn(probeEveryMs)
-        }
+        if (operator.view().convergence.converged || clock.now() >= endsAt) return finish()
+        probe()
+        tickIn(probeEveryMs)
       }
       const finish = (): void => {
         cancelTick()
