@@ -38,7 +38,7 @@ export async function withPlace(
   })
 }
 
-/** What an existing network has, and what it must have. */
+/** A property of an existing network, with its actual and its required value. */
 export type Property = readonly [what: string, has: string | undefined, wanted: string]
 
 /** Accepts an existing network, or throws a CommandError that names its first wrong property. */

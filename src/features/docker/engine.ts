@@ -170,7 +170,7 @@ async function exchange(target: Target, body?: object): Promise<unknown> {
   throw new (status === 404 ? NotFound : EngineError)('docker-refused', message)
 }
 
-/** Whatever fails before `read` has ended counts as a Docker that cannot be reached. */
+/** Reports any failure of the request or of `read` as an unreachable Docker. */
 const send = <T>(
   target: Target,
   read: (answer: IncomingMessage) => Promise<T>,

@@ -26,7 +26,7 @@ export function connectionText({ connected, digest, draining }: PeerMessage): st
   return `${draining ? 'leaving' : 'connected'}, ${agrees}`
 }
 
-/** Returns how many nodes are missed in each way, the worst first, and the words that follow the number. */
+/** Returns the count and label of each failure state that has nodes, the worst first. */
 export function missedCounts(missed: MissedMessage): (readonly [number, string])[] {
   const { hostDown, agentDown, displaced, suspect } = missed
   const counts = [

@@ -86,7 +86,7 @@ export class SiteNumber {
     moved()
   }
 
-  /** The last hosts to leave a number keep it, and with it the dead. Numbers that records still have come first. */
+  /** Keeps the old numbers that no living node has, so that this host can still report the dead. Numbers in use come first. */
   #keepFormer(): void {
     const { own, records, liveness } = this.#world
     if (!own.nat) return

@@ -97,7 +97,7 @@ const anewFix =
 const subnetsOf = ({ agent }: Facts): Prefix[] =>
   (agent?.status.claims ?? []).flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
 
-/** Fails if a rule of `table` that drops packets `concerns` starling's containers. */
+/** Fails if `table` has a DROP rule that `concerns` selects. */
 function judgeDrops(
   { iptables }: Facts,
   what: string,
