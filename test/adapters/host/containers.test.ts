@@ -14,8 +14,8 @@ import { inNamespace } from '../netlink/in-namespace.ts'
 
 const module = new URL('../../../src/adapters/host/containers.ts', import.meta.url).pathname
 
-// Namespace names are mounts, so the ones created here are visible only in this mount namespace.
-if (await inNamespace(import.meta.url, '--mount')) describe('looking for containers', suite)
+// The kernel gives the inode of an ended network namespace to the next one, which may belong to another test.
+if (await inNamespace(import.meta.url, '--pid')) describe('looking for containers', suite)
 
 function suite(): void {
   let directory = ''
@@ -193,6 +193,8 @@ function suite(): void {
 
     it('knows nothing if it cannot see processes', async () => {
       const child = await process()
+      // One must remain that cannot be inspected.
+      await process()
       const question = questionOf(pathOf(child))
       await end(child)
       assert.equal(inspectWithout('sys_ptrace', 'sys_admin', question).life, 'unknown')
@@ -200,6 +202,8 @@ function suite(): void {
 
     it("knows nothing if other users' processes are hidden", async () => {
       const child = await process()
+      // One must remain that cannot be inspected.
+      await process()
       const question = questionOf(pathOf(child))
       await end(child)
       run('mount', '-t', 'proc', '-o', 'hidepid=2', 'proc', '/proc')
