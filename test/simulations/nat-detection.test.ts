@@ -153,22 +153,33 @@ story(
   },
 )
 
-for (const [what, sharesAddress, recordsMax] of [
-  ['has two outside addresses', false, 6],
-  ['also has one IPv4 address twice', true, 15],
+for (const [what, sharesAddress] of [
+  ['has two outside addresses', false],
+  ['also has one IPv4 address twice', true],
 ] as const) {
   story(`a site that ${what} comes to rest after a split`, { nodes: 11, open: 1 }, (swarm) => {
     const [first, second, guest] = [swarm.host(1), swarm.host(4), swarm.host(10)]
     const seqno = () => nodeOf(first, swarm.host(7))?.record.version.seqno ?? 0
-    const isRestless = () => seqno() > recordsMax
+    const numbers = new Set<number | undefined>()
+    const exceeds = (seqnoMax: number, withinMs: number) =>
+      swarm.world.runUntil(
+        () => {
+          for (const host of [first, second]) numbers.add(natOf(host)?.site)
+          return seqno() > seqnoMax
+        },
+        { withinMs, everyMs: 10 },
+      )
     second.location = { ...second.location, outside: addressOf('203.0.113.99') }
     if (sharesAddress) second.readdress([...first.place.slice(0, 1), ...second.place.slice(1)])
     restart(swarm, second)
-    const rests = () => !swarm.world.runUntil(isRestless, { withinMs: 60_000, everyMs: 100 })
+    // Two hosts with one address may go on splitting their site, at a limited rate. Others fall silent.
+    const rests = () => !exceeds(15, 60_000) && (sharesAddress || !exceeds(seqno(), 120_000))
     assert.ok(rests())
     assert.equal(natOf(second)?.outside.text, '203.0.113.99')
     swarm.relocate(guest, guests, guest.place)
+    numbers.clear()
     assert.ok(rests())
+    assert.ok(sharesAddress || numbers.size <= 6, `the site took ${numbers.size} numbers`)
     assert.notEqual(natOf(guest)?.site, natOf(first)?.site)
   })
 }
