@@ -334,7 +334,8 @@ export class Referee implements Watcher {
       config: host.config,
       own: ownRecord(host),
       routes: host.kernel.routes.filter(
-        (route) => !(this.#swarm.isRough && route.owned && isTestRoute(route)),
+        (route) =>
+          !(route.owned && (isReserved(route) || (this.#swarm.isRough && isTestRoute(route)))),
       ),
       conditionsAt: (at) => this.#swarm.hostAt(at)?.kernel.conditions,
       ...(this.#swarm.acceptsDetours && { isDetour: (route) => this.#carries(host, route) }),
@@ -409,3 +410,7 @@ function isOnlyMissed(viewer: Host | undefined, node: NodeId): boolean {
   const seen = viewer?.agent?.view().nodes.find(({ record }) => record.origin === node)
   return seen?.liveness === 'agent-down' || seen?.liveness === 'suspect'
 }
+
+/** The route of a prefix that a feature has reserved. Its own tests judge that. */
+const isReserved = ({ prefix, target }: KernelRoute): boolean =>
+  target.type === 'on-link' && prefix.first < prefix.last

@@ -3,7 +3,7 @@
 import grpc from '@grpc/grpc-js'
 import type { Address } from '../core/ip/address.ts'
 import { ownerOf } from '../core/paths/explain/owner.ts'
-import { conclude } from '../core/paths/explain/step.ts'
+import { conclude, step } from '../core/paths/explain/step.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
 import type { Flow } from '../ports/inspection.ts'
@@ -13,11 +13,32 @@ import { asRefused, Refused } from './answer.ts'
 /** Asks an agent, possibly this one, about its host's part of the path in both directions. Rejects with a Refused. */
 export type AskHost = (node: NodeRecord, ends: Flow) => Promise<InspectResponse>
 
+/** Each costs a question to its host, which answers only a few per second. */
+const targetsMax = 4
+
+/** Of the targets of a translated address, it shows the first whose path has a fault, or else the first. */
 export async function explainPath(
   view: AgentView,
   ends: Flow,
   ask: AskHost,
 ): Promise<ExplainPathResponse> {
+  const translation = view.translationOf?.(ends.to)
+  if (!translation) return follow(view, ends, ask)
+  const { text, targets, fix } = translation
+  const followed = targets.slice(0, targetsMax)
+  const paths = await Promise.all(followed.map((to) => follow(view, { ...ends, to }, ask)))
+  const path = paths.find(({ verdict }) => verdict !== 'ok') ?? paths[0]
+  const message = `${ends.to.text} is ${text}`
+  const first = path
+    ? step('nat', 'ok', `${message}; checked ${paths.length}, and shown is ${path.to}`)
+    : step('nat', 'wrong', message, fix)
+  const here = { name: view.name, node: view.self, unanswered: '', steps: [first] }
+  const hop = { direction: 'there', ...here } as const
+  const addresses = { from: ends.from.text, to: ends.to.text }
+  return { ...(path ?? conclude([hop])), ...addresses, hops: [hop, ...(path?.hops ?? [])] }
+}
+
+async function follow(view: AgentView, ends: Flow, ask: AskHost): Promise<ExplainPathResponse> {
   const { from, to } = ends
   const [near, far] = [ownerOf(view, from), ownerOf(view, to)]
   if (!near && !far) {

@@ -43,9 +43,15 @@ export async function explainAddress(
   const origin = ownerOf(view, address)?.origin
   const owner = view.nodes.find(({ record }) => record.origin === origin)
   // Asking the link about an unused address on this host would take seconds for nothing.
-  const kernel = asks
-    ? await lookUpMessage(asks.inspection, address, ({ isLink }) => !isLink || held.lease !== null)
-    : null
+  const translation = view.translationOf?.(address)?.text ?? ''
+  const kernel =
+    asks && translation === ''
+      ? await lookUpMessage(
+          asks.inspection,
+          address,
+          ({ isLink }) => !isLink || held.lease !== null,
+        )
+      : null
   return {
     address: address.text,
     claims: claims.map(claimMessage),
@@ -56,6 +62,8 @@ export async function explainAddress(
     ),
     route: route ? routeMessage(route, view.phase, links) : null,
     ...held,
+    ...(translation && { state: 'translated' }),
+    translation,
     owner: owner ? peerMessage(owner) : null,
     kernel,
   }

@@ -10,7 +10,8 @@ import type { ProtoPart } from './service.ts'
 export interface FeatureApi {
   /** Its part of starling.proto: calls, messages and fields of the status. */
   readonly proto: ProtoPart
-  /** They only read, so the read-only socket offers them too. */
   calls(agent: { readonly operator: Operator; readonly offers: Offers }): Partial<Handlers<Calls>>
+  /** The calls that the read-only socket refuses. */
+  readonly changing?: readonly (keyof Calls)[]
   status(view: AgentView): Partial<StatusResponse>
 }

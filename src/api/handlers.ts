@@ -119,7 +119,12 @@ export function operatorHandlers(
     name,
     access === 'all' || reading.has(name) ? handle : refuse,
   ])
-  const added = features.flatMap((feature) => Object.entries(feature.calls(parts)))
+  const added = features.flatMap(({ calls, changing = [] }) =>
+    Object.entries(calls(parts)).map(([name, handle]) => [
+      name,
+      access === 'all' || !changing.some((each) => each === name) ? handle : refuse,
+    ]),
+  )
   return { ...answers(Object.fromEntries([...permitted, ...added])), Watch: watch }
 }
 

@@ -97,7 +97,8 @@ const textOf = (rows: Rows): string => factLines(rows).join('\n')
 
 function addressRows(answer: api.ExplainResponse): Rows {
   const [winner, ...others] = answer.claims
-  const { owner, kernel } = answer
+  const { owner, kernel, translation } = answer
+  if (translation) return [['address', `${answer.address}  is ${translation}`]]
   return [
     ['address', `${answer.address}  ${holder(answer)}`],
     ['last', lastText(answer)],
@@ -128,7 +129,7 @@ function prefixRows(answer: api.ExplainPrefixResponse): Rows {
     ...announcerRows(announcers.slice(0, rowsMax)),
     ...excludedBy
       .slice(0, rowsMax)
-      .map(({ prefix: own, name }) => ['excluded', `${own}: a network of ${name}`] as const),
+      .map(({ prefix: own, name }) => ['excluded', `${own}: in other use on ${name}`] as const),
     ...routes.slice(0, rowsMax).map((route) => ['route', wholeRoute(route)] as const),
     ['', more > 0 ? `and ${more} more: starling claims and starling routes list all` : ''],
   ]

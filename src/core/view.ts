@@ -47,6 +47,17 @@ export interface AgentView {
   readonly kept: readonly KeptView[]
   /** Returns why a feature lets no container start yet, or an empty text. */
   readonly unready?: () => string
+  /** Returns undefined unless a feature passes the packets for this address on to others. */
+  readonly translationOf?: (address: Address) => Translation | undefined
+}
+
+export interface Translation {
+  /** Completes "ADDRESS is". */
+  readonly text: string
+  /** Empty if its packets are refused. */
+  readonly targets: readonly Address[]
+  /** What to do if there is no target. */
+  readonly fix: string
 }
 
 export interface DiscoveryView {

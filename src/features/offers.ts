@@ -1,6 +1,7 @@
 /** The contracts between features that must work without each other. An offer is absent while its feature is off. */
 
 import type { Lease } from '../core/addresses/lease.ts'
+import type { Workload } from '../core/addresses/workload.ts'
 import type { Address } from '../core/ip/address.ts'
 import type { NodeId } from '../core/records/record.ts'
 
@@ -15,10 +16,22 @@ declare module '../ports/offers.ts' {
 declare module '../core/view.ts' {
   interface AgentView {
     readonly names?: NamesView
+    readonly services?: ServicesView
     /** The mode of network policy. */
     readonly isolate?: string
   }
 }
+
+/** The labels that each feature reads, so that it can tell a mistyped label from the other's. */
+export const labelKeys: Readonly<Record<'policy' | 'services', readonly string[]>> = {
+  policy: ['starling.allow', 'starling.routes'],
+  services: ['starling.address', 'starling.check', 'starling.lan'],
+}
+
+/** True if a label may be meant for a service. The container's runtime then keeps its `state` up to date. */
+export const mayServe = ({ labels = [], imageLabels = [] }: Workload = {}): boolean =>
+  labels.some(([key]) => !labelKeys.policy.includes(key)) ||
+  imageLabels.some(([key]) => labelKeys.services.includes(key))
 
 /** Waits for the rules of the container with these new leases. Returns why it must not start, or an empty text. */
 export type StartGate = (leases: readonly Lease[]) => Promise<string>
@@ -71,7 +84,36 @@ export interface NamesView {
   all(): Iterable<NameView>
 }
 
-export type NameQuery = Readonly<Record<'name' | 'project', string>>
+export interface NameQuery extends Readonly<Record<'name' | 'project', string>> {
+  /** A service's addresses replace those of the containers that have its name. */
+  readonly services?: Pick<ServicesView, 'addressesOf'> | undefined
+}
+
+export interface ServicesView {
+  /** Equal as long as `all` is. */
+  readonly revision: number
+  readonly size: number
+  /** Expects a full name without the domain. Empty unless a service has it. */
+  addressesOf(name: string): readonly Address[]
+  nameOf(address: Address): string | undefined
+  all(): Iterable<ServiceView>
+}
+
+export interface ServiceView {
+  readonly name: string
+  readonly addresses: readonly string[]
+  readonly containers: readonly {
+    readonly name: string
+    readonly addresses: readonly string[]
+    readonly node: string
+    readonly nodeName: string
+    readonly ready: boolean
+    /** Why it is not ready, or not in every family. */
+    readonly reason: string
+  }[]
+  /** `holders`: the names of their nodes. */
+  readonly lan: readonly { readonly address: string; readonly holders: readonly string[] }[]
+}
 
 export interface NameView {
   readonly names: readonly string[]

@@ -13,7 +13,7 @@ import { HostRules } from './host-rules.ts'
 import { KeptTables } from './kept-tables.ts'
 import { withMissingModules } from './missing-modules.ts'
 import { OpeningRule } from './opening.ts'
-import { ProgramError, run, type Write } from './program.ts'
+import { endSpare, ProgramError, run, startSpare, type Write } from './program.ts'
 import { type Remains, remainsOf } from './remains.ts'
 import { survey } from './survey.ts'
 import { AbsentTable, kernelNames, removeTable, type TableOutcome } from './table.ts'
@@ -27,6 +27,8 @@ export interface FirewallOptions {
   /** Runs the programs that change the firewall. A dry run only records them. */
   readonly write?: Write
 }
+
+const spareMs = 500
 
 type Outcome = TableOutcome | 'removed'
 
@@ -76,6 +78,15 @@ export function programFirewall({
     listener = undefined
     await stopping
   }
+  let cancelSpare = (): void => {}
+  /** Not at once, because the fork would hold up what follows from this write. */
+  const prepareSpare = (): void => {
+    const isWanted =
+      !isStopped && ownTables.some(({ name, isUrgent }) => isUrgent && kept.has(name))
+    cancelSpare()
+    if (isWanted) cancelSpare = clock.schedule(clock.now() + spareMs, startSpare)
+    else endSpare()
+  }
   const stopIfIdle = async (): Promise<void> => {
     if (kept.size === 0 && !isSurveying) await stopListening()
   }
@@ -118,7 +129,7 @@ export function programFirewall({
     async reconcile(request) {
       try {
         if (!request.table && request.resource === 'survey') return await inspect(request.desired)
-        const outcome = await apply(request)
+        const outcome = await apply(request).finally(prepareSpare)
         if (request.table) tables = { ...tables, [request.resource]: request.desired }
         if (outcome === 'removed') return { error: '', wasRemoved: true }
         return { error: '', restored: outcome === 'restored' ? [request.resource] : [] }
@@ -139,6 +150,7 @@ export function programFirewall({
     tables: () => tables,
     stop() {
       isStopped = true
+      prepareSpare()
       keptTables.stop()
       return stopListening()
     },

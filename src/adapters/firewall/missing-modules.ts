@@ -23,6 +23,8 @@ const probes = {
   nft_masq: { use: /\bmasquerade$/m, chain: 'masquerade' },
   nft_nat: { use: /\b[sd]nat ip/, chain: 'snat ip to 192.0.2.1' },
   nft_fib_inet: { use: /\bfib /, chain: 'fib saddr type local' },
+  nft_numgen: { use: /\bnumgen /, chain: 'numgen random mod 2 == 0' },
+  nft_reject_inet: { use: /\breject\b/, chain: 'reject' },
   // A part of nf_tables since Linux 5.17.
   nft_counter: { use: /\bcounter\b/, chain: 'counter' },
   nft_meta_bridge: {

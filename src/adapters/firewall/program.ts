@@ -1,6 +1,6 @@
 /** Runs one of the host's firewall programs. */
 
-import { spawn } from 'node:child_process'
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { attemptNft, crashExitCode, type Outcome, type Words } from './nft.ts'
 
 export class ProgramError extends Error {
@@ -37,8 +37,13 @@ export async function attempt(
 function execute(words: Words, input: string, charactersMax: number): Promise<Outcome> {
   const [program, ...args] = words
   return new Promise((resolve, reject) => {
-    const signal = AbortSignal.timeout(endsWithinMs)
-    const child = spawn(program, args, { env, signal, killSignal: 'SIGKILL' })
+    const child = takeSpare(words) ?? spawn(program, args, { env })
+    const patience = setTimeout(() => {
+      child.kill('SIGKILL')
+      reject(
+        new ProgramError(`the program ${program} did not end within ${endsWithinMs / 1_000} s`),
+      )
+    }, endsWithinMs).unref()
     const output = { stdout: '', stderr: '' }
     for (const name of ['stdout', 'stderr'] as const) {
       child[name].setEncoding('utf8').on('data', (text: string) => {
@@ -53,6 +58,7 @@ function execute(words: Words, input: string, charactersMax: number): Promise<Ou
       reject(new ProgramError(`the program ${program} ${failureText(error)}`, isAbsent))
     })
     child.on('close', (exitCode, ending) => {
+      clearTimeout(patience)
       if (exitCode !== null) return resolve({ exitCode, ...output })
       if (ending === 'SIGSEGV') return resolve({ exitCode: crashExitCode, stdout: '', stderr: '' })
       reject(new ProgramError(`the program ${program} was ended by ${ending}`))
@@ -61,6 +67,30 @@ function execute(words: Words, input: string, charactersMax: number): Promise<Ou
     child.stdin.on('error', () => {})
     child.stdin.end(input)
   })
+}
+
+const scriptReader = ['nft', '-f', '-'] as const
+let spare: ChildProcessWithoutNullStreams | undefined
+
+/** Starts the nft for the next script ahead. To fork the agent takes longer than all the rest of a small change. */
+export function startSpare(): void {
+  const [program, ...args] = scriptReader
+  if (spare) return
+  const child = spawn(program, args, { env })
+  const drop = (): void => {
+    if (spare === child) spare = undefined
+  }
+  spare = child.on('error', drop).on('exit', drop)
+}
+
+export function endSpare(): void {
+  takeSpare(scriptReader)?.kill('SIGKILL')
+}
+
+function takeSpare(words: Words): typeof spare {
+  const taken = words.join() === scriptReader.join() ? spare : undefined
+  if (taken) spare = undefined
+  return taken
 }
 
 export type Write = (words: Words, input?: string) => Promise<unknown>
@@ -86,7 +116,6 @@ export const complaint = ({ exitCode, stdout, stderr }: Outcome): string =>
 
 function failureText(error: NodeJS.ErrnoException): string {
   if (error.code === 'ENOENT') return 'is not there'
-  if (error.code === 'ABORT_ERR') return `did not end within ${endsWithinMs / 1_000} s`
   return `cannot be run (${error.message})`
 }
 

@@ -13,8 +13,6 @@ import {
 } from './rtnetlink.ts'
 
 const addressHeaderBytes = 8
-/** A struct ifa_cacheinfo: never preferred, and valid forever. */
-const deprecated = new Uint8Array(16).fill(0xff, 4, 8)
 
 export interface AddressFacts {
   readonly message: Message
@@ -74,6 +72,8 @@ export interface AddressWrite {
   readonly protocol: number
   /** Both add no route. The kernel never chooses a `hidden` address as a source. */
   readonly role?: 'source' | 'hidden'
+  /** For a hidden address: the kernel removes it after this time, unless it is added again. */
+  readonly lifetimeMs?: number
 }
 
 export function writeAddress(
@@ -82,9 +82,10 @@ export function writeAddress(
   address: AddressWrite,
 ): void {
   const adding = action === 'add'
+  const { lifetimeMs = 0 } = address
   writer.begin(
     adding ? messageType.newAddress : messageType.delAddress,
-    adding ? messageFlag.create | messageFlag.exclusive : 0,
+    adding ? messageFlag.create | (lifetimeMs ? messageFlag.replace : messageFlag.exclusive) : 0,
   )
   const scope = address.role === 'hidden' ? routeScope.link : routeScope.universe
   writer.u8(familyNumber[address.family], address.length, 0, scope)
@@ -96,6 +97,9 @@ export function writeAddress(
   if (adding && address.family === 6) {
     const routeless = address.role ? addressFlag.noPrefixRoute : 0
     writer.attributeU32(addressAttribute.flags, addressFlag.noDuplicateDetection | routeless)
-    if (address.role === 'hidden') writer.attributeBytes(addressAttribute.lifetimes, deprecated)
   }
+  if (!adding || address.role !== 'hidden' || (address.family === 4 && !lifetimeMs)) return
+  // A struct ifa_cacheinfo: never preferred, and valid for so many seconds.
+  const lifetimes = Uint32Array.of(0, lifetimeMs / 1_000 || 0xffff_ffff, 0, 0)
+  writer.attributeBytes(addressAttribute.lifetimes, new Uint8Array(lifetimes.buffer))
 }

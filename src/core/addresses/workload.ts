@@ -18,7 +18,12 @@ export interface Workload {
   readonly podUid?: string
   /** Its addresses on the runtime's other networks. */
   readonly sideAddresses?: readonly string[]
+  /** Why its runtime holds it unfit for new connections. Followed only while a feature needs it. */
+  readonly state?: ContainerState
 }
+
+/** `starting`: its health check has not passed yet. `one-off`: `compose run` has made it for another command. */
+export type ContainerState = 'starting' | 'unhealthy' | 'paused' | 'stopping' | 'one-off'
 
 export type Label = readonly [key: string, value: string]
 

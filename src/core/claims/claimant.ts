@@ -103,12 +103,13 @@ export class Claimant {
     return next
   }
 
-  exclude(): void {
+  /** `reserved` is only published. Other nodes decide about it, and must not be able to leave this one without a subnet. */
+  exclude(reserved: readonly Prefix[]): void {
     const context = this.#context
     const exclusions: Prefix[] = []
     for (const pool of context.config.pools) {
       const held = this.confirmed.map(({ prefix }) => prefix)
-      const found = exclusionsOf(pool, this.#world.locals(pool.prefix), held)
+      const found = exclusionsOf(pool, [...this.#world.locals(pool.prefix), ...reserved], held)
       exclusions.push(...found)
     }
     context.wake('claims')

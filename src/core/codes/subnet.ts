@@ -99,10 +99,11 @@ export const subnetCodes = {
     fix: 'Set `prefixLength`. Another length [changes the pool](../guides/operations.md#change-the-pool).',
   }),
   excluded: event<{ prefixes: readonly string[] }>({
-    meaning: 'No node claims subnets that overlap networks of this host.',
+    meaning:
+      'No node claims subnets that overlap networks of this host, or addresses that it translates.',
     examples: [{ prefixes: ['172.17.0.0/16'] }],
     describe: ({ prefixes }) =>
-      info(`no node claims the local networks inside the pool: ${prefixes.join(', ') || 'none'}`),
+      info(`no node claims what this host uses inside the pool: ${prefixes.join(', ') || 'none'}`),
   }),
   'exclusions-too-broad': problem<{ pool: string }>({
     meaning:

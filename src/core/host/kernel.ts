@@ -128,6 +128,19 @@ export class HostKernel {
     this.wake()
   }
 
+  /** Lets a feature use parts of the pools: other nodes avoid them, and they are routed to the bridge. */
+  reserve(prefixes: readonly Prefix[]): void {
+    const { router } = this
+    const { wanted } = router
+    if (!wanted.awaitsReserved && textOf(prefixes) === textOf(wanted.reserved)) return
+    wanted.awaitsReserved = false
+    wanted.reserved = prefixes
+    router.writer.markOwned()
+    router.markUnannounced()
+    if (this.#isKnown) this.#exclude()
+    this.wake()
+  }
+
   /** The subnets in which this host's containers have addresses. */
   get subnets(): Prefix[] {
     return [...this.#subnets, ...this.#kept]
@@ -267,7 +280,7 @@ export class HostKernel {
 
   #exclude(): void {
     this.#excludedAt = this.#context.now
-    this.#world.claimant.exclude()
+    this.#world.claimant.exclude(this.router.wanted.reserved)
   }
 
   locateUplink(): void {

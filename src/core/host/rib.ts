@@ -267,6 +267,7 @@ export type RouterMode = 'held' | 'active' | 'purged'
 
 /** The metric of routes that reject packets to unclaimed addresses. Every other route to the pool takes precedence. */
 const refusalMetric = 0xff00_0000
+const reservedMetric = refusalMetric - 1
 
 export interface WantedFibSources {
   readonly rib: Rib
@@ -276,6 +277,10 @@ export interface WantedFibSources {
 
 export class WantedFib {
   mode: RouterMode = 'held'
+  /** Parts of the pools that are routed to the bridge, so that the host itself can send there. */
+  reserved: readonly Prefix[] = []
+  /** Those of the last run stay until the feature knows its own. */
+  awaitsReserved = false
   readonly #config: CoreConfig
   readonly #sources: WantedFibSources
 
@@ -286,31 +291,36 @@ export class WantedFib {
 
   keyOf = (prefix: Prefix): RouteKey => ({ prefix, metric: this.#config.metric[prefix.family] })
 
-  /** Keys of the routes that reject packets to unclaimed addresses of whole pools. */
-  get refusals(): RouteKey[] {
+  /** Keys of the routes for unclaimed addresses: those that reject whole pools, and those of reserved prefixes. */
+  get fallbacks(): RouteKey[] {
     const { refusesUnclaimed, pools } = this.#config
-    return refusesUnclaimed ? pools.map(({ prefix }) => ({ prefix, metric: refusalMetric })) : []
+    return [
+      ...(refusesUnclaimed ? pools : []).map(({ prefix }) => ({ prefix, metric: refusalMetric })),
+      ...this.reserved.map((prefix) => ({ prefix, metric: reservedMetric })),
+    ]
   }
 
-  isRefusal({ prefix, metric }: RouteKey): boolean {
-    return metric === refusalMetric && this.refusals.some((key) => key.prefix.text === prefix.text)
+  isFallback({ prefix, metric }: RouteKey): boolean {
+    const isThis = (key: RouteKey) => key.metric === metric && key.prefix.text === prefix.text
+    if (metric === reservedMetric && this.awaitsReserved) return true
+    return metric >= reservedMetric && this.fallbacks.some(isThis)
   }
 
-  /**
-   * True if there is an announcement for the prefix, if a test needs the route, or if it rejects unclaimed
-   * addresses.
-   */
+  /** True if there is an announcement for the prefix, if a test needs the route, or if it is a fallback. */
   isSelected(key: RouteKey): boolean {
-    if (this.isRefusal(key)) return true
+    if (this.isFallback(key)) return true
     const { rib, paths } = this.#sources
     const isThere = rib.get(key.prefix) !== undefined || paths.isTestRoute(key.prefix)
     return isThere && this.#isCurrent(key)
   }
 
   of = (key: RouteKey): Wanted | undefined => {
-    const { rib, host, paths } = this.#sources
+    const { rib, paths } = this.#sources
     if (this.mode === 'purged') return undefined
-    if (this.isRefusal(key)) return { ...key, target: { type: 'unreachable' } }
+    if (this.isFallback(key))
+      return key.metric === reservedMetric
+        ? this.#toBridge(key)
+        : { ...key, target: { type: 'unreachable' } }
     if (!this.#isCurrent(key)) return undefined
     const outcome = rib.get(key.prefix)?.outcome
     if (!outcome || ('hop' in outcome && !outcome.isGone)) {
@@ -318,11 +328,12 @@ export class WantedFib {
       return target && { ...key, target }
     }
     if ('refusal' in outcome) return undefined
-    if ('onBridge' in outcome) {
-      const bridge = host.linkNamed(this.#config.bridge)
-      return bridge && { ...key, target: { type: 'on-link', ifindex: bridge.ifindex } }
-    }
-    return { ...key, target: { type: 'unreachable' } }
+    return 'onBridge' in outcome ? this.#toBridge(key) : { ...key, target: { type: 'unreachable' } }
+  }
+
+  #toBridge(key: RouteKey): Wanted | undefined {
+    const bridge = this.#sources.host.linkNamed(this.#config.bridge)
+    return bridge && { ...key, target: { type: 'on-link', ifindex: bridge.ifindex } }
   }
 
   /** Explains a next hop behind a router to which no working tunnel leads. */

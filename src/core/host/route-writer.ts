@@ -67,7 +67,7 @@ export class RouteWriter {
   #isServing(key: RouteKey): boolean {
     const { fib } = this.#kernel
     const current = this.#wanted.keyOf(key.prefix)
-    if (key.metric === current.metric || this.#wanted.isRefusal(key) || !fib.owned(key))
+    if (key.metric === current.metric || this.#wanted.isFallback(key) || !fib.owned(key))
       return false
     if (this.#wanted.isAwaited(current)) return true
     const wanted = this.#wanted.of(current)

@@ -239,7 +239,7 @@ export class Router {
 
   /** Routes that exist for this host's own purposes. */
   markUnannounced(): void {
-    for (const key of this.wanted.refusals) this.writer.mark(key)
+    for (const key of this.wanted.fallbacks) this.writer.mark(key)
     for (const prefix of this.paths.testRoutes) this.writer.mark(this.wanted.keyOf(prefix))
   }
 

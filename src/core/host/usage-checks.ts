@@ -65,7 +65,7 @@ export class UsageChecks {
   markAllStale(): void {
     const { kernel, wanted } = this.#world
     this.#ownRoutes.isStale = true
-    for (const key of kernel.fib.allOwned()) if (!wanted.isRefusal(key)) this.usage.markStale(key)
+    for (const key of kernel.fib.allOwned()) if (!wanted.isFallback(key)) this.usage.markStale(key)
   }
 
   /** Called for an announced route. One from an earlier run needs no write, and so would go unchecked. */

@@ -1,36 +1,18 @@
 /** Removes the connections that an address has opened from the kernel's connection tracking. */
 
 import { release } from 'node:os'
-import { dump } from '../../adapters/netlink/dump.ts'
-import { type Message, type MessageWriter, walkAttributes } from '../../adapters/netlink/message.ts'
-import { headerBytes, messageFlag, protocolNetfilter } from '../../adapters/netlink/rtnetlink.ts'
+import {
+  type Connection,
+  checkConntrack,
+  removeConnections,
+} from '../../adapters/netlink/conntrack.ts'
+import { protocolNetfilter } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { holds } from '../../core/ip/prefix.ts'
 import { lackText } from '../../core/text/kernel-modules.ts'
 import { codeOf, reasonOf } from '../../ports/thrown.ts'
-
-// From linux/netfilter/nfnetlink_conntrack.h.
-const messageType = { get: 0x101, delete: 0x102, statistics: 0x105 } as const
-const attribute = { original: 1, status: 3, zone: 18, filter: 25 } as const
-const tupleAddresses = 1
-const [source, destination] = [
-  { 4: 1, 6: 3 },
-  { 4: 2, 6: 4 },
-] as const
-const filterOriginal = 1
-const filterBySource = 1
-const statusSeenReply = 2
-const nested = 0x8000
-
-interface Entry {
-  readonly from: bigint
-  readonly to: bigint
-  readonly isAnswered: boolean
-  /** The attributes that identify it. */
-  readonly key: readonly (readonly [type: number, value: Uint8Array])[]
-}
 
 export class Conntrack {
   /** By leased address: why its earlier connections could not be removed. */
@@ -56,7 +38,7 @@ export class Conntrack {
 
   /** Names the module if the kernel does not know these requests. Otherwise empty, also after any other failure. */
   async lack(): Promise<string> {
-    const code = await this.#readStatistics().catch(codeOf)
+    const code = await this.#check().catch(codeOf)
     const modules = ['nf_conntrack_netlink']
     return code === 'EINVAL' ? lackText({ release: release(), modules }) : ''
   }
@@ -70,9 +52,10 @@ export class Conntrack {
    * `unanswered`: for a new side address. Its first calls to other hosts would keep the wrong source.
    */
   forget(from: Address, which: 'all' | 'unanswered'): void {
-    const isMeant = ({ to, isAnswered }: Entry): boolean =>
-      which === 'all' ||
-      (!isAnswered && this.#pools.some(({ prefix }) => holds(prefix, address(from.family, to))))
+    const isInPools = (to: Address) => this.#pools.some(({ prefix }) => holds(prefix, to))
+    const isMeant = ({ original, isAnswered }: Connection): boolean =>
+      original.from === from.value &&
+      (which === 'all' || (!isAnswered && isInPools(address(from.family, original.to))))
     this.#pending += 1
     void this.#remove(from, isMeant)
       .then(() => '', reasonOf)
@@ -94,62 +77,11 @@ export class Conntrack {
     return this.#opened
   }
 
-  async #readStatistics(): Promise<void> {
-    await this.#socket.perform('cannot read the statistics', (writer) => {
-      writer.begin(messageType.statistics)
-      writer.header(4)
-    })
+  async #check(): Promise<void> {
+    await checkConntrack(this.#socket)
   }
 
-  async #remove(from: Address, isMeant: (entry: Entry) => boolean): Promise<void> {
-    const entries = await dump(
-      this.#socket,
-      (writer) => writeQuestion(writer, from),
-      (message) => {
-        const entry = readEntry(message, from)
-        return entry.from === from.value && isMeant(entry) ? entry : undefined
-      },
-    )
-    // An entry may have expired meanwhile, so errors do not count.
-    await this.#socket.askEach(entries, (writer, { key }) => {
-      writer.begin(messageType.delete)
-      writer.header(from.family)
-      for (const [type, value] of key) writer.attributeBytes(type, value)
-    })
+  async #remove(from: Address, isMeant: (connection: Connection) => boolean): Promise<void> {
+    await removeConnections(this.#socket, { family: from.family, from }, isMeant)
   }
-}
-
-/** The kernel ignores the filter before Linux 5.8, and some versions invert it for IPv6. */
-function writeQuestion(writer: MessageWriter, { family, value }: Address): void {
-  writer.begin(messageType.get, messageFlag.dump)
-  writer.header(family)
-  if (family === 4) {
-    writer.attributeNested(attribute.original | nested, () =>
-      writer.attributeNested(tupleAddresses | nested, () =>
-        writer.attributeAddress(source[4], 4, value),
-      ),
-    )
-    writer.attributeNested(attribute.filter | nested, () =>
-      writer.attributeU32(filterOriginal, filterBySource),
-    )
-  }
-}
-
-function readEntry({ view, data, start, end }: Message, { family }: Address): Entry {
-  const entry = { from: -1n, to: 0n, isAnswered: false, key: [] as Entry['key'][number][] }
-  const readAddresses = (type: number, at: number, until: number): void => {
-    const value = BigInt(`0x${data.toString('hex', at, until)}`)
-    if (type === source[family]) entry.from = value
-    if (type === destination[family]) entry.to = value
-  }
-  walkAttributes(view, { from: start + headerBytes + 4, end }, (type, at, until) => {
-    if (type === attribute.status) entry.isAnswered = (view.getUint32(at) & statusSeenReply) !== 0
-    if (type === attribute.zone) entry.key.push([type, Buffer.from(data.subarray(at, until))])
-    if (type !== attribute.original) return
-    entry.key.push([type | nested, Buffer.from(data.subarray(at, until))])
-    walkAttributes(view, { from: at, end: until }, (inner, from, innerEnd) => {
-      if (inner === tupleAddresses) walkAttributes(view, { from, end: innerEnd }, readAddresses)
-    })
-  })
-  return entry
 }

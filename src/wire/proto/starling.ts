@@ -346,6 +346,7 @@ export interface ExplainResponse {
   readonly unanswered: string
   readonly owner: PeerMessage | null
   readonly kernel: LookupMessage | null
+  readonly translation: string
 }
 
 export interface LookupMessage {

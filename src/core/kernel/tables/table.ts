@@ -9,8 +9,12 @@ export interface Table<State = unknown> {
   readonly suffix: string
   /** The fact `part` of the firewall's codes. */
   readonly part: string
-  /** It sees the packets between the bridge's ports. Its contents have `frames`. */
+  /** Its contents have `frames`. */
+  readonly hasFrames?: true
+  /** It needs the packets between the bridge's ports to pass the firewall. */
   readonly filtersBridge?: true
+  /** Packets are lost until a change is written, so the adapter is ready for the next one. */
+  readonly isUrgent?: true
   contents(state: State): TableContents
 }
 

@@ -1,5 +1,6 @@
 /** The one form of network policy: what a container admits in each direction. Labels and NetworkPolicies compile to it. */
 
+import type { PortRange, Protocol } from '../../../core/addresses/label-text.ts'
 import type { Lease } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
@@ -45,19 +46,12 @@ export type Peer =
   | { readonly kind: 'group'; readonly group: Group }
   | { readonly kind: 'blocks'; readonly blocks: readonly Block[] }
 
-export type Protocol = 'tcp' | 'udp' | 'sctp'
+export type { PortRange, Protocol }
 
 export type Port =
   | PortRange
   /** The number depends on the server. The group has an element for each server with such a port. */
   | { readonly kind: 'named'; readonly protocol: Protocol; readonly group: Group }
-
-export interface PortRange {
-  readonly kind: 'range'
-  readonly protocol: Protocol
-  readonly first: number
-  readonly last: number
-}
 
 export interface Connection {
   /** The end that is not the container. */

@@ -1,10 +1,17 @@
 /** Reads a container's labels as people write them. */
 
+import {
+  entriesIn,
+  isPort,
+  type PortRange,
+  parsePort,
+  splitPort,
+} from '../../../core/addresses/label-text.ts'
 import { domain } from '../../../core/addresses/naming.ts'
 import type { Label } from '../../../core/addresses/workload.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { hostPrefix, type Prefix, parseInterface } from '../../../core/ip/prefix.ts'
-import type { PortRange, Protocol } from './isolation.ts'
+import { labelKeys } from '../../offers.ts'
 import { isWritable } from './member-words.ts'
 
 export interface Labels {
@@ -31,6 +38,7 @@ export function parseLabels(labels: readonly Label[]): Labels | Mistake {
   let allowed: Allowed[] | undefined
   const routes: Prefix[] = []
   for (const [key, value] of labels) {
+    if (labelKeys.services.includes(key)) continue
     if (key === 'starling.allow') allowed ??= []
     else if (key !== 'starling.routes')
       return { mistake: `${key.slice(0, 80)} is unknown: write starling.allow or starling.routes` }
@@ -46,29 +54,18 @@ export function parseLabels(labels: readonly Label[]): Labels | Mistake {
   return { allowed, routes }
 }
 
-/** Quotes and brackets stay in the value if it was written as an item of a list, or as a list. */
-const entriesIn = (value: string): string[] =>
-  value
-    .replace(/^\s*\[\s*(?=["'])|(?<=["'])\s*\]\s*$|["'“”‘’]/g, '')
-    .replace(/\s+/g, ' ')
-    .replace(/ ?\/ ?/g, '/')
-    .replace(/ ?(?<!:):(?!:) ?/g, ':')
-    .replace(/(?<=\d) ?[-–] ?(?=\d)/g, '-')
-    .split(/[ ,;]/)
-    .filter((entry) => entry !== '')
-
 /** Returns what is wrong with the entry. */
 function addAllowed(allowed: Allowed[], entry: string): string | undefined {
   const last = allowed.at(-1)
   // `web:80,443` gives web two ports.
-  if (/^\d+(-\d+)?(\/[a-z]+)?$/i.test(entry)) {
+  if (isPort(entry)) {
     const port = parsePort(entry)
     if (!last || last.ports === 'all') return `a port needs a caller, as in web.shop:${entry}`
     if (typeof port === 'string') return port
     allowed.splice(-1, 1, { ...last, ports: [...last.ports, port] })
     return undefined
   }
-  const [callerText, portText] = split(entry)
+  const [callerText, portText] = splitPort(entry)
   const caller = parseCaller(callerText)
   const port = portText === undefined ? undefined : parsePort(portText)
   if (typeof caller === 'object' && 'mistake' in caller) return caller.mistake
@@ -82,16 +79,6 @@ function addRoute(routes: Prefix[], entry: string): string | undefined {
   if ('mistake' in prefix) return prefix.mistake
   routes.push(prefix)
   return undefined
-}
-
-/** An IPv6 address needs brackets or a length before its port. */
-function split(entry: string): readonly [caller: string, port: string | undefined] {
-  const [, caller = entry, port] =
-    /^\[(.+)\](?::(.*))?$/.exec(entry) ??
-    /^([^:]*):([^:]*)$/.exec(entry) ??
-    /^(.+\/\d+):(.*)$/.exec(entry) ??
-    []
-  return [caller, port]
 }
 
 function parseCaller(text: string): string | Prefix | Mistake {
@@ -114,15 +101,4 @@ function parseBlock(text: string): Prefix | Mistake {
   if (!parsed) return { mistake: 'write an address or a prefix, such as 10.0.1.0/24' }
   if (parsed.address.value === parsed.prefix.first) return parsed.prefix
   return { mistake: `write ${parsed.prefix.text} for the network, or ${parsed.address.text} alone` }
-}
-
-/** Returns a text if it is wrong. */
-function parsePort(text: string): PortRange | string {
-  const [, from, to = from, protocol = 'tcp'] =
-    /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/.exec(text.toLowerCase()) ?? []
-  const [first, last] = [Number(from), Number(to)]
-  if (from === undefined) return 'write a port such as 5432, 53/udp or 8000-8100'
-  if (first < 1 || last > 65_535) return 'ports go from 1 to 65535'
-  if (first > last) return 'write the lower port first'
-  return { kind: 'range', protocol: protocol as Protocol, first, last }
 }

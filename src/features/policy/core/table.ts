@@ -12,6 +12,7 @@ export const policyTable: Table<PolicyState> = {
   name: 'policy',
   suffix: '-policy',
   part: 'network policy',
+  hasFrames: true,
   filtersBridge: true,
   contents: ({ contents }) => contents,
 }

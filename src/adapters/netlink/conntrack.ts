@@ -1,0 +1,125 @@
+/** Removes entries from the kernel's connection tracking. Needs a socket of `protocolNetfilter`. */
+
+import type { Address, Family } from '../../core/ip/address.ts'
+import { dump } from './dump.ts'
+import { type Message, type MessageWriter, walkAttributes } from './message.ts'
+import { headerBytes, messageFlag } from './rtnetlink.ts'
+import type { RequestSocket } from './socket.ts'
+
+// From linux/netfilter/nfnetlink_conntrack.h.
+const messageType = { get: 0x101, delete: 0x102, statistics: 0x105 } as const
+const attribute = {
+  original: 1,
+  reply: 2,
+  status: 3,
+  zone: 18,
+  filter: 25,
+  statusMask: 26,
+} as const
+const tuple = { addresses: 1, protocol: 2 } as const
+const [source, destination] = [
+  { 4: 1, 6: 3 },
+  { 4: 2, 6: 4 },
+] as const
+const protocolNumber = 1
+const filterOriginal = 1
+const filterBySource = 1
+const status = { seenReply: 2, destinationNat: 32 } as const
+const nested = 0x8000
+
+export interface Connection {
+  readonly original: Ends
+  /** Shows where NAT has led it. */
+  readonly reply: Ends
+  /** 6 for TCP, for example. */
+  readonly protocol: number
+  readonly isAnswered: boolean
+}
+
+type Ends = Readonly<Record<'from' | 'to', bigint>>
+
+/** Saves reading other entries. Older kernels ignore it. */
+export interface ConnectionFilter {
+  readonly family: Family
+  readonly from?: Address
+  /** Only those with a translated destination. */
+  readonly isTranslated?: boolean
+}
+
+/** The attributes that identify an entry. */
+type Key = (readonly [type: number, value: Uint8Array])[]
+
+export async function removeConnections(
+  socket: RequestSocket,
+  filter: ConnectionFilter,
+  isMeant: (connection: Connection) => boolean,
+): Promise<void> {
+  const keys = await dump(
+    socket,
+    (writer) => writeQuestion(writer, filter),
+    (message) => {
+      const { key, ...connection } = readEntry(message, filter.family)
+      return isMeant(connection) ? key : undefined
+    },
+  )
+  // An entry may have expired meanwhile, so errors do not count.
+  await socket.askEach(keys, (writer, key) => {
+    writer.begin(messageType.delete)
+    writer.header(filter.family)
+    for (const [type, value] of key) writer.attributeBytes(type, value)
+  })
+}
+
+/** Rejects with EINVAL if the kernel does not know these requests. */
+export const checkConntrack = (socket: RequestSocket): Promise<void> =>
+  socket.perform('cannot read the statistics', (writer) => {
+    writer.begin(messageType.statistics)
+    writer.header(4)
+  })
+
+function writeQuestion(
+  writer: MessageWriter,
+  { family, from, isTranslated }: ConnectionFilter,
+): void {
+  writer.begin(messageType.get, messageFlag.dump)
+  writer.header(family)
+  for (const type of isTranslated ? [attribute.status, attribute.statusMask] : [])
+    writer.attributeBytes(type, Uint8Array.of(0, 0, 0, status.destinationNat))
+  // Some kernels invert this filter for IPv6.
+  if (from?.family !== 4) return
+  writer.attributeNested(attribute.original | nested, () =>
+    writer.attributeNested(tuple.addresses | nested, () =>
+      writer.attributeAddress(source[4], 4, from.value),
+    ),
+  )
+  writer.attributeNested(attribute.filter | nested, () =>
+    writer.attributeU32(filterOriginal, filterBySource),
+  )
+}
+
+function readEntry({ view, data, start, end }: Message, family: Family): Connection & { key: Key } {
+  const [original, reply] = [
+    { from: -1n, to: -1n },
+    { from: -1n, to: -1n },
+  ]
+  const entry = { original, reply, protocol: 0, isAnswered: false, key: [] as Key }
+  const readTuple = (ends: typeof original, place: Record<'from' | 'end', number>): void =>
+    walkAttributes(view, place, (part, from, partEnd) =>
+      walkAttributes(view, { from, end: partEnd }, (type, at, until) => {
+        if (part === tuple.protocol && type === protocolNumber) entry.protocol = view.getUint8(at)
+        if (part !== tuple.addresses) return
+        const value = BigInt(`0x${data.toString('hex', at, until)}`)
+        if (type === source[family]) ends.from = value
+        if (type === destination[family]) ends.to = value
+      }),
+    )
+  walkAttributes(view, { from: start + headerBytes + 4, end }, (type, at, until) => {
+    if (type === attribute.status) entry.isAnswered = (view.getUint32(at) & status.seenReply) !== 0
+    if (type === attribute.zone) entry.key.push([type, Buffer.from(data.subarray(at, until))])
+    if (type === attribute.reply) readTuple(reply, { from: at, end: until })
+    if (type !== attribute.original) return
+    entry.key.push([type | nested, Buffer.from(data.subarray(at, until))])
+    readTuple(original, { from: at, end: until })
+  })
+  return entry
+}

@@ -1,0 +1,44 @@
+/** Reads the lists and ports in the values of labels, as people write them. */
+
+export type Protocol = 'tcp' | 'udp' | 'sctp'
+
+export interface PortRange {
+  readonly kind: 'range'
+  readonly protocol: Protocol
+  readonly first: number
+  readonly last: number
+}
+
+/** Quotes and brackets stay in the value if it was written as an item of a list, or as a list. */
+export const entriesIn = (value: string): string[] =>
+  value
+    .replace(/^\s*\[\s*(?=["'])|(?<=["'])\s*\]\s*$|["'“”‘’]/g, '')
+    .replace(/\s+/g, ' ')
+    .replace(/ ?\/ ?/g, '/')
+    .replace(/ ?(?<!:):(?!:) ?/g, ':')
+    .replace(/(?<=\d) ?[-–] ?(?=\d)/g, '-')
+    .split(/[ ,;]/)
+    .filter((entry) => entry !== '')
+
+export const isPort = (entry: string): boolean => /^\d+(-\d+)?(\/[a-z]+)?$/i.test(entry)
+
+/** An IPv6 address needs brackets or a length before its port. */
+export function splitPort(entry: string): readonly [host: string, port: string | undefined] {
+  const [, host = entry, port] =
+    /^\[(.+)\](?::(.*))?$/.exec(entry) ??
+    /^([^:]*):([^:]*)$/.exec(entry) ??
+    /^(.+\/\d+):(.*)$/.exec(entry) ??
+    []
+  return [host, port]
+}
+
+/** Returns a text if it is wrong. */
+export function parsePort(text: string): PortRange | string {
+  const [, from, to = from, protocol = 'tcp'] =
+    /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/.exec(text.toLowerCase()) ?? []
+  const [first, last] = [Number(from), Number(to)]
+  if (from === undefined) return 'write a port such as 5432, 53/udp or 8000-8100'
+  if (first < 1 || last > 65_535) return 'ports go from 1 to 65535'
+  if (first > last) return 'write the lower port first'
+  return { kind: 'range', protocol: protocol as Protocol, first, last }
+}
