@@ -7,6 +7,7 @@ import type { DaemonContext, Running } from '../../daemon/hooks.ts'
 import type { Own } from './feature.ts'
 import { keepNetwork } from './kept-network.ts'
 import { listenForCni } from './listener.ts'
+import { followPodman } from './podman-states.ts'
 import { cniSocketBeside, unusualCniSocket } from './socket-path.ts'
 
 export async function start(context: DaemonContext<Own>): Promise<Running> {
@@ -19,8 +20,11 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
     dns: context.offers.dns,
     startGate: context.offers.startGate,
   })
-  if (confDir === undefined) return listener
-  const places = { confDir, binDir, cniSocket: unusualCniSocket(socket) }
-  const network = keepNetwork({ ...context, places })
-  return { close: async () => void (await Promise.all([listener.close(), network.close()])) }
+  const places = confDir !== undefined && { confDir, binDir, cniSocket: unusualCniSocket(socket) }
+  const all = [
+    listener,
+    followPodman(context),
+    ...(places ? [keepNetwork({ ...context, places })] : []),
+  ]
+  return { close: async () => void (await Promise.all(all.map((each) => each.close()))) }
 }

@@ -11,6 +11,7 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { DnsServer, StartGate } from '../offers.ts'
+import { mayServe } from '../offers.ts'
 import type { Answer, Caller } from './caller.ts'
 import { DelQueue } from './del-queue.ts'
 import { withPodmanLabels } from './podman-labels.ts'
@@ -167,8 +168,10 @@ export class CallHandler {
 
   /** `former`: existing leases, whose addresses are used again. */
   async #allocate(request: AddRequest, former: readonly Lease[], call: Call): Promise<Answer> {
-    const needsLabels = request.isPodman && this.#host.startGate
-    const described = needsLabels ? await withPodmanLabels(request, request.attachment.id) : request
+    const read = request.isPodman ? await withPodmanLabels(request, request.attachment.id) : request
+    const needsLabels =
+      this.#host.startGate || (!(read instanceof Failure) && mayServe(read.workload))
+    const described = needsLabels ? read : request
     if (described instanceof Failure) return failed(described, call)
     const { attachment, name, naming, workload, witness, mac, conf } = described
     const subnets = this.#host.operator.view().ipam.subnets.map(({ prefix }) => prefix)

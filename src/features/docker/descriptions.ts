@@ -2,25 +2,36 @@
 
 import { isFound, type Lease } from '../../core/addresses/lease.ts'
 import { containerNaming } from '../../core/addresses/naming.ts'
-import type { Label } from '../../core/addresses/workload.ts'
+import { type Label, type Workload, workloadOf } from '../../core/addresses/workload.ts'
 import { parseAddress } from '../../core/ip/address.ts'
+import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
+import { mayServe } from '../offers.ts'
 import { ContainerIndex } from './container-index.ts'
 import { type Container, type Endpoint, type Engine, isRefusal, unlessGone } from './engine.ts'
 import { SharedNetworks } from './shared-networks.ts'
-import { dockerWorkload, type Labelled, labelledOf } from './workload.ts'
+import { dockerWorkload, type Labelled, labelledOf, stateOf } from './workload.ts'
 
-export interface DescriptionParts extends Pick<DaemonContext, 'operator' | 'reportProblem'> {
+export interface DescriptionParts
+  extends Pick<DaemonContext, 'operator' | 'reportProblem' | 'clock'> {
   readonly engine: Pick<Engine, 'containers' | 'container' | 'imageLabels'>
   /** Called with the address of each lease that has got its description. */
   readonly described: (address: string) => void
 }
+
+const sigkill = 9
+/** A container that outlives its stop signal by this much more than its timeout has got that signal for another reason. */
+const outlivedMs = 5_000
 
 export class Descriptions {
   readonly index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
   /** The containers about which Docker gave an error. It may answer next time. */
   readonly refused = new Set<string>()
   readonly #parts: DescriptionParts
+  /** Until when each container counts as stopping, which only an event shows. */
+  readonly #stopping = new Map<string, Millis>()
+  /** For the latest question about a container: the changes that have come while it waits for its answer. */
+  readonly #news = new Map<string, Partial<Container>>()
   /** Undefined unless projects are isolated. */
   readonly #shared: SharedNetworks | undefined
 
@@ -48,12 +59,16 @@ export class Descriptions {
   /** Resolves with true if the container runs. */
   async read(id: string): Promise<boolean> {
     this.refused.delete(id)
+    const news = {}
+    this.#news.set(id, news)
     try {
-      return await this.#read(id)
+      return await this.#read(id, news)
     } catch (thrown) {
       if (!isRefusal(thrown)) throw thrown
       this.refused.add(id)
       return false
+    } finally {
+      if (this.#news.get(id) === news) this.#news.delete(id)
     }
   }
 
@@ -64,19 +79,59 @@ export class Descriptions {
   }
 
   /** A question would make systemd start a dockerd that is just stopping. */
-  stopped(id: string): void {
+  async stopped(id: string): Promise<void> {
     this.refused.delete(id)
+    this.#stopping.delete(id)
     this.#shared?.set(id, undefined)
+    await this.changed(id, { isRunning: false })
   }
 
-  async #read(id: string): Promise<boolean> {
+  async changed(id: string, state: Partial<Container>): Promise<void> {
+    Object.assign(this.#news.get(id) ?? {}, state)
+    const before = this.index.of(id)
+    const labelled = before && this.#storedFor(before)
+    if (!labelled || !mayServe(labelled)) return
+    const container = { ...before, ...state }
+    this.index.set(container)
+    await this.#describe(container, labelled)
+  }
+
+  async signalled(id: string, signal: number): Promise<void> {
+    const container = this.index.of(id)
+    if (!container || (signal !== container.stop.signal && signal !== sigkill)) return
+    this.#markStopping(container)
+    await this.changed(id, {})
+  }
+
+  async expireStops(): Promise<void> {
+    for (const [id, until] of this.#stopping) {
+      if (this.#parts.clock.now() < until) continue
+      this.#stopping.delete(id)
+      await this.changed(id, {})
+    }
+  }
+
+  #markStopping({ id, stop }: Container): void {
+    this.#stopping.set(id, this.#parts.clock.now() + stop.timeoutMs + outlivedMs)
+  }
+
+  async #read(id: string, news: Partial<Container>): Promise<boolean> {
     const container = await unlessGone(this.#parts.engine.container(id))
     if (!container) return false
+    const isOutdated = () => this.#news.get(id) !== news
+    if (isOutdated()) return container.isRunning
+    // An earlier run may have seen its stop signal.
+    if (!this.index.of(id) && this.#storedFor(container)?.state === 'stopping')
+      this.#markStopping(container)
     this.index.set(container)
     const { name, networkOwner, isRunning, endpoints } = container
-    if (endpoints.some((each) => this.#leasesOf(each).length > 0))
-      await this.#describe(container, await this.#labelled(container))
-    else if (networkOwner && this.#shared) {
+    if (endpoints.some((each) => this.#leasesOf(each).length > 0)) {
+      const labelled = await this.#labelled(container)
+      if (isOutdated()) return isRunning
+      const latest = { ...container, ...news }
+      this.index.set(latest)
+      await this.#describe(latest, labelled)
+    } else if (networkOwner && this.#shared) {
       const { labels = [] } = await this.#labelled(container)
       this.#shared.set(id, isRunning ? { name, networkOwner, labels } : undefined)
     }
@@ -96,7 +151,10 @@ export class Descriptions {
     const others = container.endpoints.filter((each) => this.#leasesOf(each).length === 0)
     const sideAddresses = others.flatMap(({ addresses }) => addresses.filter(Boolean))
     for (const endpoint of container.endpoints) {
-      const workload = dockerWorkload(container, labelled, { ...endpoint, sideAddresses })
+      const facts = dockerWorkload(container, labelled, { ...endpoint, sideAddresses })
+      const isStopping = this.#stopping.has(container.id)
+      const state = mayServe(facts) ? stateOf(container, { isStopping }) : undefined
+      const workload = workloadOf({ ...facts, state })
       const details = { workload, naming: containerNaming(workload) }
       for (const { attachment, address } of this.#leasesOf(endpoint)) {
         await operator.command({ type: 'describe', attachment, address, details })
@@ -112,7 +170,7 @@ export class Descriptions {
     return labelled && (labelled.labels ?? [])
   }
 
-  #storedFor({ endpoints }: Container): Labelled | undefined {
+  #storedFor({ endpoints }: Container): Workload | undefined {
     return endpoints.flatMap((each) => this.#leasesOf(each)).find(({ workload }) => workload)
       ?.workload
   }

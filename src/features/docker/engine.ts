@@ -1,6 +1,7 @@
 /** Calls dockerd's API over its unix socket. Every failure is an EngineError that names the fix. */
 
 import { type IncomingMessage, type RequestOptions, request } from 'node:http'
+import { constants } from 'node:os'
 import { CodedError } from '../../ports/thrown.ts'
 import { objectOf } from '../../wire/files/foreign-json.ts'
 import { linesIn } from '../../wire/lines.ts'
@@ -34,6 +35,11 @@ export interface Container {
   /** From `--dns`. */
   readonly resolvers: readonly string[]
   readonly isRunning: boolean
+  readonly isPaused: boolean
+  /** `starting`, `healthy` or `unhealthy`. Empty without a health check. */
+  readonly health: string
+  /** The number of the signal that tells it to stop, and how long it then has. */
+  readonly stop: { readonly signal: number; readonly timeoutMs: number }
   /** It has a restart policy. */
   readonly restarts: boolean
   /** Why its last start failed, or an empty text. */
@@ -56,6 +62,9 @@ export type Change =
   | { readonly type: 'container'; readonly id: string }
   | { readonly type: 'disconnected'; readonly id: string; readonly network: string }
   | { readonly type: 'stopped' | 'removed'; readonly id: string }
+  /** Its health has changed, or it was paused or resumed. */
+  | { readonly type: 'state'; readonly id: string; readonly state: Partial<Container> }
+  | { readonly type: 'signalled'; readonly id: string; readonly signal: number }
   /** A network was created or removed. */
   | { readonly type: 'networks' }
 
@@ -114,7 +123,10 @@ async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable
     since: String(Math.floor(Date.now() / 1_000) - 5),
     filters: JSON.stringify({
       type: ['container', 'network'],
-      event: ['start', 'die', 'rename', 'connect', 'disconnect', 'create', 'destroy'],
+      event: [
+        ...['start', 'die', 'rename', 'connect', 'disconnect', 'create', 'destroy'],
+        ...['kill', 'health_status', 'pause', 'unpause'],
+      ],
     }),
   })
   const options = {
@@ -142,6 +154,12 @@ function changeOf(event: unknown): Change | undefined {
   const { Type, Action, Actor } = objectOf(event)
   const { ID, Attributes } = objectOf(Actor)
   if (Type === 'container' && Action === 'die') return { type: 'stopped', id: textOf(ID) }
+  const [action, health = ''] = textOf(Action).split(': ')
+  if (action === 'kill')
+    return { type: 'signalled', id: textOf(ID), signal: Number(objectOf(Attributes).signal) }
+  if (action === 'health_status') return { type: 'state', id: textOf(ID), state: { health } }
+  if (action === 'pause' || action === 'unpause')
+    return { type: 'state', id: textOf(ID), state: { isPaused: action === 'pause' } }
   if (Type === 'container' && Action !== 'create')
     return { type: Action === 'destroy' ? 'removed' : 'container', id: textOf(ID) }
   if (Type !== 'network') return undefined
@@ -247,7 +265,9 @@ const attachedTo = (network: unknown) =>
     }))
 
 function containerOf(value: unknown): Container {
-  const { Id, Name, Image, HostConfig, State, NetworkSettings } = objectOf(value)
+  const { Id, Name, Image, Config, HostConfig, State, NetworkSettings } = objectOf(value)
+  const { StopSignal, StopTimeout } = objectOf(Config)
+  const stopSeconds = typeof StopTimeout === 'number' ? StopTimeout : 10
   const networks = Object.entries(objectOf(objectOf(NetworkSettings).Networks))
   return {
     id: textOf(Id),
@@ -267,9 +287,25 @@ function containerOf(value: unknown): Container {
     }),
     resolvers: listOf(objectOf(HostConfig).Dns).map(textOf),
     isRunning: objectOf(State).Running === true,
+    isPaused: objectOf(State).Paused === true,
+    health: textOf(objectOf(objectOf(State).Health).Status),
+    stop: {
+      signal: signalOf(textOf(StopSignal) || 'SIGTERM'),
+      timeoutMs: stopSeconds < 0 ? Number.POSITIVE_INFINITY : 1_000 * stopSeconds,
+    },
     restarts: !['', 'no'].includes(textOf(objectOf(objectOf(HostConfig).RestartPolicy).Name)),
     error: textOf(objectOf(State).Error),
   }
+}
+
+/** Docker takes numbers, and names with or without SIG. It counts real-time signals as glibc does. */
+function signalOf(text: string): number {
+  const [name = '', offset = 0] = text
+    .toUpperCase()
+    .replace(/^SIG/, '')
+    .split(/(?=[+-])/)
+  const numbers = new Map(Object.entries({ ...constants.signals, SIGRTMIN: 34, SIGRTMAX: 64 }))
+  return (numbers.get(`SIG${name}`) ?? Number(name)) + Number(offset)
 }
 
 function labelsOf(inspected: unknown): Labels {

@@ -152,6 +152,7 @@ export class DockerWatch implements Listener, DockerContainers {
   #askAgain(): void {
     const connection = this.#connection
     if (!connection) return
+    void this.#descriptions.expireStops()
     for (const id of [...this.#descriptions.refused])
       this.#descriptions.read(id).catch((thrown) => this.#failed(connection, thrown))
   }
@@ -186,9 +187,13 @@ export class DockerWatch implements Listener, DockerContainers {
         return this.#descriptions.disconnected(change.id, change.network)
       case 'stopped':
         return this.#descriptions.stopped(change.id)
+      case 'state':
+        return this.#descriptions.changed(change.id, change.state)
+      case 'signalled':
+        return this.#descriptions.signalled(change.id, change.signal)
       case 'removed':
         this.#index.remove(change.id)
-        this.#descriptions.stopped(change.id)
+        await this.#descriptions.stopped(change.id)
         return this.#health.recovered(change.id)
       case 'networks':
         return this.#health.readNetworks()

@@ -1,6 +1,7 @@
 /** Describes a container of Docker, which merges the labels of an image into those of its containers. */
 
 import {
+  type ContainerState,
   chosenAliases,
   starlingLabels,
   type Workload,
@@ -39,6 +40,16 @@ function isNamedByCompose({ name, labels, endpoints }: Container): boolean {
     ['-', '_'].some((mark) => name.startsWith([project, service, ''].join(mark))) ||
     endpoints.some(({ aliases }) => aliases.includes(service))
   )
+}
+
+export function stateOf(
+  { labels, isRunning, isPaused, health }: Container,
+  { isStopping }: { readonly isStopping: boolean },
+): ContainerState | undefined {
+  if (labels.get(compose('oneoff'))?.toLowerCase() === 'true') return 'one-off'
+  if (isStopping || !isRunning) return 'stopping'
+  if (isPaused) return 'paused'
+  return health === 'starting' || health === 'unhealthy' ? health : undefined
 }
 
 /** `aliases`: those on starling's network. */

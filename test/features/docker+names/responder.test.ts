@@ -32,6 +32,9 @@ function withDocker(names: string) {
       endpoints,
       resolvers: [],
       isRunning: true,
+      isPaused: false,
+      health: '',
+      stop: { signal: 15, timeoutMs: 10_000 },
       restarts: false,
       error: '',
     })

@@ -1,0 +1,44 @@
+/** Reads what podman has stored about a container. */
+
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { reasonOf } from '../../ports/thrown.ts'
+import { type JsonObject, objectIn, objectOf } from '../../wire/files/foreign-json.ts'
+
+const storageConf = '/etc/containers/storage.conf'
+const usualRoot = '/var/lib/containers/storage'
+/** podman locks the file while it writes. The plugin waits two seconds in all. */
+const busy = { tries: 30, pauseMs: 10 }
+const sqlite = { unknownTable: 1, busy: 5 }
+
+/** Empty without a database that has the container. A text names the file, and why it cannot be read. */
+export async function readPodman(
+  table: 'ContainerConfig' | 'ContainerState',
+  id: string,
+): Promise<JsonObject | string> {
+  const file = join(await graphRoot(), 'db.sql')
+  // podman kept another kind of database before version 4.8, and still does after an upgrade.
+  if (!existsSync(file)) return {}
+  const { DatabaseSync } = process.getBuiltinModule('node:sqlite')
+  for (let tries = 1; ; tries += 1) {
+    try {
+      using database = new DatabaseSync(file, { readOnly: true })
+      const row = database
+        .prepare(`SELECT CAST(JSON AS TEXT) AS text FROM ${table} WHERE ID = ?`)
+        .get(id)
+      return objectIn(String(row?.text ?? ''))
+    } catch (thrown) {
+      const { errcode } = objectOf(thrown)
+      if (errcode === sqlite.unknownTable) return {}
+      if (errcode !== sqlite.busy || tries === busy.tries) return `${file} (${reasonOf(thrown)})`
+    }
+    await sleep(busy.pauseMs)
+  }
+}
+
+async function graphRoot(): Promise<string> {
+  const text = await readFile(storageConf, 'utf8').catch(() => '')
+  return /^\s*graphroot\s*=\s*["']([^"']+)/m.exec(text)?.[1] ?? usualRoot
+}
