@@ -99,6 +99,7 @@ export class CompilingNode {
     return {
       ...{ mode: 'policies', bridge: 'pods', uplink: 'eth0', pools, subnets: pools, containers },
       ...{ groups: [...this.source.groups.all()], gateways: [], trusted: [], remote: [] },
+      ...{ reserved: [], hostAddresses: [] },
     }
   }
 

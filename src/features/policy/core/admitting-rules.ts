@@ -18,9 +18,11 @@ export interface Scope {
   /** The gateways that stand for their hosts. */
   readonly gateways: readonly NodeGateway[]
   readonly shared: SharedObjects
+  readonly pool: string
 }
 
 export const gatewaySet = (v: Family): string => `gateways${v}`
+export const hostSet = (v: Family): string => `host${v}`
 
 /** Expects the rules of each container, and returns the lines of its chain. */
 export function admittingRules(containers: readonly (readonly Rule[])[], scope: Scope): string[][] {
@@ -60,7 +62,10 @@ function linesOf({ peers, ports }: Rule, scope: Scope): string[] {
 function peerMatches(peer: Peer, scope: Scope): string[] {
   if (peer.kind === 'group') return [`${scope.peer} @${peer.group.name}_${scope.v}`]
   if (peer.kind === 'blocks') return blockMatches(peer.blocks, scope)
-  return [peer.kind === 'anyone' ? '' : 'ct status dnat']
+  if (peer.kind === 'anyone') return ['']
+  // The pool's other addresses are translated for services, which admit nobody.
+  const called = `ct status dnat ct original ${ip[scope.v]} daddr`
+  return [`${called} != ${scope.pool}`, `${called} @${hostSet(scope.v)}`]
 }
 
 function blockMatches(blocks: readonly Block[], { v, peer, gateways, shared }: Scope): string[] {

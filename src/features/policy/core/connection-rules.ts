@@ -14,9 +14,17 @@ import {
   type TableContents,
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
-import { admittingRules, client, gatewaySet, server } from './admitting-rules.ts'
+import { admittingRules, client, gatewaySet, hostSet, server } from './admitting-rules.ts'
 import { framesOf, leasedSets } from './frame-rules.ts'
-import { checked, type Layout, linkControl, neighbourDiscovery, textsIn } from './layout.ts'
+import type { Group } from './groups.ts'
+import {
+  checked,
+  type Layout,
+  linkControl,
+  neighbourDiscovery,
+  sidesOf,
+  textsIn,
+} from './layout.ts'
 import { SharedObjects } from './shared-objects.ts'
 
 export const directions = ['ingress', 'egress'] as const
@@ -31,27 +39,38 @@ const ends = {
 export const isolatedSet = (direction: DirectionName, v: Family): string =>
   `${direction}_isolated${v}`
 
-export function contentsOf(layout: Layout): TableContents {
+export function contentsOf(given: Layout): TableContents {
+  const sides = sidesOf(given)
+  const layout = sides.length > 0 ? { ...given, gateways: [...given.gateways, ...sides] } : given
   const served = families.filter((v) => layout.pools.some(({ family }) => family === v))
   const shared = new SharedObjects()
   const filters = directions.map((direction) => filter(layout, direction, served, shared))
   const parts = [sourceCheck(layout), shared, ...filters, sideTranslation(layout)]
-  const gatewaySets = served.map((v) => ({
-    name: gatewaySet(v),
-    type: `type ipv${v}_addr`,
-    elements: layout.gateways.flatMap(({ gateway }) => (gateway.family === v ? gateway.text : [])),
-  }))
+  const gateways = layout.gateways.map(({ gateway }) => gateway)
+  const addressSets = served.flatMap((v) => [
+    {
+      name: gatewaySet(v),
+      type: `type ipv${v}_addr`,
+      elements: [...new Set(textsIn(v, gateways))],
+    },
+    { name: hostSet(v), type: `type ipv${v}_addr`, elements: textsIn(v, layout.hostAddresses) },
+  ])
+  const withSides = (group: Group, v: Family): readonly string[] => {
+    const members = sides.flatMap(({ gateway, node }) => (group.has(node.text) ? gateway : []))
+    const more = textsIn(v, members)
+    return more.length > 0 ? [...new Set([...group.elements(v), ...more])] : group.elements(v)
+  }
   const groupSets = layout.groups.flatMap((group) =>
     served.map((v) => ({
       name: `${group.name}_${v}`,
       type: `type ipv${v}_addr${group.hasPorts ? ' . inet_service' : ''}`,
-      elements: group.elements(v),
+      elements: withSides(group, v),
     })),
   )
   return {
     sets: [
       ...groupSets,
-      ...gatewaySets,
+      ...addressSets,
       ...leasedSets(layout),
       ...parts.flatMap(({ sets }) => sets),
     ],
@@ -62,7 +81,9 @@ export function contentsOf(layout: Layout): TableContents {
   }
 }
 
-function sourceCheck({ bridge, uplink, pools }: Layout): TableObjects {
+function sourceCheck(layout: Layout): TableObjects {
+  const { bridge, uplink, pools } = layout
+  const sides = sidesOf(layout).map(({ gateway }) => gateway)
   const notUplink = uplink !== '' && isNameable(uplink) ? ` iifname != "${uplink}"` : ''
   const chains = [
     {
@@ -86,6 +107,11 @@ function sourceCheck({ bridge, uplink, pools }: Layout): TableObjects {
           ({ family, text }) =>
             `meta iifkind "bridge"${notUplink} ${ip[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
         ),
+        ...pools.flatMap(({ family, text }) => {
+          const from = textsIn(family, sides).join(', ')
+          const ends = `${ip[family]} saddr { ${from} } ${ip[family]} daddr ${text}`
+          return from === '' ? [] : `${ends} fib saddr . iif oif missing drop`
+        }),
       ],
     },
   ]
@@ -120,7 +146,13 @@ function filter(
   const ofContainers = served.flatMap((v) => {
     const own = isolatedIn(v)
     const gateways = direction === 'ingress' ? layout.gateways : []
-    const scope = { v, peer: peer(v), gateways, shared }
+    const [pool = ''] = textsIn(v, layout.pools)
+    const scope = { v, peer: peer(v), gateways, shared, pool }
+    const sides = sidesOf(layout)
+    const selvesOf = (text: string) => [
+      text,
+      ...sides.flatMap(({ gateway, node }) => (node.text === text ? gateway.text : [])),
+    ]
     const admitting = admittingRules(
       own.map(({ container }) => container[direction].rules ?? []),
       scope,
@@ -129,7 +161,10 @@ function filter(
     return own.map(
       ({ text }, at): TableChain => ({
         name: chainOf(text),
-        rules: [...(admitting[at] ?? []), `${peer(v)} ${text} accept`],
+        rules: [
+          ...(admitting[at] ?? []),
+          ...selvesOf(text).map((self) => `${peer(v)} ${self} accept`),
+        ],
       }),
     )
   })

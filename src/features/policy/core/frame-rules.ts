@@ -4,7 +4,7 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import { contains, hostPrefix, type Prefix } from '../../../core/ip/prefix.ts'
+import { contains, hostPrefix, outermost, type Prefix } from '../../../core/ip/prefix.ts'
 import {
   families,
   ip,
@@ -34,7 +34,7 @@ export const leasedSets = ({ containers }: Layout): TableObjects['sets'] =>
     elements: containers.flatMap(({ addresses }) => textsIn(v, addresses)),
   }))
 
-function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
+function setsOf({ containers, trusted, remote, reserved, subnets }: Layout): TableObjects['sets'] {
   const pinned = containers.flatMap(({ port, ...rest }) =>
     port ? { ...rest, port: `"${port.name}"`, mac: port.mac } : [],
   )
@@ -94,7 +94,10 @@ function setsOf({ containers, trusted, remote }: Layout): TableObjects['sets'] {
       pinned.map(({ port, mac }) => `${port} . ${mac}`),
     ),
     ...families.flatMap(ofFamily),
-    ...prefixSets({ remote }),
+    // Where a side address counts as the container's own.
+    ...prefixSets({
+      remote: reserved.length > 0 ? outermost([...remote, ...reserved, ...subnets]) : remote,
+    }),
   ]
 }
 

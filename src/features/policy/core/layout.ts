@@ -22,6 +22,10 @@ export interface Layout {
   readonly trusted: readonly string[]
   /** The subnets of other hosts. Empty unless a container has side addresses. */
   readonly remote: readonly Prefix[]
+  /** The parts of the pools whose addresses this host translates. Empty unless a container has side addresses. */
+  readonly reserved: readonly Prefix[]
+  /** This host's own addresses in the pools. */
+  readonly hostAddresses: readonly Address[]
 }
 
 export interface Container extends Isolation {
@@ -35,6 +39,18 @@ export interface Container extends Isolation {
   /** Its addresses on the host's other bridges, and its ports there. */
   readonly side: { readonly addresses: readonly Address[]; readonly ports: readonly string[] }
 }
+
+/**
+ * A container calls a translated address by its default route, and so from a side address. That then stands for its own
+ * address, as a gateway does for its host.
+ */
+export const sidesOf = ({ containers, reserved }: Layout): NodeGateway[] =>
+  (reserved.length > 0 ? containers : []).flatMap(({ side, addresses }) =>
+    side.addresses.flatMap((gateway) => {
+      const node = addresses.find(({ family }) => family === gateway.family)
+      return node ? { gateway, node } : []
+    }),
+  )
 
 export interface LocalContainer extends Container {
   readonly leases: Attached

@@ -5,7 +5,7 @@ import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
-import { contains, outermost, type Prefix } from '../../../core/ip/prefix.ts'
+import { contains, holds, outermost, type Prefix } from '../../../core/ip/prefix.ts'
 import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
 import type { Problem } from '../../../core/note.ts'
 import { type ExtensionValue, hasMoved, recordIn } from '../../../core/records/record.ts'
@@ -253,16 +253,24 @@ export class Policy implements FeaturePart, PolicyView {
     const subnets = recordIn(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
     const claimed = subnets.map(({ text }) => text).join()
     const gateways = this.#hasBlocks ? this.gateways : undefined
-    const inputs = [containers, source.groups.revision, uplink, reachable, claimed, gateways]
-    if (this.#state?.inputs.every((each, at) => each === inputs[at])) return this.#state.value
+    const { wanted, host } = this.#base.kernel.router
     const { bridge, pools } = this.#context.config
+    const hostAddresses = (source.mode === 'projects' ? host.addresses() : [])
+      .map(({ address }) => address)
+      .filter((address) => pools.some(({ prefix }) => holds(prefix, address)))
+    const inputs = [
+      ...[containers, source.groups.revision, uplink, reachable, claimed, gateways],
+      ...[hasSides && wanted.reserved, hostAddresses.map(({ text }) => text).join()],
+    ]
+    if (this.#state?.inputs.every((each, at) => each === inputs[at])) return this.#state.value
     const contents = contentsOf({
-      ...{ bridge, uplink, subnets, containers, groups: [...source.groups.all()] },
+      ...{ bridge, uplink, subnets, containers, hostAddresses, groups: [...source.groups.all()] },
       mode: source.mode,
       gateways: gateways ?? [],
       pools: pools.map(({ prefix }) => prefix),
       trusted: links.ports.flatMap(({ name, isVeth }) => (isVeth ? [] : name)),
       remote: hasSides ? this.#remoteSubnets() : [],
+      reserved: hasSides ? wanted.reserved : [],
     })
     const value = { revision: (this.#state?.value.revision ?? 0) + 1, contents }
     this.#state = { value, inputs }
