@@ -35,7 +35,7 @@ export const clusterName = 'simulation'
 
 const port = 7946
 
-/** Names are on, and all other features off. */
+/** Names and service addresses are on, and all other features off. */
 const settings = { dns: true, isolate: 'off' } as never
 const on = features.filter((feature) => feature.isOn?.(settings))
 const parts = (await Promise.all(on.flatMap((feature) => feature.part?.(settings) ?? []))).map(

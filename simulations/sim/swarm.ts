@@ -35,7 +35,7 @@ export interface SwarmOptions {
   /** Indexes of the hosts that are everybody's seeds. */
   readonly seeds: readonly number[]
   readonly timing?: Partial<CoreTiming>
-  /** The features' parts, if not those of names alone. */
+  /** The features' parts, if not the default ones. */
   readonly parts?: readonly CreatePart[]
   /** Nodes need certificates. */
   readonly isSigned?: boolean

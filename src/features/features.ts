@@ -10,10 +10,12 @@ import { names } from './names/feature.ts'
 import { page } from './page/feature.ts'
 import { podman } from './podman/feature.ts'
 import { policy } from './policy/feature.ts'
+import { services } from './services/feature.ts'
 import { stellar } from './stellar/feature.ts'
 
 /** They start in this order: Docker and CNI ask policy, names asks Docker, and CNI asks names. */
 export const features: readonly Feature[] = [
+  services,
   policy,
   docker,
   names,

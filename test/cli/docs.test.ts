@@ -75,6 +75,7 @@ const lines: Readonly<Record<Exclude<Answered, 'watch'>, readonly string[]>> = {
   peers: ['peers'],
   names: ['names'],
   policy: ['policy'],
+  services: ['services'],
   'explain ADDRESS': ['explain', '172.16.8.5'],
   'explain PREFIX': ['explain', '172.16.8.0/22'],
   'explain NODE': ['explain', 'b'],

@@ -21,6 +21,7 @@ export const answers = {
   peers: messageShape('PeersResponse'),
   names: messageShape('NamesResponse'),
   policy: messageShape('PolicyResponse'),
+  services: messageShape('ServicesResponse'),
   'explain ADDRESS': messageShape('ExplainResponse'),
   'explain PREFIX': messageShape('ExplainPrefixResponse'),
   'explain NODE': messageShape('ExplainNodeResponse'),

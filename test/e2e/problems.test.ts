@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface, type Interface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
@@ -25,6 +25,7 @@ import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import { inNamespace } from '../adapters/netlink/in-namespace.ts'
 import type { Line, Place } from './insider.ts'
 import { isWell, ready, shell, startHosts, statusOf, until, withLab } from './lab.ts'
+import { refusing } from './refusing.ts'
 
 const run = promisify(execFile)
 
@@ -323,30 +324,6 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
     })
   } finally {
     insider.end()
-  }
-}
-
-/** Makes the agent's writes to the kernel fail for lack of memory, until told to stop. */
-async function refusing(host: LabHost): Promise<() => Promise<void>> {
-  const pid = host.agentPid
-  const words = [
-    '-f',
-    '-q',
-    '-p',
-    `${pid}`,
-    '-e',
-    'trace=sendmsg',
-    '-e',
-    'inject=sendmsg:error=ENOMEM',
-  ]
-  const tracer = spawn('strace', words, { stdio: 'ignore' })
-  await until('its agent is traced', async () =>
-    /^TracerPid:\s+[1-9]/m.test(await readFile(`/proc/${pid}/status`, 'utf8')),
-  )
-  return async () => {
-    const ended = once(tracer, 'exit')
-    tracer.kill('SIGINT')
-    await ended
   }
 }
 

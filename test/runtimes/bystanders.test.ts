@@ -1,4 +1,4 @@
-/** Follows docs/guides/docker.md on Debian 12 and 13 with their Docker, and checks that what ran there before notices nothing. */
+/** Follows the guides for Docker and services on Debian 12 and 13 with their Docker, and checks that what ran there before notices nothing. */
 
 import assert from 'node:assert/strict'
 import { mkdir } from 'node:fs/promises'
@@ -14,6 +14,7 @@ import { DockerHost, saveStandIn } from './docker-host.ts'
 import { blockOf } from './guide.ts'
 import { eventually } from './machine.ts'
 import { whoIs } from './names.ts'
+import { followServices } from './services.ts'
 
 const guide = blockOf.bind(null, 'docs/guides/docker.md')
 const indented = (text: string): string => text.replace(/^/gm, '    ')
@@ -183,6 +184,9 @@ test('starling is a guest', (t) =>
       )
       assert.equal(await h1.sh(`${inWeb} ${whoIs('localhost:81')}`), await idOf(h2, '^app'))
     })
+
+    await followServices(t, [h1, h2], lan)
+    await assertUnharmed()
 
     await t.test('after a reboot', async () => {
       await h1.boot()

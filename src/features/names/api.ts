@@ -25,14 +25,17 @@ export const status: FeatureApi['status'] = ({ names, ipam }) => {
   return { dns: names ? { addresses, domain, nameservers } : null }
 }
 
-async function nameMessages({ names, nodes, own }: AgentView): Promise<NameMessage[]> {
+async function nameMessages({ names, services, nodes, own }: AgentView): Promise<NameMessage[]> {
   if (!names) throw new Refused('dns-off', 'this agent keeps no names: start it with --dns')
   const records = [own, ...nodes.map(({ record }) => record)]
   const nodeNames = new Map(records.map(({ origin, name }) => [origin, name]))
   const messages = await inTurns(
     Iterator.from(names.all()).flatMap(({ names: all, addresses, node }) => {
-      const facts = { addresses: addresses.map(({ text }) => text), node }
-      return all.map((name) => ({ name, ...facts, nodeName: nodeNames.get(node) ?? '' }))
+      return all.map((name) => {
+        const ofService = services?.addressesOf(name) ?? []
+        const texts = (ofService.length > 0 ? ofService : addresses).map(({ text }) => text)
+        return { name, addresses: texts, node, nodeName: nodeNames.get(node) ?? '' }
+      })
     }),
   )
   return messages.sort((a, b) => compare(a.name, b.name) || compare(a.nodeName, b.nodeName))

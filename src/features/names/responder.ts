@@ -23,7 +23,7 @@ import { Shares } from './shares.ts'
 import { lookUp, mayBeOurs } from './zone.ts'
 
 export interface ResponderParts {
-  readonly view: Pick<AgentView, 'self' | 'phase' | 'ipam'>
+  readonly view: Pick<AgentView, 'self' | 'phase' | 'ipam' | 'services'>
   readonly names: NamesView
   readonly forwarder: Pick<Forwarder, 'forward'>
   readonly clock: Clock
@@ -85,6 +85,7 @@ export class NameResponder implements Responder {
     const found = lookUp(this.#parts.names, query.question, {
       project: known.project,
       turn: this.#turn,
+      services: this.#parts.view.services,
       onOwnNetworks: (name) => known.container?.resolve(name) ?? [],
       isOthersInDocker: (name) => known.isOfCompose && this.#isComposeAlias(name),
     })

@@ -3,7 +3,7 @@
 import type { Answer, Question } from 'dns-packet'
 import { domain, isName } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
-import type { NamesView } from '../offers.ts'
+import type { NamesView, ServicesView } from '../offers.ts'
 
 /** An answer's owner is always the name in the question. */
 export type Data = Address | OtherData
@@ -18,6 +18,7 @@ export interface Finding {
 
 export interface Asker {
   readonly project: string
+  readonly services?: ServicesView | undefined
   /** Differs from call to call, so that clients spread over the containers of one name. */
   readonly turn: number
   /** Looks the name up on the asker's networks other than starling's. */
@@ -63,8 +64,9 @@ export function lookUp(names: NamesView, question: Question, asker: Asker): Find
     return answers && { answers, zone: name }
   }
   const address = reversed(name)
-  if (!address || names.ownerOf(address) === undefined) return undefined
-  const found = names.nameOf(address)
+  const service = address && asker.services?.nameOf(address)
+  if (!address || (service ?? names.ownerOf(address)) === undefined) return undefined
+  const found = service ?? names.nameOf(address)
   const zone = name.slice(name.indexOf('.') + 1)
   if (found === undefined) return { answers: undefined, zone }
   return {
@@ -102,9 +104,13 @@ function addressRecords(
 }
 
 function addressesOf(names: NamesView, name: string, asker: Asker): readonly Address[] {
+  const { project, services } = asker
+  // The project's own network has only this host's containers of a service.
+  const ofService = project === '' ? [] : (services?.addressesOf(`${name}.${project}`) ?? [])
+  if (ofService.length > 0) return ofService
   const own = asker.onOwnNetworks(name)
   if (own.length > 0) return own
-  const found = isName(name) ? names.resolve({ name, project: asker.project }, asker.turn) : []
+  const found = isName(name) ? names.resolve({ name, project, services }, asker.turn) : []
   return found.length === 0 && asker.isOthersInDocker(name) ? nowhere : found
 }
 

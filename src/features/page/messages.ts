@@ -32,6 +32,15 @@ export interface NamedMessage {
   readonly node: string
 }
 
+export interface ServiceRow {
+  readonly name: string
+  readonly addresses: readonly string[]
+  readonly containers: readonly (Readonly<Record<'name' | 'nodeName' | 'reason', string>> & {
+    readonly ready: boolean
+  })[]
+  readonly lan: readonly { readonly address: string; readonly holders: readonly string[] }[]
+}
+
 export type SnapshotLists = {
   readonly nodes: ReadonlyMap<string, api.PeerMessage>
   readonly claims: ReadonlyMap<string, PlacedClaim>
@@ -39,6 +48,7 @@ export type SnapshotLists = {
   readonly routes: ReadonlyMap<string, api.RouteMessage>
   readonly leases: ReadonlyMap<string, api.LeaseMessage>
   readonly names: ReadonlyMap<string, NamedMessage>
+  readonly services: ReadonlyMap<string, ServiceRow>
 }
 
 export interface Snapshot {

@@ -19,7 +19,7 @@ import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { Describe } from '../../messages/catalogue.ts'
 import type { Noted } from '../../ports/telemetry.ts'
 import type * as api from '../../wire/proto/starling.ts'
-import type { NamesView } from '../offers.ts'
+import type { NamesView, ServicesView } from '../offers.ts'
 import type {
   ExcludedMessage,
   NamedMessage,
@@ -75,6 +75,7 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
   const claims = new Rows<ClaimView, PlacedClaim>()
   const routes = new Rows<RouteView, api.RouteMessage>()
   let named = namedIn(undefined)
+  let served = servedIn(undefined)
   return (live, host) => {
     // Copied, because each property is computed when it is read.
     const view: AgentView = { ...live }
@@ -85,6 +86,7 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
     const leases = [...ipam.leases(), ...kept.map(({ lease }) => lease)]
     const excluded = exclusionsOf(view, pools)
     if (named.revision !== view.names?.revision) named = namedIn(view.names)
+    if (served.revision !== view.services?.revision) served = servedIn(view.services)
     const { uptimeMs, problems, ...status } = statusMessage(view, 0, links, describe)
     return {
       head: {
@@ -102,6 +104,7 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
           excluded: excluded.size,
           routes: view.routes.length,
           leases: leases.length,
+          services: view.services?.size ?? 0,
         },
       },
       lists: {
@@ -133,6 +136,7 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
           leaseMessages(leases.slice(0, rowsMax), view).map((lease) => [lease.address, lease]),
         ),
         names: named.rows,
+        services: served.rows,
       },
     }
   }
@@ -150,6 +154,12 @@ function namedIn(view: NamesView | undefined) {
       return [texts.join(), { names, addresses: texts, node }]
     })
   return { revision: view?.revision, rows: new Map(rows), hasMore: first.length > containersMax }
+}
+
+function servedIn(view: ServicesView | undefined) {
+  const first = Iterator.from(view?.all() ?? []).take(servicesMax)
+  const rows = new Map(first.map((each) => [`${each.name} ${each.addresses}`, each]))
+  return { revision: view?.revision, rows }
 }
 
 /** If the list is too long, the routes without problems are left out. */
@@ -184,3 +194,4 @@ const hostMs = 15_000
 const problemsMax = 100
 const namesMax = 3
 const containersMax = 1_000
+const servicesMax = 500

@@ -3,8 +3,9 @@
 import assert from 'node:assert/strict'
 import packet, { type Packet, type RecordType } from 'dns-packet'
 import type { Grantor } from '../../../src/core/addresses/lease.ts'
+import type { CreatePart } from '../../../src/core/feature-part.ts'
+import { features } from '../../../src/features/features.ts'
 import { createPart } from '../../../src/features/names/core/names.ts'
-import { dnsTable } from '../../../src/features/names/core/table.ts'
 import { rcode, rcodeOf, type Transport } from '../../../src/features/names/message.ts'
 import { NameResponder } from '../../../src/features/names/responder.ts'
 import type { DockerContainers } from '../../../src/features/offers.ts'
@@ -18,17 +19,19 @@ export const upstream = Buffer.from('the answer of a resolver')
 export const dual =
   '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com db.shop a.b.blog\n172.21.0.3 db.stolen'
 
-const noContainers: DockerContainers = {
+const tables = features.flatMap((feature) => feature.tables ?? [])
+
+export const noContainers: DockerContainers = {
   revision: 0,
   at: () => undefined,
   otherAddresses: () => [],
   isPending: () => false,
 }
 
-export function serve(names: string, docker: DockerContainers = noContainers) {
+export function serve(names: string, docker = noContainers, more: readonly CreatePart[] = []) {
   const table = new Table()
   const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
-  const host = table.running(nodeOf(1), { parts: [createPart], tables: [dnsTable], pools })
+  const host = table.running(nodeOf(1), { parts: [createPart, ...more], tables, pools })
   table.pass(5_000)
   let seqno = 0
   const receive = (list: string) => {
@@ -52,7 +55,13 @@ export function serve(names: string, docker: DockerContainers = noContainers) {
     return textOf(host.replies.get(asked)).split(' ')[0] ?? ''
   }
   const [clock, view] = [new FakeClock(), host.agent.view()]
-  const state = { self: view.self, ipam: view.ipam, phase: view.phase }
+  const { services } = view
+  const state = {
+    self: view.self,
+    ipam: view.ipam,
+    phase: view.phase,
+    ...(services && { services }),
+  }
   const responder = new NameResponder({
     view: state,
     names: view.names ?? assert.fail(),
@@ -89,5 +98,7 @@ export function serve(names: string, docker: DockerContainers = noContainers) {
     client,
     clock,
     state,
+    table,
+    host,
   }
 }

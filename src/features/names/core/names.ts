@@ -101,7 +101,8 @@ class Names implements FeaturePart, NamesView {
 
   resolve(asked: NameQuery, turn: number): Address[] {
     for (const name of scoped(asked)) {
-      const found = this.#find(name, turn)
+      const ofService = asked.services?.addressesOf(name) ?? []
+      const found = ofService.length > 0 ? [...ofService] : this.#find(name, turn)
       if (found) return found
     }
     return []

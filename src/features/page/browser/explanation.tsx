@@ -118,7 +118,7 @@ function nodeText(ids: readonly string[]): string {
 function Facts({ value }: { readonly value: Explained }) {
   switch (value.kind) {
     case 'address':
-      return <AddressFacts answer={value.answer} />
+      return value.answer.translation ? null : <AddressFacts answer={value.answer} />
     case 'prefix':
       return (
         <dl>

@@ -47,7 +47,7 @@ const rank = (peer: PeerMessage): number => {
 }
 
 /** Sorts node-9 before node-10. */
-const byText = new Intl.Collator('en', { numeric: true }).compare
+export const byText = new Intl.Collator('en', { numeric: true }).compare
 
 export function Nodes() {
   const filter = useSignal('')
@@ -83,7 +83,7 @@ export function Nodes() {
   )
 }
 
-function Filter({ label, text }: { readonly label: string; readonly text: Signal<string> }) {
+export function Filter({ label, text }: { readonly label: string; readonly text: Signal<string> }) {
   return (
     <input
       type="search"

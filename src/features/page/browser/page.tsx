@@ -12,6 +12,7 @@ import { Explanation, Search } from './explanation.tsx'
 import { agentNow, follow, head, link } from './follow.ts'
 import { Claims, Leases, Names, Nodes, Routes } from './lists.tsx'
 import { PoolMap } from './pool-map.tsx'
+import { Services } from './services.tsx'
 import { counted, grouped, timeText } from './words.ts'
 
 const problemsMax = 50
@@ -88,6 +89,7 @@ function All({ head: known }: { readonly head: HeadMessage }) {
           <Explanation />
         </div>
       </div>
+      {known.totals.services > 0 && <Services />}
       <Routes />
       {known.domain && <Names domain={known.domain} />}
       <div class="two even">

@@ -37,13 +37,14 @@ export const nothing: Shown = {
     routes: new Map(),
     leases: new Map(),
     names: new Map(),
+    services: new Map(),
   },
   former: new Map(),
 }
 
 /** Unchanged lists stay the same objects. */
 export function changed(before: Shown, { head = before.head, lists }: Change): Shown {
-  const { nodes, claims, excluded, routes, leases, names } = before.lists
+  const { nodes, claims, excluded, routes, leases, names, services } = before.lists
   const after: SnapshotLists = {
     nodes: merged(nodes, lists.nodes),
     claims: merged(claims, lists.claims),
@@ -51,6 +52,7 @@ export function changed(before: Shown, { head = before.head, lists }: Change): S
     routes: merged(routes, lists.routes),
     leases: merged(leases, lists.leases),
     names: merged(names, lists.names),
+    services: merged(services, lists.services),
   }
   return { head, lists: after, former: formerAfter(before, lists.claims?.gone ?? [], after) }
 }

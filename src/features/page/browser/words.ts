@@ -36,6 +36,8 @@ export function addressText(answer: api.ExplainResponse): string {
       return lease
         ? `${address} is held by ${holderText(lease)} on ${node} since ${timeText(lease.since)}.`
         : `${address} is leased.`
+    case 'translated':
+      return `${address} is ${answer.translation}.`
     case 'outside':
       return `${address} is in no subnet of the cluster.`
     case 'free':

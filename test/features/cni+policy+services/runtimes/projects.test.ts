@@ -238,6 +238,78 @@ test('projects', (t) =>
       await assertDropped(h1, 'docker exec blog-web-1', target)
     })
 
+    const ofServices = blockOf.bind(null, 'docs/guides/services.md')
+    const shows = (service: string, text: RegExp) =>
+      eventually(h1, `starling services ${service}`, text)
+    /** Resolves with the address once so many containers are ready. */
+    const ready = async (service: string, count: number): Promise<string> =>
+      (await shows(service, new RegExp(`(\\n {2}ready .*){${count}}$`))).split(/\s+/)[1] ?? ''
+    const forget = (service: string) => eventually(h1, `starling services ${service} --forget`)
+
+    await t.test(
+      'are judged alike through a service address, also from the other network',
+      async () => {
+        const labels = `labels: { starling.address: auto, starling.check: 80, starling.allow: '${await addressOf(h1, 'backup.ops')}:81' }`
+        await compose(h1, 'shop', 'api', `${bothNetworks}\n${command(serving)}\n${labels}`)
+        const target = await ready('api.shop', 1)
+        assert.equal(
+          await sourceSeen(h1, { exec: 'docker exec shop-web-1', target }),
+          await addressOf(h1, 'web.shop'),
+        )
+        assert.equal(await sourceSeen(h2, { exec: 'docker exec shop-db-1', target }), db)
+        await sourceSeen(h1, { exec: 'docker exec shop-api-1', target })
+        await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target: `${target}:81` })
+        for (const name of ['ops-backup-1', 'blog-web-1'])
+          await assertDropped(h1, `docker exec ${name}`, target)
+        await assertDropped(h2, 'docker exec blog-web-1', target)
+        // With its address on the project's own network, a stranger would count as web.
+        const side = await h1.sh(
+          `docker inspect -f '{{.NetworkSettings.Networks.shop_default.IPAddress}}' shop-web-1`,
+        )
+        const echoes = () =>
+          h1.sh("docker exec shop-api-1 awk '/^Icmp: [0-9]/ { print $2 }' /proc/net/snmp")
+        const before = await echoes()
+        await h1.sh(`docker run --rm --network shop_default --cap-add NET_ADMIN --cap-add NET_RAW ${webImage} \\
+        sh -c 'ip address add ${side}/32 dev lo; ping -c 2 -W 1 -i 0.2 -I ${side} ${target}; echo' | grep '2 packets transmitted'`)
+        assert.equal(await echoes(), before)
+        await h1.sh('docker rm -f shop-api-1')
+        await forget('api.shop')
+      },
+    )
+
+    await t.test('of podman have services, which follow its health checks and stops', async () => {
+      const slow = 'httpd -f -p 0.0.0.0:80 -h /www & while :; do sleep 60; done'
+      const health = "--health-cmd 'test -e /tmp/well' --health-retries 1 --health-interval disable"
+      await h2.sh(
+        `podman run -d --network starling --name queue1 --network-alias queue --label starling.address=auto ${health} ${webImage} sh -c '${slow}'`,
+      )
+      await shows('queue', /not ready +queue1 on h2 .*health check has not passed yet/)
+      await h2.sh('podman exec queue1 touch /tmp/well; podman healthcheck run queue1')
+      await sourceSeen(h1, { exec: 'docker exec blog-web-1', target: await ready('queue', 1) })
+      await h2.sh('podman exec queue1 rm /tmp/well; podman healthcheck run queue1 || true')
+      await shows('queue', /health check fails/)
+      const stop = h2.sh('podman stop --time 60 queue1')
+      await shows('queue', /it is stopping/)
+      await h2.sh("kill -9 $(podman inspect -f '{{.State.Pid}}' queue1)")
+      await stop
+      await forget('queue')
+    })
+
+    await t.test('of Nomad have services, with arguments as their labels', async () => {
+      const task = `task "api" {\ndriver = "docker"\nconfig {\nimage = "${webImage}"\n}\n}`
+      const spread = 'constraint {\noperator = "distinct_hosts"\nvalue = "true"\n}'
+      await h1.write(
+        '/srv/job.hcl',
+        `job "chat" {\ngroup "api" {\ncount = 2\n${spread}\n${ofServices('The address', 1)}\n${task}\n}\n}`,
+      )
+      await h1.sh('nomad job run -detach job.hcl')
+      const calls = `for i in $(seq 40); do timeout 5 wget -qO- http://${await ready('api.chat', 2)}/cgi-bin/who; done`
+      const answers = `docker exec $(docker ps -q --filter name=^api-) sh -c '${calls}' | cut -d ' ' -f 1 | sort -u | wc -l`
+      await eventually(h2, answers, /^2$/)
+      await h1.sh('nomad job stop -detach -purge chat')
+      await forget('api.chat')
+    })
+
     await t.test('never answered the container that called them all the time', async () => {
       await onBoth(pair, async (each) => {
         const pings = await each.sh(

@@ -1,0 +1,71 @@
+/** The list of services. Those without a ready container come first. */
+
+import { computed, useSignal } from '@preact/signals'
+import type { ServiceRow } from '../messages.ts'
+import { head, services } from './follow.ts'
+import { Ask, byText, Filter } from './lists.tsx'
+import { type Column, Table } from './table.tsx'
+import { counted } from './words.ts'
+
+const readyIn = ({ containers }: ServiceRow): number =>
+  containers.filter(({ ready }) => ready).length
+
+const sorted = computed(() =>
+  [...services.value.values()].sort(
+    (a, b) => Math.sign(readyIn(a)) - Math.sign(readyIn(b)) || byText(a.name, b.name),
+  ),
+)
+
+export function Services() {
+  const filter = useSignal('')
+  const wanted = filter.value.trim().toLowerCase()
+  const total = head.value?.totals.services ?? 0
+  const rows = sorted.value.filter(({ name, addresses }) =>
+    [name, ...addresses].some((text) => text.toLowerCase().includes(wanted)),
+  )
+  return (
+    <section aria-labelledby="services">
+      <div class="head">
+        <h2 id="services">Services</h2>
+        <p>{counted(total, 'service')}</p>
+        <Filter label="Filter services" text={filter} />
+      </div>
+      <Table
+        label="Services"
+        rows={rows}
+        total={wanted === '' ? total : rows.length}
+        columns={columns}
+        keyOf={({ name, addresses }) => `${name} ${addresses}`}
+        none="No service in this list matches."
+      />
+    </section>
+  )
+}
+
+const columns: readonly Column<ServiceRow>[] = [
+  { title: 'Service', class: 'name', cell: ({ name }) => name },
+  {
+    title: 'Address',
+    class: 'mono',
+    cell: ({ addresses }) => addresses.map((each) => <Ask key={each} of={each} />),
+  },
+  { title: 'Ready', cell: (row) => `${readyIn(row)} of ${row.containers.length}` },
+  {
+    title: 'LAN',
+    class: 'wide',
+    cell: ({ lan }) =>
+      lan
+        .map(({ address, holders }) => `${address} on ${holders.join(' and ') || 'no host'}`)
+        .join(', '),
+  },
+  {
+    title: 'Containers',
+    cell: ({ containers }) =>
+      containers
+        .toSorted((a, b) => Number(a.ready) - Number(b.ready))
+        .slice(0, 3)
+        .map(({ name, nodeName, reason }) => `${name} on ${nodeName}${reason && ` (${reason})`}`)
+        .concat(containers.length > 3 ? `${containers.length - 3} more` : [])
+        .join(', '),
+  },
+]

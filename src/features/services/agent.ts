@@ -1,0 +1,64 @@
+/** Loads the feature once a service exists, and offers its metrics. */
+
+import type { DaemonContext, FeatureMetric, Running, Sample } from '../../daemon/hooks.ts'
+import type { Offers } from '../../ports/offers.ts'
+import type { ServiceView } from '../offers.ts'
+
+/** Before the resolver starts, which would otherwise answer with the addresses of containers. */
+export async function listen(context: DaemonContext): Promise<Running> {
+  const { operator, offers, deliver } = context
+  const view = operator.view()
+  let running: Promise<Running> | undefined
+  const load = (): void => {
+    running ??= import('./running.ts').then(({ run }) => run(context))
+  }
+  const stopWatching = operator.watch(({ code }) => code === 'services-found' && load())
+  if (view.needsServices?.()) load()
+  await running
+  offers.services = {
+    own() {
+      const own = view.servicesWork?.()?.own
+      return own?.size ? [...(view.services?.all() ?? [])].filter(({ name }) => own.has(name)) : []
+    },
+    held: () => view.servicesWork?.()?.held.map(({ address }) => address.text) ?? [],
+    forget: (name) => deliver({ type: 'service-forgotten', name }),
+  }
+  return {
+    async close() {
+      stopWatching()
+      await (await running)?.close()
+    },
+  }
+}
+
+const ofOwn =
+  (samplesOf: (service: ServiceView, offers: Offers) => Sample[]): FeatureMetric['read'] =>
+  async (offers) =>
+    offers.services?.own().flatMap((service) => samplesOf(service, offers)) ?? []
+
+export const metrics: readonly FeatureMetric[] = [
+  {
+    name: 'starling_service_containers',
+    type: 'gauge',
+    help: 'Containers on all hosts, for each service that has one on this host.',
+    labels: { service: 'its name', state: ['ready', 'unready'] },
+    read: ofOwn(({ name: service, containers }) =>
+      [true, false].map((isReady) => ({
+        labels: { service, state: isReady ? 'ready' : 'unready' },
+        value: containers.filter(({ ready }) => ready === isReady).length,
+      })),
+    ),
+  },
+  {
+    name: 'starling_service_lan_held',
+    type: 'gauge',
+    help: '1 if this host holds the LAN address of a service that has a container here, otherwise 0.',
+    labels: { service: 'its name', address: 'the LAN address' },
+    read: ofOwn(({ name: service, lan }, { services }) =>
+      lan.map(({ address }) => ({
+        labels: { service, address },
+        value: Number(services?.held().includes(address)),
+      })),
+    ),
+  },
+]

@@ -1,0 +1,60 @@
+/** Shows services in the API. */
+
+import { Refused } from '../../api/answer.ts'
+import type { FeatureApi } from '../../api/feature.ts'
+import { inTurns } from '../../api/in-turns.ts'
+import { readProto } from '../../api/read-proto.ts'
+import { domain } from '../../core/addresses/naming.ts'
+import type { AgentView } from '../../core/view.ts'
+import type { ServiceView } from '../offers.ts'
+import files from './proto/files.json' with { type: 'json' }
+
+export const proto = {
+  descriptor: readProto(new URL('./proto/starling.proto', import.meta.url)),
+  files,
+}
+
+declare module '../../ports/offers.ts' {
+  interface Offers {
+    services?: {
+      /** Those with a container on this host. */
+      own(): ServiceView[]
+      /** The LAN addresses that this host has. */
+      held(): string[]
+      forget(name: string): void
+    }
+  }
+}
+
+export const calls: FeatureApi['calls'] = ({ operator, offers }) => ({
+  Services: async ({ name }) => ({ services: await servicesIn(operator.view(), name) }),
+  ForgetService: async ({ name }) => {
+    const services = name === '' ? [] : await servicesIn(operator.view(), name)
+    if (services.length === 0) throw new Refused('usage', 'name the service to forget')
+    const [container] = services.flatMap(({ containers }) => containers)
+    if (container) {
+      const message = `${name} still has ${container.name} on ${container.nodeName}: remove its containers, or evict their dead host`
+      throw new Refused('service-in-use', message)
+    }
+    for (const each of services) offers.services?.forget(each.name)
+    return { services }
+  },
+})
+
+export const changing = ['ForgetService'] as const
+
+export const status: FeatureApi['status'] = ({ services }) => ({ services: services?.size ?? 0 })
+
+async function servicesIn({ services }: AgentView, asked: string): Promise<ServiceView[]> {
+  const all = await inTurns(Iterator.from(services?.all() ?? []))
+  if (asked === '') return all.sort((a, b) => Number(a.name > b.name) - Number(a.name < b.name))
+  const addresses =
+    services?.addressesOf(asked.toLowerCase().replace(/\.$/, '').replace(`.${domain}`, '')) ?? []
+  const exact = all.filter(({ name }) => name === asked)
+  const found =
+    exact.length > 0
+      ? exact
+      : all.filter((each) => addresses.some(({ text }) => each.addresses.includes(text)))
+  if (found.length > 0) return found
+  throw new Refused('unknown-service', `no service is named ${asked}: starling services lists them`)
+}

@@ -1,0 +1,28 @@
+/** Defines `starling services`, and what other commands show of services. */
+
+import { type CommandRunner, shared } from '../../../cli/command-runner.ts'
+import type { FeatureCommands } from '../../../cli/feature.ts'
+
+export function addCommands({ program, run }: CommandRunner): void {
+  shared(
+    program.command('services'),
+    "List the cluster's services, with their addresses and containers.",
+  )
+    .argument('[name]', 'only this service')
+    .option('--forget', 'free the addresses of a service that has no containers any more')
+    .helpGroup('See:')
+    .action(run(() => import('./list.ts'), 'services'))
+}
+
+export const statusRows: Required<FeatureCommands>['statusRows'] = ({ services }) => [
+  ['services', services ? `${services} in the cluster` : ''],
+]
+
+export const findContainer: Required<FeatureCommands>['findContainer'] = async (search) =>
+  search.status.services ? (await import('./list.ts')).findService(search) : undefined
+
+export const examples = `
+services
+  # Why does api get no requests?
+  starling services api.shop
+`

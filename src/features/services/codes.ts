@@ -1,0 +1,153 @@
+/** Codes about service addresses. */
+
+import { debug, event, info, problem, type Reported, warn } from '../../core/codes/code.ts'
+import { counted, listed } from '../../core/text/listed.ts'
+
+declare module '../../core/note.ts' {
+  interface FeatureCodes {
+    services: typeof codes
+  }
+}
+
+export const codes = {
+  'service-unready': problem<{ service: string; cause: string; isEmpty: boolean; others: number }>({
+    meaning:
+      'A service has no ready container, so its addresses refuse connections. Every host reports the first five.',
+    examples: [
+      {
+        service: 'api.shop',
+        cause: 'no container is ready: shop-api-1 on h2 (its health check fails)',
+        isEmpty: false,
+        others: 0,
+      },
+      { service: 'api.shop', cause: 'it has no container', isEmpty: true, others: 3 },
+    ],
+    describe: ({ service, cause, isEmpty, others }) =>
+      warn(
+        `the service ${service} refuses connections, because ${cause}${others > 0 ? `; so ${others === 1 ? 'does' : 'do'} ${counted(others, 'other')}` : ''}`,
+        isEmpty
+          ? `start one; if the service has gone for good, run starling services ${service} --forget`
+          : 'repair or start a container; starling services lists all',
+      ),
+    check: '`starling services`',
+    fix: 'A service without containers is forgotten after a day.',
+  }),
+  'service-label-wrong': problem<{ container: string; mistake: string }>({
+    meaning: 'A label of a container cannot be read, so the container belongs to no service.',
+    examples: [
+      {
+        container: 'shop-api-1',
+        mistake: 'starling.check has "http": write one TCP port, such as 8080',
+      },
+    ],
+    describe: ({ container, mistake }) =>
+      warn(
+        `${container} is in no service, because its label ${mistake}`,
+        'correct the label and create the container again; docs/guides/services.md shows the forms',
+      ),
+    check: '`docker inspect CONTAINER`',
+  }),
+  'service-address-refused': problem<Record<'container' | 'service' | 'asked' | 'cause', string>>({
+    meaning:
+      'A service does not get the address that a container asks for. The container serves at the addresses that the service has.',
+    examples: [
+      {
+        container: 'shop-api-1',
+        service: 'api.shop',
+        asked: '172.31.0.10',
+        cause: 'the service db.shop has it',
+      },
+    ],
+    describe: ({ container, service, asked, cause }) =>
+      warn(
+        `${container} cannot give ${service} the address ${asked}, because ${cause}`,
+        asked === 'auto'
+          ? 'widen the pool: see docs/guides/operations.md'
+          : 'change its label starling.address, or remove the other container',
+      ),
+    check: '`starling explain ADDRESS`',
+  }),
+  'lan-address-refused': problem<Record<'container' | 'address' | 'cause', string>>({
+    meaning: 'This host does not take the address that the label `starling.lan` names.',
+    examples: [
+      {
+        container: 'shop-web-1',
+        address: '192.168.1.200',
+        cause: 'another machine answers for it',
+      },
+    ],
+    describe: ({ container, address, cause }) =>
+      warn(
+        `${container} does not get the LAN address ${address}, because ${cause}`,
+        "give its label starling.lan a free address of this host's LAN",
+      ),
+    check: '`ip neighbour show ADDRESS`',
+  }),
+  'services-unsupported': problem<{ nodes: readonly string[] }>({
+    meaning:
+      'These agents are too old for service addresses. Their hosts and containers cannot call them, and their containers are in no service.',
+    examples: [{ nodes: ['h3'] }],
+    describe: ({ nodes }) =>
+      warn(
+        `${listed(nodes)} cannot call service addresses, because the agent there is too old`,
+        'upgrade starling there',
+      ),
+    check: '`starling peers`',
+  }),
+  'services-shadowed': problem<{ subnets: readonly string[] }>({
+    meaning:
+      'Service addresses lie where this host has another network or route. That keeps its packets, so this host cannot call those services.',
+    examples: [{ subnets: ['172.31.192.0/22'] }],
+    describe: ({ subnets }) =>
+      warn(
+        `this host cannot call the services in ${listed(subnets)}, where it has another network`,
+        'renumber that network, or give those services other addresses with the label starling.address',
+      ),
+    check: '`ip route show root PREFIX`; `ip route show match PREFIX`',
+  }),
+  'services-left-out': problem<{ services: number }>({
+    meaning:
+      "This host's services do not fit into its record, so other hosts do not send connections to some of its containers.",
+    examples: [{ services: 12 }],
+    describe: ({ services }) =>
+      warn(
+        `other hosts do not know this host's containers of ${counted(services, 'service')}, which its record has no room for`,
+        'use shorter names, or move containers to other hosts',
+      ),
+    check: '`starling services` on another host',
+  }),
+  'services-failed': problem<Reported>({
+    meaning: 'The kernel refuses something that service addresses need. The agent tries again.',
+    examples: [
+      {
+        subject: 'move connections away from a container',
+        reason: 'the kernel refuses a dump: EINVAL',
+      },
+    ],
+    describe: ({ subject, reason }) =>
+      warn(
+        `service addresses cannot ${subject}: ${reason}`,
+        'on the host, run modprobe nf_conntrack_netlink, and read dmesg',
+      ),
+    check: '`dmesg`',
+  }),
+  'services-found': event({
+    meaning: 'The agent has seen its first service, and loads the code for service addresses.',
+    examples: [{}],
+    describe: () => info('the cluster has a service'),
+  }),
+  'services-written': event({
+    meaning:
+      'The rules for service addresses have lost a container, or those of this host have changed.',
+    examples: [{}],
+    describe: () => debug('wrote the rules for service addresses'),
+  }),
+  'unknown-service': {
+    meaning: 'No service has this name.',
+    fix: '`starling services` lists them.',
+  },
+  'service-in-use': {
+    meaning: 'A service that has containers cannot be forgotten.',
+    fix: 'Remove its containers first. If their host is dead, evict it.',
+  },
+}

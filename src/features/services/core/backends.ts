@@ -1,0 +1,190 @@
+/** Knows where each service address leads from this host. */
+
+import type { Base } from '../../../core/feature-part.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import type { Prefix } from '../../../core/ip/prefix.ts'
+import { isGone } from '../../../core/liveness/observations.ts'
+import type { NodeId } from '../../../core/records/record.ts'
+import type { Context } from '../../../core/step/context.ts'
+import type { Millis } from '../../../core/step/rng.ts'
+import type { Directory, Service } from './directory.ts'
+import { dnsNameOf } from './labels.ts'
+import type { Container } from './listing.ts'
+import { type Spread, spreadOf } from './rules.ts'
+
+export interface Served {
+  readonly service: string
+  readonly spread: Spread
+  /** The containers that keep their connections, ready or not. */
+  readonly living: ReadonlySet<bigint>
+}
+
+/** The connections to a silent host survive a break that long. */
+const lostMs = 15_000
+
+export class Backends {
+  /** Increases when a container has left a spread. */
+  removals = 0
+  /** The services without a ready container. */
+  readonly unready = new Set<string>()
+  readonly #context: Context
+  readonly #base: Base
+  readonly #directory: Directory
+  readonly #byService = new Map<string, readonly Served[]>()
+  readonly #byAddress = { 4: new Map<bigint, Served>(), 6: new Map<bigint, Served>() }
+  readonly #byDnsName = new Map<string, Set<string>>()
+  readonly #subnets = new Map<string, { readonly subnet: Prefix; count: number }>()
+  /** All that decides whether a node's containers count, as a text. */
+  #standings = new Map<NodeId, string>()
+
+  constructor(context: Context, base: Base, directory: Directory) {
+    this.#context = context
+    this.#base = base
+    this.#directory = directory
+  }
+
+  /** Those that have service addresses. */
+  get subnets(): Prefix[] {
+    return [...this.#subnets.values()].map(({ subnet }) => subnet)
+  }
+
+  get spreads(): Spread[] {
+    const spreads: Spread[] = []
+    for (const all of this.#byService.values()) for (const { spread } of all) spreads.push(spread)
+    return spreads
+  }
+
+  at({ family, value }: Pick<Address, 'family' | 'value'>): Served | undefined {
+    return this.#byAddress[family].get(value)
+  }
+
+  addressesOf(dnsName: string): Address[] {
+    const services = this.#byDnsName.get(dnsName)
+    if (!services) return []
+    return [...services]
+      .flatMap((each) => this.#byService.get(each) ?? [])
+      .map(({ spread }) => spread.address)
+  }
+
+  /** Marks the services of nodes that have gone, returned or changed subnets. Returns when to do so again. */
+  checkNodes(): Millis {
+    const { cluster, liveness } = this.#base
+    const before = this.#standings
+    let againAt = Number.POSITIVE_INFINITY
+    this.#standings = new Map()
+    for (const node of this.#directory.nodes) {
+      const lostAt = this.#lostAt(node)
+      const holders = cluster.records
+        .record(node)
+        ?.claims.map(({ prefix }) => cluster.holder(prefix)?.origin === node && prefix.text)
+      const standing = [
+        isGone(liveness.of(node)),
+        lostAt <= this.#context.now,
+        holders,
+        cluster.keepers.isEmpty,
+      ].join()
+      if (standing !== before.get(node) || !cluster.keepers.isEmpty) this.#directory.touch(node)
+      if (lostAt > this.#context.now) againAt = Math.min(againAt, lostAt)
+      this.#standings.set(node, standing)
+    }
+    return againAt
+  }
+
+  /** Returns true if a spread has changed. */
+  update(names: readonly string[]): boolean {
+    const changes = names.map((name) => {
+      const service = this.#directory.get(name)
+      return {
+        name,
+        service,
+        before: this.#byService.get(name) ?? [],
+        after: service ? this.#servedOf(service) : [],
+      }
+    })
+    // An address may pass from one service to another.
+    for (const { before } of changes) for (const each of before) this.#index(each, -1)
+    let hasChanged = false
+    for (const { name, service, before, after } of changes) {
+      for (const each of after) this.#index(each, 1)
+      if (after.length > 0) this.#byService.set(name, after)
+      else this.#byService.delete(name)
+      if (service && after.every(({ spread }) => spread.targets.length === 0))
+        this.unready.add(name)
+      else this.unready.delete(name)
+      if (before.some((each) => hasLost(each, this.at(each.spread.address)))) this.removals += 1
+      hasChanged ||= textOf(before) !== textOf(after)
+    }
+    return hasChanged
+  }
+
+  /** A node can name only addresses whose packets go to it. Those of a host that is down are not ready. */
+  containersOf({ listings }: Service): (Container & { readonly node: NodeId })[] {
+    const { cluster, liveness } = this.#base
+    const isDown = (node: NodeId) => isGone(liveness.of(node))
+    const ownerOf = (address: Address) => {
+      const subnet = cluster.subnetOf(address)
+      return subnet && cluster.ownerOf(address, cluster.holder(subnet)?.origin, isDown)
+    }
+    return listings.flatMap(([node, { containers }]) =>
+      containers.flatMap(({ name, backends: all }) => {
+        const own = all.filter(({ address }) => ownerOf(address) === node)
+        const backends = isDown(node)
+          ? own.map(({ address }) => ({ address, unready: 'host-down' }))
+          : own
+        return backends.length > 0 ? { name, node, backends } : []
+      }),
+    )
+  }
+
+  #servedOf(service: Service): Served[] {
+    const containers = this.containersOf(service).filter(
+      ({ node }) => this.#lostAt(node) > this.#context.now,
+    )
+    return service.claims.map(({ address }) => {
+      const all = containers
+        .flatMap(({ backends }) => backends)
+        .filter((each) => each.address.family === address.family)
+      // An address that is listed twice must not get twice the share.
+      const ready = new Map(
+        all.flatMap((each) => (each.unready ? [] : [[each.address.text, each.address]])),
+      )
+      const living = new Set(all.map((each) => each.address.value))
+      return { service: service.name, spread: spreadOf(address, [...ready.values()]), living }
+    })
+  }
+
+  #lostAt(node: NodeId): Millis {
+    const missed = this.#base.liveness.missed.get(node)
+    return missed && isGone(missed.state) ? missed.since + lostMs : Number.POSITIVE_INFINITY
+  }
+
+  #index(served: Served, change: 1 | -1): void {
+    const { address } = served.spread
+    const dnsName = dnsNameOf(served.service)
+    const named = this.#byDnsName.get(dnsName) ?? new Set()
+    if (change > 0) {
+      this.#byAddress[address.family].set(address.value, served)
+      this.#byDnsName.set(dnsName, named.add(served.service))
+    } else {
+      this.#byAddress[address.family].delete(address.value)
+      named.delete(served.service)
+      if (named.size === 0) this.#byDnsName.delete(dnsName)
+    }
+    const subnet = this.#base.cluster.subnetOf(address)
+    if (!subnet) return
+    const count = (this.#subnets.get(subnet.text)?.count ?? 0) + change
+    if (count > 0) this.#subnets.set(subnet.text, { subnet, count })
+    else this.#subnets.delete(subnet.text)
+  }
+}
+
+function hasLost(before: Served, after: Served | undefined): boolean {
+  const ready = new Set(after?.spread.targets.map(({ value }) => value))
+  return (
+    before.spread.targets.some(({ value }) => !ready.has(value)) ||
+    [...before.living].some((value) => !after?.living.has(value))
+  )
+}
+
+const textOf = (all: readonly Served[]): string =>
+  all.map(({ spread }) => `${spread.address.text} ${spread.elements}`).join()

@@ -1,0 +1,178 @@
+/** Holds the listings of all nodes, and derives each service's addresses from them. Every node comes to the same result. */
+
+import { type Address, compareAddresses } from '../../../core/ip/address.ts'
+import type { NodeId } from '../../../core/records/record.ts'
+import { type AddressClaim, type Listing, listingOn } from './listing.ts'
+
+export interface Service {
+  readonly name: string
+  /** At most one per family, IPv4 first. */
+  readonly claims: readonly AddressClaim[]
+  /** Ascending by node. */
+  readonly listings: readonly (readonly [NodeId, Listing])[]
+}
+
+interface Rival extends AddressClaim {
+  readonly service: string
+  readonly hasContainers: boolean
+}
+
+export class Directory {
+  readonly #isUsable: (address: Address) => boolean
+  /** By their lines, so that only changed lines are parsed. */
+  readonly #byNode = new Map<NodeId, Map<string, Listing>>()
+  readonly #byService = new Map<string, Map<NodeId, Listing>>()
+  /** The services that claim each address. May include some that no longer do, until they are settled. */
+  readonly #claimants = new Map<string, Set<string>>()
+  readonly #claimed = new Map<string, Set<string>>()
+  readonly #services = new Map<string, Service>()
+  readonly #stale = new Set<string>()
+
+  /** `isUsable`: false for an address outside the pools, or in a subnet that a host holds. */
+  constructor(isUsable: (address: Address) => boolean) {
+    this.#isUsable = isUsable
+  }
+
+  get nodes(): Iterable<NodeId> {
+    return this.#byNode.keys()
+  }
+
+  get size(): number {
+    return this.#services.size
+  }
+
+  get(name: string): Service | undefined {
+    return this.#services.get(name)
+  }
+
+  all(): Iterable<Service> {
+    return this.#services.values()
+  }
+
+  listingsOf(node: NodeId): Listing[] {
+    return [...(this.#byNode.get(node)?.values() ?? [])]
+  }
+
+  forgetsOf(name: string): number {
+    const listings = [...(this.#byService.get(name)?.values() ?? [])]
+    return Math.max(0, ...listings.map(({ forgets }) => forgets))
+  }
+
+  /** Includes the claims that lose. */
+  claimsOn({ text }: Address): Rival[] {
+    return [...(this.#claimants.get(text) ?? [])].flatMap((service) =>
+      this.#rivalsOf(service).filter(({ address }) => address.text === text),
+    )
+  }
+
+  /** The older claim wins. A service without containers gives way to a label, so that a renamed one keeps its address. */
+  ownerOf(address: Address): string | undefined {
+    const all = this.claimsOn(address)
+    const pinning = all.filter(({ isPinned }) => isPinned).map(({ service }) => service)
+    const counts = (each: Rival) =>
+      each.hasContainers || pinning.every((service) => service === each.service)
+    return all.filter(counts).sort((a, b) => a.since - b.since || compare(a.service, b.service))[0]
+      ?.service
+  }
+
+  update(node: NodeId, text: string): void {
+    const before = this.#byNode.get(node) ?? new Map<string, Listing>()
+    const after = new Map<string, Listing>()
+    const listed = new Set<string>()
+    for (const slice of text.split('\n')) {
+      // A copy, because a slice would keep the whole outdated text in memory.
+      const line = ` ${slice}`.slice(1)
+      const listing = before.get(line) ?? listingOn(line)
+      if (!listing || listed.has(listing.service)) continue
+      listed.add(listing.service)
+      after.set(line, listing)
+    }
+    for (const [line, { service }] of before) {
+      if (after.has(line)) continue
+      this.#byService.get(service)?.delete(node)
+      this.#stale.add(service)
+    }
+    for (const [line, listing] of after) {
+      if (before.has(line)) continue
+      const { service } = listing
+      this.#byService.set(service, (this.#byService.get(service) ?? new Map()).set(node, listing))
+      this.#stale.add(service)
+    }
+    if (after.size > 0) this.#byNode.set(node, after)
+    else this.#byNode.delete(node)
+  }
+
+  /** Judges the services of this node again, or all. */
+  touch(node?: NodeId): void {
+    const names = node
+      ? this.listingsOf(node).map(({ service }) => service)
+      : this.#byService.keys()
+    for (const name of names) this.#stale.add(name)
+  }
+
+  /** Returns the services that may have changed. */
+  settle(): string[] {
+    const concerned = new Set(this.#stale)
+    for (const name of this.#stale) for (const other of this.#reindex(name)) concerned.add(other)
+    this.#stale.clear()
+    for (const name of concerned) {
+      const listings = this.#listingsOf(name).sort(([a], [b]) => compare(a, b))
+      if (listings.length === 0) this.#services.delete(name)
+      else this.#services.set(name, { name, claims: this.#claimsOf(name), listings })
+    }
+    return [...concerned]
+  }
+
+  /** Returns the services that claim what this one claims or has claimed. */
+  #reindex(name: string): string[] {
+    const before = this.#claimed.get(name) ?? new Set<string>()
+    const after = new Set(this.#rivalsOf(name).map(({ address }) => address.text))
+    if (this.#byService.get(name)?.size === 0) this.#byService.delete(name)
+    if (after.size > 0) this.#claimed.set(name, after)
+    else this.#claimed.delete(name)
+    return [...new Set([...before, ...after])].flatMap((text) => {
+      const claimants = this.#claimants.get(text) ?? new Set()
+      if (after.has(text)) claimants.add(name)
+      else claimants.delete(name)
+      if (claimants.size > 0) this.#claimants.set(text, claimants)
+      else this.#claimants.delete(text)
+      return [...claimants]
+    })
+  }
+
+  /** Of the addresses that it owns, one that a running container's label names comes first, and then the oldest. */
+  #claimsOf(name: string): AddressClaim[] {
+    const isOwned = ({ address }: AddressClaim) =>
+      this.#isUsable(address) &&
+      (this.#claimants.get(address.text)?.size === 1 || this.ownerOf(address) === name)
+    const best = this.#rivalsOf(name).sort(
+      (a, b) =>
+        Number(b.isPinned) - Number(a.isPinned) ||
+        a.since - b.since ||
+        compareAddresses(a.address, b.address),
+    )
+    return [4, 6].flatMap(
+      (v) => best.find((each) => each.address.family === v && isOwned(each)) ?? [],
+    )
+  }
+
+  #rivalsOf(service: string): Rival[] {
+    const listings = this.#listingsOf(service).map(([, listing]) => listing)
+    const hasContainers = listings.some(({ containers }) => containers.length > 0)
+    return listings.flatMap(({ claims, containers }) =>
+      claims.map((claim) => ({
+        ...{ ...claim, service, hasContainers },
+        isPinned: claim.isPinned && containers.length > 0,
+      })),
+    )
+  }
+
+  #listingsOf(name: string): [NodeId, Listing][] {
+    const forgets = this.forgetsOf(name)
+    return [...(this.#byService.get(name) ?? [])].filter(
+      ([, { containers, until }]) => containers.length > 0 || until > forgets,
+    )
+  }
+}
+
+export const compare = (a: string, b: string): number => Number(a > b) - Number(a < b)

@@ -1,0 +1,109 @@
+/** Stands in for the feature's part until a service exists, so that a cluster without any loads nothing more. */
+
+import type { FeatureEvent } from '../../../core/event.ts'
+import type { Base, CreatePart, FeaturePart } from '../../../core/feature-part.ts'
+import { tableResource } from '../../../core/host/firewall.ts'
+import {
+  type Extension,
+  type ExtensionValue,
+  extensionOf,
+  recordIn,
+} from '../../../core/records/record.ts'
+import type { RecordChange } from '../../../core/records/record-map.ts'
+import type { Context } from '../../../core/step/context.ts'
+import { mayServe } from '../../offers.ts'
+import { servicesTable } from './table.ts'
+
+declare module '../../../core/event.ts' {
+  interface FeatureEvents {
+    dormant: { readonly type: 'services-loaded'; readonly createPart: CreatePart }
+  }
+}
+
+declare module '../../../core/view.ts' {
+  interface AgentView {
+    /** True once a service has been seen. */
+    readonly needsServices?: () => boolean
+  }
+}
+
+export const servicesField: Extension = { name: 'services', bytesMax: 12_288 }
+
+export const createPart: CreatePart = (context, base) => new Dormant(context, base)
+
+class Dormant implements FeaturePart {
+  readonly view: FeaturePart['view']
+  readonly #context: Context
+  readonly #base: Base
+  readonly #stored: string
+  #part: FeaturePart | undefined
+  #isNeeded = false
+  #leasesRevision = -1
+
+  constructor(context: Context, base: Base) {
+    this.#context = context
+    this.#base = base
+    this.#stored = extensionOf(recordIn(base.own.state.entry), servicesField) ?? ''
+    const loaded = () => this.#part?.view.services
+    this.view = {
+      needsServices: () => this.#isNeeded,
+      translationOf: (address) => this.#part?.view.translationOf?.(address),
+      servicesWork: () => this.#part?.view.servicesWork?.(),
+      services: {
+        get revision() {
+          return loaded()?.revision ?? 0
+        },
+        get size() {
+          return loaded()?.size ?? 0
+        },
+        addressesOf: (name) => loaded()?.addressesOf(name) ?? [],
+        nameOf: (address) => loaded()?.nameOf(address),
+        all: () => loaded()?.all() ?? [],
+      },
+    }
+    base.kernel.keepTable(
+      tableResource(context, servicesTable, () => (this.#isNeeded ? 'undecided' : undefined)),
+    )
+    if (this.#stored !== '') this.#need()
+    this.flush()
+  }
+
+  get isPending(): boolean {
+    return this.#part?.isPending ?? false
+  }
+
+  extension(): ExtensionValue | undefined {
+    if (this.#part) return this.#part.extension()
+    return this.#stored === '' ? undefined : [servicesField.name, this.#stored]
+  }
+
+  handle(event: FeatureEvent): void {
+    if (event.type === 'services-loaded') this.#part ??= event.createPart(this.#context, this.#base)
+    else this.#part?.handle(event)
+  }
+
+  changed(change: RecordChange): void {
+    if (extensionOf(recordIn(change.after), servicesField)) this.#need()
+    this.#part?.changed(change)
+  }
+
+  touched(): void {
+    this.#part?.touched()
+  }
+
+  flush(): void {
+    const { ipam } = this.#base
+    this.#part?.flush()
+    if (this.#isNeeded || ipam.revision === this.#leasesRevision) return
+    this.#leasesRevision = ipam.revision
+    const leases = ipam.view().leases()
+    if (leases.some(({ workload }) => mayServe(workload))) this.#need()
+  }
+
+  #need(): void {
+    if (this.#isNeeded) return
+    this.#isNeeded = true
+    this.#base.kernel.router.wanted.awaitsReserved = true
+    this.#context.note({ code: 'services-found' })
+  }
+}

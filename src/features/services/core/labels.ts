@@ -1,0 +1,121 @@
+/** Reads which service a container belongs to, and what its labels ask for. */
+
+import {
+  entriesIn,
+  isPort,
+  type PortRange,
+  parsePort,
+  splitPort,
+} from '../../../core/addresses/label-text.ts'
+import { namingOf } from '../../../core/addresses/naming.ts'
+import type { Workload } from '../../../core/addresses/workload.ts'
+import { type Address, isLinkLocal, isUnroutable, parseAddress } from '../../../core/ip/address.ts'
+import { holds, type Prefix } from '../../../core/ip/prefix.ts'
+import { labelKeys } from '../../offers.ts'
+
+export interface Labels {
+  /** At most one per family. The others are chosen. */
+  readonly pinned: readonly Address[]
+  /** A TCP port, or 0. */
+  readonly check: number
+  readonly lan: readonly LanAddress[]
+}
+
+export interface LanAddress {
+  readonly address: Address
+  readonly ports: readonly PortRange[]
+}
+
+const entriesMax = 64
+
+/** Returns undefined for a container of no service. A text completes "its label". */
+export function parseLabels(
+  { labels = [], imageLabels = [] }: Workload,
+  pools: readonly Prefix[],
+): Labels | string | undefined {
+  const fromImage = imageLabels.find(([key]) => labelKeys.services.includes(key))
+  if (fromImage)
+    return `${fromImage[0]} is the same as in its image, and so may not be yours: remove it from the image`
+  const values = new Map(labels)
+  const read = <T>(key: string, parse: (entries: string[]) => T | string): T | string => {
+    const entries = entriesIn(values.get(key) ?? '')
+    if (entries.length > entriesMax) return `${key} has more than ${entriesMax} entries: use ranges`
+    const parsed = values.has(key) && entries.length === 0 ? undefined : parse(entries)
+    if (parsed === undefined) return `${key} is empty: give it a value, or remove it`
+    return typeof parsed === 'string'
+      ? `${key} has "${entries.join().slice(0, 80)}": ${parsed}`
+      : parsed
+  }
+  if (!values.has('starling.address') && !values.has('starling.lan'))
+    return values.has('starling.check')
+      ? 'starling.check needs a service: add starling.address=auto'
+      : undefined
+  const pinned = read('starling.address', (entries) => parsePinned(entries, pools))
+  if (typeof pinned === 'string') return pinned
+  const check = read('starling.check', parseCheck)
+  if (typeof check === 'string') return check
+  const lan = read('starling.lan', parseLan)
+  return typeof lan === 'string' ? lan : { pinned, check, lan }
+}
+
+/** Returns what is wrong with a label that no feature knows. */
+export function unknownLabelOf({ labels = [] }: Workload): string | undefined {
+  const known = Object.values(labelKeys).flat()
+  const [key] = labels.find(([each]) => !known.includes(each)) ?? []
+  return key && `${key.slice(0, 80)} is unknown: write one of ${known.join(', ')}`
+}
+
+/** The runtime's exact names, such as `api/shop`. Without a project, containers of one alias or name are a service. */
+export function serviceOf({ name, aliases, service, project, namespace }: Workload): string {
+  const parts = [service ?? aliases?.[0] ?? name, project, namespace]
+  return parts.flatMap((part) => (part ? encodeURIComponent(part.toWellFormed()) : [])).join('/')
+}
+
+/** `api.shop`, as people know it. */
+export function titleOf(service: string): string {
+  const title = service.replaceAll('/', '.')
+  try {
+    return decodeURIComponent(title)
+  } catch {
+    // Another node may publish anything.
+    return title
+  }
+}
+
+export const dnsNameOf = (service: string): string => namingOf([titleOf(service)])?.names[0] ?? ''
+
+function parsePinned(entries: readonly string[], pools: readonly Prefix[]): Address[] | string {
+  const pinned: Address[] = []
+  for (const entry of entries.filter((each) => each.toLowerCase() !== 'auto')) {
+    const address = parseAddress(entry)
+    if (!address || !pools.some((pool) => holds(pool, address)))
+      return `write auto, or an address of ${pools.map(({ text }) => text).join(' or ')}`
+    if (pinned.some(({ family }) => family === address.family))
+      return 'write at most one address of each family'
+    pinned.push(address)
+  }
+  return pinned
+}
+
+function parseCheck([entry, another]: readonly string[]): number | string {
+  if (entry === undefined) return 0
+  const port = parsePort(entry)
+  const isOne = typeof port === 'object' && port.first === port.last && another === undefined
+  return isOne && port.protocol === 'tcp' ? port.first : 'write one TCP port, such as 8080'
+}
+
+function parseLan(entries: readonly string[]): LanAddress[] | string {
+  const form = 'write an address with its ports, as in 192.168.1.200:80,443 or [fd00::200]:53/udp'
+  const all: { address: Address; ports: PortRange[] }[] = []
+  for (const entry of entries) {
+    const [host, portText] = isPort(entry) ? [undefined, entry] : splitPort(entry)
+    const address = host === undefined ? all.at(-1)?.address : parseAddress(host)
+    if (!address || portText === undefined || isUnroutable(address) || isLinkLocal(address))
+      return form
+    const port = parsePort(portText)
+    if (typeof port === 'string') return port
+    if (address.text !== all.at(-1)?.address.text) all.push({ address, ports: [] })
+    all.at(-1)?.ports.push(port)
+  }
+  return all
+}

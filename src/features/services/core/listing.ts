@@ -1,0 +1,107 @@
+/** What one node publishes about one service, and the line of its record that carries that. See docs/internals/protocol.md. */
+
+import { type Address, parseAddress } from '../../../core/ip/address.ts'
+
+/** Times are in seconds since 1970. */
+export interface Listing {
+  readonly service: string
+  /** At most one per family. */
+  readonly claims: readonly AddressClaim[]
+  readonly containers: readonly Container[]
+  readonly lan: readonly LanOffer[]
+  /** When the node will drop it, because it has no container. Otherwise 0. */
+  readonly until: number
+  /** The operator has ended all listings without a container whose `until` is at most this. */
+  readonly forgets: number
+}
+
+export interface AddressClaim {
+  readonly address: Address
+  readonly since: number
+  /** A label names the address. */
+  readonly isPinned: boolean
+}
+
+export interface Container {
+  readonly name: string
+  readonly backends: readonly Backend[]
+}
+
+export interface Backend {
+  readonly address: Address
+  /** Why it gets no new connections, in one word. Empty if it is ready. */
+  readonly unready: string
+}
+
+/** The node is on the address's LAN, and has a ready container. */
+export interface LanOffer {
+  readonly address: Address
+  /** Present while the node holds the address. */
+  readonly tenure?: LanTenure | undefined
+}
+
+export interface LanTenure {
+  readonly since: number
+  /** The holder's own address on that LAN. */
+  readonly host: Address
+  /** It has been cut off from most nodes, and so perhaps from the clients. */
+  readonly wasCutOff: boolean
+}
+
+export const serviceLengthMax = 400
+
+export const emptyListing = (service: string): Listing => ({
+  ...{ service, claims: [], containers: [], lan: [], until: 0, forgets: 0 },
+})
+
+export const lineOf = ({ service, claims, containers, lan, until, forgets }: Listing): string =>
+  [
+    service,
+    ...claims.map(
+      ({ address, since, isPinned }) => `${isPinned ? '=' : '@'}${address.text},${since}`,
+    ),
+    ...containers.flatMap(({ name, backends }) => [
+      `#${name}`,
+      ...backends.map(({ address, unready }) => `+${address.text}${unready && `,${unready}`}`),
+    ]),
+    ...lan.map(({ address, tenure }) =>
+      [
+        `^${address.text}`,
+        ...(tenure ? [tenure.since, tenure.host.text, Number(tenure.wasCutOff)] : []),
+      ].join(),
+    ),
+    ...(until > 0 ? [`~${until}`] : []),
+    ...(forgets > 0 ? [`!${forgets}`] : []),
+  ].join(' ')
+
+/** Skips what it does not understand, which later versions may add. */
+export function listingOn(line: string): Listing | undefined {
+  const [service = '', ...words] = line.split(' ')
+  if (service.length > serviceLengthMax || !/^[\w%/.!~*'()-]+$/.test(service)) return undefined
+  const listing = {
+    ...{ service, until: 0, forgets: 0, claims: [] as AddressClaim[], lan: [] as LanOffer[] },
+    containers: [] as { name: string; backends: Backend[] }[],
+  }
+  for (const word of words) {
+    const [mark, [first = '', second = '', third = '', fourth]] = [
+      word[0],
+      word.slice(1).split(',', 4),
+    ]
+    if (mark === '#') listing.containers.push({ name: first.slice(0, 200), backends: [] })
+    if (mark === '~') listing.until = timeOf(first)
+    if (mark === '!') listing.forgets = timeOf(first)
+    const address = mark === '#' ? undefined : parseAddress(first)
+    if (!address) continue
+    const isClaim = mark === '@' || mark === '='
+    if (isClaim && !listing.claims.some((each) => each.address.family === address.family))
+      listing.claims.push({ address, since: timeOf(second), isPinned: mark === '=' })
+    if (mark === '+')
+      listing.containers.at(-1)?.backends.push({ address, unready: second.slice(0, 20) })
+    const host = parseAddress(third)
+    const tenure = host && { since: timeOf(second), host, wasCutOff: fourth === '1' }
+    if (mark === '^') listing.lan.push({ address, tenure })
+  }
+  return listing
+}
+
+const timeOf = (text: string): number => (/^\d{1,12}$/.test(text) ? Number(text) : 0)

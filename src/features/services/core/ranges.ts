@@ -1,0 +1,133 @@
+/** Decides which parts of the pools hold service addresses, and chooses the address of a new service. */
+
+import { exclusionsIn } from '../../../core/claims/subnets.ts'
+import type { Base } from '../../../core/feature-part.ts'
+import { type Address, address, bitsOf } from '../../../core/ip/address.ts'
+import type { Pool } from '../../../core/ip/pool.ts'
+import { contains, outermost, overlaps, type Prefix, prefix } from '../../../core/ip/prefix.ts'
+import type { Context } from '../../../core/step/context.ts'
+import { mixedHash } from '../../../core/text/fnv1a.ts'
+
+const blockSizeMax = 65_536
+const triesPerBlock = 64
+/** Limits the search in an IPv6 pool. */
+const blocksMax = 1_024
+
+export class Ranges {
+  readonly #context: Context
+  readonly #base: Base
+  readonly #judged = new Map<string, { readonly subnet: Prefix; readonly isUsable: boolean }>()
+
+  constructor(context: Context, base: Base) {
+    this.#context = context
+    this.#base = base
+  }
+
+  /** Depends only on the records, so that all nodes agree. */
+  readonly isUsable = (asked: Address): boolean => {
+    const subnet = this.#base.cluster.subnetOf(asked)
+    if (!subnet) return false
+    const isUsable = this.holderOf(subnet) === undefined
+    if (!this.#judged.has(subnet.text)) this.#judged.set(subnet.text, { subnet, isUsable })
+    return isUsable
+  }
+
+  /** True if `isUsable` must be asked again about all addresses. */
+  haveChanged(): boolean {
+    const judged = [...this.#judged.values()]
+    const isOutdated =
+      judged.length > this.#context.config.limits.routes ||
+      judged.some(({ subnet, isUsable }) => isUsable !== (this.holderOf(subnet) === undefined))
+    if (isOutdated) this.#judged.clear()
+    return isOutdated
+  }
+
+  /** Returns the name of the node whose subnet is there. */
+  holderOf(subnet: Prefix): string | undefined {
+    const { cluster } = this.#base
+    const holder = cluster.holder(subnet)
+    return holder?.claim.state === 'confirmed' ? cluster.records.nameOf(holder.origin) : undefined
+  }
+
+  /** Covers these subnets with whole blocks where it can. Leaves out those in which this host has another use for an address. */
+  covering(subnets: readonly Prefix[]): Prefix[] {
+    const { pools, limits } = this.#context.config
+    const ranges = pools.flatMap((pool) => {
+      const own = this.#ownUses(pool)
+      const isFree = (range: Prefix) => !own.some((each) => overlaps(each, range))
+      return subnets
+        .filter((subnet) => contains(pool.prefix, subnet))
+        .flatMap((subnet) => {
+          const block = prefix(subnet.family, subnet.first, blockLengthOf(pool))
+          if (isFree(block) && !this.#base.cluster.holder(block)) return block
+          return isFree(subnet) ? subnet : []
+        })
+    })
+    return outermost(ranges).slice(0, limits.routes)
+  }
+
+  /**
+   * Takes the highest block that no host uses, since hosts take the lowest subnets. Inside it the name decides, so that
+   * two nodes choose alike for one service and seldom for two. `inUse`: the subnets that have service addresses.
+   */
+  choose(
+    pool: Pool,
+    service: string,
+    { inUse, isTaken }: { inUse: readonly Prefix[]; isTaken(candidate: Address): boolean },
+  ): Address | undefined {
+    const { family } = pool.prefix
+    const { cluster } = this.#base
+    const blockOf = ({ first }: Prefix) => prefix(family, first, blockLengthOf(pool))
+    const reserved = inUse.filter((subnet) => subnet.family === family).map(blockOf)
+    const excluded = cluster.records
+      .records()
+      .flatMap(({ exclusions }) => exclusionsIn([pool], exclusions))
+    const own = this.#ownUses(pool)
+    for (const length of new Set([blockLengthOf(pool), pool.subnetLength])) {
+      let last = pool.prefix.last
+      for (let count = 0; count < blocksMax && last >= pool.prefix.first; count += 1) {
+        const block = prefix(family, last, length)
+        // Every node excludes the blocks of services, too.
+        const others = reserved.some((each) => contains(each, block)) ? [] : excluded
+        const obstacle =
+          cluster.holder(block)?.claim.prefix ??
+          [...own, ...others].find((each) => overlaps(each, block))
+        const found = obstacle
+          ? undefined
+          : [...candidatesIn(block, service)].find((each) => !isTaken(each))
+        if (found) return found
+        last = (obstacle && contains(obstacle, block) ? obstacle : block).first - 1n
+      }
+    }
+    return undefined
+  }
+
+  /** This host's networks, and the routes that nodes announce or keep. */
+  #ownUses({ prefix: pool }: Pool): Prefix[] {
+    const { kernel, own } = this.#base
+    const { locals, announced } = kernel.router
+    const routed = announced.all().flatMap((each) => (each.kind === 'claim' ? [] : each.prefix))
+    return [...locals.inside(pool), ...routed, ...kernel.subnets, ...own.extras].filter(
+      (each) => overlaps(each, pool) && !contains(each, pool),
+    )
+  }
+}
+
+export const isIn = (
+  ranges: readonly Prefix[],
+  { family, value }: Omit<Address, 'text'>,
+): boolean =>
+  ranges.some((range) => range.family === family && range.first <= value && value <= range.last)
+
+/** A sixty-fourth leaves 1,008 subnets of the usual 1,024 to hosts. */
+const blockLengthOf = ({ prefix: { family, length }, subnetLength }: Pool): number =>
+  Math.min(subnetLength, Math.max(length + 6, bitsOf(family) - Math.log2(blockSizeMax)))
+
+/** Leaves out addresses that look like those of a network or a broadcast. */
+function* candidatesIn({ family, first, last }: Prefix, service: string): Generator<Address> {
+  const size = Math.min(blockSizeMax, Number(last - first) + 1)
+  for (let tries = 0; tries < triesPerBlock; tries += 1) {
+    const value = first + BigInt(mixedHash(`${tries} ${service}`) % size)
+    if (value % 256n !== 0n && value % 256n !== 255n) yield address(family, value)
+  }
+}

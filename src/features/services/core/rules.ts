@@ -1,0 +1,236 @@
+/** Writes the rules by which this host's kernel spreads connections. Their number does not grow with the services. */
+
+import type { PortRange } from '../../../core/addresses/label-text.ts'
+import type { Address, Family } from '../../../core/ip/address.ts'
+import type { Prefix } from '../../../core/ip/prefix.ts'
+import {
+  ip,
+  type TableChain,
+  type TableContents,
+  type TableObjects,
+} from '../../../core/kernel/tables/table.ts'
+
+export interface Layout {
+  readonly families: readonly Family[]
+  readonly ranges: readonly Prefix[]
+  readonly spreads: readonly Spread[]
+  /** The LAN addresses that this host may hold. Their rules apply only while it does. */
+  readonly lan: readonly (Spread & { readonly ports: readonly PortRange[] })[]
+  /** The addresses of this host's containers that belong to services, ready or not. */
+  readonly backends: readonly Address[]
+  readonly sides: readonly (readonly [side: Address, own: Address])[]
+  readonly subnets: readonly Prefix[]
+  readonly bridge: string
+  /** The bridge's hardware address. Empty if unknown. */
+  readonly mac: string
+}
+
+/** Where one address leads, with its elements, which are computed only when it changes. */
+export interface Spread {
+  readonly address: Address
+  readonly targets: readonly Address[]
+  readonly verdict: string
+  readonly elements: readonly string[]
+}
+
+export const spreadOf = (address: Address, targets: readonly Address[]): Spread => ({
+  ...{ address, targets },
+  verdict: targets.length > 0 ? `goto ${pickChain(address.family, targets.length)}` : 'goto refuse',
+  elements: targets.map(({ text }, at) => `${address.text} . ${at} : ${text}`),
+})
+
+const pickChain = (v: Family, count: number): string => `pick${v}_${count}`
+
+export function contentsOf(layout: Layout): TableContents {
+  const parts = layout.families.map((v) => familyOf(layout, v))
+  const chain = (name: keyof Rules, base: string, as: string = name): TableChain => ({
+    name: as,
+    base: `type ${base}`,
+    rules: parts.flatMap(({ rules }) => rules[name]),
+  })
+  const chains: TableChain[] = [
+    // Errors by ICMP are rate-limited. A reset for an invalid packet would end a sound connection.
+    {
+      name: 'refuse',
+      rules: ['ct state invalid drop', 'meta l4proto tcp reject with tcp reset', 'reject'],
+    },
+    ...parts.flatMap((part) => part.chains),
+    ...['prerouting', 'output'].flatMap((hook) => [
+      // The first translation of a flow wins, so these come before those of published ports.
+      chain('destination', `nat hook ${hook} priority -105`, hook),
+      chain('refusal', `filter hook ${hook} priority -90`, `${hook}_refusal`),
+    ]),
+    chain('source', 'nat hook postrouting priority 94'),
+    chain('errors', 'filter hook postrouting priority 0'),
+    chain('arriving', 'filter hook input priority -10'),
+    chain('leaving', 'filter hook output priority -310'),
+  ]
+  return {
+    sets: parts.flatMap(({ sets }) => sets),
+    chains: chains.filter(({ rules }) => rules.length > 0),
+    frames: framesOf(layout),
+    marker: /vmap @services[46]$/m,
+    bridge: layout.bridge,
+  }
+}
+
+const icmpWords = {
+  4: { icmp: 'icmp', redirect: 'redirect', noWay: 'net-unreachable, host-unreachable' },
+  6: { icmp: 'icmpv6', redirect: 'nd-redirect', noWay: 'no-route, addr-unreachable' },
+} as const
+
+type Rules = Record<
+  'destination' | 'refusal' | 'source' | 'errors' | 'arriving' | 'leaving',
+  string[]
+>
+
+function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
+  const isHere = ({ address }: Spread) => address.family === v
+  const [spreads, lan] = [layout.spreads.filter(isHere), layout.lan.filter(isHere)]
+  const [type, to, from] = [`ipv${v}_addr`, `${ip[v]} daddr`, `${ip[v]} saddr`]
+  const backends = textsIn(v, layout.backends)
+  const sides = new Map(
+    layout.sides.flatMap(([side, own]) => (side.family === v ? [[side.text, own.text]] : [])),
+  )
+  const selves = [
+    ...backends.map((text) => [text, text]),
+    ...[...sides].filter(([, own]) => backends.includes(own)),
+  ]
+  const set = (name: string, key: string, elements: readonly string[]) => ({
+    name: `${name}${v}`,
+    type: key,
+    elements,
+  })
+  const sets = [
+    set('ranges', `type ${type}; flags interval`, textsIn(v, layout.ranges)),
+    set(
+      'services',
+      `type ${type} : verdict`,
+      spreads.map(({ address, verdict }) => `${address.text} : ${verdict}`),
+    ),
+    set(
+      'backends',
+      `typeof ${to} . numgen random mod 1 : ${to}`,
+      [...spreads, ...lan].flatMap(({ elements }) => elements),
+    ),
+    set(
+      'hairpin',
+      `type ${type} . ${type}`,
+      selves.map((pair) => pair.join(' . ')),
+    ),
+    set(
+      'sides',
+      `type ${type} : ${type}`,
+      [...sides].map((pair) => pair.join(' : ')),
+    ),
+    set(
+      'lan',
+      `type ${type}`,
+      lan.map(({ address }) => address.text),
+    ),
+  ]
+  const counts = new Set([...spreads, ...lan].map(({ targets }) => targets.length).filter(Boolean))
+  const picks = [...counts].map((count) => ({
+    name: pickChain(v, count),
+    rules: [`dnat ${ip[v]} to ${to} . numgen random mod ${count} map @backends${v}`],
+  }))
+  const ifLan = <T>(...all: T[]): T[] => (lan.length > 0 ? all : [])
+  const { icmp, redirect, noWay } = icmpWords[v]
+  const lanChain = {
+    name: `lan${v}`,
+    rules: [
+      ...lan.flatMap(({ address, ports, verdict }) =>
+        ports.map(
+          ({ protocol, first, last }) =>
+            `${to} ${address.text} ${protocol} dport ${[...new Set([first, last])].join('-')} ${verdict}`,
+        ),
+      ),
+      `meta l4proto != ${icmp} goto refuse`,
+    ],
+  }
+  const announcements = v === 6 ? lan.map(({ address }) => announcing(address)) : []
+  const rules = {
+    destination: [
+      `${to} vmap @services${v}`,
+      ...ifLan(`${to} @lan${v} fib daddr type local goto ${lanChain.name}`),
+    ],
+    refusal: [`${to} @ranges${v} goto refuse`],
+    source: [
+      // The host calls an address of its own from that very address.
+      ...ifLan(`iif 0 ${from} @lan${v} ct status dnat masquerade`),
+      ...[`@ranges${v}`, ...ifLan(`@lan${v}`)].flatMap((called) => [
+        `ct original ${to} ${called} ${from} . ${to} @hairpin${v} masquerade`,
+        // A container on two networks calls by its default route, and the answer would take a shortcut there.
+        `ct status dnat ct original ${to} ${called} snat ${ip[v]} to ${from} map @sides${v}`,
+      ]),
+    ],
+    // Such an error would end a call to a dead host that is about to move to another.
+    errors: [
+      `${icmp} type destination-unreachable ${icmp} code { ${noWay} } ct status & seen-reply == 0 ct original ${to} @ranges${v} drop`,
+    ],
+    arriving: ifLan('ct status dnat accept', `${to} @lan${v} meta l4proto != ${icmp} drop`),
+    leaving: [
+      ...(backends.length > 0 ? [`oifname "${layout.bridge}" ${icmp} type ${redirect} drop`] : []),
+      ...announcements.map(({ entry }) => entry),
+    ],
+  }
+  return { sets, chains: [...picks, ...ifLan(lanChain), ...announcements], rules }
+}
+
+/**
+ * The agent may send no raw packets. So it has the kernel solicit the address, and while the host has that, these rules
+ * turn the solicitation into an advertisement with the flag "override". The reserved bits `ddff` keep the checksum right.
+ */
+function announcing({ value, text }: Address): TableChain & { readonly entry: string } {
+  const hex = value.toString(16).padStart(32, '0')
+  const [name, group] = [`announce_${hex}`, `ff02::1:ff${hex.slice(26, 28)}:${hex.slice(28)}`]
+  const advertise = '@th,0,8 set 0x88 @th,32,32 set 0x2000ddff @th,192,8 set 0x02'
+  return {
+    name,
+    entry: `icmpv6 type nd-neighbor-solicit ip6 daddr ${group} @th,64,128 0x${hex} goto ${name}`,
+    rules: [
+      // Only an address in the header can be looked up.
+      `ip6 daddr set ${text}`,
+      `fib daddr type local ${advertise} ip6 daddr set ff02::1 accept`,
+      `ip6 daddr set ${group}`,
+    ],
+  }
+}
+
+/**
+ * An answer that goes straight across the bridge misses its translation. So frames between a service's container and its
+ * neighbours pass through the host, with br_netfilter or without.
+ */
+function framesOf({ families, backends, subnets, mac }: Layout): TableObjects {
+  if (backends.length === 0 || mac === '') return { sets: [], chains: [] }
+  const rules = subnets.flatMap(({ family: v, text }) =>
+    [
+      ['saddr', 'daddr'],
+      ['daddr', 'saddr'],
+    ].map(
+      ([own, other]) =>
+        `meta pkttype other ${ip[v]} ${own} @backends${v} ${ip[v]} ${other} ${text} goto to_host`,
+    ),
+  )
+  return {
+    sets: families.map((v) => ({
+      name: `backends${v}`,
+      type: `type ipv${v}_addr`,
+      elements: textsIn(v, backends),
+    })),
+    chains: [
+      {
+        name: 'to_host',
+        rules: [
+          'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept',
+          `ether daddr set ${mac} meta pkttype set host`,
+        ],
+      },
+      // After network policy has checked the source.
+      { name: 'prerouting', base: 'type filter hook prerouting priority -190', rules },
+    ],
+  }
+}
+
+const textsIn = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
+  all.flatMap(({ family, text }) => (family === v ? text : []))

@@ -1,0 +1,422 @@
+/** Keeps this node's record and this host's rules equal to what the cluster's services need. */
+
+import type { FeatureEvent } from '../../../core/event.ts'
+import type { Base, CreatePart, FeaturePart } from '../../../core/feature-part.ts'
+import { type Address, type Family, isAmong } from '../../../core/ip/address.ts'
+import type { Prefix } from '../../../core/ip/prefix.ts'
+import { isDown } from '../../../core/liveness/observations.ts'
+import type { Problem } from '../../../core/note.ts'
+import { PacedField } from '../../../core/records/paced-field.ts'
+import {
+  type ExtensionValue,
+  extensionOf,
+  type NodeId,
+  recordIn,
+} from '../../../core/records/record.ts'
+import type { RecordChange } from '../../../core/records/record-map.ts'
+import type { Context } from '../../../core/step/context.ts'
+import type { Millis } from '../../../core/step/rng.ts'
+import type { Timer } from '../../../core/step/timer.ts'
+import type { Translation } from '../../../core/view.ts'
+import type { ServicesView, ServiceView } from '../../offers.ts'
+import { Backends } from './backends.ts'
+import { Directory } from './directory.ts'
+import { servicesField } from './dormant.ts'
+import type { Seat } from './election.ts'
+import { dnsNameOf, titleOf } from './labels.ts'
+import { Lan, type LanOutcome } from './lan.ts'
+import { type Check, checkOf, type OwnContainer, ownContainers, sidesOf } from './own-containers.ts'
+import { OwnListings } from './own-listings.ts'
+import { isIn, Ranges } from './ranges.ts'
+import { type Flow, Ruleset } from './ruleset.ts'
+import { translationOf, viewOf, whyUnready } from './views.ts'
+
+declare module '../../../core/event.ts' {
+  interface FeatureEvents {
+    services:
+      | ({ readonly type: 'bridge-read' } & BridgeFacts)
+      /** By the key of each check that has a result. */
+      | { readonly type: 'ports-checked'; readonly open: ReadonlyMap<string, boolean> }
+      | ({ readonly type: 'lan-judged' } & LanOutcome)
+      | { readonly type: 'service-forgotten'; readonly name: string }
+  }
+}
+
+declare module '../../../core/view.ts' {
+  interface AgentView {
+    readonly servicesWork?: () => Work | undefined
+  }
+}
+
+export interface BridgeFacts {
+  readonly mac: string
+  /** The hardware addresses of leases that are older than this run, and whose containers are not on the bridge. */
+  readonly absent: readonly string[]
+}
+
+/** What the agent does for the part. */
+export interface Work extends Pick<Ruleset, 'written'> {
+  readonly checks: readonly Check[]
+  /** The hardware addresses of this host's containers that belong to services. */
+  readonly macs: readonly string[]
+  /** Undefined until the kernel has been read. */
+  readonly seats: readonly Seat[] | undefined
+  readonly held: Lan['held']
+  /** The titles of services that have containers on this host. */
+  readonly own: ReadonlySet<string>
+  isStale(family: Family, flow: Flow): boolean
+}
+
+export const partWith =
+  (facts: BridgeFacts & { readonly isolates: boolean }): CreatePart =>
+  (context, base) =>
+    new Services(context, base, facts)
+
+/** The changes that come meanwhile are reviewed together. */
+const spacingMs = 10
+/** Nothing reports the host's other routes, or that a remembered service expires. */
+const reviewMs = 30_000
+/** Limits on what the cluster sends per second if all hosts change their lists all the time. */
+const perSecond = { records: 50, bytes: 300_000 }
+const publishMsMin = 250
+/** A node answers the first service by publishing its own list. */
+const answerMs = 15_000
+const unreadyShown = 5
+
+class Services implements FeaturePart, ServicesView, Work {
+  readonly view: FeaturePart['view']
+  revision = 1
+  readonly #context: Context
+  readonly #base: Base
+  readonly #isolates: boolean
+  readonly #ranges: Ranges
+  readonly #directory: Directory
+  readonly #backends: Backends
+  readonly #own: OwnListings
+  readonly #lan: Lan
+  readonly #ruleset: Ruleset
+  readonly #list: PacedField
+  readonly #timer: Timer
+  /** The nodes without a list, and since when. */
+  readonly #unable = new Map<NodeId, Millis>()
+  /** What the last run has found ready counts until this one has checked. */
+  readonly #wereReady: readonly Address[]
+  #bridge: BridgeFacts
+  #open: ReadonlyMap<string, boolean> = new Map()
+  #containers: readonly OwnContainer[] = []
+  #sides: ReturnType<typeof sidesOf> = []
+  #reviewed = { at: Number.NEGATIVE_INFINITY, leases: -1, inputs: [] as readonly unknown[] }
+  #isStale = { own: true, nodes: true }
+  #nodesDueAt: Millis = Number.POSITIVE_INFINITY
+  #ownDueAt: Millis = 0
+  #leftOut = 0
+  #isCrowdedOut = false
+
+  constructor(context: Context, base: Base, facts: Parameters<typeof partWith>[0]) {
+    const { self } = context.config
+    const { records } = base.cluster
+    this.view = {
+      services: this,
+      servicesWork: () => this,
+      translationOf: (address) => this.#translationOf(address),
+    }
+    this.#context = context
+    this.#base = base
+    this.#isolates = facts.isolates
+    this.#bridge = facts
+    const ranges = new Ranges(context, base)
+    const directory = new Directory(ranges.isUsable)
+    directory.update(self, extensionOf(recordIn(base.own.state.entry), servicesField) ?? '')
+    this.#wereReady = directory
+      .listingsOf(self)
+      .flatMap(({ containers }) => containers.flatMap(({ backends }) => backends))
+      .flatMap(({ address, unready }) => (unready ? [] : address))
+    this.#ranges = ranges
+    this.#directory = directory
+    this.#backends = new Backends(context, base, directory)
+    this.#lan = new Lan(context, base, directory)
+    this.#own = new OwnListings(context, {
+      base,
+      directory,
+      ranges,
+      settle: () => this.#settle(),
+      inUse: () => this.#backends.subnets,
+    })
+    this.#ruleset = new Ruleset(context, base, this.#backends, () => this.#checkInputs())
+    this.#list = new PacedField(context, records, {
+      field: servicesField,
+      spacingMs: () =>
+        Math.max(
+          publishMsMin,
+          1_000 *
+            records.size *
+            Math.max(1 / perSecond.records, this.#list.text.length / perSecond.bytes),
+        ),
+    })
+    this.#timer = context.timer('services', () => this.#review())
+    for (const record of records.records())
+      if (record.origin !== self) this.#receive(record.origin, extensionOf(record, servicesField))
+    this.#review()
+    context.wake('record')
+  }
+
+  get isPending(): boolean {
+    return this.#ruleset.isPending
+  }
+
+  get size(): number {
+    return this.#directory.size
+  }
+
+  get written(): Work['written'] {
+    return this.#ruleset.written
+  }
+
+  get checks(): Check[] {
+    return this.#containers.flatMap(({ leases, labels: { check } }) =>
+      check > 0 ? leases.map((lease) => checkOf(lease, check)) : [],
+    )
+  }
+
+  get macs(): string[] {
+    return this.#containers.map(({ leases }) => leases[0]?.mac ?? '')
+  }
+
+  get own(): Set<string> {
+    return new Set(this.#containers.map(({ service }) => titleOf(service)))
+  }
+
+  get held(): Work['held'] {
+    return this.#lan.held
+  }
+
+  get seats(): Seat[] | undefined {
+    const { liveness, cluster } = this.#base
+    if (!this.#reviewed.inputs[0]) return undefined
+    const isCutOff = 2 * liveness.missed.size >= cluster.records.size && liveness.missed.size > 0
+    const seats = this.#ruleset.isAway ? [] : this.#lan.seats
+    const guarded = this.written?.lan ?? []
+    return seats.map((seat) => ({ ...seat, isCutOff, isGuarded: isAmong(guarded, seat.address) }))
+  }
+
+  isStale(family: Family, flow: Flow): boolean {
+    return this.#ruleset.isStale(family, flow)
+  }
+
+  addressesOf(name: string): Address[] {
+    return this.#backends.addressesOf(name)
+  }
+
+  nameOf(address: Address): string | undefined {
+    const served = this.#backends.at(address)
+    return (served && dnsNameOf(served.service)) || undefined
+  }
+
+  *all(): Generator<ServiceView> {
+    for (const service of this.#directory.all()) yield viewOf(service, this.#backends, this.#base)
+  }
+
+  /** An empty list shows that this node can call services. */
+  extension(): ExtensionValue {
+    return [servicesField.name, this.#list.text]
+  }
+
+  handle(event: FeatureEvent): void {
+    if (event.type === 'bridge-read') this.#bridge = event
+    else if (event.type === 'ports-checked') this.#open = event.open
+    else if (event.type === 'lan-judged') this.#lan.judged(event)
+    else if (event.type === 'service-forgotten') {
+      for (const { name } of this.#directory.all())
+        if (titleOf(name) === event.name) this.#own.forget(name)
+    } else return
+    this.#reviewSoon('own')
+  }
+
+  changed({ node, after }: RecordChange): void {
+    const record = recordIn(after)
+    const text = extensionOf(record, servicesField)
+    if (node === this.#context.config.self)
+      this.#isCrowdedOut = record !== undefined && text === undefined
+    else if (record) this.#receive(node, text)
+    else this.#drop(node)
+    this.#reviewSoon()
+  }
+
+  touched(): void {
+    this.#reviewSoon('nodes')
+  }
+
+  flush(): void {
+    if (this.#base.ipam.revision !== this.#reviewed.leases) this.#reviewSoon('own')
+  }
+
+  #receive(node: NodeId, text: string | undefined): void {
+    this.#directory.update(node, text ?? '')
+    if (text !== undefined) this.#unable.delete(node)
+    else if (!this.#unable.has(node)) this.#unable.set(node, this.#context.now)
+  }
+
+  /** The living node with the lowest id inherits what only this one has listed. */
+  #drop(node: NodeId): void {
+    const { cluster, liveness } = this.#base
+    const listings = this.#directory.listingsOf(node)
+    this.#directory.update(node, '')
+    this.#unable.delete(node)
+    if (listings.length === 0) return
+    const isBefore = (other: NodeId) =>
+      other < this.#context.config.self && !this.#unable.has(other) && !isDown(liveness.of(other))
+    if (cluster.records.records().some(({ origin }) => origin !== node && isBefore(origin))) return
+    this.#settle()
+    for (const listing of listings)
+      if (!this.#directory.get(listing.service)) this.#own.inherit(listing)
+    this.#isStale.own = true
+  }
+
+  #reviewSoon(stale?: 'own' | 'nodes'): void {
+    if (stale) this.#isStale[stale] = true
+    this.#timer.dueBy(Math.max(this.#context.now, this.#reviewed.at + spacingMs))
+  }
+
+  /** What the base changes without telling its features. */
+  get #inputs(): unknown[] {
+    const { host } = this.#base.kernel.router
+    return [
+      this.#context.isMet('kernel'),
+      this.#context.isInSync,
+      host.addresses(),
+      this.#base.liveness.missed.size,
+    ]
+  }
+
+  #checkInputs(): void {
+    if (this.#inputs.some((each, at) => each !== this.#reviewed.inputs[at])) this.#reviewSoon('own')
+  }
+
+  #review(): void {
+    const { now } = this.#context
+    const { ipam, kernel } = this.#base
+    if (this.#isStale.nodes || now >= this.#nodesDueAt) {
+      this.#nodesDueAt = this.#backends.checkNodes()
+      if (this.#ranges.haveChanged()) this.#directory.touch()
+    }
+    this.#settle()
+    if (this.#isStale.own || now >= this.#ownDueAt) this.#reviewOwn()
+    const problems = this.#lan.review()
+    this.#isStale = { own: false, nodes: false }
+    this.#reviewed = { at: now, leases: ipam.revision, inputs: this.#inputs }
+    const { subnets } = this.#backends
+    const ranges = this.#ranges.covering(subnets)
+    const uncovered = subnets.filter(({ family, first }) => !isIn(ranges, { family, value: first }))
+    const backends = this.#containers.flatMap((each) => each.backends.map(({ address }) => address))
+    kernel.reserve(ranges)
+    kernel.survey.isBridgeFiltered ||= backends.length > 0
+    this.#ruleset.update({
+      ranges,
+      backends,
+      lan: this.#lan.spreads,
+      sides: this.#sides,
+      subnets: kernel.subnets,
+      mac: this.#bridge.mac,
+    })
+    this.#timer.dueAt(Math.min(this.#ownDueAt, this.#nodesDueAt))
+    if (this.#context.isInSync) this.#report(problems, uncovered)
+  }
+
+  #settle(): void {
+    const names = this.#directory.settle()
+    if (names.length === 0) return
+    this.revision += 1
+    if (this.#backends.update(names)) this.#ruleset.spreadsChanged()
+    for (const name of names) this.#lan.indexed(name)
+    this.#isStale.own ||= names.some((name) => this.#own.has(name))
+  }
+
+  #reviewOwn(): void {
+    const { config, now, wallMs, startedAt } = this.#context
+    const leases = this.#base.ipam.view().leases()
+    const isOld = ({ sinceMs }: { sinceMs: number }) => sinceMs < wallMs - (now - startedAt)
+    const { containers, problems } = ownContainers(leases, {
+      pools: config.pools.map(({ prefix }) => prefix),
+      isolates: this.#isolates,
+      isOpen: (lease, port) =>
+        this.#open.get(checkOf(lease, port).key) ??
+        (isOld(lease) && isAmong(this.#wereReady, lease.address)),
+      isAbandoned: (lease) => isOld(lease) && this.#bridge.absent.includes(lease.mac),
+    })
+    const { removals } = this.#backends
+    this.#ownDueAt = now + reviewMs
+    this.#containers = containers
+    this.#sides = sidesOf(leases, { isolates: this.#isolates })
+    // The last run's list says more than leases that cannot be read, or a kernel that has not been.
+    if (this.#base.ipam.isUnreadable || !this.#context.isMet('kernel')) {
+      this.#list.text = this.#own.lines.join('\n')
+      return
+    }
+    this.#lan.wish(containers)
+    problems.push(...this.#own.update(containers, this.#lan.offersOf))
+    this.#context.report('services/containers', ...problems)
+    const { lines } = this.#own
+    // A container that stops must not wait for its turn behind those that have started.
+    const isUrgent = this.#backends.removals > removals || this.#lan.isWished
+    const services = new Set(containers.map(({ service }) => service)).size
+    const fitting = lines.length - this.#list.set(lines, isUrgent ? 'urgent' : 'can-wait')
+    this.#leftOut = Math.max(0, services - fitting)
+  }
+
+  #report(ofLan: readonly Problem[], uncovered: readonly Prefix[]): void {
+    const { now } = this.#context
+    const { cluster, liveness } = this.#base
+    const unready = [...this.#backends.unready].sort()
+    const hasServices = this.#directory.size > 0
+    const unable = (hasServices ? [...this.#unable] : []).flatMap(([node, since]) => {
+      if (now < since + answerMs) this.#timer.dueBy(since + answerMs)
+      return now >= since + answerMs && !isDown(liveness.of(node))
+        ? cluster.records.nameOf(node)
+        : []
+    })
+    const leftOut = this.#isCrowdedOut ? this.own.size : this.#leftOut
+    this.#context.report(
+      'services',
+      ...unready.slice(0, unreadyShown).flatMap((name, at): Problem | [] => {
+        const service = this.#directory.get(name)
+        if (!service) return []
+        const view = viewOf(service, this.#backends, this.#base)
+        const others = at === unreadyShown - 1 ? unready.length - unreadyShown : 0
+        return {
+          code: 'service-unready',
+          service: view.name,
+          cause: whyUnready(view),
+          isEmpty: view.containers.length === 0,
+          others,
+        }
+      }),
+      ...ofLan,
+      uncovered.length > 0 && {
+        code: 'services-shadowed',
+        subnets: uncovered.map(({ text }) => text).sort(),
+      },
+      unable.length > 0 && { code: 'services-unsupported', nodes: unable.sort() },
+      leftOut > 0 && { code: 'services-left-out', services: leftOut },
+    )
+  }
+
+  #translationOf(address: Address): Translation | undefined {
+    const served = this.#backends.at(address)
+    const service = served && this.#directory.get(served.service)
+    if (service)
+      return translationOf(viewOf(service, this.#backends, this.#base), served.spread.targets)
+    const onLan = this.#lan.serviceAt(address)
+    if (!onLan) return undefined
+    const view = viewOf(onLan, this.#backends, this.#base)
+    const holders = view.lan.flatMap((each) => (each.address === address.text ? each.holders : []))
+    const targets = this.#backends
+      .containersOf(onLan)
+      .flatMap(({ node, backends }) =>
+        holders.includes(this.#base.cluster.records.nameOf(node)) ? backends : [],
+      )
+      .flatMap((each) =>
+        each.address.family === address.family && !each.unready ? each.address : [],
+      )
+    return translationOf(view, targets, 'LAN ')
+  }
+}

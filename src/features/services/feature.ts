@@ -1,0 +1,16 @@
+/** Gives the containers of a service one address, in the cluster and on the LAN. */
+
+import { feature } from '../feature.ts'
+import { codes } from './codes.ts'
+import { servicesTable } from './core/table.ts'
+
+export const services = feature({
+  title: 'Service addresses',
+  codes,
+  tables: [servicesTable],
+  isOn: ({ kubernetes }) => !kubernetes,
+  part: () => import('./core/dormant.ts'),
+  agent: () => import('./agent.ts'),
+  api: () => import('./api.ts'),
+  commands: () => import('./cli/commands.ts'),
+})

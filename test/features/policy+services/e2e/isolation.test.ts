@@ -1,0 +1,59 @@
+/** Calls an isolated service through WireGuard and a relay. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { addServer, addSite } from '../../../e2e/internet.ts'
+import { withLab } from '../../../e2e/lab.ts'
+import { allWell, pools } from '../../../e2e/pair.ts'
+import { auto, filterBridges, spread, start } from '../../services/containers.ts'
+import { Peer } from '../../services/peer.ts'
+
+test('isolation judges the callers of a service as those of its container', () =>
+  withLab('services-policy', async (lab) => {
+    const relay = await addServer(lab, 1)
+    const [[home], [office]] = [await addSite(lab, 2, 1), await addSite(lab, 3, 1)]
+    assert.ok(home && office)
+    const encrypted = ['--cluster-key', '5a'.repeat(32), '--encrypt', 'required']
+    for (const host of lab.hosts) {
+      await filterBridges(host, 0)
+      await host.startAgent([
+        '--seed',
+        '198.18.1.2',
+        ...pools,
+        ...encrypted,
+        '--isolate',
+        'projects',
+      ])
+    }
+    await allWell(lab)
+    const db = await start(home, {
+      name: 'db',
+      service: 'db.shop',
+      labels: `${auto};starling.allow=web.blog:81`,
+    })
+    const addresses = await spread(lab.hosts, 'db.shop', 1)
+    const own = await Peer.start(home.namespace, 'home')
+    for (const to of addresses)
+      for (const caller of [db.peer, own]) assert.equal(await caller.reaches(to), 'db')
+    await own.stop()
+    for (const host of lab.hosts) {
+      const web = await start(host, { name: 'web', service: 'web.shop' })
+      const blog = await start(host, { name: 'blog', service: 'web.blog' })
+      for (const [at, to] of addresses.entries()) {
+        assert.equal(await web.peer.call(to, { bytes: 20_000 }), `db<${web.addresses[at]}`)
+        assert.equal(await blog.peer.call(to, { port: 81 }), `db<${blog.addresses[at]}`)
+        const dropped = [false, true].map((isUdp) => blog.peer.call(to, { isUdp, withinMs: 300 }))
+        assert.deepEqual(await Promise.all(dropped), ['silent', 'silent'])
+      }
+      if (host !== relay) continue
+      const { stdout } = await host.cli(
+        'explain',
+        blog.addresses[0] ?? '',
+        'db.shop',
+        '--port',
+        '80',
+      )
+      assert.match(stdout, /address of the service db.shop.*WRONG .*nothing lets db.shop admit/s)
+    }
+    await allWell(lab)
+  }))

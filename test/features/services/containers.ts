@@ -1,0 +1,118 @@
+/** Starts the containers of services by CNI, on hosts of a lab. */
+
+import assert from 'node:assert/strict'
+import { CniRuntime } from '../../../simulations/lab/cni-runtime.ts'
+import type { LabHost } from '../../../simulations/lab/host.ts'
+import { addNamespace, runIn } from '../../../simulations/lab/iproute.ts'
+import { problems, until } from '../../e2e/lab.ts'
+import { Peer } from './peer.ts'
+
+export interface Started {
+  readonly peer: Peer
+  readonly namespace: string
+  /** IPv4 comes first. */
+  readonly addresses: readonly string[]
+  stop(): Promise<unknown>
+}
+
+export const auto = 'starling.address=auto'
+
+const runtimes = new WeakMap<LabHost, Promise<CniRuntime>>()
+let count = 0
+
+/** `service`: GROUP.JOB of Nomad. `labels`: separated by semicolons. It answers with `name`. */
+export async function start(
+  host: LabHost,
+  {
+    name,
+    service,
+    labels = '',
+    checkedAt,
+  }: { name: string; service: string; labels?: string; checkedAt?: string },
+): Promise<Started> {
+  const cni = await runtimeOn(host)
+  count += 1
+  const [id, namespace] = [`c${count}`, `${host.namespace}-cni${count}`]
+  const [group, job] = service.split('.')
+  await addNamespace(namespace)
+  await runIn(namespace, 'sysctl', '-w', 'net.ipv6.conf.default.accept_dad=0')
+  const args = ['IgnoreUnknown=1', `NOMAD_JOB_ID=${job};NOMAD_GROUP_NAME=${group}`, labels]
+    .filter(Boolean)
+    .join(';')
+  const attachment = { id, ifname: 'eth0', netns: `/run/netns/${namespace}`, args }
+  const peer = await Peer.start(namespace, name, checkedAt)
+  const result = await cni.add(attachment)
+  const addresses = result.ips.map(({ address }) => address.replace(/\/.*/, ''))
+  // Without its interface first, it cannot close its connections.
+  return {
+    peer,
+    namespace,
+    addresses,
+    stop: () => cni.del(attachment, result).then(() => peer.stop()),
+  }
+}
+
+export function runtimeOn(host: LabHost): Promise<CniRuntime> {
+  const cni = new CniRuntime(host)
+  const runtime = runtimes.get(host) ?? cni.install().then(() => cni)
+  runtimes.set(host, runtime)
+  return runtime
+}
+
+/** Resolves with the service's addresses once each host's kernel spreads them over so many containers. */
+export async function spread(
+  hosts: readonly LabHost[],
+  service: string,
+  containers: number,
+): Promise<readonly string[]> {
+  let addresses: readonly string[] = []
+  const isIn = async (host: LabHost): Promise<boolean> => {
+    addresses =
+      (await host.ask('Services')).services.find(({ name }) => name === service)?.addresses ?? []
+    const rules = await runIn(
+      host.namespace,
+      'nft',
+      'list',
+      'table',
+      'inet',
+      'starling-services',
+    ).catch(() => '')
+    const chain = containers > 0 ? `pick[46]_${containers}\\b` : 'refuse'
+    return (
+      addresses.length > 0 &&
+      addresses.every((address) =>
+        new RegExp(` ${address} : goto ${chain}`).test(rules.replaceAll('\t', ' ')),
+      )
+    )
+  }
+  for (const host of hosts)
+    await until(`${service} has ${containers} on ${host.name}`, () => isIn(host))
+  return addresses
+}
+
+/** Waits for an answer that nothing else announces. */
+export async function becomes(ask: () => Promise<string>, expected: string): Promise<void> {
+  let last = ''
+  await until(
+    () => `${expected}, not ${last}`,
+    async () => {
+      last = await ask()
+      return last === expected
+    },
+  )
+}
+
+export async function assertProblem(host: LabHost, code: string, text: RegExp): Promise<void> {
+  assert.match(
+    await until(`${host.name} reports ${code}`, async () => (await problems(host)).get(code)),
+    text,
+  )
+}
+
+export const filterBridges = (host: LabHost, value: 0 | 1): Promise<unknown> =>
+  runIn(
+    host.namespace,
+    'sysctl',
+    '-w',
+    ...['ip', 'ip6'].map((each) => `net.bridge.bridge-nf-call-${each}tables=${value}`),
+  )

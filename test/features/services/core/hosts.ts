@@ -1,0 +1,104 @@
+/** Runs whole agents with service addresses, and starts containers on them. */
+
+import { containerNaming } from '../../../../src/core/addresses/naming.ts'
+import type { Workload } from '../../../../src/core/addresses/workload.ts'
+import type { Problem } from '../../../../src/core/note.ts'
+import { mixedHash } from '../../../../src/core/text/fnv1a.ts'
+import { partWith } from '../../../../src/features/services/core/services.ts'
+import { servicesTable } from '../../../../src/features/services/core/table.ts'
+import { attachmentOf, requestOf, textOf } from '../../../core/addresses/desk.ts'
+import { type Host, type HostOptions, Table } from '../../../core/agent/harness.ts'
+import { addressOf, nodesInOrder } from '../../../core/specimens.ts'
+
+export const createPart = partWith({ mac: '02:00:00:00:00:01', absent: [], isolates: false })
+export const options = { parts: [createPart], tables: [servicesTable] }
+
+export function cluster(count: number, more: HostOptions = {}): [Table, Host, Host, Host] {
+  const table = new Table()
+  const hosts = nodesInOrder(count).map((node, at) => {
+    const host = table.running(node, { ...options, ...more, seeded: at > 0 })
+    table.connectAll()
+    table.pass(3_000)
+    return host
+  })
+  return [table, ...hosts] as [Table, Host, Host, Host]
+}
+
+/** `name`: SERVICE.PROJECT. */
+export function workloadFor(name: string, labels: Record<string, string> = {}): Workload {
+  const [service = '', project = ''] = name.split('.')
+  const all = Object.entries({ address: 'auto', ...labels })
+  return {
+    name: `${project}-${service}-1`,
+    aliases: [service],
+    service,
+    project,
+    labels: all.map(([key, value]) => [`starling.${key}`, value]),
+  }
+}
+
+export interface Started {
+  readonly address: string
+  change(more: Workload): void
+  stop(): void
+}
+
+let count = 0
+
+export function run(
+  table: Table,
+  host: Host,
+  name: string,
+  labels: Record<string, string> = {},
+): Started {
+  count += 1
+  const [attachment, workload] = [attachmentOf(`c${count}`), workloadFor(name, labels)]
+  const request = { ...requestOf(attachment.id, {}), workload, naming: containerNaming(workload) }
+  const asked = host.command({ type: 'allocate', request })
+  table.pass(100)
+  const address = textOf(host.replies.get(asked))
+  return {
+    address,
+    change(more) {
+      host.command({
+        type: 'describe',
+        attachment,
+        address: addressOf(address),
+        details: { workload: { ...workload, ...more } },
+      })
+      table.pass(100)
+    },
+    stop() {
+      host.command({ type: 'release', attachment, address: undefined })
+      table.pass(100)
+    },
+  }
+}
+
+export const addressIn = (host: Host, name: string): string | undefined =>
+  host.agent.view().services?.addressesOf(name)[0]?.text
+
+/** Returns where the host's last rules lead the address, or undefined if they do not know it. */
+export function targetsIn(host: Host, address: string | undefined): string[] | undefined {
+  const sets = host.desired(servicesTable).at(-1)?.contents.sets ?? []
+  const of = (name: string) =>
+    sets
+      .find((set) => set.name === name)
+      ?.elements.filter((each) => each.startsWith(`${address} `)) ?? []
+  return of('services4').length > 0
+    ? of('backends4')
+        .map((each) => each.split(' : ')[1] ?? '')
+        .sort()
+    : undefined
+}
+
+export const problemsOf = (host: Host): Problem[] =>
+  host.agent.view().problems.filter(({ code }) => /^(service|lan)/.test(code))
+
+/** Returns names of services that all want the same address at first, in a block of up to 65,536. */
+export function colliding(count: number, project = 'shop'): string[] {
+  const hashOf = (at: number) => mixedHash(`0 s${at}/${project}`) % 65_536
+  const found = [0]
+  for (let at = 1; found.length < count; at += 1) if (hashOf(at) === hashOf(0)) found.push(at)
+  return found.map((at) => `s${at}.${project}`)
+}

@@ -1,0 +1,310 @@
+/** Tests service addresses in the whole agent: who gets which, for how long, and where they lead. */
+
+import assert from 'node:assert/strict'
+import { describe, it } from 'node:test'
+import { extensionOf, type NodeRecord } from '../../../../src/core/records/record.ts'
+import {
+  createPart as createDormant,
+  servicesField,
+} from '../../../../src/features/services/core/dormant.ts'
+import { servicesTable } from '../../../../src/features/services/core/table.ts'
+import type { Host, Table } from '../../../core/agent/harness.ts'
+import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../../../core/specimens.ts'
+import { addressIn, cluster, colliding, createPart, problemsOf, run, targetsIn } from './hosts.ts'
+
+const hourMs = 3_600_000
+/** Nothing else needs to happen often while hours pass. */
+const slow = {
+  timing: { antiEntropyMs: hourMs, watchMs: hourMs, resyncMs: hourMs, leakMs: hourMs },
+}
+const passHours = (table: Table, hours: number): void => {
+  for (let left = hours * 4; left > 0; left -= 1) table.pass(hourMs / 4)
+}
+const stranger = nodeOf(77)
+
+function receive(table: Table, host: Host, list: string, more: Partial<NodeRecord> = {}): void {
+  const version = { incarnation: 1, seqno: Math.round(table.now) }
+  const record = recordOf(stranger, { claims: [claimOf('172.20.0.0/22')], version, ...more })
+  host.receive(stranger.seal({ ...record, extensions: [['services', list]] }))
+  table.pass(100)
+}
+
+describe('the address of a service', () => {
+  it('is the same on all hosts, which exclude its block and route that to the bridge', () => {
+    const [table, a, b, c] = cluster(3)
+    const containers = [run(table, a, 'api.shop'), run(table, b, 'api.shop')].map(
+      ({ address }) => address,
+    )
+    table.pass(5_000)
+    const address = addressIn(a, 'api.shop')
+    assert.match(address ?? '', /^172\.31\.(19[2-9]|2\d\d)\./)
+    for (const host of [a, b, c]) {
+      assert.deepEqual(targetsIn(host, address), containers.sort())
+      assert.deepEqual(
+        host.agent.view().own.exclusions.map(({ text }) => text),
+        ['172.31.192.0/18'],
+      )
+      assert.ok(host.routes.includes('172.31.192.0/18'))
+      assert.deepEqual(host.agent.view().problems, [])
+      assert.ok(host.agent.view().convergence.converged)
+    }
+  })
+
+  it('stays through a restart, a move and the leave of its host, although its name would give another', () => {
+    const [table, a, b, c] = cluster(3)
+    const [first = '', second = ''] = colliding(2)
+    const [earlier, later] = [run(table, a, first), run(table, c, second)]
+    const address = addressIn(a, second)
+    assert.notEqual(address, addressIn(a, first))
+    earlier.stop()
+    a.push({ type: 'service-forgotten', name: first })
+    later.stop()
+    c.restart()
+    table.connectAll()
+    table.pass(5_000)
+    c.command({ type: 'leave' })
+    table.pass(5_000)
+    assert.equal(addressIn(b, first), undefined)
+    const moved = run(table, b, second)
+    assert.deepEqual(targetsIn(a, address), [moved.address])
+  })
+
+  it('stays for a day after the last container, and then leaves nothing', () => {
+    const [table, a] = cluster(1, slow)
+    run(table, a, 'api.shop').stop()
+    passHours(table, 12)
+    a.restart()
+    passHours(table, 11.75)
+    assert.deepEqual(targetsIn(a, addressIn(a, 'api.shop') ?? 'none'), [])
+    passHours(table, 0.5)
+    assert.equal(a.desired(servicesTable).at(-1), undefined)
+    assert.deepEqual([a.routes, a.agent.view().own.exclusions, problemsOf(a)], [[], [], []])
+  })
+
+  it('is soon left to the hosts that still have containers', () => {
+    const [table, a, b] = cluster(2, slow)
+    run(table, b, 'api.shop')
+    run(table, a, 'api.shop').stop()
+    const listed = () =>
+      extensionOf(b.agent.view().nodes.find(({ self }) => !self)?.record, servicesField)
+    assert.match(listed() ?? '', /^api\/shop @/)
+    passHours(table, 0.25)
+    assert.equal(listed(), '')
+  })
+
+  it('stays with the older of two services after a split, whichever name comes first', () => {
+    for (const [older = '', younger = ''] of [colliding(2), colliding(2).reverse()]) {
+      const [table, a, b] = cluster(2)
+      table.cut(a, b)
+      const first = run(table, b, older)
+      table.pass(10_000)
+      const second = run(table, a, younger)
+      const address = addressIn(b, older)
+      assert.equal(addressIn(a, younger), address)
+      table.connectAll()
+      table.pass(20_000)
+      for (const host of [a, b]) {
+        assert.deepEqual(targetsIn(host, address), [first.address])
+        assert.deepEqual(targetsIn(host, addressIn(host, younger)), [second.address])
+      }
+    }
+  })
+
+  it('is not taken by a label while its service has containers, even from a host whose clock is behind', () => {
+    const [table, a] = cluster(1)
+    receive(table, a, 'db/old =172.24.0.10,99999999999 #db +172.20.0.5')
+    const own = run(table, a, 'db.new', { address: '172.24.0.10' })
+    assert.deepEqual(targetsIn(a, '172.24.0.10'), ['172.20.0.5'])
+    assert.match(JSON.stringify(problemsOf(a)), /"container":"new-db-1".*the service db.old has it/)
+    receive(table, a, 'db/old =172.24.0.10,99999999999 ~99999999999')
+    assert.deepEqual(targetsIn(a, '172.24.0.10'), [own.address])
+  })
+
+  it('follows a changed label once the containers with the old one have gone', () => {
+    const [table, a, b] = cluster(2)
+    run(table, a, 'db.shop')
+    const old = run(table, a, 'db.shop', { address: '172.24.0.10' })
+    run(table, b, 'db.shop', { address: '172.24.0.11' })
+    table.pass(1_000)
+    assert.equal(targetsIn(b, '172.24.0.10')?.length, 3)
+    assert.match(
+      JSON.stringify(problemsOf(b)),
+      /an older container of that service asks for 172.24.0.10/,
+    )
+    old.stop()
+    table.pass(1_000)
+    assert.deepEqual(
+      [targetsIn(a, '172.24.0.10'), targetsIn(a, '172.24.0.11')?.length, problemsOf(b)],
+      [undefined, 2, []],
+    )
+  })
+
+  it('moves out of a subnet that a host has taken, whose containers are then not refused', () => {
+    const [table, a] = cluster(1)
+    const own = run(table, a, 'api.shop')
+    const before = addressOf(addressIn(a, 'api.shop') ?? '')
+    const subnet = `172.31.${Number((before.value >> 8n) & 0xfcn)}.0/22`
+    receive(table, a, '', { claims: [claimOf(subnet)] })
+    assert.equal(targetsIn(a, before.text), undefined)
+    assert.deepEqual(targetsIn(a, addressIn(a, 'api.shop')), [own.address])
+    assert.ok(!a.routes.includes('172.31.192.0/18'))
+  })
+
+  it("avoids other hosts' networks", () => {
+    const [table, a] = cluster(1)
+    receive(table, a, '', { exclusions: [prefixOf('172.31.0.0/16')] })
+    run(table, a, 'api.shop')
+    assert.match(addressIn(a, 'api.shop') ?? '', /^172\.30\.(19[2-9]|2\d\d)\./)
+  })
+
+  it('stays when the pool is widened', () => {
+    const [table, a] = cluster(1, { pools: [poolOf('10.48.0.0/13', 22)] })
+    const own = run(table, a, 'api.shop')
+    const address = addressIn(a, 'api.shop')
+    a.restart({ pools: [poolOf('10.48.0.0/12', 22)] })
+    table.pass(5_000)
+    assert.deepEqual([addressIn(a, 'api.shop'), targetsIn(a, address)], [address, [own.address]])
+  })
+
+  it('is reported as missing if hosts hold the whole pool', () => {
+    const [table, a] = cluster(2, { pools: [poolOf('10.48.0.0/23', 24)] })
+    run(table, a, 'api.shop')
+    assert.match(JSON.stringify(problemsOf(a)), /has no subnet left/)
+  })
+})
+
+describe('the containers of a service', () => {
+  it('get connections only while their runtime and their port say that they are ready', () => {
+    const [table, a, b] = cluster(2)
+    const own = run(table, a, 'api.shop', { check: '8080' })
+    const targets = () => targetsIn(b, addressIn(b, 'api.shop'))
+    assert.deepEqual(targets(), [])
+    assert.match(
+      JSON.stringify(problemsOf(b)),
+      /shop-api-1 on .* \(it accepts no connections on port 8080\)/,
+    )
+    const [check] = a.agent.view().servicesWork?.()?.checks ?? []
+    a.push({ type: 'ports-checked', open: new Map([[check?.key ?? '', true]]) })
+    table.pass(1_000)
+    assert.deepEqual(targets(), [own.address])
+    for (const state of ['starting', 'unhealthy', 'paused', 'stopping', 'one-off'] as const) {
+      own.change({ state })
+      assert.deepEqual(targets(), [], state)
+      own.change({})
+      table.pass(1_000)
+      assert.deepEqual(targets(), [own.address])
+    }
+    const written = b.desired(servicesTable).length
+    a.restart()
+    table.connectAll()
+    table.pass(5_000)
+    assert.equal(
+      b.desired(servicesTable).length,
+      written,
+      'a check that has not run yet changes nothing',
+    )
+  })
+
+  it('leave at once, however many have just started', () => {
+    const [table, a, b] = cluster(2)
+    const [first] = Array.from({ length: 12 }, () => run(table, a, 'api.shop'))
+    first?.change({ state: 'stopping' })
+    assert.equal(targetsIn(b, addressIn(b, 'api.shop'))?.length, 11)
+  })
+
+  it('count while only their agent is down, and keep their connections for a while after their host', () => {
+    const [table, a, b] = cluster(2)
+    const own = run(table, b, 'api.shop')
+    const address = addressOf(addressIn(a, 'api.shop') ?? '')
+    const isStale = (more: object) =>
+      a.agent
+        .view()
+        .servicesWork?.()
+        ?.isStale(4, {
+          ...{ protocol: 6, isAnswered: true, ...more },
+          original: { from: 1n, to: address.value },
+          reply: { from: addressOf(own.address).value, to: 1n },
+        })
+    const stale = () => [{}, { isAnswered: false }, { protocol: 17 }].map(isStale)
+    b.end()
+    table.pass(10_000)
+    assert.deepEqual([targetsIn(a, address.text), stale()], [[own.address], [false, false, false]])
+    b.restart()
+    table.connectAll()
+    table.pass(5_000)
+    table.cut(a, b)
+    table.pass(10_000)
+    assert.deepEqual([targetsIn(a, address.text), stale()], [[], [false, true, true]])
+    table.pass(15_000)
+    assert.deepEqual(stale(), [true, true, true])
+  })
+
+  it("count only with addresses of their node's subnet", () => {
+    const [table, a] = cluster(1)
+    const own = run(table, a, 'db.shop')
+    receive(
+      table,
+      a,
+      `api/shop @172.24.0.10,1 #x +172.20.0.5 +172.20.0.5 #y +${own.address} +10.0.0.1 +172.21.0.5 ?later`,
+    )
+    assert.deepEqual(targetsIn(a, '172.24.0.10'), ['172.20.0.5'])
+  })
+
+  it("cannot take a container's address, or one outside the pool, for their service", () => {
+    const [table, a] = cluster(1)
+    const own = run(table, a, 'db.shop')
+    receive(
+      table,
+      a,
+      `x =${own.address},1 #x +172.20.0.5\ny =8.8.8.8,1 #y +172.20.0.5\n"; drop =172.24.0.1,1 #z +172.20.0.5`,
+    )
+    assert.deepEqual(
+      [own.address, '8.8.8.8', '172.24.0.1'].map((each) => targetsIn(a, each)),
+      [undefined, undefined, undefined],
+    )
+  })
+})
+
+describe('an agent', () => {
+  it('names those that cannot call services, once they have had time to answer', () => {
+    const [table, a, b] = cluster(2)
+    b.restart({ parts: [] })
+    run(table, a, 'api.shop')
+    table.connectAll()
+    table.pass(5_000)
+    assert.deepEqual(problemsOf(a), [])
+    table.pass(15_000)
+    assert.deepEqual(problemsOf(a), [
+      { code: 'services-unsupported', nodes: [b.agent.view().name] },
+    ])
+  })
+
+  it('reports five services without a ready container, and counts the others', () => {
+    const [table, a] = cluster(1)
+    for (let at = 0; at < 8; at += 1) run(table, a, `s${at}.shop`).change({ state: 'unhealthy' })
+    assert.deepEqual(
+      a.problems('service-unready').map((each) => 'others' in each && each.others),
+      [0, 0, 0, 0, 3],
+    )
+  })
+
+  it('asks for the code only when it sees a service, and keeps its rules and its list until it has that', () => {
+    const [table, a] = cluster(1, { parts: [createDormant] })
+    receive(table, a, '')
+    assert.deepEqual([a.notes('services-found'), a.desired(servicesTable)], [[], [undefined]])
+    const own = run(table, a, 'api.shop')
+    assert.equal(a.notes('services-found').length, 1)
+    a.push({ type: 'services-loaded', createPart })
+    table.pass(1_000)
+    assert.deepEqual(targetsIn(a, addressIn(a, 'api.shop')), [own.address])
+    const written = a.desired(servicesTable).length
+    a.restart()
+    table.pass(5_000)
+    assert.equal(a.desired(servicesTable).length, written)
+    assert.deepEqual(a.routes, ['172.31.192.0/18'])
+    assert.match(
+      extensionOf(a.agent.view().nodes.find(({ self }) => self)?.record, servicesField) ?? '',
+      /^api\/shop /,
+    )
+  })
+})

@@ -1,0 +1,184 @@
+/** Moves a LAN address of each family between two hosts, as a client on that LAN sees it. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { problems, shell, until, withLab } from '../../../e2e/lab.ts'
+import { allWell, pools } from '../../../e2e/pair.ts'
+import { refusing } from '../../../e2e/refusing.ts'
+import { assertProblem, becomes, spread, start } from '../containers.ts'
+import { Peer } from '../peer.ts'
+
+const options = ['--seed', '10.1.0.71', ...pools, '--metrics-listen', '127.0.0.1:7872']
+const addresses = ['10.1.0.200', 'fd00:1::200']
+const clientAddresses = ['10.1.0.74', 'fd00:1::74']
+const web = {
+  service: 'web.shop',
+  labels: 'starling.lan=10.1.0.200:80,80/udp [fd00:1::200]:80,80/udp;starling.check=8080',
+}
+
+const heldBy = async (host: LabHost): Promise<number> =>
+  (await host.ip('address show dev eth0')).match(/ (10\.1\.0\.|fd00:1::)200\//g)?.length ?? 0
+
+const holds = (host: LabHost, count: number) =>
+  until(`${host.name} holds ${count}`, async () => (await heldBy(host)) === count, 40_000)
+
+test('a LAN address', (t) =>
+  withLab('services-lan', async (lab) => {
+    await lab.addLan(1)
+    const hosts = [await lab.addHost(), await lab.addHost(), await lab.addHost()] as const
+    const [h1, h2, h3] = hosts
+    const outside = await lab.addHost('client')
+    for (const host of lab.hosts) await lab.move(host, 1)
+    for (const host of hosts) await host.startAgent(options)
+    await allWell({ hosts: [...hosts] })
+    // Only an announcement can then change what the client knows.
+    await shell(
+      outside,
+      'sysctl -w net.ipv4.neigh.eth0.base_reachable_time_ms=900000 net.ipv6.neigh.eth0.base_reachable_time_ms=900000',
+    )
+    await shell(
+      outside,
+      'sysctl -w net.ipv4.neigh.eth0.delay_first_probe_time=900 net.ipv6.neigh.eth0.delay_first_probe_time=900',
+    )
+    const client = await Peer.start(outside.namespace, 'client')
+    const answers = async (name: string) => {
+      for (const [at, to] of addresses.entries())
+        await becomes(() => client.call(to, { withinMs: 300 }), `${name}<${clientAddresses[at]}`)
+    }
+    for (const each of addresses)
+      await h3.ip(`address add ${each} dev eth0${each.includes(':') ? ' nodad' : ''}`)
+    const a = await start(h1, { name: 'a', ...web })
+
+    await t.test('is not taken while another machine answers for it', async () => {
+      await assertProblem(
+        h1,
+        'lan-address-refused',
+        /web.shop does not get the LAN address .*200, because another machine answers/,
+      )
+      assert.equal(await heldBy(h1), 0)
+      const there = await start(h3, { name: 'c', ...web })
+      await assertProblem(h3, 'lan-address-refused', /because this host has it for another purpose/)
+      const own = await Peer.start(h3.namespace, 'h3')
+      for (const to of addresses) assert.equal(await client.reaches(to, { port: 81 }), 'h3')
+      await Promise.all([own.stop(), there.stop()])
+      for (const each of addresses) await h3.ip(`address del ${each} dev eth0`)
+      await outside.ip('neighbour flush all')
+      await answers('a')
+    })
+
+    const b = await start(h2, { name: 'b', ...web })
+    await spread(hosts, 'web.shop', 2)
+
+    await t.test(
+      "leads only its ports to the holder's containers, and opens none of the host",
+      async () => {
+        const own = await Peer.start(h1.namespace, 'h1')
+        for (const [at, to] of addresses.entries()) {
+          for (const isUdp of [false, true])
+            assert.equal(await client.call(to, { count: 30, isUdp }), `a<${clientAddresses[at]}`)
+          assert.equal(await client.call(to, { port: 81 }), 'ECONNREFUSED')
+          for (const caller of [own, a.peer, b.peer])
+            assert.match(await caller.call(to), /^a<(?!.*[.:]200$)/)
+          assert.equal(
+            await own.call(clientAddresses[at] ?? ''),
+            `client<${at ? 'fd00:1::' : '10.1.0.'}71`,
+          )
+        }
+        await own.stop()
+        assert.deepEqual((await h1.ask('Status')).nextHops, ['10.1.0.71', 'fd00:1::71'])
+        assert.match((await h3.cli('services')).stdout, /LAN +10.1.0.200, held by h1\n/)
+        assert.match(
+          (await h3.cli('explain', '10.1.0.200')).stdout,
+          /LAN address of the service web.shop, which leads to 1 ready/,
+        )
+        await allWell({ hosts: [...hosts] })
+      },
+    )
+
+    await t.test('moves when its holder has no ready container, and not back', async () => {
+      await a.peer.listen(false)
+      await answers('b')
+      await a.peer.listen(true)
+      await spread(hosts, 'web.shop', 2)
+      assert.deepEqual([await heldBy(h1), await heldBy(h2)], [0, 2])
+    })
+
+    await t.test('survives a restart of the agent', async () => {
+      const after = h2.lines.length
+      await h2.stopAgent()
+      await answers('b')
+      await h2.startAgent(options)
+      await allWell({ hosts: [...hosts] })
+      const lifetimes = async () =>
+        (await h2.ip('address show dev eth0')).match(/valid_lft (19|20)sec/g)?.length
+      await until('it is renewed', async () => (await lifetimes()) === 2)
+      assert.deepEqual(
+        h2.lines.slice(after).filter(({ msg }) => /LAN address/.test(msg)),
+        [],
+      )
+    })
+
+    await t.test(
+      'moves when its holder is cut off, and has one holder afterwards, which announces it',
+      async () => {
+        await h2.cutOff()
+        await answers('a')
+        await assertProblem(h2, 'node-down', /h[13]/)
+        // As a client on the other side of the split would have learned.
+        const mac = /ether (\S+)/.exec(await h2.ip('link show eth0'))?.[1]
+        for (const to of addresses)
+          await outside.ip(`neighbour replace ${to} lladdr ${mac} dev eth0 nud reachable`)
+        await h2.reconnect('br1')
+        await holds(h2, 0)
+        await until(
+          'the client knows the holder',
+          async () =>
+            !(await outside.ip('neighbour'))
+              .match(/200 .*/g)
+              ?.join()
+              .includes(`${mac}`),
+        )
+        await answers('a')
+      },
+    )
+
+    await t.test('expires when its agent stays away', async () => {
+      await h1.stopAgent('SIGKILL')
+      await holds(h1, 0)
+      await answers('b')
+    })
+
+    await t.test('is reported if no host is on its LAN', async () => {
+      await start(h3, { name: 'far', service: 'far.shop', labels: 'starling.lan=192.168.9.9:80' })
+      await assertProblem(
+        h3,
+        'lan-address-refused',
+        /no host with a ready container is on that LAN/,
+      )
+      assert.ok(!(await problems(h2)).has('lan-address-refused'))
+    })
+
+    await t.test('stays while the kernel refuses the agent, which is reported', async () => {
+      const recover = await refusing(h2)
+      await assertProblem(h2, 'services-failed', /cannot (hold a LAN address|read or set).*ENOMEM/)
+      await recover()
+      await until('it ends', async () => !(await problems(h2)).has('services-failed'))
+      await answers('b')
+    })
+
+    await t.test('is a metric', async () => {
+      const text = await shell(h2, 'busybox wget -qO- http://127.0.0.1:7872/metrics')
+      assert.match(text, /^starling_service_lan_held{service="web.shop",address="10.1.0.200"} 1$/m)
+      assert.match(text, /^starling_service_containers{service="web.shop",state="ready"} 2$/m)
+    })
+
+    await t.test('goes when its holder leaves', async () => {
+      await h2.ask('Leave', { force: true })
+      await h2.agentEnded()
+      assert.doesNotMatch(
+        await shell(h2, 'ip address; nft list tables; ip route; ip -6 route'),
+        /200\/|inet starling-services|172\.31/,
+      )
+    })
+  }))

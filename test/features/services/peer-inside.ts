@@ -1,0 +1,87 @@
+/** The program of peer.ts. It answers "NAME<CALLER" on its ports, and makes the calls of each input line. */
+
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { connect, createServer, type Socket } from 'node:net'
+import { createInterface } from 'node:readline'
+import type { Call, Order } from './peer.ts'
+
+const [name = '', everywhere = '::'] = process.argv.slice(2)
+const ignore = (): void => undefined
+const answerTo = (address = ''): string => `${name}<${address.replace('::ffff:', '')}`
+const server = () =>
+  createServer((socket) =>
+    socket.on('error', ignore).on('data', (data) => {
+      const answer = answerTo(socket.remoteAddress)
+      socket.write(`${answer.padEnd(Number(data))}\n`)
+    }),
+  )
+const checked = server()
+const kept = new Map<string, Channel>()
+
+interface Channel {
+  ask(bytes: number): Promise<string>
+  close(): void
+}
+
+const udp = createSocket('udp6', (_, from) =>
+  udp.send(answerTo(from.address), from.port, from.address, ignore),
+)
+await Promise.all(
+  [
+    udp.bind(80),
+    checked.listen(8080, everywhere),
+    ...[80, 81].map((port) => server().listen(port)),
+  ].map((each) => once(each, 'listening')),
+)
+console.log('ready')
+for await (const line of createInterface({ input: process.stdin })) void perform(JSON.parse(line))
+process.exit()
+
+async function perform({ id, call, isListening }: Order): Promise<void> {
+  const answers = new Set<string>()
+  if (isListening === true) await once(checked.listen(8080, everywhere), 'listening')
+  if (isListening === false) checked.close()
+  for (let left = call?.count ?? 1; call && left > 0; left -= 1) answers.add(await ask(call))
+  console.log(id, ...[...answers].sort())
+}
+
+async function ask(call: Call): Promise<string> {
+  const channel = kept.get(call.kept ?? '') ?? (call.isUdp ? udpTo(call) : tcpTo(call))
+  if (call.kept) kept.set(call.kept, channel)
+  const silence = Promise.withResolvers<string>()
+  const timer = setTimeout(silence.resolve, call.withinMs ?? 8_000, 'silent')
+  const answer = await Promise.race([
+    channel.ask(call.bytes ?? 0).catch(({ code }) => code),
+    silence.promise,
+  ])
+  clearTimeout(timer)
+  if (!call.kept) channel.close()
+  return answer
+}
+
+function tcpTo({ to, port = 80 }: Call): Channel {
+  const socket: Socket = connect(port, to).on('error', ignore)
+  const lines = createInterface({ input: socket }).on('error', ignore)
+  return {
+    async ask(bytes) {
+      if (socket.errored) throw socket.errored
+      socket.write(`${bytes}`)
+      return String(await once(lines, 'line')).trim()
+    },
+    close: () => socket.destroy(),
+  }
+}
+
+function udpTo({ to, port = 80 }: Call): Channel {
+  const socket = createSocket(to.includes(':') ? 'udp6' : 'udp4').on('error', ignore)
+  const connected = new Promise<void>((resolve) => socket.connect(port, to, resolve))
+  return {
+    async ask() {
+      await connected
+      socket.send('?')
+      return String((await once(socket, 'message'))[0])
+    },
+    close: () => socket.close(),
+  }
+}

@@ -1,0 +1,17 @@
+/** The program of services.ts. It asks for a URL every 10 ms, each time on a new connection. */
+
+import { get } from 'node:http'
+import { text } from 'node:stream/consumers'
+
+const [url = ''] = process.argv.slice(2)
+const asking = setInterval(() => {
+  const report = console.log.bind(null, Date.now())
+  get(url, { agent: false, signal: AbortSignal.timeout(10_000) }, (response) =>
+    text(response).then(
+      (body) => report(response.statusCode, body.split('\n')[0]),
+      (error) => report('failed', error.message),
+    ),
+  ).on('error', ({ message }) => report('failed', message))
+}, 10)
+console.log('ready')
+process.stdin.resume().on('end', () => clearInterval(asking))

@@ -1,0 +1,175 @@
+/** Follows docs/guides/services.md on two booted hosts, under steady requests from the LAN. */
+
+import assert from 'node:assert/strict'
+import type { TestContext } from 'node:test'
+import type { LabHost } from '../../simulations/lab/host.ts'
+import { LineProgram } from '../../simulations/lab/line-program.ts'
+import { until } from '../../simulations/lab/poll.ts'
+import type { DockerHost } from './docker-host.ts'
+import { blockOf } from './guide.ts'
+import { eventually } from './machine.ts'
+
+const guide = blockOf.bind(null, 'docs/guides/services.md')
+const compose = 'docker compose --project-directory store'
+const inside = new URL('./requests-inside.ts', import.meta.url).pathname
+
+interface Answer {
+  /** When the request began. */
+  readonly atMs: number
+  readonly endedAtMs: number
+  /** Such as `200 NAME answers CALLER`. */
+  readonly text: string
+}
+
+async function startRequests({ namespace }: LabHost, url: string) {
+  const answers: Answer[] = []
+  const program = await LineProgram.startIn(
+    namespace,
+    [process.execPath, inside, url],
+    ([at, ...words]) =>
+      answers.push({ atMs: Number(at), endedAtMs: Date.now(), text: words.join(' ') }),
+  )
+  return {
+    answers,
+    /** Resolves when a request from now on has been answered like this. */
+    answered(start: string) {
+      const from = Date.now()
+      return until(
+        () => `${start}, not ${answers.at(-1)?.text}`,
+        () => answers.some(({ atMs, text }) => atMs > from && text.startsWith(start)),
+      )
+    },
+    [Symbol.asyncDispose]: () => program.stop(),
+  }
+}
+
+export async function followServices(
+  t: TestContext,
+  [h1, h2]: readonly [DockerHost, DockerHost],
+  lan: LabHost,
+): Promise<void> {
+  const hostOf = (line: string) => (line.startsWith('h1#') ? h1 : h2)
+  const follow = (line: string) => hostOf(line).sh(line.slice('h1# '.length))
+  const apiOn = (host: DockerHost) => host.sh('docker ps -qf name=store-api')
+  const bothReady = (host: DockerHost) =>
+    eventually(host, 'starling services api.store', /(\n {2}ready .*){2}$/)
+  const addressOf = async () =>
+    JSON.parse(await h1.sh('starling services api.store --json')).services[0].addresses[0]
+  const url = `http://${h1.host.address}:8000/`
+  let address = ''
+
+  await t.test(
+    'nginx reaches a service on both hosts, from a container with two networks',
+    async () => {
+      for (const line of guide('Try it').split('\n')) await follow(line)
+      await bothReady(h1)
+      address = await addressOf()
+      const web = await h1.sh(
+        `docker inspect -f '{{.NetworkSettings.Networks.starling.IPAddress}}' store-web-1`,
+      )
+      await using requests = await startRequests(lan, url)
+      for (const host of [h1, h2])
+        await requests.answered(`200 ${await apiOn(host)} answers ${web}`)
+      for (const host of [h1, h2]) {
+        const calls = `for i in $(seq 40); do timeout 5 busybox wget -qO- http://api; done | cut -d " " -f 1 | sort -u | wc -l`
+        assert.equal(await host.sh(`docker exec store-api-1 sh -c '${calls}'`), '2')
+      }
+      assert.equal(await h1.sh('docker exec store-web-1 musl-lookup api'), address)
+      assert.notEqual(await h1.sh('docker exec store-web-1 musl-lookup store-api-1'), address)
+      assert.match(await h1.sh('starling explain web.store api.store'), /\nOK /)
+    },
+  )
+
+  await t.test('an update of the service loses no request', async () => {
+    await using requests = await startRequests(lan, url)
+    for (const line of guide('Update without losing requests').split('\n')) {
+      await follow(line)
+      await bothReady(h1)
+      await bothReady(h2)
+      await requests.answered(`200 ${await apiOn(hostOf(line))}`)
+    }
+    await requests[Symbol.asyncDispose]()
+    assert.deepEqual(
+      requests.answers.filter(({ text }) => !text.startsWith('200 ')),
+      [],
+    )
+    t.diagnostic(`${requests.answers.length} requests`)
+  })
+
+  await t.test(
+    "the service follows Docker's health check, and leaves out a one-off container",
+    async () => {
+      const health = 'healthcheck: { test: "test -e /tmp/well", interval: 200ms, retries: 1 }'
+      await h2.write(
+        '/root/store/docker-compose.override.yml',
+        `services:\n  api:\n    ${health}\n`,
+      )
+      await h2.sh(`${compose} up -d api; ${compose} run -d --rm --name migrate api`)
+      const shows = (text: RegExp) => eventually(h1, 'starling services api.store', text)
+      await shows(/not ready +store-api-1 on h2 .*health check/)
+      await h2.sh('docker exec store-api-1 touch /tmp/well; docker kill -s HUP store-api-1')
+      await bothReady(h1)
+      assert.doesNotMatch(await shows(/./), /migrate/)
+      await h2.sh('docker pause store-api-1')
+      await shows(/on h2 .*it is paused/)
+      await h2.sh(
+        `docker unpause store-api-1; docker rm -f migrate; rm store/*.override.yml; ${compose} up -d api`,
+      )
+      await bothReady(h1)
+    },
+  )
+
+  await t.test(
+    'new connections avoid a dead host within 5 s, and its container returns after the boot',
+    async () => {
+      await using requests = await startRequests(lan, url)
+      await requests.answered(`200 ${await apiOn(h2)}`)
+      await h2.host.cutOff()
+      const cutAt = Date.now()
+      await until('5 s have passed', () =>
+        requests.answers.some(({ atMs }) => atMs > cutAt + 6_000),
+      )
+      await requests[Symbol.asyncDispose]()
+      // The first retry of a SYN comes after a second.
+      const delayed = requests.answers.filter(
+        ({ atMs, endedAtMs, text }) => endedAtMs > atMs + 900 || !text.startsWith('200 '),
+      )
+      const lastMs = Math.max(...delayed.map(({ atMs }) => atMs)) - cutAt
+      t.diagnostic(`the last connection to the dead host began ${lastMs} ms after the cut`)
+      assert.ok(lastMs < 5_000, `${lastMs} ms`)
+      await h2.boot()
+      await h2.host.reconnect()
+      await bothReady(h1)
+      assert.equal(await addressOf(), address)
+    },
+  )
+
+  await t.test('a LAN address leads to the service, and opens no published port', async () => {
+    const lanAddress = '10.0.1.200'
+    const label = guide('On the LAN', 0, { '192.168.1.200': lanAddress }).replace(/^/gm, '    ')
+    await h1.write('/root/store/docker-compose.override.yml', `services:\n  api:\n${label}\n`)
+    await h1.sh(`${compose} up -d api`)
+    await using requests = await startRequests(lan, `http://${lanAddress}/`)
+    await requests.answered(`200 ${await apiOn(h1)} answers ${lan.address}`)
+    await using published = await startRequests(lan, `http://${lanAddress}:8000/`)
+    await published.answered('failed connect ECONNREFUSED')
+  })
+
+  await t.test('a forgotten service leaves nothing', async () => {
+    const lines = guide('The address').split('\n')
+    for (const line of lines.slice(0, -1)) await follow(line)
+    await eventually(
+      h1,
+      'starling status || true',
+      /api.store refuses connections, because it has no\s+container/,
+    )
+    assert.equal(await addressOf(), address)
+    await follow(lines.at(-1) ?? '')
+    for (const host of [h1, h2])
+      await eventually(
+        host,
+        'nft list tables; ip route; ip address',
+        /^(?!.*(inet starling-services|1\.200|10\.63))/s,
+      )
+  })
+}
