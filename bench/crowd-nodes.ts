@@ -18,6 +18,8 @@ export interface CrowdShape {
   readonly real?: number
   /** Containers with a name on each played node. */
   readonly names?: number
+  /** Services in the cluster, each with a container on three played nodes. */
+  readonly services?: number
   /** How often a tenth of the hosts can be lost and return. */
   readonly outages?: number
 }
@@ -39,7 +41,10 @@ export class CrowdNodes {
   constructor(shape: CrowdShape) {
     const { size, real = 1 } = shape
     this.shape = shape
-    this.pool = { prefix: prefixOf('172.16.0.0/12'), subnetLength: 12 + Math.log2(size) }
+    this.pool = {
+      prefix: prefixOf('172.16.0.0/12'),
+      subnetLength: shape.services ? 22 : 12 + Math.log2(size),
+    }
     const all = Array.from({ length: size }, (_, at) => keyPairFromSeed(seedOf(at))).sort((a, b) =>
       a.id < b.id ? -1 : 1,
     )
@@ -80,6 +85,16 @@ export class CrowdNodes {
       { length: this.shape.names ?? 0 },
       (_, at) => `${prefix.text.replace(/0\/\d+$/, `${at + 2}`)} ${nameOf(index, at)}`,
     ).join('\n')
+    const services = Array.from({ length: 3 * (this.shape.services ?? 0) }, (_, at) => at)
+      .filter((at) => at % this.played.length === index)
+      .map((at, own) => {
+        const [service, address] = [
+          Math.floor(at / 3),
+          prefix.text.replace(/0\/\d+$/, `${own + 2}`),
+        ]
+        return `api/p${service} @${serviceAddressOf(service)},1700000000 #p${service}-api-1 +${address}`
+      })
+      .join('\n')
     const record = recordOf(index, {
       origin: keys.id,
       nextHops: [addressOf(address)],
@@ -91,6 +106,7 @@ export class CrowdNodes {
       tunnel: { port: 4_790, isAlways: false, hasGateway: true },
       paths: { probePort: port, mtu: 1_500, publicAddresses: [], alternates: [] },
       ...(names && { extensions: [['names', names] as const] }),
+      ...(this.shape.services && { extensions: [['services', services] as const] }),
       ...more,
     })
     return sealer(keys)(record)
@@ -105,5 +121,9 @@ export class CrowdNodes {
 
 export const nameOf = (host: number, container: number): string =>
   `project${host}-service-${container}`
+
+/** In the last block of the pool, for which a crowd with services leaves room. */
+export const serviceAddressOf = (service: number): string =>
+  `172.31.${192 + Math.floor(service / 250)}.${1 + (service % 250)}`
 
 export const playedAddress = (index: number): string => `10.0.${16 + (index >> 8)}.${index & 255}`

@@ -61,8 +61,8 @@ export async function enlist(
 /** Figures count only for an agent that takes the played nodes for a healthy cluster. */
 export async function wellOff(host: LabHost): Promise<void> {
   const isWell = async () => {
-    const { convergence, problems } = await host.ask('Status')
-    return convergence.converged && problems.length === 0
+    const status = await host.ask('Status').catch(() => undefined)
+    return status?.convergence.converged && status.problems.length === 0
   }
   await until(() => `the agent is well\n${host.tail()}`, isWell)
 }

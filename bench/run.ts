@@ -31,6 +31,7 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   'name-spread': async () => (await import('./name-spread.ts')).nameSpread,
   pods: async () => (await import('./pods.ts')).pods,
   policy: async () => (await import('./policy.ts')).policy,
+  services: async () => (await import('./services.ts')).services,
   busy: async () => (await import('./busy.ts')).busy,
   page: async () => (await import('./page.ts')).page,
   tunnel: async () => (await import('./tunnel.ts')).tunnel,
