@@ -56,7 +56,10 @@ export class FakeOperator implements Operator {
     if (this.refusal) return this.refusal
     if (command.type === 'allocate') return this.#allocate(command.request)
     if (command.type === 'release') return this.#release(command.attachment)
-    return { ok: false, code: 'internal', message: command.type }
+    const lease = command.type === 'describe' && this.leases.get(command.address.text)
+    if (!lease) return { ok: false, code: 'internal', message: command.type }
+    this.leases.set(lease.address.text, { ...lease, ...command.details })
+    return { ok: true, message: 'described' }
   }
 
   watch(): () => void {

@@ -37,3 +37,10 @@ export function faultsOf(page: Page, origin: string): readonly string[] {
   })
   return faults
 }
+
+/** The page must have `axe.source` as an init script. */
+export async function violations(page: Page): Promise<string[]> {
+  return (await page.evaluate(
+    `axe.run().then(({ violations }) => violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => id + ': ' + html)))`,
+  )) as string[]
+}

@@ -4,21 +4,17 @@
  */
 
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
-import { before, test } from 'node:test'
+import { test } from 'node:test'
 import axe from 'axe-core'
 import type { Page } from 'playwright-core'
-import { buildPage } from '../../../../packaging/page.ts'
 import { startDnsAgent } from '../../../../simulations/lab/dns.ts'
 import { Forward } from '../../../../simulations/lab/forward.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { pointAt } from '../../../../src/features/page/browser/hilbert.ts'
 import { leasedTo, ready, startHosts, subnetOf, until, withLab } from '../../../e2e/lab.ts'
-import { faultsOf, launchBrowser } from '../browser.ts'
+import { faultsOf, launchBrowser, violations } from '../browser.ts'
 
 const port = 7_880
-
-before(() => buildPage(join(import.meta.dirname, '../../../..')))
 
 test("the page shows the cluster's changes to everybody, and loads nothing from elsewhere", async (t) => {
   await withLab('page', async (lab) => {
@@ -205,10 +201,4 @@ async function corner(page: Page, index: number): Promise<string> {
       return 'rgb(' + [r, g, b].join(', ') + ')'
     })()`),
   )
-}
-
-async function violations(page: Page): Promise<string[]> {
-  return (await page.evaluate(
-    `axe.run().then(({ violations }) => violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => id + ': ' + html)))`,
-  )) as string[]
 }

@@ -1,0 +1,81 @@
+/** Tests which of Docker's signals and states make a container unfit for new connections. */
+
+import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import { Descriptions } from '../../../src/features/docker/descriptions.ts'
+import { engineAt } from '../../../src/features/docker/engine.ts'
+import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
+import { startFakeEngine } from '../../cli/fake-engine.ts'
+import { requestOf } from '../../core/addresses/desk.ts'
+import { prefixOf } from '../../core/specimens.ts'
+import { FakeOperator } from './fake-operator.ts'
+
+const [sighup, sigquit, sigkill, sigterm] = [1, 3, 9, 15]
+
+async function running(t: TestContext, config: object = {}) {
+  const fake = await startFakeEngine()
+  t.after(fake.stop)
+  const operator = new FakeOperator(prefixOf('172.16.8.0/22'))
+  const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
+  await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment } })
+  const container = {
+    ...{ Id: 'c', Name: '/api', Image: 'i', State: { Running: true } },
+    Config: { Labels: { 'starling.address': 'auto' }, ...config },
+    NetworkSettings: { Networks: { starling: { IPAddress: '172.16.8.2' } } },
+  }
+  fake.answers.set('/containers/c/json', [[200, container]])
+  fake.answers.set('/images/i/json', [[200, {}]])
+  const clock = new FakeClock()
+  const start = async (): Promise<Descriptions> => {
+    const descriptions = new Descriptions({
+      ...{ operator, clock, engine: engineAt(fake.host) },
+      reportProblem: () => undefined,
+      described: () => undefined,
+    })
+    await descriptions.read('c')
+    return descriptions
+  }
+  const state = () => operator.leases.get('172.16.8.2')?.workload?.state
+  return { descriptions: await start(), start, state, clock }
+}
+
+for (const [StopSignal, stops, other] of [
+  [undefined, sigterm, sighup],
+  [undefined, sigkill, sigquit],
+  ['SIGQUIT', sigquit, sigterm],
+  ['quit', sigquit, sigterm],
+  ['3', sigquit, sigterm],
+  ['SIGRTMIN+3', 37, 34],
+] as const)
+  test(`with the stop signal ${StopSignal ?? 'unset'}, ${stops} stops a container and ${other} does not`, async (t) => {
+    const { descriptions, state } = await running(t, { StopSignal })
+    await descriptions.signalled('c', other)
+    assert.equal(state(), undefined)
+    await descriptions.signalled('c', stops)
+    assert.equal(state(), 'stopping')
+  })
+
+test('a container that outlives its stop signal serves again, also after a restart of the agent', async (t) => {
+  const { descriptions, start, state, clock } = await running(t, { StopTimeout: 60 })
+  await descriptions.signalled('c', sigterm)
+  const restarted = await start()
+  await clock.advance(60_000)
+  await restarted.expireStops()
+  assert.equal(state(), 'stopping')
+  await clock.advance(10_000)
+  await restarted.expireStops()
+  assert.equal(state(), undefined)
+})
+
+test("an event counts over Docker's older answer", async (t) => {
+  const { descriptions, state } = await running(t)
+  await Promise.all([descriptions.read('c'), descriptions.changed('c', { isPaused: true })])
+  assert.equal(state(), 'paused')
+})
+
+test('a container that serves nothing has no state, so that its leases are not written again', async (t) => {
+  const { descriptions, state } = await running(t, { Labels: {} })
+  await descriptions.signalled('c', sigterm)
+  await descriptions.read('c')
+  assert.equal(state(), undefined)
+})
