@@ -17,7 +17,6 @@ import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import type { Translation } from '../../../core/view.ts'
 import type { ServicesView, ServiceView } from '../../offers.ts'
 import { Backends } from './backends.ts'
 import { Directory } from './directory.ts'
@@ -29,7 +28,7 @@ import { type Check, checkOf, type OwnContainer, ownContainers, sidesOf } from '
 import { OwnListings } from './own-listings.ts'
 import { isIn, Ranges } from './ranges.ts'
 import { type Flow, Ruleset } from './ruleset.ts'
-import { translationOf, viewOf, whyUnready } from './views.ts'
+import { Views } from './views.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
@@ -81,7 +80,6 @@ const perSecond = { records: 50, bytes: 300_000 }
 const publishMsMin = 250
 /** A node answers the first service by publishing its own list. */
 const answerMs = 15_000
-const unreadyShown = 5
 
 class Services implements FeaturePart, ServicesView, Work {
   readonly view: FeaturePart['view']
@@ -95,6 +93,7 @@ class Services implements FeaturePart, ServicesView, Work {
   readonly #own: OwnListings
   readonly #lan: Lan
   readonly #ruleset: Ruleset
+  readonly #views: Views
   readonly #list: PacedField
   readonly #timer: Timer
   /** The nodes without a list, and since when. */
@@ -118,7 +117,7 @@ class Services implements FeaturePart, ServicesView, Work {
     this.view = {
       services: this,
       servicesWork: () => this,
-      translationOf: (address) => this.#translationOf(address),
+      translationOf: (address) => this.#views.translationOf(address),
     }
     this.#context = context
     this.#base = base
@@ -135,6 +134,7 @@ class Services implements FeaturePart, ServicesView, Work {
     this.#directory = directory
     this.#backends = new Backends(context, base, directory)
     this.#lan = new Lan(context, base, directory)
+    this.#views = new Views({ base, directory, backends: this.#backends, lan: this.#lan })
     this.#own = new OwnListings(context, {
       base,
       directory,
@@ -213,7 +213,7 @@ class Services implements FeaturePart, ServicesView, Work {
   }
 
   *all(): Generator<ServiceView> {
-    for (const service of this.#directory.all()) yield viewOf(service, this.#backends, this.#base)
+    for (const service of this.#directory.all()) yield this.#views.of(service)
   }
 
   /** An empty list shows that this node can call services. */
@@ -366,9 +366,7 @@ class Services implements FeaturePart, ServicesView, Work {
   #report(ofLan: readonly Problem[], uncovered: readonly Prefix[]): void {
     const { now } = this.#context
     const { cluster, liveness } = this.#base
-    const unready = [...this.#backends.unready].sort()
-    const hasServices = this.#directory.size > 0
-    const unable = (hasServices ? [...this.#unable] : []).flatMap(([node, since]) => {
+    const unable = (this.size > 0 ? [...this.#unable] : []).flatMap(([node, since]) => {
       if (now < since + answerMs) this.#timer.dueBy(since + answerMs)
       return now >= since + answerMs && !isDown(liveness.of(node))
         ? cluster.records.nameOf(node)
@@ -377,19 +375,7 @@ class Services implements FeaturePart, ServicesView, Work {
     const leftOut = this.#isCrowdedOut ? this.own.size : this.#leftOut
     this.#context.report(
       'services',
-      ...unready.slice(0, unreadyShown).flatMap((name, at): Problem | [] => {
-        const service = this.#directory.get(name)
-        if (!service) return []
-        const view = viewOf(service, this.#backends, this.#base)
-        const others = at === unreadyShown - 1 ? unready.length - unreadyShown : 0
-        return {
-          code: 'service-unready',
-          service: view.name,
-          cause: whyUnready(view),
-          isEmpty: view.containers.length === 0,
-          others,
-        }
-      }),
+      ...this.#views.unready(),
       ...ofLan,
       uncovered.length > 0 && {
         code: 'services-shadowed',
@@ -398,25 +384,5 @@ class Services implements FeaturePart, ServicesView, Work {
       unable.length > 0 && { code: 'services-unsupported', nodes: unable.sort() },
       leftOut > 0 && { code: 'services-left-out', services: leftOut },
     )
-  }
-
-  #translationOf(address: Address): Translation | undefined {
-    const served = this.#backends.at(address)
-    const service = served && this.#directory.get(served.service)
-    if (service)
-      return translationOf(viewOf(service, this.#backends, this.#base), served.spread.targets)
-    const onLan = this.#lan.serviceAt(address)
-    if (!onLan) return undefined
-    const view = viewOf(onLan, this.#backends, this.#base)
-    const holders = view.lan.flatMap((each) => (each.address === address.text ? each.holders : []))
-    const targets = this.#backends
-      .containersOf(onLan)
-      .flatMap(({ node, backends }) =>
-        holders.includes(this.#base.cluster.records.nameOf(node)) ? backends : [],
-      )
-      .flatMap((each) =>
-        each.address.family === address.family && !each.unready ? each.address : [],
-      )
-    return translationOf(view, targets, 'LAN ')
   }
 }
