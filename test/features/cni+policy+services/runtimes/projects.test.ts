@@ -271,6 +271,13 @@ test('projects', (t) =>
         const before = await echoes()
         await h1.sh(`docker run --rm --network shop_default --cap-add NET_ADMIN --cap-add NET_RAW ${webImage} \\
         sh -c 'ip address add ${side}/32 dev lo; ping -c 2 -W 1 -i 0.2 -I ${side} ${target}; echo' | grep '2 packets transmitted'`)
+        const api = await h1.sh(
+          `docker inspect -f '{{.NetworkSettings.Networks.starling.IPAddress}}' shop-api-1`,
+        )
+        const spoofing = `POSTROUTING -t nat -p icmp -d ${api} -j SNAT --to-source ${side}`
+        await h2.sh(`iptables -I ${spoofing}
+        docker run --rm --network host --cap-add NET_RAW ${webImage} sh -c 'ping -c 2 -W 1 -i 0.2 ${api}; echo' | grep '2 packets transmitted'
+        iptables -D ${spoofing}`)
         assert.equal(await echoes(), before)
         await h1.sh('docker rm -f shop-api-1')
         await forget('api.shop')
