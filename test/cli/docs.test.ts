@@ -13,7 +13,13 @@ import { after, before, test } from 'node:test'
 import { nodeOf } from '../core/specimens.ts'
 import { type Answered, answers, failure, wrongConfiguration } from '../docs/answers.ts'
 import { type Field, fieldsIn, mismatches, type Shape } from '../docs/shape.ts'
-import { type FakeAgent, namesView, startFakeAgent, troubledView } from './fake-agent.ts'
+import {
+  type FakeAgent,
+  namesView,
+  servicesView,
+  startFakeAgent,
+  troubledView,
+} from './fake-agent.ts'
 import { type FakeEngine, startFakeEngine } from './fake-engine.ts'
 import { run, start } from './run.ts'
 
@@ -31,7 +37,8 @@ before(async () => {
     isUserspace: false,
     relays: [view.self],
   }
-  agent = await startFakeAgent({ ...view, names: namesView, own: { ...view.own, wireguard } })
+  const own = { ...view.own, wireguard }
+  agent = await startFakeAgent({ ...view, names: namesView, services: servicesView, own })
   engine = await startFakeEngine()
   // Runtimes would prefer this network to starling's.
   writeFileSync(join(directory, '00-other.conf'), '{}')

@@ -14,7 +14,7 @@ import type { PathView } from '../../src/core/paths/findings.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { AgentView, RouteView } from '../../src/core/view.ts'
 import { features } from '../../src/features/features.ts'
-import type { NamesView } from '../../src/features/offers.ts'
+import type { NamesView, ServicesView } from '../../src/features/offers.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 import type { Inspection } from '../../src/ports/inspection.ts'
 import type { Offers } from '../../src/ports/offers.ts'
@@ -240,6 +240,30 @@ export const namesView: NamesView = {
   nameOf: () => undefined,
   ownerOf: () => undefined,
   all: () => [{ names: ['db'], addresses: [addressOf('172.16.4.7')], node: nodeB }],
+}
+
+export const servicesView: ServicesView = {
+  revision: 1,
+  size: 1,
+  addressesOf: () => [],
+  nameOf: () => undefined,
+  all: () => [
+    {
+      name: 'db.shop',
+      addresses: ['172.31.200.7'],
+      containers: [
+        {
+          name: 'db',
+          addresses: ['172.16.4.7'],
+          node: nodeB,
+          nodeName: 'b',
+          ready: true,
+          reason: '',
+        },
+      ],
+      lan: [{ address: '192.168.1.200', holders: ['b'] }],
+    },
+  ],
 }
 
 export function healthyView(): AgentView {
