@@ -22,8 +22,11 @@ export interface Workload {
   readonly state?: ContainerState
 }
 
-/** `starting`: its health check has not passed yet. `one-off`: `compose run` has made it for another command. */
-export type ContainerState = 'starting' | 'unhealthy' | 'paused' | 'stopping' | 'one-off'
+/**
+ * `unread`: its labels have not been read yet. `starting`: its health check has not passed yet. `one-off`: `compose run`
+ * has made it for another command.
+ */
+export type ContainerState = 'unread' | 'starting' | 'unhealthy' | 'paused' | 'stopping' | 'one-off'
 
 export type Label = readonly [key: string, value: string]
 

@@ -11,7 +11,6 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Containers } from '../../ports/containers.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { DnsServer, StartGate } from '../offers.ts'
-import { mayServe } from '../offers.ts'
 import type { Answer, Caller } from './caller.ts'
 import { DelQueue } from './del-queue.ts'
 import { withPodmanLabels } from './podman-labels.ts'
@@ -168,10 +167,8 @@ export class CallHandler {
 
   /** `former`: existing leases, whose addresses are used again. */
   async #allocate(request: AddRequest, former: readonly Lease[], call: Call): Promise<Answer> {
-    const read = request.isPodman ? await withPodmanLabels(request, request.attachment.id) : request
-    const needsLabels =
-      this.#host.startGate || (!(read instanceof Failure) && mayServe(read.workload))
-    const described = needsLabels ? read : request
+    const [{ id }, isolates] = [request.attachment, this.#host.startGate !== undefined]
+    const described = request.isPodman ? await withPodmanLabels(request, { id, isolates }) : request
     if (described instanceof Failure) return failed(described, call)
     const { attachment, name, naming, workload, witness, mac, conf } = described
     const subnets = this.#host.operator.view().ipam.subnets.map(({ prefix }) => prefix)

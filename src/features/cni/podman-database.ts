@@ -13,11 +13,22 @@ const usualRoot = '/var/lib/containers/storage'
 const busy = { tries: 30, pauseMs: 10 }
 const sqlite = { unknownTable: 1, busy: 5 }
 
-/** Empty without a database that has the container. A text names the file, and why it cannot be read. */
+export class Unreadable {
+  /** Names the file and the cause. */
+  readonly text: string
+  readonly isLocked: boolean
+
+  constructor(file: string, thrown: unknown) {
+    this.text = `${file} (${reasonOf(thrown)})`
+    this.isLocked = objectOf(thrown).errcode === sqlite.busy
+  }
+}
+
+/** Empty without a database that has the container. */
 export async function readPodman(
   table: 'ContainerConfig' | 'ContainerState',
   id: string,
-): Promise<JsonObject | string> {
+): Promise<JsonObject | Unreadable> {
   const file = join(await graphRoot(), 'db.sql')
   // podman kept another kind of database before version 4.8, and still does after an upgrade.
   if (!existsSync(file)) return {}
@@ -32,7 +43,7 @@ export async function readPodman(
     } catch (thrown) {
       const { errcode } = objectOf(thrown)
       if (errcode === sqlite.unknownTable) return {}
-      if (errcode !== sqlite.busy || tries === busy.tries) return `${file} (${reasonOf(thrown)})`
+      if (errcode !== sqlite.busy || tries === busy.tries) return new Unreadable(file, thrown)
     }
     await sleep(busy.pauseMs)
   }

@@ -4,24 +4,40 @@
  */
 
 import { containerNaming } from '../../core/addresses/naming.ts'
-import { starlingLabels, workloadOf } from '../../core/addresses/workload.ts'
-import { asTexts, objectOf } from '../../wire/files/foreign-json.ts'
+import { starlingLabels, type Workload, workloadOf } from '../../core/addresses/workload.ts'
+import { asTexts, type JsonObject, objectOf } from '../../wire/files/foreign-json.ts'
 import { mayServe } from '../offers.ts'
-import { readPodman } from './podman-database.ts'
+import { readPodman, Unreadable } from './podman-database.ts'
 import type { Description } from './wire/description.ts'
 import { Failure } from './wire/failure.ts'
 
-/** Without a database that has the container, the description stays as it is. */
+type Details = Pick<Description, 'workload' | 'naming'>
+
+/** Network policy needs the labels before the container starts. Without it, only a service's count, and they may come later. */
 export async function withPodmanLabels<T extends Description>(
   described: T,
-  id: string,
+  { id, isolates }: { readonly id: string; readonly isolates: boolean },
 ): Promise<T | Failure> {
   const config = await readPodman('ContainerConfig', id)
-  if (typeof config === 'string')
+  const { workload } = described
+  if (!(config instanceof Unreadable))
+    return { ...described, ...(isolates ? detailsIn : servingDetailsIn)(config, workload) }
+  if (isolates)
     return new Failure(
       'tryLater',
-      `network policy cannot read the container's labels in ${config}: start it again, or let the agent read that file`,
+      `network policy cannot read the container's labels in ${config.text}: start it again, or let the agent read that file`,
     )
+  return config.isLocked ? { ...described, workload: { ...workload, state: 'unread' } } : described
+}
+
+/** Undefined for a container that belongs to no service. */
+export function servingDetailsIn(config: JsonObject, given: Workload): Details | undefined {
+  const details = detailsIn(config, given)
+  return mayServe(details.workload) ? details : undefined
+}
+
+/** Without a database that has the container, the description stays as it is. */
+function detailsIn(config: JsonObject, given: Workload): Details {
   // podman merges the image's labels with those of the command.
   const command = asTexts(config.CreateCommand) ?? []
   const all = Object.entries(objectOf(config.labels)).map(
@@ -32,14 +48,13 @@ export async function withPodmanLabels<T extends Description>(
   )
   const project = own.get('com.docker.compose.project')?.toLowerCase()
   const workload = workloadOf({
-    ...described.workload,
+    ...given,
     ...(project && { project, service: own.get('com.docker.compose.service') }),
-    labels: [...new Map([...(described.workload.labels ?? []), ...starlingLabels(own)])],
+    labels: [...new Map([...(given.labels ?? []), ...starlingLabels(own)])],
     imageLabels: starlingLabels(all.filter(([key]) => !own.has(key))),
   })
   const state = 'id' in config && mayServe(workload) ? 'starting' : undefined
   return {
-    ...described,
     workload: workloadOf({ ...workload, state }),
     naming: containerNaming(workload),
   }

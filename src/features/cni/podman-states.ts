@@ -2,13 +2,18 @@
 
 import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { type ContainerState, workloadOf } from '../../core/addresses/workload.ts'
+import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
+import { type ContainerState, type Workload, workloadOf } from '../../core/addresses/workload.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { repeat } from '../../ports/clock.ts'
 import type { Listener } from '../../ports/listener.ts'
 import { asTexts, type JsonObject, objectIn, objectOf } from '../../wire/files/foreign-json.ts'
 import { mayServe } from '../offers.ts'
-import { readPodman } from './podman-database.ts'
+import { readPodman, Unreadable } from './podman-database.ts'
+import { servingDetailsIn } from './podman-labels.ts'
+
+/** False if podman does not say. */
+type Found = ContainerState | 'running' | false
 
 const pollMs = 200
 /** By podman's numbers. */
@@ -30,21 +35,18 @@ export function followPodman({
 
   const poll = async (): Promise<number | undefined> => {
     isWanted = false
-    const leases = ipam
-      .leases()
-      .filter((each) => each.attachment.door === 'cni' && mayServe(each.workload))
     const known = configs
     configs = new Map()
+    const leases = ipam.leases().filter(isFollowed)
     for (const [id, all] of Map.groupBy(leases, ({ attachment }) => attachment.id)) {
       const config = known.get(id) ?? (await readPodman('ContainerConfig', id))
-      if (typeof config === 'object') configs.set(id, config)
-      isWanted ||= typeof config === 'string' || 'id' in config
-      const found = typeof config === 'object' && 'id' in config && (await stateOf(id, config))
-      const state = found === 'running' ? undefined : found
-      for (const { attachment, address, workload } of all) {
-        if (state === false || state === workload?.state) continue
-        const details = { workload: workloadOf({ ...workload, state }) }
-        await operator.command({ type: 'describe', attachment, address, details })
+      isWanted ||= config instanceof Unreadable || 'id' in config
+      if (config instanceof Unreadable) continue
+      configs.set(id, config)
+      const found = 'id' in config && (await stateOf(id, config))
+      for (const { attachment, address, workload = {} } of all) {
+        const details = changeOf(workload, config, found)
+        if (details) await operator.command({ type: 'describe', attachment, address, details })
       }
     }
     if (!isWanted) polling = undefined
@@ -64,13 +66,24 @@ export function followPodman({
   }
 }
 
-/** Returns false if the database does not answer. */
-async function stateOf(
-  id: string,
-  config: JsonObject,
-): Promise<ContainerState | 'running' | false> {
+const isFollowed = ({ attachment, workload }: Lease): boolean =>
+  attachment.door === 'cni' && (mayServe(workload) || workload?.state === 'unread')
+
+function changeOf(workload: Workload, config: JsonObject, found: Found): LeaseDetails | undefined {
+  const state = found === 'running' ? undefined : found
+  if (workload.state === 'unread')
+    return (
+      servingDetailsIn(config, workload) ?? {
+        workload: workloadOf({ ...workload, state: undefined }),
+      }
+    )
+  if (state === false || state === workload.state) return undefined
+  return { workload: workloadOf({ ...workload, state }) }
+}
+
+async function stateOf(id: string, config: JsonObject): Promise<Found> {
   const stored = await readPodman('ContainerState', id)
-  if (typeof stored === 'string') return false
+  if (stored instanceof Unreadable) return false
   const state = states.get(stored.state) ?? 'starting'
   const [test = 'NONE'] = asTexts(objectOf(config.healthcheck).Test) ?? []
   if (state !== 'running' || test.toUpperCase() === 'NONE') return state

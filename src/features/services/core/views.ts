@@ -14,6 +14,7 @@ import type { Lan } from './lan.ts'
 import type { Backend } from './listing.ts'
 
 const reasons = new Map([
+  ['unread', 'its labels have not been read yet'],
   ['starting', 'its health check has not passed yet'],
   ['unhealthy', 'its health check fails'],
   ['paused', 'it is paused'],

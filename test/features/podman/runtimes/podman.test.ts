@@ -1,6 +1,7 @@
 /** Follows docs/guides/podman.md on a host with the command and Docker beside podman, and on one with only the image. */
 
 import assert from 'node:assert/strict'
+import { basename } from 'node:path'
 import { test } from 'node:test'
 import { unusedBlock } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
@@ -87,6 +88,19 @@ test('podman', (t) =>
       )
     })
 
+    await t.test('serves a service although its database was locked at the start', async () => {
+      const plugin = await h1.sh('ls /usr/local/libexec/netavark/*')
+      const moved = `/opt/${basename(plugin)}`
+      await h1.sh(`mv ${plugin} ${moved}`)
+      await h1.write(plugin, whileLocked(moved), 0o755)
+      await h1.sh(`${run} -d --name api --label starling.address=auto ${webImage}
+        mv ${moved} ${plugin}`)
+      const shown = await eventually(h1, 'starling services api', /\n {2}ready/)
+      await sourceSeen(h1, { exec, target: shown.split(/\s+/)[1] ?? '' })
+      await h1.sh('podman rm -f --time 0 api')
+      await eventually(h1, 'starling services api --forget')
+    })
+
     await t.test('says what is missing or in the way', async () => {
       await fails(h1, `${run} --rm -p 2000-2399:2000-2399 ${webImage} true`, /at most 100 ports/)
       await h1.sh('mv /usr/lib/cni/bridge /opt')
@@ -117,6 +131,14 @@ test('podman', (t) =>
       await sourceSeen(h2, { exec, target: await addressIn(h1, 'docker exec web') })
     })
   }))
+
+/** A program that runs another one while it holds podman's database, as a second podman may. */
+const whileLocked = (program: string): string => `#!${process.execPath}
+const database = new (require('node:sqlite').DatabaseSync)('/var/lib/containers/storage/db.sql', { timeout: 9000 })
+database.exec('BEGIN EXCLUSIVE')
+process.exitCode = require('node:child_process').spawnSync('${program}', process.argv.slice(2), { stdio: 'inherit' }).status
+database.close()
+`
 
 async function fails(machine: Machine, script: string, message: RegExp): Promise<void> {
   const { exitCode, stderr } = await machine.attempt(script)
