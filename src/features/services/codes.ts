@@ -111,7 +111,7 @@ export const codes = {
     examples: [{ services: 12 }],
     describe: ({ services }) =>
       warn(
-        `other hosts do not know this host's containers of ${counted(services, 'service')}, which its record has no room for`,
+        `other hosts do not know all of this host's containers of ${counted(services, 'service')}, which its record has no room for`,
         'use shorter names, or move containers to other hosts',
       ),
     check: '`starling services` on another host',

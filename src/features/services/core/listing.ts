@@ -74,6 +74,24 @@ export const lineOf = ({ service, claims, containers, lan, until, forgets }: Lis
     ...(forgets > 0 ? [`!${forgets}`] : []),
   ].join(' ')
 
+/** Returns how many containers each service may list, at least one, so that a large service crowds out no other. */
+export function containersMaxOf(listings: readonly Listing[], bytesMax: number): number {
+  const serving = listings.filter(({ containers }) => containers.length > 0)
+  const fits = (count: number) => linesOf(serving, count).join('\n').length <= bytesMax
+  let [low, high] = [1, Math.max(1, ...serving.map(({ containers }) => containers.length))]
+  if (fits(high)) return high
+  while (high - low > 1) {
+    const middle = (low + high) >> 1
+    if (fits(middle)) low = middle
+    else high = middle
+  }
+  return low
+}
+
+/** The oldest containers stay, because a container that leaves the list loses its connections. */
+export const linesOf = (listings: readonly Listing[], containersMax?: number): string[] =>
+  listings.map((each) => lineOf({ ...each, containers: each.containers.slice(0, containersMax) }))
+
 /** Skips what it does not understand, which later versions may add. */
 export function listingOn(line: string): Listing | undefined {
   const [service = '', ...words] = line.split(' ')

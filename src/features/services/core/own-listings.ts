@@ -8,7 +8,7 @@ import type { Problem } from '../../../core/note.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Directory } from './directory.ts'
 import { titleOf } from './labels.ts'
-import { type AddressClaim, emptyListing, type LanOffer, type Listing, lineOf } from './listing.ts'
+import { type AddressClaim, emptyListing, type LanOffer, type Listing, linesOf } from './listing.ts'
 import type { OwnContainer } from './own-containers.ts'
 import type { Ranges } from './ranges.ts'
 
@@ -39,10 +39,10 @@ export class OwnListings {
   }
 
   /** Those without containers come last, so that they are the first not to fit into the record. */
-  get lines(): string[] {
+  get all(): Listing[] {
     const rank = ({ containers, until, forgets }: Listing) =>
       containers.length > 0 ? 0 : 1 / (forgets > 0 ? Number.MAX_SAFE_INTEGER : until)
-    return [...this.#listings.values()].sort((a, b) => rank(a) - rank(b)).map(lineOf)
+    return [...this.#listings.values()].sort((a, b) => rank(a) - rank(b))
   }
 
   has(service: string): boolean {
@@ -157,7 +157,7 @@ export class OwnListings {
   }
 
   #settle(): void {
-    this.#world.directory.update(this.#context.config.self, this.lines.join('\n'))
+    this.#world.directory.update(this.#context.config.self, linesOf(this.all).join('\n'))
     this.#world.settle()
   }
 

@@ -24,6 +24,7 @@ import { servicesField } from './dormant.ts'
 import type { Seat } from './election.ts'
 import { dnsNameOf, titleOf } from './labels.ts'
 import { Lan, type LanOutcome } from './lan.ts'
+import { containersMaxOf, linesOf } from './listing.ts'
 import { type Check, checkOf, type OwnContainer, ownContainers, sidesOf } from './own-containers.ts'
 import { OwnListings } from './own-listings.ts'
 import { isIn, Ranges } from './ranges.ts'
@@ -349,18 +350,21 @@ class Services implements FeaturePart, ServicesView, Work {
     this.#sides = sidesOf(leases, { isolates: this.#isolates })
     // The last run's list says more than leases that cannot be read, or a kernel that has not been.
     if (this.#base.ipam.isUnreadable || !this.#context.isMet('kernel')) {
-      this.#list.text = this.#own.lines.join('\n')
+      this.#list.text = linesOf(this.#own.all).join('\n')
       return
     }
     this.#lan.wish(containers)
     problems.push(...this.#own.update(containers, this.#lan.offersOf))
     this.#context.report('services/containers', ...problems)
-    const { lines } = this.#own
+    const { all } = this.#own
+    const containersMax = containersMaxOf(all, servicesField.bytesMax)
+    const lines = linesOf(all, containersMax)
     // A container that stops must not wait for its turn behind those that have started.
     const isUrgent = this.#backends.removals > removals || this.#lan.isWished
-    const services = new Set(containers.map(({ service }) => service)).size
     const fitting = lines.length - this.#list.set(lines, isUrgent ? 'urgent' : 'can-wait')
-    this.#leftOut = Math.max(0, services - fitting)
+    this.#leftOut = all.filter(
+      (each, at) => each.containers.length > (at < fitting ? containersMax : 0),
+    ).length
   }
 
   #report(ofLan: readonly Problem[], uncovered: readonly Prefix[]): void {

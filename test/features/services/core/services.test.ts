@@ -288,6 +288,24 @@ describe('an agent', () => {
     )
   })
 
+  it('lists as many containers of a large service as fit, and keeps room for the other services', () => {
+    const [table, a, b] = cluster(2)
+    const all = Array.from({ length: 500 }, () => run(table, a, 'api.shop'))
+    const db = run(table, a, 'db.shop')
+    table.pass(5_000)
+    const targets = (host: Host, name: string) => targetsIn(host, addressIn(host, name)) ?? []
+    assert.deepEqual(targets(b, 'db.shop'), [db.address])
+    const { length } = targets(b, 'api.shop')
+    assert.ok(length > 400 && length < 500, `${length}`)
+    const oldest = all.slice(0, length).map(({ address }) => address)
+    assert.deepEqual(targets(b, 'api.shop'), oldest.sort())
+    assert.equal(targets(a, 'api.shop').length, 500)
+    assert.deepEqual(problemsOf(a), [{ code: 'services-left-out', services: 1 }])
+    for (const each of all.slice(0, 100)) each.stop()
+    table.pass(5_000)
+    assert.deepEqual([targets(b, 'api.shop').length, problemsOf(a)], [400, []])
+  })
+
   it('asks for the code only when it sees a service, and keeps its rules and its list until it has that', () => {
     const [table, a] = cluster(1, { parts: [createDormant] })
     receive(table, a, '')
