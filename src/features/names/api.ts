@@ -5,6 +5,7 @@ import type { FeatureApi } from '../../api/feature.ts'
 import { inTurns } from '../../api/in-turns.ts'
 import { readProto } from '../../api/read-proto.ts'
 import { domain, nameserver } from '../../core/addresses/naming.ts'
+import { compareTexts } from '../../core/text/order.ts'
 import type { AgentView } from '../../core/view.ts'
 import files from './proto/files.json' with { type: 'json' }
 import type { NameMessage } from './proto/starling.ts'
@@ -38,7 +39,7 @@ async function nameMessages({ names, services, nodes, own }: AgentView): Promise
       })
     }),
   )
-  return messages.sort((a, b) => compare(a.name, b.name) || compare(a.nodeName, b.nodeName))
+  return messages.sort(
+    (a, b) => compareTexts(a.name, b.name) || compareTexts(a.nodeName, b.nodeName),
+  )
 }
-
-const compare = (a: string, b: string): number => Number(a > b) - Number(a < b)

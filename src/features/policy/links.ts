@@ -1,8 +1,9 @@
 /** Reads the ports of the bridge, and what is behind them: often while a new container has none, otherwise seldom. */
 
 import { existsSync } from 'node:fs'
-import { type LinkFacts, readLink, writeLinkQuestion } from '../../adapters/netlink/link-message.ts'
+import type { LinkFacts } from '../../adapters/netlink/link-message.ts'
 import { solicit } from '../../adapters/netlink/neighbours.ts'
+import { macText, peerMacs } from '../../adapters/netlink/peer-macs.ts'
 import { dumpLinks, dumpNeighbours } from '../../adapters/netlink/reader.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
@@ -103,24 +104,6 @@ async function readLinks(
   return { links, unbound }
 }
 
-/** Leaves out containers that have gone meanwhile. */
-async function peerMacs(
-  socket: RequestSocket,
-  ports: readonly LinkFacts[],
-): Promise<Map<number, string>> {
-  const macs = new Map<number, string>()
-  const veths = ports.flatMap(({ ifindex, peer }) => (peer ? { ifindex, peer } : []))
-  await socket.askEach(
-    veths,
-    (writer, { peer }) => writeLinkQuestion(writer, peer),
-    (message, { ifindex }) => {
-      const link = readLink(message)
-      if (link) macs.set(ifindex, macText(Buffer.from(link.mac).toString('hex')))
-    },
-  )
-  return macs
-}
-
 async function askNeighbours(
   socket: RequestSocket,
   ifindex: number,
@@ -158,5 +141,3 @@ async function addressesBehind(
     }
   return found
 }
-
-const macText = (hex: string): string => hex.replace(/..(?!$)/g, '$&:')

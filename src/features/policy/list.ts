@@ -2,6 +2,7 @@
 
 import { run } from '../../adapters/firewall/program.ts'
 import { families } from '../../core/kernel/tables/table.ts'
+import { compareTexts } from '../../core/text/order.ts'
 import { sharedRun } from '../../ports/shared-run.ts'
 import type { PolicyLists } from './api.ts'
 import { type DirectionName, isolatedSet } from './core/connection-rules.ts'
@@ -23,7 +24,7 @@ export const containerLister = (policy: PolicyView, table: string): PolicyLists[
         ingress: ingress(container),
         egress: egress(container),
       }))
-      .sort((a, b) => Number(a.name > b.name) - Number(a.name < b.name))
+      .sort((a, b) => compareTexts(a.name, b.name))
   })
 
 async function describer(

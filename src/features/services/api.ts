@@ -5,6 +5,7 @@ import type { FeatureApi } from '../../api/feature.ts'
 import { inTurns } from '../../api/in-turns.ts'
 import { readProto } from '../../api/read-proto.ts'
 import { domain } from '../../core/addresses/naming.ts'
+import { compareTexts } from '../../core/text/order.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { ServiceView } from '../offers.ts'
 import files from './proto/files.json' with { type: 'json' }
@@ -47,7 +48,7 @@ export const status: FeatureApi['status'] = ({ services }) => ({ services: servi
 
 async function servicesIn({ services }: AgentView, asked: string): Promise<ServiceView[]> {
   const all = await inTurns(Iterator.from(services?.all() ?? []))
-  if (asked === '') return all.sort((a, b) => Number(a.name > b.name) - Number(a.name < b.name))
+  if (asked === '') return all.sort((a, b) => compareTexts(a.name, b.name))
   const addresses =
     services?.addressesOf(asked.toLowerCase().replace(/\.$/, '').replace(`.${domain}`, '')) ?? []
   const exact = all.filter(({ name }) => name === asked)

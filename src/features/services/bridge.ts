@@ -1,7 +1,7 @@
 /** Reads which containers are on the bridge, and lets those of services call themselves. */
 
-import { readLink, writeLinkQuestion } from '../../adapters/netlink/link-message.ts'
 import type { MessageWriter } from '../../adapters/netlink/message.ts'
+import { macText, peerMacs } from '../../adapters/netlink/peer-macs.ts'
 import { dumpLinks } from '../../adapters/netlink/reader.ts'
 import { linkAttribute, messageType } from '../../adapters/netlink/rtnetlink.ts'
 import type { RequestSocket } from '../../adapters/netlink/socket.ts'
@@ -33,18 +33,8 @@ export class Bridge {
   async read(serving: readonly string[]): Promise<BridgeFacts> {
     const links = await dumpLinks(this.#socket)
     const bridge = links.find(({ name }) => name === this.#name)
-    const ports = links.flatMap(({ ifindex, master, peer }) =>
-      peer && master === bridge?.ifindex ? { ifindex, peer } : [],
-    )
-    const macs = new Map<number, string>()
-    await this.#socket.askEach(
-      ports,
-      (writer, { peer }) => writeLinkQuestion(writer, peer),
-      (message, { ifindex }) => {
-        const link = readLink(message)
-        if (link) macs.set(ifindex, macText(link.mac))
-      },
-    )
+    const ports = bridge ? links.filter(({ master }) => master === bridge.ifindex) : []
+    const macs = await peerMacs(this.#socket, ports)
     const present = new Set(macs.values())
     this.#absent = this.#absent.filter((mac) => !present.has(mac))
     const wanted = [...macs].filter(([, mac]) => serving.includes(mac)).map(([ifindex]) => ifindex)
@@ -65,8 +55,3 @@ function writeHairpin(writer: MessageWriter, ifindex: number): void {
     writer.attributeNested(portData, () => writer.attributeBytes(hairpinMode, Uint8Array.of(1))),
   )
 }
-
-const macText = (mac: Uint8Array): string =>
-  Buffer.from(mac)
-    .toString('hex')
-    .replace(/..(?!$)/g, '$&:')

@@ -142,10 +142,6 @@ export const codes = {
     examples: [{}],
     describe: () => debug('wrote the rules for service addresses'),
   }),
-  'unknown-service': {
-    meaning: 'No service has this name.',
-    fix: '`starling services` lists them.',
-  },
   'service-in-use': {
     meaning: 'A service that has containers cannot be forgotten.',
     fix: 'Remove its containers first. If their host is dead, evict it.',

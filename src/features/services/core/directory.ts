@@ -2,6 +2,7 @@
 
 import { type Address, compareAddresses } from '../../../core/ip/address.ts'
 import type { NodeId } from '../../../core/records/record.ts'
+import { compareTexts } from '../../../core/text/order.ts'
 import { type AddressClaim, type Listing, listingOn } from './listing.ts'
 
 export interface Service {
@@ -71,8 +72,9 @@ export class Directory {
     const pinning = all.filter(({ isPinned }) => isPinned).map(({ service }) => service)
     const counts = (each: Rival) =>
       each.hasContainers || pinning.every((service) => service === each.service)
-    return all.filter(counts).sort((a, b) => a.since - b.since || compare(a.service, b.service))[0]
-      ?.service
+    return all
+      .filter(counts)
+      .sort((a, b) => a.since - b.since || compareTexts(a.service, b.service))[0]?.service
   }
 
   update(node: NodeId, text: string): void {
@@ -116,7 +118,7 @@ export class Directory {
     for (const name of this.#stale) for (const other of this.#reindex(name)) concerned.add(other)
     this.#stale.clear()
     for (const name of concerned) {
-      const listings = this.#listingsOf(name).sort(([a], [b]) => compare(a, b))
+      const listings = this.#listingsOf(name).sort(([a], [b]) => compareTexts(a, b))
       if (listings.length === 0) this.#services.delete(name)
       else this.#services.set(name, { name, claims: this.#claimsOf(name), listings })
     }
@@ -174,5 +176,3 @@ export class Directory {
     )
   }
 }
-
-export const compare = (a: string, b: string): number => Number(a > b) - Number(a < b)

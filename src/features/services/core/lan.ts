@@ -7,7 +7,8 @@ import { isGone } from '../../../core/liveness/observations.ts'
 import type { Problem } from '../../../core/note.ts'
 import { isSameSite, type NodeId } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
-import { compare, type Directory, type Service } from './directory.ts'
+import { compareTexts } from '../../../core/text/order.ts'
+import type { Directory, Service } from './directory.ts'
 import type { Neighbour, Seat } from './election.ts'
 import { titleOf } from './labels.ts'
 import type { LanOffer, LanTenure } from './listing.ts'
@@ -108,7 +109,7 @@ export class Lan {
       const { address, service, containers } = wish
       const offers = this.#offersFor(address)
       const [owner] = offers.toSorted(
-        (a, b) => Number(!a.tenure) - Number(!b.tenure) || compare(a.service, b.service),
+        (a, b) => Number(!a.tenure) - Number(!b.tenure) || compareTexts(a.service, b.service),
       )
       const others = offers.filter((each) => each.service === service && each.node !== self)
       const [place, targets] = [this.#placeOf(wish), targetsOf(wish)]
