@@ -1,6 +1,7 @@
 /** Lists, creates and removes networks with the command `podman`, which has no daemon to ask. */
 
 import { execFile } from 'node:child_process'
+import { shellWord } from '../../core/text/shell-word.ts'
 import { CodedError } from '../../ports/thrown.ts'
 
 export class PodmanError extends CodedError<'no-podman' | 'podman-refused'> {}
@@ -67,9 +68,6 @@ const createWords = ({ name, driver, options }: Network): readonly string[] => [
   ...[...options].flatMap(([key, value]) => ['--opt', `${key}=${value}`]),
   name,
 ]
-
-const shellWord = (word: string): string =>
-  /^[\w./=-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
 
 const answerMs = 45_000
 

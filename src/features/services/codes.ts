@@ -2,6 +2,7 @@
 
 import { debug, event, info, problem, type Reported, warn } from '../../core/codes/code.ts'
 import { counted, listed } from '../../core/text/listed.ts'
+import { shellWord } from '../../core/text/shell-word.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -26,7 +27,7 @@ export const codes = {
       warn(
         `the service ${service} refuses connections, because ${cause}${others > 0 ? `; so ${others === 1 ? 'does' : 'do'} ${counted(others, 'other')}` : ''}`,
         isEmpty
-          ? `start one; if the service has gone for good, run starling services ${service} --forget`
+          ? `start one; if the service has gone for good, run starling services ${shellWord(service)} --forget`
           : 'repair or start a container; starling services lists all',
       ),
     check: '`starling services`',

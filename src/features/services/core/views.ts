@@ -5,6 +5,7 @@ import type { Address } from '../../../core/ip/address.ts'
 import { isGone } from '../../../core/liveness/observations.ts'
 import type { Problem } from '../../../core/note.ts'
 import { counted, listed } from '../../../core/text/listed.ts'
+import { shellWord } from '../../../core/text/shell-word.ts'
 import type { Translation } from '../../../core/view.ts'
 import type { ServiceView } from '../../offers.ts'
 import type { Backends } from './backends.ts'
@@ -118,7 +119,7 @@ function translation(view: ServiceView, targets: readonly Address[], place = '')
   return {
     text: `the ${place}address of the service ${view.name}, ${where}`,
     targets,
-    fix: `starling services ${view.name} shows its containers`,
+    fix: `starling services ${shellWord(view.name)} shows its containers`,
   }
 }
 
