@@ -24,25 +24,28 @@ export class Unreadable {
   }
 }
 
-/** Empty without a database that has the container. */
+/** Returns the rows by id. It has none for a container that is in no database. */
 export async function readPodman(
   table: 'ContainerConfig' | 'ContainerState',
-  id: string,
-): Promise<JsonObject | Unreadable> {
+  ids: readonly string[],
+): Promise<Map<string, JsonObject> | Unreadable> {
+  if (ids.length === 0) return new Map()
   const file = join(await graphRoot(), 'db.sql')
   // podman kept another kind of database before version 4.8, and still does after an upgrade.
-  if (!existsSync(file)) return {}
+  if (!existsSync(file)) return new Map()
   const { DatabaseSync } = process.getBuiltinModule('node:sqlite')
   for (let tries = 1; ; tries += 1) {
     try {
       using database = new DatabaseSync(file, { readOnly: true })
-      const row = database
-        .prepare(`SELECT CAST(JSON AS TEXT) AS text FROM ${table} WHERE ID = ?`)
-        .get(id)
-      return objectIn(String(row?.text ?? ''))
+      const rows = database
+        .prepare(
+          `SELECT ID, CAST(JSON AS TEXT) AS text FROM ${table} WHERE ID IN (SELECT value FROM json_each(?))`,
+        )
+        .all(JSON.stringify(ids))
+      return new Map(rows.map(({ ID, text }) => [String(ID), objectIn(String(text))]))
     } catch (thrown) {
       const { errcode } = objectOf(thrown)
-      if (errcode === sqlite.unknownTable) return {}
+      if (errcode === sqlite.unknownTable) return new Map()
       if (errcode !== sqlite.busy || tries === busy.tries) return new Unreadable(file, thrown)
     }
     await sleep(busy.pauseMs)

@@ -18,16 +18,19 @@ export async function withPodmanLabels<T extends Description>(
   described: T,
   { id, isolates }: { readonly id: string; readonly isolates: boolean },
 ): Promise<T | Failure> {
-  const config = await readPodman('ContainerConfig', id)
+  const read = await readPodman('ContainerConfig', [id])
   const { workload } = described
-  if (!(config instanceof Unreadable))
-    return { ...described, ...(isolates ? detailsIn : servingDetailsIn)(config, workload) }
+  if (!(read instanceof Unreadable))
+    return {
+      ...described,
+      ...(isolates ? detailsIn : servingDetailsIn)(read.get(id) ?? {}, workload),
+    }
   if (isolates)
     return new Failure(
       'tryLater',
-      `network policy cannot read the container's labels in ${config.text}: start it again, or let the agent read that file`,
+      `network policy cannot read the container's labels in ${read.text}: start it again, or let the agent read that file`,
     )
-  return config.isLocked ? { ...described, workload: { ...workload, state: 'unread' } } : described
+  return read.isLocked ? { ...described, workload: { ...workload, state: 'unread' } } : described
 }
 
 /** Undefined for a container that belongs to no service. */

@@ -29,22 +29,24 @@ export function followPodman({
 }: Pick<DaemonContext, 'operator' | 'clock'>): Listener {
   const { ipam } = operator.view()
   /** The settings of the followed containers, by id. They are empty for those of other runtimes. */
-  let configs = new Map<string, JsonObject>()
+  const configs = new Map<string, JsonObject>()
   let polling: ReturnType<typeof repeat> | undefined
   let isWanted = false
 
   const poll = async (): Promise<number | undefined> => {
     isWanted = false
-    const known = configs
-    configs = new Map()
-    const leases = ipam.leases().filter(isFollowed)
-    for (const [id, all] of Map.groupBy(leases, ({ attachment }) => attachment.id)) {
-      const config = known.get(id) ?? (await readPodman('ContainerConfig', id))
-      isWanted ||= config instanceof Unreadable || 'id' in config
-      if (config instanceof Unreadable) continue
-      configs.set(id, config)
-      const found = 'id' in config && (await stateOf(id, config))
-      for (const { attachment, address, workload = {} } of all) {
+    const leases = Map.groupBy(ipam.leases().filter(isFollowed), ({ attachment }) => attachment.id)
+    for (const id of configs.keys()) if (!leases.has(id)) configs.delete(id)
+    const unread = [...leases.keys()].filter((id) => !configs.has(id))
+    const read = await readPodman('ContainerConfig', unread)
+    if (!(read instanceof Unreadable)) for (const id of unread) configs.set(id, read.get(id) ?? {})
+    const ofPodman = [...configs].flatMap(([id, config]) => ('id' in config ? id : []))
+    isWanted ||= read instanceof Unreadable || ofPodman.length > 0
+    const stored = await readPodman('ContainerState', ofPodman)
+    for (const [id, config] of configs) {
+      const isKnown = 'id' in config && !(stored instanceof Unreadable)
+      const found = isKnown && (await stateOf(id, { config, stored: stored.get(id) ?? {} }))
+      for (const { attachment, address, workload = {} } of leases.get(id) ?? []) {
         const details = changeOf(workload, config, found)
         if (details) await operator.command({ type: 'describe', attachment, address, details })
       }
@@ -81,9 +83,10 @@ function changeOf(workload: Workload, config: JsonObject, found: Found): LeaseDe
   return { workload: workloadOf({ ...workload, state }) }
 }
 
-async function stateOf(id: string, config: JsonObject): Promise<Found> {
-  const stored = await readPodman('ContainerState', id)
-  if (stored instanceof Unreadable) return false
+async function stateOf(
+  id: string,
+  { config, stored }: Record<'config' | 'stored', JsonObject>,
+): Promise<Found> {
   const state = states.get(stored.state) ?? 'starting'
   const [test = 'NONE'] = asTexts(objectOf(config.healthcheck).Test) ?? []
   if (state !== 'running' || test.toUpperCase() === 'NONE') return state

@@ -148,10 +148,10 @@ function filter(
     const gateways = direction === 'ingress' ? layout.gateways : []
     const [pool = ''] = textsIn(v, layout.pools)
     const scope = { v, peer: peer(v), gateways, shared, pool }
-    const sides = sidesOf(layout)
+    const sides = Map.groupBy(sidesOf(layout), ({ node }) => node.text)
     const selvesOf = (text: string) => [
       text,
-      ...sides.flatMap(({ gateway, node }) => (node.text === text ? gateway.text : [])),
+      ...(sides.get(text) ?? []).map(({ gateway }) => gateway.text),
     ]
     const admitting = admittingRules(
       own.map(({ container }) => container[direction].rules ?? []),

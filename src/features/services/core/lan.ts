@@ -78,7 +78,7 @@ export class Lan {
   }
 
   serviceAt(address: Address): Service | undefined {
-    return this.#directory.get(this.#offersFor(address)[0]?.service ?? '')
+    return this.#directory.get(this.#offers().get(address.text)?.[0]?.service ?? '')
   }
 
   wish(containers: readonly OwnContainer[]): void {
@@ -105,9 +105,10 @@ export class Lan {
     const { self } = this.#context.config
     const seats: (typeof this.seats)[number][] = []
     const spreads = new Map<string, Layout['lan'][number]>()
+    const byAddress = this.isWished ? this.#offers() : undefined
     const problems = this.#wishes.flatMap((wish): Problem | [] => {
       const { address, service, containers } = wish
-      const offers = this.#offersFor(address)
+      const offers = byAddress?.get(address.text) ?? []
       const [owner] = offers.toSorted(
         (a, b) => Number(!a.tenure) - Number(!b.tenure) || compareTexts(a.service, b.service),
       )
@@ -150,19 +151,18 @@ export class Lan {
     return problems
   }
 
-  /** Another site may have a LAN with the same addresses. */
-  #offersFor({ text }: Address): { service: string; node: NodeId; tenure: LanOffer['tenure'] }[] {
+  /** Groups this site's offers by address. Another site may have a LAN with the same addresses. */
+  #offers(): Map<string, (LanOffer & { service: string; node: NodeId })[]> {
     const { cluster, liveness, own } = this.#base
     const counts = (node: NodeId) =>
       node === this.#context.config.self ||
       (!isGone(liveness.of(node)) && isSameSite(cluster.records.record(node) ?? {}, own.underlay))
-    return [...this.#offered].flatMap((service) =>
+    const all = [...this.#offered].flatMap((service) =>
       (this.#directory.get(service)?.listings ?? []).flatMap(([node, { lan }]) =>
-        lan.flatMap(({ address, tenure }) =>
-          address.text === text && counts(node) ? { service, node, tenure } : [],
-        ),
+        counts(node) ? lan.map((offer) => ({ ...offer, service, node })) : [],
       ),
     )
+    return Map.groupBy(all, ({ address }) => address.text)
   }
 
   #placeOf({ address }: Wish): Pick<Seat, 'ifindex' | 'host'> | undefined {

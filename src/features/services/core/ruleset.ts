@@ -102,11 +102,12 @@ export class Ruleset {
     const served = this.#backends.at(called)
     const isLiving = onLan ? backends.some(isAt(reply.from)) : served?.living.has(reply.from)
     if (!isLiving) return true
-    const [, own] = sides.find(([side]) => isAt(original.from)(side)) ?? []
+    if (isAnswered && connectionProtocols.includes(protocol)) return false
+    const [, own] =
+      (isAnswered ? undefined : sides.find(([side]) => isAt(original.from)(side))) ?? []
     // The container has called before the rules knew its side address.
-    if (!isAnswered && own && own.value !== reply.to && own.value !== reply.from) return true
-    const isReady = (onLan ?? served?.spread)?.targets.some(isAt(reply.from))
-    return !isReady && !(isAnswered && connectionProtocols.includes(protocol))
+    if (own && own.value !== reply.to && own.value !== reply.from) return true
+    return !(onLan ?? served?.spread)?.targets.some(isAt(reply.from))
   }
 
   get #isWanted(): boolean {
