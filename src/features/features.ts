@@ -13,10 +13,13 @@ import { policy } from './policy/feature.ts'
 import { services } from './services/feature.ts'
 import { stellar } from './stellar/feature.ts'
 
-/** They start in this order: Docker and CNI ask policy, names asks Docker, and CNI asks names. */
+/**
+ * They start in this order: Docker and CNI ask policy, names asks services and Docker, and CNI asks names. A full record
+ * drops the fields of the last ones first.
+ */
 export const features: readonly Feature[] = [
-  services,
   policy,
+  services,
   docker,
   names,
   podman,
