@@ -16,7 +16,7 @@ export type AskHost = (node: NodeRecord, ends: Flow) => Promise<InspectResponse>
 /** Each costs a question to its host, which answers only a few per second. */
 const targetsMax = 4
 
-/** Of the targets of a translated address, it shows the first whose path has a fault, or else the first. */
+/** For a translated address, shows the first path that has a fault. If none has, shows the path to the first target. */
 export async function explainPath(
   view: AgentView,
   ends: Flow,

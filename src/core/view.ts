@@ -56,7 +56,7 @@ export interface Translation {
   readonly text: string
   /** Empty if its packets are refused. */
   readonly targets: readonly Address[]
-  /** What to do if there is no target. */
+  /** The advice for an address without targets. */
   readonly fix: string
 }
 

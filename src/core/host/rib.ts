@@ -279,7 +279,7 @@ export class WantedFib {
   mode: RouterMode = 'held'
   /** Parts of the pools that are routed to the bridge, so that the host itself can send there. */
   reserved: readonly Prefix[] = []
-  /** Those of the last run stay until the feature knows its own. */
+  /** While true, the last run's reserved routes stay, because the feature has not named its prefixes yet. */
   awaitsReserved = false
   readonly #config: CoreConfig
   readonly #sources: WantedFibSources

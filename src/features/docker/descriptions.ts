@@ -28,7 +28,7 @@ export class Descriptions {
   /** The containers about which Docker gave an error. It may answer next time. */
   readonly refused = new Set<string>()
   readonly #parts: DescriptionParts
-  /** Until when each container counts as stopping, which only an event shows. */
+  /** The time until which each container counts as stopping. Docker reports a stop signal only as an event. */
   readonly #stopping = new Map<string, Millis>()
   /** For the latest question about a container: the changes that have come while it waits for its answer. */
   readonly #news = new Map<string, Partial<Container>>()

@@ -18,7 +18,7 @@ export const proto = {
 declare module '../../ports/offers.ts' {
   interface Offers {
     services?: {
-      /** Those with a container on this host. */
+      /** The services that have a container on this host. */
       own(): ServiceView[]
       /** The LAN addresses that this host has. */
       held(): string[]

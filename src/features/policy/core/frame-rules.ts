@@ -94,7 +94,7 @@ function setsOf({ containers, trusted, remote, reserved, subnets }: Layout): Tab
       pinned.map(({ port, mac }) => `${port} . ${mac}`),
     ),
     ...families.flatMap(ofFamily),
-    // Where a side address counts as the container's own.
+    // For these destinations, a side address counts as the container's own.
     ...prefixSets({
       remote: reserved.length > 0 ? outermost([...remote, ...reserved, ...subnets]) : remote,
     }),

@@ -43,7 +43,7 @@ export class Backends {
     this.#directory = directory
   }
 
-  /** Those that have service addresses. */
+  /** The subnets that have service addresses. */
   get subnets(): Prefix[] {
     return [...this.#subnets.values()].map(({ subnet }) => subnet)
   }

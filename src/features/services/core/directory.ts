@@ -142,7 +142,7 @@ export class Directory {
     })
   }
 
-  /** Of the addresses that it owns, one that a running container's label names comes first, and then the oldest. */
+  /** A service prefers an address that a running container's label names, and then its oldest. */
   #claimsOf(name: string): AddressClaim[] {
     const isOwned = ({ address }: AddressClaim) =>
       this.#isUsable(address) &&

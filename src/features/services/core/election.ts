@@ -109,7 +109,7 @@ export class Election {
     if (isAnswered && !isHeld) this.#foreignSince ??= now
     if (isHeld) this.#foreignSince = undefined
     const silence = this.#silence
-    // Those far down the line need not burden the LAN.
+    // Hosts with a later turn ask less often, to spare the LAN.
     const restMs = askMs.answered * (1 + Math.min(seat.rank, 9))
     const pauseMs = !silence ? restMs : state === 'vacated' ? askMs.vacated : askMs.silent
     if (now < this.#askedAt + pauseMs) return []

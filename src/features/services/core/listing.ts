@@ -1,4 +1,4 @@
-/** What one node publishes about one service, and the line of its record that carries that. See docs/internals/protocol.md. */
+/** Writes and reads a listing: the line of a node's record about one service. See docs/internals/protocol.md. */
 
 import { type Address, parseAddress } from '../../../core/ip/address.ts'
 

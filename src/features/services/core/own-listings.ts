@@ -38,7 +38,7 @@ export class OwnListings {
     this.#listings = new Map(stored.map((listing) => [listing.service, listing]))
   }
 
-  /** Those without containers come last, so that they are the first not to fit into the record. */
+  /** Listings without containers come last, so a full record drops them first. */
   get all(): Listing[] {
     const rank = ({ containers, until, forgets }: Listing) =>
       containers.length > 0 ? 0 : 1 / (forgets > 0 ? Number.MAX_SAFE_INTEGER : until)

@@ -54,7 +54,7 @@ export interface BridgeFacts {
   readonly absent: readonly string[]
 }
 
-/** What the agent does for the part. */
+/** The input and output that the part needs from the agent. */
 export interface Work extends Pick<Ruleset, 'written'> {
   readonly checks: readonly Check[]
   /** The hardware addresses of this host's containers that belong to services. */
@@ -99,7 +99,7 @@ class Services implements FeaturePart, ServicesView, Work {
   readonly #timer: Timer
   /** The nodes without a list, and since when. */
   readonly #unable = new Map<NodeId, Millis>()
-  /** What the last run has found ready counts until this one has checked. */
+  /** Addresses that were ready in the last run count as ready until their first check. */
   readonly #wereReady: readonly Address[]
   #bridge: BridgeFacts
   #open: ReadonlyMap<string, boolean> = new Map()
@@ -278,7 +278,7 @@ class Services implements FeaturePart, ServicesView, Work {
     this.#timer.dueBy(Math.max(this.#context.now, this.#reviewed.at + spacingMs))
   }
 
-  /** What the base changes without telling its features. */
+  /** The base changes these values without notifying its features. */
   get #inputs(): unknown[] {
     const { host } = this.#base.kernel.router
     return [
