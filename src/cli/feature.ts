@@ -28,6 +28,8 @@ export interface FeatureCommands {
   readonly examples: string
   /** Its lines of `starling status`. An empty text leaves the line out. */
   statusRows?(status: StatusResponse): readonly (readonly [label: string, text: string])[]
+  /** Finds an address that stands for several containers. It takes precedence over containers of the same name. */
+  findTranslated?(search: Search): Promise<Named | undefined>
   /** Finds a container for `starling explain`. Returns undefined if it has nothing to add. */
   findContainer?(search: Search): Promise<Named | undefined>
 }

@@ -19,8 +19,13 @@ export async function findNamed(
   }
   const status = await statusOf(agent)
   let miss: Named | undefined
-  for (const { findContainer } of await commandsOf(features)) {
-    const named = await findContainer?.({ agent, status, name, miss })
+  const commands = await commandsOf(features)
+  const finders = [
+    ...commands.map(({ findTranslated }) => findTranslated),
+    ...commands.map(({ findContainer }) => findContainer),
+  ]
+  for (const find of finders) {
+    const named = await find?.({ agent, status, name, miss })
     if (named && !('code' in named && named.code === 'unknown-node')) return named
     miss = named ?? miss
   }

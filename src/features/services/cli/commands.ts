@@ -18,7 +18,7 @@ export const statusRows: Required<FeatureCommands>['statusRows'] = ({ services }
   ['services', services ? `${services} in the cluster` : ''],
 ]
 
-export const findContainer: Required<FeatureCommands>['findContainer'] = async (search) =>
+export const findTranslated: Required<FeatureCommands>['findTranslated'] = async (search) =>
   search.status.services ? (await import('./list.ts')).findService(search) : undefined
 
 export const examples = `
