@@ -98,7 +98,13 @@ test('Nomad', (t) =>
         }
         t.diagnostic(`after ${await assertFoundSoon(h1, inWeb, start)} ms`)
         await h1.sh('nomad job stop -detach -purge db')
-        await eventually(h1, `docker exec $(${agent}) starling names`, /^(?!.*\bdb\b)/s)
+        const names = `docker exec $(${agent}) starling names`
+        await eventually(h1, names, /^(?!.*\bdb\b)/s).catch(async (error) => {
+          // Shows whether Nomad, the lease or the gossip has kept the name.
+          const state = `docker ps --all; docker exec $(${agent}) starling ip list; ${names}; tail -n 30 /var/log/nomad.log`
+          t.diagnostic((await machine.attempt(state)).stdout)
+          throw error
+        })
       }
     })
 
