@@ -37,7 +37,7 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
     'the CNI plugin and the packages (gcc, git, lintian)',
     [
       'test/features/cni/{cli/install,native/*,installation,kept-network,listener,standard-plugins}.test.ts',
-      'test/features/podman/netavark.test.ts',
+      'test/features/podman/{netavark,network}.test.ts',
       'test/cli/docs.test.ts',
       'test/packaging/{deb,git}.test.ts',
     ],
