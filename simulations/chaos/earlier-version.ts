@@ -15,11 +15,15 @@ export const beforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
 /** The last release without isolation. */
 export const beforePolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
 
-/** The release that isolates projects by their DNS names. */
+/** The release that isolates projects by their DNS names. It has no service addresses. */
 export const beforeExactProjects = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
+
+/** The last 0.2.0. Its package keeps Docker from setting the policy of FORWARD. */
+export const beforeTransit = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
 
 /** All released versions, the latest first. */
 export const releases = [
+  beforeTransit,
   beforeExactProjects,
   beforePolicy,
   beforeEncryption,

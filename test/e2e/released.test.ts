@@ -183,7 +183,7 @@ test('hosts that encrypt meet through a released seed, and exchange plaintext wi
   }))
 
 // These know no names.
-for (const commit of releases.slice(2)) {
+for (const commit of releases.slice(releases.indexOf(beforeEncryption))) {
   test(`an agent of ${commit.slice(0, 7)} passes names on`, (t) =>
     withLab('old-names', async (lab) => {
       const released = await builtOnce(commit)

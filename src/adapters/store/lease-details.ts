@@ -43,7 +43,10 @@ export function withDetails(lease: Lease, { names = '', details = '' }: DetailTe
   }
 }
 
-/** Released versions stored a container's project only as a DNS name. Before 2a62183, CNI's containers had no workload. */
+/**
+ * Some builds of 0.2.0 stored a container's project only as a DNS name. Those without isolation stored no workload for
+ * CNI's containers.
+ */
 function completed(lease: Lease, stored: Workload | undefined): Workload | undefined {
   const { naming, attachment } = lease
   const isCni = attachment.door === 'cni'

@@ -1,5 +1,6 @@
 /**
- * Knows the hosts that still run 2a62183. To them, a project without a DNS name is no project, and its containers are open.
+ * Knows the hosts whose agents identify projects by DNS names, as one build of 0.2.0 does. To such an agent, a project
+ * without a DNS name is no project, and its containers are open.
  * So any of their containers without a project may belong to it.
  */
 

@@ -9,7 +9,8 @@
  * The first line has the lowest address in use of each subnet. Every other line has a column for each of those, with
  * the distances from it in hex.
  *
- * 2a62183 reads and writes only DNS names, and begins with `projects`. Most exact words are their own DNS names. The
+ * One build of 0.2.0 reads and writes only DNS names, and begins its list with `projects`.
+ * Most exact words are their own DNS names. The
  * others follow a `=`, and replace the project or the names that plain lines give their addresses.
  */
 
@@ -44,7 +45,7 @@ export function memberLines(leases: readonly Lease[]): string[] {
   return [['workloads', ...bases.map(({ text }) => text)].join(' '), ...lines]
 }
 
-/** The word by which 2a62183 knows the container's project. */
+/** The container's project, as an agent knows it that reads only DNS names. */
 export const dnsProjectWord = ({ naming }: Lease): string | undefined =>
   naming?.project ? `@${naming.project}` : undefined
 
@@ -78,7 +79,7 @@ function rankOf(word: string): number {
   return isExact ? 2 : rest.includes('.') ? 3 : 4
 }
 
-/** False for the list of 2a62183, in which one word may stand for several projects. */
+/** False for a list of DNS names, in which one word may stand for several projects. */
 export const isExact = (list: string): boolean => !list.startsWith('projects')
 
 /** An entry is undefined where the line has no address. */

@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { buildEarlier, earlierCommit } from '../../../../simulations/chaos/earlier-version.ts'
+import { beforeExactProjects, buildEarlier } from '../../../../simulations/chaos/earlier-version.ts'
 import { ready, subnetOf, until, withLab } from '../../../e2e/lab.ts'
 import { assertProblem, spread, start } from '../containers.ts'
 
 test('a release without services is named, and takes no subnet of theirs', (t) =>
   withLab('old-services', async (lab) => {
-    const released = await buildEarlier(join(lab.directory, 'released'), earlierCommit)
+    const released = await buildEarlier(join(lab.directory, 'released'), beforeExactProjects)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const [first, old, last] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
     await first.startAgent(['--seed', first.address])
