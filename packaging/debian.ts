@@ -96,6 +96,8 @@ async function bindToNode(program: string): Promise<void> {
 
 async function addService(root: string, project: string): Promise<void> {
   await place(root, 'usr/lib/systemd/system/starling.service', join(project, 'deploy/systemd'))
+  const dropIn = 'usr/lib/systemd/system/docker.service.d/starling-forwarding.conf'
+  await place(root, dropIn, join(project, 'deploy/systemd'))
   await place(root, 'usr/lib/sysctl.d/50-starling.conf', join(project, 'deploy/systemd'))
   await place(root, 'usr/lib/systemd/network/00-starling.network', join(project, 'deploy/systemd'))
   const manager = join(project, 'deploy/networkmanager')

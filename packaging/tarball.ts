@@ -23,6 +23,7 @@ import {
 /** The package's files, with the folders of their sources. /usr may be read-only, so all go into /etc. */
 const systemFiles = {
   'etc/systemd/system/starling.service': 'deploy/systemd',
+  'etc/systemd/system/docker.service.d/starling-forwarding.conf': 'deploy/systemd',
   'etc/sysctl.d/50-starling.conf': 'deploy/systemd',
   'etc/systemd/network/00-starling.network': 'deploy/systemd',
   'etc/NetworkManager/conf.d/starling.conf': 'deploy/networkmanager',
@@ -73,14 +74,14 @@ async function addCommands(home: string, project: string): Promise<void> {
 }
 
 async function addSystemFiles(root: string, project: string): Promise<void> {
-  for (const [path, from] of Object.entries(systemFiles))
+  for (const [path, from] of Object.entries(systemFiles)) {
     await place(root, path, join(project, from))
-  const unit = join(root, 'etc/systemd/system/starling.service')
-  const text = await readFile(unit, 'utf8')
-  const moved = text
-    .replaceAll('/usr/bin/starling', `${installedHome}/bin/starling`)
-    .replace('man:starling(1)', `file:${installedHome}/README.md`)
-  await writeFile(unit, moved)
+    const text = await readFile(join(root, path), 'utf8')
+    const moved = text
+      .replaceAll('/usr/bin/starling', `${installedHome}/bin/starling`)
+      .replace('man:starling(1)', `file:${installedHome}/README.md`)
+    await writeFile(join(root, path), moved)
+  }
 }
 
 async function digestOf(home: string): Promise<string> {

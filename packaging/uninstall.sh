@@ -12,7 +12,7 @@ if [ -d /run/systemd/system ]; then
 fi
 systemctl disable --quiet starling.service || true
 cd $home/installed
-for file in etc/*/* etc/*/*/*; do
+for file in etc/*/* etc/*/*/* etc/*/*/*/*; do
     [ -f "$file" ] && [ -f "/$file" ] || continue
     if [ "$(cat "$file")" = "$(cat "/$file")" ]; then rm "/$file"; else echo "kept /$file, which has been edited"; fi
 done
@@ -23,7 +23,7 @@ while read -r file; do rm -f "$home/$file"; done < $home/installed/files
 rm -rf $home/installed $home/dist/cache /var/cache/starling
 find $home -depth -type d -empty -delete || true
 [ ! -e $home ] || echo "kept $home, which has other files"
-rmdir /var/lib/starling /run/starling 2> /dev/null || true
+rmdir /var/lib/starling /run/starling /etc/systemd/system/docker.service.d 2> /dev/null || true
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
 fi

@@ -60,7 +60,7 @@ export const longTests: readonly string[] = [
   // Early, because the other test of Nomad must wait for its end.
   'test/**/runtimes/projects.test.ts',
   'test/**/kubernetes-*.test.ts',
-  'test/**/runtimes/{kubernetes,bystanders}.test.ts',
+  'test/**/runtimes/{kubernetes,bystanders,transit}.test.ts',
   'test/**/{hostile-words,failures,tunnel,nomad}.test.ts',
   // The emulator needs the compile cache that earlier files have filled.
   'test/**/stock-kernel.test.ts',

@@ -202,7 +202,7 @@ export class FakeKernel {
   }
 
   configureFirewall({ resource, desired }: FirewallRequest): ResourceOutcome {
-    if (resource === 'survey') return { error: '' }
+    if (resource === 'survey' || resource === 'transit') return { error: '' }
     this.firewall = { ...this.firewall, [resource]: desired }
     return { error: '' }
   }

@@ -76,6 +76,13 @@ export function addChange({ program, run }: CommandRunner): void {
     'resync',
     "Read the kernel's routes again, repair what differs, and refill the nftables tables.",
   ).action(run(actions, 'resync'))
+  // Used by the package.
+  program
+    .command('limit-forwarding', { hidden: true })
+    .addArgument(
+      new Argument('<occasion>').choices(['before-docker', 'after-docker', 'after-upgrade']),
+    )
+    .action(run(() => import('./limit-forwarding.ts'), 'limitForwarding'))
 }
 
 const leases = () => import('./ip.ts')

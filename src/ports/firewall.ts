@@ -6,8 +6,8 @@ import type { Answer } from './answer.ts'
 
 export interface Firewall {
   /**
-   * Writes only differences, all at once. Changes nothing of other programs, except for one rule with a comment in one
-   * of their chains. Never rejects.
+   * Writes only differences, all at once. Changes nothing of other programs, except for the rules that lead to our
+   * chains, and the policy that Docker would have set. Never rejects.
    */
   reconcile(request: FirewallRequest): Answer<ResourceOutcome>
   /**

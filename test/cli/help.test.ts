@@ -23,7 +23,7 @@ describe('the examples in the help of commands', () => {
     const names = [...leaves(program)].map(([name]) => name)
     assert.deepEqual(
       [...examples.keys()].sort(),
-      names.filter((name) => name !== 'complete').sort(),
+      names.filter((name) => !['complete', 'limit-forwarding'].includes(name)).sort(),
     )
   })
 

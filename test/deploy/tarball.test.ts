@@ -87,7 +87,9 @@ describe('the tarball', () => {
     await sh(`mv ${unpacked} elsewhere; systemctl restart starling; starling status`)
     assert.equal(await machine.property('starling', 'UnitFileState'), 'enabled')
     assert.match(await sh(`cat /proc/${await pid()}/status`), /^CapBnd:\s*0*1001$/m)
-    assert.match(await sh(`cat ${sysctls}`), /^net.ipv4.ip_forward = 1$/m)
+    assert.match(await sh(`cat ${sysctls}`), /^net.core.rmem_max = /m)
+    const dropIn = await sh('cat /etc/systemd/system/docker.service.d/*')
+    await sh(/(?<=^ExecStartPre=-).*/m.exec(dropIn)?.[0] ?? assert.fail(dropIn))
     const asNobody = 'setpriv --reuid 65534 starling --version'
     assert.equal(await sh(asNobody), `${version}\n`)
     const before = await pid()

@@ -69,7 +69,8 @@ export class DockerHost extends Shell {
     await this.#booted?.powerOff()
     await shell(
       this.host,
-      `nft flush ruleset; ip route flush proto 83; sysctl -qw net.ipv4.ip_forward=0
+      `nft flush ruleset; ip route flush proto 83; sysctl -qw net.ipv4.ip_forward=0 net.ipv4.conf.lo.tag=0
+      sysctl -qw net.ipv6.conf.all.forwarding=0 net.ipv6.conf.all.accept_ra=1; ip -6 route flush proto 83
       for link in $(ip -brief link show type bridge | cut -d ' ' -f 1); do ip link delete $link; done`,
     )
     this.#booted = await Booted.boot(this.host, this.#debian)

@@ -96,7 +96,7 @@ export class Machine extends Shell {
   async reboot(): Promise<void> {
     await this.powerOff()
     await this.boot()
-    await this.sh(`nft flush ruleset; ip route flush proto 83; sysctl -qw net.ipv4.ip_forward=0
+    await this.sh(`nft flush ruleset; ip route flush proto 83; sysctl -qw net.ipv4.ip_forward=0 net.ipv4.conf.lo.tag=0
       for link in $(ip -brief link show type bridge | cut -d ' ' -f 1); do ip link delete $link; done
       shopt -s nullglob
       for file in /etc/sysctl.d/*; do sysctl -ep $file; done

@@ -1,14 +1,16 @@
 /** Reads what the host's firewalls do with packets between containers of two hosts. */
 
-import { address } from '../../core/ip/address.ts'
+import { address, type Family } from '../../core/ip/address.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { Table } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
 import { type Flavour, flavoursOf, tablesSeenBy } from '../firewall/flavours.ts'
-import { nftChainsOf } from '../firewall/forwarded.ts'
+import { chainsOf, nftChainsOf, type Read } from '../firewall/forwarded.ts'
 import { judgeIn, type NftBase, type NftBaseChain } from '../firewall/nft-chains.ts'
-import { ProgramError } from '../firewall/program.ts'
+import { ProgramError, run, unlessMissing } from '../firewall/program.ts'
+import { familiesSwitchedOn } from '../firewall/transit/transit.ts'
+import { isForwarding, judge } from '../firewall/verdict.ts'
 import { asRoot, type Fact, known, unknown } from './fact.ts'
 
 export interface ForwardingChain {
@@ -54,6 +56,27 @@ export async function readForwarding(
     return unknown(thrown.message, fix ?? asRoot)
   }
 }
+
+/** The families in which starling has switched forwarding on, and the host now routes between any two machines. */
+export async function readUnlimited(ownTables: readonly Table[]): Promise<Family[]> {
+  const unlimited: Family[] = []
+  for (const family of familiesSwitchedOn()) {
+    const from = address(family, strangers[family])
+    const to = address(family, strangers[family] + 1n)
+    const packet = { family, from, to, iif: '', oif: '', isReply: false }
+    // Other checks report rules that cannot be read.
+    const chains = await chainsOf(family, ownTables, list, isForwarding).catch(() => undefined)
+    if (chains && judge(chains, packet).verdict === 'pass') unlimited.push(family)
+  }
+  return unlimited
+}
+
+/** A host without nft has no rules that need it. */
+const list: Read = async (words) =>
+  words[0] === 'nft' ? ((await run(words).catch(unlessMissing)) ?? '{}') : run(words)
+
+/** 192.0.2.1 and 2001:db8::1 are reserved for documentation, so no rule names them. */
+const strangers = { 4: 0xc000_0201n, 6: (0x2001_0db8n << 96n) + 1n } as const
 
 export function packetsIn(
   { family, first, last }: Prefix,

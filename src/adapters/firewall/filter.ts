@@ -5,6 +5,7 @@
 
 import type { Opening } from '../../core/kernel/resources.ts'
 import type { SavedTable as Filter } from './flavours.ts'
+import { bridgeRules, hasDockerChains, isPassChain } from './transit/pass-chain.ts'
 
 export interface OwnRules {
   readonly chain: string
@@ -29,9 +30,14 @@ const leadsTo = ({ chain }: OwnRules, rule: string): boolean =>
   ['-j', '-g'].some((word) => ` ${rule}`.endsWith(` ${word} ${chain}`))
 
 /** Returns the input for `iptables-restore --noflush`. Empty if nothing has to change. */
-export function openingLines(filter: Filter, ours: OwnRules, { bridge, relay }: Opening): string {
+export function openingLines(
+  filter: Filter,
+  ours: OwnRules,
+  { bridge, relay, pools }: Opening,
+): string {
   const { chain, jump } = ours
-  const accepts = [`-i ${bridge} -j ACCEPT`, `-o ${bridge} -j ACCEPT`]
+  const hasDockersPolicy = hasDockerChains(filter) || filter.chains.keys().some(isPassChain)
+  const accepts = bridgeRules(bridge, hasDockersPolicy ? pools : undefined)
   if (relay) accepts.push(`-i ${relay} -o ${relay} -j ACCEPT`)
   const places = parentsIn(filter, ours).map((parent) => {
     const others = rulesIn(filter, parent).filter((rule) => !leadsTo(ours, rule))

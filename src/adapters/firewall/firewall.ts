@@ -2,7 +2,12 @@
  * Implements the Firewall port with the host's programs: nft for tables, iptables for the rules that let packets pass.
  */
 
-import type { FirewallRequest, ResourceOutcome, Survey } from '../../core/kernel/resources.ts'
+import type {
+  FirewallRequest,
+  ResourceOutcome,
+  Survey,
+  Transit,
+} from '../../core/kernel/resources.ts'
 import { isNameable, type Table } from '../../core/kernel/tables/table.ts'
 import type { OwnTables } from '../../core/kernel/tables/tables.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -17,6 +22,8 @@ import { endSpare, ProgramError, run, startSpare, type Write } from './program.t
 import { type Remains, remainsOf } from './remains.ts'
 import { survey } from './survey.ts'
 import { AbsentTable, kernelNames, removeTable, type TableOutcome } from './table.ts'
+import { doesDockerStartAtBoot } from './transit/host-settings.ts'
+import { TransitRules } from './transit/transit.ts'
 
 export interface FirewallOptions {
   readonly name: string
@@ -37,8 +44,9 @@ export function programFirewall({
   ownTables,
   clock,
   listen,
-  write = run,
+  write: dryWrite,
 }: FirewallOptions): Firewall {
+  const write = dryWrite ?? run
   let changed = (): void => {}
   let listener: NftListener | undefined
   let isStopped = false
@@ -59,6 +67,11 @@ export function programFirewall({
   const opening = new OpeningRule(name, ownTables, (...args) =>
     write(...args).finally(() => rules.markDirty()),
   )
+  const transit = new TransitRules({
+    name,
+    write: dryWrite,
+    expectsDocker: doesDockerStartAtBoot(),
+  })
   /** The resources that this run may have written. */
   const kept = new Set<string>()
   let listing: Promise<Remains> | undefined
@@ -88,7 +101,7 @@ export function programFirewall({
     else endSpare()
   }
   const stopIfIdle = async (): Promise<void> => {
-    if (kept.size === 0 && !isSurveying) await stopListening()
+    if (kept.size === 0 && !isSurveying && !transit.hasChain) await stopListening()
   }
   const inspect = async (asked: Survey | undefined): Promise<ResourceOutcome> => {
     isSurveying = asked !== undefined
@@ -99,6 +112,11 @@ export function programFirewall({
     }
     await rules.refresh({ isWatched: await catchUp() })
     return { error: '', findings: await survey(rules, asked) }
+  }
+  const keepTransit = async (desired: Transit): Promise<ResourceOutcome> => {
+    await transit.keep(desired)
+    if (transit.hasChain) await catchUp()
+    return { error: '' }
   }
   const remove = async ({ resource, table }: FirewallRequest): Promise<Outcome> => {
     // Requests that come together share one run of nft.
@@ -114,7 +132,7 @@ export function programFirewall({
     return isThere && table?.filtersBridge ? 'removed' : 'as it was'
   }
   const apply = async (
-    request: Exclude<FirewallRequest, { resource: 'survey' }>,
+    request: Exclude<FirewallRequest, { resource: 'survey' | 'transit' }>,
   ): Promise<Outcome> => {
     if (!request.desired) return remove(request)
     kept.add(request.resource)
@@ -129,6 +147,8 @@ export function programFirewall({
     async reconcile(request) {
       try {
         if (!request.table && request.resource === 'survey') return await inspect(request.desired)
+        if (!request.table && request.resource === 'transit')
+          return await keepTransit(request.desired)
         const outcome = await apply(request).finally(prepareSpare)
         if (request.table) tables = { ...tables, [request.resource]: request.desired }
         if (outcome === 'removed') return { error: '', wasRemoved: true }

@@ -34,11 +34,12 @@ export class OpeningRule {
     const { families } = opening
     const flavours = (await Promise.all(families.map(filtersOf))).flat()
     let kept: TableOutcome = 'as it was'
-    for (const { program, saved } of flavours) {
+    for (const { family, program, saved } of flavours) {
+      const pools = opening.pools?.filter((pool) => pool.family === family)
       const filter = savedTable(saved, 'filter')
       const isNeeded = isRestrictive(filter, this.#ours)
       const input = isNeeded
-        ? openingLines(filter, this.#ours, opening)
+        ? openingLines(filter, this.#ours, { ...opening, ...(pools && { pools }) })
         : closingLines(filter, this.#ours)
       if (input !== '') await this.#restore(program, input)
       const wasTaken = isNeeded && this.#stands.has(program) && !isOpened(filter, this.#ours)

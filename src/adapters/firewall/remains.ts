@@ -7,6 +7,8 @@ import { openingChain } from './nft-opening.ts'
 import { OpeningRule } from './opening.ts'
 import { attempt, unlessMissing } from './program.ts'
 import { kernelNames, removeTable } from './table.ts'
+import { passChainOf } from './transit/pass-chain.ts'
+import { isIpv6Limited, removeTransit } from './transit/transit.ts'
 
 export interface Remains {
   /** True if the rule that opens the firewall may exist. */
@@ -28,13 +30,16 @@ export async function remainsOf(name: string, ownTables: readonly Table[]): Prom
     kernelNames(name, table).some((each) => lines?.has(`table ${each} {`))
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
-  return { hasOpening, hasTable, filtersBridge, hasAny: hasOpening || tables.length > 0 }
+  const hasTransit = lines?.has(`chain ${passChainOf(name)} {`) || isIpv6Limited()
+  const hasAny = hasOpening || hasTransit || tables.length > 0
+  return { hasOpening, hasTable, filtersBridge, hasAny }
 }
 
 /** Rejects with a ProgramError. */
 export async function removeRules(name: string, ownTables: readonly Table[]): Promise<void> {
   for (const table of ownTables) await removeTable(name, table)
   await new OpeningRule(name, ownTables).remove()
+  await removeTransit(name)
 }
 
 /** Reading the rules is expensive, and few hosts have legacy tables. */

@@ -74,8 +74,8 @@ function stepOf(command: Command, path: readonly string[], known: ReadonlyMap<st
   }
 }
 
-/** Commander does not reveal which commands are hidden. */
-export const isShown = (command: Command): boolean => command.name() !== 'complete'
+export const isShown = (command: Command): boolean =>
+  command.parent?.createHelp().visibleCommands(command.parent).includes(command) ?? true
 
 function flagOf(option: Option): Flag {
   const names = [option.short, option.long].filter((each) => each !== undefined)

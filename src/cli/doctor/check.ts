@@ -78,6 +78,8 @@ export interface Facts {
   readonly docker: Fact<Docker>
   readonly iptables: Fact<readonly Flavour[]>
   readonly forwarding: Fact<readonly ForwardingChain[]>
+  /** The families in which starling has switched forwarding on, and no firewall limits it. */
+  readonly unlimited: readonly (4 | 6)[]
   readonly seeds: readonly SeedFacts[]
   /** Undefined if nothing was probed. `unprobed` explains why. */
   readonly reachability: Reachability | undefined

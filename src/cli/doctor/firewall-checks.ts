@@ -6,6 +6,7 @@ import { parseSaved } from '../../adapters/firewall/iptables-chains.ts'
 import { usualEndOf } from '../../adapters/firewall/verdict.ts'
 import { overlaps } from '../../core/ip/prefix.ts'
 import { listed } from '../../core/text/listed.ts'
+import { unlimitedFix, unlimitedText } from '../unlimited-forwarding.ts'
 import { type Check, type Facts, type Findings, fail, judged, ok, unknown, warn } from './check.ts'
 
 /** Without a managed bridge, it is unknown whose packets must pass. */
@@ -16,7 +17,7 @@ export const ofFirewall = (checks: readonly Check[]): Check[] =>
     judge: (facts) => (facts.setup.bridge === '' ? [] : check.judge(facts)),
   }))
 
-export const firewallChecks = ofFirewall([
+const bridgeChecks = ofFirewall([
   {
     code: 'forward-policy',
     wrong: 'iptables drops forwarded packets, and no rule accepts those to and from the bridge.',
@@ -62,6 +63,21 @@ export const firewallChecks = ofFirewall([
     judge: judgeBridgeFilter,
   },
 ])
+
+export const firewallChecks: readonly Check[] = [
+  ...bridgeChecks,
+  {
+    code: 'forward-unlimited',
+    group: 'firewall',
+    wrong:
+      'starling has switched forwarding on, and no firewall limits it: the host routes for anybody.',
+    fix: 'Start the agent with --open-forward, and set the policy of FORWARD to DROP.',
+    judge({ unlimited, setup }) {
+      if (unlimited.length > 0) return warn(unlimitedText(unlimited), unlimitedFix)
+      return setup.bridge === '' ? [] : ok('starling has not made this host an open router')
+    },
+  },
+]
 
 /** A running agent with the setting has already done what it can. */
 const openFix = ({ setup, agent }: Pick<Facts, 'setup' | 'agent'>, commands: string): string =>

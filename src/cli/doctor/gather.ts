@@ -1,7 +1,7 @@
 /** Collects the facts for the checks: from the agent, this host, and the paths to other hosts. */
 
 import { access, constants } from 'node:fs/promises'
-import { readForwarding, readIptables } from '../../adapters/doctor/forwarding.ts'
+import { readForwarding, readIptables, readUnlimited } from '../../adapters/doctor/forwarding.ts'
 import { readKernel } from '../../adapters/doctor/modules.ts'
 import {
   isSocketHere,
@@ -72,6 +72,7 @@ export async function gatherFacts(
     featureNeeds: featureChecks.flatMap(({ needs }) => needs?.(setup) ?? []),
     ...{ netAdmin, kernel, state, write, links, sysctls, canWriteSysctls, routes, uplink },
     ...{ networkd, networkManager, docker, iptables, forwarding, seeds },
+    unlimited: await readUnlimited(ownTablesOf(features)),
     reachability:
       answering && typeof reachability === 'object'
         ? await withAgentsProbes(reachability, answering, () => askAgent(socket, features))

@@ -1,5 +1,6 @@
 /** Implements `starling down`, which undoes `starling up`. Each step checks first, so the command can be repeated. */
 
+import { readUnlimited } from '../../adapters/doctor/forwarding.ts'
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
 import { schemaOf } from '../../config/schema.ts'
 import { listed } from '../../core/text/listed.ts'
@@ -7,6 +8,7 @@ import { type Features, runtimesOf } from '../feature.ts'
 import type { Remains } from '../runtime.ts'
 import { CommandError, exitCode, outputOf, printJson } from '../session.ts'
 import { Steps } from '../steps.ts'
+import { unlimitedText } from '../unlimited-forwarding.ts'
 import { disableService, isServiceOn } from '../up/service.ts'
 import { installedHome, isTarballInstalled } from '../up/tarball.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
@@ -53,6 +55,10 @@ async function takeDown(
     await steps.take('service', ['disable', 'starling.service'], disableService)
   for (const each of remains) await each.remove?.(steps)
   await removeFromKernel(installation.config, ownTablesOf(features), steps)
+  // Forwarding stays on, because another program may have come to rely on it.
+  const unlimited = steps.all.length > 0 ? await readUnlimited(ownTablesOf(features)) : []
+  if (unlimited.length > 0)
+    steps.print('firewall', `${unlimitedText(unlimited)} until its next boot`)
 }
 
 async function refuseWhileInUse(

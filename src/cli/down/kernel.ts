@@ -4,7 +4,12 @@ import { ask } from '../../adapters/doctor/fact.ts'
 import { remainsOf, removeRules } from '../../adapters/firewall/remains.ts'
 import type { Config } from '../../config/derived.ts'
 import type { Table } from '../../core/kernel/tables/table.ts'
-import { firewallName, tunnelDevice, wireguardDevice } from '../../core/text/device-names.ts'
+import {
+  firewallName,
+  isOwnBridge,
+  tunnelDevice,
+  wireguardDevice,
+} from '../../core/text/device-names.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { CommandError } from '../session.ts'
@@ -12,8 +17,7 @@ import type { Steps } from '../steps.ts'
 
 const unfiltered = ['nf_call_iptables', '0', 'nf_call_ip6tables', '0']
 
-/** A bridge with another name may be the operator's. */
-export const hasOwnBridge = ({ bridge }: Config): boolean => bridge.startsWith('starling')
+export const hasOwnBridge = ({ bridge }: Config): boolean => isOwnBridge(bridge)
 
 /** Returns nothing for a bridge of the operator, whose ports may have other uses. */
 export async function bridgePorts(config: Config): Promise<string[]> {

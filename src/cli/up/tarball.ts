@@ -5,6 +5,8 @@ import { chmod, chown, mkdir, readFile, realpath, rm, symlink } from 'node:fs/pr
 import { dirname, join } from 'node:path'
 import { replaceFile } from '../../adapters/host/whole-file.ts'
 import { codeOf, unlessAbsent } from '../../ports/thrown.ts'
+import type { Features } from '../feature.ts'
+import { limitForwarding } from '../limit-forwarding.ts'
 import { CommandError } from '../session.ts'
 import type { Steps } from '../steps.ts'
 import { reloadService, unitFile } from './service.ts'
@@ -25,7 +27,7 @@ export const runsFromTarball = (): boolean => existsSync(join(ownHome, 'system/b
 export const isTarballInstalled = (): boolean => existsSync(join(record, 'files'))
 
 /** The record gets `build` last, so the next run completes an interrupted one. */
-export async function installTarball(steps: Steps): Promise<void> {
+export async function installTarball(steps: Steps, features: Features): Promise<void> {
   const build = await readFile(join(ownHome, 'system/build'), 'utf8')
   const former = await textAt(join(record, 'build'))
   if (former === build) return
@@ -35,6 +37,7 @@ export async function installTarball(steps: Steps): Promise<void> {
   const replaced = former ? `, in place of ${former.split(' ')[0]}` : ''
   const what = `starling ${build.split(' ')[0]} in ${installedHome}${replaced}`
   await steps.take('service', ['install', what], async () => {
+    if (former?.startsWith('0.2.')) await limitForwarding('after-upgrade', { features })
     await installing(async () => {
       await rm(join(record, 'build'), { force: true })
       await placeProgram(files)

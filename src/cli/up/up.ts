@@ -2,6 +2,8 @@
 
 import { appendFile, mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { readUnlimited } from '../../adapters/doctor/forwarding.ts'
+import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
 import { createFile } from '../../adapters/host/whole-file.ts'
 import { takeOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
@@ -17,6 +19,7 @@ import type { StatusResponse } from '../../wire/proto/starling.ts'
 import type { Features } from '../feature.ts'
 import { CommandError, exitCode, outputOf, printJson } from '../session.ts'
 import { Steps } from '../steps.ts'
+import { unlimitedFix, unlimitedText } from '../unlimited-forwarding.ts'
 import { hasLink, likelyNextHops, usedNetworks } from './host-networks.ts'
 import { invitationOf, livingSeeds } from './invitation.ts'
 import { commandToSet, type Plan, planSettings } from './plan.ts'
@@ -110,7 +113,7 @@ async function bringUp(
     serviceEnv: service ?? {},
     used,
   })
-  if (installs) await installTarball(steps)
+  if (installs) await installTarball(steps, options.features)
   const isRunning = await runsAsPlanned(plan)
   const link = plan.config.interface
   if (plan.files.size > 0 && link && !(await hasLink(link)))
@@ -139,6 +142,9 @@ async function bringUp(
     }
   // Runtimes come last: a host that has not reached its cluster may still get another subnet.
   const status = await awaitPath(plan, { ...options, hasService: service !== undefined }, steps)
+  const unlimited = await readUnlimited(ownTablesOf(options.features))
+  if (unlimited.length > 0)
+    steps.print('firewall', `${unlimitedText(unlimited)} -> ${unlimitedFix}`)
   const { nextHops, natAddress } = status
   const seeds = await livingSeeds(plan.config.seeds, await nodesOf(plan.config.socket))
   const runtimes = await findRuntimes(plan.config, options.features)

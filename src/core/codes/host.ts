@@ -152,6 +152,7 @@ export const hostCodes = {
         isProgramMissing
           ? (firewallFixes[part] ?? installNft)
           : (nftCrashFix(error) ??
+              legacyFix(error) ??
               moduleFix(error, firewallLosses[part]) ??
               'the agent tries again; nft list ruleset shows which rules are in force'),
       ),
@@ -228,6 +229,7 @@ export const hostCodes = {
 const rules: Readonly<Record<string, string>> = {
   masquerade: 'the rules that masquerade',
   opening: 'the rule that opens the firewall',
+  transit: "the rules that let the cluster's packets pass Docker's policy",
   tunnel: 'the rules that keep strangers out of the tunnel',
   'kill-switch': 'the rules that drop plaintext',
   paths: 'the rules that show which paths carry traffic',
@@ -242,12 +244,19 @@ const firewallLosses: Readonly<Record<string, string>> = {
   dns: 'containers resolve no names',
 }
 
+/** The legacy variant needs a raw socket, which the service may not open. */
+const legacyFix = (error: string): string | undefined =>
+  /^ip6?tables.*Permission denied/.test(error)
+    ? 'iptables-legacy needs CAP_NET_RAW: see "What the service may do" in docs/guides/install.md'
+    : undefined
+
 const installNft = 'apt-get install nftables brings nft, and the agent tries again'
 
 const firewallFixes: Readonly<Record<string, string>> = {
   masquerade: `${installNft}; or start without --masquerade`,
   opening:
     'apt-get install iptables brings iptables, and the agent tries again; or start without --open-forward',
+  transit: 'apt-get install iptables brings iptables, and the agent tries again',
   tunnel: `${installNft}; or start with --tunnel never`,
   'kill-switch': `${installNft}; with encrypt: required, containers get no address until then`,
   dns: `${installNft}; or set dns to false`,

@@ -11,6 +11,7 @@ import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
+import { isOwnBridge } from '../text/device-names.ts'
 import type { Resource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
@@ -59,11 +60,12 @@ export function masqueradeResource(
 }
 
 export function openingResource(context: Context, router: Router): Resource<Resources['opening']> {
-  const { firewall, bridge, pools, encryption, wireguardDevice } = context.config
-  const relay = encryption?.offer.isRelay && wireguardDevice
+  const { firewall, bridge, pools } = context.config
+  const relay = relayOf(context)
   const opening = {
     bridge,
     ...(relay && { relay }),
+    ...(!isOwnBridge(bridge) && { pools: pools.map(({ prefix }) => prefix) }),
     families: pools.map(({ prefix }) => prefix.family),
   }
   const isOn = firewall?.opens && bridge !== ''
@@ -71,6 +73,10 @@ export function openingResource(context: Context, router: Router): Resource<Reso
     isOn && router.mode !== 'purged' ? opening : undefined,
   )
 }
+
+/** The device on which this host may relay. */
+export const relayOf = ({ config }: Context): string | undefined =>
+  config.encryption?.offer.isRelay ? config.wireguardDevice : undefined
 
 export function guardResource(
   context: Context,
@@ -110,7 +116,7 @@ export const tableResource = <State>(
   table,
 })
 
-function firewallResource<T>(
+export function firewallResource<T>(
   context: Context,
   part: string,
   desired: Resource<T>['desired'],

@@ -1,14 +1,19 @@
 /** The resource that switches on IP forwarding. The host's settings stay as they are until it forwards for others. */
 
+import type { Family } from '../ip/address.ts'
 import type { Forwarding, ResourceOutcome } from '../kernel/resources.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
 import type { Resource } from './reconciler.ts'
 
+const globalSettings = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const
+
 export class ForwardingSwitch implements Resource<Forwarding> {
   readonly backoff = { minMs: 1_000, maxMs: 8_000 }
   /** The interfaces that routed traffic passes through. Undefined until there is any. */
   links: readonly string[] | undefined
+  /** The families in which this run has found forwarding off for the whole host. */
+  switchedOn: readonly Family[] = []
   readonly #context: Context
   #how: 'first' | 'again' = 'first'
 
@@ -21,7 +26,10 @@ export class ForwardingSwitch implements Resource<Forwarding> {
     return this.links ? { families, links: this.links } : 'undecided'
   }
 
-  applied(_: Forwarding, { restored: settings = [], error }: ResourceOutcome): void {
+  applied({ families }: Forwarding, { restored: settings = [], error }: ResourceOutcome): void {
+    this.switchedOn = families.filter(
+      (family) => this.switchedOn.includes(family) || settings.includes(globalSettings[family]),
+    )
     const how = this.#how
     if (settings.length > 0) this.#context.note({ code: 'forwarding-restored', settings, how })
     if (!error) this.#how = 'again'

@@ -35,6 +35,7 @@ import { readinessOf } from './probe-readiness.ts'
 import { Reconciler, type Resource } from './reconciler.ts'
 import { Router, type RouterWorld } from './router.ts'
 import { Staleness } from './staleness.ts'
+import { transitResource } from './transit.ts'
 import { tunnelResource } from './tunnel-device.ts'
 import { wireguardResource } from './wireguard-device.ts'
 
@@ -103,6 +104,7 @@ export class HostKernel {
     ])
     this.#reconciler = new Reconciler(context, recheck, {
       bridge: this.#bridge,
+      transit: transitResource(context, own, this.#forwarding),
       forwarding: this.#forwarding,
       masquerade: masqueradeResource(context, own),
       opening: openingResource(context, router),

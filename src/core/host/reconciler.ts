@@ -122,6 +122,7 @@ export class Reconciler {
   /** Called when another program has changed the firewall. */
   firewallChanged(): void {
     this.markDirty('survey')
+    this.markDirty('transit')
     const rules = this.#slots.filter(({ name, resource }) => resource.table || name === 'opening')
     // A saved rule set that is restored may also bring back parts that are off.
     if (rules.some(({ desired }) => typeof desired === 'object'))

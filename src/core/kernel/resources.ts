@@ -11,6 +11,7 @@ export interface Resources {
   readonly forwarding: Forwarding
   readonly opening: Opening | undefined
   readonly survey: Survey | undefined
+  readonly transit: Transit
   readonly tunnel: TunnelState | undefined
   readonly wireguard: WireguardState | undefined
 }
@@ -22,7 +23,7 @@ export type ResourceRequest<Names extends ResourceName = ResourceName> =
   | { [Name in Names]: Request<Name, Resources[Name]> & { readonly table?: undefined } }[Names]
   | TableRequest
 
-export type FirewallRequest = ResourceRequest<'opening' | 'survey'>
+export type FirewallRequest = ResourceRequest<'opening' | 'survey' | 'transit'>
 
 interface TableRequest extends Request<string, unknown> {
   readonly table: Table
@@ -76,6 +77,26 @@ export interface BridgeState {
 export interface Forwarding {
   readonly families: readonly (4 | 6)[]
   readonly links: readonly string[]
+}
+
+/** A host with Docker forwards the cluster's packets, and otherwise only what it would forward without starling. */
+export interface Transit {
+  readonly pools: readonly Prefix[]
+  /** The families in which this run of the agent has switched forwarding on. */
+  readonly switchedOn: readonly (4 | 6)[]
+  /** Undefined if the host forwards nothing for the cluster. */
+  readonly traffic: OwnTraffic | undefined
+}
+
+/** The packets that this host forwards for the cluster. */
+export interface OwnTraffic {
+  readonly bridge: string
+  /** The device on which this host relays. */
+  readonly relay: string | undefined
+  /** True with `openForward`. */
+  readonly opens: boolean
+  readonly subnets: readonly Prefix[]
+  readonly announced: readonly Prefix[]
 }
 
 export interface TunnelState {
@@ -153,5 +174,7 @@ export interface Opening {
   /** Packets that enter and leave by this device pass too. */
   readonly relay?: string
   readonly bridge: string
+  /** Set if the bridge is the operator's. On a host with Docker, it is then opened only for these addresses. */
+  readonly pools?: readonly Prefix[]
   readonly families: readonly (4 | 6)[]
 }

@@ -432,6 +432,7 @@ const cases: readonly Case<Facts>[] = [
     /not known/,
     { iptables: unseen, ...sysctls(['bridge/bridge-nf-call-iptables', '1']) },
   ],
+  ['forward-unlimited', 'warn', /IPv4 and IPv6 forwarding/, { unlimited: [4, 6] }],
   ['agent', 'unknown', /no agent listens/, noAgent],
   ['agent-here', 'unknown', /namespace/, { agent: { ...agentFacts(), isHere: false } }],
   [

@@ -94,6 +94,7 @@ export function soundFacts(): Facts {
     docker: known({ isThere: false, pools: undefined }),
     iptables: known([{ family: 4, program: 'iptables-nft', saved: emptyIptables.join('\n') }]),
     forwarding: known([]),
+    unlimited: [],
     seeds: [
       {
         seed: '10.0.1.71',

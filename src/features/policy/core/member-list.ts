@@ -9,9 +9,8 @@
  * The first line has the lowest address in use of each subnet. Every other line has a column for each of those, with
  * the distances from it in hex.
  *
- * One build of 0.2.0 reads and writes only DNS names, and begins its list with `projects`.
- * Most exact words are their own DNS names. The
- * others follow a `=`, and replace the project or the names that plain lines give their addresses.
+ * One build of 0.2.0 reads and writes only DNS names, and begins its list with `projects`. Most exact words are their
+ * own DNS names. The others follow a `=`, and replace the project or the names that plain lines give their addresses.
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'

@@ -81,10 +81,11 @@ test('hosts with only the image', (t) =>
       assert.doesNotMatch(await h1.sh(`${starling} status || true`), /dns-failed/)
     })
 
-    await t.test('come back after a reboot', async () => {
+    await t.test("come back after a reboot, with Docker's policy", async () => {
       await onBoth(pair, async (each) => {
         await each.reboot()
         await startDockerd(each)
+        assert.match(await each.sh('iptables -S FORWARD'), /-P FORWARD DROP/)
       })
       await assertConnected(pair, inWeb)
     })

@@ -1,0 +1,68 @@
+/** Implements `starling limit-forwarding`, with which the package keeps a host with Docker closed while no agent runs. */
+
+import { ProgramError } from '../adapters/firewall/program.ts'
+import { markEarlierVersion, TransitRules } from '../adapters/firewall/transit/transit.ts'
+import { readIdentity } from '../adapters/store/identity.ts'
+import { readStored } from '../adapters/store/store.ts'
+import { loadConfig } from '../config/config.ts'
+import type { Config } from '../config/derived.ts'
+import { schemaOf } from '../config/schema.ts'
+import type { Transit } from '../core/kernel/resources.ts'
+import { recordIn } from '../core/records/record.ts'
+import { firewallName, wireguardDevice } from '../core/text/device-names.ts'
+import type { Features } from './feature.ts'
+import { CommandError, exitCode } from './session.ts'
+import { readService } from './up/service.ts'
+
+type Occasion = 'before-docker' | 'after-docker' | 'after-upgrade'
+
+export async function limitForwarding(
+  occasion: Occasion,
+  { features }: { readonly features: Features },
+): Promise<number> {
+  if (occasion === 'after-upgrade') markEarlierVersion()
+  const config = await serviceConfig(features)
+  const rules = new TransitRules({
+    name: firewallName(config.protocol),
+    expectsDocker: occasion === 'before-docker',
+  })
+  try {
+    await rules.keep(await storedTransit(config))
+  } catch (thrown) {
+    if (!(thrown instanceof ProgramError)) throw thrown
+    const fix = `fix that, and run starling limit-forwarding ${occasion} as root`
+    throw new CommandError('unwritable', `cannot limit forwarding (${thrown.message}): ${fix}`)
+  }
+  return exitCode.fine
+}
+
+/** Falls back to the defaults, because a mistake in the settings must not leave the host open. */
+async function serviceConfig(features: Features): Promise<Config> {
+  const schema = schemaOf(features)
+  for (const env of [{ ...(await readService()), ...process.env }, {}]) {
+    const loaded = loadConfig({ schema, args: [], env })
+    if (loaded.ok) return loaded.config
+  }
+  throw new CommandError('usage', 'the settings cannot be read: starling config says why')
+}
+
+/** Returns what the agent would ask for, by the record of its last run. */
+async function storedTransit(config: Config): Promise<Transit> {
+  const { stateDir, bridge, protocol, encryption, firewall } = config
+  const stored = await readIdentity(stateDir)
+    .then((identity) => identity && readStored(stateDir, identity.id))
+    // The agent reports a damaged state.
+    .catch(() => undefined)
+  const record = recordIn(stored?.own.entry)
+  return {
+    pools: (record ?? config).pools.map(({ prefix }) => prefix),
+    switchedOn: [],
+    traffic: record && {
+      bridge,
+      relay: encryption?.isRelay ? wireguardDevice(protocol) : undefined,
+      opens: firewall?.opens === true,
+      subnets: record.claims.map(({ prefix }) => prefix),
+      announced: record.extras,
+    },
+  }
+}

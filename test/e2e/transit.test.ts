@@ -1,0 +1,77 @@
+/** Tests the policy that an agent sets in Docker's place. Docker's own chain and bridge stand in for dockerd. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { LabHost } from '../../simulations/lab/host.ts'
+import { behind, pings, reachedFrom, surround } from '../runtimes/neighbourhood.ts'
+import { isWell, ready, shell, until, withLab } from './lab.ts'
+import { pools, reaches, startPair } from './pair.ts'
+
+const addDocker = `set -e; sysctl -qw net.ipv4.ip_forward=0; ip link add docker0 type bridge
+  iptables -N DOCKER; iptables -A FORWARD -o docker0 -j DOCKER`
+
+const forwardShows = (host: LabHost, pattern: RegExp, program = 'iptables') =>
+  until(`FORWARD of ${program} shows ${pattern}`, async () =>
+    pattern.test(await shell(host, `${program} -S FORWARD`)),
+  )
+
+test("the cluster's packets pass the policy without openForward, and the operator has the last word", () =>
+  withLab('transit-rules', async (lab) => {
+    const [near, far] = await startPair(lab)
+    const { host } = near
+    const stop = await far.container.stream(near.container)
+    await host.stopAgent()
+    // Forwarding stays on, and the mark says that starling has switched it on.
+    await shell(host, addDocker.replace('ip_forward=0', 'conf.lo.tag=8311'))
+    await host.startAgent(pools)
+    for (const program of ['iptables', 'ip6tables'])
+      await forwardShows(host, /-P FORWARD DROP/, program)
+    await until('all is well', () => isWell(host))
+    const { sent, received } = await stop()
+    assert.equal(received, sent, 'the tunnel loses nothing')
+
+    await shell(host, 'ip6tables -F')
+    await until('a flush is repaired', () => reaches(far, near, 6))
+
+    await shell(host, `iptables -A FORWARD -s ${far.at(4, 9)} -j DROP`)
+    await forwardShows(host, /-j DROP\n-A FORWARD -j STARLING-PASS/)
+    assert.equal(await reaches(far, near), false)
+
+    await host.stopAgent()
+    await shell(host, 'iptables -P FORWARD ACCEPT; iptables -D FORWARD -j STARLING-PASS')
+    await host.startAgent(pools)
+    await forwardShows(host, /-P FORWARD ACCEPT.*STARLING-PASS/s)
+  }))
+
+test('a bridge that carries the LAN is opened only for containers', () =>
+  withLab('transit-bridge', async (lab) => {
+    const host = await lab.addHost()
+    const { neighbour } = await surround(lab, host)
+    await shell(
+      host,
+      `${addDocker}; ip link add br0 up type bridge; ip link set eth0 master br0
+      ip address flush dev eth0; ip address add ${host.address}/16 dev br0`,
+    )
+    await host.startAgent(['--bridge', 'br0', '--next-hop', host.address, '--open-forward'])
+    await ready([host])
+    await forwardShows(host, /-P FORWARD DROP.*--comment starling/s)
+    const { stdout } = await host.cli('ip', 'allocate', 'c1')
+    const container = stdout.trim()
+    assert.deepEqual(await reachedFrom(neighbour, { office: behind.office }), [])
+    await shell(
+      neighbour,
+      `ip address add ${container}/22 dev eth0; ip route change default via ${host.address} src ${container}`,
+    )
+    await until('an address of the pool gets through', () => pings(neighbour, behind.office))
+  }))
+
+test('a policy that the operator has set gets no exemption', () =>
+  withLab('transit-own', async (lab) => {
+    const host = await lab.addHost()
+    await shell(host, `${addDocker}; iptables -P FORWARD DROP`)
+    await host.startAgent()
+    await until('the agent has decided', async () =>
+      (await shell(host, 'sysctl -n net.ipv4.conf.lo.tag')).startsWith('8330'),
+    )
+    assert.doesNotMatch(await shell(host, 'iptables -S'), /STARLING/)
+  }))

@@ -1,0 +1,53 @@
+/** Surrounds a host with machines that try to route through it. */
+
+import type { LabHost } from '../../simulations/lab/host.ts'
+import type { Lab } from '../../simulations/lab/topology.ts'
+import { shell } from '../e2e/lab.ts'
+
+/** Addresses of one machine behind the host's second interface. Only `plant` is in a network that tests announce. */
+export const behind = { office: '192.168.7.9', office6: 'fd00:7::9', plant: '192.168.8.9' } as const
+export const plantNetwork = '192.168.8.0/24'
+
+/** Adds a neighbour on the host's LAN, and the machine behind the host. Both use the host as their router. */
+export async function surround(
+  lab: Lab,
+  host: LabHost,
+): Promise<Record<'neighbour' | 'office', LabHost>> {
+  const neighbour = await lab.addHost()
+  const office = await lab.addHost()
+  await shell(
+    host,
+    `set -e; ip link add eth1 up type veth peer name eth1 netns ${office.namespace}
+    ip address add 192.168.7.1/24 dev eth1; ip address add 192.168.8.1/24 dev eth1
+    ip address add fd00:7::1/64 dev eth1 nodad; ip address add fd00:1::1/64 dev eth0 nodad`,
+  )
+  await shell(
+    office,
+    `set -e; ip link delete eth0; ip link set eth1 up
+    ip address add ${behind.office}/24 dev eth1; ip address add ${behind.plant}/24 dev eth1
+    ip address add ${behind.office6}/64 dev eth1 nodad
+    ip route add default via 192.168.8.1; ip route add default via fd00:7::1`,
+  )
+  await shell(
+    neighbour,
+    `set -e; ip address add fd00:1::9/64 dev eth0 nodad
+    sysctl -qw net.ipv4.conf.all.accept_redirects=0 net.ipv4.conf.eth0.accept_redirects=0
+    ip route add default via ${host.address}; ip route add default via fd00:1::1`,
+  )
+  return { neighbour, office }
+}
+
+export const pings = (from: Pick<LabHost, 'namespace'>, address: string): Promise<boolean> =>
+  shell(from, `busybox ping -c 1 -W 1 ${address}`).then(
+    () => true,
+    () => false,
+  )
+
+/** Returns the names of the targets that answer. */
+export async function reachedFrom(
+  from: Pick<LabHost, 'namespace'>,
+  targets: Readonly<Record<string, string>>,
+): Promise<string[]> {
+  const answers = await Promise.all(Object.values(targets).map((address) => pings(from, address)))
+  return Object.keys(targets).filter((_, index) => answers[index])
+}
