@@ -49,6 +49,19 @@ describe('the tiers', () => {
     assert.deepEqual(misplaced, [], 'add these to test/tiers.ts')
   })
 
+  it("have no two files whose labs would remove each other's namespaces", () => {
+    const labs = testsIn(tests).flatMap((file) =>
+      [...read(file).matchAll(/with(?:Lab|Pair)\(\s*'([\w-]+)'/g)].map(([, name]) => ({
+        file,
+        prefix: `${name}-`,
+      })),
+    )
+    const clashing = labs.filter((lab) =>
+      labs.some((other) => other.file !== lab.file && other.prefix.startsWith(lab.prefix)),
+    )
+    assert.deepEqual(clashing, [])
+  })
+
   it('let either command run a single file of the other', () => {
     assert.deepEqual(select(join(tests, 'bench.test.ts'), 'quick'), ['test/bench.test.ts'])
     assert.deepEqual(select(import.meta.filename, 'system'), ['test/tiers.test.ts'])

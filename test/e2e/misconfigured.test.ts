@@ -44,7 +44,7 @@ test('local networks inside the pool, a default route and a broad route', () =>
   ))
 
 test('a next hop off the link, an announced default route and different pools', () =>
-  withLab('policy', async (lab) => {
+  withLab('wrong-policy', async (lab) => {
     const [h1, h2, h3] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
     await h1.startAgent(['--seed', h1.address])
     await h1.note('claim-confirmed')

@@ -4,7 +4,16 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Caller } from '../../../../simulations/lab/caller.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
-import { ownSubnets, problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
+import {
+  ownSubnets,
+  problems,
+  ready,
+  shell,
+  subnetOf,
+  until,
+  unusedBlock,
+  withLab,
+} from '../../../e2e/lab.ts'
 import { allWell, pools } from '../../../e2e/pair.ts'
 import {
   assertPasses,
@@ -19,7 +28,7 @@ import {
 const flat = (text: string): string => text.replace(/\s+/g, ' ')
 
 test('projects', (t) =>
-  withLab('projects', async (lab) => {
+  withLab('own-project', async (lab) => {
     for (const lan of [1, 2]) await lab.addLan(lan)
     const [h1, h2] = [await lab.addHost(), await lab.addHost()]
     const seed = await lab.move(h1, 1)
@@ -239,7 +248,9 @@ test('projects', (t) =>
     })
 
     await t.test('keep no packet waiting for an address that has no container yet', async () => {
-      const unused = [four.replace(/\d+$/, '201'), six.replace(/[^:]+$/, 'beef')]
+      const taken = (await h1.ask('Leases')).leases.map(({ address }) => address)
+      const block = unusedBlock(await subnetOf(h1), taken.join())
+      const unused = [`${block}.128`, six.replace(/[^:]+$/, 'beef')]
       await Promise.all(
         [backup, free].map((from) => assertPasses(from, { addresses: unused }, 'none')),
       )

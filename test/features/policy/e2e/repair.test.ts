@@ -6,7 +6,7 @@ import { ready, shell, until, withLab } from '../../../e2e/lab.ts'
 import { assertPasses, policyOf, Runtime } from './containers.ts'
 
 test('the rules of network policy', (t) =>
-  withLab('repair', async (lab) => {
+  withLab('policy-repair', async (lab) => {
     const host = await lab.addHost()
     await host.startAgent(['--isolate', 'projects'])
     await ready([host])

@@ -17,7 +17,7 @@ async function segmentsOf(container: Started): Promise<Record<'sent' | 'received
 }
 
 test('a rolling upgrade drops no admitted packet, and then tells projects apart', (t) =>
-  withLab('upgrade', async (lab) => {
+  withLab('policy-upgrade', async (lab) => {
     const released = await buildEarlier(join(lab.directory, 'released'), beforeExactProjects)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const hosts = [await lab.addHost(), await lab.addHost()] as const
