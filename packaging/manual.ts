@@ -63,9 +63,8 @@ export async function manual(date: Date): Promise<string> {
     '.Sh SETTINGS',
     'Of',
     '.Nm',
-    '.Cm agent',
+    '.Cm agent , up , down , doctor',
     'and',
-    '.Nm',
     '.Cm config .',
     'Flags go over variables, such as',
     '.Ev STARLING_SEED ,',
@@ -109,7 +108,7 @@ function leaves(command: Command, above = ''): { name: string; command: Command 
 
 function commandLines({ name, command }: { name: string; command: Command }): string[] {
   // The agent's options have their own section.
-  const options = name === 'agent' ? [] : command.options
+  const options = name === 'agent' ? [] : command.options.filter(({ hidden }) => !hidden)
   return [
     `.It Cm ${name}${command.registeredArguments.map(argumentWords).join('')}`,
     ...sentences(command.description()),

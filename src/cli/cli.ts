@@ -8,6 +8,7 @@ import { type CommandRunner, settingsCommands } from './command-runner.ts'
 import { addChange, addIp, addSee, addWords } from './commands.ts'
 import { addExamples, examplesWith } from './examples.ts'
 import { commandsOf, type Features } from './feature.ts'
+import { helpLayout, helpParagraph } from './help-layout.ts'
 import { exitCode, fail, outputOf } from './session.ts'
 
 export async function runCli(args: readonly string[], features: Features): Promise<number> {
@@ -51,6 +52,9 @@ async function runCommand(args: readonly string[], features: Features): Promise<
   return outcome.code
 }
 
+const exitCodesText =
+  'Exit codes: 0 success, 1 refused or something is wrong, 2 wrong usage or configuration, 3 no agent answers.'
+
 /** Does not include the settings, because there are many. */
 export async function createProgram(features: Features, outcome = { code: 0 }): Promise<Command> {
   const program = new Command('starling')
@@ -60,11 +64,9 @@ export async function createProgram(features: Features, outcome = { code: 0 }): 
     .exitOverride()
     .hook('preAction', (_, command) => void command.setOptionValue('features', features))
     .helpCommand(false)
+    .configureHelp(helpLayout)
     .configureOutput({ outputError: (text, write) => write(text.replace(/^error:/, 'starling:')) })
-    .addHelpText(
-      'after',
-      '\nExit codes: 0 success, 1 refused or something is wrong, 2 wrong usage or configuration, 3 no agent answers.',
-    )
+    .addHelpText('after', () => `\n${helpParagraph(exitCodesText)}`)
   program
     .command('up')
     .description('Set this host up: settings, key, service and container runtimes.')

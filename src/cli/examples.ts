@@ -1,6 +1,7 @@
 /** Examples for the help texts. Each command line works after its names are replaced. */
 
 import type { Command } from 'commander'
+import { helpCommandLine, helpParagraph } from './help-layout.ts'
 
 export interface Example {
   readonly about: string
@@ -171,10 +172,10 @@ export function addExamples(command: Command, examples: Examples, above = ''): v
     const own =
       examples.get(name) ??
       each.commands.flatMap((one) => examples.get(`${name} ${one.name()}`)?.slice(0, 1) ?? [])
-    if (own.length > 0) each.addHelpText('after', helpText(own))
+    if (own.length > 0) each.addHelpText('after', () => helpText(own))
     addExamples(each, examples, `${name} `)
   }
 }
 
 const helpText = (own: readonly Example[]): string =>
-  `\nExamples:\n${own.map(({ about, line }) => `  # ${about}\n  ${line}`).join('\n')}`
+  `\nExamples:\n${own.map(({ about, line }) => `${helpParagraph(about, '  # ')}\n${helpCommandLine(line)}`).join('\n')}`

@@ -5,6 +5,15 @@ import { defaultOf } from '../config/field.ts'
 import { fileFlag, fileVariable, flagOf } from '../config/names.ts'
 import type { Schema } from '../config/schema.ts'
 import { settingsCommands } from './command-runner.ts'
+import { helpParagraph } from './help-layout.ts'
+
+/** The settings that people use with each command. Its help hides the others, which it accepts all the same. */
+const usualSettings: ReadonlyMap<string, readonly string[]> = new Map([
+  ['up', ['name', 'pool', 'encrypt', 'isolate', 'interface', 'publicAddress']],
+  ['down', ['socket']],
+  ['config', ['socket']],
+  ['doctor', ['seed', 'pool', 'interface', 'socket']],
+])
 
 export function describeSettings(program: Command, schema: Schema): void {
   for (const command of program.commands) {
@@ -13,9 +22,10 @@ export function describeSettings(program: Command, schema: Schema): void {
 }
 
 function describe(command: Command, { keys, fieldOf }: Schema): void {
+  const shown = usualSettings.get(command.name())
   command.addOption(
     new Option(`${fileFlag} <path>`, `YAML file with settings (${fileVariable})`).helpGroup(
-      'Settings file:',
+      shown ? 'Settings:' : 'Settings file:',
     ),
   )
   for (const key of keys) {
@@ -28,14 +38,16 @@ function describe(command: Command, { keys, fieldOf }: Schema): void {
       new Option(
         isSwitch || mayStandAlone ? switchText(flagOf(key), value) : `${flagOf(key)} <${value}>`,
         parts.filter((part) => part !== '').join(' '),
-      ).helpGroup(`${group}:`),
+      )
+        .helpGroup(shown ? 'Settings:' : `${group}:`)
+        .hideHelp(shown !== undefined && !shown.includes(key)),
     )
   }
-  command.addHelpText(
-    'after',
-    '\nFlags override variables (STARLING_SETTLE_MS), which override the file (settleMs: 600).' +
-      '\ndocs/reference/configuration.md explains each setting.',
-  )
+  const ending = shown
+    ? 'It accepts all settings of the agent, which starling agent --help lists.'
+    : 'Flags override variables (STARLING_SETTLE_MS), which override the file (settleMs: 600). ' +
+      'docs/reference/configuration.md explains each setting.'
+  command.addHelpText('after', () => `\n${helpParagraph(ending)}`)
 }
 
 const switchText = (flag: string, value: string): string =>

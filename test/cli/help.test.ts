@@ -4,13 +4,16 @@ import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import { after, before, describe, mock, test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
+import { grammarOf } from '../../src/cli/completion/grammar.ts'
 import { examplesWith } from '../../src/cli/examples.ts'
 import { commandsOf } from '../../src/cli/feature.ts'
 import { codeNames, help } from '../../src/cli/help.ts'
+import { describeSettings } from '../../src/cli/settings-help.ts'
+import { flagOf } from '../../src/config/names.ts'
 import { features } from '../../src/features/features.ts'
 import { isProblem } from '../../src/messages/catalogue.ts'
 import { anchorsIn } from '../docs/markdown.ts'
-import { catalogue, failures, messages } from '../product.ts'
+import { catalogue, failures, messages, schema } from '../product.ts'
 import { leaves, takerOf } from './command-line.ts'
 import { type FakeAgent, startFakeAgent } from './fake-agent.ts'
 import { run } from './run.ts'
@@ -44,6 +47,54 @@ describe('the examples in the help of commands', () => {
       )
     }
     assert.match(group.out, /\n {2}starling ip adopt\n/)
+  })
+})
+
+describe('the help of commands', async () => {
+  const described = await createProgram(features)
+  describeSettings(described, schema)
+  const texts = new Map(
+    [['', described] as const, ...leaves(described)].map(([name, command]) => {
+      let text = ''
+      const writeOut = (part: string) => {
+        text += part
+      }
+      command.configureOutput({ writeOut }).outputHelp()
+      return [name, text]
+    }),
+  )
+
+  test('fits 80 columns in a pipe', () => {
+    const lines = [...texts.values()].flatMap((text) => text.split('\n'))
+    assert.deepEqual(
+      lines.filter((line) => line.length > 80),
+      [],
+    )
+  })
+
+  test('shows a dozen options at most, except that of the agent, which shows every setting', () => {
+    for (const [name, text] of texts) {
+      const flags: string[] = text.match(/(?<=^ {2})--[a-z-]+/gm) ?? []
+      if (name !== 'agent') assert.ok(flags.length <= 12, name)
+      else
+        assert.deepEqual(
+          schema.keys.map(flagOf).filter((flag) => !flags.includes(flag)),
+          [],
+        )
+    }
+    assert.match(texts.get('up') ?? '', /--encrypt.*starling agent --help/s)
+  })
+
+  test('hides no setting from completion', () => {
+    const down = grammarOf(described, []).steps.find(({ path }) => path[0] === 'down')
+    assert.ok(down?.flags.some(({ names }) => names.includes('--tombstone-ms')))
+  })
+
+  test('breaks long examples so that a shell reads the same words', () => {
+    for (const [name, own] of examples) {
+      const joined = texts.get(name)?.replace(/\\\n +/g, '') ?? ''
+      for (const { line } of own) assert.ok(joined.includes(`  ${line}\n`), line)
+    }
   })
 })
 

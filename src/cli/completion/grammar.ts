@@ -68,7 +68,10 @@ function stepOf(command: Command, path: readonly string[], known: ReadonlyMap<st
     steps: command.commands
       .filter(isShown)
       .map((each) => stepOf(each, [...path, each.name()], known)),
-    flags: command.createHelp().visibleOptions(command).map(flagOf),
+    // Help hides most settings, and only help knows `--help`.
+    flags: [...new Set([...command.options, ...command.createHelp().visibleOptions(command)])].map(
+      flagOf,
+    ),
     values: values.map((value) => known.get(name) ?? valueWord(name, value)),
     isVariadic: values.at(-1)?.variadic === true,
   }

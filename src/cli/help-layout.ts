@@ -1,0 +1,44 @@
+/** Fits help to the terminal's width, or to 80 columns in a pipe. */
+
+import { Help, type HelpConfiguration } from 'commander'
+
+/** A longer name of an option or command gets a line of its own, so that it does not squeeze all descriptions. */
+const termWidthMax = 24
+
+export const helpLayout: HelpConfiguration = {
+  minWidthToWrap: 10,
+  padWidth(command, helper) {
+    return Math.min(termWidthMax, Help.prototype.padWidth.call(this, command, helper))
+  },
+  formatItem(term, termWidth, description, helper) {
+    const format = (shown: string) =>
+      Help.prototype.formatItem.call(this, shown, termWidth, description, helper)
+    return term.length > termWidth && description ? `  ${term}\n${format('')}` : format(term)
+  },
+}
+
+/** Each line begins with `prefix`. */
+export const helpParagraph = (text: string, prefix = ''): string =>
+  fill(text.split(' '), helpWidth() - prefix.length)
+    .map((line) => prefix + line)
+    .join('\n')
+
+/** Breaks a command line so that a shell still takes it: outside quotes, and not between a flag and its value. */
+export function helpCommandLine(line: string): string {
+  if (line.length + 2 <= helpWidth()) return `  ${line}`
+  const parts = line.match(/(?:--\S+ (?![-|>]))?(?:'[^']*'|"[^"]*"|\S)+/g) ?? []
+  const continuation = ' \\\n    '
+  return `  ${fill(parts, helpWidth() - continuation.length).join(continuation)}`
+}
+
+const helpWidth = (): number => (process.stdout.isTTY && process.stdout.columns) || 80
+
+function fill(words: readonly string[], width: number): string[] {
+  const lines: string[] = []
+  for (const word of words) {
+    const longer = `${lines.at(-1)} ${word}`
+    if (lines.length > 0 && longer.length <= width) lines[lines.length - 1] = longer
+    else lines.push(word)
+  }
+  return lines
+}
