@@ -1,5 +1,5 @@
 /**
- * Implements `npm run tarball`: packs dist/ into an installable tarball and changes nothing else in the working tree.
+ * Implements `npm run tarball`: packs dist/ into a package for npm, and changes nothing else in the working tree.
  * The script is not called "pack", because npm would first run `prepack`, which refuses.
  */
 
@@ -32,6 +32,7 @@ try {
   await writeFile(join(stage, 'package.json'), printed(manifest))
   const words = ['pack', '--ignore-scripts', '--pack-destination', destination]
   const { status } = spawnSync('npm', words, { cwd: stage, stdio: 'inherit' })
+  console.error('This file is for npm. The tarball for hosts comes from: npm run tar')
   process.exitCode = status ?? 1
 } finally {
   await rm(stage, { recursive: true, force: true })

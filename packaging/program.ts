@@ -14,6 +14,7 @@ import {
 } from 'node:fs/promises'
 import { basename, dirname, extname, join, relative } from 'node:path'
 import { promisify } from 'node:util'
+import { unlessAbsent } from '../src/ports/thrown.ts'
 import { foldersNeeded, lockOf } from './lock.ts'
 import { printed, shippedManifest } from './manifest.ts'
 import { type Platform, platformNamed } from './native.ts'
@@ -53,7 +54,8 @@ export async function addProgram(
   }
   const addon = at(`node_modules/netlink/prebuilds/${platform}/node.napi.node`)
   const words = ['--strip-unneeded', '--remove-section=.comment', at('bin/node'), addon]
-  await promisify(execFile)(platformNamed(platform).strip, words)
+  // Without binutils, the files are only larger.
+  await promisify(execFile)(platformNamed(platform).strip, words).catch(unlessAbsent)
 }
 
 async function isLoaded(file: string): Promise<boolean> {
