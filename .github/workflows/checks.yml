@@ -10,6 +10,7 @@ jobs:
     container:
       image: node:20-bookworm
       options: --privileged
+      volumes: ["/lib/modules:/lib/modules:ro"]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -17,6 +18,8 @@ jobs:
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory '*'
+      # Isolation and Kubernetes need this module, which the runner does not load.
+      - run: apt-get update -qq && apt-get install -y -qq kmod && modprobe br_netfilter
       - run: .ci/run
   arm64:
     runs-on: ubuntu-24.04-arm

@@ -13,6 +13,10 @@ jobs:
       options: --privileged
     steps:
       - uses: actions/checkout@v4
+      - name: The tag names the version in package.json
+        run: |
+          version=$(node -p 'require("./package.json").version')
+          [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "the tag is $GITHUB_REF_NAME, but the version is $version" >&2; exit 1; }
       - run: npm ci
       # It runs `npm run release`, and tests the files that are published below.
       - run: npm run test:release
