@@ -1,4 +1,4 @@
-/** Implements `npm test` and, with `--system`, `--runtimes` or `--release`, the other tiers. Other options go to Node. */
+/** Implements `npm test` and, with `--long`, `--system`, `--runtimes` or `--release`, the other tiers. Other options go to Node. */
 
 import { join } from 'node:path'
 import { lacking, textOf } from '../setup/machine.ts'
@@ -24,6 +24,7 @@ import { uncausedProblems } from './uncaused.ts'
 /** For each file. Several times what the slowest one takes on two cores. */
 const limitsMs: Readonly<Record<Tier, number>> = {
   quick: 5 * 60_000,
+  long: 5 * 60_000,
   system: 15 * 60_000,
   runtimes: 15 * 60_000,
   release: 30 * 60_000,
@@ -35,8 +36,9 @@ await runCommand(() => main(process.argv.slice(2)))
 async function main(args: readonly string[]): Promise<number> {
   process.chdir(project)
   const tier =
-    (['system', 'runtimes', 'release'] as const).find((each) => args.includes(`--${each}`)) ??
-    'quick'
+    (['long', 'system', 'runtimes', 'release'] as const).find((each) =>
+      args.includes(`--${each}`),
+    ) ?? 'quick'
   const flags = args.filter((arg) => arg.startsWith('-') && arg !== `--${tier}`)
   const named = args.filter((arg) => !arg.startsWith('-'))
   const paths = named.length > 0 ? named : ['test']
@@ -44,14 +46,16 @@ async function main(args: readonly string[]): Promise<number> {
   const tiers = new Set(files.values().map(tierOf))
   const hindrances = [
     ...paths.filter((path) => testsIn(path).length === 0).map((path) => `no tests in ${path}`),
-    ...([...tiers].some((each) => each !== 'quick') ? unmetNeeds() : []),
+    ...([...tiers].some((each) => each !== 'quick' && each !== 'long') ? unmetNeeds() : []),
     ...(tiers.has('runtimes') ? [installRuntimes() ?? []].flat() : []),
   ]
   for (const line of hindrances) console.error(`cannot test: ${line}`)
   if (hindrances.length > 0) return 1
 
   keepTemporaryFilesInMemory()
-  await build()
+  // Hundreds of processes read the same sources.
+  process.env.NODE_COMPILE_CACHE ??= join(project, 'node_modules/.cache/starling-test')
+  if ([...tiers].some((each) => each !== 'long')) await build()
   const seen = collectCodes()
   const results = await runAll(files, flags)
   printSummary(results)
@@ -77,8 +81,6 @@ async function build(): Promise<void> {
   returnDistAtEnd()
   // Agents and commands run the built program, which starts in half the time.
   process.env.LAB_PROGRAM = join(project, 'dist/starling.js')
-  // Hundreds of processes read the same sources.
-  process.env.NODE_COMPILE_CACHE ??= join(project, 'node_modules/.cache/starling-test')
 }
 
 async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Promise<FileResult[]> {
@@ -89,8 +91,8 @@ async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Pro
     interrupted.throwIfAborted()
     results.push(result)
     const progress = `[${results.length}/${files.size}]`
-    console.log(`\n${progress} ${file} ${result.failure ?? 'passed'} (${secondsSince(fromMs)} s)`)
-    console.log(result.report)
+    console.log(`${progress} ${file} ${result.failure ?? 'passed'} (${secondsSince(fromMs)} s)`)
+    if (files.size === 1 && !result.failure) console.log(result.report)
   }
   await runInLanes(
     longestFirst(files).map((file) => ({ run: () => runOne(file), needsCore: needsCore(file) })),
@@ -101,7 +103,7 @@ async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Pro
 function printSummary(results: readonly FileResult[]): void {
   const passed = results.reduce((sum, result) => sum + result.passed, 0)
   const failed = results.filter(({ failure }) => failure)
-  for (const { report } of failed) console.log(/\n✖ failing tests:.*/s.exec(report)?.[0] ?? '')
+  for (const { file, report } of failed) console.log(`\n${file}:\n${report}`)
   console.log(
     `\n${passed} tests passed in ${secondsSince(0)} s; ${failed.length} of ${results.length} files failed`,
   )

@@ -12,6 +12,7 @@ import {
   longTests,
   project,
   select,
+  slowestTests,
   systemTests,
   testsIn,
   tierOf,
@@ -22,7 +23,7 @@ const read = (file: string): string => readFileSync(join(project, file), 'utf8')
 
 describe('the tiers', () => {
   it('together hold each file once', () => {
-    const tiers = ['quick', 'system', 'runtimes', 'release'] as const
+    const tiers = ['quick', 'long', 'system', 'runtimes', 'release'] as const
     assert.deepEqual(tiers.flatMap((tier) => select(tests, tier)).sort(), testsIn(tests))
   })
 
@@ -32,7 +33,7 @@ describe('the tiers', () => {
   })
 
   it('have no pattern that matches nothing', () => {
-    for (const glob of [...systemTests.values(), longTests, demandingTests].flat()) {
+    for (const glob of [...systemTests.values(), longTests, slowestTests, demandingTests].flat()) {
       assert.notDeepEqual(testsIn(join(project, glob)), [], glob)
     }
   })
@@ -45,7 +46,9 @@ describe('the tiers', () => {
 
   it('leave namespaces and browsers to the system tier', () => {
     const needsSystem = /from '.*\/(in-namespace|lab|iproute|topology|dockerd|browser)\.ts'/
-    const misplaced = select(tests, 'quick').filter((file) => needsSystem.test(read(file)))
+    const misplaced = [...select(tests, 'quick'), ...select(tests, 'long')].filter((file) =>
+      needsSystem.test(read(file)),
+    )
     assert.deepEqual(misplaced, [], 'add these to test/tiers.ts')
   })
 
@@ -68,10 +71,12 @@ describe('the tiers', () => {
   })
 
   it("all run in CI, with README's commands", () => {
-    for (const command of ['npm ci && npm test', 'npm run test:system', 'npm run test:runtimes']) {
+    for (const command of ['npm run test:long', 'npm run test:system', 'npm run test:runtimes']) {
       assert.match(read('README.md'), new RegExp(`^ {4}${command}( |$)`, 'm'))
-      assert.match(read('.ci/run'), new RegExp(`^${command}( |$)`, 'm'))
+      assert.match(read('.ci/run'), new RegExp(`(^|&& )${command}( |$)`, 'm'))
     }
+    assert.match(read('README.md'), /^ {4}npm ci && npm test /m)
+    assert.match(read('.ci/run'), /^npm run bare -- 'npm ci && npm test'$/m)
     for (const workflow of ['nightly', 'release'])
       assert.match(read(`.github/workflows/${workflow}.yml`), /run: npm run test:release$/m)
   })

@@ -3,11 +3,22 @@
 import { globSync, statSync } from 'node:fs'
 import { join, matchesGlob, relative } from 'node:path'
 
-export type Tier = 'quick' | 'system' | 'runtimes' | 'release'
+export type Tier = 'quick' | 'long' | 'system' | 'runtimes' | 'release'
 
 export const project = join(import.meta.dirname, '..')
 
-/** The system tier, by what its files need. Every other file outside a folder `runtimes` or `release` is in the quick tier. */
+/** The long tier: simulations in virtual time that take seconds of CPU each. They need neither root nor a build. */
+export const longTests: readonly string[] = [
+  'test/simulations/{activity,nat-detection,relays,report,returns,sabotage,scenarios,seeds,sites,versions}.test.ts',
+  'test/core/agent/{claiming,comparing,contests,disorder,firewall,identity,paths,scale,*.prop}.test.ts',
+  'test/core/gossip/anti-entropy.test.ts',
+  'test/features/names+services/storms.test.ts',
+  'test/features/policy/core/pods.prop.test.ts',
+  'test/features/services/core/{election,services}.test.ts',
+  'test/fuzz/*.test.ts',
+]
+
+/** The system tier, by what its files need. Files in neither list, nor in a folder `runtimes` or `release`, are quick. */
 export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
   [
     'real hosts (root, Docker, containerd, Chromium)',
@@ -55,7 +66,7 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
 ])
 
 /** These start first, in this order, so that no tier ends with one long file beside an idle core. */
-export const longTests: readonly string[] = [
+export const slowestTests: readonly string[] = [
   'test/**/underlays.test.ts',
   // Early, because the other test of Nomad must wait for its end.
   'test/**/runtimes/projects.test.ts',
@@ -67,6 +78,7 @@ export const longTests: readonly string[] = [
   'test/**/e2e/{docker,encryption,released,leaks}.test.ts',
   'test/**/{image,debian,git,deletion}.test.ts',
   'test/simulations/{scenarios,seeds,sites,nat-detection,sabotage}.test.ts',
+  'test/features/kubernetes/api-server.test.ts',
 ]
 
 /** These bound a rate or a delay, or start many agents at once. They share the machine with only one other file. */
@@ -82,7 +94,7 @@ export const needsCore = (file: string): boolean =>
 export function longestFirst(files: Iterable<string>): string[] {
   const all = [...files]
   // Demanding files follow one another, so that they hold back the third lane for a short time.
-  const first = [...longTests, ...demandingTests].flatMap((glob) =>
+  const first = [...slowestTests, ...demandingTests].flatMap((glob) =>
     all.filter((file) => matchesGlob(file, glob)),
   )
   return [...new Set([...first, ...all])]
@@ -91,6 +103,7 @@ export function longestFirst(files: Iterable<string>): string[] {
 export function tierOf(file: string): Tier {
   if (file.includes('/runtimes/')) return 'runtimes'
   if (file.startsWith('test/release/')) return 'release'
+  if (longTests.some((glob) => matchesGlob(file, glob))) return 'long'
   return needOf(file) === undefined ? 'quick' : 'system'
 }
 

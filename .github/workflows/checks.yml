@@ -28,4 +28,4 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
-      - run: npm ci && npm test
+      - run: npm ci && npm test && npm run test:long

@@ -22,6 +22,7 @@ jobs:
       - run: npm ci
       # Far apart, because the tests of decoders count up from it.
       - run: SEED="${GITHUB_RUN_NUMBER}0000" npm test
+      - run: SEED="${GITHUB_RUN_NUMBER}0000" npm run test:long
   release:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
