@@ -30,7 +30,9 @@ function describe(command: Command, { keys, fieldOf }: Schema): void {
   )
   for (const key of keys) {
     const { value, about, list, group, isSwitch, bare } = fieldOf(key)
-    const usual = fieldOf(key).defaultText || defaultOf(fieldOf(key), { hostname: '' }).join(', ')
+    const ofAgent = fieldOf(key).defaultText || defaultOf(fieldOf(key), { hostname: '' }).join(', ')
+    const choosesPool = key === 'pool' && command.name() === 'up'
+    const usual = choosesPool ? "a /12 that is clear of this host's networks" : ofAgent
     const parts = [about, list ? 'Repeatable.' : '', usual === '' ? '' : `Default: ${usual}.`]
     const mayStandAlone = bare !== undefined && command.name() === 'up'
     if (mayStandAlone) parts.push(`Without a value: ${bare}.`)
