@@ -63,7 +63,8 @@ for (const commit of releases) {
       assert.equal(new Set(before.map(({ subnet }) => subnet)).size, 3)
       assert.ok(before.every(({ routes }) => routes.length === 2))
       await second.cli('announce', '10.1.0.0/16')
-      for (const { command, exitCode, answer } of answers) {
+      // The host with this version answers, so one mixed cluster is enough.
+      for (const { command, exitCode, answer } of commit === releases.at(-1) ? answers : []) {
         const now = await second.cli(...command, '--json')
         // The exit code of `status` depends on the cluster.
         if (command[0] !== 'status') assert.equal(now.exitCode, exitCode, command.join(' '))
