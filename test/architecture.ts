@@ -129,7 +129,7 @@ const bordered: readonly Rule[] = [
     from: '^src/cli/',
     to: [
       '^src/(cli|config|messages|core/(codes|ip|text)|adapters/doctor)/',
-      '^src/core/(records/(digest|record)|admission/(credential|trust)|kernel/(resources|tables/table)|note)[.]ts$',
+      '^src/core/(records/(digest|record)|admission/(credential|trust)|kernel/(resources|tables/table)|host/transit|note)[.]ts$',
       '^src/wire/(files/|(credential|seed|signature|proto/starling)[.]ts$)',
       '^src/ports/(clock|system-clock|thrown)[.]ts$',
       '^src/api/(client|service|socket)[.]ts$',

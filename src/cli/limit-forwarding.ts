@@ -7,6 +7,8 @@ import { readStored } from '../adapters/store/store.ts'
 import { loadConfig } from '../config/config.ts'
 import type { Config } from '../config/derived.ts'
 import { schemaOf } from '../config/schema.ts'
+import { clusterPrefixes } from '../core/host/transit.ts'
+import { contains } from '../core/ip/prefix.ts'
 import type { Transit } from '../core/kernel/resources.ts'
 import { recordIn } from '../core/records/record.ts'
 import { firewallName, wireguardDevice } from '../core/text/device-names.ts'
@@ -21,29 +23,30 @@ export async function limitForwarding(
   { features }: { readonly features: Features },
 ): Promise<number> {
   if (occasion === 'after-upgrade') markEarlierVersion()
-  const config = await serviceConfig(features)
+  const schema = schemaOf(features)
+  const ofService = loadConfig({
+    schema,
+    args: [],
+    env: { ...(await readService()), ...process.env },
+  })
+  // A mistake in the settings must not leave the host open.
+  const loaded = ofService.ok ? ofService : loadConfig({ schema, args: [], env: {} })
+  if (!loaded.ok)
+    throw new CommandError('usage', 'the settings cannot be read: starling config says why')
+  const transit = await storedTransit(loaded.config)
   const rules = new TransitRules({
-    name: firewallName(config.protocol),
+    name: firewallName(loaded.config.protocol),
+    isGuess: !ofService.ok || !transit.traffic,
     expectsDocker: occasion === 'before-docker',
   })
   try {
-    await rules.keep(await storedTransit(config))
+    await rules.keep(transit)
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown
     const fix = `fix that, and run starling limit-forwarding ${occasion} as root`
     throw new CommandError('unwritable', `cannot limit forwarding (${thrown.message}): ${fix}`)
   }
   return exitCode.fine
-}
-
-/** Falls back to the defaults, because a mistake in the settings must not leave the host open. */
-async function serviceConfig(features: Features): Promise<Config> {
-  const schema = schemaOf(features)
-  for (const env of [{ ...(await readService()), ...process.env }, {}]) {
-    const loaded = loadConfig({ schema, args: [], env })
-    if (loaded.ok) return loaded.config
-  }
-  throw new CommandError('usage', 'the settings cannot be read: starling config says why')
 }
 
 /** Returns what the agent would ask for, by the record of its last run. */
@@ -54,8 +57,13 @@ async function storedTransit(config: Config): Promise<Transit> {
     // The agent reports a damaged state.
     .catch(() => undefined)
   const record = recordIn(stored?.own.entry)
+  const pools = (record ?? config).pools.map(({ prefix }) => prefix)
+  const others = (stored?.known ?? []).flatMap(({ entry }) => recordIn(entry) ?? [])
+  const accepted = others
+    .flatMap(({ extras }) => extras)
+    .filter((prefix) => config.accept.some((range) => contains(range, prefix)))
   return {
-    pools: (record ?? config).pools.map(({ prefix }) => prefix),
+    pools,
     switchedOn: [],
     traffic: record && {
       bridge,
@@ -63,6 +71,7 @@ async function storedTransit(config: Config): Promise<Transit> {
       opens: firewall?.opens === true,
       subnets: record.claims.map(({ prefix }) => prefix),
       announced: record.extras,
+      cluster: clusterPrefixes([...pools, ...accepted], others),
     },
   }
 }

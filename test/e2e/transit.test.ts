@@ -1,14 +1,27 @@
 /** Tests the policy that an agent sets in Docker's place. Docker's own chain and bridge stand in for dockerd. */
 
 import assert from 'node:assert/strict'
+import { mkdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { test } from 'node:test'
-import type { LabHost } from '../../simulations/lab/host.ts'
+import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { behind, pings, reachedFrom, surround } from '../runtimes/neighbourhood.ts'
 import { isWell, ready, shell, until, withLab } from './lab.ts'
 import { pools, reaches, startPair } from './pair.ts'
 
 const addDocker = `set -e; sysctl -qw net.ipv4.ip_forward=0; ip link add docker0 type bridge
   iptables -N DOCKER; iptables -A FORWARD -o docker0 -j DOCKER`
+
+/** Hides this machine's /etc, which may say that it is a router. */
+async function start(host: LabHost, options: readonly string[]): Promise<void> {
+  const script = `#!/bin/sh -e
+    mkdir -p "$0.etc"; cp -a /etc/alternatives "$0.etc"; mount --bind "$0.etc" /etc
+    exec '${executable}' "$@"`
+  const program = join(host.directory, 'without-etc')
+  await mkdir(host.directory, { recursive: true })
+  await writeFile(program, script, { mode: 0o755 })
+  await host.startAgent(options, program)
+}
 
 const forwardShows = (host: LabHost, pattern: RegExp, program = 'iptables') =>
   until(`FORWARD of ${program} shows ${pattern}`, async () =>
@@ -23,7 +36,7 @@ test("the cluster's packets pass the policy without openForward, and the operato
     await host.stopAgent()
     // Forwarding stays on, and the mark says that starling has switched it on.
     await shell(host, addDocker.replace('ip_forward=0', 'conf.lo.tag=8311'))
-    await host.startAgent(pools)
+    await start(host, pools)
     for (const program of ['iptables', 'ip6tables'])
       await forwardShows(host, /-P FORWARD DROP/, program)
     await until('all is well', () => isWell(host))
@@ -33,13 +46,24 @@ test("the cluster's packets pass the policy without openForward, and the operato
     await shell(host, 'ip6tables -F')
     await until('a flush is repaired', () => reaches(far, near, 6))
 
+    await shell(host, 'nft delete table ip6 filter')
+    await forwardShows(host, /-P FORWARD DROP.*STARLING-PASS/s, 'ip6tables')
+
+    for (const command of ['announce', 'withdraw']) {
+      await host.cli(command, '192.168.8.0/24')
+      await until(`the rules follow ${command}`, async () => {
+        const rules = await shell(host, 'iptables -S')
+        return rules.includes('STARLING-PASS-FROM') === (command === 'announce')
+      })
+    }
+
     await shell(host, `iptables -A FORWARD -s ${far.at(4, 9)} -j DROP`)
     await forwardShows(host, /-j DROP\n-A FORWARD -j STARLING-PASS/)
     assert.equal(await reaches(far, near), false)
 
     await host.stopAgent()
     await shell(host, 'iptables -P FORWARD ACCEPT; iptables -D FORWARD -j STARLING-PASS')
-    await host.startAgent(pools)
+    await start(host, pools)
     await forwardShows(host, /-P FORWARD ACCEPT.*STARLING-PASS/s)
   }))
 
@@ -52,7 +76,7 @@ test('a bridge that carries the LAN is opened only for containers', () =>
       `${addDocker}; ip link add br0 up type bridge; ip link set eth0 master br0
       ip address flush dev eth0; ip address add ${host.address}/16 dev br0`,
     )
-    await host.startAgent(['--bridge', 'br0', '--next-hop', host.address, '--open-forward'])
+    await start(host, ['--bridge', 'br0', '--next-hop', host.address, '--open-forward'])
     await ready([host])
     await forwardShows(host, /-P FORWARD DROP.*--comment starling/s)
     const { stdout } = await host.cli('ip', 'allocate', 'c1')
@@ -69,7 +93,7 @@ test('a policy that the operator has set gets no exemption', () =>
   withLab('transit-own', async (lab) => {
     const host = await lab.addHost()
     await shell(host, `${addDocker}; iptables -P FORWARD DROP`)
-    await host.startAgent()
+    await start(host, [])
     await until('the agent has decided', async () =>
       (await shell(host, 'sysctl -n net.ipv4.conf.lo.tag')).startsWith('8330'),
     )

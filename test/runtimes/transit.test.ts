@@ -19,7 +19,7 @@ import { behind, pings, plantNetwork, reachedFrom, surround } from './neighbourh
 const pools = ['10.48.0.0/12', 'fd00:10::/48'] as const
 const poolFlags = pools.flatMap((pool) => ['--pool', pool])
 const install = `dpkg -i starling_${version}_amd64.deb`
-const strangers = { private: '172.17.0.2', office: behind.office, office6: behind.office6 }
+const strangers = { private: '172.17.0.2', ...behind }
 
 const sysctls = `grep -rs . /proc/sys/net/ipv[46]/conf/{all,default,eth?} /proc/sys/net/ipv4/ip_* /proc/sys/net/bridge || true`
 const rules = 'iptables -S; iptables -t nat -S; ip6tables -S'
@@ -55,6 +55,8 @@ test('a host with Docker routes for strangers only as it would without starling'
     const withoutStarling = await stateOfHost()
     const assertClosed = async (others = {}) =>
       assert.deepEqual(await reachedFrom(nas, { ...strangers, ...others }), [])
+    const isOpen = async () =>
+      (await reachedFrom(nas, strangers)).length === Object.keys(strangers).length
     await assertClosed()
 
     await t.test('after the steps for an agent in a container', async () => {
@@ -90,6 +92,7 @@ test('a host with Docker routes for strangers only as it would without starling'
       const web = (await h1.sh(`docker inspect -f '${format}' web`)).split(' ')
       for (const address of [...web, behind.plant])
         await until(`h2's container reaches ${address}`, () => pings(far.container, address))
+      await until('h2 itself reaches the announced network', () => pings(h2, behind.plant))
       await h1.sh('docker rm -f web')
     }
 
@@ -98,8 +101,9 @@ test('a host with Docker routes for strangers only as it would without starling'
       await assertClusterWorks()
       await assertClosed(ofH2)
       await reboot()
-      await assertClosed(ofH2)
+      await assertClosed()
       await assertClusterWorks()
+      await assertClosed(ofH2)
       await eventually(h1, 'starling status')
     })
 
@@ -140,10 +144,7 @@ test('a host with Docker routes for strangers only as it would without starling'
         systemctl enable starling`)
         await reboot()
         await eventually(h1, 'starling docker network starling')
-        await until(
-          '0.2.0 has opened the host',
-          async () => (await reachedFrom(nas, strangers)).length === 3,
-        )
+        await until('0.2.0 has opened the host', isOpen)
         await assertClusterWorks()
         const plant = new Container('plant', office.namespace, behind.plant)
         await plant.start()
@@ -161,8 +162,9 @@ test('a host with Docker routes for strangers only as it would without starling'
     await t.test('and a host that its operator made a router stays one', async () => {
       const settings = 'net.ipv4.ip_forward = 1\nnet.ipv6.conf.all.forwarding = 1\n'
       await h1.write('/etc/sysctl.d/99-router.conf', settings)
+      await h1.sh('systemctl enable starling')
       await reboot()
       await h1.sh('starling limit-forwarding after-upgrade')
-      await until('it routes', async () => (await reachedFrom(nas, strangers)).length === 3)
+      await until('it routes', isOpen)
     })
   }))

@@ -5,7 +5,7 @@
 
 import type { Opening } from '../../core/kernel/resources.ts'
 import type { SavedTable as Filter } from './flavours.ts'
-import { bridgeRules, hasDockerChains, isPassChain } from './transit/pass-chain.ts'
+import { bridgeRules, hasDockerChains, hasPassChain } from './transit/pass-chain.ts'
 
 export interface OwnRules {
   readonly chain: string
@@ -36,7 +36,7 @@ export function openingLines(
   { bridge, relay, pools }: Opening,
 ): string {
   const { chain, jump } = ours
-  const hasDockersPolicy = hasDockerChains(filter) || filter.chains.keys().some(isPassChain)
+  const hasDockersPolicy = hasDockerChains(filter) || hasPassChain(filter)
   const accepts = bridgeRules(bridge, hasDockersPolicy ? pools : undefined)
   if (relay) accepts.push(`-i ${relay} -o ${relay} -j ACCEPT`)
   const places = parentsIn(filter, ours).map((parent) => {

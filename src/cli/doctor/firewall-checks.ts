@@ -72,10 +72,9 @@ export const firewallChecks: readonly Check[] = [
     wrong:
       'starling has switched forwarding on, and no firewall limits it: the host routes for anybody.',
     fix: 'Start the agent with --open-forward, and set the policy of FORWARD to DROP.',
-    judge({ unlimited, setup }) {
-      if (unlimited.length > 0) return warn(unlimitedText(unlimited), unlimitedFix)
-      return setup.bridge === '' ? [] : ok('starling has not made this host an open router')
-    },
+    // It never says ok, because an agent in a container cannot tell who has switched forwarding on.
+    judge: ({ unlimited }) =>
+      unlimited.length > 0 ? warn(unlimitedText(unlimited), unlimitedFix) : [],
   },
 ]
 

@@ -55,7 +55,7 @@ async function takeDown(
     await steps.take('service', ['disable', 'starling.service'], disableService)
   for (const each of remains) await each.remove?.(steps)
   await removeFromKernel(installation.config, ownTablesOf(features), steps)
-  // Forwarding stays on, because another program may have come to rely on it.
+  // Without Docker, forwarding stays on, because another program may have come to rely on it.
   const unlimited = steps.all.length > 0 ? await readUnlimited(ownTablesOf(features)) : []
   if (unlimited.length > 0)
     steps.print('firewall', `${unlimitedText(unlimited)} until its next boot`)

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, readFile, realpath, rm, symlink } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { replaceFile } from '../../adapters/host/whole-file.ts'
-import { codeOf, unlessAbsent } from '../../ports/thrown.ts'
+import { codeOf, reasonOf, unlessAbsent } from '../../ports/thrown.ts'
 import type { Features } from '../feature.ts'
 import { limitForwarding } from '../limit-forwarding.ts'
 import { CommandError } from '../session.ts'
@@ -37,7 +37,10 @@ export async function installTarball(steps: Steps, features: Features): Promise<
   const replaced = former ? `, in place of ${former.split(' ')[0]}` : ''
   const what = `starling ${build.split(' ')[0]} in ${installedHome}${replaced}`
   await steps.take('service', ['install', what], async () => {
-    if (former?.startsWith('0.2.')) await limitForwarding('after-upgrade', { features })
+    if (former?.startsWith('0.2.'))
+      await limitForwarding('after-upgrade', { features }).catch((thrown) =>
+        warnings.push(reasonOf(thrown)),
+      )
     await installing(async () => {
       await rm(join(record, 'build'), { force: true })
       await placeProgram(files)

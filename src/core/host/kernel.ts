@@ -341,7 +341,8 @@ export class HostKernel {
     this.router.flush()
     const { reachableRevision } = this.router
     const { firewall, encryption } = this.#context.config
-    if (!encryption && (!firewall || reachableRevision === this.#reachableRevision)) return
+    const followsNodes = encryption || this.#world.own.extras.length > 0
+    if (!followsNodes && (!firewall || reachableRevision === this.#reachableRevision)) return
     this.#reachableRevision = reachableRevision
     this.#context.wake('host')
   }

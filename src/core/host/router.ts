@@ -45,6 +45,7 @@ export class Router {
   /** Prefixes to judge again, because the host has changed. */
   readonly #backlog: Backlog<Prefix>
   #reachableRevision = 0
+  #nextHopsRevision = 0
 
   /** `ownPrefixes` returns this host's subnets and announced prefixes. */
   constructor(
@@ -108,6 +109,10 @@ export class Router {
     return this.#reachableRevision
   }
 
+  get nextHopsRevision(): number {
+    return this.#nextHopsRevision
+  }
+
   /** Prefixes of other nodes that this node's policy lets it route to. */
   get reachable(): Prefix[] {
     return this.rib.prefixes(isPermitted)
@@ -166,6 +171,7 @@ export class Router {
    * Called when the next hops of a record changed. Judges routes again that may lose their network to a new next hop.
    */
   nextHopsChanged(change: { before: readonly Address[]; after: readonly Address[] }): void {
+    this.#nextHopsRevision += 1
     for (const hop of hopsOf(change.after)) this.nextHops.use(hop)
     for (const hop of hopsOf(change.before)) this.nextHops.release(hop)
     for (const address of [...change.before, ...change.after]) {

@@ -1,25 +1,46 @@
 /** The resource that keeps a host with Docker from routing for strangers, although starling has switched forwarding on. */
 
+import { hostPrefix, outermost, type Prefix } from '../ip/prefix.ts'
 import type { Transit } from '../kernel/resources.ts'
+import type { NodeRecord } from '../records/record.ts'
+import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
-import { type FirewallWorld, firewallResource, relayOf } from './firewall.ts'
+import { type FirewallWorld, firewallResource, follower, relayOf } from './firewall.ts'
 import type { ForwardingSwitch } from './forwarding.ts'
 import type { Resource } from './reconciler.ts'
 
 export function transitResource(
   context: Context,
-  { router, subnets, extras }: FirewallWorld,
+  { router, recheck, records, subnets, extras }: FirewallWorld & { readonly records: RecordMap },
   forwarding: ForwardingSwitch,
 ): Resource<Transit> {
-  const { bridge, firewall } = context.config
+  const { self, bridge, firewall } = context.config
   const pools = context.config.pools.map(({ prefix }) => prefix)
   const relay = relayOf(context)
   const opens = firewall?.opens === true
+  const follow = follower<Prefix[]>(context, recheck)
+  const followCluster = (): Prefix[] => {
+    const { isInSync } = context
+    const revision = router.reachableRevision + router.nextHopsRevision
+    return follow({ own: [isInSync], revision }, () => {
+      const others = records.records().filter(({ origin }) => origin !== self)
+      const routed = isInSync ? [] : router.routed
+      return clusterPrefixes([...pools, ...router.reachable, ...routed], others)
+    })
+  }
   return firewallResource<Transit>(context, 'transit', () => {
     if (!forwarding.links) return 'undecided'
     const { switchedOn } = forwarding
     if (router.mode === 'purged') return { pools, switchedOn, traffic: undefined }
-    const traffic = { bridge, relay, opens, subnets: subnets(), announced: extras() }
+    const announced = extras()
+    const cluster = announced.length > 0 ? followCluster() : []
+    const traffic = { bridge, relay, opens, subnets: subnets(), announced, cluster }
     return { pools, switchedOn, traffic }
   })
 }
+
+/** Other hosts send from their own addresses as well as from the prefixes that are routed to them. */
+export const clusterPrefixes = (
+  routed: readonly Prefix[],
+  others: readonly NodeRecord[],
+): Prefix[] => outermost([...routed, ...others.flatMap(({ nextHops }) => nextHops.map(hostPrefix))])

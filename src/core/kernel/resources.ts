@@ -97,6 +97,8 @@ export interface OwnTraffic {
   readonly opens: boolean
   readonly subnets: readonly Prefix[]
   readonly announced: readonly Prefix[]
+  /** The addresses with which announced prefixes may exchange packets. It may be empty if nothing is announced. */
+  readonly cluster: readonly Prefix[]
 }
 
 export interface TunnelState {

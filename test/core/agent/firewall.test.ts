@@ -282,3 +282,23 @@ describe('opening the firewall', () => {
     assert.equal(wantedBy(first).opening, undefined)
   })
 })
+
+describe("the exemptions from Docker's policy", () => {
+  const clusterOf = (host: Host) =>
+    host
+      .desired('transit')
+      .at(-1)
+      ?.traffic?.cluster.map(({ text }) => text)
+
+  it('follow the other nodes only on a host that announces a prefix', () => {
+    const { table, first, second } = pair({ announce: [prefixOf('192.168.1.0/24')] })
+    assert.deepEqual(clusterOf(second), [])
+    assert.match(`${clusterOf(first)}`, /^10\.[\d.]+\/32,172\.16\.0\.0\/12$/)
+    second.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
+    table.pass(2_000)
+    assert.equal(clusterOf(first)?.at(-1), '192.168.7.0/24')
+    first.command({ type: 'purge' })
+    table.pass(1_000)
+    assert.equal(clusterOf(first), undefined)
+  })
+})

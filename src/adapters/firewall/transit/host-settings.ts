@@ -7,16 +7,12 @@ import { readSetting } from './mark.ts'
 
 const ownSysctls = '50-starling.conf'
 
-/** The usual places in which an operator makes a host forward from its boot on. */
+/** The usual places besides sysctl.d in which an operator makes a host forward from its boot on. */
 const bootFiles = [
-  'etc/sysctl.conf',
-  '{etc,run,usr/lib,usr/local/lib}/sysctl.d/*.conf',
-  'etc/ufw/sysctl.conf',
   '{etc,run}/systemd/network/{*.network,*.d/*.conf}',
   'etc/systemd/networkd.conf{,.d/*.conf}',
   'etc/systemd/system/{*.wants/*.service,*.d/*.conf}',
   'etc/network/interfaces{,.d/*}',
-  'etc/wireguard/*.conf',
   'etc/rc.local',
 ]
 
@@ -31,16 +27,18 @@ const dockerFiles = [
 export function isRouter(family: Family, root = '/'): boolean {
   const patterns = [
     switchingOn(family),
-    new RegExp(`^\\s*IP(Forward|v${family}Forwarding|Masquerade)\\s*=\\s*(${yesFor(family)})`, 'm'),
+    new RegExp(`^\\s*IP(Forward|v${family}Forwarding)\\s*=\\s*(1|yes|true|on|ipv${family})`, 'm'),
+    new RegExp(`^\\s*IPMasquerade\\s*=\\s*(both|${family === 4 ? 'ipv4|yes|true' : 'ipv6'})`, 'm'),
     new RegExp(`ip${family === 4 ? '' : 6}tables.* (-P|--policy) FORWARD ACCEPT`),
   ]
-  return filesOf(bootFiles, root)
-    .filter((path) => basename(path) !== ownSysctls)
-    .map(withoutComments)
-    .some((text) => patterns.some((pattern) => pattern.test(text)))
+  const texts = filesOf([...bootFiles, ...filesOfEnabledServices(root)], root).map(withoutComments)
+  return (
+    doSysctlsForward(family, root) ||
+    texts.some((text) => patterns.some((pattern) => pattern.test(text)))
+  )
 }
 
-/** 0.2.0 had such a line, and an upgrade keeps a file that the operator has edited. */
+/** True if starling's own sysctl file switches forwarding on, as an edited file of 0.2.0 may. */
 export const doOwnSysctlsForward = (family: Family, root = '/'): boolean =>
   switchingOn(family).test(withoutComments(join(root, 'etc/sysctl.d', ownSysctls)))
 
@@ -55,7 +53,7 @@ export function wouldDockerDrop(root = '/'): boolean {
 export const mayDockerRun = (): boolean =>
   ['/proc/sys/net/ipv4/conf/docker0', '/run/docker.sock'].some((path) => existsSync(path))
 
-/** Only the service can tell, because an agent that was started by hand may be in another network namespace. */
+/** False for an agent that was started by hand, which may be in another network namespace. */
 export const doesDockerStartAtBoot = (): boolean =>
   /\/starling\.service$/m.test(readSetting('/proc/self/cgroup')) &&
   existsSync('/etc/systemd/system/multi-user.target.wants/docker.service')
@@ -70,12 +68,42 @@ export const linksWithIpv6 = (): string[] =>
     .map((line) => line.split(/ +/))
     .flatMap(([, , , scope, , link = '']) => (scope === '00' ? link : []))
 
-function switchingOn(family: Family): RegExp {
-  const name = `ipv${family}[./](ip_forward|conf[./]all[./]forwarding)`
-  return new RegExp(`${name}\\s*=\\s*1|echo\\s+"?1"?\\s*>\\s*/proc/sys/net/${name}`)
+/** The files apply in the order of their names, and the last line wins. One in /etc replaces others of its name. */
+function doSysctlsForward(family: Family, root: string): boolean {
+  const paths = ['usr/lib', 'usr/local/lib', 'run', 'etc'].flatMap((folder) =>
+    filesOf([`${folder}/sysctl.d/*.conf`], root),
+  )
+  const byName = new Map(paths.map((path) => [basename(path), path]))
+  byName.delete(ownSysctls)
+  if (!byName.has('99-sysctl.conf')) byName.set('99-sysctl.conf', join(root, 'etc/sysctl.conf'))
+  const text = [...byName]
+    .sort()
+    .map(([, path]) => withoutComments(path))
+    .join('\n')
+  return (
+    text
+      .match(new RegExp(`${sysctlOf(family)}\\s*=\\s*\\d`, 'g'))
+      ?.at(-1)
+      ?.endsWith('1') === true
+  )
 }
 
-const yesFor = (family: Family): string => `1|yes|true|on|both|ipv${family}`
+function filesOfEnabledServices(root: string): string[] {
+  const hasUfw = /^ENABLED=yes/m.test(readSetting(join(root, 'etc/ufw/ufw.conf')))
+  const tunnels = filesOf(['etc/systemd/system/*.wants/wg-quick@*.service'], root)
+  return [
+    ...(hasUfw ? ['etc/ufw/sysctl.conf'] : []),
+    ...tunnels.map((unit) => unit.replace(/.*@(.*)\.service$/, 'etc/wireguard/$1.conf')),
+  ]
+}
+
+const sysctlOf = (family: Family): string =>
+  `ipv${family}[./](ip_forward|conf[./]all[./]forwarding)`
+
+const switchingOn = (family: Family): RegExp =>
+  new RegExp(
+    `${sysctlOf(family)}\\s*=\\s*1|echo\\s+"?1"?\\s*>\\s*/proc/sys/net/${sysctlOf(family)}`,
+  )
 
 const filesOf = (globs: readonly string[], root: string): string[] =>
   globSync([...globs], { cwd: root }).map((path) => join(root, path))

@@ -6,11 +6,11 @@ import type { Family } from '../../../core/ip/address.ts'
 const marks = [
   /** Forwarding is off, or another program has switched it on. */
   'none',
-  /** starling has switched forwarding on, and has not met Docker since. */
+  /** starling has switched forwarding on, and has not detected Docker since. */
   'switched-on',
   /** starling has also set the policy of FORWARD to DROP. */
   'limited',
-  /** starling has met Docker, and found that the policy is not for starling to set. */
+  /** starling has detected Docker, and found that the policy is not for starling to set. */
   'left-alone',
 ] as const
 

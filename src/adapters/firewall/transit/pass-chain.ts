@@ -10,6 +10,8 @@ export const passChainOf = (name: string): string => `${name.toUpperCase()}-PASS
 
 export const isPassChain = (chain: string): boolean => /^STARLING(-\d+)?-PASS$/.test(chain)
 
+export const hasPassChain = (filter: SavedTable): boolean => filter.chains.keys().some(isPassChain)
+
 export const hasDockerChains = (filter: SavedTable): boolean => filter.chains.has('DOCKER')
 
 /** Docker names each of its bridges in a rule that leads to its chain. */
@@ -17,25 +19,39 @@ export const dockerBridgesIn = ({ rules }: SavedTable): string[] =>
   [...rules.values()].flat().flatMap((rule) => /^-o (\S+) -j DOCKER$/.exec(rule)?.[1] ?? [])
 
 interface Surroundings {
+  readonly chain: string
   readonly family: Family
   readonly pools: readonly Prefix[]
   /** Without starling's own bridge. */
   readonly dockerBridges: readonly string[]
 }
 
-/** Returns the rules for the cluster's packets, as `iptables-save` prints them. */
-export function clusterRules(traffic: OwnTraffic, surroundings: Surroundings): string[] {
-  const { bridge, relay, subnets, announced } = traffic
-  const { family, dockerBridges } = surroundings
+/** Rules as `iptables-save` prints them. */
+export interface PassRules {
+  readonly pass: readonly string[]
+  /** Two helper chains check the other end of a packet, so that each announced prefix needs only two rules. */
+  readonly from: readonly string[]
+  readonly to: readonly string[]
+}
+
+export const noRules: PassRules = { pass: [], from: [], to: [] }
+
+export function clusterRules(traffic: OwnTraffic, surroundings: Surroundings): PassRules {
+  const { bridge, relay } = traffic
+  const { chain, family, dockerBridges } = surroundings
   const inFamily = (prefixes: readonly Prefix[]) => prefixes.filter((one) => one.family === family)
   const pools = inFamily(surroundings.pools)
+  const cluster = inFamily(traffic.announced).length > 0 ? inFamily(traffic.cluster) : []
+  const announced = cluster.length > 0 ? inFamily(traffic.announced) : []
   // Without a bridge, the containers can be behind any interface.
-  const routed = inFamily([...announced, ...(bridge === '' ? subnets : [])])
-  return [
-    ...routed.map((prefix) => `${match('-d', prefix)}-j ACCEPT`),
+  const unbridged = bridge === '' ? inFamily(traffic.subnets) : []
+  const pass = [
+    ...rulesFor('-d', announced, `${chain}-FROM`),
+    ...rulesFor('-d', unbridged),
     // Docker has accepted what may reach its other networks. They can even lie inside the pool.
     ...dockerBridges.toSorted().map((link) => `-o ${link} -j RETURN`),
-    ...routed.map((prefix) => `${match('-s', prefix)}-j ACCEPT`),
+    ...rulesFor('-s', announced, `${chain}-TO`),
+    ...rulesFor('-s', unbridged),
     ...(bridge === '' ? [] : bridgeRules(bridge, isOwnBridge(bridge) ? undefined : pools)),
     ...(relay ? [`-i ${relay} -o ${relay} -j ACCEPT`] : []),
     // ICMP errors of routers, and ports that this host publishes for containers of other hosts.
@@ -43,6 +59,7 @@ export function clusterRules(traffic: OwnTraffic, surroundings: Surroundings): s
       ['-d', '-s'].map((end) => `${match(end, pool)}-m conntrack --ctstate RELATED,DNAT -j ACCEPT`),
     ),
   ]
+  return { pass, from: rulesFor('-s', cluster), to: rulesFor('-d', cluster) }
 }
 
 /** With `pools`, only containers' packets pass, because an operator's bridge may carry the LAN as well. */
@@ -54,24 +71,35 @@ export function bridgeRules(bridge: string, pools?: readonly Prefix[]): string[]
   ])
 }
 
-/** Returns the lines for `iptables-restore --noflush` that give the chain these rules. A chain without rules is removed. */
-export function passChanges(filter: SavedTable, chain: string, rules: readonly string[]): string[] {
+/** Returns the lines for `iptables-restore --noflush` that give the chains these rules. A chain without rules is removed. */
+export function passChanges(filter: SavedTable, chain: string, wanted: PassRules): string[] {
+  const chains = [
+    { name: chain, rules: wanted.pass },
+    { name: `${chain}-FROM`, rules: wanted.from },
+    { name: `${chain}-TO`, rules: wanted.to },
+  ]
+  const outdated = chains.filter(({ name, rules }) =>
+    rules.length === 0
+      ? filter.chains.has(name)
+      : filter.rules.get(name)?.join('\n') !== rules.join('\n'),
+  )
   const jump = `-j ${chain}`
   const forward = filter.rules.get('FORWARD') ?? []
   const unhook = forward.filter((rule) => rule === jump).map(() => `-D FORWARD ${jump}`)
-  if (rules.length === 0)
-    return filter.chains.has(chain) ? [...unhook, `-F ${chain}`, `-X ${chain}`] : []
+  const hook = wanted.pass.length > 0 ? [`-A FORWARD ${jump}`] : []
   // Two agents must not compete for the last place.
   const isLast = forward.slice(forward.indexOf(jump)).every((rule) => /-j STARLING\S*$/.test(rule))
-  const isFilled = filter.rules.get(chain)?.join('\n') === rules.join('\n')
-  if (unhook.length === 1 && isLast && isFilled) return []
   return [
-    `:${chain} - [0:0]`,
-    ...rules.map((rule) => `-A ${chain} ${rule}`),
-    ...unhook,
-    `-A FORWARD ${jump}`,
+    // This line creates or empties a chain.
+    ...outdated.map(({ name }) => `:${name} - [0:0]`),
+    ...outdated.flatMap(({ name, rules }) => rules.map((rule) => `-A ${name} ${rule}`)),
+    ...(unhook.length === hook.length && isLast ? [] : [...unhook, ...hook]),
+    ...outdated.flatMap(({ name, rules }) => (rules.length === 0 ? `-X ${name}` : [])),
   ]
 }
+
+const rulesFor = (option: string, prefixes: readonly Prefix[], target = 'ACCEPT'): string[] =>
+  prefixes.map((prefix) => `${match(option, prefix)}-j ${target}`)
 
 /** `iptables-save` omits a condition that every address meets. */
 const match = (option: string, { length, text }: Prefix): string =>

@@ -8,8 +8,8 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import type { Transit } from '../../../core/kernel/resources.ts'
-import { flavoursOf, type SavedTable, savedTable } from '../flavours.ts'
-import { run, unlessMissing, type Write } from '../program.ts'
+import { run, type Write } from '../program.ts'
+import { type Filter, readFilters, restore } from './docker-filter.ts'
 import {
   doOwnSysctlsForward,
   isRouter,
@@ -30,36 +30,32 @@ import {
   clusterRules,
   dockerBridgesIn,
   hasDockerChains,
+  hasPassChain,
   isPassChain,
+  noRules,
   passChainOf,
   passChanges,
 } from './pass-chain.ts'
 
 const families = [4, 6] as const
 
-interface Filter extends SavedTable {
-  readonly family: Family
-  /** The variant of iptables that has this table. */
-  readonly program: string
-}
-
 export interface TransitOptions {
   readonly name: string
   /** True if dockerd is about to start, so that its chains may not exist yet. */
   readonly expectsDocker?: boolean
+  /** True if the caller does not know the agent's settings or state. A chain that exists then stays as it is. */
+  readonly isGuess?: boolean
   /** A dry run passes a function that only records the changes. */
   readonly write?: Write | undefined
 }
 
 export class TransitRules {
   readonly #options: TransitOptions
-  readonly #chain: string
   /** Unknown until the rules have been read, because an earlier run may have left the chain. */
   #hasChain: boolean | 'unknown' = 'unknown'
 
   constructor(options: TransitOptions) {
     this.#options = options
-    this.#chain = passChainOf(options.name)
   }
 
   get hasChain(): boolean {
@@ -85,31 +81,33 @@ export class TransitRules {
   }
 
   async #update(transit: Transit, owed: readonly Family[]): Promise<void> {
-    const { expectsDocker, write = run } = this.#options
-    const usesIpv6 = markOf(6) !== 'none' || transit.pools.some(({ family }) => family === 6)
+    const { name, expectsDocker, isGuess, write = run } = this.#options
+    const { pools, traffic } = transit
+    const chain = passChainOf(name)
+    const usesIpv6 = markOf(6) !== 'none' || pools.some(({ family }) => family === 6)
     const filters = await readFilters(usesIpv6 ? families : [4])
     const hasDocker = expectsDocker || filters.some(hasDockerChains)
     const dockerBridges = [...new Set(filters.flatMap(dockerBridgesIn))].filter(
-      (link) => link !== transit.traffic?.bridge,
+      (link) => link !== traffic?.bridge,
     )
     let hasChain = false
     for (const filter of filters) {
       const { family } = filter
       const isDue = hasDocker && owed.includes(family) && !this.#isReadOnly(family)
-      const drops = isDue && isOpen(filter) && wouldDockerDrop() && !isRouter(family)
-      // Another process may have set the policy, and not yet its mark.
-      const wasDropped = isDue && !isOpen(filter) && filter.chains.keys().some(isPassChain)
-      const isLimited = drops || wasDropped || markOf(family) === 'limited'
-      const { pools, traffic } = transit
-      const passes = isLimited || (hasDocker && opensAnnounced(transit))
-      const rules = [
-        ...(isLimited ? bystanderRules(filter, dockerBridges) : []),
-        ...(passes && traffic ? clusterRules(traffic, { family, pools, dockerBridges }) : []),
-      ]
-      const changes = passChanges(filter, this.#chain, rules)
+      const isLimited = markOf(family) === 'limited' || (isDue && shouldLimit(filter))
+      // An operator who opens the policy leaves our chain, while a reload of the firewall resets both.
+      const wasReset = isLimited && !isDue && isOpen(filter) && !hasPassChain(filter)
+      // Until Docker has put its rules back, the policy would cut its containers off from each other.
+      if (wasReset && family === 4 && !hasDockerChains(filter)) continue
+      const passes = traffic && (isLimited || (hasDocker && opensAnnounced(transit)))
+      const own = passes ? clusterRules(traffic, { chain, family, pools, dockerBridges }) : noRules
+      const pass = [...(isLimited ? bystanderRules(filter, dockerBridges) : []), ...own.pass]
+      const changes =
+        isGuess && filter.chains.has(chain) ? [] : passChanges(filter, chain, { ...own, pass })
+      const drops = (isDue && isLimited) || (wasReset && pass.length > 0)
       await restore(filter, drops ? [...changes, '-P FORWARD DROP'] : changes, write)
       if (isDue) this.#mark(family, isLimited ? 'limited' : 'left-alone')
-      hasChain ||= rules.length > 0
+      hasChain ||= pass.length > 0
     }
     this.#hasChain = hasChain
   }
@@ -135,7 +133,10 @@ export function markEarlierVersion(): void {
 /** The families that forward because of starling. */
 export const familiesSwitchedOn = (): Family[] =>
   families.filter(
-    (family) => markOf(family) !== 'none' && !isForwardingOff(family) && !isRouter(family),
+    (family) =>
+      (markOf(family) !== 'none' || doOwnSysctlsForward(family)) &&
+      !isForwardingOff(family) &&
+      !isRouter(family),
   )
 
 /** True if `removeTransit` has work, even if the chain is gone. */
@@ -145,17 +146,26 @@ export const isIpv6Limited = (): boolean => markOf(6) === 'limited'
 export async function removeTransit(name: string): Promise<void> {
   const chain = passChainOf(name)
   const filters = await readFilters(existingFamilies())
-  const withIpv6 = linksWithIpv6()
-  const isUsedByDocker = filters.flatMap(dockerBridgesIn).some((link) => withIpv6.includes(link))
   for (const filter of filters) {
     const hasOtherAgent = filter.chains.keys().some((each) => each !== chain && isPassChain(each))
-    const undoes = filter.family === 6 && isIpv6Limited() && !hasOtherAgent
-    if (undoes && !isUsedByDocker) switchForwardingOff(6)
-    const reopens = undoes && !hasDockerChains(filter)
-    const changes = passChanges(filter, chain, [])
-    await restore(filter, reopens ? [...changes, '-P FORWARD ACCEPT'] : changes, run)
-    if (undoes) setMark(6, 'none')
+    await restore(filter, passChanges(filter, chain, noRules), run)
+    if (filter.family === 6 && isIpv6Limited() && !hasOtherAgent)
+      await undoIpv6(filter, filters.flatMap(dockerBridgesIn))
   }
+}
+
+/** Switches IPv6 forwarding off and opens the policy, as far as no other program has come to rely on them. */
+async function undoIpv6(filter: Filter, dockerBridges: readonly string[]): Promise<void> {
+  const links = linksWithIpv6()
+  const acceptedLinks = [...filter.rules]
+    .flatMap(([chain, rules]) => (/^STARLING|INP|OUT/i.test(chain) ? [] : rules))
+    .flatMap((rule) => /-i (\S+) .*-j ACCEPT$/.exec(rule)?.[1] ?? [])
+  const isUsed = (names: readonly string[]) => names.some((name) => links.includes(name))
+  const wouldBeOpen = isRouter(6) || (isUsed(dockerBridges) && !hasDockerChains(filter))
+  const isNeeded = wouldBeOpen || isUsed(acceptedLinks)
+  if (!isNeeded) switchForwardingOff(6)
+  if (wouldBeOpen || !isNeeded) await restore(filter, ['-P FORWARD ACCEPT'], run)
+  setMark(6, 'none')
 }
 
 const existingFamilies = (): readonly Family[] =>
@@ -176,7 +186,11 @@ function owesPolicy(family: Family, { pools, switchedOn, traffic }: Transit): bo
 const opensAnnounced = ({ traffic }: Transit): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
-const isOpen = ({ chains }: SavedTable): boolean => (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'
+/** With DROP and a pass chain, another process of starling has set the policy, or saved rules have brought it back. */
+const shouldLimit = (filter: Filter): boolean =>
+  isOpen(filter) ? wouldDockerDrop() && !isRouter(filter.family) : hasPassChain(filter)
+
+const isOpen = ({ chains }: Filter): boolean => (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'
 
 /**
  * Without starling, IPv6 is usually closed because forwarding is off, and not by a policy. That stops neither bridged
@@ -185,39 +199,10 @@ const isOpen = ({ chains }: SavedTable): boolean => (chains.get('FORWARD') ?? 'A
 function bystanderRules(filter: Filter, dockerBridges: readonly string[]): string[] {
   if (filter.family === 4) return []
   return [
-    // This match would load br_netfilter.
+    // Added only if br_netfilter is loaded, because the match would load it.
     ...(mayFilterBridges() ? ['-m physdev --physdev-is-bridged -j ACCEPT'] : []),
     ...(hasDockerChains(filter)
       ? []
       : dockerBridges.toSorted().flatMap((link) => bridgeRules(link))),
   ]
-}
-
-/** Reads the variant of iptables that Docker uses. Empty without iptables. */
-async function readFilters(wanted: readonly Family[]): Promise<Filter[]> {
-  const usual = await readFilter(4, 'iptables').catch(unlessMissing)
-  if (!usual) return []
-  const ipv4 = hasDockerChains(usual) ? usual : ((await findDockersFilter()) ?? usual)
-  if (!wanted.includes(6)) return [ipv4]
-  return [ipv4, await readFilter(6, ipv4.program.replace('iptables', 'ip6tables'))]
-}
-
-/** In a container, or with Docker from a snap, plain `iptables` may be another variant than Docker's. */
-async function findDockersFilter(): Promise<Filter | undefined> {
-  // The service may not read the legacy variant.
-  const flavours = await flavoursOf(4, { table: 'filter' }).catch(() => undefined)
-  return flavours?.found
-    .map(({ family, program, saved }) => ({ family, program, ...savedTable(saved, 'filter') }))
-    .find(hasDockerChains)
-}
-
-async function readFilter(family: Family, program: string): Promise<Filter> {
-  const saved = await run([`${program}-save`, '-t', 'filter'])
-  return { family, program, ...savedTable(saved, 'filter') }
-}
-
-async function restore({ program }: Filter, lines: readonly string[], write: Write): Promise<void> {
-  if (lines.length === 0) return
-  const input = ['*filter', ...lines, 'COMMIT', ''].join('\n')
-  await write([`${program}-restore`, '--noflush', '-w', '5'], input)
 }

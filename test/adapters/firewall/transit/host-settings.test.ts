@@ -11,10 +11,12 @@ import {
   wouldDockerDrop,
 } from '../../../../src/adapters/firewall/transit/host-settings.ts'
 
-function onHostWith<T>(file: string, text: string, read: (root: string) => T): T {
+function onHostWith<T>(files: Readonly<Record<string, string>>, read: (root: string) => T): T {
   using root = mkdtempDisposableSync(join(tmpdir(), 'starling-host-'))
-  mkdirSync(dirname(join(root.path, file)), { recursive: true })
-  writeFileSync(join(root.path, file), text)
+  for (const [file, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(root.path, file)), { recursive: true })
+    writeFileSync(join(root.path, file), text)
+  }
   return read(root.path)
 }
 
@@ -24,9 +26,8 @@ test('a host is a router in the families that its own files switch on', () => {
     ['etc/sysctl.conf', '# A router\r\nnet.ipv4.ip_forward=1\r\n', [4]],
     ['etc/sysctl.d/k8s.conf', 'net.ipv4.ip_forward = 0\nnet.ipv6.conf.all.forwarding = 1', [6]],
     ['etc/sysctl.d/50-starling.conf', 'net.ipv4.ip_forward = 1', []],
-    ['etc/ufw/sysctl.conf', 'net/ipv4/ip_forward=1', [4]],
     ['etc/systemd/network/lan.network', '[Network]\nIPForward=yes', [4, 6]],
-    ['etc/systemd/network/lan.network', '[Network]\nIPMasquerade=ipv4\nIPv6Forwarding=no', [4]],
+    ['etc/systemd/network/lan.network', '[Network]\nIPMasquerade=yes\nIPv6Forwarding=no', [4]],
     ['etc/network/interfaces', '  post-up echo 1 > /proc/sys/net/ipv4/ip_forward', [4]],
     [
       'etc/systemd/system/docker.service.d/open.conf',
@@ -35,16 +36,38 @@ test('a host is a router in the families that its own files switch on', () => {
     ],
   ] as const) {
     const read = (root: string) => ([4, 6] as const).filter((family) => isRouter(family, root))
-    assert.deepEqual(onHostWith(file, text, read), families, text)
+    assert.deepEqual(onHostWith({ [file]: text }, read), families, text)
   }
+})
+
+test('a file counts only while it is in effect', () => {
+  const on = 'net/ipv4/ip_forward=1'
+  const ufw = { 'etc/ufw/sysctl.conf': on }
+  const wireguard = { 'etc/wireguard/wg0.conf': `PostUp = sysctl ${on}` }
+  for (const [files, expected] of [
+    [{ ...ufw, 'etc/ufw/ufw.conf': 'ENABLED=no' }, false],
+    [{ ...ufw, 'etc/ufw/ufw.conf': 'ENABLED=yes' }, true],
+    [wireguard, false],
+    [{ ...wireguard, 'etc/systemd/system/multi-user.target.wants/wg-quick@wg0.service': '' }, true],
+    [
+      { 'etc/sysctl.d/10-a.conf': on, 'usr/lib/sysctl.d/90-b.conf': 'net.ipv4.ip_forward=0' },
+      false,
+    ],
+    [{ 'usr/lib/sysctl.d/10-a.conf': on, 'etc/sysctl.d/10-a.conf': '' }, false],
+  ] as const)
+    assert.equal(
+      onHostWith(files, (root) => isRouter(4, root)),
+      expected,
+      JSON.stringify(files),
+    )
 })
 
 test("the sysctl file of 0.2.0 counts as starling's doing", () => {
   const read = (root: string) => [doOwnSysctlsForward(4, root), doOwnSysctlsForward(6, root)]
-  assert.deepEqual(onHostWith('etc/sysctl.d/50-starling.conf', 'net.ipv4.ip_forward = 1', read), [
-    true,
-    false,
-  ])
+  assert.deepEqual(
+    onHostWith({ 'etc/sysctl.d/50-starling.conf': 'net.ipv4.ip_forward = 1' }, read),
+    [true, false],
+  )
 })
 
 test('Docker would set no policy if its settings forbid it', () => {
@@ -56,5 +79,5 @@ test('Docker would set no policy if its settings forbid it', () => {
     ['etc/default/docker', '#DOCKER_OPTS="--ip-forward=false"', true],
     ['etc/systemd/system/docker.service.d/own.conf', 'ExecStart=dockerd --ip-forward=false', false],
   ] as const)
-    assert.equal(onHostWith(file, text, wouldDockerDrop), drops, text)
+    assert.equal(onHostWith({ [file]: text }, wouldDockerDrop), drops, text)
 })
