@@ -68,7 +68,10 @@ export class LabHost extends AgentHost {
     if (existsSync(this.hostsFile))
       wrapper.push('sh', '-c', 'mount --bind "$0" /etc/hosts && exec "$@"', this.hostsFile)
     const words = ['netns', 'exec', this.namespace, ...wrapper, program, 'agent', ...flags]
-    const agent = spawn('ip', words, { env, stdio: ['ignore', 'inherit', 'pipe'] })
+    // Another version keeps its compiled code beside itself. In the shared cache, it would replace that of all other agents.
+    const isOtherBuild = program !== executable && program.endsWith('/dist/starling.js')
+    const variables = isOtherBuild ? { ...env, NODE_COMPILE_CACHE: undefined } : env
+    const agent = spawn('ip', words, { env: variables, stdio: ['ignore', 'inherit', 'pipe'] })
     this.#agent = agent
     createInterface({ input: agent.stderr }).on('line', (line) => this.#add(parseLogLine(line)))
     agent.once('exit', (code, signal) =>

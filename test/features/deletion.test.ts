@@ -58,6 +58,7 @@ test('without any feature, the rest compiles and the demo routes', async () => {
   const env = {
     ...process.env,
     LAB_PROGRAM: join(copy, 'dist/starling.js'),
+    NODE_COMPILE_CACHE: join(copy, 'cache'),
     LAB_NAME: 'starling-bare',
   }
   const run = (script: string) =>
