@@ -6,8 +6,9 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { behind, pings, reachedFrom, surround } from '../runtimes/neighbourhood.ts'
+import { addServer, addSite } from './internet.ts'
 import { isWell, ready, shell, until, withLab } from './lab.ts'
-import { pools, reaches, startPair } from './pair.ts'
+import { allWell, pools, reaches, type Side, sideOf, startPair } from './pair.ts'
 
 const addDocker = `set -e; sysctl -qw net.ipv4.ip_forward=0; ip link add docker0 type bridge
   iptables -N DOCKER; iptables -A FORWARD -o docker0 -j DOCKER`
@@ -65,6 +66,22 @@ test("the cluster's packets pass the policy without openForward, and the operato
     await shell(host, 'iptables -P FORWARD ACCEPT; iptables -D FORWARD -j STARLING-PASS')
     await start(host, pools)
     await forwardShows(host, /-P FORWARD ACCEPT.*STARLING-PASS/s)
+  }))
+
+test('a relay passes the policy without openForward', () =>
+  withLab('transit-relay', async (lab) => {
+    const server = await addServer(lab, 1)
+    const hidden = [...(await addSite(lab, 2, 1)), ...(await addSite(lab, 3, 1))]
+    await shell(server, addDocker)
+    const encrypted = ['--cluster-key', '5a'.repeat(32), '--encrypt', 'required']
+    for (const host of lab.hosts)
+      await start(host, ['--seed', '198.18.1.2', ...pools, ...encrypted])
+    for (const program of ['iptables', 'ip6tables'])
+      await forwardShows(server, /-P FORWARD DROP/, program)
+    await allWell(lab)
+    const [near, far] = (await Promise.all(hidden.map(sideOf))) as [Side, Side]
+    for (const family of [4, 6] as const)
+      await until('packets pass', () => reaches(near, far, family))
   }))
 
 test('a bridge that carries the LAN is opened only for containers', () =>
