@@ -70,7 +70,7 @@ export class Agent {
       case 'command':
         return this.#parts.commands.perform(event.id, event.command)
       case 'peer-connected':
-        return this.#peerConnected(event.peer, event.address)
+        return this.#peerConnected(event)
       case 'peer-disconnected':
         return this.#peerDisconnected(event.peer)
       case 'peer-overdue':
@@ -190,7 +190,7 @@ export class Agent {
     else kernel.removeRoutes()
   }
 
-  #peerConnected(peer: NodeId, address: string): void {
+  #peerConnected({ peer, address, certificate }: Extract<Event, { type: 'peer-connected' }>): void {
     const {
       liveness,
       overlay,
@@ -207,7 +207,7 @@ export class Agent {
     overlay.connected()
     identity.connected()
     joining.connected()
-    admission.peerAdmitted(peer, address)
+    admission.peerAdmitted(peer, address, certificate)
     this.#context.note({ code: 'peer-connected', peer, address })
     // The offer goes first, because a newcomer chooses its subnet as soon as a comparison ends.
     sponsor.connected(peer)
@@ -217,7 +217,8 @@ export class Agent {
   }
 
   #peerDisconnected(peer: NodeId): void {
-    const { liveness, comparison, receiver, sponsor, overlay, finder } = this.#parts
+    const { admission, liveness, comparison, receiver, sponsor, overlay, finder } = this.#parts
+    admission.disconnected(peer)
     liveness.disconnected(peer)
     comparison.disconnected(peer)
     receiver.disconnected(peer)

@@ -79,7 +79,13 @@ export type Event =
   /** The deadline from `nextDeadline` is due. */
   | { readonly type: 'deadline' }
   | { readonly type: 'command'; readonly id: number; readonly command: Command }
-  | { readonly type: 'peer-connected'; readonly peer: NodeId; readonly address: string }
+  | {
+      readonly type: 'peer-connected'
+      readonly peer: NodeId
+      readonly address: string
+      /** What the peer showed in the handshake, if this node requires certificates. */
+      readonly certificate?: Uint8Array
+    }
   | { readonly type: 'peer-disconnected'; readonly peer: NodeId }
   /** A connected peer missed a heartbeat. Any message from it ends that. */
   | { readonly type: 'peer-overdue'; readonly peer: NodeId }

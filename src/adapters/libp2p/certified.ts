@@ -24,6 +24,11 @@ export interface Refused {
   readonly certificate: Uint8Array
 }
 
+export interface CertificateWatcher {
+  refused(refused: Refused): void
+  admitted?(peer: NodeId, certificate: Uint8Array): void
+}
+
 /** Marks the other side's reason in an error message. */
 const notAdmitted = 'not admitted: '
 
@@ -31,12 +36,12 @@ const notAdmitted = 'not admitted: '
 export function encrypters(
   noise: Encrypter,
   credentials: Credentials | undefined,
-  refused: (refused: Refused) => void,
+  watcher: CertificateWatcher,
 ): Encrypter[] {
   if (!credentials) return [noise]
   const certified: Encrypter = (components) => {
     const inner = noise(components)
-    const prove = prover(credentials, refused)
+    const prove = prover(credentials, watcher)
     return {
       protocol: '/starling/certified/1.0.0',
       secureInbound: async (below, options) =>
@@ -54,7 +59,7 @@ export function notAdmittedBy(message: string): string | undefined {
   return at < 0 ? undefined : message.slice(at + notAdmitted.length)
 }
 
-function prover({ own, refusal }: Credentials, refused: (refused: Refused) => void) {
+function prover({ required, own, refusal }: Credentials, watcher: CertificateWatcher) {
   return async (
     secured: SecuredConnection,
     address: string,
@@ -70,11 +75,12 @@ function prover({ own, refusal }: Credentials, refused: (refused: Refused) => vo
     const verdict = Buffer.from((await frames.read(options)).subarray()).toString()
     if (verdict !== '') throw new Error(`${notAdmitted}${plain(verdict)}`)
     if (why !== '') {
-      refused({ peer, address, certificate })
+      watcher.refused({ peer, address, certificate })
       // Gives the peer time to read the reason. The handshake's time limit applies.
       await frames.read(options).catch(() => undefined)
       throw new Error(`refused: ${why}`)
     }
+    if (required) watcher.admitted?.(peer, certificate)
     return { ...secured, connection: frames.unwrap() }
   }
 }

@@ -30,6 +30,7 @@ export interface LinksHost {
   /** True if gossip flows in both directions over the peer's connections. */
   readonly gossips: (peer: NodeId, connections: Iterable<Connection>) => boolean
   readonly account: (connection: Connection) => Account
+  readonly certificateOf?: (peer: NodeId) => Uint8Array | undefined
   readonly traffic: Traffic
   readonly inbox: Inbox
   readonly joins: () => boolean
@@ -212,7 +213,14 @@ export class Links {
     link.met = true
     link.proof.resolve('')
     const [connection] = link.lanes.keys()
-    this.#host.deliver({ type: 'peer-connected', peer, address: remoteAddress(connection) })
+    const address = remoteAddress(connection)
+    const certificate = this.#host.certificateOf?.(peer)
+    this.#host.deliver({
+      type: 'peer-connected',
+      peer,
+      address,
+      ...(certificate && { certificate }),
+    })
     return true
   }
 

@@ -15,7 +15,7 @@ import { createLibp2p } from 'libp2p'
 import type { Address } from '../../core/ip/address.ts'
 import { CodedError, reasonOf } from '../../ports/thrown.ts'
 import type { KeyPair } from '../../wire/signature.ts'
-import { type Credentials, encrypters, type Refused } from './certified.ts'
+import { type CertificateWatcher, type Credentials, encrypters } from './certified.ts'
 import { gossipProtocol, gossipService } from './gossip.ts'
 import { handshakeMs } from './handshake-limit.ts'
 import { thriftyYamux } from './muxer.ts'
@@ -37,11 +37,10 @@ export interface NodeSetting {
   readonly port: number
 }
 
-interface NodeOptions extends NodeSetting {
+interface NodeOptions extends NodeSetting, CertificateWatcher {
   readonly topic: string
   readonly gater: ConnectionGater
   readonly handshakes: HandshakeWatcher
-  readonly refused: (refused: Refused) => void
   /** Called when another process at that address has this node's own identity. */
   readonly selfMet: (address: Address) => void
 }
@@ -62,11 +61,7 @@ export function createNode(options: NodeOptions) {
     },
     transports: [tcp({ backlog: 1_024 })],
     connectionProtector: clusterKeyProtector(clusterKeys, options.handshakes),
-    connectionEncrypters: encrypters(
-      selfAwareNoise(options.selfMet),
-      options.credentials,
-      options.refused,
-    ),
+    connectionEncrypters: encrypters(selfAwareNoise(options.selfMet), options.credentials, options),
     streamMuxers: [
       thriftyYamux({
         // Not needed, because heartbeats keep the connection busy.

@@ -1,6 +1,7 @@
 /** Connects the parts of a running transport: lost peers are dialled again, and successful dials become links. */
 
 import type { Connection, ConnectionGater } from '@libp2p/interface'
+import QuickLRU from 'quick-lru'
 import type { WantedPeer } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
@@ -74,7 +75,10 @@ export async function openSession(
   })
   const accountOf = ({ remotePeer, remoteAddr }: Connection) =>
     accounts.of(remotePeer.toString() as NodeId, addressKey(remoteAddr))
+  // An entry is needed only from a handshake until the peer's first message.
+  const certificates = new QuickLRU<NodeId, Uint8Array>({ maxSize: 1_024 })
   const links: Links = new Links({
+    certificateOf: (peer) => certificates.get(peer),
     clock,
     watchMs: setting.watchMs,
     syncProtocol,
@@ -123,6 +127,7 @@ export async function openSession(
     gater,
     handshakes: dialler,
     refused: (refused: Refused) => deliver({ type: 'peer-refused', ...refused }),
+    admitted: (peer: NodeId, certificate: Uint8Array) => void certificates.set(peer, certificate),
     selfMet: (address: Address) => deliver({ type: 'self-met', address }),
   }
   node = await createNode(nodeOptions)

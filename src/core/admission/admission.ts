@@ -51,6 +51,8 @@ export class Admission {
   readonly #refusedAt = new Map<string, { readonly peer: NodeId; readonly at: Millis }>()
   /** The two nodes that used each of these join tokens. */
   readonly #reusedTokens = new Map<NodeId, readonly NodeId[]>()
+  /** The certificate that each connected peer showed in its handshake. */
+  readonly #shown = new Map<NodeId, Uint8Array>()
 
   constructor(context: Context, trust: Trust, world: AdmissionWorld) {
     this.#context = context
@@ -156,12 +158,19 @@ export class Admission {
   }
 
   /** Clears the problems of this address, and those of the peer at its other addresses. */
-  peerAdmitted(peer: NodeId, address: string): void {
+  peerAdmitted(peer: NodeId, address: string, certificate: Uint8Array | undefined): void {
+    if (certificate) this.#shown.set(peer, certificate)
+    // A revocation may have arrived during the handshake.
+    this.#disconnectIfUnfit(peer)
     for (const [host, refused] of this.#refusedAt) {
       if (refused.peer !== peer && host !== hostOf(address)) continue
       this.#refusedAt.delete(host)
       this.#context.report(`refused/${host}`)
     }
+  }
+
+  disconnected(peer: NodeId): void {
+    this.#shown.delete(peer)
   }
 
   /** Explains why the node with this certificate is refused, or returns an empty text. */
@@ -300,6 +309,7 @@ export class Admission {
     if (this.trust.mode !== 'signed') return
     const { records } = this.#world
     const { config, now } = this.#context
+    for (const peer of this.#shown.keys()) this.#disconnectIfUnfit(peer)
     for (const { entry, remainMs } of records.allCarried(now)) {
       const { body } = entry
       const why = remainMs > 0 && body.origin !== config.self && this.refuses(body, remainMs)
@@ -310,6 +320,13 @@ export class Admission {
       if (body.kind !== 'record') continue
       this.#context.note({ code: 'node-expelled', node: body.origin, name: body.name, why })
     }
+  }
+
+  /** A peer with a record is evaluated by that record, which may have a newer certificate. */
+  #disconnectIfUnfit(peer: NodeId): void {
+    const certificate = this.#shown.get(peer)
+    if (!certificate || this.#world.records.record(peer)) return
+    if (this.refusalOf(peer, certificate)) this.#context.emit({ type: 'disconnect', peer })
   }
 
   #judgeSelf(): void {

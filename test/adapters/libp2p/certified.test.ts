@@ -35,6 +35,7 @@ describe('a node that needs certificates', () => {
     })
     await Promise.all([a.connected(b), b.connected(a)])
     await gossipReady(a, b)
+    for (const each of [a, b]) assert.deepEqual(each.of('peer-connected')[0]?.certificate, pass)
   })
 
   for (const [who, dials] of [

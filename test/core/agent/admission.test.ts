@@ -231,6 +231,25 @@ describe('a cluster of certified nodes', () => {
     assert.deepEqual(host.routes, [])
   })
 
+  for (const when of ['during its handshake', 'before its record arrives']) {
+    it(`disconnects a peer that is revoked ${when}, and no other`, () => {
+      const { table, hosts } = cluster([a])
+      const [host] = hosts as [Host]
+      const revoke = () => asked(table, host, { type: 'install', credentials: [revocationOf(b)] })
+      if (when === 'during its handshake') revoke()
+      for (const node of [b, c]) {
+        const certificate = certificateFor(node)
+        host.push({ type: 'peer-connected', peer: node.id, address: '10.0.1.9:7871', certificate })
+      }
+      if (when === 'before its record arrives') revoke()
+      table.settle()
+      assert.deepEqual(
+        host.of('disconnect').map(({ peer }) => peer),
+        [b.id],
+      )
+    })
+  }
+
   it('drops an eviction whose author was revoked before it took effect', () => {
     const { table, hosts } = cluster([a, b, c])
     const [first, second, third] = hosts as [Host, Host, Host]
