@@ -83,7 +83,7 @@ export type Event =
       readonly type: 'peer-connected'
       readonly peer: NodeId
       readonly address: string
-      /** What the peer showed in the handshake, if this node requires certificates. */
+      /** The peer's certificate from the handshake. Set only if this node requires certificates. */
       readonly certificate?: Uint8Array
     }
   | { readonly type: 'peer-disconnected'; readonly peer: NodeId }

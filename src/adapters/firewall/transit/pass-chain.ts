@@ -39,7 +39,8 @@ export const noRules: PassRules = { pass: [], from: [], to: [] }
 export function clusterRules(traffic: OwnTraffic, surroundings: Surroundings): PassRules {
   const { bridge, relay } = traffic
   const { chain, family, dockerBridges } = surroundings
-  const inFamily = (prefixes: readonly Prefix[]) => prefixes.filter((one) => one.family === family)
+  const inFamily = (prefixes: readonly Prefix[]) =>
+    prefixes.filter((one) => one.family === family && !embedsIpv4(one))
   const pools = inFamily(surroundings.pools)
   const cluster = inFamily(traffic.announced).length > 0 ? inFamily(traffic.cluster) : []
   const announced = cluster.length > 0 ? inFamily(traffic.announced) : []
@@ -97,6 +98,10 @@ export function passChanges(filter: SavedTable, chain: string, wanted: PassRules
     ...outdated.flatMap(({ name, rules }) => (rules.length === 0 ? `-X ${name}` : [])),
   ]
 }
+
+/** No packet has such an address, but a node may name one. iptables prints it with dots, so its rule would never look right. */
+const embedsIpv4 = ({ family, first }: Prefix): boolean =>
+  family === 6 && first > 0n && first < 1n << 48n
 
 const rulesFor = (option: string, prefixes: readonly Prefix[], target = 'ACCEPT'): string[] =>
   prefixes.map((prefix) => `${match(option, prefix)}-j ${target}`)

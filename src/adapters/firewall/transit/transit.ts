@@ -66,7 +66,7 @@ export class TransitRules {
   async keep(transit: Transit): Promise<void> {
     const owed = families.filter((family) => owesPolicy(family, transit))
     for (const family of owed) this.#mark(family, 'switched-on')
-    const isLimited = families.some((family) => markOf(family) === 'limited')
+    const isLimited = isAnyLimited()
     if (!isLimited && !this.#options.expectsDocker && !mayDockerRun()) return
     const isNeeded =
       isLimited ||
@@ -145,7 +145,11 @@ export const isIpv6Limited = (): boolean => markOf(6) === 'limited'
 /** IPv4 keeps forwarding and the policy DROP, as with Docker alone. Rejects with a ProgramError. */
 export async function removeTransit(name: string): Promise<void> {
   const chain = passChainOf(name)
-  const filters = await readFilters(existingFamilies())
+  const filters = await readFilters(existingFamilies()).catch((thrown) => {
+    // A table that iptables cannot read must not fail `down` where starling has set no policy.
+    if (isAnyLimited()) throw thrown
+    return []
+  })
   for (const filter of filters) {
     const hasOtherAgent = filter.chains.keys().some((each) => each !== chain && isPassChain(each))
     await restore(filter, passChanges(filter, chain, noRules), run)
@@ -167,6 +171,8 @@ async function undoIpv6(filter: Filter, dockerBridges: readonly string[]): Promi
   if (wouldBeOpen || !isNeeded) await restore(filter, ['-P FORWARD ACCEPT'], run)
   setMark(6, 'none')
 }
+
+const isAnyLimited = (): boolean => families.some((family) => markOf(family) === 'limited')
 
 const existingFamilies = (): readonly Family[] =>
   isIpv6Limited() || linksWithIpv6().length > 0 ? families : [4]
