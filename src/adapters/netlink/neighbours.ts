@@ -10,6 +10,11 @@ import { neighbourState } from './rtnetlink.ts'
 /** The kernel trusts an old entry for 5 s after its use and then asks three times. */
 const patienceMs = 12_000
 const everyMs = 1_000
+/**
+ * The kernel gives up on a neighbour after 3 s. While other packets go there, it starts again at once, so that its entry is
+ * hardly ever seen to have failed.
+ */
+const unresolvedMsMax = 4_000
 /** The discard port. The kernel finds the neighbour before the packet is sent, and the receiver drops it. */
 const port = 9
 /**
@@ -113,11 +118,19 @@ async function ask(questions: readonly Solicitation[], reader: Reader): Promise<
   const found: Record<'silent' | 'answers', Address[]> = { silent: [], answers: [] }
   let open = questions
   let idle = questions
+  const unresolvedSince = new Map<Solicitation, number>()
   for (let waitedMs = 0; open.length > 0 && waitedMs < patienceMs; waitedMs += everyMs) {
     await Promise.all(idle.map(provoke))
     await sleep(everyMs)
     const find = await neighboursBy(reader)
-    const judged = open.map((question) => ({ question, verdict: verdictOf(find(question)) }))
+    const judged = open.map((question) => {
+      const neighbour = find(question)
+      const since = unresolvedSince.get(question) ?? waitedMs
+      if (neighbour?.state === neighbourState.incomplete) unresolvedSince.set(question, since)
+      else unresolvedSince.delete(question)
+      const isOverdue = unresolvedSince.has(question) && waitedMs - since >= unresolvedMsMax
+      return { question, verdict: isOverdue ? 'silent' : verdictOf(neighbour) }
+    })
     for (const { question, verdict } of judged) {
       if (verdict === 'answers' || verdict === 'silent') found[verdict].push(question.address)
     }

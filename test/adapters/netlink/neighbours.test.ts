@@ -97,6 +97,14 @@ function suite(): void {
     ])
   })
 
+  test('an address is silent although other packets keep the kernel looking for it', async () => {
+    await container(12)
+    // The entries are then never seen to fail.
+    for (const family of ['ipv4', 'ipv6'])
+      writeFileSync(`/proc/sys/net/${family}/neigh/${bridge}/mcast_solicit`, '1000')
+    assert.deepEqual(await silent(11, 12), ['11/4', '11/6'])
+  })
+
   test('packets to an address with a new container do not go to the former one', async () => {
     // A bridge without carrier forgets all its neighbours.
     await container(12)
