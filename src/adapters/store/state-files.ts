@@ -1,7 +1,7 @@
 /** Tells the files that this and earlier versions write into the state directory from an operator's. */
 
 const names =
-  /identity|wireguard-secret|own|known|leases|lock|reserve|docker-network|firewall|kubernetes\.yaml/
+  /identity|wireguard-secret|own|known|leases|lock|reserve|docker-network|docker-labels|firewall|kubernetes\.yaml/
     .source
 const ofSqlite = '(?:-wal|-shm|-journal)?'
 

@@ -5,6 +5,8 @@ export interface Workload {
   readonly name?: string
   /** Its further names. They count only inside its project, if it has one. */
   readonly aliases?: readonly string[]
+  /** Its host name, if that is its only alias, and the runtime has added it. */
+  readonly hostname?: string
   /** Its Compose project or Nomad job. */
   readonly project?: string
   /** Nomad's namespace, unless it is the default. It is part of the project. */
@@ -18,8 +20,10 @@ export interface Workload {
   readonly podUid?: string
   /** Its addresses on the runtime's other networks. */
   readonly sideAddresses?: readonly string[]
-  /** Why its runtime holds it unfit for new connections. Followed only while a feature needs it. */
+  /** Why the runtime considers the container not ready. Followed only while a feature needs it. */
   readonly state?: ContainerState
+  /** Identifies the run of the container that `state` belongs to. */
+  readonly startedAt?: string
 }
 
 /**
@@ -78,3 +82,9 @@ export function chosenAliases(
   )
   return aliases.filter((alias) => alias !== id.slice(0, 12) && !(isMadeUp && alias === name))
 }
+
+/** podman and older versions of Docker append the short id and then the host name to the operator's aliases. */
+export const addedHostname = (aliases: readonly string[], id: string): string | undefined =>
+  aliases.length === 2 && aliases[0] === id.slice(0, 12) && aliases[1] !== aliases[0]
+    ? aliases[1]
+    : undefined

@@ -8,26 +8,33 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { mayServe } from '../offers.ts'
 import { ContainerIndex } from './container-index.ts'
+import { labelMemo } from './dockerd.ts'
 import { type Container, type Endpoint, type Engine, isRefusal, unlessGone } from './engine.ts'
+import { LabelOrigins } from './label-origins.ts'
 import { SharedNetworks } from './shared-networks.ts'
 import { dockerWorkload, type Labelled, labelledOf, stateOf } from './workload.ts'
 
 export interface DescriptionParts
   extends Pick<DaemonContext, 'operator' | 'reportProblem' | 'clock'> {
   readonly engine: Pick<Engine, 'containers' | 'container' | 'imageLabels'>
+  readonly stateDir: string
   /** Called with the address of each lease that has got its description. */
   readonly described: (address: string) => void
 }
 
 const sigkill = 9
-/** A container that outlives its stop signal by this much more than its timeout has got that signal for another reason. */
-const outlivedMs = 5_000
+/**
+ * A container that outlives its stop signal by this much more than its timeout has got that signal for another reason.
+ * Docker does not report the timeout of `docker stop -t`, so the margin is wide.
+ */
+const outlivedMs = 3_600_000
 
 export class Descriptions {
   readonly index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
   /** The containers about which Docker gave an error. It may answer next time. */
   readonly refused = new Set<string>()
   readonly #parts: DescriptionParts
+  readonly #origins: LabelOrigins
   /** The time until which each container counts as stopping. Docker reports a stop signal only as an event. */
   readonly #stopping = new Map<string, Millis>()
   /** For the latest question about a container: the changes that have come while it waits for its answer. */
@@ -37,6 +44,7 @@ export class Descriptions {
 
   constructor(parts: DescriptionParts) {
     this.#parts = parts
+    this.#origins = new LabelOrigins(labelMemo(parts.stateDir))
     const isolates = parts.operator.view().isolate === 'projects'
     this.#shared = isolates
       ? new SharedNetworks(parts.reportProblem, (id) => this.#labelsOf(id))
@@ -54,6 +62,22 @@ export class Descriptions {
       const isOurs = endpoints.some((each) => this.#leasesOf(each).length > 0)
       if (isOurs || operator.view().names || (networkOwner && this.#shared)) await this.read(id)
     }
+  }
+
+  /** Forgets the containers that were removed while the agent did not follow Docker. */
+  async prune(): Promise<void> {
+    for (const id of this.#origins.ids.filter((each) => !this.index.of(each))) {
+      try {
+        if (!(await unlessGone(this.#parts.engine.container(id)))) this.#origins.delete(id)
+      } catch (thrown) {
+        if (!isRefusal(thrown)) throw thrown
+      }
+    }
+  }
+
+  /** Resolves once all that must be remembered is on the disk. */
+  close(): Promise<void> {
+    return this.#origins.written
   }
 
   /** Resolves with true if the container runs. */
@@ -86,6 +110,12 @@ export class Descriptions {
     await this.changed(id, { isRunning: false })
   }
 
+  async removed(id: string): Promise<void> {
+    this.index.remove(id)
+    await this.stopped(id)
+    this.#origins.delete(id)
+  }
+
   async changed(id: string, state: Partial<Container>): Promise<void> {
     Object.assign(this.#news.get(id) ?? {}, state)
     const before = this.index.of(id)
@@ -116,13 +146,11 @@ export class Descriptions {
   }
 
   async #read(id: string, news: Partial<Container>): Promise<boolean> {
-    const container = await unlessGone(this.#parts.engine.container(id))
-    if (!container) return false
+    const answer = await unlessGone(this.#parts.engine.container(id))
+    if (!answer) return false
     const isOutdated = () => this.#news.get(id) !== news
-    if (isOutdated()) return container.isRunning
-    // An earlier run may have seen its stop signal.
-    if (!this.index.of(id) && this.#storedFor(container)?.state === 'stopping')
-      this.#markStopping(container)
+    if (isOutdated()) return answer.isRunning
+    const container = this.#withKnownState(answer)
     this.index.set(container)
     const { name, networkOwner, isRunning, endpoints } = container
     if (endpoints.some((each) => this.#leasesOf(each).length > 0)) {
@@ -138,12 +166,29 @@ export class Descriptions {
     return isRunning
   }
 
-  /** Docker can drop an image while its containers run. */
+  /** Adds what the agent knows about this run of the container, and Docker's answer does not show. */
+  #withKnownState(container: Container): Container {
+    const { id, startedAt, health } = container
+    const indexed = this.index.of(id)
+    if (indexed?.startedAt !== startedAt) this.#stopping.delete(id)
+    const stored = this.#storedFor(container)
+    if (!stored || (stored.startedAt ?? '') !== startedAt) return container
+    if (!indexed && stored.state === 'stopping') this.#markStopping(container)
+    // With live-restore, a restart of dockerd resets the health of running containers.
+    const wasReset = health === 'starting' && stored.state === undefined
+    return wasReset ? { ...container, health: 'healthy' } : container
+  }
+
+  /** Docker can drop an image that containers still use. */
   async #labelled(container: Container): Promise<Labelled> {
     const keys = [...container.labels.keys()]
     if (!keys.some((key) => /^\s*(starling|com\.docker\.compose)\./i.test(key))) return {}
     const image = await unlessGone(this.#parts.engine.imageLabels(container.image))
-    return (!image && this.#storedFor(container)) || labelledOf(container, image)
+    const known = image
+      ? labelledOf(container, image)
+      : (this.#origins.of(container.id) ?? this.#storedFor(container))
+    if (known) this.#origins.set(container.id, known)
+    return known ?? labelledOf(container, undefined)
   }
 
   async #describe(container: Container, labelled: Labelled): Promise<void> {
@@ -153,8 +198,8 @@ export class Descriptions {
     for (const endpoint of container.endpoints) {
       const facts = dockerWorkload(container, labelled, { ...endpoint, sideAddresses })
       const isStopping = this.#stopping.has(container.id)
-      const state = mayServe(facts) ? stateOf(container, { isStopping }) : undefined
-      const workload = workloadOf({ ...facts, state })
+      const run = { state: stateOf(container, { isStopping }), startedAt: container.startedAt }
+      const workload = mayServe(facts) ? workloadOf({ ...facts, ...run }) : facts
       const details = { workload, naming: containerNaming(workload) }
       for (const { attachment, address } of this.#leasesOf(endpoint)) {
         await operator.command({ type: 'describe', attachment, address, details })

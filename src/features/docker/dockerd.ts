@@ -11,6 +11,9 @@ export const daemonJson = '/etc/docker/daemon.json'
 /** The file with the name of Docker's network, by which the agent knows that there was one. */
 export const networkMemo = (stateDir: string): string => join(stateDir, 'docker-network')
 
+/** The file that says which labels of each container are not its image's. */
+export const labelMemo = (stateDir: string): string => join(stateDir, 'docker-labels')
+
 /**
  * Identifies the dockerd of this network namespace by the socket that its libnetwork listens on, because that of its API
  * exists even while it is stopped. Empty if none runs.

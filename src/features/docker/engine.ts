@@ -36,7 +36,10 @@ export interface Container {
   readonly resolvers: readonly string[]
   readonly isRunning: boolean
   readonly isPaused: boolean
-  /** `starting`, `healthy` or `unhealthy`. Empty without a health check. */
+  /** Differs for each of its runs. */
+  readonly startedAt: string
+  readonly hasHealthCheck: boolean
+  /** `starting`, `healthy` or `unhealthy`, if it has a health check. */
   readonly health: string
   /** The number of the signal that tells it to stop, and how long it then has. */
   readonly stop: { readonly signal: number; readonly timeoutMs: number }
@@ -158,8 +161,10 @@ function changeOf(event: unknown): Change | undefined {
   if (action === 'kill')
     return { type: 'signalled', id: textOf(ID), signal: Number(objectOf(Attributes).signal) }
   if (action === 'health_status') return { type: 'state', id: textOf(ID), state: { health } }
-  if (action === 'pause' || action === 'unpause')
-    return { type: 'state', id: textOf(ID), state: { isPaused: action === 'pause' } }
+  // A pause makes a container unhealthy without an event, so only a check that passes afterwards is reported.
+  if (action === 'pause')
+    return { type: 'state', id: textOf(ID), state: { isPaused: true, health: 'unhealthy' } }
+  if (action === 'unpause') return { type: 'state', id: textOf(ID), state: { isPaused: false } }
   if (Type === 'container' && Action !== 'create')
     return { type: Action === 'destroy' ? 'removed' : 'container', id: textOf(ID) }
   if (Type !== 'network') return undefined
@@ -267,6 +272,7 @@ const attachedTo = (network: unknown) =>
 function containerOf(value: unknown): Container {
   const { Id, Name, Image, Config, HostConfig, State, NetworkSettings } = objectOf(value)
   const { StopSignal, StopTimeout } = objectOf(Config)
+  const health = textOf(objectOf(objectOf(State).Health).Status)
   const stopSeconds = typeof StopTimeout === 'number' ? StopTimeout : 10
   const networks = Object.entries(objectOf(objectOf(NetworkSettings).Networks))
   return {
@@ -288,7 +294,9 @@ function containerOf(value: unknown): Container {
     resolvers: listOf(objectOf(HostConfig).Dns).map(textOf),
     isRunning: objectOf(State).Running === true,
     isPaused: objectOf(State).Paused === true,
-    health: textOf(objectOf(objectOf(State).Health).Status),
+    startedAt: textOf(objectOf(State).StartedAt),
+    hasHealthCheck: health !== '',
+    health,
     stop: {
       signal: signalOf(textOf(StopSignal) || 'SIGTERM'),
       timeoutMs: stopSeconds < 0 ? Number.POSITIVE_INFINITY : 1_000 * stopSeconds,

@@ -111,6 +111,7 @@ export class DockerWatch implements Listener, DockerContainers {
     this.#stopWatching()
     this.#connection?.abort()
     await this.#checking.stop()
+    await this.#descriptions.close()
   }
 
   #granted({ address: text, door }: Record<'address' | 'door', string>): void {
@@ -166,6 +167,7 @@ export class DockerWatch implements Listener, DockerContainers {
     this.#failures = 0
     this.#reportProblem(undefined)
     await this.#health.connected()
+    this.#descriptions.prune().catch(failed)
     releaseStale({ ...this.#parts, signal }).catch(failed)
     // Docker answers about a container only once it has started, which must not hold up the others.
     for await (const change of changes) this.#changed(change).catch(failed)
@@ -192,8 +194,7 @@ export class DockerWatch implements Listener, DockerContainers {
       case 'signalled':
         return this.#descriptions.signalled(change.id, change.signal)
       case 'removed':
-        this.#index.remove(change.id)
-        await this.#descriptions.stopped(change.id)
+        await this.#descriptions.removed(change.id)
         return this.#health.recovered(change.id)
       case 'networks':
         return this.#health.readNetworks()

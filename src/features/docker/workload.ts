@@ -1,6 +1,7 @@
 /** Describes a container of Docker, which merges the labels of an image into those of its containers. */
 
 import {
+  addedHostname,
   type ContainerState,
   chosenAliases,
   starlingLabels,
@@ -43,12 +44,13 @@ function isNamedByCompose({ name, labels, endpoints }: Container): boolean {
 }
 
 export function stateOf(
-  { labels, isRunning, isPaused, health }: Container,
+  { labels, isRunning, isPaused, hasHealthCheck, health }: Container,
   { isStopping }: { readonly isStopping: boolean },
 ): ContainerState | undefined {
   if (labels.get(compose('oneoff'))?.toLowerCase() === 'true') return 'one-off'
   if (isStopping || !isRunning) return 'stopping'
   if (isPaused) return 'paused'
+  if (!hasHealthCheck) return undefined
   return health === 'starting' || health === 'unhealthy' ? health : undefined
 }
 
@@ -59,5 +61,14 @@ export function dockerWorkload(
   { aliases, sideAddresses }: Record<'aliases' | 'sideAddresses', readonly string[]>,
 ): Workload {
   const chosen = chosenAliases(aliases, { id, name, project: project ?? '' })
-  return workloadOf({ name, aliases: chosen, project, service, labels, imageLabels, sideAddresses })
+  return workloadOf({
+    name,
+    aliases: chosen,
+    hostname: addedHostname(aliases, id),
+    project,
+    service,
+    labels,
+    imageLabels,
+    sideAddresses,
+  })
 }

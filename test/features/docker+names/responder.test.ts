@@ -34,6 +34,8 @@ function withDocker(names: string) {
       isRunning: true,
       isPaused: false,
       health: '',
+      hasHealthCheck: false,
+      startedAt: '',
       stop: { signal: 15, timeoutMs: 10_000 },
       restarts: false,
       error: '',

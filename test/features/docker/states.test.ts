@@ -1,6 +1,9 @@
 /** Tests which of Docker's signals and states make a container unfit for new connections. */
 
 import assert from 'node:assert/strict'
+import { mkdtemp, readdir, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { Descriptions } from '../../../src/features/docker/descriptions.ts'
 import { engineAt } from '../../../src/features/docker/engine.ts'
@@ -12,31 +15,40 @@ import { FakeOperator } from './fake-operator.ts'
 
 const [sighup, sigquit, sigkill, sigterm] = [1, 3, 9, 15]
 
-async function running(t: TestContext, config: object = {}) {
+async function running(t: TestContext, config: object = {}, State: object = {}) {
   const fake = await startFakeEngine()
   t.after(fake.stop)
   const operator = new FakeOperator(prefixOf('172.16.8.0/22'))
   const attachment = { door: 'docker', network: '', id: 'm', ifname: '' } as const
   await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment } })
   const container = {
-    ...{ Id: 'c', Name: '/api', Image: 'i', State: { Running: true } },
+    Id: 'c',
+    Name: '/api',
+    Image: 'i',
+    State: { Running: true, StartedAt: 'first', ...State },
     Config: { Labels: { 'starling.address': 'auto' }, ...config },
     NetworkSettings: { Networks: { starling: { IPAddress: '172.16.8.2' } } },
   }
   fake.answers.set('/containers/c/json', [[200, container]])
   fake.answers.set('/images/i/json', [[200, {}]])
+  const stateDir = await mkdtemp(join(tmpdir(), 'starling-states-'))
+  t.after(() => rm(stateDir, { recursive: true }))
   const clock = new FakeClock()
   const start = async (): Promise<Descriptions> => {
     const descriptions = new Descriptions({
-      ...{ operator, clock, engine: engineAt(fake.host) },
+      operator,
+      clock,
+      stateDir,
+      engine: engineAt(fake.host),
       reportProblem: () => undefined,
       described: () => undefined,
     })
     await descriptions.read('c')
+    await descriptions.close()
     return descriptions
   }
   const state = () => operator.leases.get('172.16.8.2')?.workload?.state
-  return { descriptions: await start(), start, state, clock }
+  return { descriptions: await start(), start, state, clock, fake, container, operator, stateDir }
 }
 
 for (const [StopSignal, stops, other] of [
@@ -55,11 +67,11 @@ for (const [StopSignal, stops, other] of [
     assert.equal(state(), 'stopping')
   })
 
-test('a container that outlives its stop signal serves again, also after a restart of the agent', async (t) => {
+test('a container that outlives its stop signal by an hour serves again, also after a restart of the agent', async (t) => {
   const { descriptions, start, state, clock } = await running(t, { StopTimeout: 60 })
   await descriptions.signalled('c', sigterm)
   const restarted = await start()
-  await clock.advance(60_000)
+  await clock.advance(3_655_000)
   await restarted.expireStops()
   assert.equal(state(), 'stopping')
   await clock.advance(10_000)
@@ -78,4 +90,38 @@ test('a container that serves nothing has no state, so that its leases are not w
   await descriptions.signalled('c', sigterm)
   await descriptions.read('c')
   assert.equal(state(), undefined)
+})
+
+test('a container that has started again while the agent was away is not stopping', async (t) => {
+  const { descriptions, start, state, container } = await running(t)
+  await descriptions.signalled('c', sigterm)
+  container.State.StartedAt = 'second'
+  await start()
+  assert.equal(state(), undefined)
+})
+
+test('a healthy container stays ready through a live-restore, but not through its own restart', async (t) => {
+  const Health = { Status: 'healthy' }
+  const { descriptions, start, state, container } = await running(t, {}, { Health })
+  Health.Status = 'starting'
+  await descriptions.read('c')
+  await start()
+  assert.equal(state(), undefined)
+  container.State.StartedAt = 'second'
+  await descriptions.read('c')
+  assert.equal(state(), 'starting')
+})
+
+test('a container keeps its labels through a reboot after its image has gone, until it is removed', async (t) => {
+  const { start, fake, operator, stateDir } = await running(t)
+  const { workload, ...undescribed } = operator.leases.get('172.16.8.2') ?? assert.fail()
+  operator.leases.set('172.16.8.2', undescribed)
+  fake.answers.delete('/images/i/json')
+  await start()
+  assert.deepEqual(operator.leases.get('172.16.8.2')?.workload, workload)
+  fake.answers.delete('/containers/c/json')
+  const later = await start()
+  await later.prune()
+  await later.close()
+  assert.deepEqual(await readdir(stateDir), [])
 })

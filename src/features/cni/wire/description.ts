@@ -2,6 +2,7 @@
 
 import { containerNaming, jobNaming, type Naming } from '../../../core/addresses/naming.ts'
 import {
+  addedHostname,
   chosenAliases,
   nomadWorkload,
   projectInName,
@@ -48,7 +49,12 @@ function containerIn(given: Arguments, ofPodman: JsonObject, id: string): Worklo
   if (typeof name === 'string') {
     const aliases = asTexts(ofPodman.aliases) ?? []
     const place = projectInName(name, aliases)
-    return { name, ...place, aliases: chosenAliases(aliases, { id, name, ...place }) }
+    return workloadOf({
+      name,
+      ...place,
+      aliases: chosenAliases(aliases, { id, name, ...place }),
+      hostname: addedHostname(aliases, id),
+    })
   }
   // podman with its CNI backend passes the container's name as that of a Pod. Real Pods have their own DNS.
   const pod = given.get('K8S_POD_NAME') ?? ''
