@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { foldersNeeded, lockOf } from '../../packaging/lock.ts'
 import { printed as printedManifest, shippedManifest } from '../../packaging/manifest.ts'
-import { newerNftRoot } from '../../setup/newer-nft.ts'
+import { nftRoot } from '../../setup/other-nft.ts'
 import type { Docker } from '../lab/docker.ts'
 import { execute, run } from '../lab/programs.ts'
 
@@ -88,7 +88,7 @@ async function importBase(docker: Docker, tag: string, root: string): Promise<vo
     await copy(`/usr/lib/cni/${plugin}`, join(root, 'usr/lib/cni', plugin))
   for await (const loader of glob('/usr/lib/*-linux-gnu/ld-linux*'))
     await copy(loader, join(root, loader))
-  await run(['cp', '--archive', await newerNftRoot(), join(root, 'newer')])
+  await run(['cp', '--archive', await nftRoot('trixie'), join(root, 'newer')])
   // It exists already if a program was copied from there.
   await mkdir(join(root, 'tmp'), { recursive: true })
   await importRoot(docker, tag, root)

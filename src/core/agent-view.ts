@@ -25,7 +25,7 @@ export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
     bridge: config.bridge,
     looksForNobody: !(config.seeded || config.discovers || config.hasInventory),
     ipam: ipam.view(),
-    ...world.features.reduce((views, { view }) => Object.assign(views, view), {}),
+    ...world.offered,
     get uplink() {
       return own.uplink.name
     },

@@ -295,6 +295,7 @@ export class Agent {
         return this.#parts.commands.flush()
       case 'paths':
         finder.relays.reviewSoon()
+        for (const feature of this.#parts.features) feature.pathsChanged?.()
         return finder.prober.flush()
       case 'own-state':
         return this.#parts.store.flush()

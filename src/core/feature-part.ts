@@ -6,6 +6,7 @@ import type { FeatureEvent } from './event.ts'
 import type { HostKernel } from './host/kernel.ts'
 import type { LivenessJudge } from './liveness/liveness.ts'
 import type { Problem } from './note.ts'
+import type { Paths } from './paths/paths.ts'
 import type { OwnRecord } from './records/own-record.ts'
 import type { ExtensionValue } from './records/record.ts'
 import type { RecordChange } from './records/record-map.ts'
@@ -24,6 +25,9 @@ export interface Base {
   readonly ipam: Ipam
   readonly kernel: HostKernel
   readonly own: OwnRecord
+  readonly paths: Pick<Paths, 'get'>
+  /** The views of the features that are on. Complete once all parts have been created. */
+  readonly offered: Partial<AgentView>
 }
 
 export interface FeaturePart {
@@ -37,6 +41,8 @@ export interface FeaturePart {
   changed(change: RecordChange): void
   /** Called when a subnet may have another holder, or a host has gone or returned. */
   touched(): void
+  /** Called when a path to another host may have fallen silent, or works again. */
+  pathsChanged?(): void
   /** Called when this host's leases may have changed. */
   flush(): void
 }

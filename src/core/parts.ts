@@ -9,7 +9,7 @@ import { MemberReport } from './claims/members.ts'
 import { Commands } from './commands.ts'
 import type { CoreConfig } from './config.ts'
 import type { StoredState } from './effect.ts'
-import type { CreatePart, OffCheck } from './feature-part.ts'
+import type { Base, CreatePart, OffCheck } from './feature-part.ts'
 import { Comparison } from './gossip/comparison.ts'
 import { Farewell } from './gossip/farewell.ts'
 import { Identity } from './gossip/identity.ts'
@@ -134,9 +134,11 @@ export function createParts(
   })
   const kernel: HostKernel = new HostKernel(context, { ...gossip, host, finder })
   const addresses: Addresses = new Addresses(context, { ...gossip, kernel }, restored.leases)
-  const base = { ...gossip, ...addresses, comparison, finder, kernel }
+  const offered: Base['offered'] = {}
+  const base = { ...gossip, ...addresses, comparison, finder, paths: finder.paths, kernel, offered }
 
   const features = (config.parts ?? []).map((create) => create(context, base))
+  Object.assign(offered, ...features.map(({ view }) => view))
   const commands: Commands = new Commands(context, base)
   const { offChecks = [] } = config
   return { ...base, context, reports, receiver, addresses, features, offChecks, commands, contents }

@@ -1,5 +1,6 @@
 /** The contracts between features that must work without each other. An offer is absent while its feature is off. */
 
+import type { PortRange } from '../core/addresses/label-text.ts'
 import type { Lease } from '../core/addresses/lease.ts'
 import type { Workload } from '../core/addresses/workload.ts'
 import type { Address } from '../core/ip/address.ts'
@@ -19,6 +20,12 @@ declare module '../core/view.ts' {
     readonly services?: ServicesView
     /** The mode of network policy. */
     readonly isolate?: string
+    /** The ports on which the project and labels of a container of this host admit a peer. `node`: the host of a gateway. */
+    readonly admittedPorts?: (connection: {
+      readonly server: Address
+      readonly peer: Address
+      readonly node?: Address | undefined
+    }) => readonly PortRange[] | 'all'
   }
 }
 
@@ -86,7 +93,7 @@ export interface NamesView {
 
 export interface NameQuery extends Readonly<Record<'name' | 'project', string>> {
   /** A service's addresses replace those of the containers that have its name. */
-  readonly services?: Pick<ServicesView, 'addressesOf'> | undefined
+  readonly services?: Pick<ServicesView, 'answerFor'> | undefined
 }
 
 export interface ServicesView {
@@ -95,8 +102,16 @@ export interface ServicesView {
   readonly size: number
   /** Expects a full name without the domain. Empty unless a service has it. */
   addressesOf(name: string): readonly Address[]
+  /** Expects the same. Undefined unless a service has the name. */
+  answerFor(name: string): ServiceAnswer | undefined
   nameOf(address: Address): string | undefined
   all(): Iterable<ServiceView>
+}
+
+export interface ServiceAnswer {
+  readonly addresses: readonly Address[]
+  /** False if a container on one of the asker's other networks has a better right to the name. */
+  readonly isFirm: boolean
 }
 
 export interface ServiceView {

@@ -246,6 +246,7 @@ export const servicesView: ServicesView = {
   revision: 1,
   size: 1,
   addressesOf: () => [],
+  answerFor: () => undefined,
   nameOf: () => undefined,
   all: () => [
     {

@@ -5,7 +5,7 @@ import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, it } from 'node:test'
-import { newerNft } from '../../setup/newer-nft.ts'
+import { nftOf } from '../../setup/other-nft.ts'
 import { Cluster, hostAt, volumes } from '../../simulations/chaos/cluster.ts'
 import { changes, type Footprint, footprint } from '../../simulations/chaos/footprint.ts'
 import { Host } from '../../simulations/chaos/host.ts'
@@ -92,7 +92,7 @@ describe('the image', () => {
     const host = new Host(docker, id.trim(), 'guest')
     try {
       const onHost = ['nsenter', '--net', '--target', `${await host.pid()}`]
-      const nft = [...onHost, ...(await newerNft())]
+      const nft = [...onHost, ...(await nftOf('trixie'))]
       const masquerades = async () =>
         (await execute([...nft, 'list table inet starling'])).stdout.includes('masquerade')
       await until('the table stands', masquerades)

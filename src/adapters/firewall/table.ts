@@ -175,8 +175,8 @@ async function listTable(table: string): Promise<string | undefined> {
 }
 
 /** Returns the family and name of each table in the kernel. */
-export const kernelNames = (name: string, { suffix, hasFrames }: Table): string[] =>
-  ['inet', ...(hasFrames ? ['bridge'] : [])].map((family) => `${family} ${name}${suffix}`)
+export const kernelNames = (name: string, { suffix, frames }: Table): string[] =>
+  ['inet', ...(frames ? [frames] : [])].map((family) => `${family} ${name}${suffix}`)
 
 /** Rejects with a ProgramError. Without nft there is nothing to remove. */
 export async function removeTable(name: string, table: Table, write: Write = run): Promise<void> {

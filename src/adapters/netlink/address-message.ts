@@ -70,9 +70,12 @@ export interface AddressWrite {
   readonly ifindex: number
   /** Marks the address as this agent's. Old kernels ignore it. */
   readonly protocol: number
-  /** Both add no route. The kernel never chooses a `hidden` address as a source. */
-  readonly role?: 'source' | 'hidden'
-  /** For a hidden address: the kernel removes it after this time, unless it is added again. */
+  /**
+   * None of these adds a route. The kernel does not choose a `hidden` address as a source for other links, nor a `floating`
+   * one that follows another address of its link.
+   */
+  readonly role?: 'source' | 'hidden' | 'floating'
+  /** For a floating address: the kernel removes it after this time, unless it is added again. */
   readonly lifetimeMs?: number
 }
 
@@ -98,7 +101,9 @@ export function writeAddress(
     const routeless = address.role ? addressFlag.noPrefixRoute : 0
     writer.attributeU32(addressAttribute.flags, addressFlag.noDuplicateDetection | routeless)
   }
-  if (!adding || address.role !== 'hidden' || (address.family === 4 && !lifetimeMs)) return
+  const isDeprecated =
+    address.role === 'floating' || (address.role === 'hidden' && address.family === 6)
+  if (!adding || !isDeprecated) return
   // A struct ifa_cacheinfo: never preferred, and valid for so many seconds.
   const lifetimes = Uint32Array.of(0, lifetimeMs / 1_000 || 0xffff_ffff, 0, 0)
   writer.attributeBytes(addressAttribute.lifetimes, new Uint8Array(lifetimes.buffer))

@@ -20,6 +20,7 @@ const attribute = { table: 1, set: 2, generation: 1, chainHook: 4 } as const
 const familyNames: ReadonlyMap<number, string> = new Map([
   [1, 'inet'],
   [2, 'ip'],
+  [3, 'arp'],
   [7, 'bridge'],
   [10, 'ip6'],
 ])

@@ -42,3 +42,8 @@ export function parsePort(text: string): PortRange | string {
   if (first > last) return 'write the lower port first'
   return { kind: 'range', protocol: protocol as Protocol, first, last }
 }
+
+export const rangeText = ({ first, last }: Pick<PortRange, 'first' | 'last'>): string =>
+  first === last ? `${first}` : `${first}-${last}`
+
+export const portText = (port: PortRange): string => `${rangeText(port)}/${port.protocol}`

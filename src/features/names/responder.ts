@@ -87,6 +87,7 @@ export class NameResponder implements Responder {
       turn: this.#turn,
       services: this.#parts.view.services,
       onOwnNetworks: (name) => known.container?.resolve(name) ?? [],
+      isLeased: ({ text }) => this.#parts.docker?.at(text)?.leased !== undefined,
       isOthersInDocker: (name) => known.isOfCompose && this.#isComposeAlias(name),
     })
     if (!found) return this.#forward(query, client, transport)

@@ -23,6 +23,8 @@ export interface Asker {
   readonly turn: number
   /** Looks the name up on the asker's networks other than starling's. */
   onOwnNetworks(name: string): readonly Address[]
+  /** True if the container with this address on such a network is on starling's too. */
+  isLeased(address: Address): boolean
   /** True if the asker's Docker has this name for a container of another project. */
   isOthersInDocker(name: string): boolean
 }
@@ -85,9 +87,14 @@ function relativeOf(name: string): string | undefined {
   return name.endsWith(inDomain) ? name.slice(0, -inDomain.length) : undefined
 }
 
-/** Docker passes `db` on as it is, and musl then tries no search domain. */
+/** As in Swarm, `tasks.NAME` gives the containers, even if their service has an address. */
+const tasks = /^tasks\./
+
+/** Docker passes `db` and `tasks.db` on as they are, and musl then tries no search domain. */
 const isBare = (name: string, type: string): boolean =>
-  (type === 'A' || type === 'AAAA') && !name.includes('.') && name !== 'localhost'
+  (type === 'A' || type === 'AAAA') &&
+  !name.replace(tasks, '').includes('.') &&
+  name !== 'localhost'
 
 function addressRecords(
   names: NamesView,
@@ -105,13 +112,17 @@ function addressRecords(
 
 function addressesOf(names: NamesView, name: string, asker: Asker): readonly Address[] {
   const { project, services } = asker
+  const ofProject = project === '' ? undefined : services?.answerFor(`${name}.${project}`)
   // The project's own network has only this host's containers of a service.
-  const ofService = project === '' ? [] : (services?.addressesOf(`${name}.${project}`) ?? [])
-  if (ofService.length > 0) return ofService
+  if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)
-  if (own.length > 0) return own
+  // Docker shows a container there a moment before its labels make it part of its service.
+  if (own.length > 0 && !(ofProject && own.every(asker.isLeased))) return own
   const found = isName(name) ? names.resolve({ name, project, services }, asker.turn) : []
-  return found.length === 0 && asker.isOthersInDocker(name) ? nowhere : found
+  if (found.length > 0) return found
+  if (isName(name) && tasks.test(name))
+    return names.resolve({ name: name.replace(tasks, ''), project }, asker.turn)
+  return asker.isOthersInDocker(name) ? nowhere : []
 }
 
 const shuffled = (addresses: readonly Address[]): Address[] =>

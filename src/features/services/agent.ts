@@ -20,7 +20,7 @@ export async function listen(context: DaemonContext): Promise<Running> {
       const own = view.servicesWork?.()?.own
       return own?.size ? [...(view.services?.all() ?? [])].filter(({ name }) => own.has(name)) : []
     },
-    held: () => view.servicesWork?.()?.held.map(({ address }) => address.text) ?? [],
+    held: () => view.servicesWork?.()?.held.map(({ text }) => text) ?? [],
     forget: (name) => deliver({ type: 'service-forgotten', name }),
   }
   return {

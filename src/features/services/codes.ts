@@ -74,7 +74,7 @@ export const codes = {
       {
         container: 'shop-web-1',
         address: '192.168.1.200',
-        cause: 'another machine answers for it',
+        cause: 'another machine answers for it, with the MAC address 52:54:00:12:34:56',
       },
     ],
     describe: ({ container, address, cause }) =>
@@ -83,6 +83,28 @@ export const codes = {
         "give its label starling.lan a free address of this host's LAN",
       ),
     check: '`ip neighbour show ADDRESS`',
+  }),
+  'lan-answers-dropped': problem<{ container: string }>({
+    meaning:
+      "A container answers its gateway, but not this host's address on the LAN. So its LAN address is dead while this host holds it.",
+    examples: [{ container: 'shop-web-1' }],
+    describe: ({ container }) =>
+      warn(
+        `${container} cannot answer clients of its LAN address: its default route is missing, or is on another network and a strict rp_filter drops the packets`,
+        'make its other network internal (Compose: internal: true), or set net.ipv4.conf.all.rp_filter=2 on the host and in the container',
+      ),
+    check: '`ip route` in the container; `sysctl -ar "\\.rp_filter"` there and on the host',
+  }),
+  'service-name-taken': problem<Record<'container' | 'name', string>>({
+    meaning:
+      "A container without a project has a name such as `db.shop`, which a project's service or other containers have too. They keep the name.",
+    examples: [{ container: 'db.shop', name: 'db.shop' }],
+    describe: ({ container, name }) =>
+      warn(
+        `the name ${name} does not lead to the service of the container ${container}, because a project or other containers have that name`,
+        'give the container another name or first alias',
+      ),
+    check: '`starling names`',
   }),
   'services-unsupported': problem<{ nodes: readonly string[] }>({
     meaning:

@@ -2,12 +2,12 @@
 
 import { feature } from '../feature.ts'
 import { codes } from './codes.ts'
-import { servicesTable } from './core/table.ts'
+import { lanTable, servicesTable } from './core/table.ts'
 
 export const services = feature({
   title: 'Service addresses',
   codes,
-  tables: [servicesTable],
+  tables: [servicesTable, lanTable],
   isOn: ({ kubernetes }) => !kubernetes,
   part: () => import('./core/dormant.ts'),
   agent: () => import('./agent.ts'),

@@ -1,5 +1,6 @@
 /** Does the input and output of service addresses. */
 
+import { setMaxListeners } from 'node:events'
 import { removeConnections } from '../../adapters/netlink/conntrack.ts'
 import { protocolNetfilter } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
@@ -10,7 +11,9 @@ import { problemReporter } from '../../ports/problem-reporter.ts'
 import { sharedRun } from '../../ports/shared-run.ts'
 import { Bridge } from './bridge.ts'
 import { partWith, type Work } from './core/services.ts'
-import { holdLanAddresses } from './lan-addresses.ts'
+import { checkAnswers } from './lan/answers.ts'
+import { runElections } from './lan/elections.ts'
+import { LanKernel } from './lan/kernel.ts'
 import { checkPorts } from './port-checks.ts'
 
 const routineMs = 5_000
@@ -46,8 +49,8 @@ export async function run(context: DaemonContext): Promise<Running> {
     const { written } = work() ?? {}
     if (!written || isEqual(written, swept)) return
     conntrack ??= new RequestSocket(65_536, { protocol: protocolNetfilter })
-    // A flow that has begun before its range was reserved has no translation.
-    const isTranslated = written.ranges === swept?.ranges
+    // A flow that has begun before the rules covered its address has no translation.
+    const isTranslated = written.coverage === swept?.coverage
     const from = clock.now()
     for (const { family } of config.pools.map(({ prefix }) => prefix))
       await removeConnections(
@@ -60,8 +63,12 @@ export async function run(context: DaemonContext): Promise<Running> {
     await sleep(clock, Math.min(1_000, 4 * (clock.now() - from)))
   })
 
-  const checks = checkPorts(context, () => work()?.checks ?? [])
-  const lan = holdLanAddresses(context, { socket, work, guarded })
+  const closing = new AbortController()
+  setMaxListeners(0, closing.signal)
+  const checks = checkPorts(context, () => work()?.checks ?? [], closing.signal)
+  const kernel = new LanKernel({ socket, clock, protocol: config.protocol })
+  const lan = runElections(context, { kernel, contests: () => work()?.contests, guarded })
+  const answers = checkAnswers(context, () => work()?.answerChecks ?? [], closing.signal)
   let macs = ''
   const follow = (): void => {
     void sweep()
@@ -80,8 +87,9 @@ export async function run(context: DaemonContext): Promise<Running> {
   return {
     async close() {
       stopWatching()
-      await Promise.all([routine.stop(), checks.close(), lan.close()])
-      await Promise.all([socket.close(), conntrack?.close()])
+      closing.abort()
+      await Promise.all([routine.stop(), answers.stop(), checks.close(), lan.close()])
+      await Promise.all([socket.close(), kernel.close(), conntrack?.close()])
     },
   }
 }

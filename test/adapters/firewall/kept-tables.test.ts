@@ -18,7 +18,7 @@ import { ownTables } from '../../product.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
 
 const table: Table<TableContents> = {
-  ...{ name: 'test', suffix: '-test', part: 'test', hasFrames: true },
+  ...{ name: 'test', suffix: '-test', part: 'test', frames: 'bridge' },
   contents: (contents) => contents,
 }
 const [inet, bridge] = ['inet starling-test', 'bridge starling-test']

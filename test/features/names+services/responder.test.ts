@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addressOf } from '../../core/specimens.ts'
 import { noContainers, serve } from '../names/serve.ts'
-import { addressIn, createPart, run } from '../services/core/hosts.ts'
+import { addressIn, createPart, problemsOf, run, runWorkload } from '../services/core/hosts.ts'
 
 const full = (name: string): string => `${name}.starling.internal`
 
@@ -28,5 +28,47 @@ test("a service's name gives its address, in its project even before the asker's
     full('api.shop'),
   ])
   own.stop()
-  assert.deepEqual(await ask('api', 'A', shop), [address])
+  assert.deepEqual(await ask('api', 'A', shop), ['192.0.2.3'])
+})
+
+test('running containers win over an empty service', async () => {
+  const { ask, hear, containerOf, table, host } = serve('', noContainers, [createPart])
+  const shop = { from: containerOf('shop') }
+  run(table, host, 'api.shop').stop()
+  assert.deepEqual(await ask('api', 'A', shop), [addressIn(host, 'api.shop')])
+  hear('172.20.0.2 shop-api-1 api.shop')
+  for (const name of ['api', full('api.shop')])
+    assert.deepEqual(await ask(name, 'A', shop), ['172.20.0.2'])
+})
+
+test("a container that is called like a project's service does not get that name, which is reported", async () => {
+  const { ask, hear, containerOf, table, host } = serve('', noContainers, [createPart])
+  const shop = { from: containerOf('shop') }
+  runWorkload(table, host, { name: 'db.shop', labels: [['starling.address', 'auto']] })
+  assert.deepEqual(
+    [await ask(full('db.shop')), problemsOf(host)],
+    [[addressIn(host, 'db.shop')], []],
+  )
+  hear('172.20.0.2 shop-db-1 db.shop')
+  table.pass(100)
+  for (const name of ['db', full('db.shop')])
+    assert.deepEqual(await ask(name, 'A', shop), ['172.20.0.2'])
+  assert.deepEqual(problemsOf(host), [
+    { code: 'service-name-taken', container: 'db.shop', name: 'db.shop' },
+  ])
+})
+
+test('tasks.NAME gives all containers of a service, unless a container has that very name', async () => {
+  const { ask, hear, containerOf, table, host } = serve(
+    '172.20.0.2 shop-api-1 api.shop',
+    noContainers,
+    [createPart],
+  )
+  const shop = { from: containerOf('shop') }
+  const [unready] = run(table, host, 'api.shop', { check: '80' }).address.split(' ')
+  for (const name of ['tasks.api', full('tasks.api'), full('Tasks.api.shop')])
+    assert.deepEqual([await ask(name, 'A', shop)].flat().sort(), [unready, '172.20.0.2'])
+  assert.equal(await ask('tasks.org', 'A', shop), 'forwarded')
+  hear('172.20.0.2 shop\n172.20.0.3 shop-tasks-1 tasks.shop')
+  assert.deepEqual(await ask(full('tasks.shop')), ['172.20.0.3'])
 })

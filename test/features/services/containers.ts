@@ -20,7 +20,7 @@ export const auto = 'starling.address=auto'
 const runtimes = new WeakMap<LabHost, Promise<CniRuntime>>()
 let count = 0
 
-/** `service`: GROUP.JOB of Nomad. `labels`: separated by semicolons. It answers with `name`. */
+/** `service`: GROUP.JOB of Nomad, or with `isPlain` the name of a container without a project. `labels`: separated by semicolons. It answers with `name`. */
 export async function start(
   host: LabHost,
   {
@@ -28,7 +28,8 @@ export async function start(
     service,
     labels = '',
     checkedAt,
-  }: { name: string; service: string; labels?: string; checkedAt?: string },
+    isPlain,
+  }: { name: string; service: string; labels?: string; checkedAt?: string; isPlain?: true },
 ): Promise<Started> {
   const cni = await runtimeOn(host)
   count += 1
@@ -36,9 +37,10 @@ export async function start(
   const [group, job] = service.split('.')
   await addNamespace(namespace)
   await runIn(namespace, 'sysctl', '-w', 'net.ipv6.conf.default.accept_dad=0')
-  const args = ['IgnoreUnknown=1', `NOMAD_JOB_ID=${job};NOMAD_GROUP_NAME=${group}`, labels]
-    .filter(Boolean)
-    .join(';')
+  const naming = isPlain
+    ? `K8S_POD_NAME=${service}`
+    : `NOMAD_JOB_ID=${job};NOMAD_GROUP_NAME=${group}`
+  const args = ['IgnoreUnknown=1', naming, labels].filter(Boolean).join(';')
   const attachment = { id, ifname: 'eth0', netns: `/run/netns/${namespace}`, args }
   const peer = await Peer.start(namespace, name, checkedAt)
   const result = await cni.add(attachment)

@@ -9,8 +9,8 @@ export interface Table<State = unknown> {
   readonly suffix: string
   /** The fact `part` of the firewall's codes. */
   readonly part: string
-  /** Its contents have `frames`. */
-  readonly hasFrames?: true
+  /** The family of its `frames`, if its contents have them. */
+  readonly frames?: 'bridge' | 'arp'
   /** It needs the packets between the bridge's ports to pass the firewall. */
   readonly filtersBridge?: true
   /** Packets are lost until a change is written, so the adapter is ready for the next one. */
@@ -23,7 +23,7 @@ export interface TableContents extends TableObjects {
   readonly marker: RegExp
   /** The bridge that the rules name. */
   readonly bridge?: string
-  /** The table of the same name in the family `bridge`. Both change in one transaction. */
+  /** The table of the same name in the family `bridge` or `arp`. Both change in one transaction. */
   readonly frames?: TableObjects
 }
 

@@ -1,10 +1,11 @@
 /** Writes the rules that admit a container's peers. They grow with peers plus ports, and containers share what they have in common. */
 
+import { rangeText } from '../../../core/addresses/label-text.ts'
 import { address, type Family } from '../../../core/ip/address.ts'
 import { ip } from '../../../core/kernel/tables/table.ts'
 import { type Block, type Interval, intervalsOf, isSingle, merged } from './blocks.ts'
 import type { NodeGateway } from './gateways.ts'
-import { type Peer, type Port, type Rule, rangeText } from './isolation.ts'
+import type { Peer, Port, Rule } from './isolation.ts'
 import { type SetContents, type SharedObjects, setContents } from './shared-objects.ts'
 
 export const client = (v: Family): string => `ct original ${ip[v]} saddr`

@@ -1,6 +1,6 @@
 /** The one form of network policy: what a container admits in each direction. Labels and NetworkPolicies compile to it. */
 
-import type { PortRange, Protocol } from '../../../core/addresses/label-text.ts'
+import { type PortRange, type Protocol, portText } from '../../../core/addresses/label-text.ts'
 import type { Lease } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
@@ -76,6 +76,13 @@ export const rulesFor = (rules: readonly Rule[], connection: Connection): Rule[]
       (ports === 'all' || ports.some((port) => isPort(port, connection))),
   )
 
+/** Leaves out named ports. */
+export function admittedPorts({ rules }: Direction, connection: Connection): PortRange[] | 'all' {
+  const ports = rules ? rulesFor(rules, connection).map((rule) => rule.ports) : ['all' as const]
+  if (ports.includes('all')) return 'all'
+  return ports.flat().filter((port) => port !== 'all' && port.kind === 'range')
+}
+
 function isPeer(allowed: Peer, { peer, node }: Connection): boolean {
   if (allowed.kind === 'group') return allowed.group.has(peer.text)
   return allowed.kind === 'blocks'
@@ -101,10 +108,10 @@ export function peerTexts(peer: Peer): string[] {
 
 /** Empty for all ports and protocols. */
 export const portsText = (ports: Rule['ports']): string =>
-  ports === 'all' ? '' : shown(ports, portText, 'port').join(', ')
+  ports === 'all' ? '' : shown(ports, anyPortText, 'port').join(', ')
 
-const portText = (port: Port): string =>
-  port.kind === 'named' ? port.group.text : `${rangeText(port)}/${port.protocol}`
+const anyPortText = (port: Port): string =>
+  port.kind === 'named' ? port.group.text : portText(port)
 
 /** A list is shown with each Pod that has it, and all must fit into one answer of the API. */
 const shownMax = 32
@@ -113,6 +120,3 @@ const shown = <T>(all: readonly T[], textOf: (each: T) => string, noun: string):
   ...all.slice(0, shownMax).map(textOf),
   ...(all.length > shownMax ? [counted(all.length - shownMax, `more ${noun}`)] : []),
 ]
-
-export const rangeText = ({ first, last }: Pick<PortRange, 'first' | 'last'>): string =>
-  first === last ? `${first}` : `${first}-${last}`

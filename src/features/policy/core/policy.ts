@@ -4,7 +4,7 @@ import { containerKey, type Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
-import { parseAddress } from '../../../core/ip/address.ts'
+import { isAmong, parseAddress } from '../../../core/ip/address.ts'
 import { contains, holds, outermost, type Prefix } from '../../../core/ip/prefix.ts'
 import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
 import type { Problem } from '../../../core/note.ts'
@@ -18,7 +18,7 @@ import { contentsOf } from './connection-rules.ts'
 import { ContainerProblems } from './container-problems.ts'
 import { gatewaysOf, type NodeGateway } from './gateways.ts'
 import type { Groups } from './groups.ts'
-import type { Attached, Isolation } from './isolation.ts'
+import { type Attached, admittedPorts, type Isolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 import type { Obstacle } from './obstacles.ts'
 import { type Links, newPorts } from './ports.ts'
@@ -106,7 +106,18 @@ export class Policy implements FeaturePart, PolicyView {
   constructor(context: Context, base: Base, source: Source) {
     const unready = () =>
       source.isKnown ? '' : 'network policy cannot write its rules yet: starling status says why'
-    this.view = { policy: this, isolate: source.mode, unready }
+    this.view = {
+      policy: this,
+      isolate: source.mode,
+      unready,
+      admittedPorts: (connection) => {
+        const server = this.containers.find(({ addresses }) =>
+          isAmong(addresses, connection.server),
+        )
+        source.fill()
+        return server ? admittedPorts(server.ingress, connection) : []
+      },
+    }
     this.#context = context
     this.#base = base
     this.source = source

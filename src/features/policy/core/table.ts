@@ -12,7 +12,7 @@ export const policyTable: Table<PolicyState> = {
   name: 'policy',
   suffix: '-policy',
   part: 'network policy',
-  hasFrames: true,
+  frames: 'bridge',
   filtersBridge: true,
   contents: ({ contents }) => contents,
 }

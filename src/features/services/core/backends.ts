@@ -1,16 +1,17 @@
 /** Knows where each service address leads from this host. */
 
 import type { Base } from '../../../core/feature-part.ts'
-import type { Address } from '../../../core/ip/address.ts'
+import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
+import { families } from '../../../core/kernel/tables/table.ts'
 import { isGone } from '../../../core/liveness/observations.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Directory, Service } from './directory.ts'
 import { dnsNameOf } from './labels.ts'
-import type { Container } from './listing.ts'
-import { type Spread, spreadOf } from './rules.ts'
+import type { Backend, Container } from './listing.ts'
+import { type Spread, spreadOf } from './spread.ts'
 
 export interface Served {
   readonly service: string
@@ -18,6 +19,8 @@ export interface Served {
   /** The containers that keep their connections, ready or not. */
   readonly living: ReadonlySet<bigint>
 }
+
+type Placed = Container & { readonly node: NodeId }
 
 /** The connections to a silent host survive a break that long. */
 const lostMs = 15_000
@@ -58,15 +61,13 @@ export class Backends {
     return this.#byAddress[family].get(value)
   }
 
-  addressesOf(dnsName: string): Address[] {
+  /** Returns the services that have an address and this DNS name. */
+  named(dnsName: string): Service[] {
     const services = this.#byDnsName.get(dnsName)
-    if (!services) return []
-    return [...services]
-      .flatMap((each) => this.#byService.get(each) ?? [])
-      .map(({ spread }) => spread.address)
+    return services ? [...services].flatMap((each) => this.#directory.get(each) ?? []) : []
   }
 
-  /** Marks the services of nodes that have gone, returned or changed subnets. Returns when to do so again. */
+  /** Marks the services of nodes that have gone, returned, or changed subnets or paths. Returns when to do so again. */
   checkNodes(): Millis {
     const { cluster, liveness } = this.#base
     const before = this.#standings
@@ -81,6 +82,7 @@ export class Backends {
         isGone(liveness.of(node)),
         lostAt <= this.#context.now,
         holders,
+        families.map((family) => this.#isCutOff(node, family)),
         cluster.keepers.isEmpty,
       ].join()
       if (standing !== before.get(node) || !cluster.keepers.isEmpty) this.#directory.touch(node)
@@ -117,8 +119,34 @@ export class Backends {
     return hasChanged
   }
 
+  /** Containers behind a path that carries no packets are not ready, unless no others are, since probes can be wrong. */
+  containersOf(service: Service): Placed[] {
+    const all = this.#listedIn(service)
+    const isUsable = (node: NodeId, { address, unready }: Backend) =>
+      !unready && !this.#isCutOff(node, address.family)
+    const served = families.filter((v) =>
+      all.some(({ node, backends }) =>
+        backends.some((each) => each.address.family === v && isUsable(node, each)),
+      ),
+    )
+    return all.map(({ name, node, backends }) => ({
+      name,
+      node,
+      backends: backends.map((each) =>
+        each.unready || isUsable(node, each) || !served.includes(each.address.family)
+          ? each
+          : { ...each, unready: 'path-silent' },
+      ),
+    }))
+  }
+
+  #isCutOff(node: NodeId, family: Family): boolean {
+    const path = this.#base.paths.get(node, family)
+    return path !== undefined && (path.isSilent || (!path.current && !path.isUndecided))
+  }
+
   /** A node can name only addresses whose packets go to it. Those of a host that is down are not ready. */
-  containersOf({ listings }: Service): (Container & { readonly node: NodeId })[] {
+  #listedIn({ listings }: Service): Placed[] {
     const { cluster, liveness } = this.#base
     const isDown = (node: NodeId) => isGone(liveness.of(node))
     const ownerOf = (address: Address) => {
@@ -187,4 +215,4 @@ function hasLost(before: Served, after: Served | undefined): boolean {
 }
 
 const textOf = (all: readonly Served[]): string =>
-  all.map(({ spread }) => `${spread.address.text} ${spread.elements}`).join()
+  all.map(({ spread }) => `${spread.address.text} ${spread.targets.map(({ text }) => text)}`).join()

@@ -12,7 +12,7 @@ import {
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { mayServe } from '../../offers.ts'
-import { servicesTable } from './table.ts'
+import { lanTable, servicesTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
@@ -57,13 +57,15 @@ class Dormant implements FeaturePart {
           return loaded()?.size ?? 0
         },
         addressesOf: (name) => loaded()?.addressesOf(name) ?? [],
+        answerFor: (name) => loaded()?.answerFor(name),
         nameOf: (address) => loaded()?.nameOf(address),
         all: () => loaded()?.all() ?? [],
       },
     }
-    base.kernel.keepTable(
-      tableResource(context, servicesTable, () => (this.#isNeeded ? 'undecided' : undefined)),
-    )
+    for (const table of [servicesTable, lanTable])
+      base.kernel.keepTable(
+        tableResource(context, table, () => (this.#isNeeded ? 'undecided' : undefined)),
+      )
     if (this.#stored !== '') this.#need()
     this.flush()
   }
@@ -89,6 +91,10 @@ class Dormant implements FeaturePart {
 
   touched(): void {
     this.#part?.touched()
+  }
+
+  pathsChanged(): void {
+    this.#part?.pathsChanged?.()
   }
 
   flush(): void {

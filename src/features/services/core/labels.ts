@@ -11,7 +11,9 @@ import { namingOf } from '../../../core/addresses/naming.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { type Address, isLinkLocal, isUnroutable, parseAddress } from '../../../core/ip/address.ts'
 import { holds, type Prefix } from '../../../core/ip/prefix.ts'
+import { shellWord } from '../../../core/text/shell-word.ts'
 import { labelKeys } from '../../offers.ts'
+import { graceSeconds } from './listing.ts'
 
 export interface Labels {
   /** At most one per family. The others are chosen. */
@@ -66,8 +68,10 @@ export function unknownLabelOf({ labels = [] }: Workload): string | undefined {
 }
 
 /** The runtime's exact names, such as `api/shop`. Without a project, containers of one alias or name are a service. */
-export function serviceOf({ name, aliases, service, project, namespace }: Workload): string {
-  const parts = [service ?? aliases?.[0] ?? name, project, namespace]
+export function serviceOf(workload: Workload): string {
+  const { name, aliases, hostname, service, project, namespace } = workload
+  const alias = aliases?.find((each) => each !== hostname)
+  const parts = [service ?? alias ?? name, project, namespace]
   return parts.flatMap((part) => (part ? encodeURIComponent(part.toWellFormed()) : [])).join('/')
 }
 
@@ -81,6 +85,10 @@ export function titleOf(service: string): string {
     return title
   }
 }
+
+/** Completes "because", for a service that waits for another one's address. */
+export const keptText = (owner: string): string =>
+  `the service ${titleOf(owner)} keeps it for ${graceSeconds / 60} minutes after its last container, unless you run starling services ${shellWord(titleOf(owner))} --forget`
 
 export const dnsNameOf = (service: string): string => namingOf([titleOf(service)])?.names[0] ?? ''
 

@@ -1,5 +1,6 @@
 /** Writes and reads a listing: the line of a node's record about one service. See docs/internals/protocol.md. */
 
+import { type PortRange, parsePort, portText } from '../../../core/addresses/label-text.ts'
 import { type Address, parseAddress } from '../../../core/ip/address.ts'
 
 /** Times are in seconds since 1970. */
@@ -9,6 +10,7 @@ export interface Listing {
   readonly claims: readonly AddressClaim[]
   readonly containers: readonly Container[]
   readonly lan: readonly LanOffer[]
+  readonly requests: readonly LanRequest[]
   /** When the node will drop it, because it has no container. Otherwise 0. */
   readonly until: number
   /** The operator has ended all listings without a container whose `until` is at most this. */
@@ -40,7 +42,24 @@ export interface LanOffer {
   readonly tenure?: LanTenure | undefined
 }
 
+/** A container's label names a LAN address, or did so in the last `graceSeconds`. */
+export interface LanRequest {
+  readonly address: Address
+  /** When the service first requested it, on any node. */
+  readonly since: number
+  /** The `since` of the oldest service beside which it has run, which may be its own. */
+  readonly behind: number
+  readonly ports: readonly PortRange[]
+  /** The node's MAC address on that LAN, or an empty string. */
+  readonly mac: string
+  /** When the node last took the address, or 0. */
+  readonly takenAt: number
+  /** The MAC address of a machine outside the cluster that has lately answered for it, or an empty string. */
+  readonly stranger: string
+}
+
 export interface LanTenure {
+  /** 0 until a machine on the LAN has called the address. */
   readonly since: number
   /** The holder's own address on that LAN. */
   readonly host: Address
@@ -50,11 +69,28 @@ export interface LanTenure {
 
 export const serviceLengthMax = 400
 
+/** How long a service without containers counts as being replaced, and keeps its addresses against its rivals. */
+export const graceSeconds = 600
+
 export const emptyListing = (service: string): Listing => ({
-  ...{ service, claims: [], containers: [], lan: [], until: 0, forgets: 0 },
+  service,
+  claims: [],
+  containers: [],
+  lan: [],
+  requests: [],
+  until: 0,
+  forgets: 0,
 })
 
-export const lineOf = ({ service, claims, containers, lan, until, forgets }: Listing): string =>
+export const lineOf = ({
+  service,
+  claims,
+  containers,
+  lan,
+  requests,
+  until,
+  forgets,
+}: Listing): string =>
   [
     service,
     ...claims.map(
@@ -70,6 +106,7 @@ export const lineOf = ({ service, claims, containers, lan, until, forgets }: Lis
         ...(tenure ? [tenure.since, tenure.host.text, Number(tenure.wasCutOff)] : []),
       ].join(),
     ),
+    ...requests.map(requestWord),
     ...(until > 0 ? [`~${until}`] : []),
     ...(forgets > 0 ? [`!${forgets}`] : []),
   ].join(' ')
@@ -98,6 +135,7 @@ export function listingOn(line: string): Listing | undefined {
   if (service.length > serviceLengthMax || !/^[\w%/.!~*'()-]+$/.test(service)) return undefined
   const listing = {
     ...{ service, until: 0, forgets: 0, claims: [] as AddressClaim[], lan: [] as LanOffer[] },
+    requests: [] as LanRequest[],
     containers: [] as { name: string; backends: Backend[] }[],
   }
   for (const word of words) {
@@ -115,11 +153,42 @@ export function listingOn(line: string): Listing | undefined {
       listing.claims.push({ address, since: timeOf(second), isPinned: mark === '=' })
     if (mark === '+')
       listing.containers.at(-1)?.backends.push({ address, unready: second.slice(0, 20) })
+    if (mark === '&') listing.requests.push(requestIn(word, address))
     const host = parseAddress(third)
     const tenure = host && { since: timeOf(second), host, wasCutOff: fourth === '1' }
     if (mark === '^') listing.lan.push({ address, tenure })
   }
   return listing
 }
+
+function requestWord(request: LanRequest): string {
+  const { address, since, behind, ports, mac, takenAt, stranger } = request
+  const portTexts = ports.map(portText).join('+')
+  return [`&${address.text}`, since, behind, portTexts, mac, takenAt, stranger].join()
+}
+
+function requestIn(word: string, address: Address): LanRequest {
+  const [, since = '', behind = '', ports = '', mac = '', takenAt = '', stranger = ''] = word.split(
+    ',',
+    7,
+  )
+  return {
+    address,
+    since: timeOf(since),
+    behind: timeOf(behind),
+    ports: ports
+      .split('+', portsMax)
+      .map(parsePort)
+      .filter((port) => typeof port === 'object'),
+    mac: macOf(mac),
+    takenAt: timeOf(takenAt),
+    stranger: macOf(stranger),
+  }
+}
+
+/** Limits what a forged line can cost. */
+const portsMax = 128
+
+const macOf = (text: string): string => (/^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(text) ? text : '')
 
 const timeOf = (text: string): number => (/^\d{1,12}$/.test(text) ? Number(text) : 0)

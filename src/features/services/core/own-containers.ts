@@ -1,7 +1,7 @@
 /** Finds this host's containers that belong to services, and judges which of them are ready. */
 
 import { containerKey, type Lease } from '../../../core/addresses/lease.ts'
-import { type Address, parseAddress } from '../../../core/ip/address.ts'
+import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { Problem } from '../../../core/note.ts'
 import { mayServe } from '../../offers.ts'
@@ -62,6 +62,11 @@ export function ownContainers(
   }
   return { containers, problems }
 }
+
+export const readyAddresses = (containers: readonly Container[], family: Family): Address[] =>
+  containers
+    .flatMap(({ backends }) => backends)
+    .flatMap(({ address, unready }) => (address.family === family && !unready ? address : []))
 
 export const checkOf = ({ address, sinceMs }: Lease, port: number): Check => ({
   key: `${address.text} ${sinceMs} ${port}`,

@@ -6,15 +6,14 @@ import type { Pool } from '../../../core/ip/pool.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { Context } from '../../../core/step/context.ts'
+import type { Millis } from '../../../core/step/rng.ts'
 import type { Directory } from './directory.ts'
-import { titleOf } from './labels.ts'
-import { type AddressClaim, emptyListing, type LanOffer, type Listing, linesOf } from './listing.ts'
+import { keptText, titleOf } from './labels.ts'
+import { type AddressClaim, emptyListing, graceSeconds, type Listing, linesOf } from './listing.ts'
 import type { OwnContainer } from './own-containers.ts'
 import type { Ranges } from './ranges.ts'
 
 const keptSeconds = 24 * 3_600
-/** After this, a node leaves it to those that still have containers. */
-const overlapSeconds = 600
 
 export interface ListingWorld {
   readonly base: Base
@@ -30,6 +29,8 @@ export class OwnListings {
   readonly #context: Context
   readonly #world: ListingWorld
   #listings: Map<string, Listing>
+  /** By a refused service and its address: since when the owner has had no container. */
+  #waits = { before: new Map<string, Millis>(), now: new Map<string, Millis>() }
 
   constructor(context: Context, world: ListingWorld) {
     this.#context = context
@@ -63,7 +64,7 @@ export class OwnListings {
 
   update(
     containers: readonly OwnContainer[],
-    offersOf: (service: string) => LanOffer[],
+    lanOf: (service: string) => Pick<Listing, 'lan' | 'requests'>,
   ): Problem[] {
     const byService = Map.groupBy(containers, ({ service }) => service)
     const before = this.#listings
@@ -72,13 +73,14 @@ export class OwnListings {
       const old = before.get(service) ?? emptyListing(service)
       const own = byService.get(service)
       const listing = own
-        ? { ...old, containers: own, lan: offersOf(service), until: 0 }
+        ? { ...old, containers: own, ...lanOf(service), until: 0 }
         : this.#idle(old)
       if (listing) this.#listings.set(service, listing)
     }
     // Whether a service has containers decides which of its claims count.
     this.#settle()
     const chosen = new Set<string>()
+    this.#waits = { before: this.#waits.now, now: new Map() }
     for (const [service, listing] of this.#listings) {
       if (listing.containers.length + listing.until === 0) continue
       const claims = this.#context.config.pools.flatMap(
@@ -100,11 +102,13 @@ export class OwnListings {
     // Above what the operator has forgotten, and within a day also if the clock was set back.
     const fresh = Math.max(now + keptSeconds, directory.forgetsOf(service) + 1)
     const until =
-      hadContainers || old.until === 0 || old.until > fresh + overlapSeconds ? fresh : old.until
+      hadContainers || old.until === 0 || old.until > fresh + graceSeconds ? fresh : old.until
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
     const isOver = until <= now || until <= directory.forgetsOf(service)
-    if (isOver || (isServed && until < now + keptSeconds - overlapSeconds)) return undefined
-    return { ...old, containers: [], lan: [], until }
+    const isInGrace = until >= now + keptSeconds - graceSeconds
+    // Afterwards, a node leaves the address to those that still have containers.
+    if (isOver || (isServed && !isInGrace)) return undefined
+    return { ...old, containers: [], lan: [], requests: isInGrace ? old.requests : [], until }
   }
 
   #claimOf(
@@ -122,7 +126,7 @@ export class OwnListings {
       // Later than its rivals, whatever their clocks say.
       const rivals = [...directory.claimsOn(pinned), ...(present ? [present] : [])]
       const since = same?.since ?? Math.max(this.#seconds, ...rivals.map((each) => each.since + 1))
-      return { address: pinned, since, isPinned: true }
+      return { address: pinned, since, isPinned: !this.#mustWait(service, pinned) }
     }
     if (present || !own)
       return present ? { address: present.address, since: present.since, isPinned: false } : old
@@ -130,6 +134,24 @@ export class OwnListings {
     const address = ranges.choose(pool, service, { inUse: inUse(), isTaken })
     if (address) chosen.add(address.text)
     return address && { address, since: this.#seconds, isPinned: false }
+  }
+
+  /**
+   * A pinned claim takes the address from a service without containers, so that a renamed service keeps it. One that the
+   * owner has already refused must not do that while the owner's container is replaced.
+   */
+  #mustWait(service: string, address: Address): boolean {
+    const { directory } = this.#world
+    const { now } = this.#context
+    const owner = directory.ownerOf(address) ?? service
+    if (owner === service) return false
+    const claims = directory.claimsOn(address)
+    if (claims.some((each) => each.service === owner && each.hasContainers)) return true
+    if (!claims.some((each) => each.service === service)) return false
+    const key = `${service} ${address.text}`
+    const since = this.#waits.before.get(key) ?? now
+    this.#waits.now.set(key, since)
+    return now < since + 1_000 * graceSeconds
   }
 
   #problemsOf({ name: container, service, labels }: OwnContainer): Problem[] {
@@ -150,7 +172,9 @@ export class OwnListings {
           ? `it lies in the subnet of ${holder}`
           : owner === undefined || owner === service
             ? `an older container of that service asks for ${present?.text}`
-            : `the service ${titleOf(owner)} has it`
+            : this.#waits.now.has(`${service} ${pinned.text}`)
+              ? keptText(owner)
+              : `the service ${titleOf(owner)} has it`
       const asked = pinned?.text ?? 'auto'
       return { code: 'service-address-refused', container, service: titleOf(service), asked, cause }
     })

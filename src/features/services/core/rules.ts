@@ -1,6 +1,6 @@
-/** Writes the rules by which this host's kernel spreads connections. Their number does not grow with the services. */
+/** Writes the rules by which this host's kernel spreads connections. */
 
-import type { PortRange } from '../../../core/addresses/label-text.ts'
+import { type PortRange, rangeText } from '../../../core/addresses/label-text.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import {
@@ -9,13 +9,17 @@ import {
   type TableContents,
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
+import type { Forward } from './lan/plan.ts'
+import type { LocalCall } from './local-calls.ts'
+import { drawAmong, type Spread, spreadObjects } from './spread.ts'
 
 export interface Layout {
   readonly families: readonly Family[]
   readonly ranges: readonly Prefix[]
   readonly spreads: readonly Spread[]
   /** The LAN addresses that this host may hold. Their rules apply only while it does. */
-  readonly lan: readonly (Spread & { readonly ports: readonly PortRange[] })[]
+  readonly lan: readonly LanLayout[]
+  readonly localCalls: readonly LocalCall[]
   /** The addresses of this host's containers that belong to services, ready or not. */
   readonly backends: readonly Address[]
   readonly sides: readonly (readonly [side: Address, own: Address])[]
@@ -25,21 +29,14 @@ export interface Layout {
   readonly mac: string
 }
 
-/** Where one address leads, with its elements, which are computed only when it changes. */
-export interface Spread {
+interface LanLayout {
   readonly address: Address
-  readonly targets: readonly Address[]
-  readonly verdict: string
-  readonly elements: readonly string[]
+  readonly forwards: readonly Forward[]
+  readonly isHeld: boolean
 }
 
-export const spreadOf = (address: Address, targets: readonly Address[]): Spread => ({
-  ...{ address, targets },
-  verdict: targets.length > 0 ? `goto ${pickChain(address.family, targets.length)}` : 'goto refuse',
-  elements: targets.map(({ text }, at) => `${address.text} . ${at} : ${text}`),
-})
-
-const pickChain = (v: Family, count: number): string => `pick${v}_${count}`
+/** Marks the agent's port checks. RFC 2474 leaves this value to local use. */
+export const checkDscp = 0x37
 
 export function contentsOf(layout: Layout): TableContents {
   const parts = layout.families.map((v) => familyOf(layout, v))
@@ -85,7 +82,7 @@ type Rules = Record<
 >
 
 function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
-  const isHere = ({ address }: Spread) => address.family === v
+  const isHere = ({ address }: { address: Address }) => address.family === v
   const [spreads, lan] = [layout.spreads.filter(isHere), layout.lan.filter(isHere)]
   const [type, to, from] = [`ipv${v}_addr`, `${ip[v]} daddr`, `${ip[v]} saddr`]
   const backends = textsIn(v, layout.backends)
@@ -101,6 +98,7 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
     type: key,
     elements,
   })
+  const drawing = spreadObjects(spreads, v)
   const sets = [
     set('ranges', `type ${type}; flags interval`, textsIn(v, layout.ranges)),
     set(
@@ -108,11 +106,7 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
       `type ${type} : verdict`,
       spreads.map(({ address, verdict }) => `${address.text} : ${verdict}`),
     ),
-    set(
-      'backends',
-      `typeof ${to} . numgen random mod 1 : ${to}`,
-      [...spreads, ...lan].flatMap(({ elements }) => elements),
-    ),
+    ...drawing.sets,
     set(
       'hairpin',
       `type ${type} . ${type}`,
@@ -129,30 +123,14 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
       lan.map(({ address }) => address.text),
     ),
   ]
-  const counts = new Set([...spreads, ...lan].map(({ targets }) => targets.length).filter(Boolean))
-  const picks = [...counts].map((count) => ({
-    name: pickChain(v, count),
-    rules: [`dnat ${ip[v]} to ${to} . numgen random mod ${count} map @backends${v}`],
-  }))
+  const local = { name: `local${v}`, rules: layout.localCalls.filter(isHere).flatMap(localRules) }
   const ifLan = <T>(...all: T[]): T[] => (lan.length > 0 ? all : [])
   const { icmp, redirect, noWay } = icmpWords[v]
-  const lanChain = {
-    name: `lan${v}`,
-    rules: [
-      ...lan.flatMap(({ address, ports, verdict }) =>
-        ports.map(
-          ({ protocol, first, last }) =>
-            `${to} ${address.text} ${protocol} dport ${[...new Set([first, last])].join('-')} ${verdict}`,
-        ),
-      ),
-      `meta l4proto != ${icmp} goto refuse`,
-    ],
-  }
-  const announcements = v === 6 ? lan.map(({ address }) => announcing(address)) : []
   const rules = {
     destination: [
+      ...(local.rules.length > 0 ? [`${to} @ranges${v} jump ${local.name}`] : []),
       `${to} vmap @services${v}`,
-      ...ifLan(`${to} @lan${v} fib daddr type local goto ${lanChain.name}`),
+      ...ifLan(`${to} @lan${v} fib daddr type local goto lan${v}`),
     ],
     refusal: [`${to} @ranges${v} goto refuse`],
     source: [
@@ -171,31 +149,35 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
     arriving: ifLan('ct status dnat accept', `${to} @lan${v} meta l4proto != ${icmp} drop`),
     leaving: [
       ...(backends.length > 0 ? [`oifname "${layout.bridge}" ${icmp} type ${redirect} drop`] : []),
-      ...announcements.map(({ entry }) => entry),
+      // The last ACK of a port check.
+      `${ip[v]} dscp ${checkDscp} oifname "${layout.bridge}" tcp flags == ack drop`,
     ],
   }
-  return { sets, chains: [...picks, ...ifLan(lanChain), ...announcements], rules }
+  return { sets, chains: [...drawing.chains, local, ...ifLan(...lanChains(lan, v))], rules }
 }
 
-/**
- * The agent may send no raw packets. So it has the kernel solicit the address, and while the host has that, these rules
- * turn the solicitation into an advertisement with the flag "override". The reserved bits `ddff` keep the checksum right.
- */
-function announcing({ value, text }: Address): TableChain & { readonly entry: string } {
-  const hex = value.toString(16).padStart(32, '0')
-  const [name, group] = [`announce_${hex}`, `ff02::1:ff${hex.slice(26, 28)}:${hex.slice(28)}`]
-  const advertise = '@th,0,8 set 0x88 @th,32,32 set 0x2000ddff @th,192,8 set 0x02'
-  return {
-    name,
-    entry: `icmpv6 type nd-neighbor-solicit ip6 daddr ${group} @th,64,128 0x${hex} goto ${name}`,
-    rules: [
-      // Only an address in the header can be looked up.
-      `ip6 daddr set ${text}`,
-      `fib daddr type local ${advertise} ip6 daddr set ff02::1 accept`,
-      `ip6 daddr set ${group}`,
-    ],
-  }
+function lanChains(lan: readonly LanLayout[], v: Family): TableChain[] {
+  const forwards = lan
+    .flatMap(({ address, forwards: all }) => all.map((forward) => ({ ...forward, address })))
+    .map((forward, at) => ({ ...forward, name: `lan${v}_${at}` }))
+  const rules = forwards.flatMap(({ address, ports, name }) =>
+    ports.map((port) => `${ip[v]} daddr ${address.text} ${portMatch(port)} goto ${name}`),
+  )
+  return [
+    ...forwards.map(({ name, targets }) => ({ name, rules: drawAmong(targets) })),
+    { name: `lan${v}`, rules: [...rules, `meta l4proto != ${icmpWords[v].icmp} goto refuse`] },
+  ]
 }
+
+function localRules({ caller, address, except, targets }: LocalCall): string[] {
+  const header = ip[address.family]
+  const from = caller === 'host' ? 'iif 0' : `${header} saddr ${caller.text}`
+  return [...except.map((port) => `${portMatch(port)} return`), ...drawAmong(targets)].map(
+    (rule) => `${header} daddr ${address.text} ${from} ${rule}`,
+  )
+}
+
+const portMatch = (port: PortRange): string => `${port.protocol} dport ${rangeText(port)}`
 
 /**
  * An answer that goes straight across the bridge misses its translation. So frames between a service's container and its

@@ -7,29 +7,17 @@ import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import type { Backends } from './backends.ts'
 import { isIn } from './ranges.ts'
-import { contentsOf, type Layout } from './rules.ts'
-import { type ServicesState, servicesTable } from './table.ts'
-
-type HostLayout = Omit<Layout, 'families' | 'spreads' | 'bridge'>
-
-/** An entry of the kernel's connection tracking. */
-export interface Flow {
-  readonly original: Readonly<Record<'from' | 'to', bigint>>
-  readonly reply: Readonly<Record<'from' | 'to', bigint>>
-  readonly protocol: number
-  readonly isAnswered: boolean
-}
+import { contentsOf } from './rules.ts'
+import { type Flow, type HostLayout, isStale } from './stale-flows.ts'
+import { servicesTable, type TableState } from './table.ts'
 
 interface Written {
   /** Increases when translated connections may have become stale. */
   readonly removals: number
-  /** Others may have too when this changes. */
-  readonly ranges: string
+  /** Increases when the rules begin to apply to other addresses, whose earlier connections have no translation. */
+  readonly coverage: number
   readonly lan: readonly Address[]
 }
-
-/** TCP and SCTP. */
-const connectionProtocols = [6, 132]
 
 export class Ruleset {
   /** Undefined while the kernel is not known to have the rules. */
@@ -37,12 +25,13 @@ export class Ruleset {
   readonly #context: Context
   readonly #base: Base
   readonly #backends: Backends
-  readonly #writtenBy = new WeakMap<ServicesState, Written>()
+  readonly #writtenBy = new WeakMap<TableState, Written>()
   #layout: HostLayout | undefined
-  #state: ServicesState | undefined
+  #state: TableState | undefined
   #revision = 0
   /** Counts the changes of this host's own layout. */
   #ownRevision = 0
+  #coverage = 0
   #isStale = true
   #hasFailed = false
 
@@ -58,7 +47,7 @@ export class Ruleset {
     base.kernel.keepTable({
       ...resource,
       spacingMs: 20,
-      applied: (state: ServicesState | undefined, outcome) => {
+      applied: (state: TableState | undefined, outcome) => {
         const before = this.written
         this.#hasFailed = outcome.error !== ''
         this.written = state && !this.#hasFailed ? this.#writtenBy.get(state) : undefined
@@ -86,36 +75,24 @@ export class Ruleset {
       this.#ownRevision += 1
       this.#isStale = true
     }
+    if (!isEqual(coveredBy(layout), this.#layout && coveredBy(this.#layout))) this.#coverage += 1
     this.#layout = layout
     this.#context.wake('host')
   }
 
-  /** A connection stays while its container lives. What has none, and what has not been answered, moves to a ready one. */
-  isStale(family: Family, { original, reply, protocol, isAnswered }: Flow): boolean {
-    const { ranges = [], lan = [], sides = [], backends = [] } = this.#layout ?? {}
-    const called = { family, value: original.to }
-    const isAt = (value: bigint) => (each: Address) =>
-      each.family === family && each.value === value
-    const onLan = lan.find(({ address }) => isAt(original.to)(address))
-    if (!this.#context.isInSync || !(onLan ? reply.from !== original.to : isIn(ranges, called)))
-      return false
-    const served = this.#backends.at(called)
-    const isLiving = onLan ? backends.some(isAt(reply.from)) : served?.living.has(reply.from)
-    if (!isLiving) return true
-    if (isAnswered && connectionProtocols.includes(protocol)) return false
-    const [, own] =
-      (isAnswered ? undefined : sides.find(([side]) => isAt(original.from)(side))) ?? []
-    // The container has called before the rules knew its side address.
-    if (own && own.value !== reply.to && own.value !== reply.from) return true
-    return !(onLan ?? served?.spread)?.targets.some(isAt(reply.from))
+  isStale(family: Family, flow: Flow): boolean {
+    if (!this.#context.isInSync || !this.#layout) return false
+    const served = this.#backends.at({ family, value: flow.original.to })
+    return isStale({ ...flow, family }, this.#layout, served)
   }
 
   get #isWanted(): boolean {
     const isOff = this.#base.kernel.router.mode === 'purged'
-    return !isOff && (this.#layout?.ranges.length || this.#layout?.lan.length || 0) > 0
+    const { ranges = [], lan = [], backends = [] } = this.#layout ?? {}
+    return !isOff && ranges.length + lan.length + backends.length > 0
   }
 
-  #desired(): ServicesState | undefined | 'undecided' {
+  #desired(): TableState | undefined | 'undecided' {
     const layout = this.#layout
     const { isInSync, config } = this.#context
     // Stored records may be older than the rules of the last run.
@@ -135,9 +112,14 @@ export class Ruleset {
     this.#state = { revision: this.#revision, contents }
     this.#writtenBy.set(this.#state, {
       removals,
-      ranges: layout.ranges.map(({ text }) => text).join(),
-      lan: layout.lan.flatMap(({ address, targets }) => (targets.length > 0 ? address : [])),
+      coverage: this.#coverage,
+      lan: layout.lan.flatMap(({ address, forwards }) => (forwards.length > 0 ? address : [])),
     })
     return this.#state
   }
 }
+
+const coveredBy = ({ ranges, lan }: HostLayout): unknown[] => [
+  ranges,
+  lan.filter(({ isHeld }) => isHeld),
+]

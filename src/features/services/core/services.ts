@@ -5,7 +5,6 @@ import type { Base, CreatePart, FeaturePart } from '../../../core/feature-part.t
 import { type Address, type Family, isAmong } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import { isDown } from '../../../core/liveness/observations.ts'
-import type { Problem } from '../../../core/note.ts'
 import { PacedField } from '../../../core/records/paced-field.ts'
 import {
   type ExtensionValue,
@@ -17,18 +16,20 @@ import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import type { ServicesView, ServiceView } from '../../offers.ts'
+import type { ServiceAnswer, ServicesView, ServiceView } from '../../offers.ts'
 import { Backends } from './backends.ts'
 import { Directory } from './directory.ts'
 import { servicesField } from './dormant.ts'
-import type { Seat } from './election.ts'
 import { dnsNameOf, titleOf } from './labels.ts'
-import { Lan, type LanOutcome } from './lan.ts'
+import { type AnswerCheck, type Contest, Lan, type LanEvent } from './lan/lan.ts'
 import { containersMaxOf, linesOf } from './listing.ts'
+import { type LocalCall, localCallsOf } from './local-calls.ts'
+import { ServiceNames } from './names.ts'
 import { type Check, checkOf, type OwnContainer, ownContainers, sidesOf } from './own-containers.ts'
 import { OwnListings } from './own-listings.ts'
 import { isIn, Ranges } from './ranges.ts'
-import { type Flow, Ruleset } from './ruleset.ts'
+import { Ruleset } from './ruleset.ts'
+import type { Flow } from './stale-flows.ts'
 import { Views } from './views.ts'
 
 declare module '../../../core/event.ts' {
@@ -37,7 +38,7 @@ declare module '../../../core/event.ts' {
       | ({ readonly type: 'bridge-read' } & BridgeFacts)
       /** By the key of each check that has a result. */
       | { readonly type: 'ports-checked'; readonly open: ReadonlyMap<string, boolean> }
-      | ({ readonly type: 'lan-judged' } & LanOutcome)
+      | LanEvent
       | { readonly type: 'service-forgotten'; readonly name: string }
   }
 }
@@ -60,8 +61,10 @@ export interface Work extends Pick<Ruleset, 'written'> {
   /** The hardware addresses of this host's containers that belong to services. */
   readonly macs: readonly string[]
   /** Undefined until the kernel has been read. */
-  readonly seats: readonly Seat[] | undefined
-  readonly held: Lan['held']
+  readonly contests: readonly Contest[] | undefined
+  readonly answerChecks: readonly AnswerCheck[]
+  /** The LAN addresses that this host has. */
+  readonly held: readonly Address[]
   /** The titles of services that have containers on this host. */
   readonly own: ReadonlySet<string>
   isStale(family: Family, flow: Flow): boolean
@@ -95,6 +98,7 @@ class Services implements FeaturePart, ServicesView, Work {
   readonly #lan: Lan
   readonly #ruleset: Ruleset
   readonly #views: Views
+  readonly #names: ServiceNames
   readonly #list: PacedField
   readonly #timer: Timer
   /** The nodes without a list, and since when. */
@@ -104,11 +108,13 @@ class Services implements FeaturePart, ServicesView, Work {
   #bridge: BridgeFacts
   #open: ReadonlyMap<string, boolean> = new Map()
   #containers: readonly OwnContainer[] = []
+  #localCalls: readonly LocalCall[] = []
   #sides: ReturnType<typeof sidesOf> = []
   #reviewed = { at: Number.NEGATIVE_INFINITY, leases: -1, inputs: [] as readonly unknown[] }
   #isStale = { own: true, nodes: true }
   #nodesDueAt: Millis = Number.POSITIVE_INFINITY
   #ownDueAt: Millis = 0
+  #expiryAt: Millis = Number.POSITIVE_INFINITY
   #leftOut = 0
   #isCrowdedOut = false
 
@@ -135,7 +141,13 @@ class Services implements FeaturePart, ServicesView, Work {
     this.#directory = directory
     this.#backends = new Backends(context, base, directory)
     this.#lan = new Lan(context, base, directory)
-    this.#views = new Views({ base, directory, backends: this.#backends, lan: this.#lan })
+    this.#views = new Views({
+      base,
+      directory,
+      backends: this.#backends,
+      requests: this.#lan.requests,
+    })
+    this.#names = new ServiceNames(base, this.#backends)
     this.#own = new OwnListings(context, {
       base,
       directory,
@@ -173,7 +185,9 @@ class Services implements FeaturePart, ServicesView, Work {
     return this.#ruleset.written
   }
 
+  /** Waits for the rule that hides them from the applications, unless the kernel is not going to have that. */
   get checks(): Check[] {
+    if (this.isPending) return []
     return this.#containers.flatMap(({ leases, labels: { check } }) =>
       check > 0 ? leases.map((lease) => checkOf(lease, check)) : [],
     )
@@ -187,17 +201,17 @@ class Services implements FeaturePart, ServicesView, Work {
     return new Set(this.#containers.map(({ service }) => titleOf(service)))
   }
 
-  get held(): Work['held'] {
-    return this.#lan.held
+  get held(): Address[] {
+    return this.#lan.held.map(({ address }) => address)
   }
 
-  get seats(): Seat[] | undefined {
-    const { liveness, cluster } = this.#base
+  get contests(): Contest[] | undefined {
     if (!this.#reviewed.inputs[0]) return undefined
-    const isCutOff = 2 * liveness.missed.size >= cluster.records.size && liveness.missed.size > 0
-    const seats = this.#ruleset.isAway ? [] : this.#lan.seats
-    const guarded = this.written?.lan ?? []
-    return seats.map((seat) => ({ ...seat, isCutOff, isGuarded: isAmong(guarded, seat.address) }))
+    return this.#lan.contests(this.#ruleset.isAway ? undefined : (this.written?.lan ?? []))
+  }
+
+  get answerChecks(): AnswerCheck[] {
+    return this.written ? this.#lan.answerChecks : []
   }
 
   isStale(family: Family, flow: Flow): boolean {
@@ -205,7 +219,11 @@ class Services implements FeaturePart, ServicesView, Work {
   }
 
   addressesOf(name: string): Address[] {
-    return this.#backends.addressesOf(name)
+    return this.#backends.named(name).flatMap(({ claims }) => claims.map(({ address }) => address))
+  }
+
+  answerFor(name: string): ServiceAnswer | undefined {
+    return this.#names.answerFor(name)
   }
 
   nameOf(address: Address): string | undefined {
@@ -225,7 +243,12 @@ class Services implements FeaturePart, ServicesView, Work {
   handle(event: FeatureEvent): void {
     if (event.type === 'bridge-read') this.#bridge = event
     else if (event.type === 'ports-checked') this.#open = event.open
-    else if (event.type === 'lan-judged') this.#lan.judged(event)
+    else if (
+      event.type === 'lan-elected' ||
+      event.type === 'lan-read' ||
+      event.type === 'lan-answers-checked'
+    )
+      this.#lan.handle(event)
     else if (event.type === 'service-forgotten') {
       for (const { name } of this.#directory.all())
         if (titleOf(name) === event.name) this.#own.forget(name)
@@ -244,6 +267,10 @@ class Services implements FeaturePart, ServicesView, Work {
   }
 
   touched(): void {
+    this.#reviewSoon('nodes')
+  }
+
+  pathsChanged(): void {
     this.#reviewSoon('nodes')
   }
 
@@ -301,8 +328,10 @@ class Services implements FeaturePart, ServicesView, Work {
       if (this.#ranges.haveChanged()) this.#directory.touch()
     }
     this.#settle()
-    if (this.#isStale.own || now >= this.#ownDueAt) this.#reviewOwn()
-    const problems = this.#lan.review()
+    const isOwnDue = this.#isStale.own || now >= this.#ownDueAt
+    if (isOwnDue || (this.#lan.isRequested && this.#lan.review())) this.#reviewOwn()
+    if (now >= this.#expiryAt) this.revision += 1
+    this.#expiryAt = this.#lan.requests.expiryAt
     this.#isStale = { own: false, nodes: false }
     this.#reviewed = { at: now, leases: ipam.revision, inputs: this.#inputs }
     const { subnets } = this.#backends
@@ -314,13 +343,15 @@ class Services implements FeaturePart, ServicesView, Work {
     this.#ruleset.update({
       ranges,
       backends,
-      lan: this.#lan.spreads,
+      lan: this.#lan.layout,
+      formerlyHeld: this.#lan.formerlyHeld,
+      localCalls: this.#localCalls,
       sides: this.#sides,
       subnets: kernel.subnets,
       mac: this.#bridge.mac,
     })
-    this.#timer.dueAt(Math.min(this.#ownDueAt, this.#nodesDueAt))
-    if (this.#context.isInSync) this.#report(problems, uncovered)
+    this.#timer.dueAt(Math.min(this.#ownDueAt, this.#nodesDueAt, this.#expiryAt))
+    if (this.#context.isInSync) this.#report(uncovered)
   }
 
   #settle(): void {
@@ -328,7 +359,7 @@ class Services implements FeaturePart, ServicesView, Work {
     if (names.length === 0) return
     this.revision += 1
     if (this.#backends.update(names)) this.#ruleset.spreadsChanged()
-    for (const name of names) this.#lan.indexed(name)
+    for (const name of names) this.#lan.requests.indexed(name)
     this.#isStale.own ||= names.some((name) => this.#own.has(name))
   }
 
@@ -353,21 +384,22 @@ class Services implements FeaturePart, ServicesView, Work {
       this.#list.text = linesOf(this.#own.all).join('\n')
       return
     }
-    this.#lan.wish(containers)
-    problems.push(...this.#own.update(containers, this.#lan.offersOf))
+    this.#lan.review(containers)
+    problems.push(...this.#own.update(containers, this.#lan.wordsOf))
+    this.#localCalls = localCallsOf(containers, { base: this.#base, directory: this.#directory })
     this.#context.report('services/containers', ...problems)
     const { all } = this.#own
     const containersMax = containersMaxOf(all, servicesField.bytesMax)
     const lines = linesOf(all, containersMax)
     // A container that stops must not wait for its turn behind those that have started.
-    const isUrgent = this.#backends.removals > removals || this.#lan.isWished
+    const isUrgent = this.#backends.removals > removals || this.#lan.isRequested
     const fitting = lines.length - this.#list.set(lines, isUrgent ? 'urgent' : 'can-wait')
     this.#leftOut = all.filter(
       (each, at) => each.containers.length > (at < fitting ? containersMax : 0),
     ).length
   }
 
-  #report(ofLan: readonly Problem[], uncovered: readonly Prefix[]): void {
+  #report(uncovered: readonly Prefix[]): void {
     const { now } = this.#context
     const { cluster, liveness } = this.#base
     const unable = (this.size > 0 ? [...this.#unable] : []).flatMap(([node, since]) => {
@@ -380,7 +412,8 @@ class Services implements FeaturePart, ServicesView, Work {
     this.#context.report(
       'services',
       ...this.#views.unready(),
-      ...ofLan,
+      ...this.#lan.problems,
+      ...this.#names.problems(this.#containers),
       uncovered.length > 0 && {
         code: 'services-shadowed',
         subnets: uncovered.map(({ text }) => text).sort(),

@@ -1,18 +1,26 @@
-/** Declares the table of service addresses. Every process loads this file, so the rules are written elsewhere. */
+/** Declares the tables of service addresses. Every process loads this file, so the rules are written elsewhere. */
 
 import type { Table, TableContents } from '../../../core/kernel/tables/table.ts'
 
 /** The revision comes first, so that a comparison of two states ends before it reaches their elements. */
-export interface ServicesState {
+export interface TableState {
   readonly revision: number
   readonly contents: TableContents
 }
 
-export const servicesTable: Table<ServicesState> = {
+export const servicesTable: Table<TableState> = {
   name: 'services',
   suffix: '-services',
   part: 'service addresses',
-  hasFrames: true,
+  frames: 'bridge',
   isUrgent: true,
+  contents: ({ contents }) => contents,
+}
+
+export const lanTable: Table<TableState> = {
+  name: 'lan',
+  suffix: '-lan',
+  part: 'LAN addresses',
+  frames: 'arp',
   contents: ({ contents }) => contents,
 }

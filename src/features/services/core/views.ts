@@ -2,8 +2,8 @@
 
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { isGone } from '../../../core/liveness/observations.ts'
 import type { Problem } from '../../../core/note.ts'
+import type { NodeId } from '../../../core/records/record.ts'
 import { counted, listed } from '../../../core/text/listed.ts'
 import { shellWord } from '../../../core/text/shell-word.ts'
 import type { Translation } from '../../../core/view.ts'
@@ -11,8 +11,10 @@ import type { ServiceView } from '../../offers.ts'
 import type { Backends } from './backends.ts'
 import type { Directory, Service } from './directory.ts'
 import { titleOf } from './labels.ts'
-import type { Lan } from './lan.ts'
-import type { Backend } from './listing.ts'
+import { isConfirmed } from './lan/election.ts'
+import type { Requests } from './lan/requests.ts'
+import type { Backend, LanOffer } from './listing.ts'
+import { readyAddresses } from './own-containers.ts'
 
 const reasons = new Map([
   ['unread', 'its labels have not been read yet'],
@@ -22,6 +24,7 @@ const reasons = new Map([
   ['stopping', 'it is stopping'],
   ['ended', 'it has ended'],
   ['reused', 'it waits until other hosts know that it has a reused address'],
+  ['path-silent', 'packets from this host do not reach its host'],
   ['host-down', 'its host is down'],
 ])
 
@@ -31,7 +34,7 @@ interface ViewSources {
   readonly base: Base
   readonly directory: Directory
   readonly backends: Backends
-  readonly lan: Lan
+  readonly requests: Requests
 }
 
 export class Views {
@@ -43,7 +46,7 @@ export class Views {
 
   of(service: Service): ServiceView {
     const { backends, base } = this.#sources
-    const { cluster, liveness } = base
+    const { cluster } = base
     const offers = service.listings.flatMap(([node, { lan }]) =>
       lan.map((offer) => ({ ...offer, node })),
     )
@@ -57,9 +60,7 @@ export class Views {
       })),
       lan: [...Map.groupBy(offers, ({ address }) => address.text)].map(([address, all]) => ({
         address,
-        holders: all.flatMap(({ node, tenure }) =>
-          tenure && !isGone(liveness.of(node)) ? cluster.records.nameOf(node) : [],
-        ),
+        holders: this.#holdersAmong(all).map((node) => cluster.records.nameOf(node)),
       })),
     }
   }
@@ -81,22 +82,33 @@ export class Views {
   }
 
   translationOf(address: Address): Translation | undefined {
-    const { backends, directory, lan, base } = this.#sources
+    const { backends, directory, requests } = this.#sources
     const served = backends.at(address)
     const service = served && directory.get(served.service)
     if (service) return translation(this.of(service), served.spread.targets)
-    const onLan = lan.serviceAt(address)
-    if (!onLan) return undefined
-    const view = this.of(onLan)
-    const holders = view.lan.flatMap((each) => (each.address === address.text ? each.holders : []))
-    const targets = backends
-      .containersOf(onLan)
-      .filter(({ node }) => holders.includes(base.cluster.records.nameOf(node)))
-      .flatMap((each) => each.backends)
-      .flatMap((each) =>
-        each.address.family === address.family && !each.unready ? each.address : [],
-      )
-    return translation(view, targets, 'LAN ')
+    const offers = (requests.byAddress().get(address.text) ?? []).flatMap(
+      ({ offer, node, service: name }) =>
+        offer && !requests.isAway(node) ? { ...offer, node, name } : [],
+    )
+    const holders = this.#holdersAmong(offers)
+    const services = [...new Set(offers.map(({ name }) => name))].flatMap(
+      (name) => directory.get(name) ?? [],
+    )
+    const all = services.map((each) => {
+      const there = backends.containersOf(each).filter(({ node }) => holders.includes(node))
+      return translation(this.of(each), readyAddresses(there, address.family), 'LAN ')
+    })
+    const text = all.map((each) => each.text).join('; and ')
+    return all[0] && { ...all[0], text, targets: all.flatMap(({ targets }) => targets) }
+  }
+
+  /** A stopped agent cannot withdraw its tenure, and an unconfirmed one is probably that of a host that is cut off. */
+  #holdersAmong(offers: readonly (LanOffer & { readonly node: NodeId })[]): NodeId[] {
+    const { base, requests } = this.#sources
+    const all = offers.filter(({ node, tenure }) => tenure && !requests.isAway(node))
+    const alive = all.filter(({ node }) => base.liveness.of(node) === 'alive')
+    const confirmed = alive.filter(({ tenure }) => tenure && isConfirmed(tenure))
+    return ([confirmed, alive].find(({ length }) => length > 0) ?? all).map(({ node }) => node)
   }
 }
 

@@ -1,14 +1,12 @@
 /** Runs an agent with Debian 13's nft beside this machine's, which is too old for some of its sets, and the reverse. */
 
 import assert from 'node:assert/strict'
-import { mkdir, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import { test } from 'node:test'
-import { newerNft } from '../../../../setup/newer-nft.ts'
-import { executable } from '../../../../simulations/lab/host.ts'
+import { nftOf } from '../../../../setup/other-nft.ts'
 import { runIn } from '../../../../simulations/lab/iproute.ts'
 import { problems, ready, until, withLab } from '../../../e2e/lab.ts'
 import { allWell, pools } from '../../../e2e/pair.ts'
+import { starlingWith } from '../../../e2e/with-nft.ts'
 import { assertPasses, Runtime } from '../../policy/e2e/containers.ts'
 
 const everyTable = [
@@ -26,15 +24,12 @@ const everyTable = [
 test('versions of nft', (t) =>
   withLab('nft-versions', async (lab) => {
     const [old, recent] = [await lab.addHost(), await lab.addHost()]
-    const nft = await newerNft()
-    const programs = join(recent.directory, 'bin')
-    await mkdir(programs, { recursive: true })
-    const script = (name: string, command: string) =>
-      writeFile(join(programs, name), `#!/bin/sh\n${command} "$@"\n`, { mode: 0o755 })
-    await script('nft', `exec ${nft.join(' ')}`)
-    await script('starling', `PATH=${programs}:$PATH exec '${executable}'`)
+    const nft = await nftOf('trixie')
     await old.startAgent(everyTable)
-    await recent.startAgent([...everyTable, '--seed', old.address], join(programs, 'starling'))
+    await recent.startAgent(
+      [...everyTable, '--seed', old.address],
+      await starlingWith(nft, recent.directory),
+    )
     await allWell(lab)
 
     await t.test('a newer one isolates, and an older one still reads all sets', async () => {

@@ -17,6 +17,7 @@ const line = fc
     fc.constantFrom(
       '#c +10.0.0.1',
       '#c +10.0.0.1,paused ^10.1.0.9,5,10.1.0.1,1',
+      '&10.1.0.9,5,1,80/tcp+53-54/udp,02:00:00:00:00:01,7,02:00:00:00:00:02 ~5',
       '~5',
       '~9',
       '~9 !5',
@@ -60,7 +61,7 @@ test('a line is read as it was written, and no text makes its reader throw', () 
   fc.assert(
     fc.property(line, (text) => assert.equal(lineOf(listingOn(text) ?? assert.fail()), text)),
   )
-  const word = fc.tuple(fc.constantFrom(...'@=#+^~!'), fc.string()).map((parts) => parts.join(''))
+  const word = fc.tuple(fc.constantFrom(...'@=#+^&~!'), fc.string()).map((parts) => parts.join(''))
   fc.assert(
     fc.property(fc.array(word), (words) =>
       assert.equal(listingOn(['s', ...words].join(' '))?.service, 's'),

@@ -2,41 +2,57 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Election, lifetimeMs, type Seat } from '../../../../src/features/services/core/election.ts'
-import type { LanTenure } from '../../../../src/features/services/core/listing.ts'
+import {
+  type Candidacy,
+  Election,
+  isConfirmed,
+  lifetimeMs,
+  type Move,
+} from '../../../../src/features/services/core/lan/election.ts'
 import { addressOf } from '../../../core/specimens.ts'
 import { fc } from '../../../seed.ts'
 
-const place = { address: addressOf('10.0.0.200'), ifindex: 2 }
 const stepMs = 25
+const strangerMac = '52:54:00:00:00:09'
+const fresh = { tenure: undefined, takenAt: 0, stranger: undefined, ifindex: 0, wallMs: 0 }
 
 class Member {
   readonly host
-  election = new Election(place, undefined, 0)
+  readonly mac
+  election = new Election(fresh, 0)
   /** Members with the same number reach each other on the LAN, or by gossip. Clients are in part 0. */
   lan = 0
   gossip = 0
   isReady = true
   isFrozen = false
-  isAnswered = false
+  hasRules = true
+  successor = ''
   expiresAt = 0
-  published: { isReady: boolean; tenure: LanTenure | undefined } = {
-    isReady: true,
-    tenure: undefined,
-  }
+  arrived = { claims: [] as string[], isCalled: false }
+  candidacy = ''
+  /** The last record that has arrived from each of the others. */
+  readonly records = new Map<Member, ReturnType<Election['outcome']> & { isReady: boolean }>()
 
   constructor(number: number) {
     this.host = addressOf(`10.0.0.${number}`)
+    this.mac = `02:00:00:00:00:0${number}`
   }
 }
 
 class Lan {
-  readonly members = [1, 2, 3].map((number) => new Member(number)) as [Member, Member, Member]
+  readonly members: [Member, Member, ...Member[]]
   now = 0
   hasStranger = false
+  hasClients = true
   /** Whom the last announcement in part 0 has named. */
   announced: Member | undefined
+  /** The members that have announced the address to the clients, or would have answered them. */
+  readonly heard = new Set<Member>()
   takes = 0
+
+  constructor(count = 3) {
+    this.members = [new Member(1), new Member(2), ...(count > 2 ? [new Member(3)] : [])]
+  }
 
   get holders(): number[] {
     return this.members.flatMap(({ expiresAt }, at) => (expiresAt > this.now ? at : []))
@@ -44,52 +60,78 @@ class Lan {
 
   pass(ms: number): void {
     for (const until = this.now + ms; this.now < until; this.now += stepMs) {
-      for (const member of this.members) if (!member.isFrozen) this.#step(member)
-      if (this.now % 100 === 0)
-        for (const each of this.members)
-          each.published = { isReady: each.isReady, tenure: each.election.tenure }
+      for (const member of this.members) {
+        if (this.now % 100 === 0) this.#publish(member)
+        if (member.lan === 0 && this.#answers(member)) this.heard.add(member)
+        member.arrived.isCalled ||= this.hasClients && member.lan === 0
+        if (!member.isFrozen) this.#step(member)
+      }
     }
+  }
+
+  #publish(member: Member): void {
+    const record = { ...member.election.outcome(this.now), isReady: member.isReady }
+    for (const other of this.members)
+      if (other !== member && other.gossip === member.gossip) other.records.set(member, record)
+  }
+
+  #answers({ election, expiresAt }: Member): boolean {
+    const { tenure } = election.outcome(this.now)
+    return expiresAt > this.now && tenure !== undefined && isConfirmed(tenure)
   }
 
   #step(member: Member): void {
-    const { election, isAnswered } = member
-    const found = { isAnswered: isAnswered && election.asked !== undefined, wallMs: this.now }
-    for (const { type, address } of election.step(
-      member.isReady ? this.#seatOf(member) : undefined,
-      found,
-      this.now,
-    )) {
-      const near = this.members.filter((each) => each !== member && each.lan === member.lan)
-      const holds = member.expiresAt > this.now
-      if (type === 'hold' && !holds) this.takes += 1
-      if (type !== 'ask') member.expiresAt = type === 'hold' ? this.now + lifetimeMs : 0
-      else if (address !== place.address)
-        member.isAnswered = near.some(({ host }) => host === address)
-      else if (!holds)
-        member.isAnswered = this.hasStranger || near.some(({ expiresAt }) => expiresAt > this.now)
-      else if (member.lan === 0) this.announced = member
-    }
+    const { election, arrived, hasRules } = member
+    const candidacy = member.isReady ? this.#candidacyOf(member) : undefined
+    const text = JSON.stringify(candidacy ?? '', (key, value) => (key === 'host' ? '' : value))
+    if (this.now < election.dueAt && text === member.candidacy) return
+    member.candidacy = text
+    member.arrived = { claims: [], isCalled: false }
+    for (const move of election.step(candidacy, hasRules ? arrived : undefined, this.now))
+      this.#perform(member, move)
   }
 
-  #seatOf(member: Member): Seat {
-    const connected = this.members.filter(
-      (each) => each !== member && each.gossip === member.gossip,
-    )
-    const others = connected.filter(({ published }) => published.isReady)
+  #perform(member: Member, move: Move): void {
+    const near = this.members.filter((each) => each !== member && each.lan === member.lan)
+    if (move === 'hold' && member.expiresAt <= this.now) this.takes += 1
+    if (move === 'hold') member.expiresAt = this.now + lifetimeMs
+    if (move === 'release') member.expiresAt = 0
+    if (move === 'probe') {
+      for (const other of near) other.arrived.isCalled = true
+      const macs = near.filter((other) => this.#answers(other)).map(({ mac }) => mac)
+      member.arrived.claims.push(...macs, ...(this.hasStranger ? [strangerMac] : []))
+    }
+    if (move !== 'announce') return
+    for (const other of near) other.arrived.claims.push(member.mac)
+    if (member.lan !== 0) return
+    this.announced = member
+    this.heard.add(member)
+  }
+
+  #candidacyOf({ host, mac, gossip, records, successor }: Member): Candidacy {
+    const rivals = [...records].map(([other, record]) => ({
+      ...record,
+      mac: other.mac,
+      isAway: other.gossip !== gossip,
+      isBefore: other.host.value < host.value && !other.isFrozen,
+    }))
+    const connected = rivals.filter(({ isAway }) => !isAway)
     return {
-      ...{ ...place, host: member.host, isGuarded: true, isCutOff: connected.length === 0 },
-      rank: others.filter(
-        ({ host, published, isFrozen }) =>
-          host.value < member.host.value && !published.tenure && !isFrozen,
-      ).length,
-      holders: others.flatMap(({ published }) => published.tenure ?? []),
-      others: others.map(({ host, published }) => `${host.text} ${published.tenure?.since}`).join(),
+      ifindex: 2,
+      host,
+      mac,
+      rivals,
+      successor,
+      mayTake: true,
+      isCutOff: connected.length === 0,
+      rank: connected.filter(({ isBefore, isReady, tenure }) => isBefore && isReady && !tenure)
+        .length,
     }
   }
 }
 
-function settled(): Lan {
-  const lan = new Lan()
+function settled(count = 3): Lan {
+  const lan = new Lan(count)
   lan.pass(10_000)
   assert.deepEqual([lan.holders, lan.takes], [[0], 1])
   return lan
@@ -116,13 +158,50 @@ test('it takes over within 0.3 s if the holder gives the address up', () => {
   assert.deepEqual(lan.holders, [1])
 })
 
-test('a host that was cut off does not take the address from the clients', () => {
+test('clients never hear of a standby whose switch port was blocked, whether or not gossip takes that port', () => {
+  for (const count of [2, 3]) {
+    for (const gossip of [0, 1]) {
+      for (const blockedMs of [1_000, 3_000, 10_000, 60_000]) {
+        const lan = settled(count)
+        Object.assign(lan.members[1], { lan: 1, gossip })
+        lan.pass(blockedMs)
+        lan.members[1].lan = 0
+        lan.pass(2_000)
+        assert.deepEqual(lan.holders, [0])
+        lan.members[1].gossip = 0
+        lan.pass(40_000)
+        assert.deepEqual([...lan.heard], [lan.members[0]], `${[count, gossip, blockedMs]}`)
+      }
+    }
+  }
+})
+
+test('the last host takes over on a LAN where nobody speaks, and answers once a client calls', () => {
+  const lan = settled(2)
+  lan.hasClients = false
+  Object.assign(lan.members[0], { lan: 1, gossip: 1 })
+  lan.pass(2_500)
+  assert.equal(lan.announced, lan.members[1])
+  lan.pass(10_000)
+  lan.heard.clear()
+  lan.hasClients = true
+  lan.pass(500)
+  assert.deepEqual([...lan.heard], [lan.members[1]])
+})
+
+test('silence proves nothing while the rules for probes are missing', () => {
   const lan = settled()
-  Object.assign(lan.members[1], { lan: 1, gossip: 1 })
-  lan.pass(30_000)
-  Object.assign(lan.members[1], { lan: 0, gossip: 0 })
-  lan.pass(2_000)
-  assert.deepEqual(lan.holders, [0])
+  for (const member of lan.members) member.hasRules = false
+  lan.pass(60_000)
+  assert.deepEqual([lan.holders, lan.takes], [[0], 1])
+})
+
+test('a successor that does not take the address gets only one chance', () => {
+  const lan = settled(2)
+  lan.members[1].isFrozen = true
+  lan.members[0].successor = 'the other'
+  lan.pass(60_000)
+  assert.deepEqual([lan.holders, lan.takes], [[0], 2])
 })
 
 test('a split of only the LAN leaves a holder in each part, and one of only the cluster changes nothing', () => {
@@ -144,11 +223,33 @@ test('an agent that wakes after its address has expired does not put it back', (
   assert.deepEqual([lan.holders, lan.takes], [[1], 2])
 })
 
-test('nobody takes an address that another machine answers for', () => {
+test("another machine's address is taken only after five minutes of silence", () => {
   const lan = new Lan()
+  const stranger = () => lan.members[0].election.outcome(lan.now).stranger
+  lan.pass(3_000)
   lan.hasStranger = true
+  lan.pass(7_000)
+  assert.deepEqual(stranger(), { mac: strangerMac, freeAt: undefined })
+  lan.hasStranger = false
+  lan.pass(295_000)
+  assert.equal(lan.takes, 0)
+  assert.ok(Math.abs((stranger()?.freeAt ?? 0) - 310_000) < 1_000)
+  lan.pass(15_000)
+  assert.deepEqual([lan.holders.length, lan.takes, stranger()], [1, 1, undefined])
+})
+
+test('the holder gives way to another machine within 6 s, but not to a single packet', () => {
+  const lan = settled()
+  lan.members[0].arrived.claims.push(strangerMac)
   lan.pass(10_000)
-  assert.deepEqual([lan.takes, lan.members[0].election.isTaken(lan.now)], [0, true])
+  assert.deepEqual(lan.holders, [0])
+  lan.hasStranger = true
+  lan.pass(6_000)
+  assert.deepEqual(lan.holders, [])
+  lan.hasStranger = false
+  lan.pass(60_000)
+  assert.equal(lan.takes, 1)
+  assert.equal(lan.members[0].election.outcome(lan.now).stranger?.mac, strangerMac)
 })
 
 test('whatever happens, one holder remains once it is over, and has announced itself last', () => {

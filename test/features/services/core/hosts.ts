@@ -5,13 +5,13 @@ import type { Workload } from '../../../../src/core/addresses/workload.ts'
 import type { Problem } from '../../../../src/core/note.ts'
 import { mixedHash } from '../../../../src/core/text/fnv1a.ts'
 import { partWith } from '../../../../src/features/services/core/services.ts'
-import { servicesTable } from '../../../../src/features/services/core/table.ts'
+import { lanTable, servicesTable } from '../../../../src/features/services/core/table.ts'
 import { attachmentOf, requestOf, textOf } from '../../../core/addresses/desk.ts'
 import { type Host, type HostOptions, Table } from '../../../core/agent/harness.ts'
 import { addressOf, nodesInOrder } from '../../../core/specimens.ts'
 
 export const createPart = partWith({ mac: '02:00:00:00:00:01', absent: [], isolates: false })
-export const options = { parts: [createPart], tables: [servicesTable] }
+export const options = { parts: [createPart], tables: [servicesTable, lanTable] }
 
 export function cluster(count: number, more: HostOptions = {}): [Table, Host, Host, Host] {
   const table = new Table()
@@ -51,8 +51,12 @@ export function run(
   name: string,
   labels: Record<string, string> = {},
 ): Started {
+  return runWorkload(table, host, workloadFor(name, labels))
+}
+
+export function runWorkload(table: Table, host: Host, workload: Workload): Started {
   count += 1
-  const [attachment, workload] = [attachmentOf(`c${count}`), workloadFor(name, labels)]
+  const attachment = attachmentOf(`c${count}`)
   const request = { ...requestOf(attachment.id, {}), workload, naming: containerNaming(workload) }
   const asked = host.command({ type: 'allocate', request })
   table.pass(100)
@@ -80,16 +84,19 @@ export const addressIn = (host: Host, name: string): string | undefined =>
 
 /** Returns where the host's last rules lead the address, or undefined if they do not know it. */
 export function targetsIn(host: Host, address: string | undefined): string[] | undefined {
-  const sets = host.desired(servicesTable).at(-1)?.contents.sets ?? []
-  const of = (name: string) =>
+  const { sets = [], chains = [] } = host.desired(servicesTable).at(-1)?.contents ?? {}
+  const valueIn = (map: string) =>
     sets
-      .find((set) => set.name === name)
-      ?.elements.filter((each) => each.startsWith(`${address} `)) ?? []
-  return of('services4').length > 0
-    ? of('backends4')
-        .map((each) => each.split(' : ')[1] ?? '')
-        .sort()
-    : undefined
+      .find(({ name }) => name === map)
+      ?.elements.find((each) => each.startsWith(`${address} `))
+      ?.split(' : ')[1]
+  return chains
+    .find(({ name }) => `goto ${name}` === valueIn('services4'))
+    ?.rules.flatMap((rule) => {
+      const [, map, target] = /dnat ip to (?:ip daddr map @(\S+)|(\S+))$/.exec(rule) ?? []
+      return (map ? valueIn(map) : target) ?? []
+    })
+    .sort()
 }
 
 export const problemsOf = (host: Host): Problem[] =>

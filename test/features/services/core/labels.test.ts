@@ -4,6 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Workload } from '../../../../src/core/addresses/workload.ts'
 import {
+  addedHostname,
+  chosenAliases,
+  workloadOf,
+} from '../../../../src/core/addresses/workload.ts'
+import {
   dnsNameOf,
   parseLabels,
   serviceOf,
@@ -97,4 +102,17 @@ test("services differ whenever their runtime's names do, and their names fit int
     'db',
   ])
   assert.equal(titleOf('%zz/x'), '%zz.x')
+})
+
+test('a host name that the runtime has added as an alias does not name the service', () => {
+  const id = '0123456789abcdef'
+  const serviceWith = (...aliases: string[]) => {
+    const chosen = chosenAliases(aliases, { id, name: 'web' })
+    return serviceOf(
+      workloadOf({ name: 'web', aliases: chosen, hostname: addedHostname(aliases, id) }),
+    )
+  }
+  assert.equal(serviceWith('0123456789ab', 'box'), 'web')
+  assert.equal(serviceWith('api', '0123456789ab', 'box'), 'api')
+  assert.equal(serviceWith('box', '0123456789ab', 'box'), 'box')
 })

@@ -117,7 +117,38 @@ describe('the address of a service', () => {
     assert.deepEqual(targetsIn(a, '172.24.0.10'), ['172.20.0.5'])
     assert.match(JSON.stringify(problemsOf(a)), /"container":"new-db-1".*the service db.old has it/)
     receive(table, a, 'db/old =172.24.0.10,99999999999 ~99999999999')
+    table.pass(630_000)
     assert.deepEqual(targetsIn(a, '172.24.0.10'), [own.address])
+  })
+
+  it('stays with its owner through an update, and goes to a refused rival only ten minutes after the last container', () => {
+    const [table, a, b] = cluster(2, slow)
+    const pinned = { address: '172.24.0.10' }
+    const targets = () => [a, b].map((host) => targetsIn(host, pinned.address))
+    const old = run(table, a, 'db.shop', pinned)
+    const rival = run(table, b, 'db.blog', pinned)
+    old.stop()
+    table.pass(5_000)
+    assert.deepEqual(targets(), [[], []])
+    b.restart()
+    table.connectAll()
+    table.pass(300_000)
+    assert.deepEqual(targets(), [[], []])
+    assert.match(JSON.stringify(problemsOf(b)), /db.shop keeps it for 10 minutes/)
+    const updated = run(table, a, 'db.shop', pinned)
+    assert.deepEqual(targets(), [[updated.address], [updated.address]])
+    updated.stop()
+    table.pass(590_000)
+    assert.deepEqual(targets(), [[], []])
+    table.pass(60_000)
+    assert.deepEqual(targets(), [[rival.address], [rival.address]])
+  })
+
+  it('goes at once to a service that replaces its owner under another name', () => {
+    const [table, a, b] = cluster(2)
+    run(table, a, 'db.old', { address: '172.24.0.10' }).stop()
+    const renamed = run(table, b, 'db.new', { address: '172.24.0.10' })
+    assert.deepEqual(targetsIn(a, '172.24.0.10'), [renamed.address])
   })
 
   it('follows a changed label once the containers with the old one have gone', () => {

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { runIn } from '../../../../simulations/lab/iproute.ts'
 import { problems, shell, subnetOf, until, withLab } from '../../../e2e/lab.ts'
 import { allWell, pools } from '../../../e2e/pair.ts'
 import {
@@ -81,6 +82,33 @@ test('a service', (t) =>
         }
       },
     )
+
+    await t.test('is checked without a connection that its containers could see', async () => {
+      const counter = async (name: string) =>
+        Number(/\s(\d+)/.exec(await runIn(b.namespace, 'nstat', '-asz', name))?.[1])
+      const opened = await counter('TcpPassiveOpens')
+      const resets = await counter('TcpExtEmbryonicRsts')
+      await until(
+        'it has been checked',
+        async () => (await counter('TcpExtEmbryonicRsts')) > resets + 4,
+      )
+      assert.equal(await counter('TcpPassiveOpens'), opened)
+      const tracked = await shell(h2, 'grep ^ipv4 /proc/net/nf_conntrack')
+      assert.ok(tracked.split('dport=8080').length <= 3, tracked)
+    })
+
+    await t.test('avoids a container behind a silent path', async () => {
+      await shell(
+        h3,
+        `nft 'table inet cut { chain in { type filter hook input priority -400; udp dport 4790 drop; }; }'`,
+      )
+      await spread([h1], 'api.shop', 2)
+      await inBoth(async (address) => assert.equal(await web.peer.reaches(address, many), 'a b'))
+      assert.match((await h1.cli('services')).stdout, /not ready .* on h3 .*packets from this host/)
+      await shell(h3, 'nft delete table inet cut')
+      await spread(hosts, 'api.shop', 3)
+      await allWell(lab)
+    })
 
     await t.test('is listed and explained', async () => {
       const { stdout } = await h2.cli('services')

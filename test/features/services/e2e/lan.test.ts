@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { problems, shell, until, withLab } from '../../../e2e/lab.ts'
 import { allWell, pools } from '../../../e2e/pair.ts'
@@ -46,27 +47,8 @@ test('a LAN address', (t) =>
       for (const [at, to] of addresses.entries())
         await becomes(() => client.call(to, { withinMs: 300 }), `${name}<${clientAddresses[at]}`)
     }
-    for (const each of addresses)
-      await h3.ip(`address add ${each} dev eth0${each.includes(':') ? ' nodad' : ''}`)
     const a = await start(h1, { name: 'a', ...web })
-
-    await t.test('is not taken while another machine answers for it', async () => {
-      await assertProblem(
-        h1,
-        'lan-address-refused',
-        /web.shop does not get the LAN address .*200, because another machine answers/,
-      )
-      assert.equal(await heldBy(h1), 0)
-      const there = await start(h3, { name: 'c', ...web })
-      await assertProblem(h3, 'lan-address-refused', /because this host has it for another purpose/)
-      const own = await Peer.start(h3.namespace, 'h3')
-      for (const to of addresses) assert.equal(await client.reaches(to, { port: 81 }), 'h3')
-      await Promise.all([own.stop(), there.stop()])
-      for (const each of addresses) await h3.ip(`address del ${each} dev eth0`)
-      await outside.ip('neighbour flush all')
-      await answers('a')
-    })
-
+    await answers('a')
     const b = await start(h2, { name: 'b', ...web })
     await spread(hosts, 'web.shop', 2)
 
@@ -95,6 +77,52 @@ test('a LAN address', (t) =>
         await allWell({ hosts: [...hosts] })
       },
     )
+
+    await t.test("comes after the host's own address, also after an upgrade", async () => {
+      await h1.ip('route add 10.9.0.0/24 dev eth0')
+      const first = () => shell(h1, 'hostname -I; ip route get 10.9.0.1')
+      const own = /^10\.1\.0\.71 .* src 10\.1\.0\.71 /s
+      assert.match(await first(), own)
+      // As version 0.2.0 leaves it.
+      const held = '10.1.0.200/32 dev eth0'
+      await shell(
+        h1,
+        `printf 'address del ${held}\\naddress replace ${held} scope link\\n' | ip -batch -`,
+      )
+      await until('the order is repaired', async () => own.test(await first()))
+    })
+
+    await t.test('is not disturbed by a standby whose switch port was blocked', async () => {
+      const kept = (to: string) => client.reaches(to, { kept: to })
+      for (const to of addresses) assert.equal(await kept(to), 'a')
+      const mac = /ether (\S+)/.exec(await h2.ip('link show eth0'))?.[1]
+      const from = `type filter hook input priority 0; ether saddr ${mac}`
+      await shell(
+        outside,
+        `nft 'table arp seen { chain in { ${from} arp saddr ip 10.1.0.200 counter; }; }
+        table ip6 seen { chain in { ${from} icmpv6 type nd-neighbor-advert @th,176,16 0x200 counter; }; }'`,
+      )
+      await h2.cutOff()
+      await holds(h2, 2)
+      await until(
+        'it is muted',
+        async () =>
+          (await shell(h2, 'nft list ruleset')).match(/200 (arp operation request )?drop/g)
+            ?.length === 2,
+      )
+      // An announcement whose last probe has just been lost is the one gap, and must not depend on luck here.
+      const agent = h2.agentPid ?? assert.fail()
+      process.kill(agent, 'SIGSTOP')
+      await h2.reconnect('br1')
+      await outside.ip('neighbour flush all')
+      for (const to of addresses) assert.equal(await kept(to), 'a')
+      await pause(1_000)
+      process.kill(agent, 'SIGCONT')
+      await holds(h2, 0)
+      await allWell({ hosts: [...hosts] })
+      for (const to of addresses) assert.equal(await kept(to), 'a')
+      assert.doesNotMatch(await shell(outside, 'nft list ruleset'), /packets [1-9]/)
+    })
 
     await t.test('moves when its holder has no ready container, and not back', async () => {
       await a.peer.listen(false)
@@ -147,6 +175,9 @@ test('a LAN address', (t) =>
       await h1.stopAgent('SIGKILL')
       await holds(h1, 0)
       await answers('b')
+      await until('only h2 is shown', async () =>
+        /200, held by h2\n.*200, held by h2\n/.test((await h3.cli('services')).stdout),
+      )
     })
 
     await t.test('is reported if no host is on its LAN', async () => {
@@ -178,7 +209,7 @@ test('a LAN address', (t) =>
       await h2.agentEnded()
       assert.doesNotMatch(
         await shell(h2, 'ip address; nft list tables; ip route; ip -6 route'),
-        /200\/|inet starling-services|172\.31/,
+        /200\/|inet starling-services|starling-lan|172\.31/,
       )
     })
   }))

@@ -1,0 +1,59 @@
+/** Reads the elements of an nftables set, without the cost of a run of nft. Needs a socket of `protocolNetfilter`. */
+
+import { dump } from './dump.ts'
+import { type Message, walkAttributes } from './message.ts'
+import { headerBytes, messageFlag } from './rtnetlink.ts'
+import type { RequestSocket } from './socket.ts'
+
+// From linux/netfilter/nf_tables.h.
+const familyNumber = { inet: 1, arp: 3 } as const
+const getElements = 0xa0d
+const attribute = { table: 1, set: 2, elements: 3, key: 1, expiration: 5 } as const
+
+interface SetElement {
+  readonly key: Buffer
+  /** The time until it expires. */
+  readonly leftMs: number
+}
+
+/** Rejects with ENOENT if the set is missing. */
+export async function dumpElements(
+  socket: RequestSocket,
+  { family, table, set }: { family: keyof typeof familyNumber; table: string; set: string },
+): Promise<SetElement[]> {
+  const batches = await dump(
+    socket,
+    (writer) => {
+      writer.begin(getElements, messageFlag.dump)
+      writer.u8(familyNumber[family], 0, 0, 0)
+      writer.attributeText(attribute.table, table)
+      writer.attributeText(attribute.set, set)
+    },
+    elementsIn,
+  )
+  return batches.flat()
+}
+
+function elementsIn(message: Message): SetElement[] {
+  const { view, start, end } = message
+  const found: SetElement[] = []
+  walkAttributes(view, { from: start + headerBytes + 4, end }, (type, from, until) => {
+    if (type !== attribute.elements) return
+    walkAttributes(view, { from, end: until }, (_, at, elementEnd) => {
+      found.push(elementAt(message, { from: at, end: elementEnd }))
+    })
+  })
+  return found
+}
+
+function elementAt({ view, data }: Message, place: Record<'from' | 'end', number>): SetElement {
+  const element = { key: Buffer.alloc(0), leftMs: 0 }
+  walkAttributes(view, place, (type, from, end) => {
+    if (type === attribute.expiration) element.leftMs = Number(view.getBigUint64(from))
+    if (type !== attribute.key) return
+    walkAttributes(view, { from, end }, (_, at, until) => {
+      element.key = Buffer.from(data.subarray(at, until))
+    })
+  })
+  return element
+}

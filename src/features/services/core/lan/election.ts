@@ -1,0 +1,299 @@
+/**
+ * Decides whether this host holds one LAN address. The LAN itself decides: a host takes or announces the address only
+ * after probes that nobody answers, and gives way only to a machine that answers there. Records say whose turn it is.
+ */
+
+import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
+import type { Millis } from '../../../../core/step/rng.ts'
+import type { LanTenure } from '../listing.ts'
+import { type Stranger, Strangers } from './strangers.ts'
+
+/** This host is on the address's LAN, and has a ready container. */
+export interface Candidacy {
+  readonly ifindex: number
+  /** This host's own address and MAC address there. */
+  readonly host: Address
+  readonly mac: string
+  /** How many other hosts would take the address before this one. */
+  readonly rank: number
+  readonly rivals: readonly Rival[]
+  /** A node that would serve more of the address's services, or an empty string. */
+  readonly successor: string
+  /** False until the rules keep the host's own ports closed, and while another node remembers a stranger. */
+  readonly mayTake: boolean
+  readonly isCutOff: boolean
+}
+
+/** Another node that wants the address, as its last record shows it. */
+export interface Rival {
+  /** Empty for an agent of version 0.2.0. */
+  readonly mac: string
+  readonly tenure: LanTenure | undefined
+  readonly takenAt: number
+  /** Its host is down, or its agent has been for longer than the address lasts. */
+  readonly isAway: boolean
+}
+
+/** The packets that have arrived from the LAN since the last step. */
+export interface Observation {
+  /** The MAC addresses of the machines that have answered for the address, or announced it. */
+  readonly claims: readonly string[]
+  /** A machine has looked for the address, or sent to it. Known only during an unconfirmed tenure. */
+  readonly isCalled: boolean
+}
+
+export interface Outcome {
+  readonly tenure: LanTenure | undefined
+  /** When this host last took the address, in seconds since 1970, or 0. */
+  readonly takenAt: number
+  readonly stranger: Stranger | undefined
+}
+
+export type Move = 'probe' | 'announce' | 'hold' | 'release'
+
+/** The kernel removes the address unless the agent renews it. */
+export const lifetimeMs = 20_000
+
+/**
+ * A host whose switch port forwards nothing cannot tell that from a dead holder. So its tenure is unconfirmed until a
+ * machine on the LAN calls the address. Meanwhile it answers no requests for the address, and gives way to anybody.
+ */
+export const isConfirmed = ({ since }: LanTenure): boolean => since > 0
+
+const renewMs = 5_000
+const observeMs = 250
+/** Repairs the caches of neighbours that have missed an announcement. */
+const announceMs = { afterClaim: 1_000, second: 5_000, later: 30_000 }
+const probeMs = { holding: 2_000, answered: 500, silent: 250 }
+/** The probes right before an announcement, which leave a blocked port almost no time to return unnoticed. */
+const burst = { probes: 3, pauseMs: 20, validMs: 1_000 }
+/** How long nobody must answer before that burst: while a node holds the address, after one has given it up, later, and at first. */
+const silenceMs = { held: 1_400, vacated: 40, unheld: 600, new: 4_000, perRank: 1_000 }
+const vacatedMs = 5_000
+/** A single packet must not cost the holder its address. */
+const conflictMs = 2_000
+/** A former rival's record arrives in this time. */
+const rejoinedMs = 10_000
+const never = Number.NEGATIVE_INFINITY
+
+export class Election {
+  /** The interface on which the host has the address, or last had it. */
+  ifindex: number
+  /** When the next step is needed, unless the candidacy changes. */
+  dueAt: Millis = never
+  readonly #strangers: Strangers
+  readonly #wallOffsetMs: number
+  #tenure: LanTenure | undefined
+  #takenAt: number
+  #probedAt: Millis = never
+  /** When the first of the unanswered probes was sent. */
+  #silentSince: Millis | undefined
+  #burstProbes = 0
+  #conflictSince: Millis | undefined
+  #isCalled = false
+  /** When the address was last known to have a holder. */
+  #heldAt: Millis = never
+  #cutOffAt: Millis
+  #renewedAt: Millis
+  #announceAt: Millis = never
+  #announcements = 0
+  #rivals = ''
+  #successor = ''
+
+  /** `earlier`: the outcome of the last run. It has a tenure only if the host still has the address. */
+  constructor(earlier: Outcome & Record<'ifindex' | 'wallMs', number>, now: Millis) {
+    this.ifindex = earlier.ifindex
+    this.#tenure = earlier.tenure
+    this.#takenAt = earlier.takenAt
+    this.#wallOffsetMs = earlier.wallMs - now
+    this.#strangers = new Strangers(earlier.stranger?.mac, now)
+    this.#cutOffAt = now
+    this.#renewedAt = now - renewMs
+  }
+
+  outcome(now: Millis): Outcome {
+    return { tenure: this.#tenure, takenAt: this.#takenAt, stranger: this.#strangers.reported(now) }
+  }
+
+  /** `observation` is undefined while the kernel lacks the rules for probes. */
+  step(
+    candidacy: Candidacy | undefined,
+    observation: Observation | undefined,
+    now: Millis,
+  ): Move[] {
+    this.dueAt = now + observeMs
+    if (!candidacy || !observation || now > this.#probedAt + burst.validMs) this.#burstProbes = 0
+    if (!candidacy || !observation) this.#silentSince = undefined
+    if (this.#tenure && !candidacy) this.#heldAt = now
+    // After a long pause of the agent, another host may have the address.
+    const isLost = candidacy?.ifindex !== this.ifindex || now >= this.#renewedAt + lifetimeMs
+    if (this.#tenure && isLost) return this.#release()
+    if (!candidacy) return []
+    this.#follow(candidacy, now)
+    if (this.#tenure) return this.#hold(candidacy, { tenure: this.#tenure, observation }, now)
+    return observation ? this.#standBy(candidacy, observation, now) : []
+  }
+
+  #follow(candidacy: Candidacy, now: Millis): void {
+    const rivals = candidacy.rivals
+      .map(({ tenure, takenAt, isAway }) => `${tenure?.since} ${takenAt} ${isAway}`)
+      .join()
+    if (rivals !== this.#rivals) {
+      this.#announceAt = now
+      this.#announcements = 0
+      if (!this.#tenure && this.#silentSince === undefined) this.#probedAt = never
+    }
+    this.#rivals = rivals
+    this.ifindex = candidacy.ifindex
+    if (holdersOf(candidacy).length > 0) this.#heldAt = now
+    if (candidacy.isCutOff) this.#cutOffAt = now
+    if (candidacy.successor === '') this.#successor = ''
+  }
+
+  #standBy(candidacy: Candidacy, { claims }: Observation, now: Millis): Move[] {
+    const stranger = this.#strangers.among(claims, candidacy, now)
+    if (stranger) this.#strangers.heard(stranger, now)
+    const isBarred = !candidacy.mayTake || this.#strangers.hasOne(now)
+    // The turns count from the end of the bar.
+    if (isBarred) this.#silentSince = now
+    if (claims.length > 0) this.#silentSince = undefined
+    if (claims.length > 0 || isBarred) this.#burstProbes = 0
+    const state = this.#stateOf(candidacy, now)
+    if (state === 'vacated') this.dueAt = now + silenceMs.vacated
+    // Hosts with a later turn probe less often, to spare the LAN.
+    if (this.#silentSince === undefined || isBarred)
+      return this.#probeAfter(probeMs.answered * (1 + Math.min(candidacy.rank, 9)), now)
+    const burstAt = this.#silentSince + silenceMs[state] + candidacy.rank * silenceMs.perRank
+    if (now < burstAt) {
+      this.dueAt = Math.min(this.dueAt, burstAt)
+      return this.#probeAfter(probeMs.silent, now)
+    }
+    return this.#afterBurst(() => this.#take(candidacy, now), now)
+  }
+
+  #stateOf(candidacy: Candidacy, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
+    if (holdersOf(candidacy).length > 0) return 'held'
+    if (now < this.#heldAt + vacatedMs) return 'vacated'
+    const wasTaken = this.#takenAt > 0 || candidacy.rivals.some(({ takenAt }) => takenAt > 0)
+    return wasTaken ? 'unheld' : 'new'
+  }
+
+  #take(candidacy: Candidacy, now: Millis): Move[] {
+    const { host, rivals } = candidacy
+    const isGivenUp =
+      this.#stateOf(candidacy, now) === 'vacated' && rivals.every(({ tenure }) => !tenure)
+    this.#tenure = { since: 0, host, wasCutOff: true }
+    if (isGivenUp || rivals.length === 0) this.#confirm(candidacy, now)
+    this.#takenAt = Math.max(this.#secondsAt(now), this.#takenAt + 1)
+    this.#renewedAt = now
+    this.#announcements = 0
+    return ['hold', this.#announce(now)]
+  }
+
+  #confirm({ host, rivals, isCutOff }: Candidacy, now: Millis): void {
+    const after = rivals.map(({ tenure }) => (tenure?.since ?? 0) + 1)
+    this.#tenure = { since: Math.max(1, this.#secondsAt(now), ...after), host, wasCutOff: isCutOff }
+    this.#isCalled = false
+  }
+
+  #hold(
+    candidacy: Candidacy,
+    { tenure: before, observation }: { tenure: LanTenure; observation: Observation | undefined },
+    now: Millis,
+  ): Move[] {
+    const { host, isCutOff, successor } = candidacy
+    const wasCutOff =
+      isCutOff || !isConfirmed(before) || (before.wasCutOff && now < this.#cutOffAt + rejoinedMs)
+    const tenure = { ...before, host, wasCutOff }
+    this.#tenure = tenure
+    // Each successor gets one chance, so that one which cannot take the address does not make it flap.
+    const handsOver = successor !== this.#successor
+    this.#successor = successor
+    if (handsOver || (observation && this.#givesWay(candidacy, { tenure, observation }, now)))
+      return this.#release()
+    const moves = observation ? this.#defend(candidacy, now) : []
+    if (now < this.#renewedAt + renewMs) return moves
+    this.#renewedAt = now
+    return ['hold', ...moves]
+  }
+
+  /** While the LAN is split, each part needs its holder. So a better rival counts only once it answers. */
+  #givesWay(
+    candidacy: Candidacy,
+    { tenure, observation }: { tenure: LanTenure; observation: Observation },
+    now: Millis,
+  ): boolean {
+    // Some switches send a host's broadcasts back to it.
+    const claims = observation.claims.filter((mac) => mac !== candidacy.mac)
+    const stranger = this.#strangers.among(claims, candidacy, now)
+    if (observation.isCalled && !isConfirmed(tenure) && !this.#isCalled) {
+      this.#isCalled = true
+      this.#burstProbes = 0
+      this.#announceAt = now
+    }
+    if (claims.length === 0) return false
+    this.#burstProbes = 0
+    this.#announceAt = now + announceMs.afterClaim
+    this.#conflictSince ??= now
+    if (!stranger || (isConfirmed(tenure) && now < this.#conflictSince + conflictMs))
+      return !isConfirmed(tenure) || holdersOf(candidacy).some((each) => isBetter(each, tenure))
+    this.#strangers.heard(stranger, now)
+    return true
+  }
+
+  #defend(candidacy: Candidacy, now: Millis): Move[] {
+    const isContested = this.#conflictSince !== undefined || holdersOf(candidacy).length > 0
+    if (now < this.#announceAt)
+      return this.#probeAfter(isContested ? probeMs.answered : probeMs.holding, now)
+    return this.#afterBurst(() => {
+      if (this.#isCalled) this.#confirm(candidacy, now)
+      return [this.#announce(now)]
+    }, now)
+  }
+
+  #afterBurst(then: () => Move[], now: Millis): Move[] {
+    if (this.#burstProbes >= burst.probes && now >= this.#probedAt + burst.pauseMs) return then()
+    const moves = this.#probeAfter(burst.pauseMs, now)
+    this.#burstProbes += moves.length
+    return moves
+  }
+
+  #probeAfter(pauseMs: Millis, now: Millis): Move[] {
+    const isDue = now >= this.#probedAt + pauseMs
+    if (isDue) {
+      this.#probedAt = now
+      this.#silentSince ??= now
+    }
+    this.dueAt = Math.min(this.dueAt, this.#probedAt + pauseMs)
+    return isDue ? ['probe'] : []
+  }
+
+  #announce(now: Millis): Move {
+    this.#announceAt = now + announceMs[this.#announcements === 0 ? 'second' : 'later']
+    this.#announcements += 1
+    this.#burstProbes = 0
+    this.#conflictSince = undefined
+    return 'announce'
+  }
+
+  #release(): Move[] {
+    this.#tenure = undefined
+    this.#silentSince = undefined
+    this.#burstProbes = 0
+    this.#isCalled = false
+    return ['release']
+  }
+
+  #secondsAt(now: Millis): number {
+    return Math.floor((now + this.#wallOffsetMs) / 1_000)
+  }
+}
+
+const holdersOf = ({ rivals }: Candidacy): LanTenure[] =>
+  rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
+
+/** Clients most likely use the holder that was not cut off, or else the one that has taken over from the other. */
+const isBetter = (a: LanTenure, b: LanTenure): boolean =>
+  (Number(a.wasCutOff) - Number(b.wasCutOff) ||
+    b.since - a.since ||
+    compareAddresses(a.host, b.host)) < 0

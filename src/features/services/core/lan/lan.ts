@@ -1,0 +1,261 @@
+/** Keeps a plan for each LAN address that this host's containers request, and the table that probes for them. */
+
+import type { Base } from '../../../../core/feature-part.ts'
+import { tableResource } from '../../../../core/host/firewall.ts'
+import { type Address, bitsOf, isAmong } from '../../../../core/ip/address.ts'
+import type { HostAddress } from '../../../../core/kernel/route.ts'
+import type { Problem } from '../../../../core/note.ts'
+import type { Context } from '../../../../core/step/context.ts'
+import { isEqual } from '../../../../core/step/equal.ts'
+import type { Directory } from '../directory.ts'
+import type { Listing } from '../listing.ts'
+import type { OwnContainer } from '../own-containers.ts'
+import type { Layout } from '../rules.ts'
+import { lanTable, type TableState } from '../table.ts'
+import { type Candidacy, isConfirmed, type Outcome } from './election.ts'
+import { placeOf, whyReserved } from './place.ts'
+import { type Plan, planFor, refusal } from './plan.ts'
+import { type Probed, probeContents } from './probe-rules.ts'
+import { type Published, Requests } from './requests.ts'
+
+export type LanEvent =
+  /** By address. */
+  | { readonly type: 'lan-elected'; readonly outcomes: ReadonlyMap<string, Outcome> }
+  | ({ readonly type: 'lan-read' } & LanFacts)
+  /** The addresses of the containers whose answers do not reach the LAN. */
+  | { readonly type: 'lan-answers-checked'; readonly dropped: readonly Address[] }
+
+export interface LanFacts {
+  /** By the index of an interface. */
+  readonly macs: ReadonlyMap<number, string>
+  /** The requested addresses that routes of this host have as their gateway. */
+  readonly gateways: readonly Address[]
+}
+
+/** An address that needs an election. */
+export interface Contest {
+  readonly address: Address
+  readonly candidacy: Candidacy | undefined
+  /** As the last run has left it. */
+  readonly earlier: Outcome & { readonly ifindex: number }
+}
+
+/** A connection that takes the way of a LAN client's. */
+export interface AnswerCheck {
+  readonly address: Address
+  readonly port: number
+  readonly from: Address
+}
+
+/** A refusal is an answer too, so a container with only UDP ports is checked on the discard port. */
+const discardPort = 9
+
+export class Lan {
+  readonly requests: Requests
+  readonly #context: Context
+  readonly #base: Base
+  readonly #directory: Directory
+  /** The addresses that this host has held. Kernels before 5.18 do not say who has added an address. */
+  readonly #added = new Map<string, Address>()
+  #outcomes: ReadonlyMap<string, Outcome>
+  #facts: LanFacts = { macs: new Map(), gateways: [] }
+  #dropped: readonly Address[] = []
+  #containers: readonly OwnContainer[] = []
+  #plans: readonly Plan[] = []
+  /** Undefined before the first review. */
+  #table: { readonly probed: readonly Probed[]; readonly state: TableState } | undefined
+
+  constructor(context: Context, base: Base, directory: Directory) {
+    this.#context = context
+    this.#base = base
+    this.#directory = directory
+    this.requests = new Requests(context, base, directory)
+    const stored = directory.listingsOf(context.config.self)
+    this.#outcomes = outcomesIn(stored)
+    for (const { address, tenure } of stored.flatMap(({ lan }) => lan))
+      if (tenure) this.#added.set(address.text, address)
+    base.kernel.keepTable({
+      ...tableResource(context, lanTable, () => {
+        if (base.kernel.router.mode === 'purged' || this.#table?.probed.length === 0)
+          return undefined
+        return this.#table?.state ?? 'undecided'
+      }),
+      spacingMs: 20,
+    })
+  }
+
+  get isRequested(): boolean {
+    return this.#plans.length > 0
+  }
+
+  /** The LAN addresses that the host has. */
+  get held(): HostAddress[] {
+    return this.#base.kernel.router.host
+      .addresses()
+      .filter(({ address }) => this.#added.has(address.text) && !this.#isHosts(address))
+  }
+
+  /** Connections to these may still lead to this host's containers. */
+  get formerlyHeld(): Address[] {
+    return [...this.#added.values()].filter((address) => !this.#isHosts(address))
+  }
+
+  /** The host's own ports stay closed until the address is gone. */
+  get layout(): Layout['lan'] {
+    const held = this.held.map(({ address }) => address)
+    const served = this.#plans.filter(({ candidacy }) => candidacy)
+    return distinct([...served.map(({ address }) => address), ...held]).map((address) => ({
+      address,
+      forwards: this.#planAt(address)?.forwards ?? [],
+      isHeld: isAmong(held, address),
+    }))
+  }
+
+  get answerChecks(): AnswerCheck[] {
+    return this.#plans.flatMap(({ forwards, candidacy }) =>
+      forwards.flatMap(({ targets, ports }) => {
+        const port = ports.find(({ protocol }) => protocol === 'tcp')?.first ?? discardPort
+        // Only IPv4 has the filter.
+        const from = candidacy?.host
+        return from?.family === 4 ? targets.map((address) => ({ address, port, from })) : []
+      }),
+    )
+  }
+
+  get problems(): Problem[] {
+    const unheard = this.#containers.filter(({ backends }) =>
+      backends.some(({ address }) => isAmong(this.#dropped, address)),
+    )
+    return [
+      ...this.#plans.flatMap(({ problems }) => problems),
+      ...unheard.map(({ name }) => ({ code: 'lan-answers-dropped', container: name }) as const),
+    ]
+  }
+
+  /**
+   * Includes the addresses of services that have just lost their containers, whose elections must remember strangers.
+   * `guarded`: the addresses whose rules the kernel has. Undefined if it is not going to have any.
+   */
+  contests(guarded: readonly Address[] | undefined): Contest[] {
+    const { liveness, cluster } = this.#base
+    const isCutOff = 2 * liveness.missed.size >= cluster.records.size && liveness.missed.size > 0
+    const { held } = this
+    const listed = this.#directory.listingsOf(this.#context.config.self)
+    const all = [...this.#plans, ...held, ...listed.flatMap(({ requests }) => requests)]
+    return distinct(all.map(({ address }) => address)).map((address) => {
+      const { candidacy } = this.#planAt(address) ?? {}
+      const { tenure, takenAt = 0, stranger } = this.#outcomes.get(address.text) ?? {}
+      const ifindex = held.find((each) => each.address.text === address.text)?.ifindex ?? 0
+      const mayTake = !!candidacy?.mayTake && isAmong(guarded ?? [], address)
+      return {
+        address,
+        candidacy: guarded && candidacy && { ...candidacy, mayTake, isCutOff },
+        earlier: { tenure: ifindex > 0 ? tenure : undefined, takenAt, stranger, ifindex },
+      }
+    })
+  }
+
+  handle(event: LanEvent): void {
+    if (event.type === 'lan-read') this.#facts = event
+    if (event.type === 'lan-answers-checked') this.#dropped = event.dropped
+    if (event.type !== 'lan-elected') return
+    this.#outcomes = event.outcomes
+    for (const [text, address] of this.#added)
+      if (!event.outcomes.has(text) && !this.#base.kernel.router.host.has(address))
+        this.#added.delete(text)
+    for (const { address } of this.#plans)
+      if (event.outcomes.get(address.text)?.tenure) this.#added.set(address.text, address)
+  }
+
+  /** Returns the words of a service's listing. */
+  readonly wordsOf = (name: string): Pick<Listing, 'lan' | 'requests'> => ({
+    requests: this.#plans.flatMap(({ requests }) => requests.get(name) ?? []),
+    lan: this.#plans
+      .filter(({ forwards }) => forwards.some(({ service }) => service === name))
+      .map(({ address }) => ({ address, tenure: this.#outcomes.get(address.text)?.tenure })),
+  })
+
+  /** Returns true if this node's listings are outdated. */
+  review(containers = this.#containers): boolean {
+    const listed = () => this.#plans.map(({ requests, forwards }) => [[...requests], forwards])
+    const before = listed()
+    this.#containers = containers.filter(({ labels }) => labels.lan.length > 0)
+    const addresses = distinct(this.#containers.flatMap(addressesOf))
+    const published = addresses.length > 0 ? this.requests.byAddress() : undefined
+    this.#plans = addresses.map((each) => this.#planFor(each, published?.get(each.text) ?? []))
+    this.#updateTable()
+    return !isEqual(before, listed())
+  }
+
+  #planFor(address: Address, published: readonly Published[]): Plan {
+    const containers = this.#containers.filter((each) => isAmong(addressesOf(each), address))
+    const cause = this.#whyNever(address)
+    if (cause) {
+      const problems = [refusal(address, containers, cause)]
+      return { address, requests: new Map(), forwards: [], candidacy: undefined, problems }
+    }
+    const place = placeOf(this.#base, address)
+    const mac = place && this.#facts.macs.get(place.ifindex)
+    return planFor(
+      { address, containers, published, place, mac, outcome: this.#outcomes.get(address.text) },
+      { context: this.#context, base: this.#base, requests: this.requests },
+    )
+  }
+
+  #whyNever(address: Address): string | undefined {
+    if (this.#isHosts(address)) return 'this host has it for another purpose'
+    if (!this.#context.config.pools.some(({ prefix }) => prefix.family === address.family))
+      return `the cluster has no IPv${address.family} pool`
+    return whyReserved(this.#base, address, this.#facts.gateways)
+  }
+
+  #updateTable(): void {
+    const probed = this.#plans.flatMap(({ address, candidacy }): Probed | [] => {
+      if (!candidacy) return []
+      const { ifindex, host } = candidacy
+      const { tenure } = this.#outcomes.get(address.text) ?? {}
+      const link = this.#base.kernel.router.host.nameOf(ifindex)
+      return { address, host, ifindex, link, isMuted: !!tenure && !isConfirmed(tenure) }
+    })
+    if (isEqual(probed, this.#table?.probed)) return
+    const revision = (this.#table?.state.revision ?? 0) + 1
+    this.#table = { probed, state: { revision, contents: probeContents(probed) } }
+  }
+
+  #planAt({ text }: Address): Plan | undefined {
+    return this.#plans.find(({ address }) => address.text === text)
+  }
+
+  /** True if the operator or another program has given the host this address. */
+  #isHosts({ text, family }: Address): boolean {
+    return this.#base.kernel.router.host
+      .addresses()
+      .some(
+        ({ address, length, owned }) =>
+          address.text === text && !(length === bitsOf(family) && (owned || this.#added.has(text))),
+      )
+  }
+}
+
+const addressesOf = ({ labels }: OwnContainer): Address[] =>
+  labels.lan.map(({ address }) => address)
+
+const distinct = (all: readonly Address[]): Address[] => [
+  ...new Map(all.map((address) => [address.text, address])).values(),
+]
+
+function outcomesIn(listings: readonly Listing[]): Map<string, Outcome> {
+  const outcomes = new Map<string, Outcome>()
+  // Listings with containers come first, and are the latest.
+  for (const { address, takenAt, stranger: mac } of listings
+    .toReversed()
+    .flatMap(({ requests }) => requests)) {
+    const stranger = mac === '' ? undefined : { mac, freeAt: undefined }
+    outcomes.set(address.text, { tenure: undefined, takenAt, stranger })
+  }
+  for (const { address, tenure } of listings.flatMap(({ lan }) => lan)) {
+    const takenAt = outcomes.get(address.text)?.takenAt ?? tenure?.since ?? 0
+    if (tenure) outcomes.set(address.text, { tenure, takenAt, stranger: undefined })
+  }
+  return outcomes
+}

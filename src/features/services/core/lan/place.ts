@@ -1,0 +1,42 @@
+/** Finds the interface on which this host could hold a LAN address, or why it must never have that address. */
+
+import type { Base } from '../../../../core/feature-part.ts'
+import { type Address, bitsOf, isAmong } from '../../../../core/ip/address.ts'
+import { holds, prefix } from '../../../../core/ip/prefix.ts'
+import type { HostAddress } from '../../../../core/kernel/route.ts'
+import { isSameSite } from '../../../../core/records/record.ts'
+
+/** Returns this host's own address on the same LAN. */
+export function placeOf({ kernel }: Base, address: Address): HostAddress | undefined {
+  const { host } = kernel.router
+  return host.addresses().find((each) => {
+    const { up, carrier } = host.link(each.ifindex) ?? {}
+    const isThere = holds(prefix(each.address.family, each.address.value, each.length), address)
+    return isThere && up && carrier && !each.owned && each.address.text !== address.text
+  })
+}
+
+/** Completes "because". Such an address belongs to others even while nobody answers for it. */
+export function whyReserved(
+  base: Base,
+  address: Address,
+  gateways: readonly Address[],
+): string | undefined {
+  const { family, value } = address
+  const { length = bitsOf(family) } = placeOf(base, address) ?? {}
+  // A link between two routers uses both of its addresses (RFC 3021, RFC 6164).
+  if (length < bitsOf(family) - 1) {
+    const { first, last, text } = prefix(family, value, length)
+    if (value === first) return `it is the network address of ${text}`
+    if (value === last && family === 4) return `it is the broadcast address of ${text}`
+  }
+  const node = base.cluster.records
+    .records()
+    .find(
+      (record) =>
+        (isAmong(record.nextHops, address) || isAmong(record.paths?.alternates ?? [], address)) &&
+        isSameSite(record, base.own.underlay),
+    )
+  if (node) return `it belongs to the node ${node.name}`
+  return isAmong(gateways, address) ? "it is a gateway in this host's routes" : undefined
+}

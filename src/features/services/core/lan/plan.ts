@@ -1,0 +1,203 @@
+/** Works out what this host does about one LAN address: what it publishes, forwards and reports, and whose turn it is. */
+
+import { type PortRange, portText } from '../../../../core/addresses/label-text.ts'
+import type { Base } from '../../../../core/feature-part.ts'
+import type { Address } from '../../../../core/ip/address.ts'
+import type { HostAddress } from '../../../../core/kernel/route.ts'
+import type { Problem } from '../../../../core/note.ts'
+import type { NodeId } from '../../../../core/records/record.ts'
+import type { Context } from '../../../../core/step/context.ts'
+import { compareTexts } from '../../../../core/text/order.ts'
+import { keptText, titleOf } from '../labels.ts'
+import type { LanRequest } from '../listing.ts'
+import { type OwnContainer, readyAddresses } from '../own-containers.ts'
+import type { Candidacy, Outcome, Rival } from './election.ts'
+import type { Published, Requests } from './requests.ts'
+import { type Applicant, compareServed, type Sharing, seniorityOf, sharingOf } from './sharing.ts'
+
+export interface Plan {
+  readonly address: Address
+  /** By service. */
+  readonly requests: ReadonlyMap<string, LanRequest>
+  /** The services that this host serves while it holds the address. */
+  readonly forwards: readonly Forward[]
+  readonly candidacy: Omit<Candidacy, 'isCutOff'> | undefined
+  readonly problems: readonly Problem[]
+}
+
+export interface Forward {
+  readonly service: string
+  readonly ports: readonly PortRange[]
+  readonly targets: readonly Address[]
+}
+
+export interface Situation {
+  readonly address: Address
+  /** This host's containers whose labels name the address, the oldest first. */
+  readonly containers: readonly OwnContainer[]
+  readonly published: readonly Published[]
+  readonly place: HostAddress | undefined
+  /** Undefined until the interface has been read. */
+  readonly mac: string | undefined
+  readonly outcome: Outcome | undefined
+}
+
+interface PlanDeps {
+  readonly context: Context
+  readonly base: Base
+  readonly requests: Requests
+}
+
+/** Another node, with the services for which it has a ready container. */
+interface Contender extends Rival {
+  readonly node: NodeId
+  readonly isAlive: boolean
+  readonly served: readonly string[]
+}
+
+export function planFor(situation: Situation, deps: PlanDeps): Plan {
+  const { address, containers, published, place } = situation
+  const { self } = deps.context.config
+  const byService = Map.groupBy(containers, ({ service }) => service)
+  const { requests, sharing } = ownRequests(situation, deps)
+  const [owner] = sharing.admitted
+  const hasOwner =
+    requests.has(owner?.service ?? '') ||
+    published.some(({ node, service }) => node === self && service === owner?.service)
+  const forwards = (place && hasOwner ? sharing.admitted : []).flatMap(({ service }) => {
+    const targets = readyAddresses(byService.get(service) ?? [], address.family)
+    return targets.length > 0 ? { service, targets, ports: requests.get(service)?.ports ?? [] } : []
+  })
+  const served = forwards.map(({ service }) => service)
+  const contenders = contendersIn(published, deps)
+  const [best = []] = contenders
+    .flatMap((each) => (each.isAway ? [] : [each.served]))
+    .concat([served])
+    .sort((a, b) => compareServed(sharing, { a, b }))
+  const stranger = strangerCause(situation, deps)
+  const causeFor = (service: string, own: readonly OwnContainer[]): string | undefined => {
+    const clash = sharing.clashes.get(service)
+    if (clash) return ownerCause(clash, 'on one of these ports')
+    if (best.includes(service)) return place && stranger
+    if (readyAddresses(own, address.family).length === 0) return undefined
+    if (!place || !owner) return 'no host with a ready container is on that LAN'
+    const other = sharing.admitted.find(
+      (each) => best.includes(each.service) && !served.includes(each.service),
+    )
+    return ownerCause(other ?? owner, 'on another host')
+  }
+  const problems = [...byService].flatMap(([service, own]) => {
+    const cause = causeFor(service, own)
+    return cause ? refusal(address, own, cause) : []
+  })
+  const candidacy =
+    place && forwards.length > 0
+      ? {
+          ifindex: place.ifindex,
+          host: place.address,
+          mac: situation.mac ?? '',
+          rivals: contenders,
+          mayTake: situation.mac !== undefined && stranger === undefined,
+          ...turnOf({ self, served }, contenders, sharing),
+        }
+      : undefined
+  return { address, requests, forwards, candidacy, problems }
+}
+
+export const refusal = (
+  address: Address,
+  [container]: readonly OwnContainer[],
+  cause: string,
+): Problem => ({
+  code: 'lan-address-refused',
+  address: address.text,
+  container: container?.name ?? '',
+  cause,
+})
+
+function ownRequests(
+  { address, containers, published, place, mac, outcome }: Situation,
+  { context, requests: all }: PlanDeps,
+): Pick<Plan, 'requests'> & { sharing: Sharing } {
+  const { self } = context.config
+  const requests = new Map<string, LanRequest>()
+  // This node's listings may lag behind its containers.
+  const applicants: Applicant[] = published
+    .filter(({ node }) => all.keepsPlace(node))
+    .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
+  for (const [service, own] of Map.groupBy(containers, (each) => each.service)) {
+    const old = published.find((each) => each.node === self && each.service === service)
+    // A link that is down for a while does not cost the service its place in line.
+    if (!place && !old) continue
+    const ports = own
+      .flatMap(({ labels }) => labels.lan)
+      .flatMap((each) => (each.address.text === address.text ? each.ports : []))
+    const request = {
+      address,
+      ...seniorityOf(service, applicants, Math.floor(context.wallMs / 1_000)),
+      ports: [...new Map(ports.map((port) => [portText(port), port])).values()],
+      mac: mac ?? old?.mac ?? '',
+      takenAt: outcome?.takenAt ?? 0,
+      stranger: outcome?.stranger?.mac ?? '',
+    }
+    requests.set(service, request)
+    applicants.push({ ...request, service, isRunning: true })
+  }
+  return { requests, sharing: sharingOf(applicants) }
+}
+
+function contendersIn(
+  published: readonly Published[],
+  { context, base, requests }: PlanDeps,
+): Contender[] {
+  const others = published.filter(({ node }) => node !== context.config.self)
+  return [...Map.groupBy(others, ({ node }) => node)].map(([node, all]) => ({
+    node,
+    mac: (all.find(({ offer }) => offer) ?? all[0])?.mac ?? '',
+    tenure: all.find(({ offer }) => offer?.tenure)?.offer?.tenure,
+    takenAt: Math.max(...all.map(({ takenAt }) => takenAt)),
+    isAway: requests.isAway(node),
+    isAlive: base.liveness.of(node) === 'alive',
+    served: all.flatMap(({ offer, service }) => (offer ? service : [])),
+  }))
+}
+
+function turnOf(
+  { self, served }: { self: NodeId; served: readonly string[] },
+  contenders: readonly Contender[],
+  sharing: Sharing,
+): Pick<Candidacy, 'rank' | 'successor'> {
+  const waiting = contenders.filter(({ isAlive, tenure }) => isAlive && !tenure)
+  const compared = (other: Contender) => compareServed(sharing, { a: other.served, b: served })
+  return {
+    rank: waiting.filter((each) => (compared(each) || compareTexts(each.node, self)) < 0).length,
+    successor: waiting.find((each) => compared(each) < 0)?.node ?? '',
+  }
+}
+
+const ownerCause = ({ service, isRunning }: Applicant, where: string): string =>
+  isRunning ? `the service ${titleOf(service)} has it ${where}` : keptText(service)
+
+function strangerCause(
+  { outcome, published }: Situation,
+  { context, base }: PlanDeps,
+): string | undefined {
+  if (outcome?.stranger) {
+    const { mac, freeAt } = outcome.stranger
+    if (freeAt === undefined) return `another machine answers for it, with the MAC address ${mac}`
+    const time = timeOfDay(freeAt + context.config.wallOffsetMs)
+    return `the machine with the MAC address ${mac} has answered for it, and must stay silent until ${time} UTC`
+  }
+  const witness = published.find(
+    ({ node, stranger, isRunning }) => stranger && isRunning && node !== context.config.self,
+  )
+  if (!witness) return undefined
+  const name = base.cluster.records.nameOf(witness.node)
+  return `${name} has heard the machine with the MAC address ${witness.stranger} answer for it; its status says more`
+}
+
+function timeOfDay(wallMs: number): string {
+  const seconds = wallMs / 1_000
+  const parts = [(seconds / 3_600) % 24, (seconds / 60) % 60, seconds % 60]
+  return parts.map((part) => `${Math.floor(part)}`.padStart(2, '0')).join(':')
+}

@@ -1,0 +1,136 @@
+/**
+ * Writes the rules by which the agent speaks ARP and neighbour discovery without a raw socket. It has the kernel look for
+ * a placeholder address, and a rule turns that request into a probe or an announcement. So the host's own neighbour entry
+ * for the LAN address is never touched. Other rules collect the MAC addresses that answer.
+ */
+
+import { type Address, address as addressOf } from '../../../../core/ip/address.ts'
+import {
+  ip,
+  isNameable,
+  type TableChain,
+  type TableContents,
+  type TableObjects,
+} from '../../../../core/kernel/tables/table.ts'
+
+export interface Probed {
+  readonly address: Address
+  /** This host's own address on that LAN. */
+  readonly host: Address
+  readonly ifindex: number
+  readonly link: string
+  /** The host must not answer requests for the address. */
+  readonly isMuted: boolean
+}
+
+export type Collected = 'claims' | 'callers'
+
+/** How long a MAC address stays in a set after its last packet. */
+export const collectedMs = 10_000
+
+export const setName = (kind: Collected, { family, value }: Address): string =>
+  `${kind}${family}_${value.toString(16)}`
+
+/**
+ * No neighbour has such an address: it lies in 0.0.0.0/8, 127.0.0.0/8 or 100::/64. In IPv6 it has the multicast group and
+ * the checksum of the LAN address, since a rule corrects neither.
+ */
+export function placeholderOf({ family, value }: Address, use: 'probe' | 'announce'): Address {
+  const mark = use === 'probe' ? 0n : 127n
+  if (family === 4) return addressOf(4, (mark << 24n) | (value & 0xff_ffffn))
+  const draft = (0x100n << 112n) | (mark << 48n) | (value & 0xffff_ffffn)
+  const balance = ((value % 0xffffn) - (draft % 0xffffn) + 0xffffn) % 0xffffn
+  return addressOf(6, draft | (balance << 32n))
+}
+
+export function probeContents(all: readonly Probed[]): TableContents {
+  const four = all.filter(({ address }) => address.family === 4)
+  const six = all.filter(({ address }) => address.family === 6)
+  const calls = all
+    .filter(({ isMuted }) => isMuted)
+    .map((each) => {
+      const to = `${ip[each.address.family]} daddr ${each.address.text}`
+      return `${to} ${on('iif', each)} meta pkttype host ${collect('callers', each)}`
+    })
+  return {
+    sets: [...setsOf('claims', six), ...setsOf('callers', all)],
+    chains: [
+      ...chain('prerouting', calls),
+      ...chain('input', six.flatMap(discoveryInput)),
+      ...chain('output', six.flatMap(discoveryOutput)),
+    ],
+    frames: {
+      sets: [...setsOf('claims', four), ...setsOf('callers', four)],
+      chains: [
+        ...chain('input', four.flatMap(arpInput)),
+        ...chain('output', four.flatMap(arpOutput)),
+      ],
+    },
+    marker: /set callers/,
+  }
+}
+
+function arpInput(probed: Probed): string[] {
+  const { address, isMuted } = probed
+  const request = `arp daddr ip ${address.text} arp operation request`
+  return [
+    `${on('iif', probed)} arp saddr ip ${address.text} ${collect('claims', probed, 'arp saddr ether')}`,
+    ...(isMuted
+      ? [
+          `${on('iif', probed)} ${request} arp saddr ip != ${address.text} ${collect('callers', probed, 'arp saddr ether')}`,
+          // A second interface on the same LAN would answer too.
+          `${request} drop`,
+        ]
+      : []),
+  ]
+}
+
+/** A probe from 0.0.0.0 would look like a conflict to a machine that is checking the address for itself (RFC 5227). */
+function arpOutput(probed: Probed): string[] {
+  const { address, host } = probed
+  const rewrite = (use: 'probe' | 'announce', sender: Address) =>
+    `${on('oif', probed)} arp daddr ip ${placeholderOf(address, use).text} arp saddr ip set ${sender.text} arp daddr ip set ${address.text}`
+  return [rewrite('probe', host), rewrite('announce', address)]
+}
+
+/** The target of a solicitation or an advertisement. */
+const target = '@th,64,128'
+const hexOf = ({ value }: Address): string => `0x${value.toString(16).padStart(32, '0')}`
+
+function discoveryInput(probed: Probed): string[] {
+  const about = (type: string) =>
+    `icmpv6 type nd-neighbor-${type} ${on('iif', probed)} ${target} ${hexOf(probed.address)}`
+  return [
+    `${about('advert')} ${collect('claims', probed)}`,
+    ...(probed.isMuted
+      ? [`${about('solicit')} ${collect('callers', probed)}`, `${about('solicit')} drop`]
+      : []),
+  ]
+}
+
+function discoveryOutput(probed: Probed): string[] {
+  const { address } = probed
+  const rewrite = (use: 'probe' | 'announce') =>
+    `icmpv6 type nd-neighbor-solicit ${on('oif', probed)} ${target} ${hexOf(placeholderOf(address, use))} ${target} set ${hexOf(address)}`
+  // An advertisement with the flag "override". The reserved bits `ddff` keep the checksum right.
+  const advertise = '@th,0,8 set 0x88 @th,32,32 set 0x2000ddff @th,192,8 set 0x02'
+  return [rewrite('probe'), `${rewrite('announce')} ${advertise} ip6 daddr set ff02::1`]
+}
+
+/** A saved rule set with an index cannot be loaded before its interface exists. */
+const on = (side: 'iif' | 'oif', { link, ifindex }: Probed): string =>
+  isNameable(link) ? `${side}name "${link}"` : `${side} ${ifindex}`
+
+const collect = (kind: Collected, { address }: Probed, mac = 'ether saddr'): string =>
+  `update @${setName(kind, address)} { ${mac} }`
+
+const setsOf = (kind: Collected, all: readonly Probed[]): TableObjects['sets'] =>
+  all.map(({ address }) => ({
+    name: setName(kind, address),
+    type: `type ether_addr; size 64; flags dynamic, timeout; timeout ${collectedMs / 1_000}s`,
+    elements: [],
+  }))
+
+/** Before connection tracking and the host's firewall. */
+const chain = (hook: string, rules: readonly string[]): TableChain[] =>
+  rules.length > 0 ? [{ name: hook, base: `type filter hook ${hook} priority -310`, rules }] : []

@@ -1,0 +1,98 @@
+/** Collects what the nodes of this site have published about LAN addresses. */
+
+import type { PortRange } from '../../../../core/addresses/label-text.ts'
+import type { Base } from '../../../../core/feature-part.ts'
+import { isDown, isGone } from '../../../../core/liveness/observations.ts'
+import { isSameSite, type NodeId } from '../../../../core/records/record.ts'
+import type { Context } from '../../../../core/step/context.ts'
+import type { Millis } from '../../../../core/step/rng.ts'
+import type { Directory } from '../directory.ts'
+import { graceSeconds, type LanOffer, type LanRequest, type Listing } from '../listing.ts'
+import { lifetimeMs } from './election.ts'
+import type { Applicant } from './sharing.ts'
+
+export interface Published extends LanRequest, Applicant {
+  readonly node: NodeId
+  readonly offer: LanOffer | undefined
+}
+
+const allPorts = (['tcp', 'udp', 'sctp'] as const).map(
+  (protocol): PortRange => ({ kind: 'range', protocol, first: 1, last: 65_535 }),
+)
+
+export class Requests {
+  readonly #context: Context
+  readonly #base: Base
+  readonly #directory: Directory
+  /** The services for which some node requests a LAN address. */
+  readonly #services = new Set<string>()
+
+  constructor(context: Context, base: Base, directory: Directory) {
+    this.#context = context
+    this.#base = base
+    this.#directory = directory
+  }
+
+  /** When the next address of a stopped agent expires. */
+  get expiryAt(): Millis {
+    const missed = this.#services.size > 0 ? [...this.#base.liveness.missed.values()] : []
+    const ends = missed.map(({ since }) => since + lifetimeMs)
+    return Math.min(...ends.filter((at) => at > this.#context.now))
+  }
+
+  indexed(name: string): void {
+    const listings = this.#directory.get(name)?.listings ?? []
+    if (listings.some(([, { lan, requests }]) => lan.length + requests.length > 0))
+      this.#services.add(name)
+    else this.#services.delete(name)
+  }
+
+  /** Another site may have a LAN with the same addresses. */
+  byAddress(): Map<string, Published[]> {
+    const { cluster, own } = this.#base
+    const isHere = (node: NodeId) =>
+      node === this.#context.config.self ||
+      isSameSite(cluster.records.record(node) ?? {}, own.underlay)
+    const all = [...this.#services]
+      .flatMap((service) => this.#directory.get(service)?.listings ?? [])
+      .flatMap(([node, listing]) => (isHere(node) ? this.#publishedIn(node, listing) : []))
+    return Map.groupBy(all, ({ address }) => address.text)
+  }
+
+  /** True if the node cannot have a LAN address, whatever its record says. */
+  isAway(node: NodeId): boolean {
+    return isGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lifetimeMs)
+  }
+
+  /** False once the node has been down for too long to keep its services' places in line. */
+  keepsPlace(node: NodeId): boolean {
+    return !this.#isDownFor(node, 1_000 * graceSeconds)
+  }
+
+  #isDownFor(node: NodeId, durationMs: Millis): boolean {
+    const missed = this.#base.liveness.missed.get(node)
+    return !!missed && isDown(missed.state) && this.#context.now >= missed.since + durationMs
+  }
+
+  #publishedIn(node: NodeId, { service, containers, lan, requests }: Listing): Published[] {
+    const isRunning = containers.length > 0 && !this.isAway(node)
+    return (requests.length > 0 ? requests : lan.map(impliedRequest)).map((request) => ({
+      ...request,
+      service,
+      node,
+      isRunning,
+      offer: lan.find(({ address }) => address.text === request.address.text),
+    }))
+  }
+}
+
+/** An agent of version 0.2.0 publishes only offers, shares no address, and leaves each with its holder's service. */
+const impliedRequest = ({ address, tenure }: LanOffer): LanRequest => ({
+  address,
+  since: tenure ? 1 : 2 ** 32,
+  behind: 2 ** 32,
+  ports: allPorts,
+  mac: '',
+  takenAt: tenure?.since ?? 0,
+  stranger: '',
+})

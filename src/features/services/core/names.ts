@@ -1,0 +1,63 @@
+/** Decides whether a DNS name leads to a service, or to containers that have the same name. */
+
+import type { Base } from '../../../core/feature-part.ts'
+import { type Address, isAmong } from '../../../core/ip/address.ts'
+import type { Problem } from '../../../core/note.ts'
+import type { ServiceAnswer } from '../../offers.ts'
+import type { Backends } from './backends.ts'
+import type { Service } from './directory.ts'
+import { dnsNameOf } from './labels.ts'
+import type { OwnContainer } from './own-containers.ts'
+
+export class ServiceNames {
+  readonly #base: Base
+  readonly #backends: Backends
+
+  constructor(base: Base, backends: Backends) {
+    this.#base = base
+    this.#backends = backends
+  }
+
+  /** A service with containers comes first, then running containers, then an empty service, and an imitation last. */
+  answerFor(name: string): ServiceAnswer | undefined {
+    const services = this.#backends.named(name)
+    if (services.length === 0) return undefined
+    const genuine = services.filter((service) => !isImitation(service.name))
+    const running = genuine.filter((service) => hasContainers(service))
+    if (running.length > 0) return { addresses: addressesOf(running), isFirm: true }
+    const containers = this.#containersOutside(services, name)
+    if (containers.length > 0) return { addresses: containers, isFirm: false }
+    return { addresses: addressesOf(genuine.length > 0 ? genuine : services), isFirm: false }
+  }
+
+  problems(containers: readonly OwnContainer[]): Problem[] {
+    if (!this.#base.offered.names) return []
+    return containers.flatMap(({ name: container, service }): Problem | [] => {
+      if (!isImitation(service)) return []
+      const name = dnsNameOf(service)
+      const services = this.#backends.named(name)
+      const isTaken =
+        services.some((each) => !isImitation(each.name)) ||
+        (services.length > 0 && this.#containersOutside(services, name).length > 0)
+      return isTaken ? { code: 'service-name-taken', container, name } : []
+    })
+  }
+
+  #containersOutside(services: readonly Service[], name: string): Address[] {
+    const members = services
+      .flatMap(({ listings }) => listings)
+      .flatMap(([, { containers }]) => containers)
+      .flatMap(({ backends }) => backends.map(({ address }) => address))
+    const named = this.#base.offered.names?.resolve({ name, project: '' }, 0) ?? []
+    return named.filter((address) => !isAmong(members, address))
+  }
+}
+
+/** A service without a project that is called `db.shop` looks like the service `db` of the project `shop`. */
+const isImitation = (service: string): boolean => service.includes('.') && !service.includes('/')
+
+const hasContainers = ({ listings }: Service): boolean =>
+  listings.some(([, { containers }]) => containers.length > 0)
+
+const addressesOf = (services: readonly Service[]): Address[] =>
+  services.flatMap(({ claims }) => claims.map(({ address }) => address))

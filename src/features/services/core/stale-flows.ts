@@ -1,0 +1,69 @@
+/** Decides which entries of the kernel's connection tracking lead to the wrong place. */
+
+import type { Address, Family } from '../../../core/ip/address.ts'
+import { gatewayOf } from '../../../core/ip/pool.ts'
+import type { Served } from './backends.ts'
+import { isIn } from './ranges.ts'
+import type { Layout } from './rules.ts'
+
+export interface HostLayout extends Omit<Layout, 'families' | 'spreads' | 'bridge'> {
+  /** The LAN addresses that this host has held. */
+  readonly formerlyHeld: readonly Address[]
+}
+
+export interface Flow {
+  readonly original: Readonly<Record<'from' | 'to', bigint>>
+  readonly reply: Readonly<Record<'from' | 'to', bigint>>
+  readonly protocol: number
+  readonly isAnswered: boolean
+}
+
+type FamilyFlow = Flow & { readonly family: Family }
+
+/** TCP and SCTP. */
+const connectionProtocols = [6, 132]
+
+/** A connection stays while its container lives. Other flows, and those without an answer, move to a ready container. */
+export function isStale(flow: FamilyFlow, layout: HostLayout, served: Served | undefined): boolean {
+  const { family, original, reply } = flow
+  const isCalled = isAt(family, original.to)
+  if (isIn(layout.ranges, { family, value: original.to }))
+    return (
+      !served?.living.has(reply.from) ||
+      mustMove(flow, layout, localTargets(flow, layout) ?? served.spread.targets)
+    )
+  const held = layout.lan.find(({ address, isHeld }) => isHeld && isCalled(address))
+  // The flow has begun while this host did not have the address.
+  if (reply.from === original.to) return held !== undefined
+  if (!held && !layout.formerlyHeld.some(isCalled)) return false
+  const targets = held?.forwards.flatMap((forward) => forward.targets) ?? []
+  return !layout.backends.some(isAt(family, reply.from)) || mustMove(flow, layout, targets)
+}
+
+function mustMove(flow: FamilyFlow, { sides }: HostLayout, targets: readonly Address[]): boolean {
+  const { family, original, reply, protocol, isAnswered } = flow
+  if (isAnswered && connectionProtocols.includes(protocol)) return false
+  const isCaller = isAt(family, original.from)
+  const [, own] = (isAnswered ? undefined : sides.find(([side]) => isCaller(side))) ?? []
+  // The container has called before the rules knew its side address.
+  if (own && own.value !== reply.to && own.value !== reply.from) return true
+  return !targets.some(isAt(family, reply.from))
+}
+
+/** An unanswered call may have begun while only another host had a container, which does not admit it. */
+function localTargets(
+  { family, original, isAnswered }: FamilyFlow,
+  { localCalls, subnets }: HostLayout,
+): readonly Address[] | undefined {
+  if (isAnswered) return undefined
+  return localCalls.find(
+    ({ caller, address }) =>
+      isAt(family, original.to)(address) &&
+      (caller === 'host' ? subnets.map(gatewayOf) : [caller]).some(isAt(family, original.from)),
+  )?.targets
+}
+
+const isAt =
+  (family: Family, value: bigint) =>
+  (address: Address): boolean =>
+    address.family === family && address.value === value

@@ -1,0 +1,40 @@
+/** Finds the containers that cannot answer the LAN, as with a default route on another network and a strict rp_filter. */
+
+import type { Address } from '../../../core/ip/address.ts'
+import { isEqual } from '../../../core/step/equal.ts'
+import type { DaemonContext } from '../../../daemon/hooks.ts'
+import { repeat } from '../../../ports/clock.ts'
+import type { AnswerCheck } from '../core/lan/lan.ts'
+import { handshake } from '../handshake.ts'
+
+const pauseMs = 5_000
+
+export function checkAnswers(
+  { clock, deliver }: Pick<DaemonContext, 'clock' | 'deliver'>,
+  wanted: () => readonly AnswerCheck[],
+  closing: AbortSignal,
+): { stop(): Promise<void> } {
+  let reported: readonly Address[] = []
+  return repeat(clock, async () => {
+    const dropped = await findUnanswering(wanted(), closing)
+    if (!closing.aborted && !isEqual(dropped, reported))
+      deliver({ type: 'lan-answers-checked', dropped })
+    reported = dropped
+    return pauseMs
+  })
+}
+
+async function findUnanswering(
+  checks: readonly AnswerCheck[],
+  closing: AbortSignal,
+): Promise<Address[]> {
+  const found = checks.map(async (check) => {
+    const { address, port } = check
+    const isSilent = async () => (await handshake(check, closing)).answer === 'none'
+    if (!(await isSilent())) return []
+    // A container that is only busy or gone does not answer its gateway between two silences.
+    const { answer } = await handshake({ address, port }, closing)
+    return (answer === 'accepted' || answer === 'refused') && (await isSilent()) ? [address] : []
+  })
+  return (await Promise.all(found)).flat()
+}

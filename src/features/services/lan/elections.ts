@@ -1,0 +1,119 @@
+/** Runs the elections for LAN addresses. */
+
+import type { Address } from '../../../core/ip/address.ts'
+import { isEqual } from '../../../core/step/equal.ts'
+import type { Millis } from '../../../core/step/rng.ts'
+import type { DaemonContext } from '../../../daemon/hooks.ts'
+import { repeat } from '../../../ports/clock.ts'
+import { type Candidacy, Election, isConfirmed } from '../core/lan/election.ts'
+import type { Contest } from '../core/lan/lan.ts'
+import type { LanKernel } from './kernel.ts'
+
+interface ElectionDeps {
+  readonly kernel: LanKernel
+  /** Undefined until the kernel has been read. */
+  contests(): readonly Contest[] | undefined
+  guarded(subject: string, task: () => Promise<void>): () => Promise<void>
+}
+
+interface Running {
+  readonly address: Address
+  readonly election: Election
+  /** As of the last step. */
+  candidacy: Candidacy | undefined
+  observedAt: Millis
+  /** A probe may not have been sent, so silence proves nothing. */
+  hasFailed: boolean
+}
+
+const stepMs = 25
+/** Nothing reports a new gateway or MAC address. */
+const readMs = 30_000
+
+export function runElections(
+  { operator, clock, deliver, wallMs, log }: DaemonContext,
+  { kernel, contests, guarded }: ElectionDeps,
+): { wake(): void; close(): Promise<void> } {
+  const running = new Map<string, Running>()
+  let reported: unknown
+  let read = { places: '', at: 0 }
+  let stepping: ReturnType<typeof repeat> | undefined
+
+  const report = (): void => {
+    const now = clock.now()
+    const outcomes = [...running].map(
+      ([text, { election }]) => [text, election.outcome(now)] as const,
+    )
+    if (!isEqual(outcomes, reported)) deliver({ type: 'lan-elected', outcomes: new Map(outcomes) })
+    reported = outcomes
+  }
+
+  const readLan = guarded('read the interfaces and gateways of the LAN', async () => {
+    const addresses = [...running.values()].map(({ address }) => address)
+    deliver({ type: 'lan-read', ...(await kernel.read(addresses)) })
+  })
+
+  const advance = async (one: Running, candidacy: Candidacy | undefined): Promise<void> => {
+    const { address, election, observedAt } = one
+    const now = clock.now()
+    if (now < election.dueAt && isEqual(candidacy, one.candidacy)) return
+    const { tenure } = election.outcome(now)
+    const isMuted = tenure !== undefined && !isConfirmed(tenure)
+    const observation = candidacy && (await kernel.observe(address, { since: observedAt, isMuted }))
+    one.candidacy = candidacy
+    one.observedAt = now
+    const moves = election.step(candidacy, one.hasFailed ? undefined : observation, clock.now())
+    if (moves.includes('release')) log.info(`released the LAN address ${address.text}`)
+    if (moves.includes('hold') && !tenure) log.info(`took the LAN address ${address.text}`)
+    // The core must know that the address is this agent's before the kernel reports it.
+    report()
+    one.hasFailed = true
+    for (const move of moves) await kernel.perform(move, { address, ifindex: election.ifindex })
+    one.hasFailed = false
+  }
+
+  const step = guarded('hold a LAN address', async () => {
+    const all = contests()
+    if (!all) return
+    const now = clock.now()
+    for (const { address, earlier } of all.filter((each) => !running.has(each.address.text))) {
+      const election = new Election({ ...earlier, wallMs: wallMs() }, now)
+      running.set(address.text, {
+        address,
+        election,
+        candidacy: undefined,
+        observedAt: now,
+        hasFailed: false,
+      })
+    }
+    const places = all
+      .map(({ address, candidacy }) => `${address.text} ${candidacy?.ifindex}`)
+      .join()
+    if (places !== '' && (places !== read.places || now >= read.at + readMs)) {
+      read = { places, at: now }
+      void readLan()
+    }
+    for (const [text, one] of running) {
+      const contest = all.find(({ address }) => address.text === text)
+      await advance(one, contest?.candidacy)
+      if (!contest) running.delete(text)
+    }
+    report()
+  })
+
+  return {
+    wake() {
+      stepping ??= repeat(clock, async () => {
+        await step()
+        if (running.size > 0 || !reported) return stepMs
+        stepping = undefined
+        return undefined
+      })
+    },
+    async close() {
+      await stepping?.stop()
+      // Otherwise the addresses outlast a restart.
+      if (operator.view().phase === 'left') await step()
+    },
+  }
+}

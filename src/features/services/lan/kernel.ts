@@ -1,0 +1,153 @@
+/** Adds and removes LAN addresses, and sends and reads their probes through the rules of probe-rules.ts. */
+
+import { readAddress, writeAddress } from '../../../adapters/netlink/address-message.ts'
+import { allOf, dump } from '../../../adapters/netlink/dump.ts'
+import { valueAt } from '../../../adapters/netlink/interner.ts'
+import type { MessageWriter } from '../../../adapters/netlink/message.ts'
+import { writeNeighbourRequest } from '../../../adapters/netlink/neighbour-message.ts'
+import { macText } from '../../../adapters/netlink/peer-macs.ts'
+import { dumpLinks } from '../../../adapters/netlink/reader.ts'
+import { gatewaysAt, readRoute } from '../../../adapters/netlink/route-message.ts'
+import * as rt from '../../../adapters/netlink/rtnetlink.ts'
+import { dumpElements } from '../../../adapters/netlink/set-elements.ts'
+import { failureOf, NetlinkError, RequestSocket } from '../../../adapters/netlink/socket.ts'
+import { type Address, bitsOf } from '../../../core/ip/address.ts'
+import type { Millis } from '../../../core/step/rng.ts'
+import { firewallName } from '../../../core/text/device-names.ts'
+import type { Clock } from '../../../ports/clock.ts'
+import { codeOf } from '../../../ports/thrown.ts'
+import { lifetimeMs, type Move, type Observation } from '../core/lan/election.ts'
+import type { LanFacts } from '../core/lan/lan.ts'
+import { type Collected, collectedMs, placeholderOf, setName } from '../core/lan/probe-rules.ts'
+import { lanTable } from '../core/table.ts'
+
+interface LanKernelDeps {
+  readonly socket: RequestSocket
+  readonly clock: Clock
+  readonly protocol: number
+}
+
+interface Neighbour {
+  readonly address: Address
+  readonly ifindex: number
+}
+
+/** NTF_USE, above the state in the header's last word: the kernel solicits the neighbour as if it had a packet for it. */
+const useWord = 1 << 16
+/** The kernel's clock may be this coarse. */
+const tickMs = 10
+
+export class LanKernel {
+  readonly #deps: LanKernelDeps
+  #netfilter: RequestSocket | undefined
+
+  constructor(deps: LanKernelDeps) {
+    this.#deps = deps
+  }
+
+  async read(addresses: readonly Address[]): Promise<LanFacts> {
+    const { socket } = this.#deps
+    const gateways = new Set<Address>()
+    for (const [family, wanted] of Map.groupBy(addresses, (each) => each.family)) {
+      await dump(socket, allOf(rt.messageType.getRoute, family, 0, 0), (message) => {
+        const route = readRoute(message)
+        if (route?.family !== family) return
+        const places = [route.gatewayAt, ...gatewaysAt(route)].filter(Boolean)
+        const values = places.map((at) => valueAt(message.data, family, at))
+        for (const each of wanted) if (values.includes(each.value)) gateways.add(each)
+      })
+    }
+    const links = await dumpLinks(socket)
+    const macs = new Map(links.map(({ ifindex, mac }) => [ifindex, macText(mac)]))
+    return { macs, gateways: [...gateways] }
+  }
+
+  /** Resolves with undefined while the rules are missing. */
+  async observe(
+    address: Address,
+    { since, isMuted }: { since: Millis; isMuted: boolean },
+  ): Promise<Observation | undefined> {
+    const { clock, protocol } = this.#deps
+    const table = firewallName(protocol) + lanTable.suffix
+    const macsIn = async (family: 'arp' | 'inet', kind: Collected): Promise<string[]> => {
+      this.#netfilter ??= new RequestSocket(32_768, { protocol: rt.protocolNetfilter })
+      const all = await dumpElements(this.#netfilter, {
+        family,
+        table,
+        set: setName(kind, address),
+      })
+      const ageMsMax = clock.now() - since + tickMs
+      return all.flatMap(({ key, leftMs }) =>
+        collectedMs - leftMs <= ageMsMax ? macText(key) : [],
+      )
+    }
+    const family = address.family === 4 ? 'arp' : 'inet'
+    try {
+      let isCalled = false
+      for (const each of isMuted ? new Set([family, 'inet'] as const) : [])
+        isCalled ||= (await macsIn(each, 'callers')).length > 0
+      return { claims: await macsIn(family, 'claims'), isCalled }
+    } catch (thrown) {
+      if (codeOf(thrown) === 'ENOENT') return undefined
+      throw thrown
+    }
+  }
+
+  async perform(move: Move, { address, ifindex }: Neighbour): Promise<void> {
+    const { socket, protocol } = this.#deps
+    if (move === 'probe' || move === 'announce')
+      return this.#solicit({ address: placeholderOf(address, move), ifindex })
+    const length = bitsOf(address.family)
+    const own = { ...address, ifindex, length, protocol, role: 'floating', lifetimeMs } as const
+    if (move === 'release') return socket.ask((writer) => writeAddress(writer, 'remove', own))
+    if (await this.#comesFirst({ address, ifindex }))
+      await socket.askEach(['remove', 'add'] as const, (writer, action) =>
+        writeAddress(writer, action, own),
+      )
+    await socket.perform(address.text, (writer) => writeAddress(writer, 'add', own))
+  }
+
+  async close(): Promise<void> {
+    await this.#netfilter?.close()
+  }
+
+  /**
+   * IPv4 takes an interface's first address as a source. The LAN address gets there if a DHCP client adds the host's
+   * address again, or if an agent of version 0.2.0 has added it with the scope `link`.
+   */
+  async #comesFirst({ address, ifindex }: Neighbour): Promise<boolean> {
+    if (address.family === 6) return false
+    const all = await dump(this.#deps.socket, allOf(rt.messageType.getAddress, 4, 0), (message) => {
+      const facts = readAddress(message)
+      if (facts?.ifindex !== ifindex) return undefined
+      return { ...facts, value: valueAt(message.data, 4, facts.addressAt) }
+    })
+    const place = all.findIndex(({ value }) => value === address.value)
+    const ofHost = all.findIndex(
+      ({ length, scope }) => length < 32 && scope === rt.routeScope.universe,
+    )
+    return place >= 0 && place < ofHost
+  }
+
+  /** The entry goes in the same exchange, because the kernel would repeat its request. */
+  async #solicit(neighbour: Neighbour): Promise<void> {
+    let failure: string | undefined
+    await this.#deps.socket.askEach(
+      ['use', 'remove'],
+      (writer, action) =>
+        action === 'use'
+          ? writeSolicitation(writer, neighbour)
+          : writeNeighbourRequest(writer, 'delNeighbour', neighbour),
+      (message) => {
+        failure ??= failureOf(message)
+      },
+    )
+    if (failure) throw new NetlinkError(failure, 'the kernel sends no probe')
+  }
+}
+
+function writeSolicitation(writer: MessageWriter, { address, ifindex }: Neighbour): void {
+  writer.begin(rt.messageType.newNeighbour, rt.messageFlag.create)
+  writer.header(address.family, ifindex, useWord)
+  writer.attributeAddress(rt.neighbourAttribute.destination, address.family, address.value)
+}
