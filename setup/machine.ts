@@ -24,6 +24,9 @@ const needs = {
   'musl-tools': ['musl-gcc'],
   nginx: ['nginx'],
   dnsperf: ['dnsperf'],
+  // For the guide on reverse proxies.
+  caddy: ['caddy'],
+  haproxy: ['haproxy'],
   // For encryption where the kernel has none, and for a VPN as the underlay.
   'wireguard-go': ['wireguard-go'],
   'wireguard-tools': ['wg'],

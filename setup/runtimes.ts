@@ -15,6 +15,7 @@ const versions: Readonly<Record<string, string>> = {
   netavark: '1.17.2',
   'docker-compose': '5.5.1',
   grpcurl: '1.9.3',
+  traefik: '3.7.1',
 }
 
 export const runtimesDirectory = join(import.meta.dirname, '../node_modules/.cache/runtimes')

@@ -176,13 +176,16 @@ test('starling is a guest', (t) =>
       await h1.sh(`${compose} down`)
     })
 
-    await t.test('nginx finds a container by its full name', async () => {
-      const settings = `events {} http { access_log off; server { listen 81; location / { ${guide('nginx')} } } }`
-      await h1.write('/root/nginx.conf', settings)
-      await h1.sh(
-        `docker cp nginx.conf shop-web-1:/; ${inWeb} nginx -e stderr -c /nginx.conf 2> /dev/null`,
+    await t.test('the host resolves full names with the line for resolv.conf', async () => {
+      const line = blockOf('docs/guides/names.md', 'On the host')
+      await h1.sh(`sed -i '1i ${line}' /etc/resolv.conf`)
+      const address = await h2.sh('docker exec app hostname -i')
+      assert.equal(
+        await h1.sh('getent hosts app.shop.starling.internal | cut -d " " -f 1'),
+        address,
       )
-      assert.equal(await h1.sh(`${inWeb} ${whoIs('localhost:81')}`), await idOf(h2, '^app'))
+      assert.match(await h1.sh('getent hosts example.test'), new RegExp(outside))
+      await h1.sh('sed -i 1d /etc/resolv.conf')
     })
 
     await followServices(t, [h1, h2], lan)
@@ -199,7 +202,9 @@ test('starling is a guest', (t) =>
 
     await t.test('while the agent is stopped, and when it returns', async () => {
       const withoutAgent = async () => {
-        await h1.sh('docker run -d --name gone --network starling --network-alias web.shop nginx')
+        await h1.sh(
+          'docker run -d --name gone --hostname box --network starling -l starling.address=auto -l starling.check=80 nginx',
+        )
         await eventually(h1, 'starling names', /^gone /m)
         await h1.sh('systemctl stop starling')
         const removal = h1.sh('docker rm -f gone')
@@ -210,6 +215,7 @@ test('starling is a guest', (t) =>
         await removal
         await h1.sh('systemctl start starling')
         await eventually(h1, 'starling names; starling ip list', /^(?!.*gone)/s)
+        await eventually(h1, 'starling services gone --forget')
       }
       const dockerFirst = async () => {
         await h2.sh(`docker rm -f cache app; systemctl stop docker; systemctl stop starling

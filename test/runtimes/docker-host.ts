@@ -81,8 +81,13 @@ export class DockerHost extends Shell {
     return this.#booted.run('bash', '-eo', 'pipefail', '-c', `exec < /dev/null; cd\n${script}`)
   }
 
+  /** Returns where this machine sees one of the host's files. */
+  pathOf(file: string): string {
+    return join(this.#debian.root, file)
+  }
+
   async write(file: string, text: string): Promise<void> {
-    const path = join(this.#debian.root, file)
+    const path = this.pathOf(file)
     await mkdir(dirname(path), { recursive: true })
     await writeFile(path, text)
   }

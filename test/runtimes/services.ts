@@ -8,6 +8,7 @@ import { until } from '../../simulations/lab/poll.ts'
 import type { DockerHost } from './docker-host.ts'
 import { blockOf } from './guide.ts'
 import { eventually } from './machine.ts'
+import { followProxies } from './proxies.ts'
 
 const guide = blockOf.bind(null, 'docs/guides/services.md')
 const compose = 'docker compose --project-directory store'
@@ -80,6 +81,8 @@ export async function followServices(
     },
   )
 
+  await followProxies(t, h2)
+
   await t.test('an update of the service loses no request', async () => {
     await using requests = await startRequests(lan, url)
     for (const line of guide('Update without losing requests').split('\n')) {
@@ -113,8 +116,10 @@ export async function followServices(
       await h2.sh('docker pause store-api-1')
       await shows(/on h2 .*it is paused/)
       await h2.sh(
-        `docker unpause store-api-1; docker rm -f migrate; rm store/*.override.yml; ${compose} up -d api`,
+        `rm /proc/$(docker inspect -f {{.State.Pid}} store-api-1)/root/tmp/well; docker unpause store-api-1`,
       )
+      await shows(/on h2 .*its health check fails/)
+      await h2.sh(`docker rm -f migrate; rm store/*.override.yml; ${compose} up -d api`)
       await bothReady(h1)
     },
   )
@@ -169,7 +174,7 @@ export async function followServices(
       await eventually(
         host,
         'nft list tables; ip route; ip address',
-        /^(?!.*(inet starling-services|1\.200|10\.63))/s,
+        /^(?!.*(inet starling-services|starling-lan|1\.200|10\.63))/s,
       )
   })
 }

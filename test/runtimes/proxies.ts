@@ -1,0 +1,74 @@
+/** Runs the lines of docs/guides/proxies.md with the real programs, in front of the store's `api` on two hosts. */
+
+import { cp } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { TestContext } from 'node:test'
+import { runtimesDirectory } from '../../setup/runtimes.ts'
+import { copyPrograms } from '../../simulations/chaos/image.ts'
+import type { DockerHost } from './docker-host.ts'
+import { blockOf } from './guide.ts'
+import { eventually } from './machine.ts'
+
+const guide = blockOf.bind(null, 'docs/guides/proxies.md')
+const ofDocker = (index: number) => blockOf('docs/guides/docker.md', 'Change your own file', index)
+const indented = (text: string): string => text.replace(/^/gm, '    ')
+
+const programs = {
+  // Without kept connections, requests spread even if they come one by one.
+  traefik: {
+    settings: '',
+    words:
+      '--providers.docker.exposedbydefault=false --global.checknewversion=false --serverstransport.maxidleconnsperhost=-1',
+  },
+  caddy: {
+    settings: `:80 {\n${guide('Caddy')}\n}`,
+    words: 'run --adapter caddyfile --config FILE',
+  },
+  haproxy: {
+    settings: `defaults\nmode http\nfrontend web\nbind :80\ndefault_backend api\n${guide('HAProxy')}`,
+    words: '-n 100 -f FILE',
+  },
+  nginx: {
+    settings: `daemon off; events {} http { access_log off; server { location / { ${guide('nginx')} } } }`,
+    words: '-e stderr -c FILE',
+  },
+  prometheus: {
+    settings: guide('Prometheus'),
+    words: '--web.listen-address :80 --config.file FILE',
+  },
+}
+
+const serviceOf = (name: string, words: string): string => `
+  ${name}:
+    image: nginx
+    command: ${name} ${words.replace('FILE', `/edge/${name}.conf`)}
+    environment: [PATH=/edge/bin:/edge/sbin:/bin:/usr/sbin, LD_LIBRARY_PATH=/edge/lib/x86_64-linux-gnu]
+    volumes: [.:/edge, /run/docker.sock:/var/run/docker.sock]
+${indented(ofDocker(0))}
+${name === 'traefik' ? indented(guide('Traefik')) : ''}`
+
+export async function followProxies(t: TestContext, host: DockerHost): Promise<void> {
+  await copyPrograms(host.pathOf('/root/edge'), ['caddy', 'haproxy', 'prometheus'])
+  await cp(join(runtimesDirectory, 'bin/traefik'), host.pathOf('/root/edge/bin/traefik'))
+  const all = Object.entries(programs)
+  for (const [name, { settings }] of all)
+    await host.write(`/root/edge/${name}.conf`, `${settings}\n`)
+  const services = all.map(([name, { words }]) => serviceOf(name, words)).join('')
+  await host.write('/root/edge/docker-compose.yml', `services:${services}\n${ofDocker(1)}\n`)
+  await host.sh('docker compose --project-directory edge up -d')
+  const get = 'busybox wget -qO- --header "Host: api.example.com" http://127.0.0.1'
+  for (const [name] of all) {
+    const backends =
+      name === 'prometheus'
+        ? `${get}/api/v1/targets | grep -o "scrapeUrl[^,]*"`
+        : `for i in $(seq 20); do ${get}; done | cut -d " " -f 1`
+    await t.test(`${name} finds the containers of both hosts`, async () => {
+      await eventually(
+        host,
+        `docker exec edge-${name}-1 sh -c '${backends}' | sort -u | wc -l`,
+        /^2$/,
+      )
+    })
+  }
+  await host.sh('docker compose --project-directory edge down -t 0; rm -r edge')
+}
