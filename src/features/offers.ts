@@ -103,7 +103,7 @@ export interface ServicesView {
   /** Expects a full name without the domain. Empty unless a service has it. */
   addressesOf(name: string): readonly Address[]
   /** Expects the same. Undefined unless a service has the name. */
-  answerFor(name: string): ServiceAnswer | undefined
+  answerFor(name: string, turn: number): ServiceAnswer | undefined
   nameOf(address: Address): string | undefined
   all(): Iterable<ServiceView>
 }

@@ -112,7 +112,8 @@ function addressRecords(
 
 function addressesOf(names: NamesView, name: string, asker: Asker): readonly Address[] {
   const { project, services } = asker
-  const ofProject = project === '' ? undefined : services?.answerFor(`${name}.${project}`)
+  const ofProject =
+    project === '' ? undefined : services?.answerFor(`${name}.${project}`, asker.turn)
   // The project's own network has only this host's containers of a service.
   if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)

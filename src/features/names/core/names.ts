@@ -101,7 +101,7 @@ class Names implements FeaturePart, NamesView {
 
   resolve(asked: NameQuery, turn: number): Address[] {
     for (const name of scoped(asked)) {
-      const ofService = asked.services?.answerFor(name)?.addresses ?? []
+      const ofService = asked.services?.answerFor(name, turn)?.addresses ?? []
       const found = ofService.length > 0 ? [...ofService] : this.#find(name, turn)
       if (found) return found
     }

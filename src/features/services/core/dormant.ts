@@ -57,7 +57,7 @@ class Dormant implements FeaturePart {
           return loaded()?.size ?? 0
         },
         addressesOf: (name) => loaded()?.addressesOf(name) ?? [],
-        answerFor: (name) => loaded()?.answerFor(name),
+        answerFor: (name, turn) => loaded()?.answerFor(name, turn),
         nameOf: (address) => loaded()?.nameOf(address),
         all: () => loaded()?.all() ?? [],
       },

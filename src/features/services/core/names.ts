@@ -19,13 +19,13 @@ export class ServiceNames {
   }
 
   /** A service with containers comes first, then running containers, then an empty service, and an imitation last. */
-  answerFor(name: string): ServiceAnswer | undefined {
+  answerFor(name: string, turn: number): ServiceAnswer | undefined {
     const services = this.#backends.named(name)
     if (services.length === 0) return undefined
     const genuine = services.filter((service) => !isImitation(service.name))
     const running = genuine.filter((service) => hasContainers(service))
     if (running.length > 0) return { addresses: addressesOf(running), isFirm: true }
-    const containers = this.#containersOutside(services, name)
+    const containers = this.#containersOutside(services, name, turn)
     if (containers.length > 0) return { addresses: containers, isFirm: false }
     return { addresses: addressesOf(genuine.length > 0 ? genuine : services), isFirm: false }
   }
@@ -43,12 +43,12 @@ export class ServiceNames {
     })
   }
 
-  #containersOutside(services: readonly Service[], name: string): Address[] {
+  #containersOutside(services: readonly Service[], name: string, turn = 0): Address[] {
     const members = services
       .flatMap(({ listings }) => listings)
       .flatMap(([, { containers }]) => containers)
       .flatMap(({ backends }) => backends.map(({ address }) => address))
-    const named = this.#base.offered.names?.resolve({ name, project: '' }, 0) ?? []
+    const named = this.#base.offered.names?.resolve({ name, project: '' }, turn) ?? []
     return named.filter((address) => !isAmong(members, address))
   }
 }

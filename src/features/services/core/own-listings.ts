@@ -6,7 +6,6 @@ import type { Pool } from '../../../core/ip/pool.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { Context } from '../../../core/step/context.ts'
-import type { Millis } from '../../../core/step/rng.ts'
 import type { Directory } from './directory.ts'
 import { keptText, titleOf } from './labels.ts'
 import { type AddressClaim, emptyListing, graceSeconds, type Listing, linesOf } from './listing.ts'
@@ -29,8 +28,6 @@ export class OwnListings {
   readonly #context: Context
   readonly #world: ListingWorld
   #listings: Map<string, Listing>
-  /** By a refused service and its address: since when the owner has had no container. */
-  #waits = { before: new Map<string, Millis>(), now: new Map<string, Millis>() }
 
   constructor(context: Context, world: ListingWorld) {
     this.#context = context
@@ -80,7 +77,6 @@ export class OwnListings {
     // Whether a service has containers decides which of its claims count.
     this.#settle()
     const chosen = new Set<string>()
-    this.#waits = { before: this.#waits.now, now: new Map() }
     for (const [service, listing] of this.#listings) {
       if (listing.containers.length + listing.until === 0) continue
       const claims = this.#context.config.pools.flatMap(
@@ -105,7 +101,7 @@ export class OwnListings {
       hadContainers || old.until === 0 || old.until > fresh + graceSeconds ? fresh : old.until
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
     const isOver = until <= now || until <= directory.forgetsOf(service)
-    const isInGrace = until >= now + keptSeconds - graceSeconds
+    const isInGrace = this.#isInGrace(until)
     // Afterwards, a node leaves the address to those that still have containers.
     if (isOver || (isServed && !isInGrace)) return undefined
     return { ...old, containers: [], lan: [], requests: isInGrace ? old.requests : [], until }
@@ -142,16 +138,27 @@ export class OwnListings {
    */
   #mustWait(service: string, address: Address): boolean {
     const { directory } = this.#world
-    const { now } = this.#context
     const owner = directory.ownerOf(address) ?? service
     if (owner === service) return false
-    const claims = directory.claimsOn(address)
-    if (claims.some((each) => each.service === owner && each.hasContainers)) return true
-    if (!claims.some((each) => each.service === service)) return false
-    const key = `${service} ${address.text}`
-    const since = this.#waits.before.get(key) ?? now
-    this.#waits.now.set(key, since)
-    return now < since + 1_000 * graceSeconds
+    if (directory.claimsOn(address).some((each) => each.service === owner && each.hasContainers))
+      return true
+    const own = (directory.get(service)?.listings ?? [])
+      .flatMap(([, { claims }]) => claims)
+      .filter((claim) => claim.address.text === address.text)
+    const wasRefused = own.length > 0 && own.every(({ isPinned }) => !isPinned)
+    return wasRefused && this.#isBeingReplaced(owner)
+  }
+
+  #isBeingReplaced(service: string): boolean {
+    const listings = this.#world.directory.get(service)?.listings.map(([, each]) => each) ?? []
+    return (
+      listings.every(({ containers }) => containers.length === 0) &&
+      listings.some(({ until }) => this.#isInGrace(until))
+    )
+  }
+
+  #isInGrace(until: number): boolean {
+    return until >= this.#seconds + keptSeconds - graceSeconds
   }
 
   #problemsOf({ name: container, service, labels }: OwnContainer): Problem[] {
@@ -172,7 +179,7 @@ export class OwnListings {
           ? `it lies in the subnet of ${holder}`
           : owner === undefined || owner === service
             ? `an older container of that service asks for ${present?.text}`
-            : this.#waits.now.has(`${service} ${pinned.text}`)
+            : this.#isBeingReplaced(owner)
               ? keptText(owner)
               : `the service ${titleOf(owner)} has it`
       const asked = pinned?.text ?? 'auto'

@@ -185,7 +185,7 @@ class Services implements FeaturePart, ServicesView, Work {
     return this.#ruleset.written
   }
 
-  /** Waits for the rule that hides them from the applications, unless the kernel is not going to have that. */
+  /** Waits for the rule that hides them from the applications, unless the rule cannot be loaded. */
   get checks(): Check[] {
     if (this.isPending) return []
     return this.#containers.flatMap(({ leases, labels: { check } }) =>
@@ -222,8 +222,8 @@ class Services implements FeaturePart, ServicesView, Work {
     return this.#backends.named(name).flatMap(({ claims }) => claims.map(({ address }) => address))
   }
 
-  answerFor(name: string): ServiceAnswer | undefined {
-    return this.#names.answerFor(name)
+  answerFor(name: string, turn: number): ServiceAnswer | undefined {
+    return this.#names.answerFor(name, turn)
   }
 
   nameOf(address: Address): string | undefined {
@@ -379,7 +379,7 @@ class Services implements FeaturePart, ServicesView, Work {
     this.#ownDueAt = now + reviewMs
     this.#containers = containers
     this.#sides = sidesOf(leases, { isolates: this.#isolates })
-    // The last run's list says more than leases that cannot be read, or a kernel that has not been.
+    // Keep the previous run's list until both the leases and the kernel have been read.
     if (this.#base.ipam.isUnreadable || !this.#context.isMet('kernel')) {
       this.#list.text = linesOf(this.#own.all).join('\n')
       return

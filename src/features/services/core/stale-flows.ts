@@ -33,7 +33,7 @@ export function isStale(flow: FamilyFlow, layout: HostLayout, served: Served | u
       mustMove(flow, layout, localTargets(flow, layout) ?? served.spread.targets)
     )
   const held = layout.lan.find(({ address, isHeld }) => isHeld && isCalled(address))
-  // The flow has begun while this host did not have the address.
+  // The flow began while this host did not have the address.
   if (reply.from === original.to) return held !== undefined
   if (!held && !layout.formerlyHeld.some(isCalled)) return false
   const targets = held?.forwards.flatMap((forward) => forward.targets) ?? []
@@ -45,7 +45,7 @@ function mustMove(flow: FamilyFlow, { sides }: HostLayout, targets: readonly Add
   if (isAnswered && connectionProtocols.includes(protocol)) return false
   const isCaller = isAt(family, original.from)
   const [, own] = (isAnswered ? undefined : sides.find(([side]) => isCaller(side))) ?? []
-  // The container has called before the rules knew its side address.
+  // The container called before the rules knew its side address.
   if (own && own.value !== reply.to && own.value !== reply.from) return true
   return !targets.some(isAt(family, reply.from))
 }
@@ -57,7 +57,8 @@ function localTargets(
 ): readonly Address[] | undefined {
   if (isAnswered) return undefined
   return localCalls.find(
-    ({ caller, address }) =>
+    ({ caller, address, except }) =>
+      except.length === 0 &&
       isAt(family, original.to)(address) &&
       (caller === 'host' ? subnets.map(gatewayOf) : [caller]).some(isAt(family, original.from)),
   )?.targets

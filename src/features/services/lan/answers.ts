@@ -32,7 +32,7 @@ async function findUnanswering(
     const { address, port } = check
     const isSilent = async () => (await handshake(check, closing)).answer === 'none'
     if (!(await isSilent())) return []
-    // A container that is only busy or gone does not answer its gateway between two silences.
+    // A container that has gone would not answer its gateway either.
     const { answer } = await handshake({ address, port }, closing)
     return (answer === 'accepted' || answer === 'refused') && (await isSilent()) ? [address] : []
   })

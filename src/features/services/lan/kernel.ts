@@ -129,7 +129,7 @@ export class LanKernel {
     return place >= 0 && place < ofHost
   }
 
-  /** The entry goes in the same exchange, because the kernel would repeat its request. */
+  /** The entry is deleted in the same batch, because the kernel would repeat its request. */
   async #solicit(neighbour: Neighbour): Promise<void> {
     let failure: string | undefined
     await this.#deps.socket.askEach(

@@ -26,7 +26,7 @@ class Member {
   isReady = true
   isFrozen = false
   hasRules = true
-  successor = ''
+  hasSuccessor = false
   expiresAt = 0
   arrived = { claims: [] as string[], isCalled: false }
   candidacy = ''
@@ -108,7 +108,7 @@ class Lan {
     this.heard.add(member)
   }
 
-  #candidacyOf({ host, mac, gossip, records, successor }: Member): Candidacy {
+  #candidacyOf({ host, mac, gossip, records, hasSuccessor }: Member): Candidacy {
     const rivals = [...records].map(([other, record]) => ({
       ...record,
       mac: other.mac,
@@ -121,7 +121,7 @@ class Lan {
       host,
       mac,
       rivals,
-      successor,
+      hasSuccessor,
       mayTake: true,
       isCutOff: connected.length === 0,
       rank: connected.filter(({ isBefore, isReady, tenure }) => isBefore && isReady && !tenure)
@@ -196,12 +196,12 @@ test('silence proves nothing while the rules for probes are missing', () => {
   assert.deepEqual([lan.holders, lan.takes], [[0], 1])
 })
 
-test('a successor that does not take the address gets only one chance', () => {
+test('a successor that does not take the address gets further chances, ever more rarely', () => {
   const lan = settled(2)
   lan.members[1].isFrozen = true
-  lan.members[0].successor = 'the other'
-  lan.pass(60_000)
-  assert.deepEqual([lan.holders, lan.takes], [[0], 2])
+  lan.members[0].hasSuccessor = true
+  lan.pass(300_000)
+  assert.deepEqual([lan.holders, lan.takes], [[0], 4])
 })
 
 test('a split of only the LAN leaves a holder in each part, and one of only the cluster changes nothing', () => {
@@ -250,6 +250,16 @@ test('the holder gives way to another machine within 6 s, but not to a single pa
   lan.pass(60_000)
   assert.equal(lan.takes, 1)
   assert.equal(lan.members[0].election.outcome(lan.now).stranger?.mac, strangerMac)
+})
+
+test('a stray packet during a move delays it only by seconds', () => {
+  const lan = settled(2)
+  for (const member of lan.members) member.isReady = false
+  lan.pass(1_000)
+  lan.members[0].isReady = true
+  lan.members[0].arrived.claims.push(strangerMac)
+  lan.pass(3_000)
+  assert.deepEqual(lan.holders, [0])
 })
 
 test('whatever happens, one holder remains once it is over, and has announced itself last', () => {

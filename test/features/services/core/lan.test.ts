@@ -74,7 +74,7 @@ test('the host that serves the older services comes first, and a service that it
   run(table, b, 'mail.shop', on(a, '25'))
   run(table, a, 'admin.shop', on(a, '81'))
   assert.deepEqual(ranks(), [1, 0])
-  assert.equal(candidacyOf(a)?.successor, b.agent.view().self)
+  assert.equal(candidacyOf(a)?.hasSuccessor, true)
   assert.deepEqual([a, b].map(causesOf), ['the service mail.shop has it on another host', ''])
 })
 
@@ -91,4 +91,14 @@ test('a stopped agent counts as the holder only until its address has expired', 
   assert.equal(holders(), 1)
   table.pass(20_000)
   assert.equal(holders(), 0)
+})
+
+test("a service that shares the address fails over without the owner, and does not hold up the owner's rename", () => {
+  const [table, a, b] = cluster(2)
+  const old = run(table, a, 'web.old', on(a, '80'))
+  for (const host of [a, b]) run(table, host, 'dns.shop', on(a, '53/udp'))
+  assert.deepEqual([portsOf(b), candidacyOf(b)?.rank], [['udp dport 53'], 1])
+  old.stop()
+  run(table, a, 'web.new', on(a, '80'))
+  assert.deepEqual(portsOf(a), ['udp dport 53', 'tcp dport 80'])
 })

@@ -116,8 +116,7 @@ describe('the address of a service', () => {
     const own = run(table, a, 'db.new', { address: '172.24.0.10' })
     assert.deepEqual(targetsIn(a, '172.24.0.10'), ['172.20.0.5'])
     assert.match(JSON.stringify(problemsOf(a)), /"container":"new-db-1".*the service db.old has it/)
-    receive(table, a, 'db/old =172.24.0.10,99999999999 ~99999999999')
-    table.pass(630_000)
+    receive(table, a, 'db/old =172.24.0.10,99999999999 ~1')
     assert.deepEqual(targetsIn(a, '172.24.0.10'), [own.address])
   })
 
@@ -149,6 +148,9 @@ describe('the address of a service', () => {
     run(table, a, 'db.old', { address: '172.24.0.10' }).stop()
     const renamed = run(table, b, 'db.new', { address: '172.24.0.10' })
     assert.deepEqual(targetsIn(a, '172.24.0.10'), [renamed.address])
+    renamed.stop()
+    const moved = run(table, a, 'db.new', { address: '172.24.0.10' })
+    assert.deepEqual(targetsIn(a, '172.24.0.10'), [moved.address])
   })
 
   it('follows a changed label once the containers with the old one have gone', () => {

@@ -17,8 +17,8 @@ export interface Candidacy {
   /** How many other hosts would take the address before this one. */
   readonly rank: number
   readonly rivals: readonly Rival[]
-  /** A node that would serve more of the address's services, or an empty string. */
-  readonly successor: string
+  /** Another node would serve more of the address's services. */
+  readonly hasSuccessor: boolean
   /** False until the rules keep the host's own ports closed, and while another node remembers a stranger. */
   readonly mayTake: boolean
   readonly isCutOff: boolean
@@ -74,6 +74,8 @@ const vacatedMs = 5_000
 const conflictMs = 2_000
 /** A former rival's record arrives in this time. */
 const rejoinedMs = 10_000
+/** A handover that fails costs the clients a second, so each waits four times as long as the last. */
+const handoverMs = 15_000
 const never = Number.NEGATIVE_INFINITY
 
 export class Election {
@@ -98,7 +100,7 @@ export class Election {
   #announceAt: Millis = never
   #announcements = 0
   #rivals = ''
-  #successor = ''
+  #handovers = { count: 0, againAt: never }
 
   /** `earlier`: the outcome of the last run. It has a tenure only if the host still has the address. */
   constructor(earlier: Outcome & Record<'ifindex' | 'wallMs', number>, now: Millis) {
@@ -147,14 +149,14 @@ export class Election {
     this.ifindex = candidacy.ifindex
     if (holdersOf(candidacy).length > 0) this.#heldAt = now
     if (candidacy.isCutOff) this.#cutOffAt = now
-    if (candidacy.successor === '') this.#successor = ''
+    if (!candidacy.hasSuccessor) this.#handovers = { count: 0, againAt: never }
   }
 
   #standBy(candidacy: Candidacy, { claims }: Observation, now: Millis): Move[] {
     const stranger = this.#strangers.among(claims, candidacy, now)
     if (stranger) this.#strangers.heard(stranger, now)
     const isBarred = !candidacy.mayTake || this.#strangers.hasOne(now)
-    // The turns count from the end of the bar.
+    // The wait starts once this host may take the address.
     if (isBarred) this.#silentSince = now
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0
@@ -201,14 +203,14 @@ export class Election {
     { tenure: before, observation }: { tenure: LanTenure; observation: Observation | undefined },
     now: Millis,
   ): Move[] {
-    const { host, isCutOff, successor } = candidacy
+    const { host, isCutOff, hasSuccessor } = candidacy
     const wasCutOff =
       isCutOff || !isConfirmed(before) || (before.wasCutOff && now < this.#cutOffAt + rejoinedMs)
     const tenure = { ...before, host, wasCutOff }
     this.#tenure = tenure
-    // Each successor gets one chance, so that one which cannot take the address does not make it flap.
-    const handsOver = successor !== this.#successor
-    this.#successor = successor
+    const { count, againAt } = this.#handovers
+    const handsOver = hasSuccessor && now >= againAt
+    if (handsOver) this.#handovers = { count: count + 1, againAt: now + handoverMs * 4 ** count }
     if (handsOver || (observation && this.#givesWay(candidacy, { tenure, observation }, now)))
       return this.#release()
     const moves = observation ? this.#defend(candidacy, now) : []
@@ -237,7 +239,7 @@ export class Election {
     this.#conflictSince ??= now
     if (!stranger || (isConfirmed(tenure) && now < this.#conflictSince + conflictMs))
       return !isConfirmed(tenure) || holdersOf(candidacy).some((each) => isBetter(each, tenure))
-    this.#strangers.heard(stranger, now)
+    for (const at of [this.#conflictSince, now]) this.#strangers.heard(stranger, at)
     return true
   }
 

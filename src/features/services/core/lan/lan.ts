@@ -40,14 +40,14 @@ export interface Contest {
   readonly earlier: Outcome & { readonly ifindex: number }
 }
 
-/** A connection that takes the way of a LAN client's. */
+/** A connection that follows the same path as a LAN client's. */
 export interface AnswerCheck {
   readonly address: Address
   readonly port: number
   readonly from: Address
 }
 
-/** A refusal is an answer too, so a container with only UDP ports is checked on the discard port. */
+/** A refusal is an answer too, and involves no application. */
 const discardPort = 9
 
 export class Lan {
@@ -112,14 +112,14 @@ export class Lan {
   }
 
   get answerChecks(): AnswerCheck[] {
-    return this.#plans.flatMap(({ forwards, candidacy }) =>
-      forwards.flatMap(({ targets, ports }) => {
-        const port = ports.find(({ protocol }) => protocol === 'tcp')?.first ?? discardPort
-        // Only IPv4 has the filter.
-        const from = candidacy?.host
-        return from?.family === 4 ? targets.map((address) => ({ address, port, from })) : []
-      }),
-    )
+    return this.#plans.flatMap(({ forwards, candidacy }) => {
+      const from = candidacy?.host
+      // Only IPv4 has the filter.
+      if (from?.family !== 4) return []
+      return forwards.flatMap(({ targets }) =>
+        targets.map((address) => ({ address, port: discardPort, from })),
+      )
+    })
   }
 
   get problems(): Problem[] {

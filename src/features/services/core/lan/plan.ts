@@ -61,18 +61,24 @@ export function planFor(situation: Situation, deps: PlanDeps): Plan {
   const byService = Map.groupBy(containers, ({ service }) => service)
   const { requests, sharing } = ownRequests(situation, deps)
   const [owner] = sharing.admitted
-  const hasOwner =
+  const withOwner = new Set(
+    published.flatMap(({ node, service }) => (service === owner?.service ? node : [])),
+  )
+  const isBesideOwner = ({ service }: Applicant) =>
     requests.has(owner?.service ?? '') ||
-    published.some(({ node, service }) => node === self && service === owner?.service)
-  const forwards = (place && hasOwner ? sharing.admitted : []).flatMap(({ service }) => {
+    withOwner.has(self) ||
+    published.some((each) => each.service === service && withOwner.has(each.node))
+  const forwards = (place ? sharing.admitted.filter(isBesideOwner) : []).flatMap(({ service }) => {
     const targets = readyAddresses(byService.get(service) ?? [], address.family)
     return targets.length > 0 ? { service, targets, ports: requests.get(service)?.ports ?? [] } : []
   })
   const served = forwards.map(({ service }) => service)
   const contenders = contendersIn(published, deps)
-  const [best = []] = contenders
-    .flatMap((each) => (each.isAway ? [] : [each.served]))
-    .concat([served])
+  const present = contenders.filter(({ isAway }) => !isAway)
+  const holders = situation.outcome?.tenure ? [] : present.filter(({ tenure }) => tenure)
+  // The services that the address leads to, or soon will.
+  const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
+    .map((each) => each.served)
     .sort((a, b) => compareServed(sharing, { a, b }))
   const stranger = strangerCause(situation, deps)
   const causeFor = (service: string, own: readonly OwnContainer[]): string | undefined => {
@@ -81,10 +87,9 @@ export function planFor(situation: Situation, deps: PlanDeps): Plan {
     if (best.includes(service)) return place && stranger
     if (readyAddresses(own, address.family).length === 0) return undefined
     if (!place || !owner) return 'no host with a ready container is on that LAN'
-    const other = sharing.admitted.find(
-      (each) => best.includes(each.service) && !served.includes(each.service),
-    )
-    return ownerCause(other ?? owner, 'on another host')
+    const there = sharing.admitted.filter((each) => best.includes(each.service))
+    const other = there.find((each) => !served.includes(each.service)) ?? there[0] ?? owner
+    return ownerCause(other, 'on another host')
   }
   const problems = [...byService].flatMap(([service, own]) => {
     const cause = causeFor(service, own)
@@ -166,12 +171,12 @@ function turnOf(
   { self, served }: { self: NodeId; served: readonly string[] },
   contenders: readonly Contender[],
   sharing: Sharing,
-): Pick<Candidacy, 'rank' | 'successor'> {
+): Pick<Candidacy, 'rank' | 'hasSuccessor'> {
   const waiting = contenders.filter(({ isAlive, tenure }) => isAlive && !tenure)
   const compared = (other: Contender) => compareServed(sharing, { a: other.served, b: served })
   return {
     rank: waiting.filter((each) => (compared(each) || compareTexts(each.node, self)) < 0).length,
-    successor: waiting.find((each) => compared(each) < 0)?.node ?? '',
+    hasSuccessor: waiting.some((each) => compared(each) < 0),
   }
 }
 

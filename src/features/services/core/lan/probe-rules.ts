@@ -46,12 +46,10 @@ export function placeholderOf({ family, value }: Address, use: 'probe' | 'announ
 export function probeContents(all: readonly Probed[]): TableContents {
   const four = all.filter(({ address }) => address.family === 4)
   const six = all.filter(({ address }) => address.family === 6)
-  const calls = all
-    .filter(({ isMuted }) => isMuted)
-    .map((each) => {
-      const to = `${ip[each.address.family]} daddr ${each.address.text}`
-      return `${to} ${on('iif', each)} meta pkttype host ${collect('callers', each)}`
-    })
+  const calls = all.map((each) => {
+    const to = `${ip[each.address.family]} daddr ${each.address.text}`
+    return `${to} ${on('iif', each)} meta pkttype host ct state new ${collect('callers', each)}`
+  })
   return {
     sets: [...setsOf('claims', six), ...setsOf('callers', all)],
     chains: [
@@ -66,7 +64,7 @@ export function probeContents(all: readonly Probed[]): TableContents {
         ...chain('output', four.flatMap(arpOutput)),
       ],
     },
-    marker: /set callers/,
+    marker: /update @callers/,
   }
 }
 
@@ -75,13 +73,9 @@ function arpInput(probed: Probed): string[] {
   const request = `arp daddr ip ${address.text} arp operation request`
   return [
     `${on('iif', probed)} arp saddr ip ${address.text} ${collect('claims', probed, 'arp saddr ether')}`,
-    ...(isMuted
-      ? [
-          `${on('iif', probed)} ${request} arp saddr ip != ${address.text} ${collect('callers', probed, 'arp saddr ether')}`,
-          // A second interface on the same LAN would answer too.
-          `${request} drop`,
-        ]
-      : []),
+    `${on('iif', probed)} ${request} arp saddr ip != ${address.text} ${collect('callers', probed, 'arp saddr ether')}`,
+    // A second interface on the same LAN would answer too.
+    ...(isMuted ? [`${request} drop`] : []),
   ]
 }
 
@@ -102,9 +96,8 @@ function discoveryInput(probed: Probed): string[] {
     `icmpv6 type nd-neighbor-${type} ${on('iif', probed)} ${target} ${hexOf(probed.address)}`
   return [
     `${about('advert')} ${collect('claims', probed)}`,
-    ...(probed.isMuted
-      ? [`${about('solicit')} ${collect('callers', probed)}`, `${about('solicit')} drop`]
-      : []),
+    `${about('solicit')} ${collect('callers', probed)}`,
+    ...(probed.isMuted ? [`${about('solicit')} drop`] : []),
   ]
 }
 
@@ -127,10 +120,14 @@ const collect = (kind: Collected, { address }: Probed, mac = 'ether saddr'): str
 const setsOf = (kind: Collected, all: readonly Probed[]): TableObjects['sets'] =>
   all.map(({ address }) => ({
     name: setName(kind, address),
-    type: `type ether_addr; size 64; flags dynamic, timeout; timeout ${collectedMs / 1_000}s`,
+    type: `type ether_addr; size 1024; flags dynamic, timeout; timeout ${collectedMs / 1_000}s`,
     elements: [],
   }))
 
-/** Before connection tracking and the host's firewall. */
-const chain = (hook: string, rules: readonly string[]): TableChain[] =>
-  rules.length > 0 ? [{ name: hook, base: `type filter hook ${hook} priority -310`, rules }] : []
+/** All come before NAT and the host's firewall. Connection tracking must see what is really sent. */
+const priorities = { prerouting: -190, input: -310, output: -310 }
+
+const chain = (hook: keyof typeof priorities, rules: readonly string[]): TableChain[] =>
+  rules.length > 0
+    ? [{ name: hook, base: `type filter hook ${hook} priority ${priorities[hook]}`, rules }]
+    : []

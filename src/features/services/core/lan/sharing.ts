@@ -24,8 +24,11 @@ export interface Sharing {
  */
 export function sharingOf(requests: readonly Applicant[]): Sharing {
   const all = byAge(requests)
-  const isAwaited = ({ since }: Applicant, at: number) =>
-    all.slice(at + 1).some(({ isRunning, behind }) => isRunning && behind <= since)
+  const isAwaited = ({ since, ports }: Applicant, at: number): boolean => {
+    const younger = all.slice(at + 1).filter(({ isRunning }) => isRunning)
+    const isReplaced = younger.some((each) => each.behind > since && sharePort(ports, each.ports))
+    return !isReplaced && younger.some(({ behind }) => behind <= since)
+  }
   const admitted: Applicant[] = []
   const clashes = new Map<string, Applicant>()
   for (const each of all.filter((one, at) => one.isRunning || isAwaited(one, at))) {

@@ -19,6 +19,8 @@ const rememberedMs = 300_000
 const silentMs = 6_000
 /** The record that shows it to be a node may be that much later than its answers. */
 const unreportedMs = 2_000
+/** A machine that is heard for less than this has sent a stray packet, and answers no probes. */
+const strayMs = 300
 /** A node may answer for a while after its record has ended. */
 const formerNodeMs = 60_000
 
@@ -42,7 +44,9 @@ export class Strangers {
     const ofOldAgents = holders.some((holder) => holder.mac === '') ? claims : []
     for (const each of [mac, ...rivals.map((rival) => rival.mac), ...ofOldAgents])
       this.#nodes.set(each, now)
-    for (const [each, at] of this.#nodes) if (now > at + formerNodeMs) this.#nodes.delete(each)
+    const hasOldHolder = rivals.some((rival) => rival.tenure && rival.mac === '')
+    for (const [each, at] of this.#nodes)
+      if (!hasOldHolder && now > at + formerNodeMs) this.#nodes.delete(each)
     if (holders.length > 0 || this.#nodes.has(this.#last?.mac ?? '')) this.#last = undefined
     const isHeld = this.#wasHeld || holders.length > 0
     this.#wasHeld = holders.length > 0
@@ -54,7 +58,9 @@ export class Strangers {
   }
 
   hasOne(now: Millis): boolean {
-    if (this.#last && now >= this.#last.heardAt + rememberedMs) this.#last = undefined
+    const { since = 0, heardAt = 0 } = this.#last ?? {}
+    const endAt = heardAt < since + strayMs ? since + unreportedMs : heardAt + rememberedMs
+    if (now >= endAt) this.#last = undefined
     return this.#last !== undefined
   }
 
