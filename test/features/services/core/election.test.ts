@@ -152,10 +152,13 @@ test('the next host takes over within 2.5 s of a power cut, and the address does
 })
 
 test('it takes over within 0.3 s if the holder gives the address up', () => {
-  const lan = settled()
-  lan.members[0].isReady = false
-  lan.pass(300)
-  assert.deepEqual(lan.holders, [1])
+  for (let phaseMs = 0; phaseMs < 500; phaseMs += stepMs) {
+    const lan = settled()
+    lan.pass(phaseMs)
+    lan.members[0].isReady = false
+    lan.pass(300)
+    assert.deepEqual(lan.holders, [1])
+  }
 })
 
 test('clients never hear of a standby whose switch port was blocked, whether or not gossip takes that port', () => {

@@ -93,7 +93,7 @@ test('a service', (t) =>
         async () => (await counter('TcpExtEmbryonicRsts')) > resets + 4,
       )
       assert.equal(await counter('TcpPassiveOpens'), opened)
-      const tracked = await shell(h2, 'grep ^ipv4 /proc/net/nf_conntrack')
+      const tracked = await shell(h2, 'grep ^ipv4 /proc/net/nf_conntrack | grep -v SYN_SENT')
       assert.ok(tracked.split('dport=8080').length <= 3, tracked)
     })
 

@@ -140,13 +140,13 @@ test('a LAN address', (t) =>
         for (const host of hosts)
           await refuses(host, new RegExp(`another machine answers .* ${mac}`))
         await nas.cutOff()
+        const silent = /must stay silent until \d\d:\d\d:\d\d UTC/
+        for (const host of hosts) await refuses(host, silent)
         await h1.stopAgent()
         await h1.startAgent(options)
         await ready([h1])
-        for (const host of hosts) {
-          await refuses(host, /must stay silent until \d\d:\d\d:\d\d UTC/)
-          assert.equal(await heldBy(host), 0)
-        }
+        await refuses(h1, silent)
+        assert.deepEqual(await Promise.all(hosts.map(heldBy)), [0, 0])
       },
     )
   }))

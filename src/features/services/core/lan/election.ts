@@ -64,7 +64,7 @@ const renewMs = 5_000
 const observeMs = 250
 /** Repairs the caches of neighbours that have missed an announcement. */
 const announceMs = { afterClaim: 1_000, second: 5_000, later: 30_000 }
-const probeMs = { holding: 2_000, answered: 500, silent: 250 }
+const probeMs = { holding: 2_000, answered: 500, silent: 250, vacated: 40 }
 /** The probes right before an announcement, which leave a blocked port almost no time to return unnoticed. */
 const burst = { probes: 3, pauseMs: 20, validMs: 1_000 }
 /** How long nobody must answer before that burst: while a node holds the address, after one has given it up, later, and at first. */
@@ -143,7 +143,6 @@ export class Election {
     if (rivals !== this.#rivals) {
       this.#announceAt = now
       this.#announcements = 0
-      if (!this.#tenure && this.#silentSince === undefined) this.#probedAt = never
     }
     this.#rivals = rivals
     this.ifindex = candidacy.ifindex
@@ -161,10 +160,11 @@ export class Election {
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0
     const state = this.#stateOf(candidacy, now)
-    if (state === 'vacated') this.dueAt = now + silenceMs.vacated
+    // The record of a node that gives the address up may overtake its last answer.
+    const pauseMs = state === 'vacated' && !isBarred ? probeMs.vacated : probeMs.answered
     // Hosts with a later turn probe less often, to spare the LAN.
     if (this.#silentSince === undefined || isBarred)
-      return this.#probeAfter(probeMs.answered * (1 + Math.min(candidacy.rank, 9)), now)
+      return this.#probeAfter(pauseMs * (1 + Math.min(candidacy.rank, 9)), now)
     const burstAt = this.#silentSince + silenceMs[state] + candidacy.rank * silenceMs.perRank
     if (now < burstAt) {
       this.dueAt = Math.min(this.dueAt, burstAt)

@@ -47,7 +47,9 @@ export class Strangers {
     const hasOldHolder = rivals.some((rival) => rival.tenure && rival.mac === '')
     for (const [each, at] of this.#nodes)
       if (!hasOldHolder && now > at + formerNodeMs) this.#nodes.delete(each)
-    if (holders.length > 0 || this.#nodes.has(this.#last?.mac ?? '')) this.#last = undefined
+    // A stored record may show a holder that has given way since.
+    const hasLivingHolder = holders.length > 0 && claims.length > 0
+    if (hasLivingHolder || this.#nodes.has(this.#last?.mac ?? '')) this.#last = undefined
     const isHeld = this.#wasHeld || holders.length > 0
     this.#wasHeld = holders.length > 0
     return isHeld || claims.some((each) => this.#nodes.has(each)) ? undefined : claims.toSorted()[0]
