@@ -67,6 +67,12 @@ export interface LanTenure {
   readonly wasCutOff: boolean
 }
 
+/**
+ * A host whose switch port forwards nothing cannot tell that from a dead holder. So its tenure is unconfirmed until a
+ * machine on the LAN calls the address. Meanwhile it answers no requests for the address, and gives way to anybody.
+ */
+export const isConfirmed = ({ since }: LanTenure): boolean => since > 0
+
 export const serviceLengthMax = 400
 
 /** How long a service without containers counts as being replaced, and keeps its addresses against its rivals. */

@@ -11,9 +11,8 @@ import type { ServiceView } from '../../offers.ts'
 import type { Backends } from './backends.ts'
 import type { Directory, Service } from './directory.ts'
 import { titleOf } from './labels.ts'
-import { isConfirmed } from './lan/election.ts'
 import type { Requests } from './lan/requests.ts'
-import type { Backend, LanOffer } from './listing.ts'
+import { type Backend, isConfirmed, type LanOffer } from './listing.ts'
 import { readyAddresses } from './own-containers.ts'
 
 const reasons = new Map([

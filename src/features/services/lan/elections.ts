@@ -5,8 +5,9 @@ import { isEqual } from '../../../core/step/equal.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { repeat } from '../../../ports/clock.ts'
-import { type Candidacy, Election, isConfirmed } from '../core/lan/election.ts'
+import { type Candidacy, Election } from '../core/lan/election.ts'
 import type { Contest } from '../core/lan/lan.ts'
+import { isConfirmed } from '../core/listing.ts'
 import type { LanKernel } from './kernel.ts'
 
 interface ElectionDeps {

@@ -5,10 +5,10 @@ import { test } from 'node:test'
 import {
   type Candidacy,
   Election,
-  isConfirmed,
   lifetimeMs,
   type Move,
 } from '../../../../src/features/services/core/lan/election.ts'
+import { isConfirmed } from '../../../../src/features/services/core/listing.ts'
 import { addressOf } from '../../../core/specimens.ts'
 import { fc } from '../../../seed.ts'
 
@@ -99,7 +99,10 @@ class Lan {
     if (move === 'probe') {
       for (const other of near) other.arrived.isCalled = true
       const macs = near.filter((other) => this.#answers(other)).map(({ mac }) => mac)
-      member.arrived.claims.push(...macs, ...(this.hasStranger ? [strangerMac] : []))
+      member.arrived.claims.push(
+        ...macs,
+        ...(this.hasStranger && member.lan === 0 ? [strangerMac] : []),
+      )
     }
     if (move !== 'announce') return
     for (const other of near) other.arrived.claims.push(member.mac)
@@ -112,6 +115,7 @@ class Lan {
     const rivals = [...records].map(([other, record]) => ({
       ...record,
       mac: other.mac,
+      served: record.isReady ? ['web'] : [],
       isAway: other.gossip !== gossip,
       isBefore: other.host.value < host.value && !other.isFrozen,
     }))
@@ -253,6 +257,15 @@ test('the holder gives way to another machine within 6 s, but not to a single pa
   lan.pass(60_000)
   assert.equal(lan.takes, 1)
   assert.equal(lan.members[0].election.outcome(lan.now).stranger?.mac, strangerMac)
+})
+
+test('a standby with a blocked port does not hide another machine from the holder', () => {
+  const lan = settled(2)
+  lan.members[1].lan = 1
+  lan.pass(10_000)
+  lan.hasStranger = true
+  lan.pass(6_000)
+  assert.deepEqual(lan.holders, [1])
 })
 
 test('a stray packet during a move delays it only by seconds', () => {

@@ -5,7 +5,7 @@
 
 import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
-import type { LanTenure } from '../listing.ts'
+import { isConfirmed, type LanTenure } from '../listing.ts'
 import { type Stranger, Strangers } from './strangers.ts'
 
 /** This host is on the address's LAN, and has a ready container. */
@@ -30,6 +30,8 @@ export interface Rival {
   readonly mac: string
   readonly tenure: LanTenure | undefined
   readonly takenAt: number
+  /** The services for which it has a ready container. */
+  readonly served: readonly string[]
   /** Its host is down, or its agent has been for longer than the address lasts. */
   readonly isAway: boolean
 }
@@ -53,12 +55,6 @@ export type Move = 'probe' | 'announce' | 'hold' | 'release'
 
 /** The kernel removes the address unless the agent renews it. */
 export const lifetimeMs = 20_000
-
-/**
- * A host whose switch port forwards nothing cannot tell that from a dead holder. So its tenure is unconfirmed until a
- * machine on the LAN calls the address. Meanwhile it answers no requests for the address, and gives way to anybody.
- */
-export const isConfirmed = ({ since }: LanTenure): boolean => since > 0
 
 const renewMs = 5_000
 const observeMs = 250
@@ -138,7 +134,9 @@ export class Election {
 
   #follow(candidacy: Candidacy, now: Millis): void {
     const rivals = candidacy.rivals
-      .map(({ tenure, takenAt, isAway }) => `${tenure?.since} ${takenAt} ${isAway}`)
+      .map(
+        ({ tenure, takenAt, served, isAway }) => `${tenure?.since} ${takenAt} ${served} ${isAway}`,
+      )
       .join()
     if (rivals !== this.#rivals) {
       this.#announceAt = now

@@ -48,11 +48,9 @@ interface PlanDeps {
   readonly requests: Requests
 }
 
-/** Another node, with the services for which it has a ready container. */
 interface Contender extends Rival {
   readonly node: NodeId
   readonly isAlive: boolean
-  readonly served: readonly string[]
 }
 
 export function planFor(situation: Situation, deps: PlanDeps): Plan {

@@ -1,6 +1,7 @@
 /** Recognises and remembers a stranger: a machine outside the cluster that answers for a LAN address. */
 
 import type { Millis } from '../../../../core/step/rng.ts'
+import { isConfirmed, type LanTenure } from '../listing.ts'
 
 export interface Stranger {
   readonly mac: string
@@ -10,7 +11,7 @@ export interface Stranger {
 
 interface Nodes {
   readonly mac: string
-  readonly rivals: readonly { mac: string; tenure: object | undefined; isAway: boolean }[]
+  readonly rivals: readonly { mac: string; tenure: LanTenure | undefined; isAway: boolean }[]
 }
 
 /** Long enough for a reboot of a NAS or a router. */
@@ -40,7 +41,7 @@ export class Strangers {
    * because it may answer through several interfaces.
    */
   among(claims: readonly string[], { mac, rivals }: Nodes, now: Millis): string | undefined {
-    const holders = rivals.filter(({ tenure, isAway }) => tenure && !isAway)
+    const holders = rivals.filter(({ tenure, isAway }) => tenure && isConfirmed(tenure) && !isAway)
     const ofOldAgents = holders.some((holder) => holder.mac === '') ? claims : []
     for (const each of [mac, ...rivals.map((rival) => rival.mac), ...ofOldAgents])
       this.#nodes.set(each, now)
