@@ -29,6 +29,8 @@ const needs: readonly (readonly [string, readonly string[]])[] = [
   ['musl-tools', ['musl-gcc']],
   ['nginx', ['nginx']],
   ['dnsperf', ['dnsperf']],
+  ['caddy', ['caddy']],
+  ['haproxy', ['haproxy']],
   ['wireguard-go', ['wireguard-go']],
   ['wireguard-tools', ['wg']],
   ['qemu-system-x86', ['qemu-system-x86_64']],
