@@ -7,6 +7,7 @@ import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/confi
 import type { Effect, StoredState } from '../src/core/effect.ts'
 import type { Event } from '../src/core/event.ts'
 import type { NodeId } from '../src/core/records/record.ts'
+import { describeBase } from '../src/messages/catalogue.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { cluster, pools, recordOf, unsigned } from './records.ts'
 
@@ -124,6 +125,7 @@ const config: CoreConfig = {
   cluster,
   software: 'bench',
   seal: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
+  health: { describe: describeBase, seal: () => new Uint8Array(), open: () => undefined },
   wallOffsetMs: 0,
   pools,
   accept: [prefixOf('192.168.0.0/16')],

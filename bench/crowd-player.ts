@@ -13,6 +13,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { now } from '../simulations/lab/observer.ts'
 import { prefixOf } from '../simulations/literal.ts'
 import { libp2pTransport } from '../src/adapters/libp2p/transport.ts'
+import { warn } from '../src/core/codes/code.ts'
 import {
   answerBuckets,
   answerProbe,
@@ -22,10 +23,11 @@ import {
 } from '../src/core/gossip/anti-entropy.ts'
 import type { Entry, NodeId } from '../src/core/records/record.ts'
 import { RecordMap } from '../src/core/records/record-map.ts'
-import type { SyncMessage } from '../src/core/sync-message.ts'
+import { type SyncMessage, syncLimits } from '../src/core/sync-message.ts'
 import { systemClock } from '../src/ports/system-clock.ts'
 import { noTraffic } from '../src/ports/traffic.ts'
 import type { Transport } from '../src/ports/transport.ts'
+import { healthCodec } from '../src/wire/health.ts'
 import type { KeyPair } from '../src/wire/signature.ts'
 import { CrowdNodes, playedAddress, port } from './crowd-nodes.ts'
 import { cluster } from './records.ts'
@@ -85,7 +87,14 @@ function merge(entry: Entry): void {
 
 async function play(keys: KeyPair, index: number): Promise<Transport> {
   const transport = libp2pTransport({
-    ...{ keys, cluster, clusterKeys: [], listen: [playedAddress(index)], port, defaultPort: port },
+    ...{
+      keys,
+      cluster,
+      clusterKeys: () => [],
+      listen: [playedAddress(index)],
+      port,
+      defaultPort: port,
+    },
     ...{ seeds: [], dialNetworks: undefined, nodesMax: size, watchMs: 1_000 },
     knows: (node: NodeId) => records.get(node) !== undefined,
     hasMember: () => true,
@@ -99,14 +108,16 @@ async function play(keys: KeyPair, index: number): Promise<Transport> {
       transport.judge(event.id, 'ignore')
     }
     if (event.type !== 'sync-received') return
-    for (const answer of answers(event.message)) transport.send(event.peer, answer)
+    for (const answer of answers(event.message, index)) transport.send(event.peer, answer)
   })
   transport.goOnline(true)
   return transport
 }
 
-function answers(message: SyncMessage): SyncMessage[] {
+function answers(message: SyncMessage, index: number): SyncMessage[] {
   switch (message.type) {
+    case 'survey':
+      return healthOfShare(message.query, nodes.neighbours.indexOf(index))
     case 'probe':
       return [answerProbe(records, message.root)]
     case 'buckets':
@@ -119,6 +130,25 @@ function answers(message: SyncMessage): SyncMessage[] {
     default:
       return []
   }
+}
+
+/** Each neighbour brings an equal share of the reports. */
+function healthOfShare(query: string, place: number): SyncMessage[] {
+  const convergence = {
+    claimed: true,
+    digestsEqual: true,
+    kernelEqual: true,
+    pathsTested: true,
+    converged: true,
+  }
+  const report = { query, convergence, problems: [], problemCount: 0 }
+  const unsent = nodes.played
+    .filter((_, at) => at % nodes.neighbours.length === place)
+    .map((keys) => healthCodec(keys, () => warn('', '')).seal({ ...report, node: keys.id }))
+  const messages: SyncMessage[] = []
+  while (unsent.length > 0)
+    messages.push({ type: 'health', query, reports: unsent.splice(0, syncLimits.healthReports) })
+  return messages
 }
 
 /** Answers for all gateways, as docs/internals/protocol.md describes. */

@@ -8,6 +8,7 @@ import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { NetlinkKernel } from '../src/adapters/netlink/kernel.ts'
 import { Agent } from '../src/core/agent.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/config.ts'
+import { describeBase } from '../src/messages/catalogue.ts'
 import type { Kernel } from '../src/ports/kernel.ts'
 import { systemClock } from '../src/ports/system-clock.ts'
 import { AgentOperator } from '../src/runtime/agent-operator.ts'
@@ -187,6 +188,7 @@ const config: CoreConfig = {
   cluster,
   software: 'bench',
   seal: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
+  health: { describe: describeBase, seal: () => new Uint8Array(), open: () => undefined },
   wallOffsetMs: Date.now() - systemClock.now(),
   pools,
   accept: [prefixOf('10.64.0.0/10')],

@@ -24,7 +24,7 @@ const floors = [
 
 /** The types that all floors exchange, and the codes. */
 const vocabulary =
-  '^src/core/(codes/|(config|effect|event|note|records/record|sync-message|view)[.]ts$)'
+  '^src/core/(codes/|(config|effect|event|health|note|records/record|sync-message|view)[.]ts$)'
 
 /** A feature may import only these others. */
 export const featurePairs: Readonly<Record<string, readonly string[]>> = {
@@ -130,7 +130,7 @@ const bordered: readonly Rule[] = [
     to: [
       '^src/(cli|config|messages|core/(codes|ip|text)|adapters/doctor)/',
       '^src/core/(records/(digest|record)|admission/(credential|trust)|kernel/(resources|tables/table)|host/transit|note)[.]ts$',
-      '^src/wire/(files/|(credential|seed|signature|proto/starling)[.]ts$)',
+      '^src/wire/(files/|(cluster-key|credential|key-history|seed|signature|proto/starling)[.]ts$)',
       '^src/ports/(clock|system-clock|thrown)[.]ts$',
       '^src/api/(client|service|socket)[.]ts$',
       '^src/adapters/host/(mtu|probe|whole-file)[.]ts$',

@@ -9,11 +9,11 @@ export const project = join(import.meta.dirname, '..')
 
 /** The long tier: simulations in virtual time that take seconds of CPU each. They need neither root nor a build. */
 export const longTests: readonly string[] = [
-  'test/simulations/{activity,nat-detection,relays,report,returns,sabotage,scenarios,seeds,sites,versions}.test.ts',
+  'test/simulations/{activity,health-survey,key-rotation,nat-detection,relays,report,returns,sabotage,scenarios,seeds,sites,staged-encryption,versions}.test.ts',
   'test/core/agent/{claiming,comparing,contests,disorder,firewall,identity,paths,scale,*.prop}.test.ts',
   'test/core/gossip/anti-entropy.test.ts',
   'test/features/names+services/storms.test.ts',
-  'test/features/policy/core/pods.prop.test.ts',
+  'test/features/policy/core/{pods.prop,storms}.test.ts',
   'test/features/services/core/{election,services}.test.ts',
   'test/fuzz/*.test.ts',
 ]
@@ -71,7 +71,7 @@ export const slowestTests: readonly string[] = [
   // Early, because the other test of Nomad must wait for its end.
   'test/**/runtimes/projects.test.ts',
   'test/**/kubernetes-*.test.ts',
-  'test/**/runtimes/{kubernetes,bystanders,transit}.test.ts',
+  'test/**/runtimes/{kubernetes,bystanders,changes,transit}.test.ts',
   'test/**/{hostile-words,failures,tunnel,nomad}.test.ts',
   // The emulator needs the compile cache that earlier files have filled.
   'test/**/stock-kernel.test.ts',

@@ -61,12 +61,17 @@ export class Member {
     const options = {
       ...credentials,
       keys,
-      clusterKeys: facts.clusterKey === undefined ? [] : [Buffer.from(facts.clusterKey, 'hex')],
+      clusterKeys: () =>
+        facts.clusterKey === undefined ? [] : [Buffer.from(facts.clusterKey, 'hex')],
       listen: [],
       port: 0,
       topic: topicOf(facts),
       gater: {},
-      handshakes: { reached: () => undefined, keyRefused: () => undefined },
+      handshakes: {
+        reached: () => undefined,
+        keyRefused: () => undefined,
+        protectedBy: () => undefined,
+      },
       refused: () => undefined,
       selfMet: () => undefined,
     }

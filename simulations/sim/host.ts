@@ -15,6 +15,8 @@ import type { Clock } from '../../src/ports/clock.ts'
 import type { RunnerOptions } from '../../src/runtime/effect-runner.ts'
 import { EffectRunner } from '../../src/runtime/effect-runner.ts'
 import { EventLoop } from '../../src/runtime/event-loop.ts'
+import { keyringOf } from '../../src/wire/cluster-key.ts'
+import type { KeyHistory } from '../../src/wire/key-history.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { HostClock } from './host-clock.ts'
 import type { PortCall, PortName } from './host-ports.ts'
@@ -92,6 +94,10 @@ export class Host {
   readonly wireguard: FakeWireguard
   /** For the next start. */
   encryption: EncryptionConfig | undefined
+  /** Undefined without a cluster key. */
+  keyFiles: KeyHistory | undefined
+  /** Settings that replace those of `config`. */
+  nextStart: Partial<AgentConfig> = {}
   readonly kernel: FakeKernel
   readonly store: FakeStore
   readonly config: HostOptions['config']
@@ -209,6 +215,8 @@ export class Host {
       seeds: this.#options.seeds,
       hasMember: (node) => this.#process?.agent.forTransport.hasMember(node) === true,
       memberAt: (address) => this.#process?.agent.forTransport.memberAt(address),
+      keyIds: () => this.#process?.agent.forTransport.keyIds() ?? [],
+      admitsKey: (peer, keyId) => this.#process?.agent.forTransport.admitsKey(peer, keyId) === true,
       certificate: () => this.#process?.agent.forTransport.certificate() ?? new Uint8Array(),
       refusal: (peer, certificate) =>
         this.#process?.agent.forTransport.refusal(peer, certificate) ?? '',
@@ -303,6 +311,8 @@ export class Host {
     const { now } = this.#world
     const config: AgentConfig = {
       ...this.config,
+      ...this.nextStart,
+      ...(this.keyFiles && { keyring: keyringOf(this.keyFiles.key, this.keyFiles.changes) }),
       ...(this.encryption && { encryption: this.encryption }),
       ...(this.location.publicAddress && { publicAddresses: [this.location.publicAddress] }),
       ...(operator && this.#certificate && { admission: operator.admission(this.#certificate) }),

@@ -3,7 +3,7 @@
 import { type OwnedClaim, resolve, type Standing } from '../../src/core/claims/ownership.ts'
 import { Witnesses } from '../../src/core/claims/tenure.ts'
 import { overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
-import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
+import type { Body, Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import { supersedes } from '../../src/core/records/record-map.ts'
 
 export class Ledger {
@@ -12,10 +12,10 @@ export class Ledger {
   readonly #witnesses = new Witnesses()
   readonly #past = new Map<string, OwnedClaim>()
   #standings: readonly Standing[] | undefined
-  readonly #isOut: (certificate: Uint8Array | undefined) => boolean
+  readonly #isOut: (body: Body) => boolean
 
-  /** `isOut`: true if records with this certificate do not count. */
-  constructor(isOut: (certificate: Uint8Array | undefined) => boolean = () => false) {
+  /** `isOut`: true if the entry does not count. */
+  constructor(isOut: (body: Body) => boolean = () => false) {
     this.#isOut = isOut
   }
 
@@ -32,8 +32,7 @@ export class Ledger {
     }
     const before = this.#entries.get(body.origin)
     // Nodes drop a record with a revoked certificate, so its version hides no other.
-    const isReadmitted =
-      before && this.#isOut(before.body.certificate) && !this.#isOut(body.certificate)
+    const isReadmitted = before && this.#isOut(before.body) && !this.#isOut(body)
     if (before && !isReadmitted && !supersedes(entry, before)) return
     this.#entries.set(body.origin, entry)
     this.#witnesses.update(body.origin, { before: witnessedBy(before), after: witnessedBy(entry) })
@@ -76,7 +75,7 @@ export class Ledger {
   }
 
   get #counting(): Entry[] {
-    return [...this.#entries.values()].filter(({ body }) => !this.#isOut(body.certificate))
+    return [...this.#entries.values()].filter(({ body }) => !this.#isOut(body))
   }
 
   /** All published claims, in each of their states. */

@@ -1,14 +1,14 @@
 /** The ledgers of a split network, one for each part. */
 
-import type { Entry } from '../../src/core/records/record.ts'
+import type { Body, Entry } from '../../src/core/records/record.ts'
 import { Ledger } from './ledger.ts'
 
 export class Ledgers {
-  readonly #isOut: (certificate: Uint8Array | undefined) => boolean
+  readonly #isOut: (body: Body) => boolean
   #byGroup = new Map<number, Ledger>()
 
-  /** `isOut`: true if records with this certificate do not count. */
-  constructor(isOut: (certificate: Uint8Array | undefined) => boolean) {
+  /** `isOut`: true if the entry does not count. */
+  constructor(isOut: (body: Body) => boolean) {
     this.#isOut = isOut
   }
 

@@ -1,10 +1,12 @@
 /** Creates simulated hosts. Key, addresses, kernel, disk and configuration depend only on the world's seed. */
 
+import { warn } from '../../src/core/codes/code.ts'
 import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/config.ts'
 import type { CreatePart } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { features } from '../../src/features/features.ts'
+import { healthCodec } from '../../src/wire/health.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
 import { isProven, wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
 import { addressOf, prefixOf } from '../literal.ts'
@@ -46,7 +48,7 @@ const parts = (await Promise.all(on.flatMap((feature) => feature.part?.(settings
 export interface Likeness {
   readonly place?: readonly Address[]
   readonly keys?: KeyPair
-  /** It stands at this host's site, and encrypts like it. */
+  /** It stands at this host's site, and has its keys and settings. */
   readonly beside?: Host
 }
 
@@ -64,6 +66,7 @@ export function makeHost(
     cluster: clusterName,
     software: 'starling/simulated',
     seal: sealer(pair),
+    health: healthCodec(pair, ({ code }) => warn(code, '')),
     pools: [pool],
     accept: acceptList,
     announce: [],
@@ -108,7 +111,11 @@ export function makeHost(
     ),
     clockSkewMs: random.between(-50, 50),
   })
-  if (beside) host.location = beside.location
+  if (beside) {
+    host.location = beside.location
+    host.keyFiles = beside.keyFiles
+    host.nextStart = beside.nextStart
+  }
   if (beside?.location.outside) host.wireguard.outsidePort = 1_024 + random.below(60_000)
   if (beside?.encryption) encrypt(host, beside.encryption.offer, random.bytes(32))
   return host

@@ -267,6 +267,8 @@ export class Network {
     // No agent has ever run on that host.
     if (!to) return answer('refused', roundTripMs)
     if (!this.#reaches(from, to)) return answer('silent', watchMs * silentShare)
+    if (to !== from && to.isRunning && from.keyFor(to) === undefined)
+      return answer('hung', roundTripMs)
     if (to === from || (to.isRunning && to.id !== peer)) return answer('displaced', roundTripMs)
     if (!to.isRunning) return answer('refused', roundTripMs)
     if (to.isFrozen) return answer('hung', handshakeMs)
@@ -431,7 +433,7 @@ export class Network {
   #answer(from: Station, address: string): void {
     const to = this.#at(address, from)
     const isThere = to?.isRunning && to.isOnline && !to.isFrozen
-    if (!isThere || !from.isRunning || !this.#reaches(from, to)) {
+    if (!isThere || !from.isRunning || !this.#reaches(from, to) || from.keyFor(to) === undefined) {
       from.dialled(address, 'failed')
       return
     }

@@ -78,7 +78,12 @@ export class Referee implements Watcher {
   /** Hosts whose agents must be running. */
   readonly wanted = new Set<Host>()
   #laggard: NodeId | undefined
-  readonly ledgers = new Ledgers((certificate) => this.#operator?.isRevoked(certificate) === true)
+  /** The nodes that the operator locks out. */
+  readonly disowned = new Set<NodeId>()
+  readonly ledgers = new Ledgers(
+    ({ origin, certificate }) =>
+      this.disowned.has(origin) || this.#operator?.isRevoked(certificate) === true,
+  )
   readonly versions = new Versions()
   readonly #authenticity = new Authenticity()
   readonly allocations = new Allocations()

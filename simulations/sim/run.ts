@@ -6,6 +6,7 @@ import type { Schedule } from '../chaos/plan/schedule.ts'
 import type { NetworkFaults } from './network.ts'
 import { report } from './report.ts'
 import { reportPage } from './report-page.ts'
+import { rolloutStorm } from './rollout.ts'
 import type { Scenario } from './scenario.ts'
 import { scenarios } from './scenarios.ts'
 import { scheduled } from './scheduled.ts'
@@ -21,7 +22,7 @@ const usage = `npm run sim -- [options]
   --seeds N         play N seeds, beginning with --seed
   --swarm N         play N storms of random faults, beginning with --seed, and shrink what fails
   --times N         how often or how long a story is told that can be told so, default 1
-  --only A,B        of scenario storm: only the faults at these places
+  --only A,B        of the scenarios storm and rollout: only the faults at these places
   --schedule FILE   play the schedule of a run of chaos, as npm run chaos stores it
   --report FILE     write one page of how it went: over time, and across --sizes where they are given
   --sizes A,B,C     play it once for each number of hosts, with --report
@@ -31,7 +32,7 @@ const usage = `npm run sim -- [options]
   --help
 
 scenarios:
-${[...scenarios, storm(1)].map(({ name, promise }) => `  ${name.padEnd(29)}${promise}`).join('\n')}
+${[...scenarios, storm(1), rolloutStorm(1)].map(({ name, promise }) => `  ${name.padEnd(29)}${promise}`).join('\n')}
 `
 
 const nodesMax = 4_096
@@ -169,6 +170,7 @@ function scenarioNamed(
   { scenario, seed }: { readonly scenario: string; readonly seed: string },
   only: ReadonlySet<number> | undefined,
 ): Scenario | undefined {
+  if (scenario === 'rollout') return rolloutStorm(Number(seed), only)
   return scenario === 'storm'
     ? storm(Number(seed), only)
     : scenarios.find(({ name }) => name === scenario)

@@ -21,6 +21,9 @@ export interface Attachment {
   readonly hasMember: (node: NodeId) => boolean
   readonly memberAt?: (address: string) => NodeId | undefined
   readonly deliver: (event: TransportEvent) => void
+  /** The ids of its cluster keys, in the order in which it offers them. */
+  readonly keyIds?: () => readonly string[]
+  readonly admitsKey?: (peer: NodeId, keyId: string) => boolean
   /** The certificate that it shows to peers. */
   readonly certificate?: () => Uint8Array
   /** Explains why a peer with this certificate is refused, or returns an empty text. */
@@ -60,7 +63,7 @@ export class Station {
   readonly #dialler: Dialler
   readonly #source: () => string
   readonly #seeds: readonly string[]
-  readonly #members: Pick<Attachment, 'hasMember' | 'memberAt'>
+  readonly #members: Pick<Attachment, 'hasMember' | 'memberAt' | 'keyIds' | 'admitsKey'>
   readonly #certificate: () => Uint8Array
   readonly #refusal: (peer: NodeId, certificate: Uint8Array) => string
   /** Seeds that refuse this node. */
@@ -142,18 +145,31 @@ export class Station {
     if (this.#isOnline) this.#aimAt(this.#wanted)
   }
 
-  /** Creates a connection to a process that answered. */
+  /** Returns the id of the key of a connection to that process, which is empty without keys. Undefined if there is none. */
+  keyFor(to: Station): string | undefined {
+    const ours = this.#members.keyIds?.() ?? []
+    const theirs = to.#members.keyIds?.() ?? []
+    const keyId = ours.length + theirs.length === 0 ? '' : ours.find((id) => theirs.includes(id))
+    if (keyId === undefined) return undefined
+    const admits = (one: Station, other: Station) =>
+      one.#members.admitsKey?.(other.id, keyId) ?? true
+    return admits(this, to) && admits(to, this) ? keyId : undefined
+  }
+
+  /** Creates a connection to a process that answered, if their keys allow it. */
   connect(to: Station, address: string): void {
+    const keyId = this.keyFor(to)
+    if (keyId === undefined) return
     // The other side may still have an old connection without knowing that it is dead.
     to.connection(this.id)?.close(to)
     const connection = new Connection<Station>(this, to)
     const { site, outside } = this.location
     const isTranslated = outside && site !== to.location.site
-    to.opened(connection, isTranslated ? `/ip4/${outside.text}/tcp/1` : this.#source())
-    this.opened(connection, address)
+    to.opened(connection, isTranslated ? `/ip4/${outside.text}/tcp/1` : this.#source(), keyId)
+    this.opened(connection, address, keyId)
   }
 
-  opened(connection: Connection<Station>, address: string): void {
+  opened(connection: Connection<Station>, address: string, keyId = ''): void {
     const peer = connection.other(this).id
     for (const one of [address, ...connection.other(this).addresses.slice(0, 1)])
       this.#found.set(one, peer)
@@ -163,6 +179,7 @@ export class Station {
       type: 'peer-connected',
       peer,
       address: socketOf(address),
+      ...(keyId && { keyId }),
     })
   }
 

@@ -28,7 +28,7 @@ const faultMsMax = 30_000
 /** Time limit after the last fault was fixed. */
 const mendedMs = 60_000
 /** Reports about ended nodes are withdrawn within this time. */
-const endedMs = 180_000
+export const endedMs = 180_000
 
 /** Faults of an agent, its disk or its helper programs. None of them may interrupt traffic. */
 const harmless =
@@ -60,8 +60,21 @@ export function drawFaults(seed: number): DrawnFault[] {
 
 const byTime = (a: DrawnFault, b: DrawnFault): number => a.atMs - b.atMs
 
+/** What an operator does during a storm. It is created before the hosts start. */
+export interface Story {
+  duringHarmlessFaults(): void
+  duringAllFaults(): void
+  afterFaults(): void
+  /** Called once the cluster is calm. */
+  atEnd(): void
+}
+
 /** `only`: indexes of the faults to play. All if undefined. */
-export const storm = (seed: number, only?: ReadonlySet<number>): Scenario => ({
+export const storm = (
+  seed: number,
+  only?: ReadonlySet<number>,
+  storyOf?: (swarm: Swarm) => Story,
+): Scenario => ({
   name: 'storm',
   promise: 'whatever happens together, all is right once it is over',
   nodesMin: 3,
@@ -86,6 +99,7 @@ export const storm = (seed: number, only?: ReadonlySet<number>): Scenario => ({
       drawFaults(seed)
         .filter((_, place) => only === undefined || only.has(place))
         .sort(byTime),
+      storyOf?.(swarm),
     )
   },
 })
@@ -100,7 +114,7 @@ function roughen(swarm: Swarm): void {
 }
 
 /** Plays the harmless faults under traffic, and then all faults. The hosts are spread over `lans`. */
-function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[]): void {
+function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[], story?: Story): void {
   const { world } = swarm
   for (const [index, host] of swarm.hosts.entries()) {
     if (index % lans > 0) swarm.readdress(host, index % lans)
@@ -112,17 +126,23 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[]): void {
   world.runFor(5_000)
   if (swarm.host(0).encryption) forbidPlaintext(swarm)
   swarm.referee.keepTraffic(() => {
+    const endsAt = world.now + stormMs + faultMsMax
+    story?.duringHarmlessFaults()
     blow(
       swarm,
       drawn.filter(({ name }) => harmless.test(name)),
     )
     world.runFor(faultMsMax)
+    if (story) world.runFor(Math.max(0, endsAt - world.now))
     swarm.settle('after the harmless faults', mendedMs)
   })
+  story?.duringAllFaults()
   blow(swarm, drawn)
+  story?.afterFaults()
   swarm.settle('after the storm', mendedMs)
   // Replaced nodes are evicted, and reports about them are withdrawn.
   world.runFor(endedMs)
+  story?.atEnd()
   swarm.settle('calm', mendedMs)
   swarm.referee.keepTraffic(() => swarm.referee.stayQuiet('calm'))
   swarm.violations.push(...afresh(swarm))

@@ -71,6 +71,10 @@ function syncText(message: SyncMessage): string {
       return `${message.type} ${message.outside?.text}`
     case 'welcome':
       return `${message.type} ${message.subnets.map(({ text }) => text)}`
+    case 'survey':
+      return `${message.type} ${message.query}`
+    case 'health':
+      return `${message.type} ${message.query} ${message.reports.length}`
     case 'papers':
       return `${message.type} ${message.credentials.length}`
     default:

@@ -56,7 +56,7 @@ const answerMsMax = 10_000
 export class Swarm {
   readonly world: World
   readonly network: Network
-  readonly hosts: Host[] = []
+  hosts: Host[] = []
   readonly referee: Referee
   readonly remarks: string[] = []
   /** One sample per `sampleMs`, if set. */
@@ -105,7 +105,8 @@ export class Swarm {
   /** Returns a swarm of new hosts with the same settings, in a world of its own. */
   twin(): Swarm {
     const { sampleMs: _, ...options } = this.#options
-    return new Swarm({ ...options, world: new World(this.world.random.below(2 ** 31)) })
+    const world = new World(this.world.random.below(2 ** 31))
+    return new Swarm({ ...options, nodes: this.hosts.length, world })
   }
 
   mark(what: string): void {
@@ -205,6 +206,28 @@ export class Swarm {
     this.referee.versions.exempt(host.config.self)
     this.#boot(twin)
     return twin
+  }
+
+  /** The host's agent goes on running, but the checkers expect the others to do without it. */
+  disown(host: Host): void {
+    this.mark(`${host.name} is stolen`)
+    this.hosts = this.hosts.filter((other) => other !== host)
+    // Unused addresses are counted on from the number of hosts.
+    this.#moves += 1
+    this.referee.wanted.delete(host)
+    this.referee.allocations.grants.forget(host)
+    this.referee.disowned.add(host.config.self)
+    this.#admissionChanged()
+  }
+
+  /** Restarts a disowned host under a new identity. */
+  impersonate(host: Host): Host {
+    if (host.isRunning) host.crash()
+    this.#moves += 1
+    const anew = this.#make(this.hosts.length + this.#moves, { place: host.place, beside: host })
+    this.referee.disowned.add(anew.config.self)
+    this.#boot(anew)
+    return anew
   }
 
   /** Restores an older copy of the state on a stopped host, which may then use a version again. */

@@ -1,6 +1,7 @@
 /** Answers the calls of the API. */
 
 import grpc, { type ServerWritableStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
+import type { Keyring } from '../core/admission/keyring.ts'
 import type { Command } from '../core/event.ts'
 import { type Prefix, parseInterface, parsePrefix } from '../core/ip/prefix.ts'
 import type { Describe } from '../messages/catalogue.ts'
@@ -12,6 +13,7 @@ import type { Remote } from '../ports/remote.ts'
 import type { Noted } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { accepted, answers, type Handlers, Refused } from './answer.ts'
+import { clusterHealth } from './cluster-health.ts'
 import { explainAddress } from './explain.ts'
 import { explainNode, explainPrefix } from './explain-node.ts'
 import { type AskHost, explainPath } from './explain-path.ts'
@@ -43,6 +45,8 @@ export interface HandlerParts {
   readonly settings: readonly api.SettingMessage[]
   /** Returns up to `count` of the latest notes, oldest first. */
   readonly recent: (count: number) => readonly Noted[]
+  /** Reads the key file again. Returns a text if that fails. */
+  readonly readKeyring: () => Keyring | string
   readonly describe: Describe
   readonly features: readonly FeatureApi[]
   readonly offers: Offers
@@ -90,6 +94,7 @@ export function operatorHandlers(
     ...leaseHandlers(operator),
     ...explainHandlers(parts),
     Status: status,
+    ClusterHealth: () => clusterHealth(operator),
     Claims: async () => ({ claims: operator.view().claims.map(claimMessage) }),
     Routes: async () => {
       const links = await readLinkNames()
@@ -106,6 +111,11 @@ export function operatorHandlers(
         type: 'install',
         credentials: credentials.slice(0, credentialsMax).map((bytes) => new Uint8Array(bytes)),
       }),
+    ReloadKey: async () => {
+      const keyring = parts.readKeyring()
+      if (typeof keyring === 'string') throw new Refused('unreadable', keyring)
+      return command({ type: 'switch-key', keyring })
+    },
     Purge: () => command({ type: 'purge' }),
     Resync: () => command({ type: 'resync' }),
     Events: async ({ last }) => ({
@@ -162,7 +172,7 @@ function explainHandlers({ operator, remote, inspection, clock }: HandlerParts) 
 
 /** All other unary calls are refused, including those of later versions. */
 const reading: ReadonlySet<string> = new Set([
-  ...['Status', 'Claims', 'Routes', 'Peers', 'Leases', 'Events', 'Settings'],
+  ...['Status', 'ClusterHealth', 'Claims', 'Routes', 'Peers', 'Leases', 'Events', 'Settings'],
   ...['Explain', 'ExplainPrefix', 'ExplainNode', 'ExplainPath', 'Inspect'],
 ])
 

@@ -1,7 +1,7 @@
 /** Converts an agent's view for the API. */
 
 import { causesOf } from '../core/codes/causes.ts'
-import type { Description, Level } from '../core/codes/code.ts'
+import { type Description, levelsBySeverity } from '../core/codes/code.ts'
 import type { Address } from '../core/ip/address.ts'
 import { gatewayOf } from '../core/ip/pool.ts'
 import { contains } from '../core/ip/prefix.ts'
@@ -80,6 +80,8 @@ export function statusMessage(
     versions: versionCounts(own.software, nodes),
     encryption: encryptionMessage(own, nodes),
     natAddress: own.nat?.outside.text ?? '',
+    keyIds: view.keyIds,
+    staged: view.staged,
   }
 }
 
@@ -244,7 +246,7 @@ function problemMessages(
 ): api.ProblemMessage[] {
   const problems = unordered
     .map((problem) => ({ problem, text: describe(problem) }))
-    .sort((a, b) => gravity.indexOf(a.text.level) - gravity.indexOf(b.text.level))
+    .sort((a, b) => levelsBySeverity.indexOf(a.text.level) - levelsBySeverity.indexOf(b.text.level))
   if (problems.length === 0) return []
   const addresses = new Map(nodes.map(({ record }) => [record.origin, record.addresses]))
   const causes = causesOf(
@@ -256,8 +258,6 @@ function problemMessages(
     return { code, level, message, mend: fix, cause: cause === undefined ? 0 : cause + 1 }
   })
 }
-
-const gravity: readonly Level[] = ['error', 'warn', 'info', 'debug']
 
 function routeCounts(routes: readonly RouteView[]): api.RouteCountsMessage {
   const count = (state: RouteState): number =>

@@ -1,6 +1,6 @@
 /** Defines the general commands. */
 
-import { Argument, type Command, InvalidArgumentError } from 'commander'
+import { Argument, type Command, InvalidArgumentError, Option } from 'commander'
 import { type CommandRunner, countFrom, shared, withSocket } from './command-runner.ts'
 
 const lists = () => import('./lists.ts')
@@ -15,6 +15,12 @@ export function addSee({ program, run }: CommandRunner): void {
       'wait until this host has converged; at the timeout exit with 1, or 3 without an agent',
     )
     .option('--timeout <seconds>', 'with --wait: the longest time to wait', seconds, 30)
+    .addOption(
+      new Option(
+        '--cluster',
+        'ask all hosts, and list them, worst first; exits with 0 if all are well',
+      ).conflicts('wait'),
+    )
     .action(run(() => import('./status-text.ts'), 'status'))
   withSocket(program.command('top'), 'Show the status and the latest events, live. q quits.')
     .helpGroup('See:')
@@ -57,6 +63,17 @@ export function addChange({ program, run }: CommandRunner): void {
   const change = (name: string, about: string): Command =>
     shared(program.command(name), about).helpGroup('Change:')
 
+  change('set', 'Change settings of this host, and restart its agent.')
+    .argument('[setting=value...]', 'commas separate the values of a list')
+    .option(
+      '--unset <setting>',
+      'remove a setting, so that its default applies; repeatable',
+      collect,
+    )
+    .option('--timeout <seconds>', 'how long to wait for a tested path', seconds, 60)
+    .option('--dry-run', dryRunText)
+    .action(run(() => import('./set/set.ts'), 'set'))
+  addKey({ program, run })
   change('announce', 'Tell the cluster to route another prefix to this host.')
     .argument('<prefix>')
     .action(run(actions, 'announce'))
@@ -83,6 +100,27 @@ export function addChange({ program, run }: CommandRunner): void {
       new Argument('<occasion>').choices(['before-docker', 'after-docker', 'after-upgrade']),
     )
     .action(run(() => import('./limit-forwarding.ts'), 'limitForwarding'))
+}
+
+const dryRunText = 'print what it would do, and change nothing'
+
+const collect = (value: string, before: readonly string[] = []): string[] => [...before, value]
+
+const keys = () => import('./key/key.ts')
+
+function addKey({ program, run }: Pick<CommandRunner, 'program' | 'run'>): void {
+  const key = program.command('key').description('Change the cluster key.').helpGroup('Change:')
+  shared(key.command('rotate'), 'Make a new key, and print the line for the other hosts.')
+    .option('--without <node...>', 'lock these nodes out: names, addresses or ids')
+    .option('--dry-run', dryRunText)
+    .action(run(keys, 'rotate'))
+  shared(key.command('switch'), 'Switch this host to the key that another host has made.')
+    .argument('<key>', 'what starling key rotate printed, or - for standard input')
+    .option('--dry-run', dryRunText)
+    .action(run(keys, 'switchKey'))
+  shared(key.command('show'), 'Print the line of the last rotation again.').action(
+    run(keys, 'show'),
+  )
 }
 
 const leases = () => import('./ip.ts')

@@ -41,6 +41,8 @@ status
   starling status
   # Wait until this host has converged, at most a minute:
   starling status --wait --timeout 60
+  # Are all hosts well?
+  starling status --cluster
 claims
   # Who has which subnet?
   starling claims
@@ -82,6 +84,22 @@ announce
 withdraw
   # Stop that:
   starling withdraw 10.9.0.0/16
+set
+  # On each host, in any order; both take full effect once all hosts can follow:
+  starling set encrypt=required
+  # Go back to the default:
+  starling set --unset mtu
+key rotate
+  # Change the key, and print the line for the other hosts:
+  starling key rotate
+  # Host h4 was stolen:
+  starling key rotate --without h4
+key switch
+  # Keep the key out of the process list:
+  starling key switch - < new-key.txt
+key show
+  # For a host that was down during the rotation:
+  starling key show
 evict
   # Host h3 never comes back:
   starling evict h3

@@ -2,6 +2,7 @@
 
 import { stripVTControlCharacters, styleText } from 'node:util'
 import { printable } from '../core/text/printable.ts'
+import type { Verdict } from '../messages/status/verdict.ts'
 
 type Format = Parameters<typeof styleText>[0]
 
@@ -65,6 +66,11 @@ export function wrap(first: string, text: string): string[] {
   lines.push(line)
   return lines.map((each, index) => `${index === 0 ? first : indent}${each}`)
 }
+
+export const toneColours = { good: 'green', warn: 'yellow', bad: 'red' } as const
+
+export const verdictLines = ({ tone, word, text }: Verdict): string[] =>
+  wrap(`${paint(['bold', toneColours[tone]], word.toUpperCase())}  `, text)
 
 /** Prints one labelled fact per line. Omits empty ones. */
 export function factLines(rows: readonly (readonly [label: string, text: string])[]): string[] {

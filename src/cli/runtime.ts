@@ -11,6 +11,8 @@ export interface Runtime<Own extends Fields = Record<never, never>> {
   readonly name: string
   /** Returns false if the host does not have it. */
   find(config: Config & ValuesOf<Own>): Promise<Connection | false>
+  /** Returns false unless the runtime has a plugin or network that is too old for these settings. */
+  refresh?(config: Config & ValuesOf<Own>): Promise<Connection | false>
   /** Lines about the steps that are left to the operator. */
   advice?(status: StatusResponse): string[]
   /** Adds what only the runtime knows. */

@@ -8,27 +8,21 @@ import { type NestedProblem, nestedProblems } from '../messages/status/problems.
 import { targetText } from '../messages/status/route.ts'
 import { verdictOf } from '../messages/status/verdict.ts'
 import type { ProblemMessage, StatusResponse } from '../wire/proto/starling.ts'
+import { clusterStatus } from './cluster-status.ts'
 import { commandsOf, type FeatureCommands, type Features, runtimesOf } from './feature.ts'
-import { factLines, paint, wrap } from './layout.ts'
+import { factLines, paint, verdictLines, wrap } from './layout.ts'
 import { keptText, useText } from './lease-text.ts'
 import { answerMs, exitCode, print, type Shared, withAgent } from './session.ts'
 
 export function statusText(state: StatusResponse, features: readonly FeatureCommands[]): string[] {
   const reports = [...problemLines(state.problems), ...openRoutes(state)]
   return [
-    ...headline(state),
+    ...verdictLines(verdictOf(state)),
     ...(reports.length > 0 ? ['', ...reports] : []),
     '',
     ...facts(state, features),
   ]
 }
-
-function headline(state: StatusResponse): string[] {
-  const { tone, word, text } = verdictOf(state)
-  return wrap(`${paint(['bold', colours[tone]], word.toUpperCase())}  `, text)
-}
-
-const colours = { good: 'green', warn: 'yellow', bad: 'red' } as const
 
 function openRoutes({ openRoutes: open, routes }: StatusResponse): string[] {
   const lines = open.flatMap(({ prefix, wanted, kernel, path }) => {
@@ -158,11 +152,13 @@ const versionsText = ({ versions }: StatusResponse): string =>
 
 export interface StatusOptions extends Shared {
   readonly wait?: true
+  readonly cluster?: true
   /** In seconds. */
   readonly timeout: number
 }
 
 export function status(options: StatusOptions): Promise<number> {
+  if (options.cluster) return clusterStatus(options)
   const { wait = false } = options
   const waitMs = wait ? Math.max(1, Math.round(options.timeout * 1_000)) : 0
   return withAgent(

@@ -1,9 +1,9 @@
-/** Performs and reports the steps of `starling up` and `down`. */
+/** Performs and reports the steps of the commands that set a host up or change it. */
 
 import { factLines } from './layout.ts'
 
 interface Step {
-  /** `settings`, `cluster`, `service`, `firewall`, `network`, `routes`, `links`, `warning`, `runtimes`, or a runtime. */
+  /** `settings`, `cluster`, `service`, `firewall`, `network`, `routes`, `links`, `key`, `warning`, `runtimes`, or a runtime. */
   readonly subject: string
   /** The step's result. In a dry run, the planned action. */
   readonly text: string
@@ -27,6 +27,10 @@ export class Steps {
   constructor(flags: readonly string[]) {
     this.isDry = flags.includes('--dry-run')
     this.#isJson = flags.includes('--json')
+  }
+
+  static of({ dryRun, json }: { readonly dryRun?: true; readonly json?: true }): Steps {
+    return new Steps([...(dryRun ? ['--dry-run'] : []), ...(json ? ['--json'] : [])])
   }
 
   print(subject: string, text: string): void {

@@ -10,8 +10,9 @@ import { effectiveSettings, writtenSetting } from './effective.ts'
 import { type Environment, readEnvironment } from './environment.ts'
 import { defaultOf, type HostFacts } from './field.ts'
 import type { Settings } from './fields.ts'
-import { exposureOf, readFile, readKeyFile, readKeysFile } from './file.ts'
+import { exposureOf, readFile, readKeysFile, readYaml } from './file.ts'
 import { readFlags } from './flags.ts'
+import { readKeyHistory } from './key-changes.ts'
 import { fileFlag, fileVariable } from './names.ts'
 import { checkRules, type Parsed } from './rules.ts'
 import type { Schema } from './schema.ts'
@@ -39,6 +40,8 @@ export function loadConfig(input: {
   readonly env: Environment
   readonly others?: readonly string[]
   readonly host?: HostFacts
+  /** Takes the place of the settings file's contents. */
+  readonly fileText?: string
   /** Reads the pools of this host's last run. */
   readonly storedPools?: (stateDir: string) => readonly Pool[]
 }): ConfigResult {
@@ -48,7 +51,8 @@ export function loadConfig(input: {
   const path = flags.file ?? env[fileVariable]
   const namedBy = flags.file === undefined ? fileVariable : fileFlag
   const sources: Source[] = [flags, readEnvironment(schema, env)]
-  if (path) sources.push(readFile(schema, path, namedBy))
+  if (path && input.fileText !== undefined) sources.push(readYaml(schema, input.fileText, path))
+  else if (path) sources.push(readFile(schema, path, namedBy))
   const installation = readInstallation(schema, sources, host)
   if (installation) sources.push(installation.source)
   const problems = sources.flatMap((source) => source.problems)
@@ -63,15 +67,15 @@ export function loadConfig(input: {
   }
   const settings = Object.fromEntries(parsed) as Parsed
   problems.push(...checkRules(schema, settings, whereOf))
-  const clusterKey = settings.clusterKeyFile
-    ? readKeyFile(settings.clusterKeyFile, whereOf('clusterKeyFile'))
-    : settings.clusterKey
+  const history = settings.clusterKeyFile
+    ? readKeyHistory(settings.clusterKeyFile, whereOf('clusterKeyFile'))
+    : { key: settings.clusterKey, changes: [] }
   const accepted = settings.clusterKeyAcceptFile
     ? readKeysFile(settings.clusterKeyAcceptFile, whereOf('clusterKeyAcceptFile'))
     : (settings.clusterKeyAccept ?? [])
-  if (typeof clusterKey === 'object') problems.push(clusterKey)
+  if (isProblem(history)) problems.push(history)
   if (isProblem(accepted)) problems.push(accepted)
-  if (problems.length > 0 || typeof clusterKey === 'object' || isProblem(accepted)) {
+  if (problems.length > 0 || isProblem(history) || isProblem(accepted)) {
     return { ok: false, problems }
   }
 
@@ -83,7 +87,13 @@ export function loadConfig(input: {
   const former = [...stored, ...(installation?.pools ?? [])]
   const config = freeze({
     ...complete,
-    ...derive(complete, { clusterKey, accepted }, isDefault, former),
+    ...derive(complete, { ...history, accepted }, isDefault, former),
+    // A flag or variable that overrides the file takes effect at once.
+    staged: complete.staged.filter(
+      (key) =>
+        parsed.get(key) === schema.fieldOf(key).stagedValue &&
+        readings.get(key)?.from === readings.get('staged')?.from,
+    ),
   })
   const hasSecret = schema
     .keysWhere(({ secret }) => secret)
@@ -133,7 +143,7 @@ function readInstallation(
   }
 }
 
-const isProblem = (keys: readonly string[] | Problem): keys is Problem => 'mend' in keys
+const isProblem = (value: object): value is Problem => 'mend' in value
 
 function pick(
   { fieldOf }: Schema,

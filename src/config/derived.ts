@@ -6,6 +6,7 @@ import type { Pool } from '../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import type { WireguardOffer } from '../core/records/record.ts'
 import { tunnelDevice } from '../core/text/device-names.ts'
+import type { AppliedChange } from '../wire/cluster-key.ts'
 import type { Settings } from './fields.ts'
 
 /** The agent's settings by their keys, and what follows from them. Deeply frozen. */
@@ -16,7 +17,11 @@ type Derived = ReturnType<typeof derive>
 /** `keys`: in lower-case hex, from the settings or their files. `former`: as for `zipPools`. */
 export function derive(
   settings: Settings,
-  keys: { readonly clusterKey: string | undefined; readonly accepted: readonly string[] },
+  keys: {
+    readonly key: string | undefined
+    readonly changes: readonly AppliedChange[]
+    readonly accepted: readonly string[]
+  },
   isDefault: (key: keyof Settings) => boolean,
   former: readonly Pool[],
 ) {
@@ -32,7 +37,9 @@ export function derive(
     /** Undefined for private and link-local networks and those of the seeds. */
     dialNetworks: isDefault('dialNetworks') ? undefined : settings.dialNetworks,
     /** Undefined if any node may join. */
-    clusterKey: keys.clusterKey,
+    clusterKey: keys.key,
+    /** The rotations that led to the key, oldest first. */
+    keyChanges: keys.changes,
     clusterKeysAccepted: keys.accepted,
     pools: zipPools(settings.pool, settings.prefixLength, former),
     accept: accepted ?? defaultAccept(settings.pool),

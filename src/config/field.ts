@@ -60,6 +60,8 @@ interface Spec extends Accepted {
   readonly suggested?: string
   /** `starling up` takes the flag alone for this value. It protects containers, so a host must not join without it. */
   readonly bare?: string
+  /** The value that `starling set` stages: it takes full effect only once all hosts can follow. */
+  readonly stagedValue?: string
   /** A new Kubernetes installation gets this value on all its nodes. */
   readonly inKubernetes?: string
   /** It names where an agent leaves something, so `starling down` asks the running agent for it. */

@@ -197,6 +197,14 @@ const hostNetwork = grouped('Host network', {
       'Encrypts packets with WireGuard, which also reaches hosts behind NAT. on: to every host that offers it. required: no plaintext, in or out.',
     trade: 'Needs nft, and UDP port wireguardPort open. It widens the default of dialNetworks.',
     bare: 'required',
+    stagedValue: 'required',
+    shared: 'optional',
+  }),
+  staged: many(label(64), recordLimits.staged, {
+    value: 'setting',
+    about:
+      'Settings whose full effect waits until all hosts can follow: encrypt for required, and isolate for projects. `starling set` writes this list.',
+    trade: 'It applies only to values from the same source: the file, the variables or the flags.',
     shared: 'optional',
   }),
   wireguardPort: one(integer(1, 65_535), {

@@ -11,10 +11,12 @@ import type { Problem, Reading, Source, Values, WrittenValue } from './source.ts
 
 export function readFile(schema: Schema, path: string, namedBy: string): Source {
   const bytes = bytesOf(path, namedBy)
-  if ('mend' in bytes) return empty([bytes])
-  // Text copied from a web page has non-breaking spaces, which YAML would treat as letters.
-  return readYaml(schema, writtenText(bytes).replaceAll('\u00A0', ' '), path)
+  return 'mend' in bytes ? empty([bytes]) : readYaml(schema, settingsText(bytes), path)
 }
+
+/** Text copied from a web page has non-breaking spaces, which YAML would treat as letters. */
+export const settingsText = (bytes: Uint8Array): string =>
+  writtenText(bytes).replaceAll('\u00A0', ' ')
 
 /** Returns the text of a settings file. */
 export function printFile({ fieldOf }: Schema, values: Values): string {
@@ -66,7 +68,7 @@ export function exposureOf(path: string): string[] {
   }
 }
 
-function bytesOf(path: string, where: string): Buffer | Problem {
+export function bytesOf(path: string, where: string): Buffer | Problem {
   try {
     return readFileSync(path)
   } catch (thrown) {
@@ -84,7 +86,7 @@ function errorText(thrown: unknown): string {
   return reasonOf(thrown)
 }
 
-function readYaml({ keys, fieldOf }: Schema, text: string, path: string): Source {
+export function readYaml({ keys, fieldOf }: Schema, text: string, path: string): Source {
   // Settings from a truncated file would start an agent in another cluster. /dev/null is empty on purpose.
   if (text.trim() === '' && path !== '/dev/null') {
     const fix = 'write settings into it, or do not name it'

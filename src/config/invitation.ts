@@ -11,6 +11,9 @@ export const essentialKeys = ({ keysWhere }: Schema): string[] =>
 
 export const sharedKeys = ({ keysWhere }: Schema): string[] => keysWhere(({ shared }) => shared)
 
+/** During a rotation, a new host needs the lines of the file of key changes to reach the hosts that have not switched. */
+export const keyChangesKey = 'keyChanges'
+
 const start = 'starling-invitation:'
 
 /** The format is JSON in base64url, followed by the CRC-32 of that text. */
@@ -47,7 +50,7 @@ const isShared = (data: unknown, keys: readonly string[]): data is Record<string
   data?.constructor === Object &&
   Object.entries(data).every(
     ([key, values]) =>
-      (key === 'seed' || keys.includes(key)) &&
+      (key === 'seed' || key === keyChangesKey || keys.includes(key)) &&
       Array.isArray(values) &&
       values.every((value) => typeof value === 'string'),
   )

@@ -73,6 +73,9 @@ export function checkRules(
       'name another group, or remove it',
     )
   }
+  const stageable = schema.keysWhere(({ stagedValue }) => stagedValue)
+  for (const key of parsed.staged?.filter((each) => !stageable.includes(each)) ?? [])
+    refuse('staged', `${key} cannot be staged`, `name only ${stageable.join(' or ')}`)
   if (parsed.table === 255) {
     refuse('table', "table 255 is the kernel's own (local)", 'use 254 (main) or another table')
   }

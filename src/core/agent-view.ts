@@ -26,6 +26,12 @@ export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
     looksForNobody: !(config.seeded || config.discovers || config.hasInventory),
     ipam: ipam.view(),
     ...world.offered,
+    get keyIds() {
+      return world.rotation.keyIds
+    },
+    get staged() {
+      return own.staged.map(({ setting }) => setting)
+    },
     get uplink() {
       return own.uplink.name
     },
@@ -119,6 +125,8 @@ function problems(context: Context, world: Parts): Problem[] {
   return [
     ...ownClock(context),
     ...admission.problems(),
+    ...world.rotation.problems(),
+    ...world.staged.problems(),
     ...kernel.router.states.problems,
     ...refusedAnnouncements(context, world),
     ...leaks.problems(),

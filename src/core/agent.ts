@@ -3,6 +3,7 @@
 import { viewOf } from './agent-view.ts'
 import type { Effect, StoredState } from './effect.ts'
 import type { Event } from './event.ts'
+import { ownHealth } from './health.ts'
 import { overlaps } from './ip/prefix.ts'
 import type { Uplink } from './kernel/uplink.ts'
 import { type AgentConfig, createParts, type Parts } from './parts.ts'
@@ -31,6 +32,12 @@ export class Agent {
       changed: (change) => this.#changed(change),
       entered: () => this.#entered(),
       settle: () => this.#settleContents(),
+      ownHealth: ({ describe }) =>
+        ownHealth(
+          this.#view,
+          describe,
+          (node) => this.#parts.records.record(node)?.addresses ?? [],
+        ),
     })
     this.#view = viewOf(this.#parts, problems)
     this.forTransport = transportViewOf(this.#parts)
@@ -105,6 +112,8 @@ export class Agent {
         liveness.received(peer)
         if (message.type === 'nat') return finder.nat.handle(peer, message)
         if (message.type === 'path') return finder.prober.responder.handle(peer, message)
+        if (message.type === 'survey' || message.type === 'health')
+          return this.#parts.survey.handle(peer, message)
         return comparison.handle(peer, message)
       }
       case 'digest-received':
@@ -154,12 +163,13 @@ export class Agent {
 
   #changed(change: RecordChange): void {
     const { cluster, cache, comparison, liveness, features, sponsor, finder, kernel } = this.#parts
-    const { endings, members, receiver, peers, overlay } = this.#parts
+    const { endings, members, receiver, peers, overlay, rotation } = this.#parts
     const { node, before, after } = change
     cluster.changed(change)
     cache.changed(change)
     if (before === after) return
     comparison.changed(isExtensionChange(change) ? 'names' : 'more')
+    rotation.changed(change)
     liveness.changed(change)
     for (const part of features) part.changed(change)
     sponsor.changed(change)
@@ -179,7 +189,8 @@ export class Agent {
 
   /** Called once enough is known to claim, to publish and to remove routes that nobody announces. */
   #entered(): void {
-    const { keeping, liveness, kernel } = this.#parts
+    const { keeping, liveness, kernel, rotation } = this.#parts
+    rotation.review()
     // Until now, earlier awards to other nodes were kept.
     keeping.changed()
     liveness.enteredSync()
@@ -190,7 +201,8 @@ export class Agent {
     else kernel.removeRoutes()
   }
 
-  #peerConnected({ peer, address, certificate }: Extract<Event, { type: 'peer-connected' }>): void {
+  #peerConnected(event: Extract<Event, { type: 'peer-connected' }>): void {
+    const { peer, address, certificate, keyId } = event
     const {
       liveness,
       overlay,
@@ -208,6 +220,7 @@ export class Agent {
     identity.connected()
     joining.connected()
     admission.peerAdmitted(peer, address, certificate)
+    this.#parts.rotation.connected(peer, keyId)
     this.#context.note({ code: 'peer-connected', peer, address })
     // The offer goes first, because a newcomer chooses its subnet as soon as a comparison ends.
     sponsor.connected(peer)
@@ -219,6 +232,7 @@ export class Agent {
   #peerDisconnected(peer: NodeId): void {
     const { admission, liveness, comparison, receiver, sponsor, overlay, finder } = this.#parts
     admission.disconnected(peer)
+    this.#parts.rotation.disconnected(peer)
     liveness.disconnected(peer)
     comparison.disconnected(peer)
     receiver.disconnected(peer)
@@ -245,8 +259,9 @@ export class Agent {
   }
 
   #ownPersisted(error: string): void {
-    const { store, publisher, kernel } = this.#parts
+    const { store, publisher, kernel, staged } = this.#parts
     store.persisted(error)
+    staged.persisted()
     if (error === '') publisher.stored()
     this.#context.wake('claims', 'subnets')
     if (this.#context.phase === 'left') kernel.wake()
@@ -327,9 +342,13 @@ export class Agent {
 
   /** Restores what an earlier run knew, without publishing it. */
   #restore(restored: StoredState): void {
-    const { cache, admission, cluster, liveness } = this.#parts
+    const { cache, admission, rotation, cluster, liveness } = this.#parts
     const { witnessed = [], observed = [] } = recordIn(restored.own.entry) ?? {}
-    cache.restore(restored, ({ entry, remainMs }) => !!admission.refuses(entry.body, remainMs))
+    cache.restore(
+      restored,
+      ({ entry: { body }, remainMs }) =>
+        !!admission.refuses(body, remainMs) || rotation.refuses(body, remainMs),
+    )
     this.#judgeTouched()
     cluster.tenure.restored(witnessed, this.#context.now)
     liveness.restored(observed)

@@ -3,6 +3,7 @@
 import type { Ipam } from './addresses/ipam.ts'
 import type { Unleased } from './addresses/unleased.ts'
 import type { Admission } from './admission/admission.ts'
+import type { KeyRotation } from './admission/key-rotation.ts'
 import type { Trust } from './admission/trust.ts'
 import type { Claimant } from './claims/claimant.ts'
 import type { Cluster } from './claims/cluster.ts'
@@ -12,6 +13,7 @@ import { agree, type CommandResult, refuse } from './effect.ts'
 import type { Command } from './event.ts'
 import type { Comparison } from './gossip/comparison.ts'
 import type { Farewell } from './gossip/farewell.ts'
+import type { HealthSurvey } from './gossip/health-survey.ts'
 import type { Joining } from './gossip/joining.ts'
 import type { Publisher } from './gossip/publisher.ts'
 import type { HostKernel } from './host/kernel.ts'
@@ -35,6 +37,8 @@ export interface CommandWorld {
   readonly peers: Peers
   readonly trust: Trust
   readonly admission: Admission
+  readonly rotation: KeyRotation
+  readonly survey: HealthSurvey
   readonly endings: Endings
   readonly liveness: LivenessJudge
   readonly comparison: Comparison
@@ -108,6 +112,12 @@ export class Commands {
         return this.#publish(id, this.#giveUp(command.prefix))
       case 'evict':
         return this.#reply(id, this.#evict(command.node))
+      case 'switch-key':
+        this.#world.rotation.switchTo(command.keyring)
+        kernel.wake()
+        return this.#settle(id, () => agree('the agent has the key of its file'))
+      case 'survey':
+        return this.#world.survey.ask(id)
       case 'leave':
         return this.#leave(id, command.force === true)
       case 'purge':
@@ -229,9 +239,13 @@ export class Commands {
   }
 
   #evict(node: string): CommandResult {
-    const { cluster, peers, trust, endings, liveness } = this.#world
+    const { cluster, peers, trust, endings, liveness, rotation } = this.#world
     const { self } = this.#context.config
     const { records } = cluster
+    if (rotation.stopAwaitingAbsent(node))
+      return agree(
+        `the change of the key no longer waits for ${node}, whose subnet was already free`,
+      )
     const matches = recordsNamed(records.records(), node)
     const [victim] = matches
     const ended = victim && records.get(victim.origin)
@@ -253,9 +267,13 @@ export class Commands {
     if (origin === self)
       return refuse('is-self', 'a node does not evict itself: use starling leave')
     if (peers.has(origin)) {
-      return refuse('node-alive', `${name} is alive and connected: run starling leave on it`)
+      return refuse(
+        'node-alive',
+        `${name} is alive and connected: run starling leave on it, or lock it out with starling key rotate --without ${origin}`,
+      )
     }
     const delayMs = endings.delayFor(origin)
+    rotation.stopAwaiting(origin)
     endings.evict(tombstoneOf(ended, { reason: 'evicted', author: self, ...trust.shown }))
     return agree(
       delayMs > 0
@@ -286,7 +304,7 @@ export class Commands {
     // Changes that were waiting will never be published.
     this.answer('published', hasLeft)
     this.#leaveTimer.dueIn(leaveMs)
-    const keepsKillSwitch = held > 0 && this.#context.config.encryption?.offer.isRequired === true
+    const keepsKillSwitch = held > 0 && publisher.own.wireguard.isRequired
     this.#settle(id, () => this.#departure({ keepsKillSwitch }))
   }
 

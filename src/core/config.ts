@@ -2,6 +2,8 @@
 
 import type { Reserve } from './addresses/reserve.ts'
 import type { AdmissionMode, ReadCredential } from './admission/credential.ts'
+import type { Keyring } from './admission/keyring.ts'
+import type { HealthCodec } from './health.ts'
 import type { Address } from './ip/address.ts'
 import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
@@ -56,6 +58,11 @@ export interface CoreConfig {
   readonly timing: CoreTiming
   readonly limits: CoreLimits
   readonly admission?: AdmissionConfig
+  /** Absent without a cluster key. */
+  readonly keyring?: Keyring
+  /** The settings whose full effect waits until all nodes can follow. */
+  readonly staged?: readonly string[]
+  readonly health: HealthCodec
 }
 
 export interface AdmissionConfig {

@@ -1,7 +1,9 @@
 /** Everything that the agent can request. Effects are performed in order, except that notes come last. */
 
 import type { ContainerQuestion, Lease, LeaseChange, StoredLeases } from './addresses/lease.ts'
+import type { RotationProgress } from './admission/keyring.ts'
 import type { Neighbour } from './event.ts'
+import type { NodeHealth } from './health.ts'
 import type { Address, Family } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { ResourceRequest } from './kernel/resources.ts'
@@ -37,6 +39,9 @@ export interface OwnState {
   readonly certificate?: Uint8Array
   /** The operator's revocations, and the uses of join tokens. */
   readonly credentials?: readonly Uint8Array[]
+  readonly rotation?: RotationProgress
+  /** The staged settings that have their full effect. */
+  readonly inEffect?: readonly string[]
 }
 
 export interface StoredState {
@@ -54,6 +59,8 @@ export type CommandResult =
       readonly leases?: readonly Lease[]
       /** The node has left, but none of the others confirmed it. */
       readonly isUnconfirmed?: true
+      /** The result of a survey. */
+      readonly health?: readonly NodeHealth[]
     }
   /** `code` is stable. `message` names the fix. */
   | { readonly ok: false; readonly code: FailureCode; readonly message: string }

@@ -7,6 +7,7 @@ import type {
   LeaseDetails,
   LeaseRequest,
 } from './addresses/lease.ts'
+import type { Keyring } from './admission/keyring.ts'
 import type { Reported } from './codes/code.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
@@ -43,6 +44,10 @@ export type Command =
   | { readonly type: 'resync' }
   /** Installs this node's certificate, or revocations. */
   | { readonly type: 'install'; readonly credentials: readonly Uint8Array[] }
+  /** Takes the cluster key that the operator has just written. */
+  | { readonly type: 'switch-key'; readonly keyring: Keyring }
+  /** Asks every node for its health. */
+  | { readonly type: 'survey' }
   /** Compares digests with every connected peer that is not known to have the same. */
   | { readonly type: 'probe' }
   /** Answered with the attachment's leases once they are stored. Repeating the request gives the same answer. */
@@ -85,6 +90,8 @@ export type Event =
       readonly address: string
       /** The peer's certificate from the handshake. Set only if this node requires certificates. */
       readonly certificate?: Uint8Array
+      /** The id of the cluster key that protects the connection. */
+      readonly keyId?: string
     }
   | { readonly type: 'peer-disconnected'; readonly peer: NodeId }
   /** A connected peer missed a heartbeat. Any message from it ends that. */

@@ -10,6 +10,7 @@ import type { Paths } from './paths/paths.ts'
 import type { OwnRecord } from './records/own-record.ts'
 import type { ExtensionValue } from './records/record.ts'
 import type { RecordChange } from './records/record-map.ts'
+import type { StagedSettings } from './records/staged-settings.ts'
 import type { Context } from './step/context.ts'
 import type { AgentView } from './view.ts'
 
@@ -26,6 +27,7 @@ export interface Base {
   readonly kernel: HostKernel
   readonly own: OwnRecord
   readonly paths: Pick<Paths, 'get'>
+  readonly staged: Pick<StagedSettings, 'add' | 'isWaiting'>
   /** The views of the features that are on. Complete once all parts have been created. */
   readonly offered: Partial<AgentView>
 }

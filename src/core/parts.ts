@@ -2,6 +2,7 @@
 
 import { Addresses } from './addresses/addresses.ts'
 import { Admission } from './admission/admission.ts'
+import { KeyRotation } from './admission/key-rotation.ts'
 import { Trust } from './admission/trust.ts'
 import { Claimant } from './claims/claimant.ts'
 import { Cluster } from './claims/cluster.ts'
@@ -12,6 +13,7 @@ import type { StoredState } from './effect.ts'
 import type { Base, CreatePart, OffCheck } from './feature-part.ts'
 import { Comparison } from './gossip/comparison.ts'
 import { Farewell } from './gossip/farewell.ts'
+import { HealthSurvey, type HealthSurveyDeps } from './gossip/health-survey.ts'
 import { Identity } from './gossip/identity.ts'
 import { Joining } from './gossip/joining.ts'
 import { Overlay } from './gossip/overlay.ts'
@@ -25,6 +27,7 @@ import { Host } from './kernel/networks.ts'
 import { Endings } from './liveness/endings.ts'
 import { Inventory } from './liveness/inventory.ts'
 import { LivenessJudge } from './liveness/liveness.ts'
+import { stageEncryption } from './paths/encryption/stage.ts'
 import { PathFinder } from './paths/path-finder.ts'
 import { OwnRecord, type RecordContents } from './records/own-record.ts'
 import { OwnStore } from './records/own-state.ts'
@@ -32,6 +35,7 @@ import { Peers } from './records/peers.ts'
 import { recordIn } from './records/record.ts'
 import { RecordCache } from './records/record-cache.ts'
 import { type RecordChange, RecordMap, type RecordMapLimits } from './records/record-map.ts'
+import { StagedSettings } from './records/staged-settings.ts'
 import type { Context } from './step/context.ts'
 import { ReportedProblems } from './step/reported-problems.ts'
 
@@ -48,7 +52,10 @@ interface Order {
   entered(): void
   /** Completes pending changes of the contents of this node's record. */
   settle(): void
+  ownHealth: HealthSurveyDeps['ownHealth']
 }
+
+const spreadMs = 1_000
 
 export type Parts = ReturnType<typeof createParts>
 
@@ -65,17 +72,29 @@ export function createParts(
   const own = new OwnRecord(config, trust, restored.own, context.now)
   const store: OwnStore = new OwnStore(context, restored.own, () => {
     const { detours } = finder.paths
-    return { ...own.state, gateways: kernel.gateways, ...(detours.length > 0 && { detours }) }
+    return {
+      ...own.state,
+      gateways: kernel.gateways,
+      ...(detours.length > 0 && { detours }),
+      ...rotation.stored,
+      ...staged.stored,
+    }
   })
   const records = new RecordMap(config.timing.tombstoneMs, limitsOf(config), order.changed)
   const cache = new RecordCache(context, records)
   const known = { records, cache, peers, trust, own, store }
 
+  // All nodes finish a rotation or a stage at about the same time.
+  const publishLater = () => publisher.publishCalmlyIn(spreadMs * context.rng())
+  const staged: StagedSettings = new StagedSettings(context, { ...known, publishLater })
+
+  const expelled = () => overlay.drawIn(0)
   const admission: Admission = new Admission(context, trust, {
     ...known,
     judge: (prefixes) => cluster.judge(prefixes),
-    expelled: () => overlay.drawIn(0),
+    expelled,
   })
+  const rotation: KeyRotation = new KeyRotation(context, { ...known, publishLater, expelled })
   const reclaimSoon = () => endings.reclaimSoon()
   const liveness: LivenessJudge = new LivenessJudge(context, {
     ...known,
@@ -83,7 +102,7 @@ export function createParts(
     ending: () => endings.pending.keys(),
     reselect: (prefixes) => cluster.touch(prefixes),
     refuteAbsence: (by) => publisher.refuteAbsence(by),
-    retractIn: (delayMs) => publisher.retractIn(delayMs),
+    retractIn: (delayMs) => publisher.publishCalmlyIn(delayMs),
     redrawIn: (delayMs) => overlay.drawIn(delayMs),
     unreachable: (node) => finder.nat.site.split(node),
   })
@@ -93,7 +112,7 @@ export function createParts(
   const cluster = new Cluster(context, records, trust, peers, (node) => endings.pending.has(node))
   const members = new MemberReport(context, records, peers)
   const locals = (pool: Prefix) => kernel.router.locals.inside(pool)
-  const judged = { ...known, admission, liveness, inventory, endings, cluster, members }
+  const judged = { ...known, admission, rotation, liveness, inventory, endings, cluster, members }
   const claimant: Claimant = new Claimant(context, { ...judged, locals }, former?.claims ?? [])
 
   const contents = (): RecordContents => ({
@@ -124,6 +143,7 @@ export function createParts(
   const gossip = { ...judged, claimant, publisher, farewell, joining, identity, sponsor, overlay }
   const receiver = new Receiver(context, { ...gossip, spreadSoon })
   const comparison: Comparison = new Comparison(context, { ...gossip, receiver })
+  const survey = new HealthSurvey(context, { ...judged, ownHealth: order.ownHealth })
 
   const finder: PathFinder = new PathFinder(context, {
     ...judged,
@@ -132,10 +152,21 @@ export function createParts(
     readiness: (path, candidate) => kernel.readiness(path, candidate),
     isBusy: () => kernel.isBusy,
   })
+  stageEncryption({ staged, own, liveness, finder, hasDevice: () => kernel.hasWireguardDevice })
   const kernel: HostKernel = new HostKernel(context, { ...gossip, host, finder })
   const addresses: Addresses = new Addresses(context, { ...gossip, kernel }, restored.leases)
   const offered: Base['offered'] = {}
-  const base = { ...gossip, ...addresses, comparison, finder, paths: finder.paths, kernel, offered }
+  const base = {
+    ...gossip,
+    ...addresses,
+    comparison,
+    survey,
+    staged,
+    finder,
+    paths: finder.paths,
+    kernel,
+    offered,
+  }
 
   const features = (config.parts ?? []).map((create) => create(context, base))
   Object.assign(offered, ...features.map(({ view }) => view))

@@ -58,6 +58,13 @@ export type SyncMessage =
   /** The result of a dial back, which began with the multiaddr `dialled`. `outside` is absent if it succeeded. */
   | { readonly type: 'nat'; readonly dialled: string; readonly outside: Address | undefined }
   | PathMessage
+  | HealthMessage
+
+export type HealthMessage =
+  /** Asks the receiver for its health. The receiver passes the query on to all its other peers. */
+  | { readonly type: 'survey'; readonly query: string }
+  /** Carries signed reports towards the node that asked. */
+  | { readonly type: 'health'; readonly query: string; readonly reports: readonly Uint8Array[] }
 
 export type Delta = Extract<SyncMessage, { type: 'delta' }>
 
@@ -69,4 +76,6 @@ export const syncLimits = {
   buckets: 64,
   stamps: 600,
   wants: 600,
+  /** Even reports of the greatest length fit into one message. */
+  healthReports: 7,
 } as const

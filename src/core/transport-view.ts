@@ -18,13 +18,17 @@ export interface TransportView {
   isListed(address: string): boolean
   /** True until this node knows the cluster. */
   joins(): boolean
+  /** The ids of the cluster keys that work, newest first. */
+  keyIds(): readonly string[]
+  /** False for a peer that may not use the cluster key with this id. */
+  admitsKey(peer: NodeId, keyId: string): boolean
   certificate(): Uint8Array | undefined
   /** Explains why a peer with this certificate is not admitted, or returns an empty text. */
   refusal(peer: NodeId, certificate: Uint8Array): string
 }
 
 export function transportViewOf(parts: Parts): TransportView {
-  const { context, records, liveness, inventory, admission } = parts
+  const { context, records, liveness, inventory, admission, rotation } = parts
   const addressesOf = (node: NodeId) => records.record(node)?.addresses ?? []
   const hasMember = (node: NodeId) =>
     addressesOf(node).length > 0 &&
@@ -40,6 +44,8 @@ export function transportViewOf(parts: Parts): TransportView {
         : undefined,
     isListed: (address) => inventory.hasAddress(address),
     joins: () => !context.isInSync,
+    keyIds: () => rotation.keyIds,
+    admitsKey: (peer, keyId) => rotation.admitsPeer(peer, keyId),
     certificate: () => admission.trust.certificate,
     refusal: (peer, certificate) => admission.refusalOf(peer, certificate),
   }

@@ -20,6 +20,10 @@ export interface AgentView {
   readonly cluster: string
   /** Who may join: anybody, holders of the cluster key, or holders of a certificate. */
   readonly admission: AdmissionMode
+  /** The ids of the cluster keys that work, newest first. There are several during a rotation. */
+  readonly keyIds: readonly string[]
+  /** The settings whose full effect still waits. */
+  readonly staged: readonly string[]
   /** Empty if no bridge is managed. */
   readonly bridge: string
   /** The interface that leads to other hosts. Empty until one is found. */

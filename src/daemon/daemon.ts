@@ -45,6 +45,7 @@ import { AgentOperator } from '../runtime/agent-operator.ts'
 import { EffectRunner } from '../runtime/effect-runner.ts'
 import { EventLoop } from '../runtime/event-loop.ts'
 import { wireguardKeyOf } from '../wire/wireguard-key.ts'
+import { ClusterKeys } from './cluster-keys.ts'
 import type { LoadedFeatures } from './feature.ts'
 import type { DaemonContext, Outcome, Running } from './hooks.ts'
 import {
@@ -96,6 +97,7 @@ export async function runAgent(
       config,
       settings,
       keys,
+      clusterKeys: new ClusterKeys(config),
       wireguardKey:
         config.encryption && wireguardKeyOf(await openWireguardSecret(config.stateDir), keys.id),
       store,
@@ -222,6 +224,7 @@ class Daemon {
         judges: features.hooks.flatMap(({ explain }) => explain ?? []),
       },
       features: apis,
+      readKeyring: () => this.#parts.clusterKeys.reload(),
       settings: settings.map(writtenSetting),
     })
     const context: DaemonContext = {

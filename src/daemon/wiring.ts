@@ -15,13 +15,16 @@ import { wireguardDevice } from '../core/text/device-names.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import { systemClock } from '../ports/system-clock.ts'
 import type { Traffic } from '../ports/traffic.ts'
+import { healthCodec } from '../wire/health.ts'
 import { type KeyPair, sealer } from '../wire/signature.ts'
 import { isProven, type WireguardKey } from '../wire/wireguard-key.ts'
+import type { ClusterKeys } from './cluster-keys.ts'
 import type { LoadedFeatures } from './feature.ts'
 
 export interface CoreParts {
   readonly config: Config
   readonly keys: KeyPair
+  readonly clusterKeys: ClusterKeys
   /** Undefined if encryption is off. */
   readonly wireguardKey: WireguardKey | undefined
   readonly admission: AdmissionConfig
@@ -50,16 +53,13 @@ const nodeAddress = ({ kubernetes }: Config): string[] =>
   kubernetes && process.env.NODE_IP ? [process.env.NODE_IP] : []
 
 export const transportOptions = (
-  { config, keys, admission }: CoreParts,
+  { config, keys, clusterKeys, admission }: CoreParts,
   agent: Agent,
   traffic: Traffic,
 ): Libp2pOptions => ({
   keys,
   cluster: config.cluster,
-  // The first key is offered. The others are only accepted.
-  clusterKeys: [config.clusterKey ?? [], config.clusterKeysAccepted]
-    .flat()
-    .map((key) => Buffer.from(key, 'hex')),
+  clusterKeys: () => clusterKeys.withIds(agent.forTransport.keyIds()),
   credentials: {
     required: admission.mode === 'signed',
     own: () => agent.forTransport.certificate(),
@@ -83,12 +83,16 @@ export const transportOptions = (
 export function coreConfig(parts: CoreParts): AgentConfig {
   const { keys, wireguardKey, snapshot, bootId, admission, features } = parts
   // The core never sees a secret.
-  const { clusterKey, clusterKeyAccept, clusterKeysAccepted, joinToken, ...open } = parts.config
+  const { clusterKey, clusterKeyAccept, clusterKeysAccepted, keyChanges, joinToken, ...open } =
+    parts.config
+  const { keyring } = parts.clusterKeys
   const { table, firewall, tunnel, encryption, ...config } = open
   return {
     ...features.hooks.reduce((all, { core }) => Object.assign(all, core), {}),
     ...config,
     ...{ admission, bootId, wallOffsetMs, self: keys.id, software: version, seal: sealer(keys) },
+    health: healthCodec(keys, features.describe),
+    ...(keyring && { keyring }),
     ...(table !== mainTable && { table }),
     ...(firewall && { firewall }),
     ...(tunnel && { tunnel }),

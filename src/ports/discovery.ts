@@ -10,7 +10,7 @@ export type DiscoveryEvent = Extract<Event, { type: 'neighbours-found' | 'proble
 export interface DiscoveryOptions {
   readonly cluster: string
   /** Each key gives a name to be found by. If empty, anybody who knows the cluster's name can find this node. */
-  readonly clusterKeys: readonly Uint8Array[]
+  readonly clusterKeys: () => readonly Uint8Array[]
   /** The port at which others can dial this node. Undefined if it only asks and never answers. */
   readonly port: number | undefined
   readonly clock: Clock

@@ -38,6 +38,8 @@ export function noTraffic(): Traffic {
     papers: none(),
     path: none(),
     nat: none(),
+    survey: none(),
+    health: none(),
     beat: none(),
     broken: none(),
   })

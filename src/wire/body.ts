@@ -13,10 +13,12 @@ import {
   type Claim,
   type Entry,
   type Failing,
+  type KeyProofs,
   type NodeId,
   type NodeRecord,
   type Observed,
   recordLimits,
+  type StagedSetting,
   type Tombstone,
   tombstoneOf,
   type Version,
@@ -129,6 +131,8 @@ const packedRecord = (record: NodeRecord) => ({
   ...(record.formerly ? { formerly: record.formerly.map((hop) => hop.text) } : {}),
   ...(record.copies ? { copies: record.copies.map((copy) => copy.text) } : {}),
   ...packedOffers(record),
+  ...(record.keys && { keys: [record.keys.serial, record.keys.proofs] }),
+  ...(record.staged && { staged: record.staged.map(({ setting, isReady }) => [setting, isReady]) }),
   ...Object.fromEntries(record.extensions ?? []),
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
@@ -190,9 +194,26 @@ function recordFrom(fields: Record<string, unknown>, author: NodeId, parsed: Par
     software: printable(fields.software, recordLimits.nameLength, 'software'),
     ...placesFrom(fields, parsed),
     ...offersFrom(fields, parsed),
+    ...(fields.keys !== undefined && { keys: keysFrom(fields.keys) }),
+    ...(fields.staged !== undefined && {
+      staged: list(fields.staged, recordLimits.staged, 'staged', stagedFrom),
+    }),
     ...extensionsFrom(fields),
     ...certificateFrom(fields),
   }
+}
+
+function keysFrom(value: unknown): KeyProofs {
+  const [serial, proofs] = row(value, 16, 'keys')
+  return {
+    serial: natural(serial, 'a serial'),
+    proofs: list(proofs, recordLimits.keyProofs, 'proofs', (proof) => text(proof, 64, 'a proof')),
+  }
+}
+
+function stagedFrom(value: unknown): StagedSetting {
+  const [setting, isReady] = row(value, 16, 'a staged setting')
+  return { setting: text(setting, 64, 'a setting'), isReady: flag(isReady, 'isReady') }
 }
 
 const baseTexts = ['kind', 'cluster', 'name', 'software']

@@ -1,6 +1,7 @@
 /** Converts between bytes and typed values. Decoding never throws and keeps no reference to its input. */
 
 import { credentialLimits } from '../core/admission/credential.ts'
+import { healthLimits } from '../core/health.ts'
 import type { Address } from '../core/ip/address.ts'
 import { type PathMessage, pathSteps } from '../core/paths/probe.ts'
 import { type Entry, isRecord, type NodeId, recordLimits } from '../core/records/record.ts'
@@ -135,6 +136,10 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
       return pack([message.type, message.credentials])
     case 'clock':
       return pack([message.type, message.wallMs])
+    case 'survey':
+      return pack([message.type, message.query])
+    case 'health':
+      return pack([message.type, message.query, message.reports])
     case 'nat':
       return pack([message.type, message.dialled, message.outside?.text ?? null])
     case 'path': {
@@ -232,6 +237,14 @@ function messageFrom(
         bytes(value, credentialLimits.bytes, 'a credential'),
       )
       return { type, credentials }
+    }
+    case 'survey':
+      return { type, query: text(fields[1], 32, 'a query') }
+    case 'health': {
+      const reports = list(fields[2], syncLimits.healthReports, 'reports', (value) =>
+        bytes(value, healthLimits.reportBytes, 'a report'),
+      )
+      return { type, query: text(fields[1], 32, 'a query'), reports }
     }
     case 'nat':
       return { type, dialled: text(fields[1], 128, 'a multiaddr'), outside: addressFrom(fields[2]) }

@@ -43,6 +43,7 @@ const serve = (
     ...groups,
     socket,
     remote: noRemote,
+    readKeyring: () => 'this agent has no key file',
     inspection: fakeInspection,
     inabilities: noInabilities,
     ...{ settings: [], features: [], offers: {}, describe: describeBase },

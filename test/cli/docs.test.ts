@@ -10,9 +10,12 @@ import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { ownHealth } from '../../src/core/health.ts'
+import { clusterKeyOf, printKeyChange } from '../../src/wire/cluster-key.ts'
 import { nodeOf } from '../core/specimens.ts'
 import { type Answered, answers, failure, wrongConfiguration } from '../docs/answers.ts'
 import { type Field, fieldsIn, mismatches, type Shape } from '../docs/shape.ts'
+import { catalogue } from '../product.ts'
 import {
   type FakeAgent,
   namesView,
@@ -22,6 +25,7 @@ import {
 } from './fake-agent.ts'
 import { type FakeEngine, startFakeEngine } from './fake-engine.ts'
 import { run, start } from './run.ts'
+import { firstKey, SettingsPlace } from './settings-place.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-docs-'))
 let agent: FakeAgent
@@ -39,6 +43,9 @@ before(async () => {
   }
   const own = { ...view.own, wireguard }
   agent = await startFakeAgent({ ...view, names: namesView, services: servicesView, own })
+  const report = { ...ownHealth(view, catalogue.describe, () => []), node: view.self, query: '' }
+  const health = [{ node: view.self, name: 'a', software: '0.3.0', report }]
+  agent.result = ({ type }) => ({ ok: true, message: `did ${type}`, health })
   engine = await startFakeEngine()
   // Runtimes would prefer this network to starling's.
   writeFileSync(join(directory, '00-other.conf'), '{}')
@@ -70,13 +77,27 @@ const { port } = seed.address() as AddressInfo
 const alone = ['--listen', '127.0.0.1', '--seed', `127.0.0.1:${port}`, '--join-timeout-ms', '700']
 const state = ['--state-dir', join(directory, 'state'), '--socket', join(directory, 'none.sock')]
 
+const replaces = [clusterKeyOf(firstKey).id]
+const newKey = { key: 'ab'.repeat(32), serial: 1, replaces, roster: [], lockedOut: [] }
+
+/** These commands need a settings file. */
+const changes = {
+  set: ['set', 'port=7000'],
+  'key switch': ['key', 'switch', printKeyChange(newKey)],
+  'key show': ['key', 'show'],
+  'key rotate': ['key', 'rotate', '--dry-run'],
+}
+
 /** The order gives each command what it needs. */
-const lines: Readonly<Record<Exclude<Answered, 'watch'>, readonly string[]>> = {
+const lines: Readonly<
+  Record<Exclude<Answered, 'watch' | keyof typeof changes>, readonly string[]>
+> = {
   up: ['up', '--dry-run', '--config', join(directory, 'up.yaml'), ...state],
   down: ['down', '--dry-run'],
   'agent --dry-run': ['agent', '--dry-run', ...alone, ...state],
   config: ['config'],
   status: ['status'],
+  'status --cluster': ['status', '--cluster'],
   claims: ['claims'],
   routes: ['routes'],
   peers: ['peers'],
@@ -120,6 +141,15 @@ for (const [name, words] of Object.entries(lines)) {
     assertDocumented(answers[name as Answered], await json(words))
   })
 }
+
+test('set and key print the documented JSON', async (t) => {
+  const place = new SettingsPlace(t)
+  for (const [name, words] of Object.entries(changes)) {
+    if (name === 'key rotate') await place.startAgent()
+    const { out } = await place.run([...words, '--json'])
+    assertDocumented(answers[name as Answered], JSON.parse(out))
+  }
+})
 
 test('explain prints the documented JSON of an announced address', async () => {
   assertDocumented(answers['explain ADDRESS'], await json(['explain', '10.9.0.1']))

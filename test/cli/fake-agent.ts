@@ -21,6 +21,7 @@ import type { Offers } from '../../src/ports/offers.ts'
 import type { Operator } from '../../src/ports/operator.ts'
 import type { Remote } from '../../src/ports/remote.ts'
 import type { Noted } from '../../src/ports/telemetry.ts'
+import type { SettingMessage } from '../../src/wire/proto/starling.ts'
 import { catalogue } from '../product.ts'
 
 export const nodeA = '12D3KooWA1111111111111111111111111111111111111111111' as NodeId
@@ -78,6 +79,7 @@ export async function startFakeAgent(
   view: AgentView = healthyView(),
   directory: string = mkdtempSync(join(tmpdir(), 'starling-api-')),
   servicesOf: (operator: Operator) => FeatureService[] = () => [],
+  settings: readonly SettingMessage[] = fakeSettings,
 ): Promise<FakeAgent> {
   const socket = join(directory, 'starling.sock')
   const listeners = new Set<(note: Note) => void>()
@@ -100,9 +102,10 @@ export async function startFakeAgent(
     socket,
     services: servicesOf(operator),
     remote: noRemote,
+    readKeyring: () => 'this agent has no key file',
     inspection: fakeInspection,
     inabilities: noInabilities,
-    settings: fakeSettings,
+    settings,
     recent: (count) => (count === 0 ? [] : agent.recent.slice(-count)),
     operator,
     clock: realClock,
@@ -278,6 +281,8 @@ export function healthyView(): AgentView {
     uplink: 'eth0',
     discovery: { link: 'eth0', heard: 2 },
     admission: 'key',
+    keyIds: ['5d0e7a41c9b3f286'],
+    staged: [],
     phase: 'in-sync',
     incarnation: 3,
     own: records[0],

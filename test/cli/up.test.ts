@@ -1,7 +1,6 @@
 /** Tests what `starling up` decides. test/runtimes/up.test.ts and test/deploy/debian.test.ts run it. */
 
 import assert from 'node:assert/strict'
-import { execSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -231,9 +230,11 @@ describe('the settings', () => {
   })
 
   for (const args of [[], ['--encrypt', 'off']]) {
-    it(`can be changed with the printed command after up ${args.join(' ')}`, () => {
+    it(`can be changed with the printed command after up ${args.join(' ')}`, async () => {
       const serviceEnv = { STARLING_CONFIG: join(directory, "the host's.yaml") }
-      execSync(commandToSet(applied({ invitation, args, serviceEnv }), 'encrypt', 'required'))
+      const command = commandToSet(applied({ invitation, args, serviceEnv }), 'encrypt', 'required')
+      const { code, err } = await run(command.split(' ').slice(1), { ...places(), ...serviceEnv })
+      assert.equal(code, 0, err)
       const newer: Values = new Map([...invitation, ['encrypt', ['required']]])
       for (const again of [invitation, newer])
         assert.equal(plan({ invitation: again, serviceEnv }).config.encryption?.isRequired, true)

@@ -118,6 +118,7 @@ const samples: Readonly<Record<string, string>> = {
   tombstoneMs: '100000000',
   resyncMs: '200000',
   leakMs: '30000',
+  staged: 'encrypt',
 }
 
 const alone = [

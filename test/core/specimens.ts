@@ -14,6 +14,8 @@ import type {
   Tombstone,
 } from '../../src/core/records/record.ts'
 import { tombstoneOf as endOf } from '../../src/core/records/record.ts'
+import { describeBase } from '../../src/messages/catalogue.ts'
+import { healthCodec } from '../../src/wire/health.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
 
 export const cluster = 'specimens'
@@ -77,6 +79,7 @@ export const configOf = (node: Specimen): CoreConfig => ({
   cluster,
   software: 'test',
   seal: node.seal,
+  health: healthCodec(node.keys, describeBase),
   wallOffsetMs: 1_700_000_000_000,
   pools: [defaultPool],
   accept: ['172.16.0.0/12', '10.0.0.0/8', '192.168.0.0/16', 'fd00::/8'].map(prefixOf),

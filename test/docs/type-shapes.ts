@@ -7,6 +7,8 @@ const directory = new URL('../../', import.meta.url).pathname
 const files = [
   'src/cli/up/up.ts',
   'src/cli/down/down.ts',
+  'src/cli/set/set.ts',
+  'src/cli/key/key.ts',
   'src/daemon/dry-run/dry-run.ts',
   'src/cli/admin.ts',
   'src/features/cni/cli/install.ts',

@@ -72,6 +72,11 @@ for (const commit of releases) {
       }
       await second.cli('withdraw', '10.1.0.0/16')
       await converged(...hosts)
+      const health = await second.ask('ClusterHealth')
+      assert.deepEqual(
+        health.hosts.filter(({ state }) => state === 'unknown').map(({ name }) => name),
+        [first.name, third.name],
+      )
       for (const [host, program] of [
         [first, executable],
         [second, released],

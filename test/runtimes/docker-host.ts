@@ -38,13 +38,18 @@ export class DockerHost extends Shell {
     this.#debian = debian
   }
 
-  /** `files` go to /root, where commands run. */
-  static async on(host: LabHost, release: 12 | 13, files: readonly string[]): Promise<DockerHost> {
+  /** `files` go to /root, where commands run. `more`: further packages. */
+  static async on(
+    host: LabHost,
+    release: 12 | 13,
+    files: readonly string[],
+    more: readonly string[] = [],
+  ): Promise<DockerHost> {
     const root = join(host.directory, 'debian')
     const debian =
       release === 12
-        ? await BareDebian.make(root, packages)
-        : await BareDebian.unpack(root, await debian13([...packages, 'docker-cli']))
+        ? await BareDebian.make(root, [...packages, ...more])
+        : await BareDebian.unpack(root, await debian13([...packages, ...more, 'docker-cli']))
     const machine = new DockerHost(host, debian)
     const at = (path: string) => join(debian.root, path)
     for (const file of files) await cp(file, at(`root/${basename(file)}`))

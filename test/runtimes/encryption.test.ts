@@ -92,12 +92,11 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
 
 /** These hosts have no systemd, so the test restarts the agent. */
 async function widenPool(machine: Machine): Promise<void> {
-  const block = blockOf('docs/guides/operations.md', 'Widen the pool')
-  const [edit = '', wait = assert.fail(block)] = block.split('systemctl restart starling')
-  await machine.sh(edit)
+  const command = blockOf('docs/guides/operations.md', 'Widen the pool')
+  assert.match(await machine.sh(command), /restart the agent, then run this command again/)
   await machine.stop('agent')
   await startPrinted(machine, 'starling up')
-  await machine.sh(wait)
+  await machine.sh(command)
 }
 
 /** Joins with the invitation as it was before the cluster encrypted, and does what `up` then advises. */
@@ -109,7 +108,9 @@ async function joinWithOlderInvitation(machine: Machine, join: string): Promise<
   await startPrinted(machine, line)
   const { exitCode, stderr } = await machine.attempt(`timeout 50 ${line}`)
   assert.equal(exitCode, 1, stderr)
-  await machine.sh(/requires encryption.*: (sed .*)/.exec(stderr)?.[1] ?? assert.fail(stderr))
+  await machine.sh(
+    /requires encryption.*: (starling set .*)/.exec(stderr)?.[1] ?? assert.fail(stderr),
+  )
   await machine.stop('agent')
   await startPrinted(machine, 'starling up')
   await machine.sh('starling up')

@@ -94,6 +94,13 @@ const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
       minLength: 1,
       selector: ([name]) => name,
     }),
+    keys: plainRecord({
+      serial: natural,
+      proofs: fc.array(base64(18), { maxLength: recordLimits.keyProofs }),
+    }),
+    staged: fc.array(plainRecord({ setting: name, isReady: fc.boolean() }), {
+      maxLength: recordLimits.staged,
+    }),
     nat: fc.oneof(
       plainRecord({ outside: anyAddress, site: natural }),
       plainRecord({
@@ -248,6 +255,12 @@ export const message: fc.Arbitrary<SyncMessage> = fc.oneof(
   delta,
   delta.map((each) => ({ ...each, isSponsored: true as const })),
   plainRecord({ type: fc.constant('clock' as const), wallMs: natural }),
+  plainRecord({ type: fc.constant('survey' as const), query: digest }),
+  plainRecord({
+    type: fc.constant('health' as const),
+    query: digest,
+    reports: fc.array(certificate, { maxLength: syncLimits.healthReports }),
+  }),
   plainRecord({
     type: fc.constant('papers' as const),
     credentials: fc.array(certificate, { maxLength: credentialLimits.sent }),

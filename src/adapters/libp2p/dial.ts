@@ -36,9 +36,18 @@ export interface DialHost {
   ) => Promise<Connection>
   readonly clock: Clock
   readonly self: NodeId
+  /** How many cluster keys this node can offer. */
+  readonly keyCount: () => number
   readonly sentinels: Pick<Sentinels, 'post' | 'stands'>
   /** Resolves with an empty text once the peer has proved to be in this cluster, otherwise with the reason. */
   readonly prove: (peer: NodeId) => Promise<string>
+}
+
+interface ReachOptions {
+  readonly signal?: AbortSignal
+  readonly force?: boolean
+  /** Called before TCP starts. */
+  connects?(): void
 }
 
 /** Limit on simultaneous dials. More handshakes would slow each other down until they time out. */
@@ -164,6 +173,7 @@ export class Dialler {
     let cancel = (): void => undefined
     // A busy process may take longer than `silentMs` to get there.
     const connects = () => {
+      cancel()
       const dueAt = clock.now() + silentMs
       cancel = clock.schedule(dueAt, () => {
         isLate = clock.now() - dueAt > silentMs / 2
@@ -221,11 +231,26 @@ export class Dialler {
     }
   }
 
-  /** Returns the peer at one of the addresses. `answers` may be called several times, `connects` before TCP starts. */
+  /** Returns the peer at one of the addresses. Tries each cluster key, so that a rotation makes no peer look dead. */
   async #reach(
     addresses: readonly Multiaddr[],
     answers: () => void,
-    { connects, ...options }: { signal?: AbortSignal; force?: boolean; connects?(): void } = {},
+    options: ReachOptions = {},
+  ): Promise<NodeId> {
+    for (let attempts = 1; ; attempts += 1) {
+      try {
+        return await this.#reachOnce(addresses, answers, options)
+      } catch (thrown) {
+        if (!(thrown instanceof KeyRefused) || attempts >= this.#host.keyCount()) throw thrown
+      }
+    }
+  }
+
+  /** `answers` may be called several times. */
+  async #reachOnce(
+    addresses: readonly Multiaddr[],
+    answers: () => void,
+    { connects, ...options }: ReachOptions,
   ): Promise<NodeId> {
     const keys = addresses.map(String)
     this.#forget(keys)

@@ -20,6 +20,7 @@ const overheadBytes = 512
 /** Returns the number of entries that take as long as the message and its answer. */
 export function weightOf(message: SyncMessage): number {
   if (message.type === 'delta') return message.carried.length
+  if (message.type === 'health') return message.reports.length / 2
   if (message.type === 'summary') return message.stamps.length / 64
   return message.type === 'buckets' ? entriesPerTurn : 0
 }

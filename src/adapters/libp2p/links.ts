@@ -30,7 +30,8 @@ export interface LinksHost {
   /** True if gossip flows in both directions over the peer's connections. */
   readonly gossips: (peer: NodeId, connections: Iterable<Connection>) => boolean
   readonly account: (connection: Connection) => Account
-  readonly certificateOf?: (peer: NodeId) => Uint8Array | undefined
+  /** Returns what the peer has shown in its handshake. */
+  readonly credentialsOf?: (peer: NodeId) => { certificate?: Uint8Array; keyId?: string }
   readonly traffic: Traffic
   readonly inbox: Inbox
   readonly joins: () => boolean
@@ -214,13 +215,8 @@ export class Links {
     link.proof.resolve('')
     const [connection] = link.lanes.keys()
     const address = remoteAddress(connection)
-    const certificate = this.#host.certificateOf?.(peer)
-    this.#host.deliver({
-      type: 'peer-connected',
-      peer,
-      address,
-      ...(certificate && { certificate }),
-    })
+    const credentials = this.#host.credentialsOf?.(peer)
+    this.#host.deliver({ type: 'peer-connected', peer, address, ...credentials })
     return true
   }
 

@@ -29,7 +29,7 @@ export interface NodeSetting {
    * Keys of 32 bytes, of which the first is offered. Peers without any of them get no further than TCP. Empty if
    * anybody may connect.
    */
-  readonly clusterKeys: readonly Uint8Array[]
+  readonly clusterKeys: () => readonly Uint8Array[]
   /** Absent if certificates are not used. */
   readonly credentials?: Credentials
   /** Addresses of this host, or 0.0.0.0 and :: for all. */

@@ -11,7 +11,7 @@ import type { LookUp } from './seeds.ts'
 export interface Libp2pOptions
   extends NodeSetting,
     Pick<TransportView, 'knows' | 'hasMember' | 'joins'>,
-    Partial<Pick<TransportView, 'isListed' | 'memberAt'>> {
+    Partial<Pick<TransportView, 'isListed' | 'memberAt' | 'admitsKey'>> {
   /** Part of the names of topics and protocols, so that clusters do not mix. */
   readonly cluster: string
   /** This node dials others but cannot be dialled. */

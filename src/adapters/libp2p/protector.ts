@@ -15,37 +15,44 @@ const header = Buffer.from('\x13/multistream/1.0.0\n')
 /** A peer that closes a connection later than this may only have reached its time limit. */
 const refusalMsMax = 3_000
 
-/** Follows the handshakes of dialled connections. */
+/** After this time, the first key is offered again. A peer may accept an older key and still refuse this node. */
+const offerMs = 10_000
+
+/** Follows the handshakes of connections. */
 export interface HandshakeWatcher {
   reached(address: Multiaddr): void
   /** Called with what showed that the other side has another cluster key, or none. */
   keyRefused(address: Multiaddr, evidence: string): void
+  /** Called with the key of each connection, also of those that other nodes have dialled. */
+  protectedBy(connection: MultiaddrConnection, key: Uint8Array): void
 }
 
 /** Offers the first key and accepts any of them. Without keys it only notices peers that have one. */
 export function clusterKeyProtector(
-  keys: readonly Uint8Array[],
+  currentKeys: () => readonly Uint8Array[],
   watcher: HandshakeWatcher,
 ): () => ConnectionProtector {
-  // The dialling side speaks first, so it must guess which key the other side accepts. It remembers the last one per
-  // address.
-  const offers = new QuickLRU<string, number>({ maxSize: 4_096 })
+  // The dialling side speaks first, so it must guess which key the other side accepts. After a refusal, it offers the
+  // next key at that address.
+  const offers = new QuickLRU<string, Uint8Array>({ maxSize: 4_096, maxAge: offerMs })
   return () => ({
     async protect(connection, options) {
       // The upgrader passes the connection itself, although the type does not show that.
       const whole = connection as MultiaddrConnection
+      const keys = currentKeys()
       if (connection.direction === 'inbound')
-        return keys.length > 0 ? accept(whole, keys, options) : whole
+        return keys.length > 0 ? accept(whole, keys, watcher, options) : whole
       watcher.reached(whole.remoteAddr)
       if (keys.length === 0) return plain(whole, watcher)
       const address = whole.remoteAddr.toString()
-      const index = offers.get(address) ?? 0
-      const offered = keys[index % keys.length] as Uint8Array
-      // Until the other side answers, the key counts as refused, so that the next attempt uses another one.
-      offers.set(address, (index + 1) % keys.length)
+      const next = offers.get(address)
+      const index = next ? Math.max(0, keys.indexOf(next)) : 0
+      const offered = keys[index] as Uint8Array
+      watcher.protectedBy(whole, offered)
       let refusableUntil = performance.now() + refusalMsMax
       socketOf(whole)?.prependOnceListener('end', refused).prependOnceListener('error', refused)
       function refused(): void {
+        if (refusableUntil > 0) offers.set(address, keys[(index + 1) % keys.length] as Uint8Array)
         if (performance.now() > refusableUntil) return
         watcher.keyRefused(
           whole.remoteAddr,
@@ -54,7 +61,6 @@ export function clusterKeyProtector(
       }
       const taken = () => {
         refusableUntil = 0
-        offers.set(address, index)
       }
       const { nonces, stream } = await exchangeNonces(whole, options)
       return new Sealed(stream.unwrap(), { ...nonces, key: offered, taken })
@@ -79,12 +85,14 @@ const socketOf = (connection: MultiaddrConnection): Socket | undefined =>
 async function accept(
   connection: MultiaddrConnection,
   keys: readonly Uint8Array[],
+  watcher: HandshakeWatcher,
   options?: AbortOptions,
 ): Promise<MultiaddrConnection> {
   const { nonces, stream } = await exchangeNonces(connection, options)
   const first = (await stream.read({ bytes: header.length, ...options })).subarray()
   const key = keys.find((each) => header.equals(cipher(nonces.remote, each).update(first)))
   if (!key) throw new Error('its cluster key is another one')
+  watcher.protectedBy(connection, key)
   const raw = stream.unwrap()
   raw.unshift(first)
   return new Sealed(raw, { ...nonces, key, taken: () => undefined })

@@ -1,11 +1,12 @@
 /** Connects the parts of a running transport: lost peers are dialled again, and successful dials become links. */
 
-import type { Connection, ConnectionGater } from '@libp2p/interface'
+import type { Connection, ConnectionGater, MultiaddrConnection, PeerId } from '@libp2p/interface'
 import QuickLRU from 'quick-lru'
 import type { WantedPeer } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
+import { clusterKeyOf } from '../../wire/cluster-key.ts'
 import { Verified } from '../../wire/verified.ts'
 import { Accounts } from './accounts.ts'
 import { type Answers, ask, callStreamsMax } from './calls.ts'
@@ -19,6 +20,7 @@ import { Inbox } from './inbox.ts'
 import { Links } from './links.ts'
 import { createNode, type Node, startNode } from './node.ts'
 import type { Libp2pOptions } from './options.ts'
+import type { HandshakeWatcher } from './protector.ts'
 import { Redial } from './redial.ts'
 import type { SeedSeeker } from './seed-seeker.ts'
 import { neighbourSeeker, seedSeekers, seekerMaker } from './seekers.ts'
@@ -77,8 +79,22 @@ export async function openSession(
     accounts.of(remotePeer.toString() as NodeId, addressKey(remoteAddr))
   // An entry is needed only from a handshake until the peer's first message.
   const certificates = new QuickLRU<NodeId, Uint8Array>({ maxSize: 1_024 })
+  const keyIds = new QuickLRU<NodeId, string>({ maxSize: 1_024 })
+  const keysUsed = new WeakMap<MultiaddrConnection, Uint8Array>()
+  const isKeyAdmitted = (peer: PeerId, connection: MultiaddrConnection): boolean => {
+    const id = peer.toString() as NodeId
+    const key = keysUsed.get(connection)
+    const keyId = key ? clusterKeyOf(Buffer.from(key).toString('hex')).id : ''
+    if (setting.admitsKey?.(id, keyId) === false) return false
+    if (key) keyIds.set(id, keyId)
+    return true
+  }
   const links: Links = new Links({
-    certificateOf: (peer) => certificates.get(peer),
+    credentialsOf(peer) {
+      const certificate = certificates.get(peer)
+      const keyId = keyIds.get(peer)
+      return { ...(certificate && { certificate }), ...(keyId && { keyId }) }
+    },
     clock,
     watchMs: setting.watchMs,
     syncProtocol,
@@ -103,6 +119,7 @@ export async function openSession(
     clock,
     sentinels,
     self: keys.id,
+    keyCount: () => setting.clusterKeys().length,
     dial: (addresses, options) => node.dial([...addresses], options),
     prove: (peer) => links.prove(peer),
   })
@@ -111,21 +128,34 @@ export async function openSession(
     ...gate,
     async denyInboundEncryptedConnection(peer, connection) {
       await isSent.promise
-      return !isOnline || gate.denyInboundEncryptedConnection(peer, connection)
+      if (!isOnline || !isKeyAdmitted(peer, connection)) return true
+      return gate.denyInboundEncryptedConnection(peer, connection)
     },
-    denyOutboundEncryptedConnection(peer, { remoteAddr }) {
-      dialler.identified(remoteAddr, peer)
+    denyOutboundEncryptedConnection(peer, connection) {
+      if (!isKeyAdmitted(peer, connection)) {
+        dialler.keyRefused(
+          connection.remoteAddr,
+          'it has only an old cluster key, and is locked out',
+        )
+        return true
+      }
+      dialler.identified(connection.remoteAddr, peer)
       // A seed may be a peer that is already connected. One connection is enough.
       const id = peer.toString() as NodeId
       return (links.has(id) || !isOnline) && !dialler.isProbing(id)
     },
+  }
+  const handshakes: HandshakeWatcher = {
+    reached: (address) => dialler.reached(address),
+    keyRefused: (address, evidence) => dialler.keyRefused(address, evidence),
+    protectedBy: (connection, key) => void keysUsed.set(connection, key),
   }
   const nodeOptions = {
     ...setting,
     ...(setting.dialsOnly && { listen: [] }),
     topic,
     gater,
-    handshakes: dialler,
+    handshakes,
     refused: (refused: Refused) => deliver({ type: 'peer-refused', ...refused }),
     admitted: (peer: NodeId, certificate: Uint8Array) => void certificates.set(peer, certificate),
     selfMet: (address: Address) => deliver({ type: 'self-met', address }),

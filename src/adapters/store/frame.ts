@@ -2,6 +2,7 @@
 
 import { crc32 } from 'node:zlib'
 import { credentialLimits } from '../../core/admission/credential.ts'
+import type { RotationProgress } from '../../core/admission/keyring.ts'
 import type { OwnState } from '../../core/effect.ts'
 import type { LinkAddress } from '../../core/kernel/route.ts'
 import type { Detour } from '../../core/paths/path.ts'
@@ -108,6 +109,8 @@ export const packOwn = (own: OwnState): unknown => ({
   ...(own.detours && {
     detours: own.detours.slice(0, knownMax).map(({ node, family, relay }) => [node, family, relay]),
   }),
+  ...(own.rotation && { rotation: own.rotation }),
+  ...(own.inEffect && { inEffect: own.inEffect }),
 })
 
 export function ownFrom(contents: unknown): OwnState {
@@ -123,8 +126,26 @@ export function ownFrom(contents: unknown): OwnState {
     ...(fields.detours !== undefined && {
       detours: list(fields.detours, knownMax, 'detours', detourFrom),
     }),
+    ...(fields.rotation !== undefined && { rotation: rotationFrom(fields.rotation) }),
+    ...(fields.inEffect !== undefined && {
+      inEffect: list(fields.inEffect, recordLimits.staged, 'inEffect', shortText),
+    }),
   }
 }
+
+function rotationFrom(value: unknown): RotationProgress {
+  const { keyId, sharedKeyId, awaited } = map(value, 'the rotation')
+  return {
+    keyId: shortText(keyId),
+    sharedKeyId: shortText(sharedKeyId),
+    awaited: list(awaited, knownMax, 'awaited nodes', (each) => {
+      const { tag, id, name } = map(each, 'an awaited node')
+      return { tag: shortText(tag), id: shortText(id), name: shortText(name) }
+    }),
+  }
+}
+
+const shortText = (value: unknown): string => text(value, 64, 'a name')
 
 /** Versions without certificates wrote neither field. */
 function credentialsFrom({ certificate = null, papers = [] }: Record<string, unknown>): {

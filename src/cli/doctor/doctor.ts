@@ -46,6 +46,7 @@ export async function doctor(args: readonly string[], features: Features): Promi
       secrets: [
         loaded.config.clusterKey ?? [],
         loaded.config.clusterKeysAccepted,
+        loaded.config.keyChanges.map(({ former }) => former),
         loaded.config.joinToken ?? [],
       ].flat(),
       facts,

@@ -8,7 +8,9 @@ import { ApiError, talkTo } from '../../api/client.ts'
 import { loadConfig } from '../../config/config.ts'
 import type { Config } from '../../config/derived.ts'
 import type { Environment } from '../../config/environment.ts'
+import { readKeysFile } from '../../config/file.ts'
 import { readFlags } from '../../config/flags.ts'
+import { changesFileOf } from '../../config/key-changes.ts'
 import { fileVariable, flagOf } from '../../config/names.ts'
 import type { Schema } from '../../config/schema.ts'
 import { problemText } from '../../config/source.ts'
@@ -16,6 +18,7 @@ import { codeOf } from '../../ports/thrown.ts'
 import { writtenEnvironment } from '../../wire/files/text.ts'
 import type { InstalledAgent } from '../runtime.ts'
 import { answerMs, CommandError, statusOf } from '../session.ts'
+import { draftOf } from '../settings-file.ts'
 import type { Steps } from '../steps.ts'
 import { readService, usualSettings, variablesFile } from '../up/service.ts'
 
@@ -92,16 +95,29 @@ function refuseShared(second: Config, first: Config): void {
 }
 
 export async function removeSettings(
-  { config: { stateDir, clusterKeyFile }, path, isUsual, hasService }: Installation,
+  { config, path, isUsual, hasService }: Installation,
   steps: Steps,
 ): Promise<void> {
+  const { stateDir, clusterKeyFile, clusterKeyAcceptFile, joinTokenFile, keyChanges } = config
   const key = join(dirname(path ?? ''), 'cluster.key')
   // In any directory but starling's, the key may be another program's.
   const isOwnKey =
     resolve(dirname(key)) === dirname(usualSettings)
       ? isUsual || !existsSync(usualSettings)
       : clusterKeyFile === resolve(key)
-  const written = path ? [path, ...(isOwnKey ? [key] : [])].filter(existsSync) : []
+  // A rotation has replaced the operator's key by one of starling's.
+  const rotated = clusterKeyFile && keyChanges.length > 0 ? [clusterKeyFile] : []
+  const ownKeys = new Set([...(path && isOwnKey ? [resolve(key)] : []), ...rotated])
+  const written = [
+    ...(path ? [path] : []),
+    ...[...ownKeys].flatMap((each) => [each, changesFileOf(each)]),
+  ]
+    .flatMap((each) => [each, draftOf(each)])
+    .filter(existsSync)
+  const named = [clusterKeyFile, clusterKeyAcceptFile, joinTokenFile].flatMap((each) => each ?? [])
+  const others = [
+    ...new Set([...named, ...(isUsual ? await keyFilesIn(dirname(usualSettings)) : [])]),
+  ].filter((each) => existsSync(each) && !written.includes(each))
   const names = existsSync(stateDir) ? await readdir(stateDir) : []
   const state = names.filter(isStateFile).map((name) => join(stateDir, name))
   const variables =
@@ -120,6 +136,20 @@ export async function removeSettings(
   if (without !== variables)
     await remove(`the variables in ${variablesFile}`, () => writeFile(variablesFile, without))
   if (written.length > 0) await remove(written.join(' and '), () => removeFiles(written))
+  if (others.length > 0)
+    steps.print('warning', `kept keys that starling did not write: ${others.join(', ')}`)
+}
+
+/** A change of the key by hand leaves files that no setting names any more. */
+async function keyFilesIn(directory: string): Promise<string[]> {
+  const entries = await readdir(directory, { withFileTypes: true }).catch(() => [])
+  return entries
+    .filter((entry) => entry.isFile())
+    .map(({ name }) => join(directory, name))
+    .filter((file) => {
+      const keys = readKeysFile(file, file)
+      return !('mend' in keys) && keys.length > 0
+    })
 }
 
 /** Also removes their directory, if that is starling's and has nothing else. */

@@ -2,20 +2,28 @@
 
 import { resolveName } from '../../adapters/host/probe.ts'
 import { isGiven } from '../../config/config.ts'
-import { essentialKeys, printInvitation, sharedKeys } from '../../config/invitation.ts'
+import {
+  essentialKeys,
+  keyChangesKey,
+  printInvitation,
+  sharedKeys,
+} from '../../config/invitation.ts'
+import { changeLines } from '../../config/key-changes.ts'
 import { parseAddress } from '../../core/ip/address.ts'
-import type { PeerMessage } from '../../wire/proto/starling.ts'
+import { unfinishedChanges } from '../../wire/key-history.ts'
+import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
 import { seedPlace } from '../../wire/seed.ts'
 import { type Plan, valuesOf } from './plan.ts'
 
 const seedsMax = 3
 const addressesMax = 64
 
-/** Returns an empty text if this host has no address to offer. */
+/** Returns an empty text if this host has no address to offer. `status` is undefined if no agent runs. */
 export function invitationOf(
   plan: Plan,
   nextHops: readonly string[],
   seeds: readonly string[],
+  status?: Pick<StatusResponse, 'keyIds' | 'staged'>,
 ): string {
   const own = [...plan.config.publicAddresses.map(({ text }) => text), ...nextHops].find(
     (text) => !text.startsWith('fe80:'),
@@ -27,6 +35,18 @@ export function invitationOf(
       (essentialKeys(plan.schema).includes(key) && valuesOf(plan, key).length > 0),
   )
   const values = new Map(keys.map((key) => [key, valuesOf(plan, key)]))
+  const { keyChanges, staged } = plan.config
+  // Changes that are complete do not concern a new host, and older versions would refuse them.
+  const pending = {
+    staged: status?.staged ?? staged,
+    [keyChangesKey]: changeLines(
+      status ? unfinishedChanges(keyChanges, status.keyIds) : keyChanges,
+    ),
+  }
+  for (const [key, all] of Object.entries(pending)) {
+    if (all.length > 0) values.set(key, all)
+    else values.delete(key)
+  }
   return printInvitation(values.set('seed', [...new Set([own, ...seeds])].slice(0, seedsMax)))
 }
 

@@ -10,7 +10,8 @@ import { shownValue } from '../../config/effective.ts'
 import { type Environment, readEnvironment } from '../../config/environment.ts'
 import { printFile } from '../../config/file.ts'
 import { readFlags } from '../../config/flags.ts'
-import { essentialKeys } from '../../config/invitation.ts'
+import { essentialKeys, keyChangesKey } from '../../config/invitation.ts'
+import { changesFileOf, parseChanges } from '../../config/key-changes.ts'
 import { fileVariable, flagOf, variableOf } from '../../config/names.ts'
 import type { Schema } from '../../config/schema.ts'
 import {
@@ -22,6 +23,7 @@ import {
 } from '../../config/source.ts'
 import { clashesWith, clearPool } from '../../core/ip/clear-pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
+import { shellWord } from '../../core/text/shell-word.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { writtenEnvironment } from '../../wire/files/text.ts'
 import { CommandError } from '../session.ts'
@@ -49,7 +51,9 @@ export interface Plan extends LoadedConfig {
 
 /** Throws a CommandError. */
 export function planSettings(request: Request): Plan {
-  const { schema, invitation, serviceEnv } = request
+  const { schema, serviceEnv } = request
+  const invitation = request.invitation && new Map(request.invitation)
+  invitation?.delete(keyChangesKey)
   const essential = essentialKeys(schema)
   const env = writtenEnvironment(request.env)
   const flags = readFlags(schema, withBareValues(request), request.others)
@@ -67,7 +71,7 @@ export function planSettings(request: Request): Plan {
       ([key]) => given.has(key) || schema.fieldOf(key).bare || essential.includes(key),
     ),
   )
-  if (invitation) refuseChanges(load(schema, invitation, {}), firm, essential, 'the invitation')
+  if (invitation) refuseChanges(load(schema, invitation, {}), firm, essential, invitationPlace)
 
   const variables = readEnvironment(schema, serviceEnv).readings
   const isMember = (['seed', 'clusterKey', 'clusterKeyFile'] as const).some((key) =>
@@ -106,7 +110,7 @@ const withBareValues = ({ schema, args }: Request): string[] =>
 function newSettings(
   values: Map<string, readonly string[]>,
   path: string,
-  { schema, serviceEnv, used }: Request,
+  { schema, serviceEnv, used, invitation }: Request,
 ): Plan {
   const wished = load(schema, values, serviceEnv)
   const { seeds, stateDir, clusterKey } = wished.config
@@ -158,11 +162,19 @@ function newSettings(
   const files = new Map<string, string>()
   if (values.delete('clusterKey')) {
     values.set('clusterKeyFile', [keyPath])
+    const changes = invitation?.get(keyChangesKey) ?? []
+    if (!parseChanges(changes))
+      throw new CommandError(
+        'usage',
+        'the invitation is from a later version: upgrade starling on this host',
+      )
+    if (changes.length > 0 && !exists(changesFileOf(keyPath)))
+      files.set(changesFileOf(keyPath), `${changes.join('\n')}\n`)
     if (!left) files.set(keyPath, `${loaded.config.clusterKey}\n`)
   }
   files.set(
     path,
-    `# Written by starling up, which never changes it again. See docs/reference/configuration.md.\n${printFile(schema, values)}`,
+    `# Written by starling up. Change it with starling set. See docs/reference/configuration.md.\n${printFile(schema, values)}`,
   )
   const clashes = used.filter((each) =>
     loaded.config.pools.some(({ prefix }) => clashesWith(prefix, each)),
@@ -200,14 +212,27 @@ function refuseChanges(
     return wish && effectOf(has, key, wish).join() !== valuesOf(has, key).join()
   })
   if (differing.length === 0) return
-  const fix = differing.includes('clusterKey')
-    ? 'see "Move a host to another cluster" in docs/guides/operations.md'
-    : 'leave the setting out, or write it there and restart the agent'
+  const fix = fixOf(has, new Map(differing.map((key) => [key, wishes.get(key) ?? []])), place)
   throw new CommandError(
     'settings-differ',
     `${place} differs in ${differing.join(' and ')}, so nothing was changed: ${fix}`,
   )
 }
+
+function fixOf({ schema, settings }: LoadedConfig, wishes: Values, place: string): string {
+  if (wishes.has('clusterKey'))
+    return 'if this host has missed a change of the key, run the line from starling key show here; if the invitation is old, get a new one; otherwise see "Move a host to another cluster" in docs/guides/operations.md'
+  const isVariable = settings.some(({ key, from }) => wishes.has(key) && from === 'environment')
+  if (place === invitationPlace) return 'leave the setting out'
+  if (place === variablesFile || isVariable)
+    return `leave the setting out, or write it in ${variablesFile} and restart the agent`
+  const assignments = [...wishes].map(([key, values]) =>
+    schema.fieldOf(key).secret ? `${key}=VALUE` : shellWord(`${key}=${values.join()}`),
+  )
+  return `leave the setting out, or run starling set ${assignments.join(' ')}`
+}
+
+const invitationPlace = 'the invitation'
 
 /** Returns what `valuesOf` would give if the setting were written like this. */
 function effectOf(
@@ -223,13 +248,12 @@ function effectOf(
   return [...texts, ...zipPools(rest, []).map(({ subnetLength }) => `${subnetLength}`)]
 }
 
-/** Returns a shell command that changes a setting where this host has it, or else in its settings file. */
+/** Returns a shell command that changes a setting where this host has it, and restarts the service. */
 export function commandToSet({ settings, path }: Plan, key: string, value: string): string {
   const isVariable = settings.some((each) => each.key === key && each.from === 'environment')
-  const [file, start] =
-    path === undefined || isVariable ? [variablesFile, `${variableOf(key)}=`] : [path, `${key}: `]
-  const word = /^[\w./-]+$/.test(file) ? file : `'${file.replaceAll("'", "'\\''")}'`
-  return `sed -i -e '$a ${start}${value}' -e '/^${start.trim()}/d' ${word}`
+  if (path !== undefined && !isVariable) return `starling set ${key}=${value}`
+  const start = `${variableOf(key)}=`
+  return `sed -i -e '$a ${start}${value}' -e '/^${start}/d' ${variablesFile} && systemctl restart starling`
 }
 
 /** Later sources win. */

@@ -6,9 +6,12 @@ import { ApiError, talkTo } from '../../api/client.ts'
 import { writtenSetting } from '../../config/config.ts'
 import type { ProblemCode } from '../../core/note.ts'
 import { counted, listed } from '../../core/text/listed.ts'
+import { verdictOf } from '../../messages/status/verdict.ts'
+import { clusterKeyOf } from '../../wire/cluster-key.ts'
 import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
 import { type Features, protosOf } from '../feature.ts'
 import { answerMs, CommandError, statusOf } from '../session.ts'
+import type { Steps } from '../steps.ts'
 import { type Plan, valuesOf } from './plan.ts'
 
 /** Returns false if no agent runs. Throws if one runs with other settings. */
@@ -41,15 +44,21 @@ export async function runsAsPlanned({ schema, config, settings, files }: Plan): 
   )
 }
 
-/** The agent never shows its key, so only the file's age can show a change. */
-export const isKeyNewer = (plan: Plan, { uptimeMs }: StatusResponse): boolean =>
-  valuesOf(plan, 'clusterKeyFile').some((file) => statSync(file).mtimeMs > Date.now() - uptimeMs)
+/** An older agent does not identify its key, so only the file's age can show a change. */
+export function hasOtherKey(plan: Plan, { keyIds, uptimeMs }: StatusResponse): boolean {
+  const { clusterKey } = plan.config
+  if (clusterKey && keyIds.length > 0) return keyIds[0] !== clusterKeyOf(clusterKey).id
+  return valuesOf(plan, 'clusterKeyFile').some(
+    (file) => statSync(file).mtimeMs > Date.now() - uptimeMs,
+  )
+}
 
-/** At the timeout, or if waiting cannot help, it returns the last status. */
+/** At the timeout, or if waiting cannot help, it returns the last status. Throws if no agent answers, or `hasFailed`. */
 export async function statusOnceUp(
   socket: string,
   timeoutMs: number,
   features: Features,
+  hasFailed = async (): Promise<boolean> => false,
 ): Promise<StatusResponse> {
   const protos = await protosOf(features)
   const until = performance.now() + timeoutMs
@@ -58,7 +67,7 @@ export async function statusOnceUp(
     const isLate = performance.now() >= until
     if (!(status instanceof ApiError) && (isLate || isUp(status) || isRefusedByAll(status)))
       return status
-    if (isLate)
+    if (isLate || (status instanceof ApiError && (await hasFailed())))
       throw new CommandError(
         'service-failed',
         'the agent does not answer: see journalctl -u starling',
@@ -96,7 +105,13 @@ export function isRefusedByAll({ problems, nodes }: StatusResponse): boolean {
   return nodes > 1 && problems.filter((problem) => problem.code === code).length >= nodes - 1
 }
 
-export function reachText({ name, claims, nodes, paths }: StatusResponse): string {
+export function printNetwork(status: StatusResponse, steps: Steps): void {
+  steps.print('network', isUp(status) ? reachText(status) : verdictOf(status).text)
+  for (const { message, code, mend: fix } of status.problems.slice(0, 3))
+    steps.print('warning', `${message} [${code}] -> ${fix}`)
+}
+
+function reachText({ name, claims, nodes, paths }: StatusResponse): string {
   const all = counted(paths.works + paths.silent + paths.untested, 'path')
   const reach =
     nodes === 1 ? 'it is the only host so far' : `${paths.works} of ${all} passed the test`

@@ -2,8 +2,11 @@
 
 import { execFile } from 'node:child_process'
 import type { Config } from '../../config/derived.ts'
+import type { LoadedConfig } from '../../config/source.ts'
 import { type Features, runtimesOf } from '../feature.ts'
 import type { Connection, Runtime } from '../runtime.ts'
+import { exitCode } from '../session.ts'
+import type { Steps } from '../steps.ts'
 
 export type Found = Connection & { readonly runtime: Runtime }
 
@@ -17,8 +20,28 @@ export async function findRuntimes(config: Config, features: Features): Promise<
   return found
 }
 
+/** Returns the exit code. */
+export async function connectRuntimes(
+  runtimes: readonly Found[],
+  { config }: LoadedConfig,
+  steps: Steps,
+): Promise<number> {
+  let code: number = exitCode.fine
+  for (const { runtime, ...connection } of runtimes) {
+    if ('skipped' in connection) steps.print(runtime.name, `left alone: ${connection.skipped}`)
+    else if (steps.isDry)
+      steps.print(runtime.name, `would run starling ${connection.command.join(' ')}`)
+    else {
+      const { isDone, text } = await connect(connection.command, config)
+      steps.print(runtime.name, isDone ? text : `failed: ${text}`)
+      if (!isDone) code = exitCode.failed
+    }
+  }
+  return code
+}
+
 /** Resolves with what the command printed, on one line, without details that need no action. */
-export function connect(
+function connect(
   command: readonly string[],
   { socket }: Config,
 ): Promise<{ isDone: boolean; text: string }> {

@@ -6,6 +6,7 @@ import { parseEnv, promisify } from 'node:util'
 import { ask, readText } from '../../adapters/doctor/fact.ts'
 import type { Environment } from '../../config/environment.ts'
 import { reasonOf } from '../../ports/thrown.ts'
+import { objectIn } from '../../wire/files/foreign-json.ts'
 import { CommandError } from '../session.ts'
 
 export const variablesFile = '/etc/default/starling'
@@ -40,6 +41,29 @@ export async function reloadService(): Promise<void> {
 }
 
 export const startService = (): Promise<void> => change(startCommand, 'start')
+
+export const restartCommand = ['systemctl', 'restart', 'starling'] as const
+
+export const restartService = (): Promise<void> => change(restartCommand, 'restart')
+
+/** True if the agent has ended since `restartService`, even if systemd keeps starting it again. */
+export async function hasServiceFailed(): Promise<boolean> {
+  const shown = await ask(
+    'systemctl',
+    'show',
+    '--property=ActiveState,SubState,NRestarts',
+    'starling',
+  )
+  return shown.isKnown && /=(failed|inactive|auto-restart)|NRestarts=[1-9]/.test(shown.value)
+}
+
+/** Returns the agent's last error in the journal since that time, or an empty text. */
+export async function lastLogError(sinceMs: number): Promise<string> {
+  const since = `--since=@${Math.floor(sinceMs / 1_000)}`
+  const shown = await ask('journalctl', '--unit=starling', since, '--output=cat')
+  const entries = shown.isKnown ? shown.value.split('\n').map(objectIn) : []
+  return String(entries.findLast(({ level }) => level === 'error')?.msg ?? '')
+}
 
 export const stopService = (): Promise<void> => change(['systemctl', 'stop', 'starling'], 'stop')
 

@@ -12,7 +12,6 @@ import { type Schema, schemaOf } from '../../config/schema.ts'
 import type { Values } from '../../config/source.ts'
 import { poolText } from '../../core/ip/pool.ts'
 import { printable } from '../../core/text/printable.ts'
-import { verdictOf } from '../../messages/status/verdict.ts'
 import { codeOf } from '../../ports/thrown.ts'
 import { writtenText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
@@ -24,15 +23,15 @@ import { hasLink, likelyNextHops, usedNetworks } from './host-networks.ts'
 import { invitationOf, livingSeeds } from './invitation.ts'
 import { commandToSet, type Plan, planSettings } from './plan.ts'
 import {
-  isKeyNewer,
+  hasOtherKey,
   isRefusedByAll,
   isUp,
   nodesOf,
-  reachText,
+  printNetwork,
   runsAsPlanned,
   statusOnceUp,
 } from './running-agent.ts'
-import { connect, type Found, findRuntimes } from './runtimes.ts'
+import { connectRuntimes, type Found, findRuntimes } from './runtimes.ts'
 import { readService, startCommand, startService, variablesFile } from './service.ts'
 import { installTarball, runsFromTarball } from './tarball.ts'
 
@@ -132,7 +131,7 @@ async function bringUp(
     return {
       invitation: '',
       agentCommand: '',
-      code: await connectRuntimes(await findRuntimes(plan.config, options.features), plan, steps),
+      code: await connectAll(await findRuntimes(plan.config, options.features), plan, steps),
     }
   if (agentCommand)
     return {
@@ -151,10 +150,10 @@ async function bringUp(
   const connected = runtimes.filter((each) => 'command' in each)
   return {
     // At another site, this host's private address would lead elsewhere.
-    invitation: invitationOf(plan, [...(natAddress ? seeds : []), ...nextHops], seeds),
+    invitation: invitationOf(plan, [...(natAddress ? seeds : []), ...nextHops], seeds, status),
     agentCommand,
     dockerDns: connected.flatMap(({ runtime }) => runtime.advice?.(status) ?? []),
-    code: await connectRuntimes(runtimes, plan, steps),
+    code: await connectAll(runtimes, plan, steps),
   }
 }
 
@@ -196,10 +195,8 @@ async function awaitPath(
   steps: Steps,
 ): Promise<StatusResponse> {
   const status = await statusOnceUp(plan.config.socket, timeoutMs, features)
-  steps.print('network', isUp(status) ? reachText(status) : verdictOf(status).text)
-  for (const { message, code, mend: fix } of status.problems.slice(0, 3))
-    steps.print('warning', `${message} [${code}] -> ${fix}`)
-  if (isKeyNewer(plan, status))
+  printNetwork(status, steps)
+  if (hasOtherKey(plan, status))
     steps.print(
       'warning',
       'the key file is newer than the agent: restart the agent before you invite a host',
@@ -210,30 +207,15 @@ async function awaitPath(
     if (status.encryption) throw new CommandError('not-up', `no other host encrypts: ${fix}`)
     const set = commandToSet(plan, 'encrypt', 'required')
     const steps = hasService
-      ? `run: ${set} && systemctl restart starling && starling up`
+      ? `run: ${set} && starling up`
       : `run this, restart the agent, and run starling up again: ${set}`
     throw new CommandError('not-up', `the cluster requires encryption, which is off here; ${steps}`)
   }
   throw new CommandError('not-up', `the network does not work after ${timeoutMs / 1_000} s: ${fix}`)
 }
 
-async function connectRuntimes(
-  runtimes: readonly Found[],
-  { config }: Plan,
-  steps: Steps,
-): Promise<number> {
+function connectAll(runtimes: readonly Found[], plan: Plan, steps: Steps): Promise<number> {
   if (runtimes.length === 0)
     steps.print('runtimes', 'none found; run starling up again after you install one')
-  let code: number = exitCode.fine
-  for (const { runtime, ...connection } of runtimes) {
-    if ('skipped' in connection) steps.print(runtime.name, `left alone: ${connection.skipped}`)
-    else if (steps.isDry)
-      steps.print(runtime.name, `would run starling ${connection.command.join(' ')}`)
-    else {
-      const { isDone, text } = await connect(connection.command, config)
-      steps.print(runtime.name, isDone ? text : `failed: ${text}`)
-      if (!isDone) code = exitCode.failed
-    }
-  }
-  return code
+  return connectRuntimes(runtimes, plan, steps)
 }

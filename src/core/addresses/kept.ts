@@ -44,7 +44,7 @@ export interface KeptAddressesWorld {
   readonly ipam: Ipam
   readonly claimant: Claimant
   readonly kernel: HostKernel
-  readonly publisher: Pick<Publisher, 'retractIn'>
+  readonly publisher: Pick<Publisher, 'publishCalmlyIn'>
 }
 
 export class KeptAddresses {
@@ -192,7 +192,7 @@ export class KeptAddresses {
     this.#awarded = contents
     // A container that may lose its address needs the award at once. Containers that only look for neighbours can wait.
     if (isUrgent) this.#context.wake('record')
-    else this.#world.publisher.retractIn(calmMs)
+    else this.#world.publisher.publishCalmlyIn(calmMs)
   }
 
   #leftBefore(): Address[] {

@@ -4,6 +4,8 @@ import type { NodeId } from '../records/record.ts'
 
 export type Level = 'debug' | 'info' | 'warn' | 'error'
 
+export const levelsBySeverity: readonly Level[] = ['error', 'warn', 'info', 'debug']
+
 /** Describes one event. `fix` is empty if nothing is wrong. */
 export interface Description {
   readonly level: Level

@@ -79,12 +79,9 @@ export const encryptionCodes = {
         {
           'required-here': [
             'this host requires encryption, and that one offers none',
-            `set --encrypt on or required on ${name}; upgrade it first if it has no such setting`,
+            `run starling set encrypt=required on ${name}; upgrade it first if it has no such command`,
           ],
-          'required-there': [
-            'it requires encryption',
-            "set encrypt to on or required in this host's settings, and restart its agent",
-          ],
+          'required-there': ['it requires encryption', 'run starling set encrypt=required here'],
           'unproven-key': [
             'its WireGuard key is not its own',
             `no genuine agent does that: remove ${name} from the cluster (docs/guides/security.md)`,
@@ -94,7 +91,7 @@ export const encryptionCodes = {
       return warn(`no packets pass to ${name}: ${cause}`, fix)
     },
     check: '`starling status` lists the hosts that do not encrypt',
-    fix: 'Set `encrypt: on` on all hosts before `required` on any.',
+    fix: '`starling set encrypt=required` waits for all hosts. By hand, set `encrypt: on` on all hosts before `required` on any.',
   }),
   'encrypted-path-silent': problem<EncryptedSilence>({
     meaning: 'Nothing answers through WireGuard. The path stays encrypted.',

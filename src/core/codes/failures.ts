@@ -41,6 +41,10 @@ export const failures = {
     meaning: 'The bundle cannot be written, or a file with its name exists.',
     fix: otherFile,
   },
+  busy: {
+    meaning: 'Another starling set or starling key is running on this host.',
+    fix: 'Wait until it has ended.',
+  },
   configured: {
     meaning: 'The configuration announces the prefix.',
     fix: 'Remove it there (announce), and restart the agent.',
@@ -206,8 +210,16 @@ export const failures = {
     meaning: 'The agent has no operatorKey.',
     fix: 'Set operatorKey on every node (docs/guides/security.md).',
   },
+  'key-refused': {
+    meaning: 'The change of the cluster key does not fit this host, or comes at a wrong time.',
+    fix: 'Follow the message. starling key show prints the line of the key that a host has.',
+  },
+  'not-in-file': {
+    meaning: 'The settings file does not decide this setting here, so the command changed nothing.',
+    fix: 'Change the flag or variable that the message names, and restart the agent.',
+  },
   'not-up': {
-    meaning: 'starling up found no working path in time. The agent keeps trying.',
+    meaning: 'starling up or set found no working path in time. The agent keeps trying.',
     fix: 'Fix what starling status names, and run starling up again.',
   },
   'older-certificate': {
@@ -232,12 +244,12 @@ export const failures = {
     fix: 'Withdraw it there first.',
   },
   'service-failed': {
-    meaning: 'starling up could not start the agent, or starling down could not stop it.',
+    meaning: 'starling up or set could not start the agent, or starling down could not stop it.',
     fix: 'See journalctl -u starling.',
   },
   'settings-differ': {
     meaning: 'The host has other settings than starling up was given, and keeps them.',
-    fix: 'Edit them and restart the agent, or remove starling from the host first.',
+    fix: 'Change them with starling set, or remove starling from the host first.',
   },
   'socket-unusable': {
     meaning: 'The agent cannot listen at the configured place.',

@@ -101,7 +101,7 @@ export const nodeCodes = {
       warn(
         `no handshake with ${subject}: ${reason}`,
         keysDiffer
-          ? 'give both hosts the same cluster key, and restart the agent that had the wrong one; if no agent belongs there, remove the seed'
+          ? 'if one host has missed a change of the key, run the line from starling key show there; otherwise give both hosts the same cluster key, and restart the agent that had the wrong one; if no agent belongs there, remove the seed'
           : 'the agent tries again; if this persists, run starling status there, or remove the seed',
       ),
     check: '`starling status` and `sha256sum /etc/starling/cluster.key` on both hosts',
@@ -282,26 +282,46 @@ export const nodeCodes = {
     node: NodeId
     name: string
     author: NodeId
+    /** The author's id if its name is unknown. */
+    authorName: string
     inMs: number
-    /** The connection that brought the eviction. Empty if an operator of this node requested it. */
+    /** The connection that brought the eviction. Empty if this node wrote it. */
     via: string
+    isOwn?: true
   }>({
     meaning: 'An eviction frees the subnet of a node soon, unless the node answers first.',
-    examples: [{ node, name, author: other, inMs: 59_000, via: '' }],
-    describe: ({ name, author, inMs, via }) =>
-      warn(
-        `${author}${via === '' ? '' : ` (reported from ${via})`} evicted node ${name}, which is down: this takes effect ${Math.ceil(inMs / 1000)} s after the first report, unless the node answers`,
-        `if its host is up, start its agent; if you did not evict it, find out who ${author} is (starling peers)`,
-      ),
+    examples: [
+      { node, name, author: other, authorName: otherName, inMs: 59_000, via },
+      { node, name, author: other, authorName: otherName, inMs: 59_000, via: '', isOwn: true },
+    ],
+    describe: (note) => {
+      const when = `this takes effect ${Math.ceil(note.inMs / 1000)} s after the first report, unless the node answers`
+      return note.isOwn
+        ? warn(
+            `this host evicted node ${note.name}, which is down: ${when}`,
+            `wait; to cancel the eviction, start the agent of ${note.name}`,
+          )
+        : warn(
+            `${authorText(note)} evicted node ${note.name}, which is down: ${when}`,
+            `wait, or start the agent of ${note.name} to cancel the eviction; if nobody meant it, look at ${note.authorName}`,
+          )
+    },
     check: '`starling peers`',
+    fix: "Wait, or start the node's agent to cancel the eviction. If nobody meant it, look at the host that evicted the node.",
   }),
-  'eviction-refused': problem<{ node: NodeId; author: NodeId; via: string }>({
+  'eviction-refused': problem<{
+    node: NodeId
+    name: string
+    author: NodeId
+    authorName: string
+    via: string
+  }>({
     meaning: 'Another host evicted a node that is connected to this one, which ignores that.',
-    examples: [{ node, author: other, via }],
-    describe: ({ node, author, via }) =>
+    examples: [{ node, name, author: other, authorName: otherName, via }],
+    describe: (note) =>
       warn(
-        `eviction of ${node} by ${author}${via === '' ? '' : ` (reported from ${via})`} is refused: it is alive`,
-        `to end it, run starling leave on that node; if you did not evict it, find out who ${author} is (starling peers)`,
+        `eviction of ${note.name} by ${authorText(note)} is refused: it is alive`,
+        `to end it, run starling leave on ${note.name}, or lock it out with starling key rotate --without ${note.node}; if nobody meant it, look at ${note.authorName}`,
       ),
     check: '`starling peers`',
   }),
@@ -366,16 +386,26 @@ export const nodeCodes = {
   }),
 }
 
+function authorText({
+  author,
+  authorName,
+  via,
+}: Record<'author' | 'authorName' | 'via', string>): string {
+  const details = [authorName !== author && author, via !== '' && `reported from ${via}`]
+  const known = details.filter((each) => each !== false).join(', ')
+  return known === '' ? authorName : `${authorName} (${known})`
+}
+
 /** Only an id is safe. Hosts behind NAT share addresses, and a name passes to the next node on that host. */
 const evict = (node: NodeId): string => `starling evict ${node}`
 
 const down: Readonly<
   Record<Exclude<Failing, 'displaced'> | 'hidden', (note: NodeDown, found: string) => Description>
 > = {
-  'agent-down': ({ name }, found) =>
+  'agent-down': ({ node, name }, found) =>
     warn(
       `the agent of ${name} does not answer, but its host does: its routes stay (${found})`,
-      `on ${name}, look at the agent: systemctl status, docker ps -a, or its log`,
+      `on ${name}, look at the agent: systemctl status, docker ps -a, or its log; if you have locked it out by changing the key, ${evict(node)} removes its routes`,
     ),
   hidden: ({ node, name }, found) =>
     warn(

@@ -10,6 +10,8 @@ export type Refusal =
   | 'other-pool'
   /** It would take over this host's own addresses or next hops. */
   | 'own-address'
+  /** Its node's next hop is an address of this host, which has probably replaced that host. */
+  | 'same-address'
   /** It overlaps a local network inside the pool. */
   | 'local-network'
   /** Its node has no next hop of this family. */
@@ -34,6 +36,8 @@ export function refusalText(why: Refusal, by = ''): string {
       return by
         ? `it overlaps a network of this host: ${by}`
         : "it would take this host's own addresses or next hops"
+    case 'same-address':
+      return "its node has this host's address"
     case 'local-network':
       return `it lies in a network of this host${by && `: ${by}`}`
     case 'no-next-hop':

@@ -212,6 +212,8 @@ function refusalFix({ kind, prefix, why }: RefusedRoute): string {
       return isClaim
         ? 'renumber the network of this host that overlaps it, or run starling leave on its node, which then claims another subnet when it is started'
         : `run starling withdraw ${prefix} on its node`
+    case 'same-address':
+      return 'if this machine has replaced that host, do nothing: its node is evicted soon; otherwise give one of the two another address'
     case 'local-network':
       return isClaim
         ? 'run starling leave on its node, which then claims another subnet when it is started, or renumber the local network (ip address show names it)'

@@ -80,7 +80,7 @@ export const subnetCodes = {
       warn(
         // Clients of Stellar look for the first half of this text.
         `no available subnets in network configuration: pool ${pool} is fully claimed`,
-        `evict nodes that are gone for good (starling evict NODE), or ${wider === '' ? 'move to a larger pool elsewhere, because no wider private one contains this one' : `restart each agent with pool ${wider} and prefixLength ${prefixLength}, if no other network uses that range`}`,
+        `evict nodes that are gone for good (starling evict NODE), or ${wider === '' ? 'move to a larger pool elsewhere, because no wider private one contains this one' : `run starling set pool=${wider} prefixLength=${prefixLength} on each host, if no other network uses that range`}`,
       ),
     check: '`starling peers` shows hosts that are down',
     fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](../guides/operations.md#widen-the-pool).',

@@ -4,9 +4,11 @@ import { addressCodes } from './addresses.ts'
 import { admissionCodes } from './admission.ts'
 import { encryptionCodes } from './encryption.ts'
 import { hostCodes } from './host.ts'
+import { keyCodes } from './keys.ts'
 import { nodeCodes } from './nodes.ts'
 import { pathCodes } from './paths.ts'
 import { routeCodes } from './routes.ts'
+import { settingCodes } from './settings.ts'
 import { subnetCodes } from './subnet.ts'
 
 export const baseTopics = {
@@ -18,4 +20,6 @@ export const baseTopics = {
   'Addresses of containers': addressCodes,
   'The host': hostCodes,
   Admission: admissionCodes,
+  'Changes of the key': keyCodes,
+  'Changes of settings': settingCodes,
 }

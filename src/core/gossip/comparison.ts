@@ -1,6 +1,7 @@
 /** Anti-entropy: compares records with neighbours and exchanges those that differ. Also compares clocks. */
 
 import type { Admission } from '../admission/admission.ts'
+import type { KeyRotation } from '../admission/key-rotation.ts'
 import type { Claimant } from '../claims/claimant.ts'
 import type { Peers } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
@@ -10,7 +11,7 @@ import { unreachable } from '../step/invariant.ts'
 import { Overload } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { Delta, SyncMessage } from '../sync-message.ts'
+import type { Delta, HealthMessage, SyncMessage } from '../sync-message.ts'
 import { answerBuckets, answerProbe, answerSummary, answerWant, probe } from './anti-entropy.ts'
 import { Clocks } from './clocks.ts'
 import type { Joining } from './joining.ts'
@@ -31,6 +32,7 @@ export interface ComparisonWorld {
   readonly records: RecordMap
   readonly peers: Peers
   readonly admission: Admission
+  readonly rotation: KeyRotation
   readonly receiver: Receiver
   readonly joining: Joining
   readonly claimant: Claimant
@@ -111,9 +113,11 @@ export class Comparison {
 
   /** Undefined before the first comparison. */
   agrees(peer: NodeId): boolean | undefined {
-    const { records, peers } = this.#world
+    const { records, peers, rotation } = this.#world
     const root = peers.get(peer)?.root
     if (root === undefined) return undefined
+    // The rotation has its own problem, and the periodic comparison repairs everything else.
+    if (rotation.hasOtherKey(peer)) return true
     return root === records.root || this.#differsByNames(peer, despiteNames.agreesMs)
   }
 
@@ -159,12 +163,14 @@ export class Comparison {
    * first, since the answer informs both.
    */
   #seekAgreement(): void {
-    const { records, peers } = this.#world
+    const { records, peers, rotation } = this.#world
     const { self, timing } = this.#context.config
     const { now } = this.#context
     // Its digest differs because it is behind with the gossip, and comparing would keep it there.
     if (this.#isResting) return this.#agreementTimer.dueAt(this.#overload.until)
-    const open = peers.differing(records.root)
+    const open = peers
+      .differing(records.root)
+      .filter((peer) => !rotation.hasOtherKey(peer) || this.agrees(peer) === undefined)
     const isRenaming = now - this.#renamedAt < agreementMs / 2
     for (const peer of open) {
       if (isRenaming && this.#differsByNames(peer, despiteNames.askMs)) continue
@@ -176,7 +182,10 @@ export class Comparison {
     this.#agreementMs = Math.min(this.#agreementMs + 500, timing.antiEntropyMs)
   }
 
-  handle(peer: NodeId, message: Exclude<SyncMessage, { type: 'path' | 'nat' }>): void {
+  handle(
+    peer: NodeId,
+    message: Exclude<SyncMessage, { type: 'path' | 'nat' } | HealthMessage>,
+  ): void {
     const { records, admission, joining, claimant, overlay } = this.#world
     if ('root' in message) this.#handleRoot(peer, message.root)
     switch (message.type) {

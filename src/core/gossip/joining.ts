@@ -1,5 +1,6 @@
 /** Finds the other nodes, and decides when this node knows enough to take part in the cluster. */
 
+import type { KeyRotation } from '../admission/key-rotation.ts'
 import { isDialledBy } from '../codes/causes.ts'
 import type { InSyncBy } from '../codes/nodes.ts'
 import type { ListedHost, Neighbour, ProblemReport } from '../event.ts'
@@ -25,6 +26,7 @@ export interface JoiningWorld {
   readonly peers: Peers
   readonly reports: ReportedProblems
   readonly inventory: Inventory
+  readonly rotation: KeyRotation
 }
 
 export class Joining {
@@ -83,15 +85,23 @@ export class Joining {
 
   /**
    * True for a seed that does not answer and is not missed: this node has found its cluster, and no node of it has that
-   * address. A seed that has left looks like that for good.
+   * address. A seed that has left looks like that for good. So does a locked-out host, which fails the handshake.
    */
   isFormerSeed({ code, subject, heard }: ProblemReport): boolean {
-    if (code !== 'seed-unreachable' && code !== 'seed-unresolvable') return false
+    const { records, inventory, rotation } = this.#world
+    const isLockedOut = code === 'handshake-failed' && rotation.hasRotated
     // Discovery and the inventory name only hosts that are there.
-    if (heard || this.#world.inventory.hasAddress(subject)) return false
-    if (!this.#world.records.knowsOtherThan(this.#context.config.self)) return false
-    const addresses = this.#world.records.records().flatMap((record) => record.addresses)
+    const isSilent = (code === 'seed-unreachable' || code === 'seed-unresolvable') && !heard
+    if (!(isLockedOut || isSilent) || inventory.hasAddress(subject)) return false
+    if (!this.#hasKnownOthers) return false
+    const addresses = records.records().flatMap((record) => record.addresses)
     return !addresses.some((address) => isDialledBy(subject, address))
+  }
+
+  /** A node that was locked out leaves no tombstone. */
+  get #hasKnownOthers(): boolean {
+    const { records, rotation } = this.#world
+    return rotation.wasOnRoster || records.knowsOtherThan(this.#context.config.self)
   }
 
   connected(): void {
@@ -108,7 +118,7 @@ export class Joining {
   get #isLast(): boolean {
     const { self } = this.#context.config
     const { members } = this.#world.records
-    return members.every((node) => node === self) && this.#world.records.knowsOtherThan(self)
+    return members.every((node) => node === self) && this.#hasKnownOthers
   }
 
   enter(by: InSyncBy): void {
@@ -230,7 +240,9 @@ export class Joining {
     const { config } = this.#context
     // Anybody on the LAN can answer discovery, so that alone must not delay the start beyond the normal waiting time.
     const failing = this.#world.reports.of('handshake-failed', 'not-admitted')
-    const answering = failing.flatMap(({ heard, subject }) => (heard ? [] : [subject]))
+    const answering = failing.flatMap((report) =>
+      report.heard || this.isFormerSeed(report) ? [] : [report.subject],
+    )
     const serving = this.#asksInventory
       ? this.#world.inventory.serving().map(({ address }) => address)
       : []

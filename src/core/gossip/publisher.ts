@@ -43,7 +43,7 @@ export class Publisher {
   readonly #world: PublisherWorld
   readonly #publishTimer: Timer
   readonly #witnessTimer: Timer
-  readonly #retractTimer: Timer
+  readonly #calmTimer: Timer
   #publishedAt: Millis = Number.NEGATIVE_INFINITY
   #witnessedAt: Millis = Number.NEGATIVE_INFINITY
   #refutedAt: Millis = Number.NEGATIVE_INFINITY
@@ -59,12 +59,12 @@ export class Publisher {
       world.published()
     })
     this.#witnessTimer = context.timer('witness', () => this.#bearWitness())
-    this.#retractTimer = context.timer('retract', () => this.#publishCalmly())
+    this.#calmTimer = context.timer('calm-publish', () => this.#publishCalmly())
   }
 
-  /** Publishes the end of a report later, unless another change takes it along. */
-  retractIn(delayMs: Millis): void {
-    this.#retractTimer.dueIn(delayMs)
+  /** Publishes a change that is not urgent, such as the end of a report. */
+  publishCalmlyIn(delayMs: Millis): void {
+    this.#calmTimer.dueIn(delayMs)
   }
 
   /** True if the current claims are published, so that others can have objected to them. */

@@ -5,6 +5,7 @@
 
 import type { Admission } from '../admission/admission.ts'
 import type { TrustFault } from '../admission/credential.ts'
+import type { KeyRotation } from '../admission/key-rotation.ts'
 import type { MemberReport } from '../claims/members.ts'
 import type { Verdict } from '../effect.ts'
 import type { Event } from '../event.ts'
@@ -46,6 +47,7 @@ export interface ReceiverWorld {
   readonly records: RecordMap
   readonly peers: Peers
   readonly admission: Admission
+  readonly rotation: KeyRotation
   readonly endings: Endings
   readonly liveness: LivenessJudge
   readonly members: MemberReport
@@ -99,10 +101,12 @@ export class Receiver {
 
   /** Handles an entry that `from` passed on. Its author may be another node. */
   receive({ entry, remainMs }: Carried, from: NodeId): Reception {
-    const { records, peers, admission, endings, liveness, members } = this.#world
+    const { records, peers, admission, rotation, endings, liveness, members } = this.#world
     const { body } = entry
     const node = body.origin
     if (node === this.#context.config.self) return this.#receiveOwn(entry)
+    // The sender may not have switched to the new key yet, so it is not to blame.
+    if (rotation.refuses(body, remainMs)) return { verdict: 'ignore', isNews: false }
     const admitted = admit(entry, {
       cluster: this.#context.config.cluster,
       known: records.get(node),
@@ -214,7 +218,15 @@ export class Receiver {
       return this.#context.report(`rejected/${from}`, { code: 'entry-rejected', from, why })
     }
     const { origin: node, author } = body
-    this.#context.report(`evicted/${node}`, { code: 'eviction-refused', node, author, via })
+    const { records } = this.#world
+    this.#context.report(`evicted/${node}`, {
+      code: 'eviction-refused',
+      node,
+      name: records.nameOf(node),
+      author,
+      authorName: records.nameOf(author),
+      via,
+    })
     if (this.#evictionsSent.get(node) === hash) return
     // The evicted node must learn of this, so that it can answer nodes that it is not connected to.
     this.#evictionsSent.set(node, hash)

@@ -181,6 +181,10 @@ export class HostKernel {
     return this.#reconciler.isMet('bridge')
   }
 
+  get hasWireguardDevice(): boolean {
+    return this.#reconciler.observed('wireguard') !== undefined
+  }
+
   get gateways(): readonly LinkAddress[] {
     return this.#bridge.gateways
   }

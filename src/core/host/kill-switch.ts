@@ -4,6 +4,7 @@ import { gatewayOf } from '../ip/pool.ts'
 import { contains, outermost, type Prefix } from '../ip/prefix.ts'
 import { type KillSwitch, killSwitchTable } from '../kernel/tables/kill-switch.ts'
 import { endpointsOf, holdsEndpoint } from '../paths/candidates.ts'
+import type { OwnRecord } from '../records/own-record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areApart } from '../records/sites.ts'
 import type { Context } from '../step/context.ts'
@@ -13,25 +14,24 @@ import { isPermitted } from './rib.ts'
 
 interface KillSwitchWorld extends FirewallWorld {
   readonly records: RecordMap
+  readonly own: OwnRecord
   mayHaveContainers(): boolean
 }
 
 /** A host that stops encrypting is cut off for this long. */
 const followMs = 250
 
-export function killSwitchResource(
-  context: Context,
-  { router, recheck, survey, subnets, served, extras, records, mayHaveContainers }: KillSwitchWorld,
-): Resource {
+export function killSwitchResource(context: Context, world: KillSwitchWorld): Resource {
+  const { router, recheck, survey, subnets, served, extras, records, mayHaveContainers } = world
   const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
-  const pools = encryption?.offer.isRequired ? context.config.pools.map(({ prefix }) => prefix) : []
   const follow = follower<KillSwitch>(context, recheck, followMs)
   let deliveries: KillSwitch['deliveries'] = []
   const resource = tableResource(context, killSwitchTable, () => {
     if (!encryption || !device) return undefined
+    const { isRequired } = world.own.wireguard
+    const pools = isRequired ? context.config.pools.map(({ prefix }) => prefix) : []
     // Without starling's routes, only the default route is left for the containers' packets.
-    if (router.mode === 'purged')
-      return encryption.offer.isRequired && mayHaveContainers() ? 'undecided' : undefined
+    if (router.mode === 'purged') return isRequired && mayHaveContainers() ? 'undecided' : undefined
     const { here } = router.paths
     // Stored records count, so the rules stand before the first peer answers.
     const sources = outermost([...subnets(), ...router.paths.subnets])
@@ -69,7 +69,7 @@ export function killSwitchResource(
           holdsEndpoint(prefix, record)
         )
           return []
-        return encryption.offer.isRequired || record.wireguard ? { prefix, record } : []
+        return isRequired || record.wireguard ? { prefix, record } : []
       })
       const covered = outermost(secret.map(({ prefix }) => prefix))
       const isInside = (own: Prefix) =>
@@ -95,5 +95,5 @@ export function killSwitchResource(
       compute,
     )
   })
-  return { ...resource, withholdsAddresses: encryption?.offer.isRequired === true }
+  return { ...resource, withholdsAddresses: world.own.wireguard.isRequired }
 }

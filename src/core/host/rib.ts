@@ -237,7 +237,7 @@ function judge(
   const isTranslated = record.nat || record.paths?.publicAddresses.length
   // An earlier identity of this host leaves only a subnet, which must be unreachable from here too.
   if (!isGone && !isTranslated && policy.isOwnAddress(hop.address))
-    return { refusal: 'own-address' }
+    return { refusal: 'same-address' }
   return { hop, isGone, record }
 }
 

@@ -114,7 +114,18 @@ export class Endings {
     this.#context.wake('liveness')
     const name = records.nameOf(node)
     const via = from ? peers.addressOf(from) : ''
-    const problem = { code: 'eviction-pending', node, name, author, inMs, via } as const
+    const authorName = records.nameOf(author)
+    const own = author === this.#context.config.self && ({ isOwn: true } as const)
+    const problem = {
+      code: 'eviction-pending',
+      node,
+      name,
+      author,
+      authorName,
+      inMs,
+      via,
+      ...own,
+    } as const
     // A host that was set up again or deleted is no loss worth a report.
     const isExpected = this.#isReplaced(node) || this.#world.inventory.deletedAt(node) !== undefined
     this.#context.report(`evicting/${node}`, !isExpected && problem)

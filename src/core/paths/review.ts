@@ -36,7 +36,8 @@ export interface PathFacts {
 export function review(path: Path, facts: PathFacts): void {
   const { config, installed } = facts
   const isNew = !path.current
-  const [ours, theirs] = [config.encryption?.offer, path.record.wireguard]
+  const ours = facts.here?.wireguard ?? config.encryption?.offer
+  const theirs = path.record.wireguard
   if ((ours && theirs) || ours?.isRequired || theirs?.isRequired) reviewEncrypted(path, facts)
   else reviewPlain(path, facts)
   const { current, candidates, trial } = path

@@ -10,11 +10,13 @@ import type { Millis } from '../step/rng.ts'
 import {
   type Body,
   type Entry,
+  type KeyProofs,
   multiaddrOf,
   type NatPlace,
   type NodeRecord,
   recordIn,
   recordLimits,
+  type StagedSetting,
   type TunnelOffer,
   type Underlay,
   type WireguardOffer,
@@ -57,7 +59,9 @@ export class OwnRecord {
   copies: readonly Address[] = []
   nat: NatPlace | undefined
   /** The parts of the offer that change while the agent runs. */
-  wireguard: Pick<WireguardOffer, 'relays' | 'isUserspace'>
+  wireguard: Pick<WireguardOffer, 'relays' | 'isUserspace' | 'isRequired'>
+  keys: KeyProofs | undefined
+  staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /** The incarnation of the last refutation. A record with a higher one must come from a running twin. */
   #refutedWith = Number.POSITIVE_INFINITY
@@ -73,7 +77,8 @@ export class OwnRecord {
     this.moves = recordIn(entry)?.moves ?? 0
     this.nat = config.publicAddresses?.length ? undefined : recordIn(entry)?.nat
     const { relays = [], isUserspace = false } = recordIn(entry)?.wireguard ?? {}
-    this.wireguard = { relays, isUserspace }
+    const isRequired = config.encryption?.offer.isRequired ?? false
+    this.wireguard = { relays, isUserspace, isRequired }
     this.#raise(Math.max(incarnation, entry?.body.version.incarnation ?? 0) + 1)
     for (const prefix of restored.announced) this.#announced.set(prefix.text, prefix)
   }
@@ -92,7 +97,7 @@ export class OwnRecord {
     return {
       origin: self,
       nextHops,
-      ...(tunnel && !encryption?.offer.isRequired && { tunnel: offerOf(this.#config, tunnel) }),
+      ...(tunnel && !this.wireguard.isRequired && { tunnel: offerOf(this.#config, tunnel) }),
       ...(encryption && { wireguard: { ...encryption.offer, ...this.wireguard } }),
       ...(this.nat && { nat: this.nat }),
       paths: {
@@ -179,6 +184,8 @@ export class OwnRecord {
       moves: this.moves,
       ...(this.formerly.length > 0 && { formerly: this.formerly }),
       ...(this.copies.length > 0 && { copies: this.copies }),
+      ...(this.keys && { keys: this.keys }),
+      ...(this.staged.length > 0 && { staged: this.staged }),
       ...this.#trust.shown,
     }
   }

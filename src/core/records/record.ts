@@ -113,6 +113,21 @@ export interface WireguardOffer extends ProvenKey {
   readonly relays: readonly NodeId[]
 }
 
+/** Shows which cluster keys a node has. */
+export interface KeyProofs {
+  /** The serial of the node's last rotation, or 0. */
+  readonly serial: number
+  /** One MAC of the node's id for each key that the node accepts, newest first. */
+  readonly proofs: readonly string[]
+}
+
+/** A setting whose full effect waits for other nodes. */
+export interface StagedSetting {
+  readonly setting: string
+  /** The node itself could follow. */
+  readonly isReady: boolean
+}
+
 export interface NodeRecord {
   readonly kind: 'record'
   readonly origin: NodeId
@@ -155,6 +170,10 @@ export interface NodeRecord {
   readonly nat?: NatPlace
   /** Absent if the host does not encrypt. */
   readonly wireguard?: WireguardOffer
+  /** Absent without a cluster key, and in records of agents that cannot rotate it. */
+  readonly keys?: KeyProofs
+  /** Absent unless a setting is waiting. */
+  readonly staged?: readonly StagedSetting[]
   /** The fields that features add, and those of features that this version lacks. Absent if there are none. */
   readonly extensions?: readonly ExtensionValue[]
   /** The node's certificate as the operator signed it. */
@@ -241,6 +260,9 @@ export function isExtensionChange({
   return isEqual(rest(was), rest(is))
 }
 
+/** True for the versions that can neither report their health nor rotate the key. */
+export const isEarlyVersion = (software: string): boolean => /^0\.[12]\./.test(software)
+
 /** All hosts without NAT count as one site. */
 export const isSameSite = (
   { nat: a }: Pick<NodeRecord, 'nat'>,
@@ -303,6 +325,8 @@ export const recordLimits = {
   awarded: 16,
   awardedBytes: 4_096,
   extensions: 16,
+  keyProofs: 8,
+  staged: 16,
 } as const
 
 /** Far below what the encoding can carry, so that an honest node can always answer with a higher number. */

@@ -20,6 +20,7 @@ import type { Store } from '../../ports/store.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { keyPairFromSeed } from '../../wire/signature.ts'
 import { wireguardKeyOf } from '../../wire/wireguard-key.ts'
+import { ClusterKeys } from '../cluster-keys.ts'
 import type { LoadedFeatures } from '../feature.ts'
 import type { CoreParts } from '../wiring.ts'
 import { runTrial, type TrialResult } from './trial.ts'
@@ -52,6 +53,7 @@ export async function dryRun(
       features,
       config,
       keys,
+      clusterKeys: new ClusterKeys(config),
       wireguardKey,
       snapshot,
       admission,

@@ -3,7 +3,7 @@
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rm } from 'node:fs/promises'
-import { dirname, extname, join, resolve } from 'node:path'
+import { basename, dirname, extname, join, resolve } from 'node:path'
 import { mtuOf } from '../../adapters/host/mtu.ts'
 import { unlessAbsent } from '../../ports/thrown.ts'
 import { parseJson } from '../../wire/files/json.ts'
@@ -167,6 +167,8 @@ export interface Inspection {
   readonly lack: string
   /** `other`: from another version of starling. `unknown`: this one was built without the plugin. */
   readonly plugin: 'same' | 'other' | 'absent' | 'unknown'
+  /** The plugin's directory, if there is one. */
+  readonly directory?: string
 }
 
 /** Rejects if a directory cannot be read. */
@@ -183,14 +185,28 @@ export async function inspect({ binDir, confDir }: Places): Promise<Inspection> 
   try {
     const { directory, versions } = await survey(binDir)
     const plugin = await comparePlugin(join(directory, ipamPlugin))
-    return { files, ours, unread, versions, lack: '', plugin }
+    return { files, ours, unread, versions, lack: '', plugin, directory }
   } catch (thrown) {
     if (!(thrown instanceof InstallationError)) throw thrown
     return { files, ours, unread, versions: [], lack: thrown.message, plugin: 'unknown' }
   }
 }
 
-async function comparePlugin(path: string): Promise<Inspection['plugin']> {
+/** Returns the name of the network if the file is just what `install` writes for an agent without `dns`. */
+export async function uneditedWithoutDns(
+  path: string,
+  bridge: string,
+): Promise<string | undefined> {
+  const text = writtenText(await readFile(path))
+  const name = ownName(text)
+  if (name === undefined || basename(path) !== fileOf(name)) return undefined
+  const mtu = Number(/"mtu": ([0-9]+)/.exec(text)?.[1]) || undefined
+  return text === conflistText({ ...(await survey(undefined)), name, bridge, mtu })
+    ? name
+    : undefined
+}
+
+export async function comparePlugin(path: string): Promise<Inspection['plugin']> {
   if (!existsSync(path)) return 'absent'
   if (!existsSync(pluginFile())) return 'unknown'
   return (await readFile(path)).equals(await readFile(pluginFile())) ? 'same' : 'other'

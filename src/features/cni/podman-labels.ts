@@ -40,7 +40,7 @@ export function servingDetailsIn(config: JsonObject, given: Workload): Details |
 }
 
 /** Without a database that has the container, the description stays as it is. */
-function detailsIn(config: JsonObject, given: Workload): Details {
+export function detailsIn(config: JsonObject, given: Workload): Details {
   // podman merges the image's labels with those of the command.
   const command = asTexts(config.CreateCommand) ?? []
   const all = Object.entries(objectOf(config.labels)).map(

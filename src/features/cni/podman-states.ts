@@ -4,13 +4,14 @@ import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
 import { type ContainerState, type Workload, workloadOf } from '../../core/addresses/workload.ts'
+import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { repeat } from '../../ports/clock.ts'
 import type { Listener } from '../../ports/listener.ts'
 import { asTexts, type JsonObject, objectIn, objectOf } from '../../wire/files/foreign-json.ts'
 import { mayServe } from '../offers.ts'
 import { readPodman, Unreadable } from './podman-database.ts'
-import { servingDetailsIn } from './podman-labels.ts'
+import { detailsIn, servingDetailsIn } from './podman-labels.ts'
 
 /** False if podman does not say. */
 type Found = ContainerState | 'running' | false
@@ -33,8 +34,32 @@ export function followPodman({
   let polling: ReturnType<typeof repeat> | undefined
   let isWanted = false
 
+  /** Containers that were started while isolation was off lack their labels and their project. */
+  let lacksLabels = operator.view().isolate === 'projects'
+  const completeLabels = async (): Promise<void> => {
+    const leases = ipam.leases().filter(({ attachment }) => attachment.door === 'cni')
+    const read = await readPodman(
+      'ContainerConfig',
+      leases.map(({ attachment }) => attachment.id),
+    )
+    if (read instanceof Unreadable) return
+    lacksLabels = false
+    for (const { attachment, address, workload } of leases) {
+      const config = read.get(attachment.id)
+      if (!config || !workload) continue
+      const found = detailsIn(config, workload)
+      const details = {
+        ...found,
+        workload: workloadOf({ ...found.workload, state: workload.state }),
+      }
+      if (!isEqual(details.workload, workload))
+        await operator.command({ type: 'describe', attachment, address, details })
+    }
+  }
+
   const poll = async (): Promise<number | undefined> => {
-    isWanted = false
+    if (lacksLabels) await completeLabels()
+    isWanted = lacksLabels
     const leases = Map.groupBy(ipam.leases().filter(isFollowed), ({ attachment }) => attachment.id)
     for (const id of configs.keys()) if (!leases.has(id)) configs.delete(id)
     const unread = [...leases.keys()].filter((id) => !configs.has(id))

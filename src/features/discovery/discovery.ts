@@ -29,7 +29,8 @@ type Uplink = Parameters<Discovery['follow']>[0]
 
 export class MdnsDiscovery implements Discovery {
   readonly #options: MdnsOptions
-  readonly #names: readonly string[]
+  /** A flood of packets must not cause a flood of hashes. */
+  #named: { readonly keys: readonly Uint8Array[]; readonly names: readonly string[] } | undefined
   readonly #instance = instanceName()
   readonly #neighbours = new Neighbours()
   readonly #packets = { since: Number.NEGATIVE_INFINITY, count: 0 }
@@ -49,7 +50,16 @@ export class MdnsDiscovery implements Discovery {
 
   constructor(options: MdnsOptions) {
     this.#options = options
-    this.#names = clusterNames(options.cluster, options.clusterKeys)
+  }
+
+  /** The names follow the keys, which a rotation changes. */
+  get #names(): readonly string[] {
+    const keys = this.#options.clusterKeys()
+    const before = this.#named
+    if (before?.keys.length === keys.length && keys.every((key, at) => key === before.keys[at]))
+      return before.names
+    this.#named = { keys, names: clusterNames(this.#options.cluster, keys) }
+    return this.#named.names
   }
 
   start(deliver: (event: DiscoveryEvent) => void): void {

@@ -1,5 +1,6 @@
 /** Starts the server for the page. */
 
+import { clusterHealth } from '../../api/cluster-health.ts'
 import type { DaemonContext, Running } from '../../daemon/hooks.ts'
 import type { Own } from './feature.ts'
 import { openPage } from './server.ts'
@@ -12,6 +13,7 @@ export async function listen(context: DaemonContext<Own>): Promise<Running | und
   const page = await openPage({
     ...(await followSnapshots(context)),
     ...{ clock, recent, watch: operator.watch, explainAddress: explain, wallMs: Date.now },
+    health: () => clusterHealth(operator),
     endpoint: { host: at.host.text, port: at.port, ...web },
     failed: (thrown) => log.warn(`the page failed: ${String(thrown)}`),
   })

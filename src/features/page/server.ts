@@ -15,6 +15,7 @@ export interface PageOptions extends PageSource {
   readonly endpoint: WebEndpoint
   readonly explainAddress: (address: Address) => Promise<object>
   readonly explainPrefix: (prefix: Prefix) => object
+  readonly health: () => Promise<object>
   /** The directory of the page's files. Undefined for the one that the build uses. */
   readonly directory?: string
 }
@@ -24,6 +25,7 @@ export async function openPage(options: PageOptions): Promise<Listener> {
   const files = readPageFiles(options.directory)
   const stream = new PageStream(options)
   const explain = explainer(options)
+  const health = healthSharer(options)
   try {
     const listener = await listenOnWeb(options.endpoint, '--ui-listen', (request, response) => {
       for (const [name, value] of Object.entries(cautions)) response.setHeader(name, value)
@@ -35,6 +37,7 @@ export async function openPage(options: PageOptions): Promise<Listener> {
       else if (isForeign(request))
         answer(response, 403, { problem: 'Only the page itself may request this.' })
       else if (pathname === '/api/watch') watch(stream, request, response)
+      else if (pathname === '/api/health') void health(response)
       else if (pathname === '/api/explain') void explain(searchParams.get('of') ?? '', response)
       else reply(response, 404, 'Not found.')
     })
@@ -94,6 +97,20 @@ function watch(stream: PageStream, request: IncomingMessage, response: ServerRes
 }
 
 const full = `${viewersMax} viewers are already connected: close one of them.`
+
+/** Each survey reaches every host, so all viewers share one for this long. */
+const healthMs = 5_000
+
+function healthSharer({ health, clock }: PageOptions): (response: ServerResponse) => Promise<void> {
+  let last: { readonly at: number; readonly result: Promise<object> } | undefined
+  return async (response) => {
+    if (!last || clock.now() - last.at >= healthMs) last = { at: clock.now(), result: health() }
+    await last.result.then(
+      (result) => answer(response, 200, result),
+      () => answer(response, 503, { problem: 'The agent could not answer.' }),
+    )
+  }
+}
 
 function explainer({
   explainAddress,

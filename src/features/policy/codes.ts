@@ -101,7 +101,7 @@ export const codes = {
     describe: ({ containers }) =>
       warn(
         `every container can reach ${listed(containers)} despite the label starling.allow, because this host does not isolate`,
-        'set isolate to projects on all hosts and restart their agents, or remove the label',
+        'run starling set isolate=projects on all hosts, or remove the label',
       ),
     check: '`starling config`',
   }),
@@ -116,8 +116,8 @@ export const codes = {
       warn(
         isOnHere
           ? `isolate is projects here but off on ${listed(nodes)}, whose containers are open and cannot reach their projects here`
-          : `isolate is off here but projects on ${listed(nodes)}, where this host's containers cannot reach their projects`,
-        'give isolate the same value on all hosts and restart their agents; upgrade those that lack the setting',
+          : `isolate is off here but projects on ${listed(nodes)}, where this host's containers cannot reach their projects once that is in effect`,
+        'give isolate the same value on all hosts, as with starling set isolate=projects; upgrade those that lack the setting',
       ),
     check: '`starling config` on each host',
   }),

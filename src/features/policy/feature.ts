@@ -19,6 +19,7 @@ const settings = grouped('Host network', {
     bounds: 'off, projects or policies; policies only with kubernetes, projects only without',
     shared: 'optional',
     bare: 'projects',
+    stagedValue: 'projects',
     inKubernetes: 'policies',
   }),
 })

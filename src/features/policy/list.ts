@@ -6,14 +6,17 @@ import { compareTexts } from '../../core/text/order.ts'
 import { sharedRun } from '../../ports/shared-run.ts'
 import type { PolicyLists } from './api.ts'
 import { type DirectionName, isolatedSet } from './core/connection-rules.ts'
-import { peerTexts, portsText } from './core/isolation.ts'
+import { open, peerTexts, portsText } from './core/isolation.ts'
 import type { LocalContainer } from './core/layout.ts'
 import type { PolicyView } from './core/policy.ts'
 import type { DirectionPolicyMessage } from './proto/starling.ts'
 
 export const containerLister = (policy: PolicyView, table: string): PolicyLists['containers'] =>
   sharedRun(async () => {
-    const { containers } = policy
+    const waiting = open('isolation waits until all hosts can follow')
+    const containers = policy.isStaged
+      ? policy.containers.map((each) => ({ ...each, ingress: waiting }))
+      : policy.containers
     const ingress = await describer(containers, 'ingress', table)
     const egress = await describer(containers, 'egress', table)
     return containers

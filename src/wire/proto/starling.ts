@@ -5,6 +5,7 @@ export interface Calls extends BaseCalls {}
 
 export interface BaseCalls {
   readonly Status: [StatusRequest, StatusResponse]
+  readonly ClusterHealth: [ClusterHealthRequest, ClusterHealthResponse]
   readonly Claims: [ClaimsRequest, ClaimsResponse]
   readonly Routes: [RoutesRequest, RoutesResponse]
   readonly Peers: [PeersRequest, PeersResponse]
@@ -13,6 +14,7 @@ export interface BaseCalls {
   readonly Leave: [LeaveRequest, CommandResponse]
   readonly Evict: [EvictRequest, CommandResponse]
   readonly InstallCertificate: [InstallCertificateRequest, CommandResponse]
+  readonly ReloadKey: [ReloadKeyRequest, CommandResponse]
   readonly Purge: [PurgeRequest, CommandResponse]
   readonly Resync: [ResyncRequest, CommandResponse]
   readonly Leases: [LeasesRequest, LeasesResponse]
@@ -67,6 +69,25 @@ export interface StatusResponse {
   readonly paths: PathCountsMessage
   readonly encryption: EncryptionMessage | null
   readonly natAddress: string
+  readonly keyIds: readonly string[]
+  readonly staged: readonly string[]
+}
+
+export type ClusterHealthRequest = Readonly<Record<never, never>>
+
+export interface ClusterHealthResponse {
+  readonly well: boolean
+  readonly hosts: readonly HostHealthMessage[]
+}
+
+export interface HostHealthMessage {
+  readonly name: string
+  readonly node: string
+  readonly software: string
+  readonly state: string
+  readonly reason: string
+  readonly problems: readonly ProblemMessage[]
+  readonly problemCount: number
 }
 
 export interface EncryptionMessage {
@@ -254,6 +275,8 @@ export interface EvictRequest {
 export interface InstallCertificateRequest {
   readonly papers: readonly Uint8Array[]
 }
+
+export type ReloadKeyRequest = Readonly<Record<never, never>>
 
 export type PurgeRequest = Readonly<Record<never, never>>
 

@@ -40,7 +40,7 @@ export class TestNode {
     this.transport = libp2pTransport({
       keys,
       cluster: 'test',
-      clusterKeys: [],
+      clusterKeys: () => [],
       listen: ['127.0.0.1'],
       port,
       seeds: [],

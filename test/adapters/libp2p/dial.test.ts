@@ -30,6 +30,7 @@ function world() {
     clock,
     sentinels,
     self: 'self' as NodeId,
+    keyCount: () => 1,
     dial,
     prove: async () => '',
   })

@@ -34,8 +34,8 @@ describe('a neighbour', () => {
   })
 
   it('with another key is reported until nobody announces it any more', async (t) => {
-    const other = await node(t, second, { clusterKeys: [new Uint8Array(32).fill(1)] })
-    const one = await node(t, first, { clusterKeys: [new Uint8Array(32).fill(2)] })
+    const other = await node(t, second, { clusterKeys: () => [new Uint8Array(32).fill(1)] })
+    const one = await node(t, first, { clusterKeys: () => [new Uint8Array(32).fill(2)] })
     one.transport.seek([{ address, port: other.port }])
     const { report } = await one.event('problem-reported', (event) => event.report.active)
     assert.deepEqual([report.code, report.heard], ['handshake-failed', true])

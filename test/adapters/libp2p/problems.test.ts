@@ -23,9 +23,9 @@ suite('troubles', { concurrency: 8 }, () => {
     [keyA, undefined],
   ] as const) {
     test(`${keyNames.get(ours)} against ${keyNames.get(theirs)}: no peer, one trouble`, async (t) => {
-      const a = await node(t, keysOf(0), { clusterKeys: theirs ? [theirs] : [] })
+      const a = await node(t, keysOf(0), { clusterKeys: () => (theirs ? [theirs] : []) })
       const seed = `127.0.0.1:${a.port}`
-      const b = await node(t, keysOf(1), { clusterKeys: ours ? [ours] : [], seeds: [seed] })
+      const b = await node(t, keysOf(1), { clusterKeys: () => (ours ? [ours] : []), seeds: [seed] })
       const { report } = await b.event('problem-reported')
       assert.equal(report.code, 'handshake-failed')
       assert.equal(report.subject, seed)
@@ -39,8 +39,8 @@ suite('troubles', { concurrency: 8 }, () => {
 
   test('nodes with one cluster key connect', async (t) => {
     const [low, high] = ascendingKeys(2)
-    const a = await node(t, low!, { clusterKeys: [keyA] })
-    const b = await node(t, high!, { clusterKeys: [keyA], seeds: [`127.0.0.1:${a.port}`] })
+    const a = await node(t, low!, { clusterKeys: () => [keyA] })
+    const b = await node(t, high!, { clusterKeys: () => [keyA], seeds: [`127.0.0.1:${a.port}`] })
     await Promise.all([a.connected(b), b.connected(a)])
   })
 
@@ -111,7 +111,7 @@ suite('troubles', { concurrency: 8 }, () => {
       await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
       t.after(() => server.close())
       const seeds = [`127.0.0.1:${(server.address() as AddressInfo).port}`]
-      const a = await node(t, keysOf(0), { seeds, clusterKeys: key ? [key] : [] })
+      const a = await node(t, keysOf(0), { seeds, clusterKeys: () => (key ? [key] : []) })
       await a.event('problem-reported', () => true, 2)
       const notes = a.of('problem-reported').map(({ report }) => report)
       assert.match(notes[1]?.reason ?? '', /timed out/)

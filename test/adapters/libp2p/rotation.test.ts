@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it, type TestContext } from 'node:test'
+import { clusterKeyOf } from '../../../src/wire/cluster-key.ts'
 import { ascendingKeys, node, type TestNode } from './cluster.ts'
 
 const [before, after, foreign] = [1, 2, 3].map((byte) => new Uint8Array(32).fill(byte)) as [
@@ -20,8 +21,8 @@ async function pair(
   dialler: readonly Uint8Array[],
   listener: readonly Uint8Array[],
 ): Promise<[TestNode, TestNode]> {
-  const b = await node(t, high, { clusterKeys: listener })
-  const a = await node(t, low, { clusterKeys: dialler, seeds: [`127.0.0.1:${b.port}`] })
+  const b = await node(t, high, { clusterKeys: () => listener })
+  const a = await node(t, low, { clusterKeys: () => dialler, seeds: [`127.0.0.1:${b.port}`] })
   return [a, b]
 }
 
@@ -42,6 +43,18 @@ describe('two nodes', () => {
       await Promise.all([a.connected(b), b.connected(a)])
     })
   }
+
+  it('do not connect if the one that dials refuses the key that the other has', async (t) => {
+    const b = await node(t, high, { clusterKeys: () => [before] })
+    const oldId = clusterKeyOf(Buffer.from(before).toString('hex')).id
+    const a = await node(t, low, {
+      clusterKeys: () => [after, before],
+      admitsKey: (_peer, keyId) => keyId !== oldId,
+      seeds: [`127.0.0.1:${b.port}`],
+    })
+    assert.match(JSON.stringify(await a.event('problem-reported')), /is locked out/)
+    assert.deepEqual(a.of('peer-connected'), [])
+  })
 
   it('do not connect without a common key, and the one that dials says so', async (t) => {
     const [a, b] = await pair(t, [before], [after, foreign])

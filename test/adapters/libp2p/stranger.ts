@@ -44,12 +44,16 @@ export async function stranger(
 ): Promise<Stranger> {
   const options = {
     keys,
-    clusterKeys: [],
+    clusterKeys: () => [],
     listen: ['127.0.0.1'],
     port: await freePort(),
     topic,
     gater: {},
-    handshakes: { reached: () => undefined, keyRefused: () => undefined },
+    handshakes: {
+      reached: () => undefined,
+      keyRefused: () => undefined,
+      protectedBy: () => undefined,
+    },
     refused: () => undefined,
     selfMet: () => undefined,
   }

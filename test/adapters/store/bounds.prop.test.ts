@@ -55,6 +55,14 @@ test('every body within its limits fits an envelope, a message and the state fil
   )
 })
 
+test('the progress of a rotation and of staged settings survives a restart', () => {
+  const awaited = [{ tag: 'q-3_Zx9A', id: self.id, name: 'n'.repeat(recordLimits.nameLength) }]
+  const rotation = { keyId: '5d0e7a41c9b3f286', sharedKeyId: '', awaited }
+  const base = { entry: undefined, incarnation: 1, announced: [], gateways: [] }
+  const own = { ...base, rotation, inEffect: ['encrypt', 'isolate'] }
+  assert.deepEqual(ownFrom(stored(packOwn(own))), own)
+})
+
 test('others can read a record with everything at its limit', () => {
   const long = (count: number, from: number) =>
     Array.from({ length: count }, (_, index) =>

@@ -354,7 +354,7 @@ describe('a next hop that is not on-link', () => {
     assert.equal(stateOf(host, '172.16.24.0/22'), 'refused')
     assert.deepEqual(
       host.notes('route-refused').map(({ why }) => why),
-      ['own-address'],
+      ['same-address'],
     )
   })
 })

@@ -77,6 +77,8 @@ function answersOf(set: RecordMap, message: SyncMessage): SyncMessage[] {
     case 'papers':
     case 'nat':
     case 'path':
+    case 'survey':
+    case 'health':
       return []
   }
 }

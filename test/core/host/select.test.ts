@@ -120,7 +120,7 @@ describe('the route to a subnet', () => {
       'claim: local-network',
     )
     const isOwnAddress = () => true
-    assert.equal(outcome(subnet, { claim, policy: { isOwnAddress } }), 'claim: own-address')
+    assert.equal(outcome(subnet, { claim, policy: { isOwnAddress } }), 'claim: same-address')
   })
 
   it('is unreachable, and not refused, if its holder was this host before it was set up anew', () => {

@@ -26,7 +26,7 @@ class Node {
     this.#address = `10.0.1.${number}`
     this.discovery = new MdnsDiscovery({
       cluster: 'c',
-      clusterKeys: [key],
+      clusterKeys: () => [key],
       port: 7000 + number,
       clock,
       rng: () => 0.5,
@@ -76,8 +76,8 @@ describe('agents on one LAN', () => {
     const node = new Node(on, clock, 1)
     const others = [
       new Node(on, clock, 2, { cluster: 'other' }),
-      new Node(on, clock, 3, { clusterKeys: [otherKey] }),
-      new Node(on, clock, 4, { clusterKeys: [] }),
+      new Node(on, clock, 3, { clusterKeys: () => [otherKey] }),
+      new Node(on, clock, 4, { clusterKeys: () => [] }),
     ]
     await clock.advance(10_000)
     assert.deepEqual(
@@ -91,8 +91,8 @@ describe('agents on one LAN', () => {
 
   it('hear each other during a change of keys', async () => {
     const { on, clock } = lan()
-    const former = new Node(on, clock, 1, { clusterKeys: [otherKey, key] })
-    const newcomer = new Node(on, clock, 2, { clusterKeys: [key, otherKey] })
+    const former = new Node(on, clock, 1, { clusterKeys: () => [otherKey, key] })
+    const newcomer = new Node(on, clock, 2, { clusterKeys: () => [key, otherKey] })
     await clock.advance(500)
     assert.deepEqual([former.received, newcomer.received], [[7002], [7001]])
   })

@@ -6,11 +6,13 @@
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { buildPage } from '../../../packaging/page.ts'
+import { healthMessage } from '../../../src/api/cluster-health.ts'
 import { explainPrefix } from '../../../src/api/explain-node.ts'
 import { eventMessage } from '../../../src/api/views.ts'
+import type { NodeHealth } from '../../../src/core/health.ts'
 import type { Liveness } from '../../../src/core/liveness/observations.ts'
 import type { Note } from '../../../src/core/note.ts'
-import type { AgentView, RouteView } from '../../../src/core/view.ts'
+import type { AgentView, NodeView, RouteView } from '../../../src/core/view.ts'
 import { openPage } from '../../../src/features/page/server.ts'
 import { snapshotMaker } from '../../../src/features/page/snapshot.ts'
 import { clusterView, defaultPool, idOf } from '../../cli/cluster-view.ts'
@@ -70,6 +72,20 @@ function troubled(view: AgentView): AgentView {
   }
 }
 
+function healthOf({ record, liveness, self }: NodeView, view: AgentView): NodeHealth {
+  const { origin: node, name, software } = record
+  if (liveness !== 'alive' && liveness !== 'suspect')
+    return { node, name, software, report: liveness }
+  const well = { ...view.convergence, kernelEqual: true, converged: true }
+  const convergence = self ? view.convergence : well
+  return {
+    node,
+    name,
+    software,
+    report: { node, query: '', convergence, problems: [], problemCount: 0 },
+  }
+}
+
 async function show(view: AgentView, refresh: () => Promise<void>): Promise<void> {
   const page = await openPage({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
@@ -79,6 +95,7 @@ async function show(view: AgentView, refresh: () => Promise<void>): Promise<void
     watch: () => () => undefined,
     explainPrefix: (prefix) => explainPrefix(view, prefix, links),
     explainAddress: async () => ({}),
+    health: async () => healthMessage(view.nodes.map((node) => healthOf(node, view))),
     clock: realClock,
     wallMs: Date.now,
     failed: (thrown) => console.error(thrown),
@@ -93,6 +110,7 @@ async function show(view: AgentView, refresh: () => Promise<void>): Promise<void
 async function open(page: Page): Promise<void> {
   await page.goto(`${origin}/#172.16.68.0%2F22`)
   await page.locator('.answer').filter({ hasText: 'claim' }).waitFor()
+  await page.evaluate('scrollTo(0, 0)')
 }
 
 const [directory] = process.argv.slice(2)
@@ -110,7 +128,7 @@ try {
     await page.close()
     console.log(path)
   }
-  const wide = { width: 1_120, height: 800 }
+  const wide = { width: 1_120, height: 1_000 }
   await show(small, async () => {
     if (directory === undefined) {
       const docs = join(import.meta.dirname, '../../../docs/images')

@@ -26,12 +26,15 @@ before(async () => {
 })
 after(() => page.close())
 
+let surveys = 0
+
 const optionsAt = (at: number): PageOptions => ({
   endpoint: { host: '127.0.0.1', port: at, names: [], tls: undefined },
   follow: () => () =>
     snapshotMaker(catalogue.describe)(view, { links: new Map(), inabilities: [] }),
   event: ({ note: { code } }) => ({ code }),
   recent: () => [],
+  health: async () => ({ surveys: ++surveys }),
   watch: () => () => undefined,
   explainPrefix: (prefix) => explainPrefix(view, prefix, new Map()),
   explainAddress: async ({ text }) => {
@@ -88,6 +91,22 @@ describe('the files', () => {
       assert.deepEqual([status, String(body)], [404, 'Not found.\n'], path)
     }
   })
+})
+
+test('all viewers share a survey of the hosts for five seconds', async () => {
+  const at = await freePort()
+  const clock = new ManualClock()
+  const own = await openPage({ ...optionsAt(at), clock })
+  const survey = async () => (await fetch(`http://127.0.0.1:${at}/api/health`)).json()
+  try {
+    const first = await survey()
+    clock.pass(4_999)
+    assert.deepEqual(await survey(), first)
+    clock.pass(1)
+    assert.notDeepEqual(await survey(), first)
+  } finally {
+    await own.close()
+  }
 })
 
 describe('a question', () => {

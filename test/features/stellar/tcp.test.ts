@@ -103,6 +103,7 @@ function serve(
     services: [service({ config, operator, remote: noRemote })],
     operator,
     remote: noRemote,
+    readKeyring: () => 'this agent has no key file',
     inspection: fakeInspection,
     inabilities: noInabilities,
     ...{ settings: [], features: [], offers: {}, describe: describeBase },

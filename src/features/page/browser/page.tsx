@@ -10,6 +10,7 @@ import { Events } from './events.tsx'
 import { followAddressBar } from './explained.ts'
 import { Explanation, Search } from './explanation.tsx'
 import { agentNow, follow, head, link } from './follow.ts'
+import { followHealth, Health } from './health.tsx'
 import { Claims, Leases, Names, Nodes, Routes } from './lists.tsx'
 import { PoolMap } from './pool-map.tsx'
 import { Services } from './services.tsx'
@@ -66,6 +67,7 @@ function All({ head: known }: { readonly head: HeadMessage }) {
   return (
     <>
       <State head={known} />
+      <Health />
       <div class="two">
         <Nodes />
         <div class="column">
@@ -180,3 +182,4 @@ effect(() => {
 render(<Page />, document.body)
 follow()
 followAddressBar()
+followHealth()

@@ -18,6 +18,7 @@ export function Table<R>({
   columns,
   keyOf,
   none,
+  urgent = rows.length,
 }: {
   readonly label: string
   readonly rows: readonly R[]
@@ -26,13 +27,22 @@ export function Table<R>({
   readonly columns: readonly Column<R>[]
   readonly keyOf: (row: R) => string
   readonly none: string
+  /** The number of leading rows that matter. The others are shown only on request. */
+  readonly urgent?: number
 }) {
   const all = useSignal(false)
   if (rows.length === 0) return <p class="hint">{none}</p>
+  const shownFirst = Math.min(urgent, shownFirstMax)
   const visible = all.value ? rows : rows.slice(0, shownFirst)
   return (
     <>
-      <div class="scroll" role="group" tabIndex={0} aria-label={label}>
+      <div
+        class="scroll"
+        role="group"
+        tabIndex={0}
+        aria-label={label}
+        hidden={visible.length === 0}
+      >
         <table>
           <caption class="unseen">{label}</caption>
           <thead>
@@ -65,7 +75,7 @@ export function Table<R>({
             all.value = !all.value
           }}
         >
-          {all.value ? `Show the first ${shownFirst}` : `Show all ${grouped(rows.length)}`}
+          {all.value ? 'Show fewer' : `Show all ${grouped(rows.length)}`}
         </button>
       )}
       {total > rows.length && (
@@ -77,4 +87,4 @@ export function Table<R>({
   )
 }
 
-const shownFirst = 12
+const shownFirstMax = 12

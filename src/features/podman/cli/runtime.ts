@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import {
+  type Connection,
   type InstalledAgent,
   isInstalled,
   type Remains,
@@ -10,14 +11,21 @@ import {
   usualNetwork,
 } from '../../../cli/runtime.ts'
 import { ofAnother, owns } from '../../cni/cli/runtime.ts'
-import { pluginSockets, removePlugin } from '../../cni/installation.ts'
+import { comparePlugin, pluginSockets, removePlugin } from '../../cni/installation.ts'
 import { containersOn, driver, ownNetworks, removeNetwork } from '../networks.ts'
 import { podmanPluginDir } from './commands.ts'
 
 export const runtime: Runtime = {
   name: 'podman',
   find: async () => isInstalled('podman') && { command: ['podman', 'network', usualNetwork] },
+  refresh,
   findRemains,
+}
+
+async function refresh(config: InstalledAgent['config']): Promise<Connection | false> {
+  const isOwn = owns({ config, isUsual: false }, await pluginSockets(podmanPluginDir, driver))
+  const isOld = isOwn && (await comparePlugin(join(podmanPluginDir, driver))) === 'other'
+  return isOld && { command: ['podman', 'install'] }
 }
 
 async function findRemains(agent: InstalledAgent): Promise<Remains> {

@@ -9,8 +9,13 @@ export function addCommands({ program, run }: CommandRunner): void {
     .action(run(() => import('./list.ts'), 'policy'))
 }
 
-export const statusRows: Required<FeatureCommands>['statusRows'] = ({ isolate }) => [
-  ['isolate', isolate ? `${isolate}; starling policy lists the rules` : ''],
+export const statusRows: Required<FeatureCommands>['statusRows'] = ({ isolate, staged }) => [
+  [
+    'isolate',
+    isolate
+      ? `${isolate}; ${staged.includes('isolate') ? 'not in effect yet' : 'starling policy lists the rules'}`
+      : '',
+  ],
 ]
 
 export const findContainer: Required<FeatureCommands>['findContainer'] = async (search) =>

@@ -22,6 +22,7 @@ export function explainPolicy(view: PolicyView, question: Question): Step | unde
   const { name, addresses } = container
   const { rules, reason } = container[direction]
   const passes = (why: string) => step('policy', 'ok', why)
+  if (view.isStaged) return passes(`${name} is open until all hosts can isolate their projects`)
   if (!view.written)
     return step(
       'policy',

@@ -8,7 +8,12 @@ import { isAmong, parseAddress } from '../../../core/ip/address.ts'
 import { contains, holds, outermost, type Prefix } from '../../../core/ip/prefix.ts'
 import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
 import type { Problem } from '../../../core/note.ts'
-import { type ExtensionValue, hasMoved, recordIn } from '../../../core/records/record.ts'
+import {
+  type ExtensionValue,
+  extensionOf,
+  hasMoved,
+  recordIn,
+} from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
@@ -16,6 +21,7 @@ import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import { contentsOf } from './connection-rules.ts'
 import { ContainerProblems } from './container-problems.ts'
+import { membersField } from './fields.ts'
 import { gatewaysOf, type NodeGateway } from './gateways.ts'
 import type { Groups } from './groups.ts'
 import { type Attached, admittedPorts, type Isolation } from './isolation.ts'
@@ -70,6 +76,8 @@ export interface PolicyView {
   readonly containers: readonly LocalContainer[]
   /** As this run has last written them. Undefined while the kernel is not known to have rules. */
   readonly written: readonly LocalContainer[] | undefined
+  /** True while the rules wait until all hosts can follow. */
+  readonly isStaged: boolean
   readonly source: Pick<Source, 'isKnown' | 'find' | 'admittedAt'>
   /** Why this host cannot isolate. */
   readonly obstacle: { readonly why: Obstacle; readonly error: string } | undefined
@@ -115,6 +123,7 @@ export class Policy implements FeaturePart, PolicyView {
           isAmong(addresses, connection.server),
         )
         source.fill()
+        if (server && this.isStaged) return 'all'
         return server ? admittedPorts(server.ingress, connection) : []
       },
     }
@@ -134,6 +143,17 @@ export class Policy implements FeaturePart, PolicyView {
       },
       problem: () => undefined,
     })
+    base.staged.add({
+      setting: 'isolate',
+      value: source.mode,
+      isReadyHere: () => this.#isReadyToEnforce,
+      canFollow: (record) => extensionOf(record, membersField) !== undefined,
+      takeEffect: () => this.#reclassify(),
+    })
+  }
+
+  get isStaged(): boolean {
+    return this.#base.staged.isWaiting('isolate')
   }
 
   get obstacle(): PolicyView['obstacle'] {
@@ -249,7 +269,7 @@ export class Policy implements FeaturePart, PolicyView {
     const [links, source] = [this.#links, this.source]
     this.#reuse.noticeSync()
     if (!this.#context.isMet('uplink')) return 'undecided'
-    if (this.#isPurged || this.#isLanBridge) return undefined
+    if (this.#isPurged || this.#isLanBridge || this.isStaged) return undefined
     if (this.#needsFlags) this.#base.kernel.filterBridge()
     this.#needsFlags = false
     // Rules for a bridge that does not filter yet would cut its isolated containers off from one another.
@@ -316,8 +336,17 @@ export class Policy implements FeaturePart, PolicyView {
 
   /** Without its leases, the agent would cut all containers off. */
   get #mayEnforce(): boolean {
-    const isWanted = !this.#isPurged && !this.#isLanBridge
+    const isWanted = !this.#isPurged && !this.#isLanBridge && !this.isStaged
     return isWanted && this.source.isKnown && !this.#base.ipam.isUnreadable
+  }
+
+  /** Rules would cut off a container that no runtime has described, and other hosts would not admit it. */
+  get #isReadyToEnforce(): boolean {
+    const isDescribed = this.containers.every(
+      ({ identity, port }) => identity !== undefined || !port,
+    )
+    const isRead = this.#links !== undefined && this.#leasesRevision !== undefined
+    return isRead && isDescribed && !this.obstacle && !this.#base.ipam.isUnreadable
   }
 
   get #isLanBridge(): boolean {

@@ -95,7 +95,8 @@ class Projects implements Source {
   }
 
   problems(): Problem[] {
-    const nodes = [...this.#differing.values()].sort()
+    // While the setting is staged, its own problem names these nodes.
+    const nodes = this.#base.staged.isWaiting('isolate') ? [] : [...this.#differing.values()].sort()
     const own = this.#base.cluster.records.record(this.#context.config.self)
     const hasDns = own?.extensions?.some(([name]) => name === 'names')
     return [

@@ -15,6 +15,7 @@ export interface Start {
 /** `conntrackError`: why the connections of the address's last holder could not be ended. */
 export function judgeStart(policy: PolicyView, lease: Lease, conntrackError: string): Start {
   const { containers, written, obstacle, source } = policy
+  if (policy.isStaged) return { isFinal: true, refusal: '' }
   const isIt = ({ leases }: LocalContainer): boolean =>
     leases.some(
       ({ address, sinceMs }) => address.text === lease.address.text && sinceMs === lease.sinceMs,

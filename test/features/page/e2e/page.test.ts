@@ -42,7 +42,9 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
         await page.locator('.verdict').getByText('OK h1 has').waitFor()
         for (const { name } of hosts)
           await page.getByRole('link', { name, exact: true }).first().waitFor()
-        assert.equal(await page.getByRole('heading', { level: 2 }).first().textContent(), 'Nodes')
+        const headings = await page.getByRole('heading', { level: 2 }).allTextContents()
+        assert.deepEqual(headings.slice(0, 2), ['Health', 'Nodes'])
+        await page.getByText('all 3 hosts are well').waitFor()
         await page.getByRole('cell', { name: `direct to ${h2.address}, works` }).waitFor()
         assert.match(await page.title(), /^✓ h1 · starling$/)
       })
@@ -96,6 +98,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
         await search(page, 'h3')
         await page.getByText('h3 is host down').waitFor()
         await page.getByText('Converged, with problems').waitFor()
+        await page.getByRole('row', { name: /^h3 unknown / }).waitFor()
       })
 
       await page.getByText('The map as a table').click()

@@ -1,0 +1,171 @@
+/** Storms during which the operator carries changes from host to host: new keys, a lock-out, and encryption. */
+
+import type { NodeId } from '../../src/core/records/record.ts'
+import { clusterKeyOf, type KeyChange } from '../../src/wire/cluster-key.ts'
+import { start } from './faults.ts'
+import type { Host } from './host.ts'
+import { giveKey, rotateKey, switchKey } from './keys.ts'
+import { encrypt } from './make-host.ts'
+import type { Random } from './random.ts'
+import type { Scenario } from './scenario.ts'
+import { keepAlive } from './sites.ts'
+import { endedMs, type Story, storm } from './storm.ts'
+import type { Swarm } from './swarm.ts'
+
+/** The operator visits the hosts within this time, in any order. */
+const rolloutMs = 60_000
+const checkMs = 250
+/** How often the thief tries a new identity. */
+const thiefMs = 12_000
+
+export const rolloutStorm = (seed: number, only?: ReadonlySet<number>): Scenario => ({
+  ...storm(seed, only, (swarm) => new Rollout(swarm)),
+  name: 'rollout',
+  promise:
+    'in a storm, keys change, a stolen host stays out, and staged encryption never falls back',
+  nodesMin: 4,
+  ...(only && { chosenBy: `--scenario rollout --only ${[...only].join()}` }),
+})
+
+class Rollout implements Story {
+  readonly #swarm: Swarm
+  readonly #random: Random
+  /** The lines that `starling key rotate` has printed, oldest first. */
+  readonly #lines: KeyChange[] = []
+  /** All identities of the stolen host. */
+  readonly #stolen = new Set<NodeId>()
+  /** The hosts that have been seen to require encryption. */
+  readonly #requiring = new Set<Host>()
+  #thief: Host | undefined
+  #lockOut: KeyChange | undefined
+  #stagesEncryption = false
+
+  constructor(swarm: Swarm) {
+    this.#swarm = swarm
+    this.#random = swarm.world.random.fork()
+    giveKey(swarm)
+  }
+
+  /** One or two hosts begin a rotation at the same moment, and every host gets every line. */
+  duringHarmlessFaults(): void {
+    const count = 1 + this.#random.below(2)
+    for (const host of this.#random.sample(this.#swarm.hosts, count)) {
+      this.#rotate(host, [])
+      // No message arrives this soon, but the serials differ.
+      this.#swarm.world.runFor(0.01)
+    }
+    for (const line of this.#lines) this.#visitAll((host) => switchKey(host, line))
+  }
+
+  duringAllFaults(): void {
+    const swarm = this.#swarm
+    this.#expectOneKey()
+    this.#steal()
+    this.#stagesEncryption = !swarm.host(0).encryption
+    if (this.#stagesEncryption) {
+      keepAlive(swarm)
+      this.#visitAll((host) => this.#stageEncryption(host))
+    }
+    this.#check()
+  }
+
+  /** The operator finishes the rollout, and follows the advice of `starling status`. */
+  afterFaults(): void {
+    const swarm = this.#swarm
+    swarm.world.runFor(rolloutMs)
+    for (const host of swarm.hosts) {
+      if (this.#lockOut) switchKey(host, this.#lockOut)
+      if (this.#stagesEncryption) this.#stageEncryption(host)
+    }
+  }
+
+  atEnd(): void {
+    const swarm = this.#swarm
+    const present = new Set(swarm.hosts.map(({ config }) => config.self))
+    for (const host of swarm.running) {
+      const { problems = [], nodes = [] } = host.agent?.view() ?? {}
+      const absent = problems.flatMap((each) =>
+        each.code === 'key-rotating' ? each.absent.map(({ id }) => id) : [],
+      )
+      const gone = nodes.map(({ record }) => record.origin).filter((node) => !present.has(node))
+      for (const node of [...absent, ...gone]) host.command({ type: 'evict', node })
+    }
+    swarm.world.runFor(endedMs)
+    this.#expectOneKey()
+    for (const { name, agent } of swarm.hosts)
+      swarm.expect(agent?.view().own.wireguard?.isRequired === true, 'it allows plaintext', name)
+    if (this.#thief?.isRunning) swarm.crash(this.#thief)
+    this.#thief = undefined
+  }
+
+  /** A host may have been set up anew by the time of the visit. */
+  #visitAll(visit: (host: Host) => void): void {
+    const swarm = this.#swarm
+    for (const index of swarm.hosts.keys())
+      swarm.world.after(this.#random.between(0, rolloutMs), () => visit(swarm.host(index)))
+  }
+
+  #rotate(host: Host, leaving: readonly Host[]): KeyChange {
+    const line = rotateKey(this.#swarm, host, leaving)
+    this.#lines.push(line)
+    return line
+  }
+
+  #steal(): void {
+    const swarm = this.#swarm
+    const thief = swarm.host(swarm.hosts.length - 1)
+    swarm.disown(thief)
+    this.#thief = thief
+    this.#stolen.add(thief.config.self)
+    const [origin = swarm.host(0)] = this.#random.sample(swarm.hosts, 1)
+    const line = this.#rotate(origin, [thief])
+    this.#lockOut = line
+    this.#visitAll((host) => switchKey(host, line))
+    swarm.world.after(thiefMs, () => this.#changeIdentity())
+  }
+
+  #changeIdentity(): void {
+    const swarm = this.#swarm
+    if (!this.#thief) return
+    this.#thief = swarm.impersonate(this.#thief)
+    this.#stolen.add(this.#thief.config.self)
+    if (this.#stolen.size < 8) swarm.world.after(thiefMs, () => this.#changeIdentity())
+  }
+
+  #stageEncryption(host: Host): void {
+    const swarm = this.#swarm
+    if (host.encryption) return
+    encrypt(host, { isRequired: true, isRelay: true }, this.#random.bytes(32))
+    host.nextStart = { staged: ['encrypt'] }
+    if (!host.isRunning) return
+    swarm.crash(host)
+    start(swarm, [host])
+  }
+
+  #check(): void {
+    const swarm = this.#swarm
+    if (!this.#thief) return
+    const newest = this.#lockOut && clusterKeyOf(this.#lockOut.key).id
+    for (const host of swarm.running) {
+      const view = host.agent?.view()
+      if (!view) continue
+      const isStolen = view.nodes.some(({ record }) => this.#stolen.has(record.origin))
+      swarm.expect(view.keyIds[0] !== newest || !isStolen, 'the thief is back', host.name)
+      const isRequired = view.own.wireguard?.isRequired === true
+      // An older copy of the state takes the decision with it.
+      const mayForget = swarm.referee.versions.isExempt(host.config.self)
+      swarm.expect(isRequired || mayForget || !this.#requiring.has(host), 'it fell back', host.name)
+      if (isRequired) this.#requiring.add(host)
+    }
+    if (swarm.violations.length === 0) swarm.world.after(checkMs, () => this.#check())
+  }
+
+  #expectOneKey(): void {
+    const swarm = this.#swarm
+    const [newest] = this.#lines.slice(-1).map(({ key }) => clusterKeyOf(key).id)
+    for (const { name, agent } of swarm.hosts) {
+      const keyIds = agent?.view().keyIds.join()
+      swarm.expect(keyIds === newest, `it accepts ${keyIds}, not only ${newest}`, name)
+    }
+  }
+}

@@ -1,0 +1,58 @@
+/** Asks all nodes for their health, and lists them, worst first. */
+
+import type { NodeHealth, NoReport } from '../core/health.ts'
+import type { Convergence } from '../core/view.ts'
+import type { Operator } from '../ports/operator.ts'
+import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
+import { accepted } from './answer.ts'
+
+const worstFirst = ['unknown', 'not-converged', 'problems', 'ok']
+
+export async function clusterHealth(operator: Operator): Promise<ClusterHealthResponse> {
+  const { health = [] } = accepted(await operator.command({ type: 'survey' }))
+  return healthMessage(health)
+}
+
+export function healthMessage(health: readonly NodeHealth[]): ClusterHealthResponse {
+  const byName = new Intl.Collator('en', { numeric: true }).compare
+  const hasError = ({ problems }: HostHealthMessage) =>
+    problems.some(({ level }) => level === 'error')
+  const hosts = health
+    .map(hostMessage)
+    .sort(
+      (a, b) =>
+        worstFirst.indexOf(a.state) - worstFirst.indexOf(b.state) ||
+        Number(hasError(b)) - Number(hasError(a)) ||
+        byName(a.name, b.name),
+    )
+  return { well: hosts.every(({ state }) => state === 'ok'), hosts }
+}
+
+function hostMessage({ report, ...host }: NodeHealth): HostHealthMessage {
+  if (typeof report === 'string')
+    return { ...host, state: 'unknown', reason: reasons[report], problems: [], problemCount: 0 }
+  const { convergence, problemCount } = report
+  const problems = report.problems.map(({ fix, ...problem }) => ({
+    ...problem,
+    mend: fix,
+    cause: 0,
+  }))
+  const rest = { ...host, problems, problemCount }
+  if (!convergence.converged)
+    return { ...rest, state: 'not-converged', reason: lackOf(convergence) }
+  return { ...rest, state: problemCount > 0 ? 'problems' : 'ok', reason: '' }
+}
+
+const reasons: Readonly<Record<NoReport, string>> = {
+  'agent-down': 'its agent does not answer',
+  'host-down': 'the host does not answer',
+  displaced: 'another node has its address',
+  'too-old': 'its version cannot report its health',
+  'no-answer': 'it did not answer in time',
+}
+
+function lackOf({ claimed, digestsEqual, kernelEqual }: Convergence): string {
+  if (!claimed) return 'it has no confirmed subnet, or waits for a first peer'
+  if (!kernelEqual) return 'some of its routes or rules are missing or do not work'
+  return digestsEqual ? 'it is testing its paths' : 'its records differ from those of a peer'
+}

@@ -1,0 +1,62 @@
+/** Finds and rewrites this host's key file, and tells the agent about it. */
+
+import { readIdentity } from '../../adapters/store/identity.ts'
+import { ApiError, talkTo } from '../../api/client.ts'
+import { changeLines, changesFileOf } from '../../config/key-changes.ts'
+import type { KeyHistory } from '../../wire/key-history.ts'
+import { actionMs, CommandError, type Shared } from '../session.ts'
+import { findSettingsFile, notInFile, rewrite } from '../settings-file.ts'
+
+export interface KeyFile extends KeyHistory {
+  readonly path: string
+  readonly stateDir: string
+  readonly isRunning: boolean
+}
+
+const byHand = 'see "Change the key" in docs/guides/security.md'
+
+/** Throws a CommandError if the key is not in a file that the settings file names. */
+export async function findKeyFile(options: Shared): Promise<KeyFile> {
+  const settings = await findSettingsFile(options, 'clusterKey', byHand)
+  settings.refuseOverridden(['clusterKey', 'clusterKeyFile'])
+  const { config } = settings.load()
+  const { clusterKey: key, clusterKeyFile: path, keyChanges: changes, stateDir } = config
+  if (key === undefined)
+    throw notInFile(
+      'this cluster has no key',
+      'see "Add a key to an open cluster" in docs/guides/security.md',
+    )
+  if (path === undefined)
+    throw notInFile(
+      `the key is in ${settings.path} itself`,
+      'copy it to a file, and run starling set --unset clusterKey clusterKeyFile=FILE',
+    )
+  if (config.clusterKeysAccepted.length > 0)
+    throw notInFile(
+      'further keys would go on working',
+      `finish the change of keys with starling set --unset ${config.clusterKeyAcceptFile ? 'clusterKeyAcceptFile' : 'clusterKeyAccept'}`,
+    )
+  const running = settings.running?.find((each) => each.key === 'clusterKeyFile')
+  if (running && running.values.join() !== path)
+    throw notInFile(`the running agent does not read ${path}`, 'restart it first')
+  return { path, key, changes, stateDir, isRunning: running !== undefined }
+}
+
+/** The last change counts only once the second file is written. */
+export async function writeKeyFile({ path }: KeyFile, { key, changes }: KeyHistory): Promise<void> {
+  await rewrite(changesFileOf(path), `${changeLines(changes).join('\n')}\n`, path)
+  await rewrite(path, `${key}\n`)
+}
+
+export async function reloadKey(socket: string): Promise<void> {
+  const answer = await talkTo(socket, (agent) => agent.call('ReloadKey', {}, actionMs))
+  if (!(answer instanceof ApiError)) return
+  throw new CommandError(
+    answer.code,
+    `the agent has not read the key file (${answer.message}): restart the agent, and starling key show prints the line of the key in that file`,
+  )
+}
+
+/** Returns undefined if no agent has run on this host. */
+export const ownNodeId = async ({ stateDir }: KeyFile): Promise<string | undefined> =>
+  (await readIdentity(stateDir))?.id

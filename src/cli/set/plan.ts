@@ -1,0 +1,90 @@
+/** Works out what `starling set` writes, and refuses what a start would refuse. */
+
+import { readFile } from 'node:fs/promises'
+import { type Edits, editSettings } from '../../config/edit.ts'
+import { readYaml, settingsText } from '../../config/file.ts'
+import { didYouMean, flagOf } from '../../config/names.ts'
+import type { Schema } from '../../config/schema.ts'
+import { type LoadedConfig, writtenValues } from '../../config/source.ts'
+import { codeOf } from '../../ports/thrown.ts'
+import { CommandError } from '../session.ts'
+import type { SettingsFile } from '../settings-file.ts'
+
+export interface SetPlan extends LoadedConfig {
+  /** The file as it is. */
+  readonly before: Buffer
+  /** The new text. Undefined if the file already has these values. */
+  readonly text: string | undefined
+}
+
+/** Throws a CommandError. */
+export function parseEdits(
+  schema: Schema,
+  { assignments, unset }: Record<'assignments' | 'unset', readonly string[]>,
+): Edits {
+  const edits = new Map<string, readonly string[] | undefined>()
+  const add = (key: string, values: readonly string[] | undefined): void => {
+    if (edits.has(key)) throw new CommandError('usage', `${key} is given twice: give it once`)
+    edits.set(key, values)
+  }
+  for (const assignment of assignments) {
+    const [name = '', ...rest] = assignment.split('=')
+    const key = keyNamed(schema, name)
+    if (!key) throw unknownSetting(schema, name)
+    const values = writtenValues(rest.join('='), schema.fieldOf(key).list, key)
+    if (values.every(({ text }) => text === ''))
+      throw new CommandError('usage', `${key} has no value: write ${key}=VALUE, or --unset ${key}`)
+    add(
+      key,
+      values.map(({ text }) => text),
+    )
+  }
+  // An unknown name may be the mistake in the file that keeps the agent from starting.
+  for (const name of unset) add(keyNamed(schema, name) ?? name, undefined)
+  if (edits.size === 0)
+    throw new CommandError('usage', 'name a setting, such as: starling set encrypt=required')
+  return edits
+}
+
+/** Also accepts the spelling of a flag, such as `open-forward`. */
+const keyNamed = ({ keys }: Schema, name: string): string | undefined =>
+  keys.find((key) => key === name || flagOf(key) === `--${name}`)
+
+function unknownSetting({ keys }: Schema, name: string): CommandError {
+  const fix = didYouMean(name, keys) ?? 'starling config lists them all'
+  return new CommandError('usage', `${JSON.stringify(name)} is not a setting: ${fix}`)
+}
+
+/** Throws a CommandError. */
+export async function planEdits(file: SettingsFile, wished: Edits): Promise<SetPlan> {
+  const { schema, path } = file
+  const before = await readFile(path).catch((thrown) => {
+    throw new CommandError('unreadable', `cannot read ${path} (${codeOf(thrown)}): run it as root`)
+  })
+  const text = settingsText(before)
+  const { readings } = readYaml(schema, text, path)
+  const written = (key: string) => readings.get(key)?.values.map((value) => value.text)
+  for (const key of wished.keys())
+    if (!schema.keys.includes(key) && !text.includes(key)) throw unknownSetting(schema, key)
+  const isChanged = ([key, values]: readonly [string, readonly string[] | undefined]) =>
+    !schema.keys.includes(key) || values?.join() !== written(key)?.join()
+  const edits = new Map([...wished].filter(isChanged))
+  const staged = stagedAfter(schema, edits, written('staged') ?? [])
+  if (!wished.has('staged') && isChanged(['staged', staged])) edits.set('staged', staged)
+  file.refuseOverridden([...wished.keys(), ...edits.keys()])
+  const edited = edits.size > 0 ? editSettings(schema, text, edits) : undefined
+  return { ...file.load(edited), before, text: edited }
+}
+
+/** A value that the file already had keeps its meaning, so a repeated command never weakens a setting. */
+function stagedAfter(
+  schema: Schema,
+  edits: Edits,
+  before: readonly string[],
+): string[] | undefined {
+  const added = schema
+    .keysWhere(({ stagedValue }) => stagedValue)
+    .filter((key) => edits.get(key)?.join().toLowerCase() === schema.fieldOf(key).stagedValue)
+  const all = [...before.filter((key) => !edits.has(key)), ...added]
+  return all.length > 0 ? all : undefined
+}

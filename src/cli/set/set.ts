@@ -1,0 +1,155 @@
+/** Implements `starling set`, which changes the settings file and restarts the agent. */
+
+import { ApiError, talkTo } from '../../api/client.ts'
+import { writtenSetting } from '../../config/config.ts'
+import type { Edits } from '../../config/edit.ts'
+import { schemaOf } from '../../config/schema.ts'
+import { isSubnet } from '../../core/ip/pool.ts'
+import { parsePrefix } from '../../core/ip/prefix.ts'
+import { counted } from '../../core/text/listed.ts'
+import { verdictOf } from '../../messages/status/verdict.ts'
+import type { StatusResponse } from '../../wire/proto/starling.ts'
+import { runtimesOf } from '../feature.ts'
+import { CommandError, exitCode, printJson, type Shared, statusOf } from '../session.ts'
+import { findSettingsFile, rewrite, type SettingsFile, whileLocked } from '../settings-file.ts'
+import { Steps } from '../steps.ts'
+import { isUp, printNetwork, statusOnceUp } from '../up/running-agent.ts'
+import { connectRuntimes, type Found } from '../up/runtimes.ts'
+import {
+  hasServiceFailed,
+  isServiceOn,
+  lastLogError,
+  restartCommand,
+  restartService,
+} from '../up/service.ts'
+import { parseEdits, planEdits, type SetPlan } from './plan.ts'
+
+export interface SetOptions extends Shared {
+  readonly unset?: readonly string[]
+  readonly dryRun?: true
+  /** In seconds. */
+  readonly timeout: number
+}
+
+export async function set(assignments: readonly string[], options: SetOptions): Promise<number> {
+  const steps = Steps.of(options)
+  const edits = parseEdits(schemaOf(options.features), { assignments, unset: options.unset ?? [] })
+  const run = () => change(edits, options, steps)
+  const { code, needsRestart } = await (steps.isDry ? run() : whileLocked(options.socket, run))
+  if (options.json)
+    printJson({
+      steps: steps.all,
+      /** The agent is not systemd's service, so you must restart it yourself. */
+      needsRestart,
+    })
+  return code
+}
+
+async function change(
+  edits: Edits,
+  options: SetOptions,
+  steps: Steps,
+): Promise<{ code: number; needsRestart: boolean }> {
+  const file = await findSettingsFile(options, [...edits.keys()][0] ?? '')
+  const plan = await planEdits(file, edits)
+  await refuseLostSubnets(plan, options.socket)
+  const { text } = plan
+  const values = [...edits].map(([key, all]) => assignmentText(plan, key, all)).join(', ')
+  if (text === undefined) steps.print('settings', `kept ${file.path}, which already has ${values}`)
+  else
+    await steps.take('settings', ['write', `${values} to ${file.path}`], () =>
+      rewrite(file.path, text),
+    )
+  for (const warning of plan.warnings) steps.print('warning', warning)
+
+  const isService = file.isServed && (await isServiceOn())
+  const isCurrent = text === undefined && runsWith(file, plan, edits)
+  if (!isCurrent && !isService) {
+    const fix = file.running
+      ? 'restart the agent, then run this command again'
+      : 'no agent runs; the next start takes the settings'
+    steps.print('service', fix)
+    return { code: exitCode.fine, needsRestart: file.running !== undefined }
+  }
+  const wait = () =>
+    statusOnceUp(
+      plan.config.socket,
+      options.timeout * 1_000,
+      options.features,
+      isService ? hasServiceFailed : undefined,
+    )
+  let status: StatusResponse | undefined
+  try {
+    if (isCurrent) steps.print('service', 'the agent already runs with these settings')
+    else await steps.take('service', ['run', restartCommand.join(' ')], restartService)
+    if (!steps.isDry) status = await wait()
+  } catch (thrown) {
+    throw thrown instanceof CommandError && text !== undefined ? await restore(file, plan) : thrown
+  }
+  if (status) printNetwork(status, steps)
+  const code = await connectRuntimes(await outdatedRuntimes(plan, options), plan, steps)
+  if (status && !isUp(status))
+    throw new CommandError(
+      'not-up',
+      `the agent runs with the new settings, but its network does not work (${verdictOf(status).text}): fix what starling status names, or set the former values`,
+    )
+  return { code, needsRestart: false }
+}
+
+function assignmentText(
+  { schema }: SetPlan,
+  key: string,
+  values: readonly string[] | undefined,
+): string {
+  if (values === undefined) return `no ${key}`
+  return schema.fieldOf(key).secret ? key : `${key}=${values.join()}`
+}
+
+/** An earlier run may have ended between writing the file and restarting the agent. */
+function runsWith({ running }: SettingsFile, { settings }: SetPlan, edits: Edits): boolean {
+  return settings
+    .filter(({ key }) => edits.has(key) || key === 'staged')
+    .map(writtenSetting)
+    .every(
+      ({ key, values }) =>
+        running?.find((each) => each.key === key)?.values.join() === values.join(),
+    )
+}
+
+/** A start accepts another pool, but cuts off the containers that have addresses of the old one. */
+async function refuseLostSubnets({ config }: SetPlan, socket: string): Promise<void> {
+  const status = await talkTo(socket, statusOf)
+  if (status instanceof ApiError) return
+  for (const { prefix: text, used } of status.subnets) {
+    const prefix = parsePrefix(text)
+    if (used === 0 || !prefix || config.pools.some((pool) => isSubnet(pool, prefix))) continue
+    throw new CommandError(
+      'leases-live',
+      `nothing was changed, because this host would lose ${text}, and with it ${counted(used, 'address', 'addresses')} in use: see "Change the pool" in docs/guides/operations.md`,
+    )
+  }
+}
+
+/** Puts the old file back and restarts the agent with it. Returns the error that reports this. */
+async function restore({ path }: SettingsFile, { before }: SetPlan): Promise<CommandError> {
+  const cause = await lastLogError(performance.timeOrigin)
+  await rewrite(path, before)
+  const isBack = await restartService().then(
+    async () => !(await hasServiceFailed()),
+    () => false,
+  )
+  const outcome = isBack ? 'and the agent runs again' : 'but the agent fails with that too'
+  return new CommandError(
+    'service-failed',
+    `the agent did not come back${cause && ` (${cause})`}, so ${path} was restored, ${outcome}: see journalctl -u starling`,
+  )
+}
+
+async function outdatedRuntimes({ config }: SetPlan, { features }: Shared): Promise<Found[]> {
+  const found: Found[] = []
+  for (const runtime of config.bridge === '' ? [] : await runtimesOf(features)) {
+    const connection = await runtime.refresh?.(config)
+    if (connection) found.push({ ...connection, runtime })
+  }
+  return found
+}

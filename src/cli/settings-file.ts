@@ -1,0 +1,139 @@
+/** Finds the settings file that `starling set` and `starling key` change, and refuses where the file has no effect. */
+
+import { existsSync } from 'node:fs'
+import { realpath, stat } from 'node:fs/promises'
+import { createServer } from 'node:net'
+import { basename, dirname, join, resolve } from 'node:path'
+import { replaceFile } from '../adapters/host/whole-file.ts'
+import { storedPools } from '../adapters/store/store.ts'
+import { ApiError, talkTo } from '../api/client.ts'
+import { listenOnSocket, SocketError } from '../api/socket.ts'
+import { installationFile, loadConfig } from '../config/config.ts'
+import { type Environment, readEnvironment } from '../config/environment.ts'
+import { fileVariable, flagOf, variableOf } from '../config/names.ts'
+import { type Schema, schemaOf } from '../config/schema.ts'
+import { type LoadedConfig, problemText } from '../config/source.ts'
+import { codeOf } from '../ports/thrown.ts'
+import { writtenEnvironment } from '../wire/files/text.ts'
+import type { SettingMessage } from '../wire/proto/starling.ts'
+import { answerMs, CommandError, type Shared } from './session.ts'
+import { readService, usualSettings, variablesFile } from './up/service.ts'
+
+export interface SettingsFile {
+  readonly schema: Schema
+  readonly path: string
+  /** The running agent's settings. Undefined if no agent runs. */
+  readonly running: readonly SettingMessage[] | undefined
+  /** True if systemd's service reads this file. */
+  readonly isServed: boolean
+  /** Loads the settings as a start would, with `text` in place of the file's contents. Throws a CommandError. */
+  load(text?: string): LoadedConfig
+  /** Throws a CommandError if a flag or a variable overrides one of these settings. */
+  refuseOverridden(keys: readonly string[]): void
+}
+
+/** `subject`: the setting to name in the advice if there is no file. `more` ends each advice. Throws a CommandError. */
+export async function findSettingsFile(
+  { socket, features }: Shared,
+  subject: string,
+  more = '',
+): Promise<SettingsFile> {
+  const schema = schemaOf(features)
+  const refusal = (cause: string, fix: string) => notInFile(cause, more ? `${fix}; ${more}` : fix)
+  const [running, service] = await Promise.all([runningSettings(socket), readService()])
+  const served = service?.[fileVariable] && resolve(service[fileVariable])
+  const named = writtenEnvironment(process.env)[fileVariable]
+  const path = running ? fileIn(running) : named ? resolve(named) : served || usualSettings
+  const isServed = path !== undefined && path === served
+  const env: Environment = isServed ? (service ?? {}) : running ? {} : process.env
+  const given = (running ?? []).filter(({ from }) => from === 'flag' || from === 'environment')
+  const variables = readEnvironment(schema, writtenEnvironment(env)).readings
+
+  const refuseOverridden = (keys: readonly string[]): void => {
+    for (const key of keys) {
+      if (variables.has(key))
+        throw refusal(
+          `${variableOf(key)} overrides the settings file`,
+          `change that variable${isServed ? ` in ${variablesFile}` : ''}, and restart the agent`,
+        )
+      const { where } = given.find((each) => each.key === key) ?? {}
+      if (where)
+        throw refusal(
+          `the agent has ${key} from ${where}`,
+          `change ${where} where the agent is started, such as in its container's definition, and restart it`,
+        )
+    }
+  }
+
+  if (running?.some(({ key, values }) => key === 'kubernetes' && values.join() === 'true'))
+    throw refusal(
+      'this agent runs on Kubernetes',
+      `set ${variableOf(subject)} for the DaemonSet, as docs/guides/kubernetes.md shows`,
+    )
+  if (path === undefined || !existsSync(path)) {
+    refuseOverridden([subject])
+    if (!running && !service) throw refusal(`there is no ${path}`, 'run starling up first')
+    const place = service ? `in ${variablesFile}` : `or ${flagOf(subject)} where it is started`
+    throw refusal('the agent reads no settings file', `set ${variableOf(subject)} ${place}`)
+  }
+  // The agent masks its secrets.
+  const args = given
+    .filter(({ key }) => schema.keys.includes(key) && !schema.fieldOf(key).secret)
+    .map(({ key, values }) => `${flagOf(key)}=${values.join()}`)
+  const load = (fileText?: string): LoadedConfig => {
+    const input = { schema, args, env: { ...env, [fileVariable]: path }, storedPools }
+    const result = loadConfig(fileText === undefined ? input : { ...input, fileText })
+    if (result.ok) return result
+    throw new CommandError('usage', result.problems.map(problemText).join('. '))
+  }
+  return { schema, path, running, isServed, load, refuseOverridden }
+}
+
+export const notInFile = (cause: string, fix: string): CommandError =>
+  new CommandError('not-in-file', `nothing was changed, because ${cause}: ${fix}`)
+
+async function runningSettings(socket: string): Promise<readonly SettingMessage[] | undefined> {
+  const answer = await talkTo(socket, (agent) => agent.call('Settings', {}, answerMs))
+  if (!(answer instanceof ApiError)) return answer.settings
+  if (answer.isAbsence) return undefined
+  throw new CommandError(answer.code, answer.message)
+}
+
+const fileIn = (settings: readonly SettingMessage[]): string | undefined =>
+  settings
+    .flatMap(({ from, where }) => (from === 'file' ? where.replace(/:[0-9]+$/, '') : []))
+    .find((path) => basename(path) !== installationFile)
+
+/** Runs `change` while no other command changes this host's settings. The lock ends with the process. */
+export async function whileLocked<T>(socket: string, change: () => Promise<T>): Promise<T> {
+  const lock = createServer((connection) => connection.destroy())
+  await listenOnSocket(lock, join(dirname(socket), 'edit'), '--socket', 0o600).catch((thrown) => {
+    throw thrown instanceof SocketError && thrown.code === 'already-running'
+      ? new CommandError('busy', "another command is changing this host's settings: wait for it")
+      : new CommandError('unwritable', `cannot lock ${dirname(socket)}: run it as root`)
+  })
+  try {
+    return await change()
+  } finally {
+    lock.close()
+  }
+}
+
+/** The fixed name keeps crashes from piling up copies of a key. */
+export const draftOf = (path: string): string => `${path}.draft`
+
+/** Replaces a file as a whole. It gets the mode and owner of `model`, and a symbolic link stays one. */
+export async function rewrite(
+  path: string,
+  contents: string | Buffer,
+  model = path,
+): Promise<void> {
+  try {
+    const target = existsSync(path) ? await realpath(path) : path
+    const { mode, uid, gid } = await stat(model)
+    await replaceFile(target, contents, mode & 0o777, draftOf(target), { uid, gid })
+  } catch (thrown) {
+    const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
+    throw new CommandError('unwritable', `cannot write ${path} (${codeOf(thrown)}): ${fix}`)
+  }
+}

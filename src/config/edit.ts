@@ -1,0 +1,54 @@
+/** Changes values in the text of a settings file, and keeps its comments. */
+
+import { type Document, isMap, isScalar, isSeq, parseDocument, type YAMLMap } from 'yaml'
+import type { Schema } from './schema.ts'
+
+/** The new values by setting. Undefined removes the setting. */
+export type Edits = ReadonlyMap<string, readonly string[] | undefined>
+
+/** Returns the text as it is if it is not a YAML map, so that loading it reports the fault. */
+export function editSettings({ keys, fieldOf }: Schema, text: string, edits: Edits): string {
+  const document: Document = parseDocument(text, { schema: 'failsafe' })
+  document.contents ??= document.createNode({})
+  const root = document.contents
+  if (document.errors.length > 0 || !isMap(root)) return text
+  for (const [key, values] of edits) {
+    if (values === undefined) remove(document, root, key)
+    else if (keys.includes(key) && fieldOf(key).list) setList(document, key, values)
+    else document.set(key, values[0] ?? '')
+  }
+  return document.toString({ lineWidth: 0, flowCollectionPadding: false })
+}
+
+/** Comments on the list, and on the items that stay, are kept. */
+function setList(document: Document, key: string, values: readonly string[]): void {
+  const before = document.get(key, true)
+  const [only] = values
+  if (isScalar(before) && only !== undefined && values.length === 1) return document.set(key, only)
+  const items = isSeq(before) ? before.items.filter((item) => isScalar(item)) : []
+  const list = isSeq(before) ? before : document.createNode([])
+  const replaced = items.filter(({ value }) => !values.includes(String(value)))
+  list.items = values.map((value) => {
+    const item = items.find((each) => each.value === value) ?? replaced.shift()
+    if (item) item.value = value
+    return item ?? document.createNode(value)
+  })
+  if (isScalar(before) && before.comment) list.commentBefore = before.comment
+  document.set(key, list)
+}
+
+/** The comment above a setting may be the heading of the file or of a section, so it moves to the next line. */
+function remove(document: Document, root: YAMLMap, key: string): void {
+  const at = root.items.findIndex((pair) => isScalar(pair.key) && pair.key.value === key)
+  const removed = root.items[at]?.key
+  if (!isScalar(removed)) return
+  root.items.splice(at, 1)
+  const { commentBefore, spaceBefore } = removed
+  const next = root.items[at]?.key
+  const joined = (later: string | null | undefined) =>
+    [commentBefore, later].filter(Boolean).join('\n') || null
+  if (isScalar(next)) {
+    next.commentBefore = joined(next.commentBefore)
+    next.spaceBefore ||= spaceBefore ?? false
+  } else document.comment = joined(document.comment)
+}

@@ -1,0 +1,46 @@
+/**
+ * Reads and writes the file that lists a host's recent changes of the cluster key.
+ *
+ * The file is written before the key file, and a change counts only once the key file holds its key. So a crash between
+ * the two writes leaves the host with its old key.
+ */
+
+import { existsSync } from 'node:fs'
+import { type AppliedChange, parseKeyChange, printKeyChange } from '../wire/cluster-key.ts'
+import { writtenLines } from '../wire/files/text.ts'
+import type { KeyHistory } from '../wire/key-history.ts'
+import { bytesOf, readKeyFile } from './file.ts'
+import type { Problem } from './source.ts'
+
+export const changesFileOf = (keyFile: string): string => `${keyFile}.changes`
+
+/** `where`: the place that names the key file. */
+export function readKeyHistory(keyFile: string, where: string): KeyHistory | Problem {
+  const key = readKeyFile(keyFile, where)
+  if (typeof key !== 'string') return key
+  const path = changesFileOf(keyFile)
+  if (!existsSync(path)) return { key, changes: [] }
+  const bytes = bytesOf(path, where)
+  if ('mend' in bytes) return bytes
+  const all = parseChanges(writtenLines(bytes))
+  if (all) return { key, changes: all.slice(0, all.findIndex((each) => each.key === key) + 1) }
+  return {
+    where: path,
+    message: 'is damaged',
+    mend: 'copy it from a host with the same key; if no host has the old key any more, remove it',
+  }
+}
+
+/** Each line has the former key, a space, and the word that brought the new key. */
+export const changeLines = (changes: readonly AppliedChange[]): string[] =>
+  changes.map((change) => `${change.former} ${printKeyChange(change)}`)
+
+/** Returns undefined if a line is wrong. */
+export function parseChanges(lines: readonly string[]): AppliedChange[] | undefined {
+  const changes = lines.flatMap((line) => {
+    const former = /^[0-9a-f]{64}(?= )/.exec(line)?.[0]
+    const change = parseKeyChange(line)
+    return former && typeof change === 'object' ? { ...change, former } : []
+  })
+  return changes.length === lines.length ? changes : undefined
+}

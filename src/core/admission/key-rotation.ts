@@ -1,0 +1,303 @@
+/**
+ * Changes the cluster key while the cluster runs.
+ *
+ * The operator brings each host the new key, and a roster of the nodes that were members when the rotation began. Every
+ * record proves which keys its node has. A host that has switched admits a node only if the node proves the new key or
+ * is on the roster. That rule covers records as well as connections, so a locked-out host cannot return under a new
+ * identity, or through a host that has not switched. Once every node on the roster has proved the new key, has left, or
+ * was evicted by the operator, the host stops accepting the old key.
+ */
+
+import type { Problem } from '../note.ts'
+import type { OwnRecord } from '../records/own-record.ts'
+import type { OwnStore } from '../records/own-state.ts'
+import type { Peers } from '../records/peers.ts'
+import { type Body, type NodeId, type NodeRecord, recordLimits } from '../records/record.ts'
+import type { RecordCache } from '../records/record-cache.ts'
+import type { RecordChange, RecordMap } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
+import { type AwaitedNode, type ClusterKey, type Keyring, type Rotation, tagOf } from './keyring.ts'
+
+/** The roster stays in force for this long after the last host has switched, because records may still be in transit. */
+const lingerMs = 60_000
+
+export interface KeyRotationDeps {
+  readonly records: RecordMap
+  readonly cache: RecordCache
+  readonly peers: Peers
+  readonly own: OwnRecord
+  readonly store: OwnStore
+  /** Asks for a new record that is not urgent. */
+  publishLater(): void
+  /** Called when nodes were removed. */
+  expelled(): void
+}
+
+export class KeyRotation {
+  readonly #context: Context
+  readonly #deps: KeyRotationDeps
+  readonly #lingerTimer: Timer
+  /** Undefined in a cluster without a key. */
+  #keyring: Keyring | undefined
+  #sharedKeyId = ''
+  /** The rotations whose former keys still work, oldest first. */
+  #unfinished: readonly Rotation[] = []
+  /** The rotations whose rosters decide who is admitted. */
+  #enforced: readonly Rotation[] = []
+  /** By tag, the nodes on the last roster that have not switched. */
+  #awaited = new Map<string, AwaitedNode>()
+  /** The nodes whose records lack the proof of the new key. */
+  readonly #unswitched = new Set<NodeId>()
+  /** The nodes that have a newer key than this one. */
+  readonly #ahead = new Set<NodeId>()
+  /** The nodes that have the new key and no longer accept the old key. */
+  readonly #finished = new Set<NodeId>()
+  /** The id of the key with which each peer connected. */
+  readonly #connectedWith = new Map<NodeId, string>()
+
+  constructor(context: Context, deps: KeyRotationDeps) {
+    this.#context = context
+    this.#deps = deps
+    this.#lingerTimer = context.timer('roster', () => {
+      this.#enforced = this.#unfinished
+    })
+    const { keyring } = context.config
+    const stored = deps.store.stored.rotation
+    this.#sharedKeyId = stored?.sharedKeyId ?? ''
+    if (keyring) this.#adopt(keyring)
+    if (stored && stored.keyId === keyring?.key.id) this.#awaited = byTag(stored.awaited)
+  }
+
+  /** The ids of the keys that work, newest first. */
+  get keyIds(): string[] {
+    return this.#acceptedKeys.map(({ id }) => id)
+  }
+
+  /** The part of this node's state that must survive a restart. */
+  get stored(): Pick<OwnStore['stored'], 'rotation'> {
+    if (!this.#keyring?.rotations.length) return {}
+    const keyId = this.#keyring.key.id
+    return {
+      rotation: { keyId, sharedKeyId: this.#sharedKeyId, awaited: [...this.#awaited.values()] },
+    }
+  }
+
+  /** True if this node was on the roster of a rotation, and so is not new to the cluster. */
+  get wasOnRoster(): boolean {
+    const { rotations = [] } = this.#keyring ?? {}
+    return rotations.some((rotation) => isOnRoster(rotation, this.#context.config.self))
+  }
+
+  get hasRotated(): boolean {
+    return (this.#keyring?.rotations.length ?? 0) > 0
+  }
+
+  /** Takes the keys that the operator has written, and removes the nodes that they lock out. */
+  switchTo(keyring: Keyring): void {
+    if (keyring.key.id === this.#keyring?.key.id) return
+    const { records, peers, cache, store, expelled } = this.#deps
+    const { config, now } = this.#context
+    this.#adopt(keyring)
+    this.#context.note({ code: 'key-switched' })
+    for (const { entry, remainMs } of records.allCarried(now)) {
+      const { body } = entry
+      if (body.origin === config.self || !this.refuses(body, remainMs)) continue
+      records.forget(body.origin)
+      if (body.kind === 'record')
+        this.#context.note({ code: 'node-locked-out', node: body.origin, name: body.name })
+    }
+    for (const peer of peers.ids()) this.#disconnectIfRefused(peer)
+    for (const { body } of records.entries()) this.#classify(body.origin, body)
+    this.review()
+    store.changed()
+    cache.storeSoon(0)
+    expelled()
+    this.#context.wake('record')
+  }
+
+  /** True if an entry of another node must not be merged. `remainMs` is 0 if only the fences of a tombstone count. */
+  refuses(body: Body, remainMs: Millis): boolean {
+    if (!this.hasRotated) return false
+    if (body.kind === 'record') return !this.#admitsRecord(body)
+    // A tombstone can do harm only by ending a member. Fences must be equal on all nodes, whoever raised them.
+    if (body.reason === 'left' || remainMs <= 0 || !this.#admitsRecord(body.ended.body))
+      return false
+    const { author } = body
+    const isKnown = author === this.#context.config.self || this.#deps.records.record(author)
+    return !isKnown && !this.#admits(author, () => false)
+  }
+
+  /** Decides whether a peer may connect with the key that has this id. */
+  admitsPeer(peer: NodeId, keyId: string): boolean {
+    if (!this.hasRotated || this.#deps.records.record(peer)) return true
+    return this.#admits(peer, ({ id }) => id === keyId)
+  }
+
+  connected(peer: NodeId, keyId = ''): void {
+    this.#connectedWith.set(peer, keyId)
+    // This node may have switched during the handshake.
+    this.#disconnectIfRefused(peer)
+  }
+
+  disconnected(peer: NodeId): void {
+    this.#connectedWith.delete(peer)
+  }
+
+  changed({ node, after }: RecordChange): void {
+    this.#classify(node, after?.body)
+    this.review()
+  }
+
+  /** True if only one of the two nodes has switched. Their records then differ by the nodes that are locked out. */
+  hasOtherKey(node: NodeId): boolean {
+    return this.#unswitched.has(node) || this.#ahead.has(node)
+  }
+
+  /** Called when the operator evicts a node. Automatic evictions do not count, so that a host can return late. */
+  stopAwaiting(node: NodeId): void {
+    if (this.#keyring) this.#strike(tagOf(this.#keyring.key, node))
+  }
+
+  /** The same for a node without a record, by its id or its name. Returns false if there is no such node. */
+  stopAwaitingAbsent(text: string): boolean {
+    const found = this.#absent.filter(({ id, name }) => text === id || text === name)
+    for (const { tag } of found) this.#strike(tag)
+    this.review()
+    return found.length > 0
+  }
+
+  /** Retires the old keys once no node needs them. */
+  review(): void {
+    if (!this.#keyring || this.#unfinished.length === 0 || this.#unswitched.size > 0) return
+    // The remaining nodes have no record. A node that has finished has seen them switch, or leave for good.
+    const isVouchedFor = this.#finished.size > 0 && this.#context.isInSync
+    if (this.#awaited.size > 0 && !isVouchedFor) return
+    this.#sharedKeyId = this.#keyring.key.id
+    this.#unfinished = []
+    this.#awaited.clear()
+    this.#showProofs()
+    this.#lingerTimer.dueIn(lingerMs)
+    this.#context.note({ code: 'key-retired' })
+    this.#deps.store.changed()
+    this.#deps.publishLater()
+  }
+
+  problems(): Problem[] {
+    const namesOf = (nodes: Iterable<NodeId>) =>
+      [...nodes].map((node) => this.#deps.records.nameOf(node)).sort()
+    const problems: Problem[] = []
+    if (this.#ahead.size > 0) problems.push({ code: 'key-outdated', nodes: namesOf(this.#ahead) })
+    if (this.#unfinished.length === 0) return problems
+    const absent = this.#absent.map(({ id, name }) => ({ id, name }))
+    return [...problems, { code: 'key-rotating', nodes: namesOf(this.#unswitched), absent }]
+  }
+
+  /** The awaited nodes that have no record. */
+  get #absent(): AwaitedNode[] {
+    if (!this.#keyring) return []
+    const { key } = this.#keyring
+    const present = new Set([...this.#unswitched].map((node) => tagOf(key, node)))
+    return [...this.#awaited.values()].filter(({ tag }) => !present.has(tag))
+  }
+
+  /** Newest first. */
+  get #acceptedKeys(): ClusterKey[] {
+    if (!this.#keyring) return []
+    return [this.#keyring.key, ...this.#unfinished.map(({ former }) => former).reverse()]
+  }
+
+  #adopt(keyring: Keyring): void {
+    const { key, rotations } = keyring
+    const lastFinished = rotations.findLastIndex((each) => each.key.id === this.#sharedKeyId)
+    this.#keyring = keyring
+    this.#finished.clear()
+    this.#unfinished = rotations.slice(lastFinished + 1)
+    this.#enforced = this.#unfinished
+    this.#awaited = byTag([...(this.#unfinished.at(-1)?.roster ?? [])].map(unseen))
+    // A rotation that began on another host may list a node that an earlier rotation has locked out here.
+    const lockedOut = this.#unfinished.flatMap((rotation) => rotation.lockedOut)
+    for (const node of [this.#context.config.self, ...lockedOut])
+      this.#awaited.delete(tagOf(key, node))
+    this.#showProofs()
+  }
+
+  #showProofs(): void {
+    const proofs = this.#acceptedKeys
+      .slice(0, recordLimits.keyProofs)
+      .map((key) => key.proofFor(this.#context.config.self))
+    this.#deps.own.keys = { serial: this.#serial, proofs }
+  }
+
+  get #serial(): number {
+    return this.#keyring?.rotations.at(-1)?.serial ?? 0
+  }
+
+  #admitsRecord(record: NodeRecord): boolean {
+    return this.#admits(record.origin, (key) => proves(record, key))
+  }
+
+  /** Each enforced rotation must admit the node: by its roster, or because the node has its key or a later one. */
+  #admits(node: NodeId, hasKey: (key: ClusterKey) => boolean): boolean {
+    for (const rotation of this.#keyring?.rotations.toReversed() ?? []) {
+      if (hasKey(rotation.key)) return true
+      if (rotation.lockedOut.includes(node)) return false
+      if (this.#enforced.includes(rotation) && !isOnRoster(rotation, node)) return false
+    }
+    return true
+  }
+
+  #disconnectIfRefused(peer: NodeId): void {
+    if (!this.admitsPeer(peer, this.#connectedWith.get(peer) ?? ''))
+      this.#context.emit({ type: 'disconnect', peer })
+  }
+
+  /** Notes which keys a node has, according to its latest entry. */
+  #classify(node: NodeId, body: Body | undefined): void {
+    if (!this.#keyring || node === this.#context.config.self) return
+    for (const nodes of [this.#unswitched, this.#ahead, this.#finished]) nodes.delete(node)
+    if (body?.kind === 'record' && this.#isAhead(body)) this.#ahead.add(node)
+    if (!body || this.#unfinished.length === 0) return
+    const { key } = this.#keyring
+    const tag = tagOf(key, node)
+    if (body.kind === 'tombstone') {
+      const ended = body.ended.body
+      const isReinstalled = this.#deps.records.successorOf(ended)?.record.name === ended.name
+      if (body.reason === 'left' || isReinstalled || proves(ended, key)) this.#strike(tag)
+    } else if (proves(body, key)) {
+      this.#strike(tag)
+      if (body.keys?.serial && body.keys.proofs.length === 1) this.#finished.add(node)
+    } else {
+      this.#unswitched.add(node)
+      if (this.#awaited.get(tag)?.name === body.name) return
+      this.#awaited.set(tag, { tag, id: node, name: body.name })
+      this.#deps.store.changed()
+    }
+  }
+
+  #strike(tag: string): void {
+    if (this.#awaited.delete(tag)) this.#deps.store.changed()
+  }
+
+  /** True if the node has moved on from this node's key, or has the key of a rival rotation that replaces this one. */
+  #isAhead(record: NodeRecord): boolean {
+    const { origin, keys } = record
+    if (!this.#keyring || !keys || keys.proofs.length < 2) return false
+    const { key, rotations } = this.#keyring
+    if (keys.proofs[0] === key.proofFor(origin)) return false
+    if (proves(record, key)) return true
+    return keys.serial > this.#serial && rotations.some(({ former }) => proves(record, former))
+  }
+}
+
+const unseen = (tag: string): AwaitedNode => ({ tag, id: `unseen-${tag}`, name: `unseen-${tag}` })
+
+const byTag = (nodes: readonly AwaitedNode[]): Map<string, AwaitedNode> =>
+  new Map(nodes.map((node) => [node.tag, node]))
+
+const proves = ({ origin, keys }: NodeRecord, key: ClusterKey): boolean =>
+  keys?.proofs.includes(key.proofFor(origin)) === true
+
+const isOnRoster = ({ key, roster }: Rotation, node: NodeId): boolean =>
+  roster.has(tagOf(key, node))

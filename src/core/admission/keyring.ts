@@ -1,0 +1,52 @@
+/** The cluster key and its recent rotations, as the core sees them. The core never sees a key itself. */
+
+import type { NodeId } from '../records/record.ts'
+
+export interface ClusterKey {
+  /** Identifies the key without revealing it. */
+  readonly id: string
+  /** Returns a MAC of the node's id, which only a holder of the key can compute. */
+  proofFor(node: NodeId): string
+}
+
+/** One run of `starling key rotate`. */
+export interface Rotation {
+  /** Of two rotations that began at the same time, the one with the higher serial replaces the other. */
+  readonly serial: number
+  readonly key: ClusterKey
+  /** The key that this host had before. */
+  readonly former: ClusterKey
+  /** The tags of the nodes that may go on using the former key until they switch. */
+  readonly roster: ReadonlySet<string>
+  readonly lockedOut: readonly NodeId[]
+}
+
+export interface Keyring {
+  readonly key: ClusterKey
+  /** Oldest first. The last rotation introduced `key`. */
+  readonly rotations: readonly Rotation[]
+}
+
+/** How far the last rotation has come, as this node stores it. */
+export interface RotationProgress {
+  /** The id of the key that the last rotation introduced. */
+  readonly keyId: string
+  /** The id of the newest key that every node has had. Older keys no longer work. */
+  readonly sharedKeyId: string
+  /** The nodes that have not switched. */
+  readonly awaited: readonly AwaitedNode[]
+}
+
+export interface AwaitedNode {
+  readonly tag: string
+  /** What the operator passes to `starling evict`: the node's id, or `unseen-TAG` if this node never had its record. */
+  readonly id: string
+  readonly name: string
+}
+
+/** 48 bits. Without the new key, an attacker can test an identity against a roster only by connecting. */
+export const tagLength = 8
+
+/** A short form of the node's id, so that the roster of a thousand nodes fits into a command line. */
+export const tagOf = (key: ClusterKey, node: NodeId): string =>
+  key.proofFor(node).slice(0, tagLength)

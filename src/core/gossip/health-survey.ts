@@ -1,0 +1,205 @@
+/**
+ * Asks every node for its health.
+ *
+ * The query floods the existing connections, so it reaches other NAT sites and costs no handshake. Each node remembers
+ * the peer from which the query came first, and sends its signed report there, along with the reports that it gets from
+ * others. Nothing is published or stored, so a fault that every node notices causes no traffic until somebody asks.
+ */
+
+import type { HealthCodec, HealthReport, NodeHealth, NoReport } from '../health.ts'
+import type { LivenessJudge } from '../liveness/liveness.ts'
+import type { Peers } from '../records/peers.ts'
+import { isEarlyVersion, type NodeId, type NodeRecord } from '../records/record.ts'
+import type { RecordMap } from '../records/record-map.ts'
+import { Bucket } from '../step/bucket.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
+import { type HealthMessage, syncLimits } from '../sync-message.ts'
+
+/** How long to wait for a node that counts as alive. Checking the signatures of a large cluster takes time too. */
+const timeout = { baseMs: 2_000, perNodeMs: 1 }
+/** Minimum time between two queries of this node. Callers that come meanwhile share the next one. */
+const spacingMs = 500
+/** Reports are collected for this long, so that few messages carry them. */
+const batchMs = 5
+/** Limit on the queries of all other nodes together. */
+const queryRate = { burst: 32, perMinute: 240 }
+/** Later copies of a query must still be recognized, or they would go round for ever. */
+const rememberMs = 60_000
+
+export interface HealthSurveyDeps {
+  readonly records: RecordMap
+  readonly peers: Peers
+  readonly liveness: LivenessJudge
+  ownHealth(codec: HealthCodec): Omit<HealthReport, 'node' | 'query'>
+}
+
+/** A query that has reached this node. */
+interface Query {
+  readonly startedAt: Millis
+  /** The peer that gets the reports. Undefined for a query of this node. */
+  readonly upstream: NodeId | undefined
+  /** How many reports each peer has sent. */
+  readonly counts: Map<NodeId, number>
+  unsent: Uint8Array[]
+}
+
+interface OwnQuery {
+  readonly id: string
+  readonly callers: readonly number[]
+  readonly reports: Map<NodeId, HealthReport>
+  readonly awaited: Set<NodeId>
+}
+
+export class HealthSurvey {
+  readonly #context: Context
+  readonly #deps: HealthSurveyDeps
+  readonly #credit = new Bucket(queryRate)
+  readonly #queries = new Map<string, Query>()
+  readonly #startTimer: Timer
+  readonly #endTimer: Timer
+  readonly #batchTimer: Timer
+  #own: OwnQuery | undefined
+  /** The ids of the commands that wait for the next query. */
+  #callers: number[] = []
+  #startedAt: Millis = Number.NEGATIVE_INFINITY
+
+  constructor(context: Context, deps: HealthSurveyDeps) {
+    this.#context = context
+    this.#deps = deps
+    this.#startTimer = context.timer('survey', () => this.#start())
+    this.#endTimer = context.timer('survey-end', () => this.#end())
+    this.#batchTimer = context.timer('survey-batch', () => this.#sendReports())
+  }
+
+  /** Answers the command once every node that can answer has done so, or at the timeout. */
+  ask(command: number): void {
+    this.#callers.push(command)
+    this.#schedule()
+  }
+
+  handle(peer: NodeId, message: HealthMessage): void {
+    if (message.type === 'survey') this.#answer(peer, message.query)
+    else this.#receiveReports(peer, message)
+  }
+
+  get #timeoutMs(): Millis {
+    return timeout.baseMs + timeout.perNodeMs * this.#deps.records.size
+  }
+
+  #schedule(): void {
+    if (this.#own || this.#callers.length === 0) return
+    this.#startTimer.dueBy(Math.max(this.#context.now, this.#startedAt + spacingMs))
+  }
+
+  #start(): void {
+    const { records, peers } = this.#deps
+    const { config, now, rng, wallMs } = this.#context
+    // An old report must never pass for the answer to a new query.
+    const id = `${Math.round(wallMs).toString(36)}-${Math.floor(rng() * 2 ** 52).toString(36)}`
+    const others = peers.size > 0 ? records.records() : []
+    const awaited = others
+      .filter(
+        (record) => record.origin !== config.self && this.#whyNoReport(record) === 'no-answer',
+      )
+      .map(({ origin }) => origin)
+    this.#own = {
+      id,
+      callers: this.#callers,
+      reports: new Map([[config.self, this.#ownReport(id)]]),
+      awaited: new Set(awaited),
+    }
+    this.#callers = []
+    this.#startedAt = now
+    if (awaited.length === 0) return this.#end()
+    this.#flood(id, undefined)
+    this.#endTimer.dueIn(this.#timeoutMs)
+  }
+
+  #end(): void {
+    if (!this.#own) return
+    const { callers, reports } = this.#own
+    const { self, name, software } = this.#context.config
+    const others = this.#deps.records.records().filter(({ origin }) => origin !== self)
+    const health: NodeHealth[] = [
+      { node: self, name, software, report: reports.get(self) ?? 'no-answer' },
+      ...others.map((record) => ({
+        node: record.origin,
+        name: record.name,
+        software: record.software,
+        report: reports.get(record.origin) ?? this.#whyNoReport(record),
+      })),
+    ]
+    const result = { ok: true, message: 'asked all nodes', health } as const
+    for (const id of callers) this.#context.emit({ type: 'reply', id, result })
+    this.#own = undefined
+    this.#endTimer.dueAt(Number.POSITIVE_INFINITY)
+    this.#schedule()
+  }
+
+  #whyNoReport({ origin, software }: NodeRecord): NoReport {
+    const state = this.#deps.liveness.of(origin)
+    if (state !== 'alive' && state !== 'suspect') return state
+    return isEarlyVersion(software) ? 'too-old' : 'no-answer'
+  }
+
+  #flood(id: string, upstream: NodeId | undefined): Query {
+    const { now } = this.#context
+    for (const [old, { startedAt }] of this.#queries)
+      if (now - startedAt > rememberMs) this.#queries.delete(old)
+    const query: Query = { startedAt: now, upstream, counts: new Map(), unsent: [] }
+    this.#queries.set(id, query)
+    for (const peer of this.#deps.peers.ids())
+      if (peer !== upstream) this.#context.send(peer, { type: 'survey', query: id })
+    return query
+  }
+
+  #answer(peer: NodeId, id: string): void {
+    const { config, now } = this.#context
+    if (this.#queries.has(id) || !this.#credit.use(1, now)) return
+    const query = this.#flood(id, peer)
+    query.unsent.push(config.health.seal(this.#ownReport(id)))
+    this.#batchTimer.dueIn(batchMs)
+  }
+
+  #ownReport(query: string): HealthReport {
+    const { self: node, health } = this.#context.config
+    return { ...this.#deps.ownHealth(health), node, query }
+  }
+
+  #receiveReports(
+    peer: NodeId,
+    { query: id, reports }: Extract<HealthMessage, { type: 'health' }>,
+  ): void {
+    const query = this.#queries.get(id)
+    if (!query || this.#context.now - query.startedAt > this.#timeoutMs) return
+    const count = (query.counts.get(peer) ?? 0) + reports.length
+    query.counts.set(peer, count)
+    // The margin is for nodes that this node does not know yet.
+    if (count > 2 * this.#deps.records.size) return
+    if (query.upstream) {
+      query.unsent.push(...reports)
+      return this.#batchTimer.dueIn(batchMs)
+    }
+    if (this.#own?.id !== id) return
+    for (const envelope of reports) {
+      const report = this.#context.config.health.open(envelope)
+      if (report?.query !== id || this.#own.reports.has(report.node)) continue
+      this.#own.reports.set(report.node, report)
+      this.#own.awaited.delete(report.node)
+    }
+    if (this.#own.awaited.size === 0) this.#end()
+  }
+
+  #sendReports(): void {
+    for (const [id, query] of this.#queries) {
+      const { upstream, unsent } = query
+      query.unsent = []
+      while (upstream && unsent.length > 0) {
+        const reports = unsent.splice(0, syncLimits.healthReports)
+        this.#context.send(upstream, { type: 'health', query: id, reports })
+      }
+    }
+  }
+}

@@ -1,0 +1,67 @@
+/** What a node tells other nodes about its own health. */
+
+import { causesOf } from './codes/causes.ts'
+import { type Description, type Level, levelsBySeverity } from './codes/code.ts'
+import type { Problem } from './note.ts'
+import type { Failing, NodeId } from './records/record.ts'
+import type { AgentView, Convergence } from './view.ts'
+
+export interface HealthReport {
+  readonly node: NodeId
+  /** The id of the query that it answers. */
+  readonly query: string
+  readonly convergence: Convergence
+  /** The most severe problems. They travel as text, because the node that asks may not know their codes. */
+  readonly problems: readonly DescribedProblem[]
+  /** The number of all problems, including those that are not listed. */
+  readonly problemCount: number
+}
+
+export interface DescribedProblem extends Description {
+  readonly code: string
+}
+
+/** Why a node has sent no report. */
+export type NoReport = Failing | 'too-old' | 'no-answer'
+
+export interface NodeHealth {
+  readonly node: NodeId
+  readonly name: string
+  readonly software: string
+  readonly report: HealthReport | NoReport
+}
+
+export interface HealthCodec {
+  describe(problem: Problem): Description
+  /** Signs this node's report, so that the nodes that pass it on cannot change it. */
+  seal(report: HealthReport): Uint8Array
+  /** Returns undefined if the report is malformed or forged. */
+  open(envelope: Uint8Array): HealthReport | undefined
+}
+
+/** A text has at most three bytes for each of its UTF-16 code units, so `reportBytes` always suffices. */
+export const healthLimits = { problems: 3, textLength: 400, reportBytes: 8_192 } as const
+
+/** Leaves out that other nodes are down, and what follows from that, because those nodes have their own lines. */
+export function ownHealth(
+  view: AgentView,
+  describe: HealthCodec['describe'],
+  addressesOf: (node: NodeId) => readonly string[],
+): Omit<HealthReport, 'node' | 'query'> {
+  const all = view.problems
+  const causes = causesOf(all, addressesOf)
+  const own = all.flatMap((problem, at) => {
+    const cause = all[causes[at] ?? -1]
+    if (problem.code === 'node-down' || cause?.code === 'node-down') return []
+    return { code: problem.code, ...describe(problem), isEffect: cause !== undefined }
+  })
+  const rank = (level: Level) => levelsBySeverity.indexOf(level)
+  const problems = own
+    .sort((a, b) => Number(a.isEffect) - Number(b.isEffect) || rank(a.level) - rank(b.level))
+    .slice(0, healthLimits.problems)
+    .map(({ code, level, message, fix }) => ({ code, level, message: cut(message), fix: cut(fix) }))
+  return { convergence: view.convergence, problems, problemCount: own.length }
+}
+
+const cut = (text: string): string =>
+  text.length > healthLimits.textLength ? `${text.slice(0, healthLimits.textLength - 1)}…` : text

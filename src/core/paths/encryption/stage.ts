@@ -1,0 +1,36 @@
+/** Decides when a host may go from offering encryption to requiring it. */
+
+import type { LivenessJudge } from '../../liveness/liveness.ts'
+import { isDown } from '../../liveness/observations.ts'
+import type { OwnRecord } from '../../records/own-record.ts'
+import type { StagedSettings } from '../../records/staged-settings.ts'
+import type { Path } from '../path.ts'
+import type { PathFinder } from '../path-finder.ts'
+
+interface EncryptionStageDeps {
+  readonly staged: StagedSettings
+  readonly own: OwnRecord
+  readonly liveness: LivenessJudge
+  readonly finder: PathFinder
+  hasDevice(): boolean
+}
+
+/** Also waits for the encrypted paths to work. Until then, one host can undo the change by switching encryption off. */
+export function stageEncryption(deps: EncryptionStageDeps): void {
+  const { staged, own, liveness, finder, hasDevice } = deps
+  const isDoubtful = (path: Path): boolean =>
+    path.isSilent || path.isUndecided || (path.state === 'untested' && !finder.isSettled)
+  staged.add({
+    setting: 'encrypt',
+    value: 'required',
+    isReadyHere: hasDevice,
+    canFollow: ({ origin, wireguard }) =>
+      wireguard !== undefined &&
+      (isDown(liveness.of(origin)) || !finder.paths.to(origin).some(isDoubtful)),
+    takeEffect() {
+      own.wireguard = { ...own.wireguard, isRequired: true }
+      finder.offerChanged()
+    },
+  })
+  if (staged.isWaiting('encrypt')) own.wireguard = { ...own.wireguard, isRequired: false }
+}

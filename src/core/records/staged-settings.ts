@@ -1,0 +1,132 @@
+/**
+ * Holds back the full effect of a setting until every node can follow.
+ *
+ * Until then the node takes only the first step: it offers encryption without requiring it, or lists its containers
+ * without isolating them. Each node decides from the records alone when to take the second step. It stores that
+ * decision first, so that neither a restart nor a newcomer without the setting can undo it.
+ */
+
+import type { Problem } from '../note.ts'
+import type { Context } from '../step/context.ts'
+import { isEqual } from '../step/equal.ts'
+import type { Timer } from '../step/timer.ts'
+import type { OwnRecord } from './own-record.ts'
+import type { OwnStore } from './own-state.ts'
+import type { NodeRecord } from './record.ts'
+import type { RecordMap } from './record-map.ts'
+
+/** The rules for one setting. */
+export interface Stage {
+  readonly setting: string
+  readonly value: string
+  /** True if this host has completed the first step, and could take the second. */
+  isReadyHere(): boolean
+  /** True if the other node would lose nothing by the second step. */
+  canFollow(record: NodeRecord): boolean
+  takeEffect(): void
+}
+
+export interface StagedSettingsDeps {
+  readonly records: RecordMap
+  readonly own: OwnRecord
+  readonly store: OwnStore
+  /** Asks for a new record that is not urgent. */
+  publishLater(): void
+}
+
+/** Readiness depends on leases, devices and paths. Polling is simpler than following them all, and ends with the wait. */
+const reviewMs = 500
+
+export class StagedSettings {
+  readonly #context: Context
+  readonly #deps: StagedSettingsDeps
+  readonly #timer: Timer
+  /** The settings that have their full effect, or get it once that is stored. */
+  readonly #reached: Set<string>
+  #waiting: Stage[] = []
+
+  constructor(context: Context, deps: StagedSettingsDeps) {
+    const { staged = [] } = context.config
+    this.#context = context
+    this.#deps = deps
+    this.#timer = context.timer('staged', () => this.#review())
+    this.#reached = new Set(deps.store.stored.inEffect?.filter((each) => staged.includes(each)))
+  }
+
+  /** Called before the start. Does nothing if the setting is not staged, or already has its full effect. */
+  add(stage: Stage): void {
+    const { staged = [] } = this.#context.config
+    if (!staged.includes(stage.setting) || this.#reached.has(stage.setting)) return
+    this.#waiting.push(stage)
+    this.#deps.own.staged = this.#waiting.map(({ setting }) => ({ setting, isReady: false }))
+    this.#timer.dueIn(reviewMs)
+  }
+
+  isWaiting(setting: string): boolean {
+    return this.#waiting.some((stage) => stage.setting === setting)
+  }
+
+  /** The part of this node's state that must survive a restart. */
+  get stored(): Pick<OwnStore['stored'], 'inEffect'> {
+    return this.#reached.size > 0 ? { inEffect: [...this.#reached] } : {}
+  }
+
+  /** Called when this node's state was written. */
+  persisted(): void {
+    const { inEffect = [] } = this.#deps.store.stored
+    const due = this.#waiting.filter(({ setting }) => inEffect.includes(setting))
+    if (due.length === 0) return
+    this.#waiting = this.#waiting.filter((stage) => !due.includes(stage))
+    this.#showReadiness()
+    this.#deps.publishLater()
+    for (const { setting, value, takeEffect } of due) {
+      this.#context.note({ code: 'setting-in-effect', setting, value })
+      takeEffect()
+    }
+  }
+
+  problems(): Problem[] {
+    const { records } = this.#deps
+    return this.#waiting.map((stage) => ({
+      code: 'setting-staged',
+      setting: stage.setting,
+      value: stage.value,
+      nodes: this.#laggards(stage)
+        .map(({ origin }) => records.nameOf(origin))
+        .sort(),
+    }))
+  }
+
+  #review(): void {
+    if (this.#waiting.length === 0) return
+    this.#timer.dueIn(reviewMs)
+    if (!this.#context.isReady) return
+    if (this.#showReadiness()) this.#context.wake('record')
+    for (const stage of this.#waiting) {
+      if (this.#reached.has(stage.setting)) continue
+      if (!stage.isReadyHere() || this.#laggards(stage).length > 0) continue
+      this.#reached.add(stage.setting)
+      this.#deps.store.changed()
+    }
+  }
+
+  /** Returns true if the record changes. */
+  #showReadiness(): boolean {
+    const { own } = this.#deps
+    const before = own.staged
+    own.staged = this.#waiting.map(({ setting, isReadyHere }) => ({
+      setting,
+      isReady: isReadyHere(),
+    }))
+    return !isEqual(before, own.staged)
+  }
+
+  #laggards({ setting, canFollow }: Stage): NodeRecord[] {
+    const isReady = (record: NodeRecord) =>
+      record.staged?.find((each) => each.setting === setting)?.isReady !== false
+    return this.#deps.records
+      .records()
+      .filter((record) => record.origin !== this.#context.config.self)
+      .filter((record) => !isReady(record) || !canFollow(record))
+  }
+}

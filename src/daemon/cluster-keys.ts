@@ -1,0 +1,41 @@
+/** Keeps the secret cluster keys of a running agent. The core decides which of them work, and knows only their ids. */
+
+import type { Config } from '../config/derived.ts'
+import { readKeyHistory } from '../config/key-changes.ts'
+import { problemText } from '../config/source.ts'
+import type { Keyring } from '../core/admission/keyring.ts'
+import { clusterKeyOf, keyringOf } from '../wire/cluster-key.ts'
+import type { KeyHistory } from '../wire/key-history.ts'
+
+export class ClusterKeys {
+  /** The keys at the start. Undefined without a cluster key. */
+  readonly keyring: Keyring | undefined
+  readonly #file: string | undefined
+  readonly #accepted: readonly Uint8Array[]
+  readonly #secrets = new Map<string, Uint8Array>()
+
+  constructor(config: Config) {
+    const { clusterKey: key, keyChanges: changes } = config
+    this.#file = config.clusterKeyFile
+    this.#accepted = config.clusterKeysAccepted.map((each) => Buffer.from(each, 'hex'))
+    this.keyring = key === undefined ? undefined : this.#add({ key, changes })
+  }
+
+  /** Reads the key file again. Returns a text if that fails. */
+  reload(): Keyring | string {
+    if (this.#file === undefined) return 'this agent has no clusterKeyFile to read'
+    const history = readKeyHistory(this.#file, 'clusterKeyFile')
+    return 'mend' in history ? problemText(history) : this.#add(history)
+  }
+
+  /** Returns the keys with these ids, followed by those that the operator lets this agent accept. */
+  withIds(ids: readonly string[]): Uint8Array[] {
+    return [...ids.flatMap((id) => this.#secrets.get(id) ?? []), ...this.#accepted]
+  }
+
+  #add({ key, changes }: KeyHistory): Keyring {
+    for (const each of [key, ...changes.map(({ former }) => former)])
+      this.#secrets.set(clusterKeyOf(each).id, Buffer.from(each, 'hex'))
+    return keyringOf(key, changes)
+  }
+}

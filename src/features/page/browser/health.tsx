@@ -1,0 +1,77 @@
+/** The health of all hosts, as `starling status --cluster` shows it. */
+
+import { signal } from '@preact/signals'
+import { clusterVerdictOf, hostStateOf } from '../../../messages/status/cluster.ts'
+import type { ClusterHealthResponse, HostHealthMessage } from '../../../wire/proto/starling.ts'
+import { Ask } from './lists.tsx'
+import { type Column, Table } from './table.tsx'
+
+/** Each question reaches every host, so only a visible page asks. */
+const refreshMs = 10_000
+
+const health = signal<ClusterHealthResponse | 'asking' | 'failed'>('asking')
+
+export function followHealth(): void {
+  const refresh = async (): Promise<void> => {
+    if (document.hidden) return
+    health.value = await fetch('api/health', { signal: AbortSignal.timeout(refreshMs) })
+      .then((response) => (response.ok ? response.json() : 'failed'))
+      .catch(() => 'failed')
+  }
+  document.addEventListener('visibilitychange', () => void refresh())
+  setInterval(() => void refresh(), refreshMs)
+  void refresh()
+}
+
+export function Health() {
+  const { value } = health
+  const isKnown = typeof value === 'object'
+  const pending = value === 'asking' ? 'asking all hosts …' : 'unknown: the agent does not answer'
+  return (
+    <section aria-labelledby="health">
+      <div class="head">
+        <h2 id="health">Health</h2>
+        <p>{isKnown ? clusterVerdictOf(value).text : pending}</p>
+      </div>
+      {isKnown && (
+        <Table
+          label="Health of all hosts"
+          rows={value.hosts}
+          columns={columns}
+          keyOf={({ node }) => node}
+          none=""
+          urgent={value.hosts.filter(({ state }) => state !== 'ok').length}
+        />
+      )}
+    </section>
+  )
+}
+
+const columns: readonly Column<HostHealthMessage>[] = [
+  { title: 'Host', class: 'name', cell: ({ name, node }) => <Ask of={node}>{name}</Ask> },
+  {
+    title: 'State',
+    cell: ({ state }) => {
+      const { tone, word } = hostStateOf(state)
+      return <span class={`state ${tone === 'good' ? 'quiet' : tone}`}>{word}</span>
+    },
+  },
+  { title: 'Version', class: 'wide', cell: ({ software }) => software },
+  { title: 'Problems', cell: (host) => <Problems host={host} /> },
+]
+
+function Problems({ host }: { readonly host: HostHealthMessage }) {
+  const more = host.problemCount - host.problems.length
+  return (
+    <>
+      {host.problems.length === 0 && host.reason}
+      {host.problems.map(({ code, message, mend: fix }) => (
+        <div key={message}>
+          {message} <small class="mono">{code}</small>
+          {fix !== '' && <span class="fix">{fix}</span>}
+        </div>
+      ))}
+      {more > 0 && <small>{`and ${more} more`}</small>}
+    </>
+  )
+}

@@ -1,0 +1,34 @@
+/** Sums up the health of all hosts. */
+
+import { counted } from '../../core/text/listed.ts'
+import type { ClusterHealthResponse } from '../../wire/proto/starling.ts'
+import type { Verdict } from './verdict.ts'
+
+type State = Omit<Verdict, 'text'>
+
+const states: ReadonlyMap<string, State> = new Map([
+  ['ok', { tone: 'good', word: 'OK' }],
+  ['problems', { tone: 'warn', word: 'problems' }],
+  ['not-converged', { tone: 'bad', word: 'not converged' }],
+])
+
+export const hostStateOf = (state: string): State =>
+  states.get(state) ?? { tone: 'bad', word: 'unknown' }
+
+export function clusterVerdictOf({ well, hosts }: ClusterHealthResponse): Verdict {
+  const all = counted(hosts.length, 'host')
+  if (well) {
+    const text = hosts.length === 1 ? 'the only host is well' : `all ${all} are well`
+    return { tone: 'good', word: 'OK', text }
+  }
+  const counts = [...Map.groupBy(hosts, ({ state }) => state)].map(
+    ([state, { length }]) =>
+      `${length} ${state === 'problems' ? 'with problems' : hostStateOf(state).word}`,
+  )
+  const isBad = hosts.some(({ state }) => hostStateOf(state).tone === 'bad')
+  return {
+    tone: isBad ? 'bad' : 'warn',
+    word: 'Not all well',
+    text: `${all}: ${counts.join(', ')}`,
+  }
+}

@@ -1,0 +1,76 @@
+/** Derives ids and proofs from cluster keys, and encodes the word that carries a new key from host to host. */
+
+import { createHmac } from 'node:crypto'
+import { type ClusterKey, type Keyring, tagLength, tagOf } from '../core/admission/keyring.ts'
+import type { NodeId } from '../core/records/record.ts'
+
+/** What the operator brings to each host. Keys are in lower-case hex. */
+export interface KeyChange {
+  readonly key: string
+  readonly serial: number
+  /** The ids of the keys that the new key replaces. */
+  readonly replaces: readonly string[]
+  /** The tags of the nodes that stay. */
+  readonly roster: readonly string[]
+  readonly lockedOut: readonly NodeId[]
+}
+
+/** A change that this host has made, with the key that it had before. */
+export interface AppliedChange extends KeyChange {
+  readonly former: string
+}
+
+export function clusterKeyOf(hex: string): ClusterKey {
+  const secret = Buffer.from(hex, 'hex')
+  const mac = (message: string): Buffer => createHmac('sha256', secret).update(message).digest()
+  return {
+    id: mac('starling key id').toString('hex', 0, 8),
+    proofFor: (node) => mac(`starling key of ${node}`).toString('base64url', 0, 18),
+  }
+}
+
+export const keyringOf = (key: string, changes: readonly AppliedChange[]): Keyring => ({
+  key: clusterKeyOf(key),
+  rotations: changes.map((change) => ({
+    serial: change.serial,
+    key: clusterKeyOf(change.key),
+    former: clusterKeyOf(change.former),
+    roster: new Set(change.roster),
+    lockedOut: change.lockedOut,
+  })),
+})
+
+export function rosterOf(key: string, nodes: readonly NodeId[]): string[] {
+  const clusterKey = clusterKeyOf(key)
+  return nodes.map((node) => tagOf(clusterKey, node))
+}
+
+export const keyChangePrefix = 'starling-key:'
+
+/** The fields are joined by dots, and the last one is a checksum. No character needs quotes in a shell. */
+export function printKeyChange({ key, serial, replaces, roster, lockedOut }: KeyChange): string {
+  const body = [1, key, serial, replaces.join(), roster.join(''), lockedOut.join()].join('.')
+  return `${keyChangePrefix}${body}.${checksumOf(body)}`
+}
+
+/** Also accepts the whole printed line, and breaks that a mail has put into it. Returns a text if it is wrong. */
+export function parseKeyChange(written: string): KeyChange | string {
+  const [, word] = written.replace(/[\s'"]/g, '').split(keyChangePrefix)
+  if (word === undefined) return `does not start with "${keyChangePrefix}"`
+  const body = word.slice(0, -9)
+  if (word.slice(-9) !== `.${checksumOf(body)}`) return 'is damaged or cut off'
+  const [format, key = '', serial = '', replaces = '', roster = '', lockedOut = ''] =
+    body.split('.')
+  if (format !== '1') return 'is from a later version of starling'
+  if (!/^[0-9a-f]{64}$/.test(key) || !/^[1-9][0-9]{0,14}$/.test(serial)) return 'is malformed'
+  return {
+    key,
+    serial: Number(serial),
+    replaces: replaces.split(','),
+    roster: roster.match(new RegExp(`.{${tagLength}}`, 'g')) ?? [],
+    lockedOut: lockedOut.split(',').filter((node) => node !== '') as NodeId[],
+  }
+}
+
+const checksumOf = (body: string): string =>
+  createHmac('sha256', '').update(body).digest('hex').slice(0, 8)

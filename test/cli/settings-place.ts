@@ -1,0 +1,48 @@
+/** Provides a host's settings and key in a temporary directory, for the commands that change them. */
+
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { TestContext } from 'node:test'
+import type { SettingMessage } from '../../src/wire/proto/starling.ts'
+import { type FakeAgent, healthyView, startFakeAgent } from './fake-agent.ts'
+import { type Outcome, run } from './run.ts'
+
+export const firstKey = '12'.repeat(32)
+
+export class SettingsPlace {
+  readonly directory = mkdtempSync(join(tmpdir(), 'starling-settings-'))
+  readonly file = join(this.directory, 'starling.yaml')
+  readonly keyFile = join(this.directory, 'cluster.key')
+  readonly #t: Pick<TestContext, 'after'>
+
+  constructor(t: Pick<TestContext, 'after'>, more = '') {
+    this.#t = t
+    writeFileSync(this.keyFile, `${firstKey}\n`, { mode: 0o600 })
+    const text = `clusterKeyFile: ${this.keyFile}\nstateDir: ${this.directory}\n${more}`
+    writeFileSync(this.file, text, { mode: 0o640 })
+    t.after(() => rmSync(this.directory, { recursive: true, force: true }))
+  }
+
+  get text(): string {
+    return readFileSync(this.file, 'utf8')
+  }
+
+  get key(): string {
+    return readFileSync(this.keyFile, 'utf8').trim()
+  }
+
+  /** Starts an agent that says it has read the file, and has these further settings. */
+  async startAgent(more: readonly SettingMessage[] = []): Promise<FakeAgent> {
+    const read = { key: 'clusterKeyFile', values: [this.keyFile], from: 'file' }
+    const settings = [{ ...read, where: `${this.file}:1` }, ...more]
+    const agent = await startFakeAgent(healthyView(), this.directory, () => [], settings)
+    this.#t.after(() => agent.stop())
+    return agent
+  }
+
+  run(args: readonly string[], env: Record<string, string> = {}): Promise<Outcome> {
+    const socket = join(this.directory, 'starling.sock')
+    return run(args, { STARLING_CONFIG: this.file, STARLING_SOCKET: socket, ...env })
+  }
+}

@@ -1,0 +1,132 @@
+/** Switches isolation on host by host during the simulator's storms. `SEEDS=200` plays more, from `SEED` on. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { start } from '../../../../simulations/sim/faults.ts'
+import type { Host } from '../../../../simulations/sim/host.ts'
+import { simulate } from '../../../../simulations/sim/simulate.ts'
+import { leasesOf } from '../../../../simulations/sim/stored.ts'
+import { type Story, storm } from '../../../../simulations/sim/storm.ts'
+import type { Swarm } from '../../../../simulations/sim/swarm.ts'
+import type { CreatePart } from '../../../../src/core/feature-part.ts'
+import type { Address } from '../../../../src/core/ip/address.ts'
+import { rulesFor } from '../../../../src/features/policy/core/isolation.ts'
+import { createPart } from '../../../../src/features/policy/core/projects.ts'
+import { seed as first } from '../../../seed.ts'
+import { linksRead } from '../links.ts'
+import { job } from './hosts.ts'
+
+const rolloutMs = 60_000
+
+/** The simulator has no adapter that reads the bridge's ports. */
+const withLinks: CreatePart = (context, base) => {
+  const part = createPart(context, base)
+  context.timer('links', () => part.handle(linksRead())).dueIn(1)
+  return part
+}
+
+/** Every host has a container of one project from before the storm. */
+class IsolationRollout implements Story {
+  readonly #swarm: Swarm
+  readonly #isEarly: boolean
+  readonly #enforcing = new Set<Host>()
+  #isChecking = true
+
+  constructor(swarm: Swarm, isEarly: boolean) {
+    this.#swarm = swarm
+    this.#isEarly = isEarly
+  }
+
+  duringHarmlessFaults(): void {
+    const swarm = this.#swarm
+    for (const host of swarm.hosts) {
+      swarm.allocate(host, 1)
+      for (const { attachment, address } of host.agent?.view().ipam.leases() ?? [])
+        host.command({ type: 'describe', attachment, address, details: job('shop') })
+    }
+    swarm.world.runFor(100)
+    if (this.#isEarly) this.#rollOut({ keepsProject: true })
+  }
+
+  duringAllFaults(): void {
+    if (this.#isEarly) this.#expectIsolated()
+    else this.#rollOut({ keepsProject: false })
+  }
+
+  afterFaults(): void {
+    this.#swarm.world.runFor(rolloutMs)
+  }
+
+  atEnd(): void {
+    const swarm = this.#swarm
+    const present = new Set(swarm.hosts.map(({ config }) => config.self))
+    for (const { record } of swarm.host(0).agent?.view().nodes ?? [])
+      if (!present.has(record.origin)) swarm.host(0).command({ type: 'evict', node: record.origin })
+    swarm.world.runFor(3 * rolloutMs)
+    this.#expectIsolated()
+    this.#isChecking = false
+  }
+
+  /** Only harmless faults leave every host in the cluster, so only then must no member of the project be refused. */
+  #rollOut({ keepsProject }: { readonly keepsProject: boolean }): void {
+    const swarm = this.#swarm
+    const { world } = swarm
+    for (const index of swarm.hosts.keys())
+      world.after(world.random.between(0, rolloutMs), () => {
+        const host = swarm.host(index)
+        host.nextStart = { parts: [...(host.config.parts ?? []), withLinks], staged: ['isolate'] }
+        if (!host.isRunning) return
+        swarm.crash(host)
+        start(swarm, [host])
+      })
+    const members = keepsProject ? swarm.hosts.map((host) => this.#memberOn(host)) : []
+    const endsAt = world.now + rolloutMs + 10_000
+    const check = () => {
+      for (const host of swarm.running) this.#check(host, world.now < endsAt ? members : [])
+      if (this.#isChecking && swarm.violations.length === 0) world.after(100, check)
+    }
+    check()
+  }
+
+  #memberOn({ agent, name }: Host): Address {
+    return agent?.view().ipam.leases().at(-1)?.address ?? assert.fail(name)
+  }
+
+  #check(host: Host, members: readonly Address[]): void {
+    const swarm = this.#swarm
+    const { policy } = host.agent?.view() ?? {}
+    const isEnforcing = policy !== undefined && !policy.isStaged
+    // An older copy of the state takes the decision with it.
+    const mayForget = swarm.referee.versions.isExempt(host.config.self)
+    swarm.expect(isEnforcing || mayForget || !this.#enforcing.has(host), 'it fell back', host.name)
+    if (isEnforcing) this.#enforcing.add(host)
+    for (const { ingress, addresses, identity } of policy?.written ?? []) {
+      const [server] = addresses
+      if (!ingress.rules || !server || !identity) continue
+      const { rules } = ingress
+      const refused = members.filter(
+        (peer) => isLeased(swarm, peer) && rulesFor(rules, { peer, server }).length === 0,
+      )
+      swarm.expect(refused.length === 0, `it refuses ${refused[0]?.text}`, host.name)
+    }
+  }
+
+  #expectIsolated(): void {
+    for (const { agent, name } of this.#swarm.hosts)
+      this.#swarm.expect(agent?.view().policy?.written !== undefined, 'it has no rules', name)
+  }
+}
+
+/** A restored state may have lost the description, and the storm ends containers too. */
+const isLeased = ({ hosts }: Swarm, address: Address): boolean =>
+  hosts.some((host) =>
+    leasesOf(host).some((each) => each.address.text === address.text && each.workload),
+  )
+
+for (let seed = first; seed < first + Number(process.env.SEEDS ?? 4); seed += 1) {
+  test(`storm ${seed}: isolation cuts no project apart, and never falls back`, () => {
+    const scenario = storm(seed, undefined, (swarm) => new IsolationRollout(swarm, seed % 2 === 1))
+    const { violations } = simulate({ scenario, nodes: 3 + (seed % 4), seed })
+    assert.deepEqual(violations, [])
+  })
+}

@@ -1,0 +1,110 @@
+/** Asks clusters of simulated hosts for their health. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Host } from '../../simulations/sim/host.ts'
+import { onlyFirst, wide } from '../../simulations/sim/scenario.ts'
+import { simulate } from '../../simulations/sim/simulate.ts'
+import type { Swarm } from '../../simulations/sim/swarm.ts'
+import { healthMessage } from '../../src/api/cluster-health.ts'
+import { restart, story as storyBehindNat } from './stories.ts'
+
+/** `NODES=256` measures a larger cluster, in minutes. */
+const large = Number(process.env.NODES ?? 48)
+
+function story(name: string, nodes: number, play: (swarm: Swarm) => void): void {
+  const whole = (swarm: Swarm) => {
+    swarm.start(swarm.hosts, 10 * nodes)
+    swarm.settle('start', 300_000)
+    swarm.referee.rest(30_000)
+    play(swarm)
+  }
+  const scenario = { name, promise: '', nodesMin: nodes, seeds: onlyFirst, pool: wide, play: whole }
+  const faults = { latencyMs: [1, 10], lossRate: 0, duplicateRate: 0 } as const
+  test(name, () => assert.deepEqual(simulate({ scenario, nodes, seed: 1, faults }).violations, []))
+}
+
+function survey({ world }: Swarm, host: Host) {
+  const startedAt = world.now
+  const id = host.command({ type: 'survey' })
+  world.runUntil(() => host.replyTo(id) !== undefined, { withinMs: 5_000, everyMs: 1 })
+  const reply = host.replyTo(id)
+  assert.ok(reply?.ok && reply.health)
+  const { well, hosts } = healthMessage(reply.health)
+  const unwell = hosts
+    .filter(({ state }) => state !== 'ok')
+    .map(({ name, state, reason, problems }) => `${name} ${state}: ${problems[0]?.code ?? reason}`)
+  return { well, count: hosts.length, unwell, tookMs: world.now - startedAt }
+}
+
+story(
+  'all hosts answer within a second, and a dead one causes no further records',
+  large,
+  (swarm) => {
+    const asker = swarm.host(5)
+    const healthy = survey(swarm, asker)
+    assert.deepEqual([healthy.well, healthy.count], [true, large])
+    assert.ok(healthy.tookMs < 1_000, `${healthy.tookMs} ms`)
+    console.log(`# ${large} hosts answered in ${healthy.tookMs} ms`)
+
+    const versions = () => swarm.hosts.map((host) => swarm.wordOf(host)?.hash)
+    const before = versions()
+    // All hosts have this one as their seed.
+    swarm.powerOff(swarm.host(0))
+    swarm.host(9).store.state = 'full'
+    swarm.referee.rest(30_000)
+    const { unwell, tookMs } = survey(swarm, asker)
+    assert.deepEqual(unwell, [
+      'host-000 unknown: the host does not answer',
+      'host-009 problems: store-unwritable',
+    ])
+    assert.ok(tookMs < 1_000, `${tookMs} ms`)
+    const publishers = versions().filter((hash, at) => hash !== before[at])
+    assert.ok(
+      publishers.length <= 4,
+      `${publishers.length} hosts have published, not only its watchers`,
+    )
+  },
+)
+
+story('a host that has just fallen silent, or is too old, is unknown', 4, (swarm) => {
+  const old = swarm.host(2)
+  restart(swarm, old, () => {
+    const health = { ...old.config.health, seal: () => new Uint8Array() }
+    old.nextStart = { software: '0.2.0', health }
+  })
+  swarm.referee.rest(10_000)
+  assert.ok(survey(swarm, swarm.host(0)).tookMs < 100, 'nobody waits for an old agent')
+  swarm.host(3).freeze()
+  assert.deepEqual(survey(swarm, swarm.host(0)).unwell, [
+    'host-002 unknown: its version cannot report its health',
+    'host-003 unknown: it did not answer in time',
+  ])
+})
+
+story('an earlier report does not pass for an answer', 3, (swarm) => {
+  const liar = swarm.host(2)
+  const { health } = liar.config
+  let first: Uint8Array | undefined
+  restart(swarm, liar, () => {
+    liar.nextStart = { health: { ...health, seal: (report) => (first ??= health.seal(report)) } }
+  })
+  swarm.referee.rest(10_000)
+  assert.ok(survey(swarm, swarm.host(0)).well)
+  assert.deepEqual(survey(swarm, swarm.host(0)).unwell, [
+    'host-002 unknown: it did not answer in time',
+  ])
+})
+
+story('a caller in a loop gets whole answers, and callers at once share a query', 4, (swarm) => {
+  const asker = swarm.host(1)
+  for (let count = 0; count < 100; count += 1) assert.ok(survey(swarm, asker).well)
+  const ids = Array.from({ length: 100 }, () => asker.command({ type: 'survey' }))
+  swarm.world.runFor(1_000)
+  assert.ok(ids.every((id) => asker.replyTo(id)?.ok))
+})
+
+storyBehindNat('a host behind NAT hears from the other sites', { nodes: 7, open: 1 }, (swarm) => {
+  const { well, count } = survey(swarm, swarm.host(6))
+  assert.deepEqual([well, count], [true, 7])
+})

@@ -1,0 +1,53 @@
+/** Tests the signed health reports. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { type HealthReport, healthLimits } from '../../src/core/health.ts'
+import { decodeEnvelope, encodeEnvelope } from '../../src/wire/body.ts'
+import { healthCodec } from '../../src/wire/health.ts'
+import { nodeOf, recordOf } from '../core/specimens.ts'
+import { catalogue } from '../product.ts'
+
+const author = nodeOf(1)
+const relay = nodeOf(2)
+const written = healthCodec(author.keys, catalogue.describe)
+const { open, seal } = healthCodec(relay.keys, catalogue.describe)
+
+const longest = '€'.repeat(healthLimits.textLength)
+const report: HealthReport = {
+  node: author.id,
+  query: 'q'.repeat(32),
+  convergence: {
+    claimed: true,
+    digestsEqual: false,
+    kernelEqual: true,
+    pathsTested: false,
+    converged: false,
+  },
+  problems: Array.from({ length: healthLimits.problems }, () => ({
+    code: 'c'.repeat(64),
+    level: 'error',
+    message: longest,
+    fix: longest,
+  })),
+  problemCount: 9,
+}
+
+test('the longest report fits its limit, and arrives unchanged', () => {
+  const envelope = written.seal(report)
+  assert.ok(envelope.length <= healthLimits.reportBytes, `${envelope.length} bytes`)
+  assert.deepEqual(open(envelope), report)
+})
+
+test("a relay can neither change a report nor write one in another node's name", () => {
+  const forged = decodeEnvelope(seal({ ...report, problems: [], problemCount: 0 }))
+  const genuine = decodeEnvelope(written.seal(report))
+  assert.equal(open(encodeEnvelope(forged))?.node, relay.id)
+  assert.equal(open(encodeEnvelope({ ...forged, publicKey: genuine.publicKey })), undefined)
+  assert.equal(open(encodeEnvelope({ ...genuine, payload: forged.payload })), undefined)
+})
+
+test('a signed record and random bytes are no reports', () => {
+  assert.equal(open(author.seal(recordOf(author)).envelope), undefined)
+  assert.equal(open(new Uint8Array([0x93, 1, 2])), undefined)
+})
