@@ -17,6 +17,7 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   scale: async () => (await import('./scale.ts')).scale,
   crowd: async () => (await import('./crowd.ts')).crowd,
   stalls: async () => (await import('./stalls.ts')).stalls,
+  survey: async () => (await import('./survey.ts')).survey,
   'broken-path': async () => (await import('./broken-path.ts')).brokenPath,
   liveness: async () => (await import('./liveness.ts')).liveness,
   repair: async () => (await import('./repair.ts')).repair,
