@@ -2,6 +2,7 @@
 
 import { chmod, chown, link, open, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { codeOf } from '../../ports/thrown.ts'
 
 type Write = (
   path: string,
@@ -24,7 +25,10 @@ const writer =
       await publish(draft, path)
       // Other hosts may come to rely on the new file, so a power cut must not bring the old one back.
       await using directory = await open(dirname(path))
-      await directory.sync()
+      await directory.sync().catch((thrown) => {
+        // Some filesystems cannot sync a directory.
+        if (codeOf(thrown) !== 'EINVAL') throw thrown
+      })
     } finally {
       await rm(draft, { force: true })
     }
