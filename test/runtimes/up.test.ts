@@ -145,6 +145,28 @@ test('starling up connects the containers of two hosts', (t) =>
     })
 
     await t.test(
+      'set replaces old plugins, and gives only an unedited network the resolver',
+      async () => {
+        const network = '/etc/cni/net.d/10-starling.conflist'
+        const setDns = async (value: boolean): Promise<string> => {
+          await second.sh(`starling set dns=${value}`)
+          await second.stop('agent')
+          await startPrinted(second, found)
+          return second.sh(`starling set dns=${value}`)
+        }
+        await second.sh('echo >> /usr/local/libexec/netavark/starling')
+        const edited = await second.sh(`cksum ${network}`)
+        await setDns(false)
+        await second.sh('cmp /usr/lib/cni/starling-ipam /usr/local/libexec/netavark/starling')
+        assert.doesNotMatch(await second.sh('starling set dns=false'), /^(CNI|podman) /m)
+        assert.equal(await second.sh(`cksum ${network}`), edited)
+        await second.sh(`starling cni install; ! grep addsDns ${network}`)
+        await setDns(true)
+        await second.sh(`grep addsDns ${network}`)
+      },
+    )
+
+    await t.test(
       'a repeat notices a pending restart, and a LAN that hides the other host',
       async () => {
         await first.sh('echo "mtu: 1400" >> /etc/starling/starling.yaml')
