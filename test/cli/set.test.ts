@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { lstatSync, renameSync, statSync, symlinkSync } from 'node:fs'
 import { test } from 'node:test'
+import { catalogue } from '../product.ts'
 import { SettingsPlace } from './settings-place.ts'
 
 /** Returns the values that a start would take. */
@@ -45,6 +46,20 @@ test('a dry run and a wrong value change nothing', async (t) => {
     assert.match(err, message)
   }
   assert.equal(place.text, before)
+})
+
+test('the advice about a full pool keeps the pool of the other family', async (t) => {
+  const place = new SettingsPlace(t, 'pool: [10.48.0.0/12, fd00:5::/48]\n')
+  const { fix } = catalogue.describe({
+    code: 'pool-full',
+    pool: 'fd00:5::/48 divided into /64',
+    wider: 'fd00:4::/31',
+    prefixLength: 64,
+    other: { pool: '10.48.0.0/12', prefixLength: 22 },
+  })
+  const [, command = ''] = /run starling (.*) on each host/.exec(fix) ?? []
+  assert.equal((await place.run(command.split(' '))).code, 0)
+  assert.deepEqual(await effective(place, 'pool'), ['fd00:4::/31', '10.48.0.0/12'])
 })
 
 test('the file keeps its mode, and a symbolic link stays one', async (t) => {

@@ -347,6 +347,7 @@ export class Claimant {
     const names = chosen ? this.#choice.excluders(pool, chosen) : []
     const shown = names.slice(0, 3).join(', ') + (names.length > 3 ? ' …' : '')
     const isCovered = excludedShare(this.#exclusions, pool) >= 1
+    const other = this.#context.config.pools.find(({ prefix }) => prefix.family !== family)
     this.#context.report(
       `claim/${family}`,
       isCovered && { code: 'exclusions-too-broad', pool: poolText(pool) },
@@ -356,6 +357,7 @@ export class Claimant {
           pool: poolText(pool),
           wider: widerPool(pool.prefix)?.text ?? '',
           prefixLength: pool.subnetLength,
+          ...(other && { other: { pool: other.prefix.text, prefixLength: other.subnetLength } }),
         },
       chosen &&
         names.length > 0 && { code: 'exclusions-overridden', prefix: chosen.text, names: shown },

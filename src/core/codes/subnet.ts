@@ -16,6 +16,23 @@ import {
   warn,
 } from './code.ts'
 
+interface FullPool {
+  readonly pool: string
+  readonly wider: string
+  readonly prefixLength: number
+  /** The pool of the other address family, which the new value of the setting must keep. */
+  readonly other?: { readonly pool: string; readonly prefixLength: number }
+}
+
+function wideningText({ wider, prefixLength, other }: FullPool): string {
+  if (wider === '')
+    return 'move to a larger pool elsewhere, because no wider private one contains this one'
+  const values = other
+    ? `pool=${wider},${other.pool} prefixLength=${prefixLength},${other.prefixLength}`
+    : `pool=${wider} prefixLength=${prefixLength}`
+  return `run starling set ${values} on each host, if no other network uses that range`
+}
+
 export const subnetCodes = {
   'claim-tentative': event<{ prefix: string; fence: number }>({
     meaning: 'This node waits for objections to its claim.',
@@ -69,18 +86,18 @@ export const subnetCodes = {
       ),
   }),
   /** `wider`: the pool of twice the size. Empty if there is no private one. */
-  'pool-full': problem<{ pool: string; wider: string; prefixLength: number }>({
+  'pool-full': problem<FullPool>({
     meaning:
       'Every subnet of the pool is claimed, so this host gets none. It takes the first one that becomes free.',
     examples: [
       { pool: '10.48.0.0/12 divided into /22', wider: '10.32.0.0/11', prefixLength: 22 },
       { pool, wider: '', prefixLength: 22 },
     ],
-    describe: ({ pool, wider, prefixLength }) =>
+    describe: (note) =>
       warn(
         // Clients of Stellar look for the first half of this text.
-        `no available subnets in network configuration: pool ${pool} is fully claimed`,
-        `evict nodes that are gone for good (starling evict NODE), or ${wider === '' ? 'move to a larger pool elsewhere, because no wider private one contains this one' : `run starling set pool=${wider} prefixLength=${prefixLength} on each host, if no other network uses that range`}`,
+        `no available subnets in network configuration: pool ${note.pool} is fully claimed`,
+        `evict nodes that are gone for good (starling evict NODE), or ${wideningText(note)}`,
       ),
     check: '`starling peers` shows hosts that are down',
     fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](../guides/operations.md#widen-the-pool).',
