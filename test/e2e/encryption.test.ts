@@ -238,10 +238,13 @@ describe('encryption', { concurrency: 2 }, () => {
     withLab('refuses-plaintext', async (lab) => {
       const [near, far] = await startPair(lab, { lan: 1 })
       await restart(near, 'required')
-      assert.match((await hasProblem(near, 'encryption-refused')).mend, /--encrypt .* on h2/)
+      assert.match(
+        (await hasProblem(near, 'encryption-refused')).mend,
+        /starling set encrypt=required on h2/,
+      )
       assert.match(
         (await hasProblem(far, 'encryption-refused')).mend,
-        /encrypt .* this host's settings/,
+        /starling set encrypt=required here/,
       )
       assert.match(
         (await near.host.cli('explain', near.at(4, 9), far.at(4, 9))).stdout,

@@ -99,7 +99,7 @@ test('in a full pool, the third of three is told so, and takes the first free su
     await converged(h1, h3)
 
     const [, wider = '', length = ''] =
-      /with pool (\S+) and prefixLength (\d+)/.exec(JSON.stringify(line)) ?? []
+      /starling set pool=(\S+) prefixLength=(\d+)/.exec(JSON.stringify(line)) ?? []
     for (const host of [h1, h3, h2]) {
       await host.stopAgent()
       await host.startAgent(['--seed', h1.address, '--pool', wider, '--prefix-length', length])
