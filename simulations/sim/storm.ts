@@ -60,7 +60,7 @@ export function drawFaults(seed: number): DrawnFault[] {
 
 const byTime = (a: DrawnFault, b: DrawnFault): number => a.atMs - b.atMs
 
-/** What an operator does during a storm. It is created before the hosts start. */
+/** The operator's actions during a storm. They are set up before the hosts start. */
 export interface Story {
   duringHarmlessFaults(): void
   duringAllFaults(): void

@@ -1,4 +1,4 @@
-/** What a node tells other nodes about its own health. */
+/** The report in which a node tells other nodes about its own health. */
 
 import { causesOf } from './codes/causes.ts'
 import { type Description, type Level, levelsBySeverity } from './codes/code.ts'

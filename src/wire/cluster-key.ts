@@ -4,7 +4,7 @@ import { createHmac } from 'node:crypto'
 import { type ClusterKey, type Keyring, tagLength, tagOf } from '../core/admission/keyring.ts'
 import type { NodeId } from '../core/records/record.ts'
 
-/** What the operator brings to each host. Keys are in lower-case hex. */
+/** The contents of the line that the operator runs on each host. Keys are in lower-case hex. */
 export interface KeyChange {
   readonly key: string
   readonly serial: number

@@ -11,7 +11,7 @@ export interface ClusterKey {
 
 /** One run of `starling key rotate`. */
 export interface Rotation {
-  /** Of two rotations that began at the same time, the one with the higher serial replaces the other. */
+  /** If two rotations begin at the same time, the higher serial wins. */
   readonly serial: number
   readonly key: ClusterKey
   /** The key that this host had before. */
@@ -39,7 +39,7 @@ export interface RotationProgress {
 
 export interface AwaitedNode {
   readonly tag: string
-  /** What the operator passes to `starling evict`: the node's id, or `unseen-TAG` if this node never had its record. */
+  /** The argument for `starling evict`: the node's id, or `unseen-TAG` if this node never had its record. */
   readonly id: string
   readonly name: string
 }
