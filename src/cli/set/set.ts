@@ -101,7 +101,7 @@ function assignmentText(
   key: string,
   values: readonly string[] | undefined,
 ): string {
-  if (values === undefined) return `no ${key}`
+  if (values === undefined) return `${key} (unset)`
   return schema.fieldOf(key).secret ? key : `${key}=${values.join()}`
 }
 
