@@ -93,11 +93,15 @@ export const connect = (place: Place, to: string, { count = 1, from = '' } = {})
     next(${count})`,
   )
 
-export const send = (place: Place, to: string, { from = '', fromPort = 0, port = 9000 } = {}) =>
+export const send = (
+  place: Place,
+  to: string,
+  { from = '', fromPort = 0, port = 9000, text = 'x' } = {},
+) =>
   run(
     place,
     `const socket = dgram.createSocket('udp${to.includes(':') ? 6 : 4}')
-    socket.bind(${fromPort}, '${from}', () => socket.send('x', ${port}, '${to}', () => socket.close()))`,
+    socket.bind(${fromPort}, '${from}', () => socket.send(Buffer.from(${JSON.stringify(text)}, 'latin1'), ${port}, '${to}', () => socket.close()))`,
   )
 
 /** Sends 10 MB over TCP to `address`, where `to` listens, and as many back. Rejects unless all arrive. */

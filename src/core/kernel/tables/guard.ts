@@ -64,21 +64,26 @@ function contentsOf(wanted: TunnelGuard): TableContents {
 const chainOf = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, '_')}`
 
 function filterChains({ port, isTracked }: TunnelGuard): TableChain[] {
-  const atPort = (rules: readonly string[]) => rules.map((rule) => `udp dport ${port} ${rule}`)
+  const atPort = (rules: readonly string[]) => [
+    // Every packet of the host passes these chains, and the kernel makes this comparison without a function call.
+    `th dport != ${port} return`,
+    ...rules.map((rule) => `udp dport ${port} ${rule}`),
+  ]
   return [
     {
       name: 'prerouting',
       base: 'type filter hook prerouting priority -300',
       rules: atPort([
         // Once masqueraded, a packet that a container wrapped would pass as this host's.
-        ...families.map((v) => `${ip[v]} saddr @sources${v} ${ip[v]} daddr @hosts${v} drop`),
+        // The set of hosts comes first, because a hash is faster than a set of intervals.
+        ...families.map((v) => `${ip[v]} daddr @hosts${v} ${ip[v]} saddr @sources${v} drop`),
         ...(isTracked ? [] : ['fib daddr type local notrack']),
       ]),
     },
     {
       name: 'output',
       base: 'type filter hook output priority -300',
-      rules: atPort(isTracked ? [] : ['notrack']),
+      rules: isTracked ? [] : atPort(['notrack']),
     },
     {
       name: 'input',

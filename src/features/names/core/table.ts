@@ -23,7 +23,8 @@ const zone = 8353
 const quotedPort = { 4: 240, 6: 400 } as const
 const icmp = { 4: 'icmp', 6: 'icmpv6' } as const
 
-const query = 'meta l4proto { tcp, udp } th dport 53'
+/** The port comes first, because it is the cheapest test and rules out nearly every packet of the host. */
+const query = 'th dport 53 meta l4proto { tcp, udp }'
 const fromContainer = 'meta iifkind "bridge"'
 
 /** DNS queries to the gateways and to the common address reach the agent, or a fallback while the agent is down. */
@@ -61,7 +62,7 @@ function contentsOf(redirect: DnsRedirect): TableContents {
         elements: served.map((v) => `ipv${v}`),
       },
     ],
-    chains: [...switchChains, ...natChains(redirect), ...portChains],
+    chains: [...switchChains, ...natChains(redirect), ...portChains, outputChain],
     marker: /udp dport set \d+$/m,
     bridge: redirect.bridge,
   }
@@ -79,17 +80,6 @@ const switchChains: readonly TableChain[] = [
     name: 'prerouting',
     base: 'type filter hook prerouting priority raw',
     rules: [`${query} ${fromContainer} jump switch`],
-  },
-  {
-    name: 'heartbeat',
-    base: 'type filter hook output priority -301',
-    rules: [
-      `${query} jump switch`,
-      ...families.map(
-        (v) =>
-          `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${ip[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,
-      ),
-    ],
   },
 ]
 
@@ -137,22 +127,25 @@ const portChains: readonly TableChain[] = [
   {
     name: 'to-agent',
     base: 'type filter hook input priority 300',
-    rules: eachProtocol(
-      (protocol, v) =>
-        `${protocol} dport 53 ${ip[v]} daddr @gateways${v} meta nfproto @alive ${protocol} dport set ${dnsListenPort}`,
-    ),
+    rules: [
+      'th dport != 53 return',
+      ...eachProtocol(
+        (protocol, v) =>
+          `${protocol} dport 53 ${ip[v]} daddr @gateways${v} meta nfproto @alive ${protocol} dport set ${dnsListenPort}`,
+      ),
+    ],
   },
   {
-    name: 'from-agent',
-    base: 'type filter hook output priority raw',
+    name: 'agent-port',
     rules: [
-      // While the agent restarts, a refusal would make lookups fail at once.
-      ...families.flatMap((v) =>
-        [
-          `${icmp[v]} type destination-unreachable @th,${quotedPort[v]},16 ${dnsListenPort}`,
-          // Only the reset that answers a SYN has this sequence number.
-          `tcp sport ${dnsListenPort} tcp flags & rst == rst tcp sequence 0`,
-        ].map((refusal) => `${refusal} ${ip[v]} saddr @gateways${v} drop`),
+      // The agent's heartbeat holds the switch.
+      ...families.map(
+        (v) =>
+          `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${ip[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,
+      ),
+      // Only the reset that answers a SYN has this sequence number.
+      ...families.map((v) =>
+        silencing(`tcp sport ${dnsListenPort} tcp flags & rst == rst tcp sequence 0`, v),
       ),
       ...eachProtocol(
         (protocol, v) =>
@@ -161,6 +154,30 @@ const portChains: readonly TableChain[] = [
     ],
   },
 ]
+
+/**
+ * Every packet that the host sends passes this chain, including the tunnel's. So each rule begins with a comparison
+ * that the kernel makes without a function call.
+ */
+const outputChain: TableChain = {
+  name: 'output',
+  base: 'type filter hook output priority -301',
+  rules: [
+    `${query} jump switch`,
+    `th sport ${dnsListenPort} jump agent-port`,
+    ...families.map((v) =>
+      silencing(
+        `@th,${quotedPort[v]},16 ${dnsListenPort} ${icmp[v]} type destination-unreachable`,
+        v,
+      ),
+    ),
+  ],
+}
+
+/** While the agent restarts, a refusal would make lookups fail at once. */
+function silencing(refusal: string, v: 4 | 6): string {
+  return `${refusal} ${ip[v]} saddr @gateways${v} drop`
+}
 
 function eachProtocol(rule: (protocol: 'udp' | 'tcp', family: 4 | 6) => string): string[] {
   return families.flatMap((v) => [rule('udp', v), rule('tcp', v)])

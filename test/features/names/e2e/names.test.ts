@@ -18,7 +18,7 @@ import { addNamespace } from '../../../../simulations/lab/iproute.ts'
 import { LineProgram } from '../../../../simulations/lab/line-program.ts'
 import { execute } from '../../../../simulations/lab/programs.ts'
 import { destinations, isWell, problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
-import { pools, type Side, sideOf } from '../../../e2e/pair.ts'
+import { listen, pools, type Side, send, sideOf } from '../../../e2e/pair.ts'
 
 const db = 'db.starling.internal'
 const [common4, common6] = ['169.254.83.53', 'fd53:83::53']
@@ -192,6 +192,21 @@ test('names', (t) =>
       )
       assert.deepEqual(await destinations(h2), routes)
       await answers(near, db, [four])
+    })
+
+    await t.test("leave the host's other packets alone, whatever bytes they carry", async () => {
+      using server = await listen(near.container)
+      for (const family of [4, 6] as const) {
+        // Each pair of bytes is the agent's port, and the first byte of the source port is a type of ICMP.
+        const fromPort = family === 4 ? 0x0303 : 0x0104
+        const text = '\x1e\xad'.repeat(40)
+        await send(h1, near.at(family, 9), { from: near.at(family, 1), fromPort, text })
+      }
+      await until('both arrive', () => server.sources.length === 2)
+      for (const family of [4, 6] as const) {
+        const { output } = await dig(near.container, near.at(family, 1), '-p', '7854', db)
+        assert.match(output, /connection refused/)
+      }
     })
 
     await t.test('cost one retry while the agent restarts', async () => {

@@ -1,0 +1,26 @@
+/** Tests what the tunnel's table costs other packets. test/e2e/tunnel*.test.ts send real ones through it. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
+import { addressOf, prefixOf } from '../specimens.ts'
+import { costlyRules } from './costly-rules.ts'
+
+test("a packet for another port than the tunnel's costs one comparison in each chain", () => {
+  const address = addressOf('10.2.0.72')
+  for (const isTracked of [true, false]) {
+    const contents = guardTable.contents({
+      port: 4790,
+      probePort: 7871,
+      device: 'starling-x',
+      bridge: 'starling0',
+      senders: [{ address, prefix: prefixOf('172.16.4.0/22') }],
+      hosts: [address],
+      sources: [prefixOf('172.16.0.0/22')],
+      inside: [prefixOf('172.16.0.0/21')],
+      gateways: [addressOf('172.16.0.1')],
+      isTracked,
+    })
+    assert.deepEqual(costlyRules(contents), [])
+  }
+})

@@ -1,0 +1,24 @@
+/** Tests what the table for DNS costs other packets. ../e2e/names.test.ts sends real ones through it. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { dnsTable } from '../../../../src/features/names/core/table.ts'
+import { costlyRules } from '../../../core/kernel/costly-rules.ts'
+import { addressOf } from '../../../core/specimens.ts'
+
+const contents = dnsTable.contents({
+  gateways: ['172.16.0.1', 'fd00:10::1'].map(addressOf),
+  bridge: 'starling0',
+  fallbacks: [addressOf('10.0.1.1')],
+})
+
+test('a packet that is not DNS costs only comparisons', () => {
+  assert.deepEqual(costlyRules(contents), [])
+})
+
+test('a packet passes at most one filter chain at each hook', () => {
+  const hooks = contents.chains.flatMap(
+    ({ base = '' }) => /filter hook (\w+)/.exec(base)?.[1] ?? [],
+  )
+  assert.deepEqual(hooks, [...new Set(hooks)])
+})
