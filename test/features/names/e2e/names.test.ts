@@ -216,7 +216,10 @@ test('names', (t) =>
         `nft 'add table inet seen; add chain inet seen in { type filter hook input priority 0; }
         add rule inet seen in ip protocol udp th dport 53 counter
         add rule inet seen in ip6 nexthdr udp th dport 53 counter
-        add rule inet seen in tcp dport 53 counter'`,
+        add rule inet seen in tcp dport 53 counter
+        add table inet refused; add chain inet refused out { type filter hook output priority 0; }
+        add rule inet refused out oifname starling0 icmp type destination-unreachable counter
+        add rule inet refused out oifname starling0 icmpv6 type destination-unreachable counter'`,
       )
       // A busy machine may need longer for a start than the 5 s that glibc waits by default.
       const lookups = Promise.all([
@@ -228,6 +231,7 @@ test('names', (t) =>
         'all have asked',
         async () => !/packets 0 /.test(await shell(h1, 'nft list table inet seen')),
       )
+      assert.doesNotMatch(await shell(h1, 'nft list table inet refused'), /packets [1-9]/)
       await startDnsAgent(h1, options)
       const [glibc, ...digs] = await lookups
       assert.ok(glibc.includes(four), glibc)
