@@ -36,6 +36,7 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   busy: async () => (await import('./busy.ts')).busy,
   page: async () => (await import('./page.ts')).page,
   tunnel: async () => (await import('./tunnel.ts')).tunnel,
+  swarm: async () => (await import('./swarm.ts')).swarm,
   probes: async () => (await import('./probes.ts')).probes,
   'start-up': async () => (await import('./start-up.ts')).startUp,
   weight: async () => (await import('./weight.ts')).weight,
