@@ -13,6 +13,7 @@ import type { TakenAddress } from './free-addresses.ts'
 import {
   type Attachment,
   attachmentKey,
+  type ContainerLeases,
   type FormerHolder,
   foundAt,
   type HeldAddress,
@@ -210,6 +211,11 @@ export class Ipam {
 
   lease(address: Address): Lease | undefined {
     return this.#book.at(address)
+  }
+
+  /** Ascending. A container stays the same object until one of its leases changes. */
+  get containers(): ContainerLeases[] {
+    return this.#book.containers()
   }
 
   get size(): number {

@@ -2,7 +2,13 @@
 
 import { type Address, compareAddresses, type Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import { type Attachment, attachmentKey, type Lease } from './lease.ts'
+import {
+  type Attachment,
+  attachmentKey,
+  type ContainerLeases,
+  containerKey,
+  type Lease,
+} from './lease.ts'
 
 export class LeaseBook {
   readonly #leases = new Map<string, Lease>()
@@ -10,6 +16,10 @@ export class LeaseBook {
   readonly #leaving = new Map<string, Lease>()
   /** The leases in `#leases`, by attachment. */
   readonly #byAttachment = new Map<string, readonly Lease[]>()
+  /** The same in ascending order, and by container. Features read both at each change. */
+  readonly #sorted: Lease[] = []
+  readonly #byContainer = new Map<string, ContainerLeases>()
+  readonly #containers: ContainerLeases[] = []
   /** The last address of each name, by family and name. */
   readonly #byName = new Map<string, Address>()
   /** The key in `#byName` by address, so that both are forgotten together. */
@@ -23,7 +33,12 @@ export class LeaseBook {
   }
 
   all(): Lease[] {
-    return [...this.#leases.values()].sort(byAddress)
+    return [...this.#sorted]
+  }
+
+  /** Ascending by their first addresses. A container stays the same object until one of its leases changes. */
+  containers(): ContainerLeases[] {
+    return [...this.#containers]
   }
 
   /**
@@ -73,7 +88,14 @@ export class LeaseBook {
   hold(lease: Lease): void {
     this.#revision += 1
     this.#subnets.add(lease.subnet.text)
+    this.#unlist(lease.address)
     this.#leases.set(lease.address.text, lease)
+    this.#sorted.splice(
+      placeOf(lease, this.#sorted, (each) => each),
+      0,
+      lease,
+    )
+    this.#regroup(lease, (leases) => [...leases, lease].sort(byAddress))
     const key = attachmentKey(lease.attachment)
     const others = this.#byAttachment.get(key) ?? []
     this.#byAttachment.set(key, [...others, lease].sort(byAddress))
@@ -136,12 +158,51 @@ export class LeaseBook {
   }
 
   #drop(lease: Lease): void {
-    this.#leases.delete(lease.address.text)
+    this.#unlist(lease.address)
     const key = attachmentKey(lease.attachment)
     const left = this.#byAttachment.get(key)?.filter((each) => each !== lease) ?? []
     if (left.length > 0) this.#byAttachment.set(key, left)
     else this.#byAttachment.delete(key)
   }
+
+  #unlist({ text }: Address): void {
+    const lease = this.#leases.get(text)
+    if (!lease) return
+    this.#leases.delete(text)
+    this.#sorted.splice(
+      placeOf(lease, this.#sorted, (each) => each),
+      1,
+    )
+    this.#regroup(lease, (leases) => leases.filter((each) => each !== lease))
+  }
+
+  #regroup(lease: Lease, change: (leases: readonly Lease[]) => Lease[]): void {
+    const key = containerKey(lease)
+    const before = this.#byContainer.get(key)
+    const placeFor = (first: Lease) => placeOf(first, this.#containers, ([each]) => each)
+    if (before) this.#containers.splice(placeFor(before[0]), 1)
+    const [first, ...others] = change(before ?? [])
+    if (!first) return void this.#byContainer.delete(key)
+    const after: ContainerLeases = [first, ...others]
+    this.#byContainer.set(key, after)
+    this.#containers.splice(placeFor(first), 0, after)
+  }
+}
+
+/** Returns the position of the lease's address in a sorted list, or where it would be inserted. */
+function placeOf<Item>(
+  lease: Lease,
+  items: readonly Item[],
+  leaseOf: (item: Item) => Lease,
+): number {
+  let low = 0
+  let high = items.length
+  while (low < high) {
+    const middle = (low + high) >> 1
+    if (byAddress(leaseOf(items[middle] as Item), lease) < 0) low = middle + 1
+    else high = middle
+  }
+  return low
 }
 
 export const byAddress = (a: Lease, b: Lease): number => compareAddresses(a.address, b.address)

@@ -50,6 +50,9 @@ export interface Lease {
   readonly former?: FormerHolder | undefined
 }
 
+/** The leases of one container, in ascending order. */
+export type ContainerLeases = readonly [Lease, ...Lease[]]
+
 /** An earlier holder of an address, for which other hosts may still take the present one. */
 export interface FormerHolder {
   /** Equal for containers that other hosts admit alike. */
@@ -151,6 +154,9 @@ export const attachmentKey = ({ door, network, id, ifname }: Attachment): string
 
 /** Equal for the leases of one container. Docker asks for each family separately. */
 export const containerKey = ({ mac, attachment }: Lease): string => mac || attachmentKey(attachment)
+
+export const oldestFirst = (a: ContainerLeases, b: ContainerLeases): number =>
+  a[0].sinceMs - b[0].sinceMs
 
 export interface ContainerQuestion {
   readonly address: Address
