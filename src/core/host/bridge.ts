@@ -120,7 +120,7 @@ export class Bridge implements Resource<BridgeState> {
     if ([...this.#strays.values()].some(({ dueAt }) => dueAt <= this.#context.now)) return false
     const wanted = addresses.map((each) => ({ ...each, link: name }))
     let found = 0
-    for (const { ifindex, address, length, owned } of this.#world.host.addresses()) {
+    for (const { ifindex, address, length, owned } of this.#world.host.routableAddresses()) {
       const held = { link: this.#world.host.nameOf(ifindex), address, length }
       if (isAmong(wanted, held)) found += 1
       else if ((owned && ifindex === link?.ifindex) || isAmong(former, held)) return false

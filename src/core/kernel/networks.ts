@@ -23,6 +23,7 @@ export class Host {
   readonly #addresses = new PrefixTrie<Map<number, HostAddress>>()
   /** Cached, because each route is checked against it. Undefined after a change. */
   #listed: readonly HostAddress[] | undefined
+  #routable: readonly HostAddress[] | undefined
 
   link(ifindex: number): Link | undefined {
     return this.#links.get(ifindex)
@@ -64,6 +65,9 @@ export class Host {
   }
 
   putLink(link: Link): void {
+    const isRenamed = this.#links.get(link.ifindex)?.name !== link.name
+    if (isRenamed && (isTunnelDevice(link.name) || isTunnelDevice(this.nameOf(link.ifindex))))
+      this.#routable = undefined
     this.#links.set(link.ifindex, link)
     this.#listed = undefined
   }
@@ -79,10 +83,13 @@ export class Host {
     const holders = this.#addresses.get(key) ?? new Map<number, HostAddress>()
     holders.set(held.ifindex, held)
     this.#addresses.set(key, holders)
+    if (isRoutable(held)) this.#routable = undefined
     this.#listed = undefined
   }
 
-  dropAddress({ address, ifindex }: HostAddress): void {
+  dropAddress(held: HostAddress): void {
+    const { address, ifindex } = held
+    if (isRoutable(held)) this.#routable = undefined
     const key = hostPrefix(address)
     const holders = this.#addresses.get(key)
     holders?.delete(ifindex)
@@ -106,8 +113,17 @@ export class Host {
     return this.#listed
   }
 
+  /** Also leaves out link-local IPv6 addresses, of which every container's port has one. So it stays the same list while they come and go. */
+  routableAddresses(): readonly HostAddress[] {
+    this.#routable ??= this.addresses().filter(isRoutable)
+    return this.#routable
+  }
+
   nameOf = (ifindex: number): string => this.#links.get(ifindex)?.name ?? `if${ifindex}`
 }
+
+const isRoutable = ({ address }: HostAddress): boolean =>
+  address.family === 4 || !isLinkLocal(address)
 
 export class LocalNetworks {
   readonly #config: CoreConfig
@@ -123,7 +139,7 @@ export class LocalNetworks {
   /** Container subnets for which the bridge is the gateway. */
   get subnets(): Prefix[] {
     const bridge = this.#bridge()
-    return this.#host.addresses().flatMap(({ ifindex, address, length }) => {
+    return this.#host.routableAddresses().flatMap(({ ifindex, address, length }) => {
       const network = networkOf(address, length)
       const isGateway = ifindex === bridge?.ifindex && gatewayOf(network).text === address.text
       return isGateway && this.isInPools(network) ? [network] : []
@@ -142,7 +158,7 @@ export class LocalNetworks {
       if (!this.#isOverBridge(target)) locals.push(prefix)
     }
     const bridge = this.#bridge()?.ifindex
-    for (const { address, ifindex } of this.#host.addresses()) {
+    for (const { address, ifindex } of this.#host.routableAddresses()) {
       if (ifindex !== bridge) locals.push(hostPrefix(address))
     }
     return locals
