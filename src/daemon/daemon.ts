@@ -33,7 +33,6 @@ import { firewallName } from '../core/text/device-names.ts'
 import type { Discovery } from '../ports/discovery.ts'
 import { addDuration, noDurations } from '../ports/durations.ts'
 import type { Firewall } from '../ports/firewall.ts'
-import type { Kernel } from '../ports/kernel.ts'
 import type { Offers } from '../ports/offers.ts'
 import type { Remote } from '../ports/remote.ts'
 import type { Store } from '../ports/store.ts'
@@ -129,7 +128,7 @@ class Daemon {
   readonly #parts: DaemonParts
   readonly #history: History = rememberNotes(Date.now)
   readonly #telemetry: FanOut
-  readonly #kernel: Kernel
+  readonly #kernel: NetlinkKernel
   readonly #inspection: KernelInspection
   readonly #firewall: Firewall
   readonly #probes: UdpProbes

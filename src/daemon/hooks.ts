@@ -14,6 +14,7 @@ import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import type { Durations } from '../ports/durations.ts'
 import type { FlowJudge } from '../ports/inspection.ts'
 import type { Kernel } from '../ports/kernel.ts'
+import type { LinkMirror } from '../ports/links.ts'
 import type { Listener } from '../ports/listener.ts'
 import type { Offers } from '../ports/offers.ts'
 import type { Operator } from '../ports/operator.ts'
@@ -69,7 +70,7 @@ export interface DaemonContext<Own extends Fields = Record<never, never>> {
   readonly bootId: string
   readonly operator: Operator
   readonly remote: Remote
-  readonly kernel: Pick<Kernel, 'probeNeighbours'>
+  readonly kernel: Pick<Kernel, 'probeNeighbours'> & LinkMirror
   readonly traffic: Traffic
   /** The times that writes of routes took. */
   readonly applied: Durations

@@ -1,6 +1,6 @@
 /** Remembers ports that left the container bridge and are on no other one, so that they can be attached again. */
 
-import type { LinkFacts } from './link-message.ts'
+import type { LinkFacts } from '../../ports/links.ts'
 
 type Port = Pick<LinkFacts, 'ifindex' | 'name'>
 

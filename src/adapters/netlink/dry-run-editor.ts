@@ -1,11 +1,11 @@
 /** Records changes of links as commands of iproute2, and shows them in later reads as if they were made. */
 
 import { sysctlName } from '../../core/text/sysctl.ts'
+import type { LinkFacts } from '../../ports/links.ts'
 import { unlessAbsent } from '../../ports/thrown.ts'
 import { isSameAddress } from './bridge.ts'
 import { ensure, kernelSettings, type Settings } from './forwarding.ts'
 import type { LinkEdit, LinkEditor } from './link-editor.ts'
-import type { LinkFacts } from './link-message.ts'
 import type { KernelAddress, Reader } from './reader.ts'
 
 /** No real link has this index, or those just below it. */

@@ -16,6 +16,7 @@ import { BridgeKeeper } from './bridge.ts'
 import { BridgePorts } from './bridge-ports.ts'
 import { checkForwarding } from './forwarding.ts'
 import { Interner, linkOf } from './interner.ts'
+import { KnownLinks } from './known-links.ts'
 import { Ledger } from './ledger.ts'
 import { kernelEditor, type LinkEditor } from './link-editor.ts'
 import { Monitor, nativeReader } from './monitor.ts'
@@ -64,6 +65,7 @@ export class NetlinkKernel implements Kernel {
   readonly #monitor: Monitor
   readonly #turns = new Turns()
   readonly #ledger = new Ledger()
+  readonly #links = new KnownLinks()
   /** Newly watched routes that must be read once more. */
   readonly #unread = new Map<string, RouteKey>()
   #deliver: ((event: KernelEvent) => void) | undefined
@@ -114,11 +116,14 @@ export class NetlinkKernel implements Kernel {
     return this.#monitor.start()
   }
 
+  readonly knownLinks = (): KnownLinks['all'] => this.#links.all
+
   dump: Kernel['dump'] = () => {
     return this.#turns.take(async () => {
       const routes = await this.#reader.routes()
       const links = await this.#reader.links()
       this.#ports.read(links)
+      this.#links.read(links)
       const addresses = (await this.#reader.addresses()).map(hostAddressOf)
       return { routes, links: links.map(linkOf), addresses }
     })
@@ -204,7 +209,10 @@ export class NetlinkKernel implements Kernel {
       interner: this.#interner,
       filter: this.#filter,
       protocol: this.#scope.protocol,
-      ports: this.#ports,
+      linkSeen: (link) => {
+        this.#ports.observe(link)
+        this.#links.observe(link)
+      },
     })
     let lost = news.lost
     const changes: KernelChange[] = []
@@ -217,14 +225,19 @@ export class NetlinkKernel implements Kernel {
     for (const port of this.#ports.takeStrays()) changes.push({ type: 'port-left', ...port })
     this.#ledger.seen(news.seq)
     if (changes.length > 0) this.#deliver?.({ type: 'kernel-changed', changes })
-    if (lost) this.#deliver?.({ type: 'kernel-overrun', reason: 'more changes than can wait' })
+    if (lost) this.#overrun('more changes than can wait')
   }
 
   /** The monitor works again from our own write `seq` or a later one. Earlier notifications may be missing. */
   #trust(seq: number, missed: string | undefined): void {
     this.#ledger.seen(seq)
     this.#ledger.distrust()
-    if (missed !== undefined) this.#deliver?.({ type: 'kernel-overrun', reason: missed })
+    if (missed !== undefined) this.#overrun(missed)
+  }
+
+  #overrun(reason: string): void {
+    this.#links.forget()
+    this.#deliver?.({ type: 'kernel-overrun', reason })
   }
 
   /**

@@ -1,27 +1,10 @@
 /** Reads and writes link messages. */
 
-import type { Link } from '../../core/kernel/route.ts'
+import type { LinkFacts } from '../../ports/links.ts'
 import { type Message, type MessageWriter, walkAttributes } from './message.ts'
 import * as rt from './rtnetlink.ts'
 
 const linkHeaderBytes = 16
-
-export interface LinkFacts extends Link {
-  readonly removed: boolean
-  /** `bridge` or `veth`, for example. Empty for hardware. */
-  readonly kind: string
-  /** Index of the bridge or bond that it belongs to. 0 for none. */
-  readonly master: number
-  /** The hardware address. May be empty. */
-  readonly mac: Uint8Array
-  readonly alternativeNames: readonly string[]
-  /** The UDP port of a VXLAN interface, otherwise 0. */
-  readonly udpPort: number
-  /** For a bridge: packets of both families between its ports pass the firewall, if br_netfilter is loaded. */
-  readonly isFiltered?: boolean
-  /** For a veth that leads into another network namespace. */
-  readonly peer?: { readonly namespaceId: number; readonly ifindex: number }
-}
 
 /**
  * `up` is only the administrative state, which decides whether the kernel keeps a link's routes. They stay without a

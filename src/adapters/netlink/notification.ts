@@ -1,8 +1,8 @@
 /** Converts the monitor's notifications into changes for the core. */
 
 import type { KernelChange } from '../../core/kernel/route.ts'
+import type { LinkFacts } from '../../ports/links.ts'
 import { readAddress } from './address-message.ts'
-import type { BridgePorts } from './bridge-ports.ts'
 import { type Interner, linkOf } from './interner.ts'
 import { readLink } from './link-message.ts'
 import { type Message, walkMessages } from './message.ts'
@@ -22,7 +22,7 @@ interface Vocabulary {
   readonly filter: ScopeFilter
   /** The protocol number of the agent's addresses. */
   readonly protocol: number
-  readonly ports: BridgePorts
+  linkSeen(link: LinkFacts): void
 }
 
 export function readNotifications(
@@ -41,7 +41,7 @@ export function readNotifications(
 
 function changeOf(
   message: Message,
-  { interner, filter, protocol, ports }: Vocabulary,
+  { interner, filter, protocol, linkSeen }: Vocabulary,
 ): KernelChange | undefined {
   const facts = readRoute(message)
   if (facts) {
@@ -54,7 +54,7 @@ function changeOf(
   if (bare) return bare
   const link = readLink(message)
   if (link) {
-    ports.observe(link)
+    linkSeen(link)
     const { ifindex, name } = link
     return link.removed
       ? { type: 'link-removed', ifindex, name }

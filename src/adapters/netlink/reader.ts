@@ -11,10 +11,11 @@ import type {
   UsageQuestion,
 } from '../../core/kernel/route.ts'
 import { routeText } from '../../core/kernel/route-text.ts'
+import type { LinkFacts } from '../../ports/links.ts'
 import { readAddress } from './address-message.ts'
 import { allOf, dump } from './dump.ts'
 import type { Interner } from './interner.ts'
-import { type LinkFacts, readLink, writeLinkQuestion } from './link-message.ts'
+import { readLink, writeLinkQuestion } from './link-message.ts'
 import type { Message } from './message.ts'
 import {
   type NeighbourFacts,

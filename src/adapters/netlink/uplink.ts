@@ -11,7 +11,7 @@ import {
 import { holds, type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type { Uplink, UplinkLack } from '../../core/kernel/uplink.ts'
 import { recordLimits } from '../../core/records/record.ts'
-import type { LinkFacts } from './link-message.ts'
+import type { LinkFacts } from '../../ports/links.ts'
 import type { KernelAddress, Reader } from './reader.ts'
 import { loopback } from './rtnetlink.ts'
 

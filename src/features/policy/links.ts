@@ -1,42 +1,42 @@
 /** Reads the ports of the bridge, and what is behind them: often while a new container has none, otherwise seldom. */
 
 import { existsSync } from 'node:fs'
-import type { LinkFacts } from '../../adapters/netlink/link-message.ts'
 import { solicit } from '../../adapters/netlink/neighbours.ts'
-import { macText, peerMacs } from '../../adapters/netlink/peer-macs.ts'
-import { dumpLinks, dumpNeighbours } from '../../adapters/netlink/reader.ts'
+import { macText, PortReader } from '../../adapters/netlink/port-reader.ts'
+import { dumpNeighbours } from '../../adapters/netlink/reader.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import { holds, type Prefix } from '../../core/ip/prefix.ts'
 import { isNameable } from '../../core/kernel/tables/table.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
+import type { LinkFacts } from '../../ports/links.ts'
 import { sharedRun } from '../../ports/shared-run.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import type { Links } from './core/ports.ts'
 
 const pauseMs = { min: 10, max: 10_000 }
-/** Containers seldom change their hardware addresses, and reading a hundred takes 10 ms. */
-const macsMs = 60_000
+/** Docker has usually made a container's port by then. */
+const portMs = 1_000
 /** A container's kernel answers at once. */
 const answerMs = 20
 
 export function followLinks(context: DaemonContext): { read(): void; close(): Promise<void> } {
-  const { config, operator, clock, deliver, wallMs } = context
+  const { config, operator, clock, deliver, wallMs, kernel } = context
   const socket = new RequestSocket(65_536)
+  const reader = new PortReader(socket, { clock, knownLinks: kernel.knownLinks })
   let cancel = (): void => {}
   let isClosed = false
   let askedAt = clock.now()
-  let macs = { byPort: new Map<number, string>(), readAt: askedAt }
   const read = sharedRun(async () => {
     if (isClosed) return
     const from = clock.now()
     const { ipam } = operator.view()
-    const own = { leases: ipam.leases(), subnets: ipam.subnets.map(({ prefix }) => prefix) }
+    const subnets = ipam.subnets.map(({ prefix }) => prefix)
+    const own = { leases: ipam.leases(), subnets, dueMs: wallMs() - portMs }
     let ageMs = from - askedAt
-    if (from >= macs.readAt + macsMs) macs = { byPort: new Map(), readAt: from }
     try {
-      const { links, unbound } = await readLinks(socket, config.bridge, own, macs.byPort)
+      const { links, unbound } = await readLinks({ socket, reader, name: config.bridge }, own)
       deliver({ type: 'links-read', links })
       if (links.bridge !== 'unfiltered') ageMs = Number.POSITIVE_INFINITY
       for (const { sinceMs } of unbound) ageMs = Math.min(ageMs, wallMs() - sinceMs, from - askedAt)
@@ -62,22 +62,34 @@ export function followLinks(context: DaemonContext): { read(): void; close(): Pr
   }
 }
 
-/** `macs`: the hardware addresses behind ports, by interface index. Gets those that it lacks. */
+interface LinkSources {
+  readonly socket: RequestSocket
+  readonly reader: PortReader
+  readonly name: string
+}
+
+/** `dueMs`: a container whose lease is older than this time should have its port. */
 async function readLinks(
-  socket: RequestSocket,
-  name: string,
-  { leases, subnets }: { leases: readonly Lease[]; subnets: readonly Prefix[] },
-  macs: Map<number, string>,
+  { socket, reader, name }: LinkSources,
+  {
+    leases,
+    subnets,
+    dueMs,
+  }: { leases: readonly Lease[]; subnets: readonly Prefix[]; dueMs: number },
 ): Promise<{ links: Links; unbound: Lease[] }> {
-  const all = await dumpLinks(socket)
-  const bridge = all.find((link) => link.name === name && link.kind === 'bridge')
-  const attached = all.filter((link) => link.master === bridge?.ifindex && isNameable(link.name))
-  const present = new Set(attached.map((link) => link.name))
   const taken = new Set(leases.map(({ port }) => port?.name))
+  // CNI makes the port before the lease, and Docker afterwards.
+  const isExpected = ({ port, mac, attachment, sinceMs }: Lease) =>
+    !port && mac !== '' && (attachment.door === 'cni' || sinceMs < dueMs)
+  const found = await reader.read({
+    bridge: name,
+    isSettled: (port) => taken.has(port.name),
+    expectedMacs: leases.filter(isExpected).map(({ mac }) => mac),
+  })
+  const { links: all, bridge, macs } = found
+  const attached = found.ports.filter((link) => isNameable(link.name))
+  const present = new Set(attached.map((link) => link.name))
   const unbound = leases.filter(({ port }) => !present.has(port?.name ?? ''))
-  // A runtime may set the hardware address after it has attached the port.
-  const unread = attached.filter((link) => !taken.has(link.name) || !macs.has(link.ifindex))
-  for (const [ifindex, mac] of await peerMacs(socket, unread)) macs.set(ifindex, mac)
   const unnamed = unbound.flatMap(({ mac, address }) => (mac === '' ? address : []))
   const elsewhere = all.filter(
     (link) => link.peer && !present.has(link.name) && isNameable(link.name),
@@ -93,9 +105,11 @@ async function readLinks(
       const mac = macs.get(link.ifindex)
       const addresses = behind.get(link.ifindex)
       return {
-        ...(addresses && { addresses }),
-        ...{ name: link.name, isVeth: link.kind === 'veth', ...(mac && { mac }) },
+        name: link.name,
+        isVeth: link.kind === 'veth',
         siblings: siblings.get(link.peer?.namespaceId)?.map((each) => each.name) ?? [],
+        ...(mac && { mac }),
+        ...(addresses && { addresses }),
       }
     }),
     answers:

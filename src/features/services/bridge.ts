@@ -1,11 +1,11 @@
 /** Reads which containers are on the bridge, and lets those of services call themselves. */
 
 import type { MessageWriter } from '../../adapters/netlink/message.ts'
-import { macText, peerMacs } from '../../adapters/netlink/peer-macs.ts'
-import { dumpLinks } from '../../adapters/netlink/reader.ts'
+import { macText, PortReader } from '../../adapters/netlink/port-reader.ts'
 import { linkAttribute, messageType } from '../../adapters/netlink/rtnetlink.ts'
 import type { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
+import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { BridgeFacts } from './core/services.ts'
 
 // From linux/if_link.h.
@@ -14,16 +14,20 @@ const hairpinMode = 4
 
 export class Bridge {
   readonly #socket: RequestSocket
+  readonly #reader: PortReader
   readonly #name: string
+  readonly #leases: () => readonly Lease[]
   /** The ports that have got hairpin mode. */
   #hairpins = new Set<number>()
   /** Docker's leases outlast a power cut, until dockerd runs again. */
   #absent: readonly string[]
 
-  constructor(socket: RequestSocket, name: string, leases: readonly Lease[]) {
+  constructor(socket: RequestSocket, { config, operator, clock, kernel }: DaemonContext) {
     this.#socket = socket
-    this.#name = name
-    const described = leases.filter(
+    this.#reader = new PortReader(socket, { clock, knownLinks: kernel.knownLinks })
+    this.#name = config.bridge
+    this.#leases = () => operator.view().ipam.leases()
+    const described = this.#leases().filter(
       ({ attachment, workload }) => attachment.door === 'docker' && workload,
     )
     this.#absent = described.map(({ mac }) => mac).filter(Boolean)
@@ -31,13 +35,16 @@ export class Bridge {
 
   /** With br_netfilter, a call from a container to itself must leave by the port where it came in. */
   async read(serving: readonly string[]): Promise<BridgeFacts> {
-    const links = await dumpLinks(this.#socket)
-    const bridge = links.find(({ name }) => name === this.#name)
-    const ports = bridge ? links.filter(({ master }) => master === bridge.ifindex) : []
-    const macs = await peerMacs(this.#socket, ports)
+    const leased = new Set(this.#leases().map(({ mac }) => mac))
+    const { bridge, macs } = await this.#reader.read({
+      bridge: this.#name,
+      isSettled: (_, mac) => leased.has(mac),
+      expectedMacs: serving.filter((mac) => mac !== ''),
+    })
     const present = new Set(macs.values())
     this.#absent = this.#absent.filter((mac) => !present.has(mac))
-    const wanted = [...macs].filter(([, mac]) => serving.includes(mac)).map(([ifindex]) => ifindex)
+    const isServing = new Set(serving)
+    const wanted = [...macs].filter(([, mac]) => isServing.has(mac)).map(([ifindex]) => ifindex)
     // A port may have gone meanwhile, so errors do not count.
     await this.#socket.askEach(
       wanted.filter((ifindex) => !this.#hairpins.has(ifindex)),

@@ -28,7 +28,7 @@ export async function run(context: DaemonContext): Promise<Running> {
     return sharedRun(() => task().then(() => report(undefined), report))
   }
   const socket = new RequestSocket(65_536)
-  const bridge = new Bridge(socket, config.bridge, view.ipam.leases())
+  const bridge = new Bridge(socket, context)
   let facts = await bridge.read([]).catch(() => ({ mac: '', absent: [] as readonly string[] }))
   deliver({
     type: 'services-loaded',

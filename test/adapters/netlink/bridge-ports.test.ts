@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { beforeEach, describe, it } from 'node:test'
 import { BridgePorts } from '../../../src/adapters/netlink/bridge-ports.ts'
-import type { LinkFacts } from '../../../src/adapters/netlink/link-message.ts'
+import type { LinkFacts } from '../../../src/ports/links.ts'
 
 describe('ports of a bridge', () => {
   let ports: BridgePorts

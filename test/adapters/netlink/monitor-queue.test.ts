@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { writeAddress } from '../../../src/adapters/netlink/address-message.ts'
-import { BridgePorts } from '../../../src/adapters/netlink/bridge-ports.ts'
 import { Interner } from '../../../src/adapters/netlink/interner.ts'
 import { readLink, writeLinkChange } from '../../../src/adapters/netlink/link-message.ts'
 import { MessageWriter, walkMessages } from '../../../src/adapters/netlink/message.ts'
@@ -112,14 +111,13 @@ function hopsOf(...messages: Buffer[]): GatewayProbe {
 
 function textsOf(news: News, watched: readonly string[] = []): string[] {
   const { protocol } = scope
-  const ports = new BridgePorts('')
   const filter = new ScopeFilter(byteScope(scope))
   for (const key of watched) filter.watch(key)
   return readNotifications(news.notifications, {
     interner: new Interner(),
     filter,
     protocol,
-    ports,
+    linkSeen: () => undefined,
   }).map(({ change, seq }) => {
     if (change.type === 'route-added' || change.type === 'route-removed') {
       const { prefix, target, owned } = change.route

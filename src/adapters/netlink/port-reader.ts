@@ -1,0 +1,112 @@
+/** Reads a bridge's ports, and the hardware addresses of the containers behind them. Only new ports cost time. */
+
+import type { Clock } from '../../ports/clock.ts'
+import type { LinkFacts, LinkMirror } from '../../ports/links.ts'
+import { readLink, writeLinkQuestion } from './link-message.ts'
+import { dumpLinks } from './reader.ts'
+import type { RequestSocket } from './socket.ts'
+
+/** Containers seldom change their hardware addresses, and reading a hundred takes 10 ms. */
+const rereadMs = 60_000
+/** A dump of this many links takes about a millisecond. */
+const dumpedMax = 64
+
+export interface Ports {
+  /** All links of the host. */
+  readonly links: readonly LinkFacts[]
+  readonly bridge: LinkFacts | undefined
+  readonly ports: readonly LinkFacts[]
+  /** By the index of a port. Lacks the containers that have gone meanwhile. */
+  readonly macs: ReadonlyMap<number, string>
+}
+
+export interface PortQuestion {
+  readonly bridge: string
+  /** True for a port that belongs to a lease. A runtime may still change any other. */
+  isSettled(port: LinkFacts, mac: string): boolean
+  /** Containers that should have a port by now. If one has none, the kernel may be ahead of its notifications. */
+  readonly expectedMacs: readonly string[]
+}
+
+export interface PortReaderDeps extends LinkMirror {
+  readonly clock: Pick<Clock, 'now'>
+}
+
+export class PortReader {
+  readonly #socket: RequestSocket
+  readonly #deps: PortReaderDeps
+  #macs = new Map<number, string>()
+  #readAt = Number.NEGATIVE_INFINITY
+
+  constructor(socket: RequestSocket, deps: PortReaderDeps) {
+    this.#socket = socket
+    this.#deps = deps
+  }
+
+  async read(question: PortQuestion): Promise<Ports> {
+    const now = this.#deps.clock.now()
+    if (now >= this.#readAt + rereadMs) {
+      this.#macs = new Map()
+      this.#readAt = now
+    }
+    const known = await this.#knownLinks(question)
+    const found = known && (await this.#portsAmong(known, question))
+    const present = new Set(question.expectedMacs.length > 0 ? found?.macs.values() : [])
+    if (found?.bridge && question.expectedMacs.every((mac) => present.has(mac))) return found
+    return this.#portsAmong(await dumpLinks(this.#socket), question)
+  }
+
+  /** Returns undefined if a dump is needed, or costs no more. */
+  async #knownLinks(question: PortQuestion): Promise<LinkFacts[] | undefined> {
+    const links = this.#deps.knownLinks() ?? []
+    const others = links.filter((link) => !this.#isSettled(link, question))
+    if (links.length <= dumpedMax || 2 * others.length > links.length) return undefined
+    // The kernel does not report that the other end of a veth has moved into a container.
+    const fresh = await this.#ask(others, ({ ifindex }) => ({ ifindex }))
+    const unsettled = new Set(others)
+    return links
+      .map((link) => (unsettled.has(link) ? fresh.get(link.ifindex) : link))
+      .filter((link) => link !== undefined)
+  }
+
+  async #portsAmong(links: readonly LinkFacts[], question: PortQuestion): Promise<Ports> {
+    const bridge = links.find(({ name, kind }) => name === question.bridge && kind === 'bridge')
+    const ports = links.filter(({ master }) => master === bridge?.ifindex)
+    const macs = new Map<number, string>()
+    const unread: LinkFacts[] = []
+    for (const port of ports) {
+      const mac = this.#macs.get(port.ifindex)
+      if (mac !== undefined && question.isSettled(port, mac)) macs.set(port.ifindex, mac)
+      else if (port.peer) unread.push(port)
+    }
+    for (const [ifindex, peer] of await this.#ask(unread, ({ peer }) => peer))
+      macs.set(ifindex, macText(peer.mac))
+    this.#macs = macs
+    return { links, bridge, ports, macs }
+  }
+
+  #isSettled(link: LinkFacts, question: PortQuestion): boolean {
+    const mac = this.#macs.get(link.ifindex)
+    return mac !== undefined && link.peer !== undefined && question.isSettled(link, mac)
+  }
+
+  /** Returns the answers by the index of each link. */
+  async #ask(
+    links: readonly LinkFacts[],
+    subjectOf: (link: LinkFacts) => Parameters<typeof writeLinkQuestion>[1],
+  ): Promise<Map<number, LinkFacts>> {
+    const answers = new Map<number, LinkFacts>()
+    await this.#socket.askEach(
+      links,
+      (writer, link) => writeLinkQuestion(writer, subjectOf(link)),
+      (message, { ifindex }) => {
+        const answer = readLink(message)
+        if (answer) answers.set(ifindex, answer)
+      },
+    )
+    return answers
+  }
+}
+
+export const macText = (mac: Uint8Array | string): string =>
+  (typeof mac === 'string' ? mac : Buffer.from(mac).toString('hex')).replace(/..(?!$)/g, '$&:')
