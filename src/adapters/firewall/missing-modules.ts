@@ -5,6 +5,7 @@
 
 import { existsSync } from 'node:fs'
 import { release } from 'node:os'
+import { joined } from '../../core/kernel/tables/parts.ts'
 import type { TableContents } from '../../core/kernel/tables/table.ts'
 import { lackText } from '../../core/text/kernel-modules.ts'
 import { attempt } from './program.ts'
@@ -74,5 +75,7 @@ async function isRefused({ family, chain }: Omit<Probe, 'use'>): Promise<boolean
   return outcome?.exitCode !== 0 && unknownToKernel.test(outcome?.stderr ?? '')
 }
 
-const textOf = ({ chains, frames }: TableContents): string =>
-  [...chains.flatMap(({ base = '', rules }) => [base, ...rules]), frames ? 'frames' : ''].join('\n')
+function textOf(contents: TableContents): string {
+  const lines = joined(contents).chains.flatMap(({ base = '', rules }) => [base, ...rules])
+  return [...lines, contents.frames ? 'frames' : ''].join('\n')
+}

@@ -1,6 +1,8 @@
 /** Keeps one nftables table in its wanted state. It trusts its last write until it learns of a foreign change. */
 
+import { joined, withoutCommonParts } from '../../core/kernel/tables/parts.ts'
 import type { Table, TableContents, TableObjects } from '../../core/kernel/tables/table.ts'
+import { memoized } from '../../core/step/memoized.ts'
 import { reasonOf } from '../../ports/thrown.ts'
 import { attempt, complaint, Refusal, run, unlessMissing, type Write } from './program.ts'
 import { changesOf, refillingTable, replacingTable, withCounts } from './table-script.ts'
@@ -46,7 +48,7 @@ export class KeptTable {
     const before = this.#written
     if (before && !this.needsRepair) {
       const changes = this.#script(wanted, (name, after, at) =>
-        changesOf(name, before[at] ?? after, after),
+        changesOf(name, ...withoutCommonParts(before[at] ?? after, after)),
       )
       if (changes === '') return 'as it was'
       if (!readsManyIntervals(changes, before)) {
@@ -57,8 +59,8 @@ export class KeptTable {
     }
     const altered = this.#altered
     // A set of 100,000 elements takes seconds to refill.
-    const intact = (this.#isInDoubt ? undefined : before)?.map(({ sets }) =>
-      sets.filter(({ name }) => !altered?.has(name)),
+    const intact = (this.#isInDoubt ? undefined : before)?.map((objects) =>
+      joined(objects).sets.filter(({ name }) => !altered?.has(name)),
     )
     // From here on, a change by another program needs another repair.
     this.#isInDoubt = false
@@ -78,8 +80,9 @@ export class KeptTable {
     marker: RegExp,
   ): Promise<void> {
     const listings = await Promise.all(this.#names.map(listObjects))
-    const counts = await Promise.all(wanted.map((objects, at) => this.#countsIn(objects, at)))
-    const refill = this.#script(wanted, (name, objects, at) => {
+    const whole = wanted.map(joined)
+    const counts = await Promise.all(whole.map((objects, at) => this.#countsIn(objects, at)))
+    const refill = this.#script(whole, (name, objects, at) => {
       const listing = listings[at]
       if (listing === undefined) return replacingTable(name, objects)
       return refillingTable(
@@ -92,7 +95,7 @@ export class KeptTable {
     await this.#commit(refill, wanted)
       .catch((thrown) => {
         unlessRefused(thrown)
-        const replace = this.#script(wanted, replacingTable)
+        const replace = this.#script(whole, replacingTable)
         if (replace === refill) throw thrown
         // Another program or an earlier run may have declared a set or chain differently.
         return this.#commit(replace, wanted)
@@ -139,13 +142,17 @@ const intervalsMax = 10_000
  * and starts again whenever another program commits meanwhile. A refill has no such command.
  */
 const readsManyIntervals = (script: string, tables: readonly TableObjects[]): boolean =>
-  /^\w+ element /m.test(script) &&
-  tables
-    .flatMap(({ sets }) => sets)
-    .reduce(
-      (sum, { type, elements }) => sum + (type.includes('interval') ? elements.length : 0),
-      0,
-    ) > intervalsMax
+  /^\w+ element /m.test(script) && intervalsInAll(tables) > intervalsMax
+
+const intervalsInAll = (all: readonly TableObjects[]): number =>
+  all.reduce((sum, objects) => sum + intervalsIn(objects), 0)
+
+const intervalsIn = memoized(({ sets, parts = [] }: TableObjects): number =>
+  sets.reduce(
+    (sum, { type, elements }) => sum + (type.includes('interval') ? elements.length : 0),
+    intervalsInAll(parts),
+  ),
+)
 
 /** Another script may succeed where nft refused one. If nft was killed or timed out, a longer one fares no better. */
 function unlessRefused(thrown: unknown): false {

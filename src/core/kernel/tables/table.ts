@@ -35,6 +35,11 @@ export interface TableObjects {
     readonly elements: readonly string[]
   }[]
   readonly chains: readonly TableChain[]
+  /**
+   * More objects, of which only new ones are compared with the kernel's. A part may add elements to the sets above, and
+   * have sets and chains of its own. No two parts have the same element, set or chain.
+   */
+  readonly parts?: readonly TableObjects[]
 }
 
 export interface TableChain {

@@ -5,6 +5,7 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import { contains, outermost } from '../../../core/ip/prefix.ts'
+import { inBlocks } from '../../../core/kernel/tables/parts.ts'
 import {
   families,
   ip,
@@ -15,9 +16,11 @@ import {
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
 import { admittingRules, client, gatewaySet, hostSet, server } from './admitting-rules.ts'
-import { framesOf, leasedSets } from './frame-rules.ts'
+import { framesOf, leasedSets, portRulesOf } from './frame-rules.ts'
+import type { NodeGateway } from './gateways.ts'
 import type { Group } from './groups.ts'
 import {
+  type Container,
   checked,
   type Layout,
   linkControl,
@@ -40,12 +43,21 @@ export const isolatedSet = (direction: DirectionName, v: Family): string =>
   `${direction}_isolated${v}`
 
 export function contentsOf(given: Layout): TableContents {
-  const sides = sidesOf(given)
-  const layout = sides.length > 0 ? { ...given, gateways: [...given.gateways, ...sides] } : given
-  const served = families.filter((v) => layout.pools.some(({ family }) => family === v))
-  const shared = new SharedObjects()
-  const filters = directions.map((direction) => filter(layout, direction, served, shared))
-  const parts = [sourceCheck(layout), shared, ...filters, sideTranslation(layout)]
+  // The chains that all packets pass name only these.
+  const unusual = given.containers.filter(
+    ({ side, routes, isHeld }) => side.addresses.length > 0 || routes?.length || isHeld,
+  )
+  const sides = sidesOf({ ...given, containers: unusual })
+  const layout = {
+    ...given,
+    containers: unusual,
+    gateways: sides.length > 0 ? [...given.gateways, ...sides] : given.gateways,
+  }
+  const served = servedIn(layout)
+  const isIsolated = (direction: DirectionName) =>
+    direction === 'ingress' || given.containers.some(({ egress }) => egress.rules)
+  const filters = directions.filter(isIsolated).flatMap((direction) => filter(layout, direction))
+  const translation = sideTranslation(layout)
   const gateways = layout.gateways.map(({ gateway }) => gateway)
   const addressSets = served.flatMap((v) => [
     {
@@ -55,37 +67,79 @@ export function contentsOf(given: Layout): TableContents {
     },
     { name: hostSet(v), type: `type ipv${v}_addr`, elements: textsIn(v, layout.hostAddresses) },
   ])
-  const withSides = (group: Group, v: Family): readonly string[] => {
-    const members = sides.flatMap(({ gateway, node }) => (group.has(node.text) ? gateway : []))
-    const more = textsIn(v, members)
-    return more.length > 0 ? [...new Set([...group.elements(v), ...more])] : group.elements(v)
-  }
-  const groupSets = layout.groups.flatMap((group) =>
-    served.map((v) => ({
-      name: `${group.name}_${v}`,
-      type: `type ipv${v}_addr${group.hasPorts ? ' . inet_service' : ''}`,
-      elements: withSides(group, v),
-    })),
-  )
+  const common = { ...layout, containers: [], groups: [], remote: [] }
+  // Pods share large policies, and are all classified again at each change.
+  const blocks =
+    layout.mode === 'projects'
+      ? blocksOfContainers(given.containers, common)
+      : [containerParts(given.containers, common)]
+  const groups = layout.groups.map((group) => groupPart(group, served, sides))
   return {
-    sets: [
-      ...groupSets,
-      ...addressSets,
-      ...leasedSets(layout),
-      ...parts.flatMap(({ sets }) => sets),
-    ],
-    chains: parts.flatMap(({ chains }) => chains),
-    frames: framesOf(layout),
+    sets: [...addressSets, ...containerParts([], common).packets.sets, ...translation.sets],
+    chains: [...sourceCheck(layout), ...filters, ...translation.chains],
+    parts: [...groups, ...blocks.map(({ packets }) => packets)],
+    frames: { ...framesOf(layout), parts: blocks.map(({ frames }) => frames) },
     marker: /goto from_bridge$/m,
     bridge: layout.bridge,
   }
 }
 
-function sourceCheck(layout: Layout): TableObjects {
+const servedIn = ({ pools }: Layout): Family[] =>
+  families.filter((v) => pools.some(({ family }) => family === v))
+
+/** Containers that share a port must be in one block, because they have elements in common. */
+const blocksOfContainers = inBlocks(
+  ({ port, addresses }: Container) => port?.name ?? addresses[0]?.text ?? '',
+  containerParts,
+)
+
+function containerParts(
+  containers: readonly Container[],
+  common: Layout,
+  block?: number,
+): Record<'packets' | 'frames', TableObjects> {
+  const layout = { ...common, containers }
+  const suffix = block === undefined ? '' : `${block}`
+  const shared = new SharedObjects(suffix)
+  const all = directions.map((direction) => isolationOf(layout, direction, shared))
+  return {
+    packets: {
+      sets: [...leasedSets(layout), ...[shared, ...all].flatMap(({ sets }) => sets)],
+      chains: [shared, ...all].flatMap(({ chains }) => chains),
+    },
+    frames: portRulesOf(layout, suffix),
+  }
+}
+
+/** By the version of a group. */
+const groupParts = new WeakMap<object, TableObjects>()
+
+function groupPart(
+  group: Group,
+  served: readonly Family[],
+  sides: readonly NodeGateway[],
+): TableObjects {
+  const known = sides.length === 0 && groupParts.get(group.version)
+  if (known) return known
+  const members = sides.flatMap(({ gateway, node }) => (group.has(node.text) ? gateway : []))
+  const sets = served.map((v) => {
+    const more = textsIn(v, members)
+    return {
+      name: `${group.name}_${v}`,
+      type: `type ipv${v}_addr${group.hasPorts ? ' . inet_service' : ''}`,
+      elements: more.length > 0 ? [...new Set([...group.elements(v), ...more])] : group.elements(v),
+    }
+  })
+  const part = { sets, chains: [] }
+  if (sides.length === 0) groupParts.set(group.version, part)
+  return part
+}
+
+function sourceCheck(layout: Layout): TableChain[] {
   const { bridge, uplink, pools } = layout
   const sides = sidesOf(layout).map(({ gateway }) => gateway)
   const notUplink = uplink !== '' && isNameable(uplink) ? ` iifname != "${uplink}"` : ''
-  const chains = [
+  return [
     {
       name: 'from_bridge',
       rules: [
@@ -115,16 +169,15 @@ function sourceCheck(layout: Layout): TableObjects {
       ],
     },
   ]
-  return { sets: [], chains }
 }
 
-function filter(
+function isolationOf(
   layout: Layout,
   direction: DirectionName,
-  served: readonly Family[],
   shared: SharedObjects,
 ): TableObjects {
-  const { own, peer, header } = ends[direction]
+  const { peer } = ends[direction]
+  const served = servedIn(layout)
   const isolated = layout.containers.filter((container) => container[direction].rules)
   const isolatedIn = (v: Family) =>
     isolated.flatMap((container) =>
@@ -143,7 +196,7 @@ function filter(
       elements: isolatedIn(v).map(({ text }) => text),
     },
   ])
-  const ofContainers = served.flatMap((v) => {
+  const chains = served.flatMap((v) => {
     const own = isolatedIn(v)
     const gateways = direction === 'ingress' ? layout.gateways : []
     const [pool = ''] = textsIn(v, layout.pools)
@@ -168,6 +221,12 @@ function filter(
       }),
     )
   })
+  return { sets, chains }
+}
+
+function filter(layout: Layout, direction: DirectionName): TableChain[] {
+  const { own, header } = ends[direction]
+  const served = servedIn(layout)
   const untracked = {
     name: `${direction}_untracked`,
     rules: [
@@ -184,8 +243,7 @@ function filter(
     `ct state invalid,untracked goto ${untracked.name}`,
   ]
   const base = 'type filter hook forward priority filter'
-  const chains = [...ofContainers, untracked, { name: direction, base, rules }]
-  return { sets, chains: direction === 'ingress' || isolated.length > 0 ? chains : [] }
+  return [untracked, { name: direction, base, rules }]
 }
 
 /**

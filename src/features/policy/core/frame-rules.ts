@@ -20,10 +20,46 @@ const pass = `meta mark set meta mark | ${checked} accept`
 const isExpected = (end: 'saddr' | 'daddr'): string[] =>
   families.map((v) => `ether ${end} . ${ip[v]} ${end} @expected${v}`)
 
+/** Needs only the containers that have routes or side addresses. `portRulesOf` has the rest. */
 export function framesOf(layout: Layout): TableObjects {
+  const { trusted, remote, reserved, subnets } = layout
+  const others = trusted.map((name) => `"${name}"`)
+  const { sets } = portRulesOf({ ...layout, containers: [] }, '')
   return {
-    sets: [...setsOf(layout), ...leasedSets(layout)],
+    sets: [
+      ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
+      set('trusted', 'ifname', others),
+      ...families.flatMap((v) => sideSets(layout, v)),
+      // For these destinations, a side address counts as the container's own.
+      ...prefixSets({
+        remote: reserved.length > 0 ? outermost([...remote, ...reserved, ...subnets]) : remote,
+      }),
+    ],
     chains: [...sending(layout), ...delivering(layout)],
+  }
+}
+
+/** Returns the part of the table for some containers. `suffix` keeps its chain apart from those of the others. */
+export function portRulesOf(layout: Layout, suffix: string): TableObjects {
+  const advertised = [
+    ...layout.containers.flatMap(({ port, addresses }) =>
+      port ? addresses.map((address) => ({ port: port.name, prefix: hostPrefix(address) })) : [],
+    ),
+    ...routesOf(layout).filter(({ pools }) => pools.length === 0),
+  ].filter(({ prefix }) => prefix.family === 6)
+  const name = `advertised${suffix}`
+  // nft 1.0.2 cannot look up the target, which is at bit 64, in a set.
+  const rules = advertised.map(
+    ({ port, prefix }) => `iifname "${port}" @th,64,128 ${bitsText(prefix)} return`,
+  )
+  const advertisers = advertised.map(({ port }) => `"${port}" : goto ${name}`)
+  return {
+    sets: [
+      ...portSets(layout),
+      ...leasedSets(layout),
+      set('advertisers', 'ifname : verdict', advertisers),
+    ],
+    chains: rules.length > 0 ? [{ name, rules: [...rules, 'drop'] }] : [],
   }
 }
 
@@ -34,15 +70,33 @@ export const leasedSets = ({ containers }: Layout): TableObjects['sets'] =>
     elements: containers.flatMap(({ addresses }) => textsIn(v, addresses)),
   }))
 
-function setsOf({ containers, trusted, remote, reserved, subnets }: Layout): TableObjects['sets'] {
-  const pinned = containers.flatMap(({ port, ...rest }) =>
-    port ? { ...rest, port: `"${port.name}"`, mac: port.mac } : [],
+const set = (name: string, type: string, elements: readonly string[]) => ({
+  name,
+  type: `type ${type}`,
+  elements: [...new Set(elements)],
+})
+
+function sideSets({ containers }: Layout, v: Family): TableObjects['sets'] {
+  const sides = containers.flatMap(({ port, side }) =>
+    port ? textsIn(v, side.addresses).map((address) => ({ address, ports: side.ports })) : [],
   )
-  const set = (name: string, type: string, elements: readonly string[]) => ({
-    name,
-    type: `type ${type}`,
-    elements: [...new Set(elements)],
-  })
+  const sources = sides.flatMap(({ address, ports }) =>
+    ports.map((port) => `"${port}" . ${address}`),
+  )
+  return [
+    set(
+      `sides${v}`,
+      `ipv${v}_addr`,
+      sides.map(({ address }) => address),
+    ),
+    set(`side_sources${v}`, `ifname . ipv${v}_addr`, sources),
+  ]
+}
+
+function portSets({ containers, trusted }: Layout): TableObjects['sets'] {
+  const pinned = containers.flatMap(({ port, addresses, ingress, egress }) =>
+    port ? { addresses, ingress, egress, port: `"${port.name}"`, mac: port.mac } : [],
+  )
   const ports = (all: typeof pinned) => all.map(({ port }) => port)
   const expected = containers.flatMap(({ expectedMac, addresses }) =>
     expectedMac ? addresses.map((address) => ({ ...address, mac: expectedMac })) : [],
@@ -51,11 +105,6 @@ function setsOf({ containers, trusted, remote, reserved, subnets }: Layout): Tab
   const ofFamily = (v: Family) => {
     const own = pinned.flatMap(({ port, mac, addresses }) =>
       textsIn(v, addresses).map((address) => ({ port, mac, address })),
-    )
-    const others = pinned.flatMap(({ side }) =>
-      textsIn(v, side.addresses).flatMap((address) =>
-        side.ports.map((port) => `"${port}" . ${address}`),
-      ),
     )
     const type = `ipv${v}_addr`
     return [
@@ -74,18 +123,15 @@ function setsOf({ containers, trusted, remote, reserved, subnets }: Layout): Tab
         `ether_addr . ${type}`,
         expected.flatMap(({ family, mac, text }) => (family === v ? `${mac} . ${text}` : [])),
       ),
-      set(
-        `sides${v}`,
-        type,
-        pinned.flatMap(({ side }) => textsIn(v, side.addresses)),
-      ),
-      set(`side_sources${v}`, `ifname . ${type}`, others),
     ]
   }
   return [
     set('pinned', 'ifname', ports(pinned)),
-    set('trusted', 'ifname', others),
-    set('known', 'ifname', [...ports(pinned), ...others]),
+    set(
+      'known',
+      'ifname',
+      ports(pinned).filter((port) => !others.includes(port)),
+    ),
     set('ingress_isolated', 'ifname', ports(pinned.filter(({ ingress }) => ingress.rules))),
     set('egress_isolated', 'ifname', ports(pinned.filter(({ egress }) => egress.rules))),
     set(
@@ -94,32 +140,15 @@ function setsOf({ containers, trusted, remote, reserved, subnets }: Layout): Tab
       pinned.map(({ port, mac }) => `${port} . ${mac}`),
     ),
     ...families.flatMap(ofFamily),
-    // For these destinations, a side address counts as the container's own.
-    ...prefixSets({
-      remote: reserved.length > 0 ? outermost([...remote, ...reserved, ...subnets]) : remote,
-    }),
   ]
 }
 
 function sending(layout: Layout): TableChain[] {
   const routes = routesOf(layout)
-  const advertised = [
-    ...layout.containers.flatMap(({ port, addresses }) =>
-      port ? addresses.map((address) => ({ port: port.name, prefix: hostPrefix(address) })) : [],
-    ),
-    ...routes.filter(({ pools }) => pools.length === 0),
-  ].filter(({ prefix }) => prefix.family === 6)
   return [
     {
       name: 'advertisement',
-      // nft 1.0.2 cannot look up the target, which is at bit 64, in a set.
-      rules: [
-        '@th,64,16 0xfe80 return',
-        ...advertised.map(
-          ({ port, prefix }) => `iifname "${port}" @th,64,128 ${bitsText(prefix)} return`,
-        ),
-        'drop',
-      ],
+      rules: ['@th,64,16 0xfe80 return', 'iifname vmap @advertisers', 'drop'],
     },
     {
       name: 'other_source',

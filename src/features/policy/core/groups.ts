@@ -10,15 +10,29 @@ export class Groups {
   #byText = new Map<string, Group>()
   #used = new Map<string, Group>()
   readonly #names = new Set<string>()
+  readonly #holds = new WeakMap<Group, number>()
 
   /** Equal texts mean the same members. `hasPorts`: the elements are addresses with a port. */
   use(text: string, { hasPorts = false } = {}): Group {
-    const group =
-      this.#used.get(text) ??
-      this.#byText.get(text) ??
-      new Group({ text, hasPorts, name: freeName('group', fnv1a(text), this.#names) }, this)
+    const group = this.#used.get(text) ?? this.#byText.get(text) ?? this.#create(text, { hasPorts })
     this.#used.set(text, group)
     return group
+  }
+
+  /** Like `use`, but the group stays until each call is matched by one of `release`. Not to be mixed with `settle`. */
+  hold(text: string): Group {
+    const group = this.#byText.get(text) ?? this.#create(text, { hasPorts: false })
+    this.#byText.set(text, group)
+    this.#holds.set(group, (this.#holds.get(group) ?? 0) + 1)
+    return group
+  }
+
+  release(group: Group): void {
+    const holds = (this.#holds.get(group) ?? 0) - 1
+    this.#holds.set(group, holds)
+    if (holds > 0) return
+    this.#byText.delete(group.text)
+    this.#names.delete(group.name)
   }
 
   /** Keeps only the groups that were used since the last call. Returns the new ones, which are still empty. */
@@ -42,6 +56,10 @@ export class Groups {
   all(): Iterable<Group> {
     return this.#byText.values()
   }
+
+  #create(text: string, { hasPorts }: Pick<Group, 'hasPorts'>): Group {
+    return new Group({ text, hasPorts, name: freeName('group', fnv1a(text), this.#names) }, this)
+  }
 }
 
 export class Group {
@@ -51,6 +69,8 @@ export class Group {
   /** Its name in the kernel. */
   readonly name: string
   readonly hasPorts: boolean
+  /** Another object after each change. */
+  version: object = {}
   readonly #groups: Groups
   readonly #sets = { 4: new Set<string>(), 6: new Set<string>() }
   readonly #lists: Record<Family, readonly string[] | undefined> = { 4: [], 6: [] }
@@ -90,6 +110,7 @@ export class Group {
 
   #changed(element: string): void {
     this.#lists[familyOf(element)] = undefined
+    this.version = {}
     this.#groups.revision += 1
   }
 }

@@ -23,6 +23,12 @@ export class SharedObjects implements TableObjects {
   readonly chains: TableChain[] = []
   readonly #byText = new Map<string, string>()
   readonly #names = new Set<string>()
+  readonly #suffix: string
+
+  /** `suffix` follows each kind, and keeps the names of several collections apart. */
+  constructor(suffix: string) {
+    this.#suffix = suffix
+  }
 
   /** Returns its name. */
   set(kind: string, { type, elements, text, hash }: SetContents): string {
@@ -44,7 +50,7 @@ export class SharedObjects implements TableObjects {
   }
 
   #add(kind: string, text: string, hash: number): string {
-    const name = freeName(kind, hash, this.#names)
+    const name = freeName(kind + this.#suffix, hash, this.#names)
     this.#byText.set(text, name)
     return name
   }

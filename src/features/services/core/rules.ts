@@ -3,6 +3,7 @@
 import { type PortRange, rangeText } from '../../../core/addresses/label-text.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
+import { inBlocks } from '../../../core/kernel/tables/parts.ts'
 import {
   ip,
   type TableChain,
@@ -39,11 +40,11 @@ interface LanLayout {
 export const checkDscp = 0x37
 
 export function contentsOf(layout: Layout): TableContents {
-  const parts = layout.families.map((v) => familyOf(layout, v))
+  const ofFamilies = layout.families.map((v) => familyOf(layout, v))
   const chain = (name: keyof Rules, base: string, as: string = name): TableChain => ({
     name: as,
     base: `type ${base}`,
-    rules: parts.flatMap(({ rules }) => rules[name]),
+    rules: ofFamilies.flatMap(({ rules }) => rules[name]),
   })
   const chains: TableChain[] = [
     // Errors by ICMP are rate-limited. A reset for an invalid packet would end a sound connection.
@@ -51,7 +52,7 @@ export function contentsOf(layout: Layout): TableContents {
       name: 'refuse',
       rules: ['ct state invalid drop', 'meta l4proto tcp reject with tcp reset', 'reject'],
     },
-    ...parts.flatMap((part) => part.chains),
+    ...ofFamilies.flatMap((each) => each.chains),
     ...['prerouting', 'output'].flatMap((hook) => [
       // The first translation of a flow wins, so these come before those of published ports.
       chain('destination', `nat hook ${hook} priority -105`, hook),
@@ -63,8 +64,9 @@ export function contentsOf(layout: Layout): TableContents {
     chain('leaving', 'filter hook output priority -310'),
   ]
   return {
-    sets: parts.flatMap(({ sets }) => sets),
+    sets: ofFamilies.flatMap(({ sets }) => sets),
     chains: chains.filter(({ rules }) => rules.length > 0),
+    parts: ofFamilies.flatMap((each) => each.parts ?? []),
     frames: framesOf(layout),
     marker: /vmap @services[46]$/m,
     bridge: layout.bridge,
@@ -85,14 +87,13 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
   const isHere = ({ address }: { address: Address }) => address.family === v
   const [spreads, lan] = [layout.spreads.filter(isHere), layout.lan.filter(isHere)]
   const [type, to, from] = [`ipv${v}_addr`, `${ip[v]} daddr`, `${ip[v]} saddr`]
-  const backends = textsIn(v, layout.backends)
+  const backends = layout.backends.filter(({ family }) => family === v)
   const sides = new Map(
     layout.sides.flatMap(([side, own]) => (side.family === v ? [[side.text, own.text]] : [])),
   )
-  const selves = [
-    ...backends.map((text) => [text, text]),
-    ...[...sides].filter(([, own]) => backends.includes(own)),
-  ]
+  const serving = new Set(sides.size > 0 ? textsIn(v, backends) : [])
+  const sideHairpins = [...sides].flatMap((pair) => (serving.has(pair[1]) ? pair.join(' . ') : []))
+  const calls = blocksOfCalls(layout.localCalls.filter(isHere), v)
   const set = (name: string, key: string, elements: readonly string[]) => ({
     name: `${name}${v}`,
     type: key,
@@ -101,17 +102,9 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
   const drawing = spreadObjects(spreads, v)
   const sets = [
     set('ranges', `type ${type}; flags interval`, textsIn(v, layout.ranges)),
-    set(
-      'services',
-      `type ${type} : verdict`,
-      spreads.map(({ address, verdict }) => `${address.text} : ${verdict}`),
-    ),
     ...drawing.sets,
-    set(
-      'hairpin',
-      `type ${type} . ${type}`,
-      selves.map((pair) => pair.join(' . ')),
-    ),
+    hairpinSet(v, sideHairpins),
+    hostCallMap(v, []),
     set(
       'sides',
       `type ${type} : ${type}`,
@@ -123,12 +116,14 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
       lan.map(({ address }) => address.text),
     ),
   ]
-  const local = { name: `local${v}`, rules: layout.localCalls.filter(isHere).flatMap(localRules) }
+  const local = { name: `local${v}`, rules: calls.flatMap(({ rules }) => rules) }
+  const hasHostCalls = calls.some(({ part }) => part.sets[0]?.elements.length)
   const ifLan = <T>(...all: T[]): T[] => (lan.length > 0 ? all : [])
   const { icmp, redirect, noWay } = icmpWords[v]
   const rules = {
     destination: [
       ...(local.rules.length > 0 ? [`${to} @ranges${v} jump ${local.name}`] : []),
+      ...(hasHostCalls ? [`iif 0 dnat ${ip[v]} to ${to} map @host_calls${v}`] : []),
       `${to} vmap @services${v}`,
       ...ifLan(`${to} @lan${v} fib daddr type local goto lan${v}`),
     ],
@@ -153,8 +148,55 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
       `${ip[v]} dscp ${checkDscp} oifname "${layout.bridge}" tcp flags == ack drop`,
     ],
   }
-  return { sets, chains: [...drawing.chains, local, ...ifLan(...lanChains(lan, v))], rules }
+  return {
+    sets,
+    chains: [...drawing.chains, local, ...ifLan(...lanChains(lan, v))],
+    parts: [
+      ...(drawing.parts ?? []),
+      ...blocksOfHairpins(backends, v),
+      ...calls.map(({ part }) => part),
+    ],
+    rules,
+  }
 }
+
+const hairpinSet = (v: Family, elements: readonly string[]) => ({
+  name: `hairpin${v}`,
+  type: `type ipv${v}_addr . ipv${v}_addr`,
+  elements,
+})
+
+const blocksOfHairpins = inBlocks(
+  ({ text }: Address) => text,
+  (backends, v: Family): TableObjects => ({
+    sets: [
+      hairpinSet(
+        v,
+        backends.map(({ text }) => `${text} . ${text}`),
+      ),
+    ],
+    chains: [],
+  }),
+)
+
+const hostCallMap = (v: Family, calls: readonly LocalCall[]) => ({
+  name: `host_calls${v}`,
+  type: `type ipv${v}_addr : ipv${v}_addr`,
+  elements: calls.map(({ address, targets }) => `${address.text} : ${targets[0]?.text}`),
+})
+
+/** The usual call needs only an element of a map, which costs the same however many there are. */
+const blocksOfCalls = inBlocks(
+  ({ address }: LocalCall) => address.text,
+  (calls, v: Family) => {
+    const isUsual = ({ caller, except, targets }: LocalCall) =>
+      caller === 'host' && except.length === 0 && targets.length === 1
+    return {
+      part: { sets: [hostCallMap(v, calls.filter(isUsual))], chains: [] },
+      rules: calls.filter((call) => !isUsual(call)).flatMap(localRules),
+    }
+  },
+)
 
 function lanChains(lan: readonly LanLayout[], v: Family): TableChain[] {
   const forwards = lan
@@ -215,4 +257,4 @@ function framesOf({ families, backends, subnets, mac }: Layout): TableObjects {
 }
 
 const textsIn = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
-  all.flatMap(({ family, text }) => (family === v ? text : []))
+  all.filter(({ family }) => family === v).map(({ text }) => text)

@@ -4,6 +4,7 @@
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
+import { inBlocks } from '../../../core/kernel/tables/parts.ts'
 import { ip, type TableChain, type TableObjects } from '../../../core/kernel/tables/table.ts'
 
 /** Where one address leads, with its parts of the table, which are computed only when it changes. */
@@ -35,23 +36,47 @@ export function spreadOf(address: Address, targets: readonly Address[]): Spread 
 }
 
 export function spreadObjects(spreads: readonly Spread[], v: Family): TableObjects {
-  const maps: string[][] = []
-  for (const { elements } of spreads) {
-    for (const [at, element] of elements.entries()) {
-      maps[at] ??= []
-      maps[at].push(element)
-    }
+  const blocks = blocksOfSpreads(spreads, v)
+  const counts = [...new Set(blocks.flatMap((block) => block.counts))].sort((a, b) => a - b)
+  const maps = Array.from({ length: Math.max(0, ...counts) }, (_, at) => backendMap(v, at, []))
+  const lookups = maps.map(({ name }) => `dnat ${ip[v]} to ${ip[v]} daddr map @${name}`)
+  return {
+    sets: [serviceMap(v, []), ...maps],
+    chains: counts.map((count) => ({
+      name: pickChain(v, count),
+      rules: draw(lookups.slice(0, count)),
+    })),
+    parts: blocks.map(({ part }) => part),
   }
-  const type = `type ipv${v}_addr : ipv${v}_addr`
-  const sets = maps.map((elements, at) => ({ name: `backends${v}_${at}`, type, elements }))
-  const lookups = sets.map(({ name }) => `dnat ${ip[v]} to ${ip[v]} daddr map @${name}`)
-  const counts = new Set(spreads.map(({ elements }) => elements.length).filter(Boolean))
-  const picks = [...counts].map((count) => ({
-    name: pickChain(v, count),
-    rules: draw(lookups.slice(0, count)),
-  }))
-  return { sets, chains: [...picks, ...spreads.flatMap(({ chain }) => chain ?? [])] }
 }
+
+const blocksOfSpreads = inBlocks(
+  ({ address }: Spread) => address.text,
+  (spreads, v: Family) => {
+    const counts = [...new Set(spreads.map(({ elements }) => elements.length).filter(Boolean))]
+    const maps = Array.from({ length: Math.max(0, ...counts) }, (_, at) =>
+      backendMap(
+        v,
+        at,
+        spreads.flatMap(({ elements }) => elements[at] ?? []),
+      ),
+    )
+    const chains = spreads.flatMap(({ chain }) => chain ?? [])
+    return { counts, part: { sets: [serviceMap(v, spreads), ...maps], chains } }
+  },
+)
+
+const serviceMap = (v: Family, spreads: readonly Spread[]) => ({
+  name: `services${v}`,
+  type: `type ipv${v}_addr : verdict`,
+  elements: spreads.map(({ address, verdict }) => `${address.text} : ${verdict}`),
+})
+
+const backendMap = (v: Family, position: number, elements: readonly string[]) => ({
+  name: `backends${v}_${position}`,
+  type: `type ipv${v}_addr : ipv${v}_addr`,
+  elements,
+})
 
 export const drawAmong = (targets: readonly Address[]): string[] =>
   draw(targets.map(({ family, text }) => `dnat ${ip[family]} to ${text}`))

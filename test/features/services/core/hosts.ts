@@ -2,6 +2,7 @@
 
 import { containerNaming } from '../../../../src/core/addresses/naming.ts'
 import type { Workload } from '../../../../src/core/addresses/workload.ts'
+import { joined } from '../../../../src/core/kernel/tables/parts.ts'
 import type { Problem } from '../../../../src/core/note.ts'
 import { mixedHash } from '../../../../src/core/text/fnv1a.ts'
 import { partWith } from '../../../../src/features/services/core/services.ts'
@@ -84,7 +85,8 @@ export const addressIn = (host: Host, name: string): string | undefined =>
 
 /** Returns where the host's last rules lead the address, or undefined if they do not know it. */
 export function targetsIn(host: Host, address: string | undefined): string[] | undefined {
-  const { sets = [], chains = [] } = host.desired(servicesTable).at(-1)?.contents ?? {}
+  const { contents = { sets: [], chains: [] } } = host.desired(servicesTable).at(-1) ?? {}
+  const { sets, chains } = joined(contents)
   const valueIn = (map: string) =>
     sets
       .find(({ name }) => name === map)

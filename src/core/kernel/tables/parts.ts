@@ -1,0 +1,58 @@
+/**
+ * Splits the contents of a large table into parts, so that one more container costs the rules of a few dozen, and not
+ * those of all.
+ */
+
+import { isEqual } from '../../step/equal.ts'
+import { gathered, memoized } from '../../step/memoized.ts'
+import { mixedHash } from '../../text/fnv1a.ts'
+import type { TableObjects } from './table.ts'
+
+const blockCount = 32
+
+/** Returns the same objects without parts. A part's chains come first, because the others may lead to them. */
+export function joined(objects: TableObjects): TableObjects {
+  const { parts = [] } = objects
+  if (parts.length === 0) return objects
+  const all = gathered([objects, ...parts], ({ sets }) => sets)
+  const sets = [...Map.groupBy(all, ({ name }) => name).values()].flatMap(([first, ...others]) =>
+    first && others.length > 0
+      ? { ...first, elements: gathered([first, ...others], ({ elements }) => elements) }
+      : (first ?? []),
+  )
+  return { sets, chains: gathered([...parts, objects], ({ chains }) => chains) }
+}
+
+/** Returns both versions of a table, joined without the parts that they have in common. */
+export function withoutCommonParts(
+  before: TableObjects,
+  after: TableObjects,
+): [before: TableObjects, after: TableObjects] {
+  const removed = new Set(before.parts)
+  const added = (after.parts ?? []).filter((part) => !removed.delete(part))
+  return [joined({ ...before, parts: [...removed] }), joined({ ...after, parts: added })]
+}
+
+/**
+ * Returns a function that spreads items over blocks by their keys, and calls `derive` for each block. A block keeps its
+ * result for as long as its items are the same objects, and `inputs` is equal. Items must be immutable.
+ */
+export function inBlocks<Item extends object, Inputs, Result>(
+  keyOf: (item: Item) => string,
+  derive: (items: readonly Item[], inputs: Inputs, block: number) => Result,
+): (items: readonly Item[], inputs: Inputs) => Result[] {
+  const blockOf = memoized((item: Item) => mixedHash(keyOf(item)) % blockCount)
+  /** By the first item of a block. */
+  const known = new WeakMap<Item, { items: readonly Item[]; inputs: Inputs; result: Result }>()
+  return (all, inputs) =>
+    [...Map.groupBy(all, blockOf)].map(([block, items]) => {
+      const first = items[0] as Item
+      const old = known.get(first)
+      const isSame =
+        old?.items.length === items.length && items.every((item, at) => item === old.items[at])
+      if (old && isSame && isEqual(old.inputs, inputs)) return old.result
+      const result = derive(items, inputs, block)
+      known.set(first, { items, inputs, result })
+      return result
+    })
+}
