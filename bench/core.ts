@@ -8,6 +8,7 @@ import type { Effect, StoredState } from '../src/core/effect.ts'
 import type { Event } from '../src/core/event.ts'
 import type { NodeId } from '../src/core/records/record.ts'
 import { describeBase } from '../src/messages/catalogue.ts'
+import { hashText } from '../src/wire/lists.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { cluster, pools, recordOf, unsigned } from './records.ts'
 
@@ -125,6 +126,7 @@ const config: CoreConfig = {
   cluster,
   software: 'bench',
   seal: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
+  hash: hashText,
   health: { describe: describeBase, seal: () => new Uint8Array(), open: () => undefined },
   wallOffsetMs: 0,
   pools,

@@ -2,8 +2,11 @@
 
 import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { neighbours } from '../src/core/gossip/overlay.ts'
+import { address } from '../src/core/ip/address.ts'
 import { type Pool, subnetAt } from '../src/core/ip/pool.ts'
+import { emptyList, type PagedList, withLines } from '../src/core/lists/pages.ts'
 import type { Entry, NodeRecord } from '../src/core/records/record.ts'
+import { hashText } from '../src/wire/lists.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../src/wire/signature.ts'
 import { recordOf, seedOf } from './records.ts'
 
@@ -18,6 +21,8 @@ export interface CrowdShape {
   readonly real?: number
   /** Containers with a name on each played node. */
   readonly names?: number
+  /** Each has a second name inside its project. */
+  readonly hasAliases?: boolean
   /** Services in the cluster, each with a container on three played nodes. */
   readonly services?: number
   /** How often a tenth of the hosts can be lost and return. */
@@ -37,6 +42,8 @@ export class CrowdNodes {
   readonly neighbours: readonly number[]
   /** Indexes of the played nodes that an outage takes. */
   readonly lost: readonly number[]
+
+  readonly #lists = new Map<number, ReadonlyMap<string, PagedList>>()
 
   constructor(shape: CrowdShape) {
     const { size, real = 1 } = shape
@@ -79,37 +86,55 @@ export class CrowdNodes {
   /** The record of a played node. */
   entry(index: number, more: Partial<NodeRecord> = {}): Entry<NodeRecord> {
     const keys = this.#keysOf(index)
-    const address = playedAddress(index)
+    const place = playedAddress(index)
     const prefix = subnetAt(this.pool, BigInt(index))
-    const names = Array.from(
-      { length: this.shape.names ?? 0 },
-      (_, at) => `${prefix.text.replace(/0\/\d+$/, `${at + 2}`)} ${nameOf(index, at)}`,
-    ).join('\n')
-    const services = Array.from({ length: 3 * (this.shape.services ?? 0) }, (_, at) => at)
-      .filter((at) => at % this.played.length === index)
-      .map((at, own) => {
-        const [service, address] = [
-          Math.floor(at / 3),
-          prefix.text.replace(/0\/\d+$/, `${own + 2}`),
-        ]
-        return `api/p${service} @${serviceAddressOf(service)},1700000000 #p${service}-api-1 +${address}`
-      })
-      .join('\n')
+    const lists = [...this.listsOf(index)].map(([name, { root }]) => ({
+      name,
+      root,
+      added: '',
+      removed: '',
+    }))
     const record = recordOf(index, {
       origin: keys.id,
-      nextHops: [addressOf(address)],
-      addresses: [`/ip4/${address}/tcp/${port}`],
+      nextHops: [addressOf(place)],
+      addresses: [`/ip4/${place}/tcp/${port}`],
       pools: [this.pool],
       claims: [{ prefix, fence: 0, state: 'confirmed', used: true, confirmedAtMs: 1.7e12 }],
       bootedAtMs: 1.7e12,
       moves: 0,
       tunnel: { port: 4_790, isAlways: false, hasGateway: true },
       paths: { probePort: port, mtu: 1_500, publicAddresses: [], alternates: [] },
-      ...(names && { extensions: [['names', names] as const] }),
-      ...(this.shape.services && { extensions: [['services', services] as const] }),
+      lists,
       ...more,
     })
     return sealer(keys)(record)
+  }
+
+  /** The lists of a played node, by name. */
+  listsOf(index: number): ReadonlyMap<string, PagedList> {
+    const known = this.#lists.get(index)
+    if (known) return known
+    const { names = 0, services = 0, hasAliases } = this.shape
+    const { first } = subnetAt(this.pool, BigInt(index))
+    const addressAt = (at: number) => address(4, first + BigInt(at + 2)).text
+    const ofNames = Array.from({ length: names }, (_, at) => {
+      const alias = hasAliases ? ` service-${at}.project${index}` : ''
+      return `${addressAt(at)} ${nameOf(index, at)}${alias}`
+    })
+    const ofServices = Array.from({ length: 3 * services }, (_, at) => at)
+      .filter((at) => at % this.played.length === index)
+      .flatMap((at, own) => {
+        const service = Math.floor(at / 3)
+        return [
+          `api/p${service} @${serviceAddressOf(service)},1700000000`,
+          `api/p${service},${addressAt(own)} #p${service}-api-1 +${addressAt(own)}`,
+        ]
+      })
+    const lists = new Map<string, PagedList>()
+    if (names > 0) lists.set('names', withLines(emptyList, ofNames, hashText))
+    if (services > 0) lists.set('services', withLines(emptyList, ofServices, hashText))
+    this.#lists.set(index, lists)
+    return lists
   }
 
   #keysOf(index: number): KeyPair {

@@ -21,6 +21,7 @@ import {
   answerWant,
   probe,
 } from '../src/core/gossip/anti-entropy.ts'
+import { answerPages } from '../src/core/lists/page-exchange.ts'
 import type { Entry, NodeId } from '../src/core/records/record.ts'
 import { RecordMap } from '../src/core/records/record-map.ts'
 import { type SyncMessage, syncLimits } from '../src/core/sync-message.ts'
@@ -43,6 +44,7 @@ const [players = 0, player = 0] = process.argv.slice(3).map(Number)
 const { size, outages = 0 } = nodes.shape
 /** Signed ahead, because the players share the cores with the agent. */
 const bursts = Array.from({ length: outages }, (_, at) => nodes.outage(at + 1)).flat()
+const indexes = new Map(nodes.played.map(({ id }, index) => [id, index]))
 const records = new RecordMap(0)
 /** By their place among all neighbours. */
 const transports = new Map<number, Transport>()
@@ -118,6 +120,8 @@ function answers(message: SyncMessage, index: number): SyncMessage[] {
   switch (message.type) {
     case 'survey':
       return healthOfShare(message.query, nodes.neighbours.indexOf(index))
+    case 'want-pages':
+      return [answerPages(message, (node, name) => nodes.listsOf(indexes.get(node) ?? 0).get(name))]
     case 'probe':
       return [answerProbe(records, message.root)]
     case 'buckets':

@@ -14,6 +14,7 @@ import { systemClock } from '../src/ports/system-clock.ts'
 import { AgentOperator } from '../src/runtime/agent-operator.ts'
 import { EffectRunner } from '../src/runtime/effect-runner.ts'
 import { EventLoop } from '../src/runtime/event-loop.ts'
+import { hashText } from '../src/wire/lists.ts'
 import type { Reconcile } from './fib-writer.ts'
 import { cluster, pools, recordOf, unsigned } from './records.ts'
 
@@ -147,6 +148,7 @@ function agentOn(kernel: Kernel, entries: ReturnType<typeof entriesOf>) {
     store: {
       persistOwn: () => Promise.resolve(),
       persistKnown: () => Promise.resolve(),
+      persistLists: () => Promise.resolve(),
     },
     probes: { send: () => undefined },
     containers: { inspect: () => Promise.resolve([]) },
@@ -188,6 +190,7 @@ const config: CoreConfig = {
   cluster,
   software: 'bench',
   seal: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
+  hash: hashText,
   health: { describe: describeBase, seal: () => new Uint8Array(), open: () => undefined },
   wallOffsetMs: Date.now() - systemClock.now(),
   pools,

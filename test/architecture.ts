@@ -13,6 +13,7 @@ const floors = [
   'step',
   'kernel',
   'records',
+  'lists',
   'admission',
   'liveness',
   'claims',
@@ -24,7 +25,7 @@ const floors = [
 
 /** The types that all floors exchange, and the codes. */
 const vocabulary =
-  '^src/core/(codes/|(config|effect|event|health|note|records/record|sync-message|view)[.]ts$)'
+  '^src/core/(codes/|(config|effect|event|health|lists/pages|note|records/record|sync-message|view)[.]ts$)'
 
 /** A feature may import only these others. */
 export const featurePairs: Readonly<Record<string, readonly string[]>> = {

@@ -15,6 +15,7 @@ const causedElsewhere: ReadonlyMap<string, string> = new Map([
   ['setting-staged', 'changes'],
   ['image-label-ignored', 'projects of real runtimes'],
   ['label-on-shared-network', 'projects of real runtimes'],
+  ['lists-missing', 'lists in the core'],
   ['monitor-died', "netlink's monitor"],
   ['network-preceded', "CNI's kept network"],
   ['network-unwritten', "CNI's kept network"],

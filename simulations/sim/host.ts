@@ -18,6 +18,7 @@ import { EventLoop } from '../../src/runtime/event-loop.ts'
 import { keyringOf } from '../../src/wire/cluster-key.ts'
 import type { KeyHistory } from '../../src/wire/key-history.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
+import { earlierSealer, earlierState, earlierStep } from './earlier-version.ts'
 import { HostClock } from './host-clock.ts'
 import type { PortCall, PortName } from './host-ports.ts'
 import { hostPorts } from './host-ports.ts'
@@ -119,6 +120,8 @@ export class Host {
   #certificate: Uint8Array | undefined
   /** The next start uses a later version of the agent. */
   isUpgraded = false
+  /** The next start uses an agent that knows no pages. */
+  isDowngraded = false
   /** An address that its connections come from, although nobody dials it there. */
   sourceAddress: Address | undefined
   probesSent = 0
@@ -206,7 +209,7 @@ export class Host {
   /** Starts a process with the state on the disk. */
   start(): void {
     invariant(!this.#process, 'a host runs one agent')
-    const snapshot = this.store.load()
+    const snapshot = this.isDowngraded ? earlierState(this.store.load()) : this.store.load()
     const station = this.#options.network.attach({
       id: this.config.self,
       addresses: this.addresses,
@@ -317,6 +320,7 @@ export class Host {
       ...(this.location.publicAddress && { publicAddresses: [this.location.publicAddress] }),
       ...(operator && this.#certificate && { admission: operator.admission(this.#certificate) }),
       ...(this.isUpgraded ? { seal: this.#options.laterSeal, software: 'starling/later' } : {}),
+      ...(this.isDowngraded && { seal: earlierSealer(this.config.seal) }),
       wallOffsetMs: epochMs + now + this.#clockSkewMs - clock.at(now),
       seeded: seeds.length > 0 || snapshot.known.length > 0,
     }
@@ -341,6 +345,7 @@ export class Host {
   /** Uses the daemon's event loop and effect runner with simulated ports. */
   #loopOf({ agent, station, probes }: Omit<Process, 'loop'>, hostClock: HostClock): EventLoop {
     const { watcher } = this.#options
+    const { isDowngraded } = this
     const clock = this.#clockFor(hostClock)
     const runner = new EffectRunner({
       clock,
@@ -359,6 +364,7 @@ export class Host {
           return this.#write(() => this.store.persistOwn(own))
         },
         persistKnown: (known) => this.store.persistKnown(known),
+        persistLists: (lists) => this.store.persistLists(lists),
       },
       leases: {
         commit: (changes) => this.#write(() => this.store.persistLeases(changes)),
@@ -380,7 +386,8 @@ export class Host {
       machine: {
         step: (event, now) => {
           this.#trace(`< ${summary(event)}`)
-          const effects = agent.step(event, now)
+          const step = (each: Event) => agent.step(each, now)
+          const effects = isDowngraded ? earlierStep(event, step) : step(event)
           watcher.decided(this, effects)
           return effects
         },

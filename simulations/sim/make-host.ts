@@ -7,6 +7,7 @@ import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { features } from '../../src/features/features.ts'
 import { healthCodec } from '../../src/wire/health.ts'
+import { hashText } from '../../src/wire/lists.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
 import { isProven, wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
 import { addressOf, prefixOf } from '../literal.ts'
@@ -66,6 +67,7 @@ export function makeHost(
     cluster: clusterName,
     software: 'starling/simulated',
     seal: sealer(pair),
+    hash: hashText,
     health: healthCodec(pair, ({ code }) => warn(code, '')),
     pools: [pool],
     accept: acceptList,

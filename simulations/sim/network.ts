@@ -61,6 +61,8 @@ export class Network {
   readonly strained = { overdue: 0, silent: 0 }
   /** Nodes that a dial back does not reach, although other connections do. */
   readonly losesDialBacks = new Set<NodeId>()
+  /** The share of answers with pages that get lost, in addition to other losses. */
+  pageLossRate = 0
   #strain: Strain | undefined
   readonly #world: World
   readonly #random: Random
@@ -341,6 +343,8 @@ export class Network {
       return this.#world.after(this.#latency(from, peer), () => connection.close(from))
     }
     if (this.#random.chance(this.#faults.lossRate)) return
+    const mayLosePages = message.type === 'pages' && this.pageLossRate > 0
+    if (mayLosePages && this.#random.chance(this.pageLossRate)) return
     // The messages of one stream stay in order.
     const at = connection.inOrder(peer, this.#world.now + this.#latency(from, peer))
     this.#world.plan(at, () => {

@@ -1,7 +1,7 @@
 /** A simulated disk, which loses everything that was not synced before a crash. */
 
 import type { LeaseChange } from '../../src/core/addresses/lease.ts'
-import type { OwnState, StoredState } from '../../src/core/effect.ts'
+import type { OwnState, StoredLists, StoredState } from '../../src/core/effect.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { Carried } from '../../src/core/sync-message.ts'
 import type { Answer } from '../../src/ports/answer.ts'
@@ -23,6 +23,7 @@ export class FakeStore {
   #known: readonly Carried[] = []
   /** The latest records. Each pending write stores these. */
   #newestKnown: readonly Carried[] = []
+  #lists: readonly StoredLists[] = []
   readonly #leases = new LeaseTable()
   #boot = 0
   #state: 'well' | 'full' | 'hung' = 'well'
@@ -40,15 +41,17 @@ export class FakeStore {
   }
 
   /** Replaces the content by that of another disk. */
-  copy({ own, known, leases }: StoredState): void {
+  copy({ own, known, lists = [], leases }: StoredState): void {
     this.#own = own
     this.#known = known
+    this.#lists = lists
     if (typeof leases === 'string') return
     this.#leases.apply(leases.leases.map((lease) => ({ type: 'grant', lease })))
   }
 
   load(): StoredState {
-    return { own: this.#own, known: this.#known, leases: this.#leases.stored() }
+    const lists = this.#lists.length > 0 && { lists: this.#lists }
+    return { own: this.#own, known: this.#known, ...lists, leases: this.#leases.stored() }
   }
 
   persistOwn(own: OwnState): Answer<void> {
@@ -65,6 +68,12 @@ export class FakeStore {
     this.#newestKnown = known
     return this.#write(() => {
       this.#known = this.#newestKnown
+    })
+  }
+
+  persistLists(lists: StoredLists): Answer<void> {
+    return this.#write(() => {
+      this.#lists = withStoredLists(this.#lists, lists)
     })
   }
 
@@ -87,4 +96,12 @@ export class FakeStore {
       change()
     })
   }
+}
+
+export function withStoredLists(
+  all: readonly StoredLists[],
+  { node, lists }: StoredLists,
+): StoredLists[] {
+  const others = all.filter((each) => each.node !== node)
+  return lists.length > 0 ? [...others, { node, lists }] : others
 }

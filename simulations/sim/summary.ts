@@ -75,6 +75,9 @@ function syncText(message: SyncMessage): string {
       return `${message.type} ${message.query}`
     case 'health':
       return `${message.type} ${message.query} ${message.reports.length}`
+    case 'want-pages':
+    case 'pages':
+      return `${message.type} ${message.id} ${message.lists.length}`
     case 'papers':
       return `${message.type} ${message.credentials.length}`
     default:

@@ -1,6 +1,11 @@
 /** Derives the agent's configuration from its settings. */
 
-import { defaultTiming, type FirewallConfig, type TunnelConfig } from '../core/config.ts'
+import {
+  defaultLimits,
+  defaultTiming,
+  type FirewallConfig,
+  type TunnelConfig,
+} from '../core/config.ts'
 import { bitsOf, type Family } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../core/ip/prefix.ts'
@@ -54,7 +59,7 @@ export function derive(
       tls: certificate && key ? { certificate, key, clientCa } : undefined,
     },
     log: { level: settings.logLevel, format: settings.logFormat },
-    limits: { nodes: settings.nodesMax, routes: settings.routesMax },
+    limits: { ...defaultLimits, nodes: settings.nodesMax, routes: settings.routesMax },
     timing: {
       ...defaultTiming,
       ...{ settleMs, tenureMs, joinTimeoutMs, antiEntropyMs, watchMs },

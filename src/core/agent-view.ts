@@ -127,6 +127,7 @@ function problems(context: Context, world: Parts): Problem[] {
     ...admission.problems(),
     ...world.rotation.problems(),
     ...world.staged.problems(),
+    ...world.lists.problems(),
     ...kernel.router.states.problems,
     ...refusedAnnouncements(context, world),
     ...leaks.problems(),
@@ -150,10 +151,11 @@ function refusedAnnouncements({ config }: Context, { cluster, publisher }: Parts
 
 function convergence(
   { isReady }: Context,
-  { peers, comparison, claimant, kernel, finder, features }: Parts,
+  { peers, comparison, claimant, kernel, finder, features, lists }: Parts,
 ): Convergence {
   const claimed = isReady && claimant.complete
-  const digestsEqual = isReady && peers.ids().every((peer) => comparison.agrees(peer))
+  const digestsEqual =
+    isReady && !lists.isPending && peers.ids().every((peer) => comparison.agrees(peer))
   const kernelEqual = isReady && kernel.isEqual && !features.some(({ isPending }) => isPending)
   const pathsTested = finder.isSettled
   const converged = claimed && digestsEqual && kernelEqual && pathsTested

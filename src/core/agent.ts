@@ -7,7 +7,7 @@ import { ownHealth } from './health.ts'
 import { overlaps } from './ip/prefix.ts'
 import type { Uplink } from './kernel/uplink.ts'
 import { type AgentConfig, createParts, type Parts } from './parts.ts'
-import { hasMoved, isExtensionChange, type NodeId, recordIn } from './records/record.ts'
+import { hasMoved, isListChange, type NodeId, recordIn } from './records/record.ts'
 import { isExcluding, type RecordChange } from './records/record-map.ts'
 import { Context, type Part, type ProblemsByTopic, parts } from './step/context.ts'
 import { invariant, unreachable } from './step/invariant.ts'
@@ -114,6 +114,8 @@ export class Agent {
         if (message.type === 'path') return finder.prober.responder.handle(peer, message)
         if (message.type === 'survey' || message.type === 'health')
           return this.#parts.survey.handle(peer, message)
+        if (message.type === 'want-pages' || message.type === 'pages')
+          return this.#parts.lists.handle(peer, message)
         return comparison.handle(peer, message)
       }
       case 'digest-received':
@@ -142,6 +144,8 @@ export class Agent {
         return this.#uplinkLocated(event.uplink)
       case 'own-persisted':
         return this.#ownPersisted(event.error)
+      case 'lists-persisted':
+        return this.#parts.lists.persisted(event.error)
       case 'leases-persisted':
         return addresses.ipam.persisted(event.error)
       case 'containers-inspected':
@@ -168,7 +172,8 @@ export class Agent {
     cluster.changed(change)
     cache.changed(change)
     if (before === after) return
-    comparison.changed(isExtensionChange(change) ? 'names' : 'more')
+    comparison.changed(isListChange(change) ? 'lists' : 'more')
+    this.#parts.lists.changed(change)
     rotation.changed(change)
     liveness.changed(change)
     for (const part of features) part.changed(change)
@@ -225,6 +230,7 @@ export class Agent {
     // The offer goes first, because a newcomer chooses its subnet as soon as a comparison ends.
     sponsor.connected(peer)
     comparison.connected(peer)
+    this.#parts.lists.connected()
     finder.connected(peer)
     if (own.uplink.nextHops.length === 0) kernel.locateUplink()
   }
@@ -237,6 +243,7 @@ export class Agent {
     comparison.disconnected(peer)
     receiver.disconnected(peer)
     sponsor.disconnected(peer)
+    this.#parts.lists.disconnected(peer)
     overlay.disconnected(peer)
     finder.nat.disconnected(peer)
     this.#context.note({ code: 'peer-disconnected', peer })
@@ -299,6 +306,8 @@ export class Agent {
         return comparison.flush()
       case 'subnets':
         return addresses.serve()
+      case 'lists':
+        return this.#parts.lists.flush()
       case 'leases':
         addresses.flush()
         for (const feature of this.#parts.features) feature.flush()
@@ -361,6 +370,7 @@ export class Agent {
     admission.start()
     kernel.start()
     ipam.start()
+    this.#parts.lists.start()
     overlay.drawIn(0)
     comparison.start()
     identity.start()

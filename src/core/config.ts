@@ -8,6 +8,7 @@ import type { Address } from './ip/address.ts'
 import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { Table } from './kernel/tables/table.ts'
+import type { HashText } from './lists/pages.ts'
 import type { NodeId, ProvenKey, Seal, WireguardOffer } from './records/record.ts'
 
 export interface CoreConfig {
@@ -16,6 +17,7 @@ export interface CoreConfig {
   readonly cluster: string
   readonly software: string
   readonly seal: Seal
+  readonly hash: HashText
   /** Identifies the host's present boot. Empty if unknown. */
   readonly bootId: string
   /** Wall clock minus monotonic clock, in ms, read once at the start. */
@@ -106,9 +108,11 @@ export interface CoreLimits {
   /** Known nodes. Twice as many tombstones and fences are remembered. */
   readonly nodes: number
   readonly routes: number
+  /** The characters in the lists of all other nodes. */
+  readonly listsSize: number
 }
 
-export const defaultLimits: CoreLimits = { nodes: 4_096, routes: 4_096 }
+export const defaultLimits: CoreLimits = { nodes: 4_096, routes: 4_096, listsSize: 256 * 2 ** 20 }
 
 /** All in ms. */
 export interface CoreTiming {

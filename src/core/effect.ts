@@ -14,6 +14,7 @@ import type {
   RouteChange,
   UsageQuestion,
 } from './kernel/route.ts'
+import type { PagedList } from './lists/pages.ts'
 import type { FailureCode, Note } from './note.ts'
 import type { Detour } from './paths/path.ts'
 import type { Probes } from './paths/probe.ts'
@@ -44,9 +45,16 @@ export interface OwnState {
   readonly inEffect?: readonly string[]
 }
 
+/** The lists of one node, by name. */
+export interface StoredLists {
+  readonly node: NodeId
+  readonly lists: readonly (readonly [name: string, list: PagedList])[]
+}
+
 export interface StoredState {
   readonly own: OwnState
   readonly known: readonly Carried[]
+  readonly lists?: readonly StoredLists[]
   /** A text explains why the leases cannot be read and what to do. */
   readonly leases: StoredLeases | string
 }
@@ -88,6 +96,8 @@ export type Effect =
   | { readonly type: 'persist-own'; readonly own: OwnState }
   /** Writes a cache, which may be lost but never half written. Nothing waits for it. */
   | { readonly type: 'persist-known'; readonly known: readonly Carried[] }
+  /** Replaces the stored lists of one node. Only one at a time: the next one follows `lists-persisted`. */
+  | ({ readonly type: 'persist-lists' } & StoredLists)
   /**
    * Stores all changes or none. Only one at a time: the next one follows `leases-persisted`. Nothing else waits for it.
    */

@@ -154,6 +154,7 @@ export type Event =
   | { readonly type: 'firewall-changed' }
   /** The last `persist-own` is stored, unless there is an `error`. */
   | { readonly type: 'own-persisted'; readonly error: string }
+  | { readonly type: 'lists-persisted'; readonly error: string }
   /** All changes of the last `persist-leases` are stored, or none because of `error`. */
   | { readonly type: 'leases-persisted'; readonly error: string }
   | { readonly type: 'containers-inspected'; readonly answers: readonly ContainerAnswer[] }

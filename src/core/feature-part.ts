@@ -4,11 +4,11 @@ import type { Ipam } from './addresses/ipam.ts'
 import type { Cluster } from './claims/cluster.ts'
 import type { FeatureEvent } from './event.ts'
 import type { HostKernel } from './host/kernel.ts'
+import type { Lists } from './lists/lists.ts'
 import type { LivenessJudge } from './liveness/liveness.ts'
 import type { Problem } from './note.ts'
 import type { Paths } from './paths/paths.ts'
 import type { OwnRecord } from './records/own-record.ts'
-import type { ExtensionValue } from './records/record.ts'
 import type { RecordChange } from './records/record-map.ts'
 import type { StagedSettings } from './records/staged-settings.ts'
 import type { Context } from './step/context.ts'
@@ -25,6 +25,7 @@ export interface Base {
   readonly liveness: LivenessJudge
   readonly ipam: Ipam
   readonly kernel: HostKernel
+  readonly lists: Pick<Lists, 'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'>
   readonly own: OwnRecord
   readonly paths: Pick<Paths, 'get'>
   readonly staged: Pick<StagedSettings, 'add' | 'isWaiting'>
@@ -36,8 +37,6 @@ export interface FeaturePart {
   readonly view: Partial<AgentView>
   /** True while the agent has not converged, because the kernel still lacks something of the feature. */
   readonly isPending?: boolean
-  /** Its field in this node's record. */
-  extension(): ExtensionValue | undefined
   /** Called with the events of all features. */
   handle(event: FeatureEvent): void
   changed(change: RecordChange): void
@@ -45,6 +44,6 @@ export interface FeaturePart {
   touched(): void
   /** Called when a path to another host may have fallen silent, or works again. */
   pathsChanged?(): void
-  /** Called when this host's leases may have changed. */
+  /** Called when this host's leases may have changed, its lists were cut, or those of the cluster have come in sync. */
   flush(): void
 }

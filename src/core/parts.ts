@@ -24,6 +24,7 @@ import { HostKernel } from './host/kernel.ts'
 import { isSubnet } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
 import { Host } from './kernel/networks.ts'
+import { Lists } from './lists/lists.ts'
 import { Endings } from './liveness/endings.ts'
 import { Inventory } from './liveness/inventory.ts'
 import { LivenessJudge } from './liveness/liveness.ts'
@@ -82,7 +83,13 @@ export function createParts(
   })
   const records = new RecordMap(config.timing.tombstoneMs, limitsOf(config), order.changed)
   const cache = new RecordCache(context, records)
-  const known = { records, cache, peers, trust, own, store }
+  const lists = new Lists(context, restored, {
+    records,
+    peers,
+    isRouting: (): boolean => !(kernel.router.settled && kernel.router.states.areInUse),
+    isAlive: (node): boolean => liveness.of(node) === 'alive',
+  })
+  const known = { records, cache, lists, peers, trust, own, store }
 
   // All nodes finish a rotation or a stage at about the same time.
   const publishLater = () => publisher.publishCalmlyIn(spreadMs * context.rng())
@@ -131,7 +138,6 @@ export function createParts(
       order.settle()
       return contents()
     },
-    extensions: () => features.map((part) => part.extension()).filter((each) => each !== undefined),
     published: () => commands.answer('published'),
   })
   const farewell = new Farewell(context, peers)

@@ -2,8 +2,9 @@
 
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
+import type { Page } from './lists/pages.ts'
 import type { PathMessage } from './paths/probe.ts'
-import type { Entry } from './records/record.ts'
+import type { Entry, NodeId } from './records/record.ts'
 
 /** Identifies the version of one item that a node has: an origin's entry or the fence of a prefix. */
 export interface Stamp {
@@ -59,6 +60,26 @@ export type SyncMessage =
   | { readonly type: 'nat'; readonly dialled: string; readonly outside: Address | undefined }
   | PathMessage
   | HealthMessage
+  | ListMessage
+
+export type ListMessage =
+  /** Asks for the pages of lists that differ from `hashes`. The answer is `pages`, with the same `id`. */
+  | {
+      readonly type: 'want-pages'
+      readonly id: number
+      readonly lists: readonly {
+        readonly node: NodeId
+        readonly name: string
+        readonly hashes: readonly string[]
+      }[]
+    }
+  /** Has the pages of each list, in the order of the request. `isCut`: there was no room for the rest. */
+  | {
+      readonly type: 'pages'
+      readonly id: number
+      readonly lists: readonly (readonly Page[])[]
+      readonly isCut: boolean
+    }
 
 export type HealthMessage =
   /** Asks the receiver for its health. The receiver passes the query on to all its other peers. */

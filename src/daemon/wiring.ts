@@ -16,6 +16,7 @@ import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import { systemClock } from '../ports/system-clock.ts'
 import type { Traffic } from '../ports/traffic.ts'
 import { healthCodec } from '../wire/health.ts'
+import { hashText } from '../wire/lists.ts'
 import { type KeyPair, sealer } from '../wire/signature.ts'
 import { isProven, type WireguardKey } from '../wire/wireguard-key.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
@@ -91,6 +92,7 @@ export function coreConfig(parts: CoreParts): AgentConfig {
     ...features.hooks.reduce((all, { core }) => Object.assign(all, core), {}),
     ...config,
     ...{ admission, bootId, wallOffsetMs, self: keys.id, software: version, seal: sealer(keys) },
+    hash: hashText,
     health: healthCodec(keys, features.describe),
     ...(keyring && { keyring }),
     ...(table !== mainTable && { table }),

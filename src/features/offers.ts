@@ -79,6 +79,8 @@ export interface DockerContainer {
 export interface NamesView {
   /** Equal as long as all answers are. */
   readonly revision: number
+  /** False after a start, until the names of the other hosts have arrived. */
+  readonly isInSync: boolean
   /** The rules that lead DNS queries to the agent could not be written. */
   readonly lacksRedirect: boolean
   /** Looks in the project, then in those around it. If many containers have the name, `turn` selects some. */

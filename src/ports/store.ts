@@ -1,7 +1,7 @@
 /** Stores what must survive a restart: the cluster's records and the leases. */
 
 import type { LeaseChange } from '../core/addresses/lease.ts'
-import type { OwnState, StoredState } from '../core/effect.ts'
+import type { OwnState, StoredLists, StoredState } from '../core/effect.ts'
 import type { Carried } from '../core/sync-message.ts'
 import type { Answer } from './answer.ts'
 
@@ -15,6 +15,8 @@ export interface Store {
   persistOwn(own: OwnState): Answer<void>
   /** Writes a cache. A crash may lose the latest state, but never leaves half of it. */
   persistKnown(known: readonly Carried[]): Answer<void>
+  /** Replaces the lists of one node, or removes them if there are none. One call at a time. */
+  persistLists(lists: StoredLists): Answer<void>
 }
 
 export interface LeaseStore {

@@ -40,6 +40,8 @@ export function noTraffic(): Traffic {
     nat: none(),
     survey: none(),
     health: none(),
+    'want-pages': none(),
+    pages: none(),
     beat: none(),
     broken: none(),
   })

@@ -64,6 +64,8 @@ export class EffectRunner {
         return this.#write(store.persistOwn(effect.own), 'own-persisted')
       case 'persist-known':
         return this.#ask(store.persistKnown(effect.known), () => unwritable(''), unwritable)
+      case 'persist-lists':
+        return this.#write(store.persistLists(effect), 'lists-persisted')
       case 'persist-leases': {
         const written = effect.anew ? leases.replace(effect.changes) : leases.commit(effect.changes)
         return this.#write(written, 'leases-persisted')
@@ -221,7 +223,7 @@ export class EffectRunner {
     )
   }
 
-  #write(written: Answer<unknown>, type: 'own-persisted' | 'leases-persisted'): void {
+  #write(written: Answer<unknown>, type: `${'own' | 'lists' | 'leases'}-persisted`): void {
     this.#ask(
       written,
       () => ({ type, error: '' }),

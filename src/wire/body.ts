@@ -7,6 +7,7 @@ import { credentialLimits } from '../core/admission/credential.ts'
 import { bitsOf } from '../core/ip/address.ts'
 import { type AddressList, isWellFormed } from '../core/ip/address-list.ts'
 import type { Pool } from '../core/ip/pool.ts'
+import { listLimits } from '../core/lists/pages.ts'
 import {
   type Award,
   type Body,
@@ -14,6 +15,7 @@ import {
   type Entry,
   type Failing,
   type KeyProofs,
+  type ListHead,
   type NodeId,
   type NodeRecord,
   type Observed,
@@ -133,9 +135,12 @@ const packedRecord = (record: NodeRecord) => ({
   ...packedOffers(record),
   ...(record.keys && { keys: [record.keys.serial, record.keys.proofs] }),
   ...(record.staged && { staged: record.staged.map(({ setting, isReady }) => [setting, isReady]) }),
+  ...(record.lists && { lists: record.lists.map(packedHead) }),
   ...Object.fromEntries(record.extensions ?? []),
   ...(record.certificate ? { certificate: record.certificate } : {}),
 })
+
+const packedHead = ({ name, root, added, removed }: ListHead) => [name, root, added, removed]
 
 const packedWitnessed = ({ prefix, holder }: Witnessed) => [prefix.text, holder]
 
@@ -198,6 +203,7 @@ function recordFrom(fields: Record<string, unknown>, author: NodeId, parsed: Par
     ...(fields.staged !== undefined && {
       staged: list(fields.staged, recordLimits.staged, 'staged', stagedFrom),
     }),
+    ...(fields.lists !== undefined && { lists: headsFrom(fields.lists) }),
     ...extensionsFrom(fields),
     ...certificateFrom(fields),
   }
@@ -214,6 +220,20 @@ function keysFrom(value: unknown): KeyProofs {
 function stagedFrom(value: unknown): StagedSetting {
   const [setting, isReady] = row(value, 16, 'a staged setting')
   return { setting: text(setting, 64, 'a setting'), isReady: flag(isReady, 'isReady') }
+}
+
+function headsFrom(value: unknown): ListHead[] {
+  const heads = list(value, listLimits.lists, 'lists', (each) => {
+    const [name, root, added, removed] = row(each, 16, 'a list')
+    return {
+      name: text(name, recordLimits.nameLength, 'the name of a list'),
+      root: text(root, 64, 'a root'),
+      added: text(added, listLimits.changeBytes, 'added lines'),
+      removed: text(removed, listLimits.changeBytes, 'removed keys'),
+    }
+  })
+  const names = new Set(heads.map(({ name }) => name))
+  return names.size === heads.length ? heads : fail('two lists of one name')
 }
 
 const baseTexts = ['kind', 'cluster', 'name', 'software']

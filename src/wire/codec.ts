@@ -8,6 +8,7 @@ import { type Entry, isRecord, type NodeId, recordLimits } from '../core/records
 import { unreachable } from '../core/step/invariant.ts'
 import { type Carried, type Stamp, type SyncMessage, syncLimits } from '../core/sync-message.ts'
 import { decodeBody, decodeEnvelope, encodeEnvelope } from './body.ts'
+import { listMessageFrom, packedListMessage } from './lists.ts'
 import { pack, unpack } from './packing.ts'
 import {
   bytes,
@@ -140,6 +141,9 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
       return pack([message.type, message.query])
     case 'health':
       return pack([message.type, message.query, message.reports])
+    case 'want-pages':
+    case 'pages':
+      return pack(packedListMessage(message))
     case 'nat':
       return pack([message.type, message.dialled, message.outside?.text ?? null])
     case 'path': {
@@ -246,6 +250,9 @@ function messageFrom(
       )
       return { type, query: text(fields[1], 32, 'a query'), reports }
     }
+    case 'want-pages':
+    case 'pages':
+      return listMessageFrom(type, fields)
     case 'nat':
       return { type, dialled: text(fields[1], 128, 'a multiaddr'), outside: addressFrom(fields[2]) }
     case 'path':

@@ -236,6 +236,7 @@ export const fakeInspection: Inspection = {
 }
 
 export const namesView: NamesView = {
+  isInSync: true,
   lacksRedirect: false,
   revision: 1,
   resolve: () => [],

@@ -2,13 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { OwnState } from '../../src/core/effect.ts'
+import type { OwnState, StoredLists } from '../../src/core/effect.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
+import { emptyList, withLines } from '../../src/core/lists/pages.ts'
 import type { Entry, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
 import { tombstoneOf } from '../../src/core/records/record.ts'
 import type { Carried } from '../../src/core/sync-message.ts'
 import type { Store } from '../../src/ports/store.ts'
+import { hashText } from '../../src/wire/lists.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
 
 export interface StoreBench {
@@ -51,6 +53,21 @@ export function storeConformance(name: string, open: () => Promise<StoreBench>):
       within(async ({ store, crash }) => {
         await store.persistOwn(ownState(7))
         assert.deepEqual(await ownAfter(crash), plainOwn(ownState(7)))
+      }),
+    )
+
+    it(
+      'keeps the lists of each node, and forgets those of a node that has none',
+      within(async ({ store, crash }) => {
+        const listsOf = (index: number, line: string): StoredLists => ({
+          node: keysOf(index).id,
+          lists: [['names', withLines(emptyList, [line, 'größe 1'], hashText)]],
+        })
+        for (const index of [2, 3]) await store.persistLists(listsOf(index, 'old line'))
+        await store.persistLists(listsOf(2, 'new line'))
+        await store.persistLists({ node: keysOf(3).id, lists: [] })
+        const { lists } = await (await crash()).load()
+        assert.deepEqual(lists, [listsOf(2, 'new line')])
       }),
     )
 

@@ -16,6 +16,7 @@ import type {
 import { tombstoneOf as endOf } from '../../src/core/records/record.ts'
 import { describeBase } from '../../src/messages/catalogue.ts'
 import { healthCodec } from '../../src/wire/health.ts'
+import { hashText } from '../../src/wire/lists.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
 
 export const cluster = 'specimens'
@@ -79,6 +80,7 @@ export const configOf = (node: Specimen): CoreConfig => ({
   cluster,
   software: 'test',
   seal: node.seal,
+  hash: hashText,
   health: healthCodec(node.keys, describeBase),
   wallOffsetMs: 1_700_000_000_000,
   pools: [defaultPool],

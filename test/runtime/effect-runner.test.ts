@@ -86,6 +86,7 @@ class Ports {
       load: () => Promise.resolve({ own: ownAt(0), known: [] }),
       persistOwn: ({ incarnation }) => this.#asked(`persist ${incarnation}`, undefined),
       persistKnown: () => this.#asked('remember', undefined),
+      persistLists: () => this.#asked('store lists', undefined),
     }
     const leases: LeaseStore = {
       commit: (changes) => this.#asked(`leases ${changes.length}`, undefined),

@@ -139,6 +139,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
         ...(names && {
           names: {
             revision: names.revision,
+            isInSync: true,
             lacksRedirect: false,
             resolve: () => [],
             hasBelow: () => false,

@@ -57,6 +57,7 @@ function portOf(store: FakeStore): Store {
     load: async () => store.load(),
     persistOwn: (own) => Promise.race([store.persistOwn(own), twoTurns()]),
     persistKnown: (known) => Promise.race([store.persistKnown(known), twoTurns()]),
+    persistLists: (lists) => Promise.race([store.persistLists(lists), twoTurns()]),
   }
 }
 

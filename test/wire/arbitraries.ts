@@ -94,6 +94,10 @@ const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
       minLength: 1,
       selector: ([name]) => name,
     }),
+    lists: fc.uniqueArray(
+      plainRecord({ name, root: name, added: fc.string(), removed: fc.string() }),
+      { maxLength: 3, selector: (head) => head.name },
+    ),
     keys: plainRecord({
       serial: natural,
       proofs: fc.array(base64(18), { maxLength: recordLimits.keyProofs }),

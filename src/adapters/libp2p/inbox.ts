@@ -21,6 +21,7 @@ const overheadBytes = 512
 export function weightOf(message: SyncMessage): number {
   if (message.type === 'delta') return message.carried.length
   if (message.type === 'health') return message.reports.length / 2
+  if (message.type === 'pages' || message.type === 'want-pages') return entriesPerTurn
   if (message.type === 'summary') return message.stamps.length / 64
   return message.type === 'buckets' ? entriesPerTurn : 0
 }

@@ -22,8 +22,8 @@ import {
 } from '../../wire/shape.ts'
 import { Verified } from '../../wire/verified.ts'
 
-/** `own` and `known` are also the names of the files. */
-export type FileKind = 'own' | 'known'
+/** `own` and `known` are also the names of the files. `lists` is a directory with a file for each node. */
+export type FileKind = 'own' | 'known' | 'lists'
 
 export type Unframed =
   | { readonly ok: true; readonly contents: unknown }

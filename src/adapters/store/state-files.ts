@@ -1,11 +1,14 @@
 /** Tells the files that this and earlier versions write into the state directory from an operator's. */
 
 const names =
-  /identity|wireguard-secret|own|known|leases|lock|reserve|docker-network|docker-labels|firewall|kubernetes\.yaml/
+  /identity|wireguard-secret|own|known|lists|leases|lock|reserve|docker-network|docker-labels|firewall|kubernetes\.yaml/
     .source
 const ofSqlite = '(?:-wal|-shm|-journal)?'
 
-const temporary = new RegExp(`^(?:${names})(?:\\.[0-9a-f]+)?\\.(\\d+)\\.tmp${ofSqlite}$`)
+/** The files in the directory `lists` are named after nodes. */
+const nodeId = '12D3Koo\\w{45}'
+
+const temporary = new RegExp(`^(?:${names}|${nodeId})(?:\\.[0-9a-f]+)?\\.(\\d+)\\.tmp${ofSqlite}$`)
 const lasting = new RegExp(
   `^(?:${names}|leases(?:\\.unreadable-\\d+)?${ofSqlite}|\\.doctor-\\d+-\\d+)$`,
 )

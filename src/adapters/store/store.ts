@@ -18,22 +18,29 @@ import {
   removeLeftovers,
 } from './durable-file.ts'
 import { type FileKind, frame, knownFrom, ownFrom, packKnown, packOwn, unframe } from './frame.ts'
+import { listsDirectory, readLists, writeLists } from './list-files.ts'
 import { contentError } from './store-error.ts'
 
 /** `self`: the owner of the state, from `openIdentity`, which creates the directory. Rejects with a StoreError. */
 export async function openStore(directory: string, self: NodeId): Promise<Store> {
   await removeLeftovers(directory)
+  await removeLeftovers(listsDirectory(directory))
   const own = new DurableFile({ directory, name: 'own' }, new Reserve(directory))
   const known = new DurableFile({ directory, name: 'known' })
   const framed = (kind: FileKind, contents: unknown) => frame({ kind, owner: self, contents })
   return {
-    load: () => readStored(directory, self),
+    load: async () => {
+      const stored = await readStored(directory, self)
+      const lists = await readLists(directory, self)
+      return { ...stored, ...(lists.length > 0 && { lists }) }
+    },
     persistOwn: (state) => own.replace(() => framed('own', packOwn(state))),
     persistKnown: (entries) => known.replace(() => framed('known', packKnown(entries))),
+    persistLists: (lists) => writeLists(directory, self, lists),
   }
 }
 
-/** Reads the stored state without creating or removing anything. Rejects with a StoreError. */
+/** Reads the stored records without creating or removing anything. Rejects with a StoreError. */
 export async function readStored(
   directory: string,
   self: NodeId,

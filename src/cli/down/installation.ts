@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises'
-import { dirname, join, resolve } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
 import { isStateFile } from '../../adapters/store/state-files.ts'
 import { ApiError, talkTo } from '../../api/client.ts'
 import { loadConfig } from '../../config/config.ts'
@@ -154,7 +154,7 @@ async function keyFilesIn(directory: string): Promise<string[]> {
 
 /** Also removes their directory, if that is starling's and has nothing else. */
 async function removeFiles(paths: readonly string[]): Promise<void> {
-  for (const path of paths) await rm(path)
+  for (const path of paths) await rm(path, { recursive: basename(path) === 'lists' })
   const directory = dirname(paths[0] ?? '')
   if (directory.endsWith('/starling')) await rmdir(directory).catch(() => undefined)
 }

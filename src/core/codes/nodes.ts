@@ -278,6 +278,26 @@ export const nodeCodes = {
       ),
     check: '`starling peers | wc -l`',
   }),
+  'lists-missing': problem<{ nodes: readonly string[]; why: 'not-sent' | 'no-room' }>({
+    meaning:
+      'For 30 s, this host has been unable to get the present names, members or services of these nodes. It uses the last ones that it got.',
+    examples: [
+      { nodes: [otherName], why: 'not-sent' },
+      { nodes: [otherName], why: 'no-room' },
+    ],
+    fix: 'if no peer sends the lists, check the connections with `starling peers`. If there is no room, evict nodes that are not yours, or split the cluster',
+    describe: ({ nodes, why }) =>
+      why === 'not-sent'
+        ? warn(
+            `what this host knows about the containers of ${listed(nodes)} is out of date, because no peer sends their lists`,
+            'check with starling peers that this host is connected to them, or to a host that is',
+          )
+        : warn(
+            `what this host knows about the containers of ${listed(nodes)} is out of date, because the lists of all nodes exceed 256 MB`,
+            'evict nodes that are not yours (starling peers), or split the cluster',
+          ),
+    check: '`starling status --cluster`',
+  }),
   'eviction-pending': problem<{
     node: NodeId
     name: string

@@ -11,7 +11,7 @@ import { unreachable } from '../step/invariant.ts'
 import { Overload } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { Delta, HealthMessage, SyncMessage } from '../sync-message.ts'
+import type { Delta, HealthMessage, ListMessage, SyncMessage } from '../sync-message.ts'
 import { answerBuckets, answerProbe, answerSummary, answerWant, probe } from './anti-entropy.ts'
 import { Clocks } from './clocks.ts'
 import type { Joining } from './joining.ts'
@@ -23,10 +23,10 @@ import type { Sponsor } from './sponsor.ts'
 const agreementMs = 1_000
 const spreadMs = 200
 /**
- * While containers come and go, digests are seldom equal. If only names have changed since they last were, the peer is
+ * While containers come and go, digests are seldom equal. If only lists have changed since they last were, the peer is
  * asked again after `askMs`, and counts as agreeing for `agreesMs`.
  */
-const despiteNames = { askMs: 20_000, agreesMs: 60_000 }
+const despiteLists = { askMs: 20_000, agreesMs: 60_000 }
 
 export interface ComparisonWorld {
   readonly records: RecordMap
@@ -50,10 +50,10 @@ export class Comparison {
   #sentRoot = ''
   /** Delay before peers that still differ are asked again. */
   #agreementMs = agreementMs
-  /** When each peer last had this node's digest. Any change other than of names empties it. */
+  /** When each peer last had this node's digest. Any change other than of lists empties it. */
   readonly #agreedAt = new Map<NodeId, Millis>()
-  #renamedAt: Millis = Number.NEGATIVE_INFINITY
-  /** More than names have changed since the digest was last sent. */
+  #listsChangedAt: Millis = Number.NEGATIVE_INFINITY
+  /** More than lists have changed since the digest was last sent. */
   #hasNews = false
   readonly #overload = new Overload()
   readonly #skewed = new Set<string>()
@@ -118,11 +118,11 @@ export class Comparison {
     if (root === undefined) return undefined
     // The rotation has its own problem, and the periodic comparison repairs everything else.
     if (rotation.hasOtherKey(peer)) return true
-    return root === records.root || this.#differsByNames(peer, despiteNames.agreesMs)
+    return root === records.root || this.#differsByLists(peer, despiteLists.agreesMs)
   }
 
-  changed(what: 'names' | 'more'): void {
-    if (what === 'names') this.#renamedAt = this.#context.now
+  changed(what: 'lists' | 'more'): void {
+    if (what === 'lists') this.#listsChangedAt = this.#context.now
     else this.#hasNews = true
     this.#context.wake('digest')
   }
@@ -142,7 +142,7 @@ export class Comparison {
     this.#context.emit({ type: 'digest', root })
     if (peers.size === 0) return
     const at = now + agreementMs * (0.75 + rng() / 2)
-    // Names may change without a pause, so they postpone nothing.
+    // Lists may change without a pause, so they postpone nothing.
     if (hasNews) this.#agreementTimer.dueAt(at)
     else this.#agreementTimer.dueBy(at)
   }
@@ -171,9 +171,9 @@ export class Comparison {
     const open = peers
       .differing(records.root)
       .filter((peer) => !rotation.hasOtherKey(peer) || this.agrees(peer) === undefined)
-    const isRenaming = now - this.#renamedAt < agreementMs / 2
+    const areListsChanging = now - this.#listsChangedAt < agreementMs / 2
     for (const peer of open) {
-      if (isRenaming && this.#differsByNames(peer, despiteNames.askMs)) continue
+      if (areListsChanging && this.#differsByLists(peer, despiteLists.askMs)) continue
       if (self < peer || peers.waited(peer)) this.#context.send(peer, probe(records))
     }
     if (open.length === 0) return
@@ -184,7 +184,7 @@ export class Comparison {
 
   handle(
     peer: NodeId,
-    message: Exclude<SyncMessage, { type: 'path' | 'nat' } | HealthMessage>,
+    message: Exclude<SyncMessage, { type: 'path' | 'nat' } | HealthMessage | ListMessage>,
   ): void {
     const { records, admission, joining, claimant, overlay } = this.#world
     if ('root' in message) this.#handleRoot(peer, message.root)
@@ -250,9 +250,9 @@ export class Comparison {
     if (this.#world.peers.get(peer)?.root === root) this.#agreedAt.set(peer, this.#context.now)
   }
 
-  #differsByNames(peer: NodeId, withinMs: Millis): boolean {
+  #differsByLists(peer: NodeId, withinMs: Millis): boolean {
     const at = this.#agreedAt.get(peer)
-    return at !== undefined && at <= this.#renamedAt && this.#context.now - at < withinMs
+    return at !== undefined && at <= this.#listsChangedAt && this.#context.now - at < withinMs
   }
 
   #answer(peer: NodeId, answers: readonly SyncMessage[]): void {

@@ -3,11 +3,11 @@
 import type { Trust } from '../admission/trust.ts'
 import type { Tenure } from '../claims/tenure.ts'
 import type { Uplink } from '../kernel/uplink.ts'
+import type { Lists } from '../lists/lists.ts'
 import type { OwnRecord, RecordContents } from '../records/own-record.ts'
 import type { OwnStore } from '../records/own-state.ts'
 import { fullMeshMax } from '../records/peers.ts'
-import type { ExtensionValue } from '../records/record.ts'
-import { type Body, type Entry, recordLimits, tombstoneOf } from '../records/record.ts'
+import { type Body, type Entry, tombstoneOf } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -28,10 +28,9 @@ export interface PublisherWorld {
   readonly trust: Trust
   readonly store: OwnStore
   readonly tenure: Tenure
+  readonly lists: Pick<Lists, 'seal'>
   /** Collects what other parts want in the record. They complete pending changes first. */
   contents(): RecordContents
-  /** The most important first. */
-  extensions(): ExtensionValue[]
   published(): void
   /** Passes a record on by comparisons. */
   spreadSoon(): void
@@ -158,7 +157,7 @@ export class Publisher {
   }
 
   #write(by: 'gossip' | 'comparing'): boolean {
-    const { store, tenure } = this.#world
+    const { store, tenure, lists } = this.#world
     // A node that is not ready publishes nothing. Its changes are kept.
     if (!this.#context.isReady) return false
     // The incarnation must be stored before any node sees the record. Otherwise the node could publish a different
@@ -168,28 +167,13 @@ export class Publisher {
       store.changed()
       return false
     }
-    const entry = this.#seal()
+    const entry = lists.seal(this.own.record(this.#world.contents()))
     this.#take(entry)
     if (by === 'gossip') this.#context.emit({ type: 'publish', entry })
     else this.#world.spreadSoon()
     tenure.published(this.#context.now)
     this.#context.wake('claims')
     return true
-  }
-
-  /** The features' fields give way if the record would be too long, because other nodes would refuse all of it. */
-  #seal(): Entry {
-    const { seal } = this.#context.config
-    const record = this.own.record(this.#world.contents())
-    for (
-      let extensions = this.#world.extensions();
-      extensions.length > 0;
-      extensions = extensions.slice(0, -1)
-    ) {
-      const full = seal({ ...record, extensions })
-      if (full.envelope.length <= recordLimits.recordBytes) return full
-    }
-    return seal(record)
   }
 
   #take(entry: Entry): void {

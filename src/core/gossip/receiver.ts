@@ -10,6 +10,8 @@ import type { MemberReport } from '../claims/members.ts'
 import type { Verdict } from '../effect.ts'
 import type { Event } from '../event.ts'
 import { isSubnet } from '../ip/pool.ts'
+import type { Lists } from '../lists/lists.ts'
+import { costOf } from '../lists/pacing.ts'
 import type { Endings } from '../liveness/endings.ts'
 import type { LivenessJudge } from '../liveness/liveness.ts'
 import { isDown } from '../liveness/observations.ts'
@@ -17,7 +19,7 @@ import { fullMeshMax, type Peers } from '../records/peers.ts'
 import {
   compareVersions,
   type Entry,
-  isExtensionChange,
+  isListChange,
   type NodeId,
   type NodeRecord,
   recordIn,
@@ -32,12 +34,10 @@ import type { Identity } from './identity.ts'
 import type { Sponsor } from './sponsor.ts'
 
 /**
- * Limits on the entries that are passed on individually. Changed names have their own, above the pace that
+ * Limits on the entries that are passed on individually. Changed lists have their own, above the pace that
  * their authors keep, so they neither wait for comparisons nor delay routes.
  */
-const rates = { news: { burst: 16, perMinute: 16 * 60 }, names: { burst: 64, perMinute: 64 * 60 } }
-/** A longer record of names counts as several. */
-const namesBytesEach = 6_000
+const rates = { news: { burst: 16, perMinute: 16 * 60 }, lists: { burst: 64, perMinute: 64 * 60 } }
 /** Limit on remembered untrusted nodes, so that strangers cannot fill the list. */
 const distrustedMax = 64
 /** A node that stays sends its record again with each comparison. */
@@ -46,6 +46,7 @@ const distrustedMs = 600_000
 export interface ReceiverWorld {
   readonly records: RecordMap
   readonly peers: Peers
+  readonly lists: Pick<Lists, 'isFlooding'>
   readonly admission: Admission
   readonly rotation: KeyRotation
   readonly endings: Endings
@@ -68,7 +69,7 @@ interface Reception {
 export class Receiver {
   readonly #context: Context
   readonly #world: ReceiverWorld
-  readonly #credits = { news: new Bucket(rates.news), names: new Bucket(rates.names) }
+  readonly #credits = { news: new Bucket(rates.news), lists: new Bucket(rates.lists) }
   /** The last eviction that was sent to each connected node. */
   readonly #evictionsSent = new Map<NodeId, string>()
   /** Each timer ends the report about a node. */
@@ -84,16 +85,13 @@ export class Receiver {
   /** Handles an entry that came by gossip. Gossipsub forwards it only if the verdict is `accept`. */
   gossip({ id, entry, from }: Extract<Event, { type: 'gossip-received' }>): void {
     const isForwarded = this.#needsForwarding(entry, from)
-    const isOfNames = isExtensionChange({
+    const isOfLists = isListChange({
       before: this.#world.records.get(entry.body.origin),
       after: entry,
     })
     const { tombstoneMs } = this.#context.config.timing
     const { verdict } = this.receive({ entry, remainMs: tombstoneMs }, from)
-    const isBurst = () =>
-      isOfNames
-        ? this.isBurst('names', Math.max(1, entry.envelope.length / namesBytesEach))
-        : this.isBurst()
+    const isBurst = () => (isOfLists ? this.#isBurstOfLists(entry) : this.isBurst())
     const isPassedOn = verdict === 'accept' && isForwarded && !isBurst()
     const judged = verdict === 'accept' && !isPassedOn ? 'ignore' : verdict
     this.#context.emitLast({ type: 'verdict', id, verdict: judged })
@@ -167,6 +165,13 @@ export class Receiver {
     this.#evictionsSent.delete(peer)
     this.#context.report(`rejected/${peer}`)
     this.#context.report(`evicted/${peer}`)
+  }
+
+  /** A node that floods must not use up the share of the others. */
+  #isBurstOfLists({ body, envelope }: Entry): boolean {
+    if (!this.#world.lists.isFlooding(body.origin)) return this.isBurst('lists', costOf(envelope))
+    this.#world.spreadSoon()
+    return true
   }
 
   /**

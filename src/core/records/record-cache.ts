@@ -6,11 +6,11 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Carried } from '../sync-message.ts'
-import { isExtensionChange } from './record.ts'
+import { isListChange, recordIn } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 
 /** Containers come and go all the time in a large cluster, and each write stores all records. */
-const namesStoreMs = 60_000
+const listsStoreMs = 60_000
 /** More records are stored less often, so that the disk's load does not grow with the cluster. */
 const recordsPerWrite = 256
 /** Delay between attempts, because nothing signals that the disk is writable again. */
@@ -49,7 +49,10 @@ export class RecordCache {
     if (before?.body.kind === 'tombstone' || after?.body.kind === 'tombstone')
       this.#tombstoneTimer.dueAt(this.#records.nextExpiry())
     if (node === self && fences.length === 0) return
-    if (isExtensionChange(change)) this.#storeTimer.dueIn(namesStoreMs)
+    // A stored list counts only if the stored record names it.
+    const hasNewList =
+      (recordIn(after)?.lists?.length ?? 0) > (recordIn(before)?.lists?.length ?? 0)
+    if (isListChange(change) && !hasNewList) this.#storeTimer.dueIn(listsStoreMs)
     else this.storeSoon(timing.rememberMs)
   }
 

@@ -128,6 +128,15 @@ export interface StagedSetting {
   readonly isReady: boolean
 }
 
+/** Names the present version of one of a node's lists. */
+export interface ListHead {
+  readonly name: string
+  readonly root: string
+  /** The lines that were set lately, and the keys of those that were deleted, each joined by line feeds. */
+  readonly added: string
+  readonly removed: string
+}
+
 export interface NodeRecord {
   readonly kind: 'record'
   readonly origin: NodeId
@@ -174,7 +183,9 @@ export interface NodeRecord {
   readonly keys?: KeyProofs
   /** Absent unless a setting is waiting. */
   readonly staged?: readonly StagedSetting[]
-  /** The fields that features add, and those of features that this version lacks. Absent if there are none. */
+  /** Absent in records of agents that know no pages. */
+  readonly lists?: readonly ListHead[]
+  /** The lists as texts, for agents that know no pages. Absent if there are none. */
   readonly extensions?: readonly ExtensionValue[]
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
@@ -228,7 +239,7 @@ export function hasMoved({
   return !was || !is || !isSamePlace(was, is)
 }
 
-/** A field of the record that a feature adds. Every node stores it and passes it on, whether it has the feature or not. */
+/** A field of the record that holds a list as a text. */
 export interface Extension {
   readonly name: string
   readonly bytesMax: number
@@ -245,15 +256,17 @@ export function extensionOf(
   return text !== undefined && text.length <= bytesMax ? text : undefined
 }
 
-/** True if only extensions have changed. They follow containers, so that happens often. */
-export function isExtensionChange({
+/** True if only lists have changed. They follow containers, so that happens often. */
+export function isListChange({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {
   const [was, is] = [recordIn(before), recordIn(after)]
-  if (!was || !is || isEqual(was.extensions, is.extensions)) return false
+  if (!was || !is) return false
+  if (isEqual(was.lists, is.lists) && isEqual(was.extensions, is.extensions)) return false
   const rest = (record: NodeRecord) => ({
     ...record,
+    lists: [],
     extensions: [],
     version: record.version.incarnation,
   })

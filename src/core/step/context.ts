@@ -19,6 +19,7 @@ export const parts = [
   'keeping',
   'digest',
   'subnets',
+  'lists',
   'leases',
   'kernel',
   'host',
@@ -152,7 +153,7 @@ export class Context {
   }
 
   #readinessChanged(): void {
-    this.wake('record', 'claims', 'liveness')
+    this.wake('record', 'claims', 'liveness', 'lists')
   }
 
   // Timers

@@ -95,7 +95,11 @@ export async function runTrial(
     firewall,
     transport,
     ...(discovery && { discovery }),
-    store: { persistOwn: async () => {}, persistKnown: async () => {} },
+    store: {
+      persistOwn: async () => {},
+      persistKnown: async () => {},
+      persistLists: async () => {},
+    },
     leases: { commit: async () => {}, replace: async () => {} },
     containers: { inspect: async () => [] },
     probes: { send: (probes) => deliver({ type: 'probes-blocked', probes, error: '' }) },

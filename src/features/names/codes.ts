@@ -54,12 +54,12 @@ export const codes = {
   }),
   'names-left-out': problem<{ containers: number }>({
     meaning:
-      "This host's names do not fit into its record. The newest containers have addresses, but only this host can look them up.",
+      "Agents before 0.3.0 get only 12 KiB of a host's names, and so do hosts that reach it only through them. They cannot look up its newest containers. Later agents get 2 MiB.",
     examples: [{ containers: 12 }],
     describe: ({ containers }) =>
       warn(
-        `other hosts cannot look up ${counted(containers, 'container')} of this host, whose names do not fit into its record`,
-        'use shorter names or fewer aliases, or move containers to other hosts',
+        `some hosts cannot look up ${counted(containers, 'container')} of this host, because its list of names is too long for them`,
+        'upgrade all agents (starling status --cluster shows their versions); if that is done, use fewer aliases',
       ),
     check: '`starling ip list`',
   }),

@@ -23,7 +23,7 @@ import { Shares } from './shares.ts'
 import { lookUp, mayBeOurs } from './zone.ts'
 
 export interface ResponderParts {
-  readonly view: Pick<AgentView, 'self' | 'phase' | 'ipam' | 'services'>
+  readonly view: Pick<AgentView, 'self' | 'ipam' | 'services'>
   readonly names: NamesView
   readonly forwarder: Pick<Forwarder, 'forward'>
   readonly clock: Clock
@@ -125,8 +125,8 @@ export class NameResponder implements Responder {
   }
 
   #isEarly(client: string): boolean {
-    const { view, clock } = this.#parts
-    return (view.phase === 'joining' && clock.now() < this.#joinedBy) || this.#isPending(client)
+    const { names, clock } = this.#parts
+    return (!names.isInSync && clock.now() < this.#joinedBy) || this.#isPending(client)
   }
 
   #isPending(client: string): boolean {

@@ -155,12 +155,12 @@ export const codes = {
   }),
   'members-left-out': problem<{ names: number }>({
     meaning:
-      "This host's projects and names do not fit into its record. Names of single containers are left out first, and projects last.",
+      "Agents before 0.3.0 get only 20 KiB of a host's projects and names, and so do hosts that reach it only through them. Names of single containers are left out first, and projects last. Later agents get 2 MiB.",
     examples: [{ names: 12 }],
     describe: ({ names }) =>
       warn(
-        `labels on other hosts cannot admit ${counted(names, 'name')} of this host's containers, for which its record has no room`,
-        'use shorter names or fewer aliases, or move containers to other hosts',
+        `labels on some hosts cannot admit ${counted(names, 'name')} of this host's containers, because its list of members is too long for them`,
+        'upgrade all agents (starling status --cluster shows their versions); if that is done, use fewer aliases',
       ),
     check: '`starling policy`',
   }),

@@ -3,7 +3,7 @@
 import { grouped, one } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'
 import type { OffCheck } from '../../core/feature-part.ts'
-import { extensionOf } from '../../core/records/record.ts'
+import { hasList } from '../../core/lists/list-kind.ts'
 import { feature } from '../feature.ts'
 import { codes } from './codes.ts'
 import { membersField } from './core/fields.ts'
@@ -36,7 +36,7 @@ const checkWhileOff: OffCheck = ({ ipam, cluster }) => {
   ]
   const nodes = cluster.records
     .records()
-    .flatMap((record) => (extensionOf(record, membersField) === undefined ? [] : record.name))
+    .flatMap((record) => (hasList(record, membersField) ? record.name : []))
   return [
     ...(containers.length > 0 ? [{ code: 'label-ignored', containers } as const] : []),
     ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: false } as const] : []),

@@ -130,12 +130,12 @@ export const codes = {
   }),
   'services-left-out': problem<{ services: number }>({
     meaning:
-      "This host's services do not fit into its record, so other hosts do not send connections to some of its containers.",
+      "Agents before 0.3.0 get only 12 KiB of a host's services, and so do hosts that reach it only through them. They send no connections to the containers that are left out. Later agents get 2 MiB.",
     examples: [{ services: 12 }],
     describe: ({ services }) =>
       warn(
-        `other hosts do not know all of this host's containers of ${counted(services, 'service')}, which its record has no room for`,
-        'use shorter names, or move containers to other hosts',
+        `some hosts do not know all of this host's containers of ${counted(services, 'service')}, because its list of services is too long for them`,
+        'upgrade all agents (starling status --cluster shows their versions); if that is done, use shorter names',
       ),
     check: '`starling services` on another host',
   }),

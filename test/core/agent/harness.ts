@@ -1,6 +1,11 @@
 /** Runs agents together, each with a fake kernel, all with one clock that moves only when told to. */
 
 import assert from 'node:assert/strict'
+import {
+  earlierSealer,
+  earlierState,
+  earlierStep,
+} from '../../../simulations/sim/earlier-version.ts'
 import type { PortCall, PortName } from '../../../simulations/sim/host-ports.ts'
 import { hostPorts } from '../../../simulations/sim/host-ports.ts'
 import { FakeKernel } from '../../../simulations/sim/kernel.ts'
@@ -8,6 +13,7 @@ import { Later } from '../../../simulations/sim/later.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
 import { FakeProbes } from '../../../simulations/sim/probes.ts'
 import { Random } from '../../../simulations/sim/random.ts'
+import { withStoredLists } from '../../../simulations/sim/store.ts'
 import type { LeaseChange } from '../../../src/core/addresses/lease.ts'
 import { Agent } from '../../../src/core/agent.ts'
 import type { CoreLimits, CoreTiming } from '../../../src/core/config.ts'
@@ -53,6 +59,8 @@ export interface HostOptions
   readonly kernel?: FakeKernel
   /** Default: the address of its node. */
   readonly place?: Address
+  /** Behaves like an agent that knows no pages. */
+  readonly isEarlier?: boolean
 }
 
 /** How the events of one moment reach an agent. Default: one by one, in order. */
@@ -107,6 +115,9 @@ export class Host {
   readonly failing = new Set<PortName>()
   disorder: Disorder = {}
   probes: FakeProbes | undefined
+  /** Events for which it returns true never reach the agent. */
+  loses: (event: Event) => boolean = () => false
+  #isEarlier = false
 
   constructor(table: Table, node: Specimen, options: HostOptions) {
     this.number = table.nextNumber()
@@ -169,7 +180,7 @@ export class Host {
   }
 
   push(event: Event): this {
-    this.#inbox.push(event)
+    if (!this.loses(event)) this.#inbox.push(event)
     return this
   }
 
@@ -267,7 +278,8 @@ export class Host {
   }
 
   #step(event: Event, now: Millis): Effect[] {
-    const effects = this.#agent.step(event, now)
+    const step = (each: Event) => this.#agent.step(each, now)
+    const effects = this.#isEarlier ? earlierStep(event, step) : step(event)
     this.#contract.observe(event, effects)
     this.steps.push({ at: now, event, effects })
     this.effects.push(...effects)
@@ -308,6 +320,11 @@ export class Host {
       store: {
         persistOwn: (own) => this.#written(() => ({ ...this.stored, own })),
         persistKnown: (known) => this.#written(() => ({ ...this.stored, known })),
+        persistLists: (lists) =>
+          this.#written(() => ({
+            ...this.stored,
+            lists: withStoredLists(this.stored.lists ?? [], lists),
+          })),
       },
       leases: {
         commit: (changes) => this.#written(() => this.#withLeases(changes)),
@@ -434,6 +451,7 @@ export class Host {
       snapshot: _,
       kernel: __,
       place: ___,
+      isEarlier = false,
       ...core
     } = { ...this.#options, ...changed }
     const config: AgentConfig = {
@@ -443,7 +461,11 @@ export class Host {
       limits: { ...defaultLimits, ...limits },
     }
     const random = this.#table.random.fork()
-    return new Agent(config, this.stored, () => random.next(), this.#table.now)
+    const rng = () => random.next()
+    this.#isEarlier = isEarlier
+    if (!isEarlier) return new Agent(config, this.stored, rng, this.#table.now)
+    const earlier = { ...config, seal: earlierSealer(config.seal) }
+    return new Agent(earlier, earlierState(this.stored), rng, this.#table.now)
   }
 
   #makeKernel(): FakeKernel {

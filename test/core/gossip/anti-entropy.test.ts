@@ -79,6 +79,8 @@ function answersOf(set: RecordMap, message: SyncMessage): SyncMessage[] {
     case 'path':
     case 'survey':
     case 'health':
+    case 'want-pages':
+    case 'pages':
       return []
   }
 }

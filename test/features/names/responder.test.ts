@@ -117,8 +117,8 @@ it('changes the order of several answers, and says if they do not fit', async ()
 })
 
 it('waits for other nodes after a start, for three seconds', async () => {
-  const { ask, state, clock, hear } = serve('172.20.0.9 db')
-  state.phase = 'joining'
+  const { ask, startJoining, clock, hear } = serve('172.20.0.9 db')
+  startJoining()
   const waiting = ask('db')
   await clock.advance(2_900)
   hear(dual)

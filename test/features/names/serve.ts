@@ -28,25 +28,25 @@ export const noContainers: DockerContainers = {
   isPending: () => false,
 }
 
-export function serve(names: string, docker = noContainers, more: readonly CreatePart[] = []) {
+export function serve(list: string, docker = noContainers, more: readonly CreatePart[] = []) {
   const table = new Table()
   const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
   const host = table.running(nodeOf(1), { parts: [createPart, ...more], tables, pools })
   table.pass(5_000)
   let seqno = 0
-  const receive = (list: string) => {
+  const receive = (text: string) => {
     seqno += 1
     const claims = ['172.20.0.0/22', 'fd00:10:0:20::/64'].map((text) => claimOf(text))
     const more = {
       pools,
       claims,
-      extensions: [['names', list] as const],
+      extensions: [['names', text] as const],
       version: { incarnation: 1, seqno },
     }
     host.receive(nodeOf(2).seal(recordOf(nodeOf(2), more)))
     table.settle()
   }
-  receive(names)
+  receive(list)
   const containerOf = (project: string, grantor: Grantor = 'cni', names = ['client']) => {
     const attachment = { door: grantor, network: '', id: `in-${project}`, ifname: '' }
     const request = { ...requestOf('', {}), attachment, naming: { names, project } }
@@ -59,12 +59,12 @@ export function serve(names: string, docker = noContainers, more: readonly Creat
   const state = {
     self: view.self,
     ipam: view.ipam,
-    phase: view.phase,
     ...(services && { services }),
   }
+  const names = view.names ?? assert.fail()
   const responder = new NameResponder({
     view: state,
-    names: view.names ?? assert.fail(),
+    names,
     forwarder: { forward: async () => upstream },
     clock,
     docker,
@@ -98,6 +98,8 @@ export function serve(names: string, docker = noContainers, more: readonly Creat
     client,
     clock,
     state,
+    /** The responder behaves as after a start. */
+    startJoining: () => Object.defineProperty(names, 'isInSync', { value: false }),
     table,
     host,
   }

@@ -1,14 +1,15 @@
 /**
- * The names of one node as its record carries them: a line per container, such as `10.48.0.2,fd00::2 shop-db-1 db.shop`.
- * The text is searched as it is, because objects for 100,000 names would take ten times the memory.
+ * The list of one node's names: a line per container, such as `10.48.0.2,fd00::2 shop-db-1 db.shop`.
+ * Its pages are searched as they are, because objects would take ten times the memory.
  */
 
-import { containerKey, type Lease } from '../../../core/addresses/lease.ts'
+import type { Lease } from '../../../core/addresses/lease.ts'
 import { isName, nameLengthMax } from '../../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../../core/ip/address.ts'
-import type { Extension } from '../../../core/records/record.ts'
+import { plainKind } from '../../../core/lists/list-kind.ts'
+import { memoized } from '../../../core/step/memoized.ts'
 
-export const namesField: Extension = { name: 'names', bytesMax: 12_288 }
+export const namesKind = plainKind({ name: 'names', bytesMax: 12_288 })
 
 export interface NamedContainer {
   readonly addresses: readonly Address[]
@@ -18,14 +19,13 @@ export interface NamedContainer {
 /** Limits what a forged line can cost. */
 const wordsMax = 16
 
-/** The oldest container comes first, so that a new one never pushes another out of the record. */
-export function linesOf(leases: readonly Lease[]): string[] {
-  const named = leases.filter(({ naming }) => naming).sort((a, b) => a.sinceMs - b.sinceMs)
-  const containers = Map.groupBy(named, (lease) => `${containerKey(lease)} ${lease.naming?.names}`)
-  return [...containers.values()].map((all) =>
-    [all.map(({ address }) => address.text).join(), ...(all[0]?.naming?.names ?? [])].join(' '),
+/** Expects the leases of one container. */
+export const nameLines = memoized((leases: readonly Lease[]): string[] => {
+  const named = leases.filter(({ naming }) => naming)
+  return [...Map.groupBy(named, ({ naming }) => naming?.names.join(' '))].map(
+    ([names, all]) => `${all.map(({ address }) => address.text).join()} ${names}`,
   )
-}
+})
 
 /** Returns the names and their parents, such as `shop` for `db.shop`. May include words that are no names. */
 export const wordsIn = (list: string): string[] =>

@@ -1,31 +1,34 @@
 /** Publishes the names of this host's containers, and looks up those of the cluster. */
 
+import { oldestFirst } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
 import { holds } from '../../../core/ip/prefix.ts'
+import type { OwnList } from '../../../core/lists/own-list.ts'
+import { allLines } from '../../../core/lists/pages.ts'
+import { WordIndex } from '../../../core/lists/word-index.ts'
 import { isGone } from '../../../core/liveness/observations.ts'
-import { PacedField } from '../../../core/records/paced-field.ts'
-import {
-  type ExtensionValue,
-  extensionOf,
-  type NodeId,
-  recordIn,
-} from '../../../core/records/record.ts'
-import type { RecordChange } from '../../../core/records/record-map.ts'
+import type { NodeId } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
-import type { Millis } from '../../../core/step/rng.ts'
+import { gathered } from '../../../core/step/memoized.ts'
 import type { NameQuery, NamesView, NameView } from '../../offers.ts'
-import { Directory } from './directory.ts'
-import { addressesOn, containerOn, hasName, linesOf, linesWith, namesField } from './name-list.ts'
+import {
+  addressesOn,
+  containerOn,
+  hasName,
+  linesWith,
+  nameLines,
+  namesKind,
+  wordsIn,
+} from './name-list.ts'
 import { Redirect } from './redirect.ts'
 
-const spacingMsMin = 1_000
-/** Limits on what the cluster sends per second if every host changes names all the time. */
-const perSecond = { records: 50, bytes: 300_000 }
 /** Limits what one lookup costs. */
 const containersMax = 128
+/** Its multiples spread evenly, so each turn begins far from the last. */
+const goldenRatio = (1 + Math.sqrt(5)) / 2
 
 export const createPart = (context: Context, base: Base): FeaturePart => new Names(context, base)
 
@@ -34,24 +37,26 @@ class Names implements FeaturePart, NamesView {
   readonly #context: Context
   readonly #world: Base
   readonly #redirect: Redirect
-  readonly #list: PacedField
-  readonly #directory = new Directory()
+  readonly #list: OwnList
+  readonly #index = new WordIndex(wordsIn)
   /** Caches the holders by the numbers of their subnets. */
   readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
   #revision = 0
   #leasesRevision = -1
-  #containers = { named: 0, leftOut: 0 }
-  /** The rest of the last record left no room for its names. */
-  #isCrowdedOut = false
 
   constructor(context: Context, world: Base) {
     this.#context = context
     this.#world = world
     this.#redirect = new Redirect(context, world.kernel)
-    this.#list = new PacedField(context, world.cluster.records, {
-      field: namesField,
-      spacingMs: () => this.#spacingMs,
+    this.#list = world.lists.own(namesKind)
+    world.lists.follow(namesKind, ({ node, after }) => {
+      this.#index.update(node, after)
+      this.#revision += 1
     })
+  }
+
+  get isInSync(): boolean {
+    return this.#world.lists.isInSync
   }
 
   get revision(): number {
@@ -62,21 +67,12 @@ class Names implements FeaturePart, NamesView {
     return this.#redirect.isMissing
   }
 
-  extension(): ExtensionValue | undefined {
-    return this.#list.text === '' ? undefined : [namesField.name, this.#list.text]
-  }
-
   handle(event: FeatureEvent): void {
     this.#redirect.handle(event)
   }
 
-  changed({ node, after }: RecordChange): void {
-    const list = extensionOf(recordIn(after), namesField) ?? ''
+  changed(): void {
     this.touched()
-    // This host answers from its leases, which may be newer and more.
-    if (node !== this.#context.config.self) return this.#directory.update(node, list)
-    this.#isCrowdedOut = list === '' && this.#list.text !== '' && recordIn(after) !== undefined
-    this.#report()
   }
 
   touched(): void {
@@ -86,17 +82,10 @@ class Names implements FeaturePart, NamesView {
 
   flush(): void {
     const { ipam } = this.#world
-    if (ipam.revision === this.#leasesRevision) return
+    if (ipam.revision !== this.#leasesRevision) this.#listOwnNames()
     this.#leasesRevision = ipam.revision
-    this.touched()
-    const lines = linesOf(ipam.view().leases())
-    const { self } = this.#context.config
-    const before = new Set(this.#directory.listOf(self).split('\n'))
-    // Clients wait for a new name, so containers that end must not use up its turn.
-    const urgency = lines.every((line) => before.has(line)) ? 'can-wait' : 'urgent'
-    this.#directory.update(self, lines.join('\n'))
-    this.#containers = { named: lines.length, leftOut: this.#list.set(lines, urgency) }
-    this.#report()
+    const containers = this.#list.leftOut
+    this.#context.report('names', containers > 0 && { code: 'names-left-out', containers })
   }
 
   resolve(asked: NameQuery, turn: number): Address[] {
@@ -110,11 +99,11 @@ class Names implements FeaturePart, NamesView {
 
   hasBelow(asked: NameQuery): boolean {
     for (const name of scoped(asked)) {
-      for (const place of this.#directory.placesOf(name)) {
-        const list = this.#directory.at(place)
-        if (!list || this.#isGone(list.node)) continue
-        for (const line of linesWith(list.lines, `.${name}`))
-          if (this.#routedTo(list.node, addressesOn(line)).length > 0) return true
+      for (const place of this.#index.placesOf(name)) {
+        const page = this.#index.at(place)
+        if (!page || this.#isGone(page.node)) continue
+        for (const line of linesWith(page.text, `.${name}`))
+          if (this.#routedTo(page.node, addressesOn(line)).length > 0) return true
       }
     }
     return false
@@ -123,7 +112,8 @@ class Names implements FeaturePart, NamesView {
   nameOf(address: Address): string | undefined {
     const node = this.ownerOf(address)
     if (node === undefined || this.#isGone(node)) return undefined
-    for (const line of linesWith(this.#directory.listOf(node), address.text)) {
+    const { pages } = this.#index.listOf(node)
+    for (const line of pages.flatMap((page) => linesWith(page, address.text))) {
       const { addresses, names } = containerOn(line)
       if (addresses.some(({ text }) => text === address.text)) return names[0]
     }
@@ -136,9 +126,9 @@ class Names implements FeaturePart, NamesView {
   }
 
   *all(): Generator<NameView> {
-    for (const { node, lines } of this.#directory.lists) {
+    for (const node of [...this.#index.nodes]) {
       if (this.#isGone(node)) continue
-      for (const container of lines.split('\n').map(containerOn)) {
+      for (const container of allLines(this.#index.listOf(node)).map(containerOn)) {
         const addresses = this.#routedTo(node, container.addresses)
         if (addresses.length > 0) yield { ...container, addresses, node }
       }
@@ -150,18 +140,19 @@ class Names implements FeaturePart, NamesView {
    * name outside its project.
    */
   #find(name: string, turn: number): Address[] | undefined {
-    const places = this.#directory.placesOf(name)
+    const places = this.#index.placesOf(name)
     const found: Address[] = []
     let isKnown = false
     let containers = 0
+    const first = Math.floor(((turn * goldenRatio) % 1) * places.length)
     for (let at = 0; at < places.length; at += 1) {
-      const list = this.#directory.at(places[(at + turn) % places.length] ?? 0)
-      if (!list || (isKnown && this.#isGone(list.node))) continue
-      for (const line of linesWith(list.lines, name)) {
+      const page = this.#index.at(places[(at + first) % places.length] ?? 0)
+      if (!page || (isKnown && this.#isGone(page.node))) continue
+      for (const line of linesWith(page.text, name)) {
         const isNamed = hasName(line, name)
         isKnown ||= isNamed
-        if (this.#isGone(list.node)) break
-        if (isNamed) found.push(...this.#routedTo(list.node, addressesOn(line)))
+        if (this.#isGone(page.node)) break
+        if (isNamed) found.push(...this.#routedTo(page.node, addressesOn(line)))
         containers += 1
         if (containers === containersMax) return found
       }
@@ -186,15 +177,15 @@ class Names implements FeaturePart, NamesView {
   /** Containers outlive their agent, so only the end of the host counts. */
   readonly #isGone = (node: NodeId): boolean => isGone(this.#world.liveness.of(node))
 
-  get #spacingMs(): Millis {
-    const seconds = Math.max(1 / perSecond.records, this.#list.text.length / perSecond.bytes)
-    return Math.max(spacingMsMin, 1_000 * seconds * this.#world.cluster.records.size)
-  }
-
-  #report(): void {
-    const { named, leftOut } = this.#containers
-    const containers = this.#isCrowdedOut ? named : leftOut
-    this.#context.report('names', containers > 0 && { code: 'names-left-out', containers })
+  #listOwnNames(): void {
+    // A new container must never push an older one out of a list that is cut.
+    const { added } = this.#list.set(
+      gathered(this.#world.ipam.containers.sort(oldestFirst), nameLines),
+    )
+    // Clients wait for a new name, so containers that end must not use up its turn.
+    this.#list.publish(added.length > 0 ? 'start' : 'cleanup')
+    this.#index.update(this.#context.config.self, this.#list.current)
+    this.touched()
   }
 }
 

@@ -4,7 +4,7 @@ import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { LocalContainer } from './layout.ts'
-import type { SeenPort } from './ports.ts'
+import { portsByName, type SeenPort } from './ports.ts'
 
 /** Docker describes a container once it has started. */
 const describedMs = 10_000
@@ -24,17 +24,20 @@ export class ContainerProblems {
   }
 
   report(containers: readonly LocalContainer[], ports: readonly SeenPort[]): void {
-    const wrong = containers.flatMap(({ name: container, mistake }) =>
-      mistake ? ({ code: 'label-wrong', container, mistake } as const) : [],
-    )
+    const wrong = containers
+      .filter(({ mistake }) => mistake)
+      .map(
+        ({ name: container, mistake = '' }) =>
+          ({ code: 'label-wrong', container, mistake }) as const,
+      )
     const fromImages = containers.filter(({ ignored = [] }) => ignored.length > 0)
     const labels = [...new Set(fromImages.flatMap(({ ignored = [] }) => ignored))].sort()
     const undescribed = this.#undescribed(containers)
     const unleased = this.#unleased(containers, ports)
-    const macs = new Map(ports.map(({ name, mac }) => [name, mac]))
-    const changed = containers.flatMap(({ name, port }) =>
-      port && (macs.get(port.name) ?? port.mac) !== port.mac ? name : [],
-    )
+    const seen = portsByName(ports)
+    const changed = containers
+      .filter(({ port }) => port && (seen.get(port.name)?.mac ?? port.mac) !== port.mac)
+      .map(({ name }) => name)
     this.#context.report(
       'policy/containers',
       ...wrong,
@@ -51,21 +54,24 @@ export class ContainerProblems {
 
   #undescribed(containers: readonly LocalContainer[]): string[] {
     const { now, wallMs, startedAt } = this.#context
-    return containers.flatMap(({ name, identity, port, leases }) => {
+    const unknown = containers.filter(({ identity, port }) => identity === undefined && port)
+    return unknown.flatMap(({ name, leases }) => {
       const since = Math.max(startedAt, now - (wallMs - leases[0].sinceMs))
-      return identity === undefined && port && this.#hasPassed(since + describedMs) ? name : []
+      return this.#hasPassed(since + describedMs) ? name : []
     })
   }
 
   #unleased(containers: readonly LocalContainer[], ports: readonly SeenPort[]): string[] {
-    const leased = new Set(containers.flatMap(({ leases }) => leases.map(({ port }) => port?.name)))
-    const granted = new Set(
-      containers.flatMap(({ addresses }) => addresses.map(({ text }) => text)),
+    const leased = new Set<string | undefined>()
+    for (const { leases } of containers) for (const { port } of leases) leased.add(port?.name)
+    const isGranted = (text: string) =>
+      containers.some(({ addresses }) => addresses.some((address) => address.text === text))
+    const others = ports.filter(({ name, isVeth }) => !isVeth || !leased.has(name))
+    const names = others.flatMap(({ name, isVeth, addresses = [] }) =>
+      isVeth
+        ? name
+        : addresses.flatMap((text) => (isGranted(text) ? [] : `${text} behind ${name}`)),
     )
-    const names = ports.flatMap(({ name, isVeth, addresses = [] }) => {
-      if (isVeth) return leased.has(name) ? [] : name
-      return addresses.flatMap((text) => (granted.has(text) ? [] : `${text} behind ${name}`))
-    })
     this.#unleasedSince = new Map(
       names.map((name) => [name, this.#unleasedSince.get(name) ?? this.#context.now]),
     )

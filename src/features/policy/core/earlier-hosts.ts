@@ -10,7 +10,7 @@ import { extensionOf } from '../../../core/records/record.ts'
 import type { Block } from './blocks.ts'
 import { membersField } from './fields.ts'
 import type { Rule } from './isolation.ts'
-import { isExact, linesIn } from './member-list.ts'
+import { isExact, linesIn } from './member-text.ts'
 
 export class EarlierHosts {
   readonly #records = new Map<NodeId, NodeRecord>()

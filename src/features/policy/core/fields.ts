@@ -1,9 +1,6 @@
-/** The fields that network policy adds to a node's record. */
+/** Declares the list of members. Every process loads this file, so its lines are written elsewhere. */
 
 import type { Extension } from '../../../core/records/record.ts'
 
-/** Its containers by project and name, in the format of `member-list.ts`. Absent unless it isolates projects. */
+/** A node has this list if it isolates projects. */
 export const membersField: Extension = { name: 'members', bytesMax: 20_480 }
-
-/** The Pods at those of its addresses that the API server may show wrongly, in the format of `pod-list.ts`. */
-export const podsField: Extension = { name: 'pods', bytesMax: 16_384 }

@@ -1,7 +1,7 @@
 /** The one form of network policy: what a container admits in each direction. Labels and NetworkPolicies compile to it. */
 
 import { type PortRange, type Protocol, portText } from '../../../core/addresses/label-text.ts'
-import type { Lease } from '../../../core/addresses/lease.ts'
+import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import { counted } from '../../../core/text/listed.ts'
@@ -9,7 +9,7 @@ import { type Block, blocksAdmit, blockText } from './blocks.ts'
 import type { Group } from './groups.ts'
 
 /** The leases of one container. */
-export type Attached = readonly [Lease, ...Lease[]]
+export type Attached = ContainerLeases
 
 export interface Isolation {
   readonly name: string

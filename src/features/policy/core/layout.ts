@@ -1,8 +1,9 @@
 /** Everything that the rules of one host follow from. */
 
 import type { BridgePort } from '../../../core/addresses/lease.ts'
-import type { Address, Family } from '../../../core/ip/address.ts'
+import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
+import { memoized } from '../../../core/step/memoized.ts'
 import type { NodeGateway } from './gateways.ts'
 import type { Group } from './groups.ts'
 import type { Attached, Isolation } from './isolation.ts'
@@ -56,6 +57,35 @@ export interface LocalContainer extends Container {
   readonly leases: Attached
 }
 
+export const byAddress = memoized((containers: readonly LocalContainer[]) => {
+  const found = new Map<string, LocalContainer>()
+  for (const container of containers)
+    for (const { text } of container.addresses) found.set(text, container)
+  return found
+})
+
+/** `siblings`: the container's ports on other bridges. */
+export function localContainer(
+  leases: Attached,
+  isolation: Isolation,
+  found: Pick<Container, 'port' | 'isHeld'> & { readonly siblings: readonly string[] },
+): LocalContainer {
+  const { port, siblings, isHeld } = found
+  const [{ mac, workload }] = leases
+  // Its packets from a side address would get the held one.
+  const sideTexts = (port && !isHeld ? workload?.sideAddresses : undefined) ?? []
+  const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)
+  return {
+    ...isolation,
+    leases,
+    addresses: leases.map(({ address }) => address),
+    port,
+    side: { addresses: sideTexts.flatMap((text) => parseAddress(text) ?? []), ports: siblings },
+    isHeld,
+    ...(isExpected && { expectedMac: mac }),
+  }
+}
+
 /** The bit of the packet mark that shows the `inet` table that the bridge's table has checked the source. */
 export const checked = 0x1000
 
@@ -67,4 +97,4 @@ export const linkControl =
 
 /** Returns the texts of the addresses or prefixes of one family. */
 export const textsIn = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
-  all.flatMap(({ family, text }) => (family === v ? text : []))
+  all.filter(({ family }) => family === v).map(({ text }) => text)

@@ -1,63 +1,88 @@
 /**
- * One node's containers by project and name, as its record carries them:
+ * One node's containers by project and name. Each has a line with its addresses and its words:
  *
- *     workloads 172.16.8.2 fd00::a
- *     =@Shop 1 1
- *     @shop 0,1 0,1
- *     db.shop 0 0
+ *     172.16.8.2,fd00::a =@Shop @shop db.shop
  *
- * The first line has the lowest address in use of each subnet. Every other line has a column for each of those, with
- * the distances from it in hex.
- *
- * One build of 0.2.0 reads and writes only DNS names, and begins its list with `projects`. Most exact words are their
- * own DNS names. The others follow a `=`, and replace the project or the names that plain lines give their addresses.
+ * A word is `@PROJECT` or a name, spelled as in DNS. Most exact words are their own DNS names. The others follow a `=`,
+ * and replace the project or all the names that the plain words give.
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { isName } from '../../../core/addresses/naming.ts'
-import { type Address, address, parseAddress } from '../../../core/ip/address.ts'
-import { nameWords, projectWord } from './member-words.ts'
+import { memoized } from '../../../core/step/memoized.ts'
+import { nameWords, projectWord, spellingOf } from './member-words.ts'
 
-/** One per family, and four lost subnets. */
-const basesMax = 6
+/** The first word of a container whose agent knows only DNS names. */
+export const inexactMark = '~'
 
-export type Line = readonly [word: string, addresses: readonly Address[]]
+export interface Member {
+  /** Not yet parsed, because few lines are wanted. */
+  readonly addresses: readonly string[]
+  /** False if one word may stand for several projects. */
+  readonly isExact: boolean
+  /** Its project and names as exactly as they are known, without any `=`. */
+  readonly words: readonly string[]
+  /** The words that are spelled as in DNS. */
+  readonly plain: readonly string[]
+}
 
-/** `leases`: in ascending order. The lines that matter most come first: projects, then services, then containers. */
-export function memberLines(leases: readonly Lease[]): string[] {
+/** Expects the leases of one container. */
+export const memberLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming, workload }) => naming ?? workload?.name)
-  const subnets = [...Map.groupBy(named, ({ subnet }) => subnet.text).values()].slice(0, basesMax)
-  const bases = subnets.flatMap(([first]) => first?.address ?? [])
-  const columnsByWord = new Map<string, string[][]>()
-  for (const [at, base] of bases.entries()) {
-    for (const lease of subnets[at] ?? []) {
-      for (const word of wordsOf(lease)) {
-        const columns = columnsByWord.get(word) ?? bases.map(() => [])
-        columnsByWord.set(word, columns)
-        columns[at]?.push((lease.address.value - base.value).toString(16))
-      }
+  return [...Map.groupBy(named, (lease) => wordsOf(lease).join(' '))].map(
+    ([words, all]) => `${all.map(({ address }) => address.text).join()} ${words}`,
+  )
+})
+
+export function memberOn(line: string): Member {
+  const [addresses = '', ...all] = line.split(' ')
+  const plain = all.filter((word) => !word.startsWith('=') && word !== inexactMark)
+  const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
+  const isReplaced = (word: string) => exact.some((each) => isProject(each) === isProject(word))
+  return {
+    addresses: addresses.split(','),
+    isExact: all[0] !== inexactMark,
+    words: exact.length === 0 ? plain : [...exact, ...plain.filter((word) => !isReplaced(word))],
+    plain,
+  }
+}
+
+export const isProject = (word: string): boolean => word.startsWith('@')
+
+/** The key under which a project is looked up. A DNS name does not prove the exact project, so it has other keys. */
+export const projectKey = (word: string, { isExact }: Pick<Member, 'isExact'>): string =>
+  isExact ? word : `${inexactMark}${word}`
+
+/** The key under which a label finds a name or a project, in any letter case. */
+export const nameKey = (word: string): string => spellingOf(word).toLowerCase()
+
+/** Returns all keys of the members on a page. */
+export function keysIn(page: string): string[] {
+  const keys: string[] = []
+  for (const line of page.split('\n')) {
+    const [, ...words] = line.split(' ')
+    const isExact = words[0] !== inexactMark
+    for (const each of words) {
+      const word = each.startsWith('=') ? each.slice(1) : each
+      if (isProject(word)) keys.push(projectKey(word, { isExact }))
+      keys.push(nameKey(word))
     }
   }
-  const lines = [...columnsByWord]
-    .sort(([a], [b]) => rankOf(a) - rankOf(b))
-    .map(([word, columns]) => [word, ...columns.map((each) => each.join())].join(' '))
-  return [['workloads', ...bases.map(({ text }) => text)].join(' '), ...lines]
+  return keys
 }
 
 /** The container's project, as an agent knows it that reads only DNS names. */
 export const dnsProjectWord = ({ naming }: Lease): string | undefined =>
   naming?.project ? `@${naming.project}` : undefined
 
-const wordsByLease = new WeakMap<Lease, readonly string[]>()
-
-export function wordsOf(lease: Lease): readonly string[] {
-  const words = wordsByLease.get(lease) ?? [...projectWords(lease), ...namesOf(lease)]
-  wordsByLease.set(lease, words)
-  return words
-}
+export const wordsOf = memoized((lease: Lease): readonly string[] => [
+  ...projectWords(lease),
+  ...namesOf(lease),
+])
 
 function projectWords(lease: Lease): string[] {
-  const [exact, plain] = [projectWord(lease.workload ?? {}), dnsProjectWord(lease)]
+  const exact = projectWord(lease.workload ?? {})
+  const plain = dnsProjectWord(lease)
   return [...(exact && exact !== plain ? [`=${exact}`] : []), ...(plain ? [plain] : [])]
 }
 
@@ -68,60 +93,4 @@ function namesOf({ workload, naming }: Lease): readonly string[] {
   if (exact.every(isName) && plain.every((name) => exact.includes(name))) return exact
   // Even a container without any exact name must disown its plain ones.
   return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
-}
-
-/** A plain line must not be published without the exact one that corrects it. */
-function rankOf(word: string): number {
-  const isExact = word.startsWith('=')
-  const rest = isExact ? word.slice(1) : word
-  if (rest.startsWith('@')) return isExact ? 0 : 1
-  return isExact ? 2 : rest.includes('.') ? 3 : 4
-}
-
-/** False for a list of DNS names, in which one word may stand for several projects. */
-export const isExact = (list: string): boolean => !list.startsWith('projects')
-
-/** An entry is undefined where the line has no address. */
-export const basesOf = (list: string): (Address | undefined)[] =>
-  (list.split('\n', 1)[0] ?? '')
-    .split(' ', basesMax + 1)
-    .slice(1)
-    .map(parseAddress)
-
-/** Returns the wanted words without their `=`, each with the addresses that really have it. */
-export function membersIn(list: string, isWanted: (word: string) => boolean): Line[] {
-  const lines = linesIn(list, (word) => isWanted(word.replace(/^=/, '')))
-  if (lines.length === 0 || !list.includes('\n=')) return lines
-  const corrected = (pattern: RegExp) =>
-    new Set(
-      linesIn(list, (word) => pattern.test(word)).flatMap(([, all]) => all.map(({ text }) => text)),
-    )
-  const [projects, names] = [corrected(/^=@/), corrected(/^=(?!@)/)]
-  return lines.map(([word, addresses]): Line => {
-    if (word.startsWith('=')) return [word.slice(1), addresses]
-    const others = word.startsWith('@') ? projects : names
-    return [word, addresses.filter(({ text }) => !others.has(text))]
-  })
-}
-
-/** Returns the wanted lines as they stand. Skips what it does not understand, which later versions may add. */
-export function linesIn(list: string, isWanted: (word: string) => boolean): Line[] {
-  const bases = basesOf(list)
-  const lines: Line[] = []
-  for (const line of list.split('\n').slice(1)) {
-    const word = line.slice(0, line.indexOf(' '))
-    if (!isWanted(word)) continue
-    const columns = line.split(' ', basesMax + 1).slice(1)
-    lines.push([word, columns.flatMap((column, at) => addressesIn(column, bases[at]))])
-  }
-  return lines
-}
-
-function addressesIn(column: string, base: Address | undefined): Address[] {
-  if (!base) return []
-  const end = 1n << (base.family === 4 ? 32n : 128n)
-  return column.split(',').flatMap((distance) => {
-    const value = /^[0-9a-f]{1,32}$/.test(distance) ? base.value + BigInt(`0x${distance}`) : end
-    return value < end ? address(base.family, value) : []
-  })
 }

@@ -33,7 +33,10 @@ export function nameWords(workload: Workload): string[] {
 
 /** Returns how a label writes the word. Several words may be written alike. */
 export const spellingOf = (word: string): string =>
-  /^@|%/.test(word) ? spelled(partsOf(word).join('.')) : word
+  isPlain(word) ? word.replace(/^@/, '') : spelled(partsOf(word).join('.'))
+
+/** Nearly all words are, and spelling them would take most of the time in which a list is read. */
+const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 
 /** True if the name in a label has the word's own characters, and in the same letter case. */
 export const isExactly = (word: string, name: string): boolean =>

@@ -1,43 +1,47 @@
-/** Fills the groups of projects and names from the member lists of all nodes. */
+/**
+ * Fills the groups of projects and names from the member lists of all nodes.
+ *
+ * Only the groups that this host's containers need exist. A page is read when it changes, when a group wants one of its
+ * words, or when its addresses may be routed elsewhere. Each page remembers what it has added, so that this can be undone.
+ */
 
 import type { Base } from '../../../core/feature-part.ts'
-import type { Address } from '../../../core/ip/address.ts'
+import { parseAddress } from '../../../core/ip/address.ts'
 import { holds, type Prefix } from '../../../core/ip/prefix.ts'
+import { linesOf, type PagedList } from '../../../core/lists/pages.ts'
+import { type Place, WordIndex } from '../../../core/lists/word-index.ts'
 import type { NodeId } from '../../../core/records/record.ts'
+import { ownerOf } from './address-owner.ts'
 import { type Group, Groups } from './groups.ts'
-import { ownerOf } from './lists.ts'
-import { basesOf, isExact, membersIn } from './member-list.ts'
+import { isProject, keysIn, memberOn, nameKey, projectKey } from './member-list.ts'
 import { isExactly, projectText, spellingOf } from './member-words.ts'
-
-interface Listed {
-  readonly list: string
-  /** The subnets of the list that its node held when it was read. */
-  held: readonly Prefix[]
-  /** The addresses that the list has put into each group. */
-  added: ReadonlyMap<Group, ReadonlySet<string>>
-}
-
-/**
- * The groups that words belong to. A key is the word of a project, the same after `~` for an inexact list, or a name in
- * lower case.
- */
-type Wanted = Map<string, Set<Group>>
 
 /** How a label spells a name. */
 interface Spelling {
-  /** The nodes on which somebody is called exactly so. */
-  readonly nodes: Set<NodeId>
+  /** The pages on which a container is called exactly so. */
+  readonly places: Set<Place>
   /** The group leaves out other spellings. */
   isBinding: boolean
 }
 
+/** A container's use of a group. */
+export interface GroupUse {
+  readonly group: Group
+  /** The keys of the words that belong to the group. */
+  readonly keys: readonly string[]
+}
+
 export class Members {
   readonly groups = new Groups()
+  readonly index = new WordIndex(keysIn)
   readonly #base: Base
-  readonly #byNode = new Map<NodeId, Listed>()
-  readonly #stale = new Set<NodeId>()
-  #wanted: Wanted = new Map()
-  #nextWanted: Wanted = new Map()
+  /** The addresses that each page has put into each group. */
+  readonly #added = new Map<Place, ReadonlyMap<Group, ReadonlySet<string>>>()
+  /** The subnets that each node held when its pages were read. */
+  readonly #held = new Map<NodeId, readonly Prefix[]>()
+  readonly #stale = new Set<Place>()
+  /** By key, the groups that want it, with the number of their uses. */
+  readonly #wanted = new Map<string, Map<Group, number>>()
   readonly #spellings = new WeakMap<Group, Spelling>()
   #isTouched = false
   #hadKeepers = false
@@ -47,28 +51,33 @@ export class Members {
   }
 
   /** Only containers of the project, not those that have its name by chance. `dnsWord`: what inexact lists call it. */
-  project(word: string, dnsWord: string | undefined): Group {
-    const group = this.groups.use(`project ${word.slice(1)}`)
+  useProject(word: string, dnsWord: string | undefined): GroupUse {
+    const group = this.groups.hold(`project ${word.slice(1)}`)
     group.title = `project ${projectText(word)}`
-    for (const key of dnsWord ? [word, `~${dnsWord}`] : [word]) this.#want(key, group)
-    return group
+    return this.#use(group, dnsWord ? [word, projectKey(dnsWord, { isExact: false })] : [word])
   }
 
   /** The containers with this name, and the project. Another spelling counts only while nobody has this one. */
-  named(name: string): Group {
-    const group = this.groups.use(name)
-    this.#want(name.toLowerCase(), group)
-    if (this.#spellings.has(group)) return group
-    this.#spellings.set(group, { nodes: new Set(), isBinding: false })
-    group.title = name.toLowerCase()
-    return group
+  useName(name: string): GroupUse {
+    const group = this.groups.hold(name)
+    if (!this.#spellings.has(group)) {
+      this.#spellings.set(group, { places: new Set(), isBinding: false })
+      group.title = name.toLowerCase()
+    }
+    return this.#use(group, [name.toLowerCase()])
   }
 
-  update(node: NodeId, list = ''): void {
-    const { list: before = '', added = new Map() } = this.#byNode.get(node) ?? {}
-    if (list === before) return
-    this.#byNode.set(node, { list, held: [], added })
-    this.#stale.add(node)
+  release({ group, keys }: GroupUse): void {
+    for (const key of keys) this.#count(key, group, -1)
+    this.groups.release(group)
+  }
+
+  /** Returns the pages that have changed. */
+  update(node: NodeId, list: PagedList): Place[] {
+    const places = this.index.update(node, list)
+    for (const place of places) this.#stale.add(place)
+    if (list.size === 0) this.#held.delete(node)
+    return places
   }
 
   /** Called when addresses may be routed to other nodes than before. */
@@ -76,38 +85,15 @@ export class Members {
     this.#isTouched = true
   }
 
-  /** Called when the rules have named all their groups. */
-  settle(): void {
-    const [before, after] = [this.#wanted, this.#nextWanted].map(
-      (wanted) =>
-        new Set(
-          [...wanted].flatMap(([key, groups]) => [...groups].map(({ text }) => `${key} ${text}`)),
-        ),
-    ) as [Set<string>, Set<string>]
-    const changed = [...before, ...after].filter((each) => before.has(each) !== after.has(each))
-    this.#wanted = this.#nextWanted
-    this.#nextWanted = new Map()
-    this.groups.settle()
-    if (changed.length === 0) return
-    // Each launch of a job has a word of its own in inexact lists, and most clusters have none of those.
-    const concernsAll = changed.some((each) => !each.startsWith('~'))
-    for (const [node, { list }] of this.#byNode)
-      if (concernsAll || !isExact(list)) this.#stale.add(node)
-  }
-
   flush(): void {
     if (this.#isTouched) this.#findMoved()
-    if (this.#stale.size === 0) return
-    this.#readStale()
-    const changed = [...this.groups.all()].flatMap((group) => {
+    for (const group of this.#readStale()) {
       const spelling = this.#spellings.get(group)
-      if (!spelling || spelling.isBinding === spelling.nodes.size > 0) return []
+      if (!spelling || spelling.isBinding === spelling.places.size > 0) continue
       spelling.isBinding = !spelling.isBinding
       group.title = spelling.isBinding ? group.text : group.text.toLowerCase()
-      return group
-    })
-    if (changed.length === 0) return
-    for (const node of this.#byNode.keys()) this.#stale.add(node)
+      this.#markStale(group.text.toLowerCase())
+    }
     this.#readStale()
   }
 
@@ -115,87 +101,116 @@ export class Members {
   find(name: string): { name: string; addresses: string[] }[] {
     const found = new Map<string, string[]>()
     const lower = name.toLowerCase()
-    const fits = (word: string) =>
-      !word.startsWith('@') && `${spellingOf(word).toLowerCase()}.`.startsWith(`${lower}.`)
-    for (const [node, listed] of this.#byNode) {
-      for (const [word, addresses] of membersIn(listed.list, fits)) {
-        const texts = this.#routedTo(node, listed, addresses)
-        const spelling = spellingOf(word)
-        if (texts.length > 0) found.set(spelling, [...(found.get(spelling) ?? []), ...texts])
+    const fits = (word: string) => !isProject(word) && `${nameKey(word)}.`.startsWith(`${lower}.`)
+    for (const node of this.index.nodes) {
+      for (const member of this.index.listOf(node).pages.flatMap(linesOf).map(memberOn)) {
+        for (const spelling of member.words.filter(fits).map(spellingOf)) {
+          const texts = this.#routedTo(node, member.addresses)
+          if (texts.length > 0) found.set(spelling, [...(found.get(spelling) ?? []), ...texts])
+        }
       }
     }
-    const all = [...found].map(([word, addresses]) => ({ name: word, addresses }))
+    const all = [...found.keys()]
+      .sort()
+      .map((word) => ({ name: word, addresses: found.get(word) ?? [] }))
     const exact = all.filter((each) => each.name === name)
     const alike = all.filter((each) => each.name.toLowerCase() === lower)
     return [exact, alike].find(({ length }) => length > 0) ?? all
   }
 
-  #want(key: string, group: Group): void {
-    this.#nextWanted.set(key, (this.#nextWanted.get(key) ?? new Set<Group>()).add(group))
+  #use(group: Group, keys: readonly string[]): GroupUse {
+    for (const key of keys) this.#count(key, group, 1)
+    return { group, keys }
   }
 
-  #readStale(): void {
+  #count(key: string, group: Group, by: 1 | -1): void {
+    const groups = this.#wanted.get(key) ?? new Map<Group, number>()
+    const uses = (groups.get(group) ?? 0) + by
+    if (uses === 0 || !groups.has(group)) this.#markStale(key)
+    if (uses > 0) groups.set(group, uses)
+    else groups.delete(group)
+    if (groups.size > 0) this.#wanted.set(key, groups)
+    else this.#wanted.delete(key)
+  }
+
+  #markStale(key: string): void {
+    for (const place of this.index.placesOf(key)) this.#stale.add(place)
+  }
+
+  /** Returns the groups that the pages have or had addresses in. */
+  #readStale(): Set<Group> {
+    const concerned = new Set<Group>()
     const additions: [Group, ReadonlySet<string>][] = []
-    for (const node of this.#stale) {
-      const listed = this.#byNode.get(node)
-      if (!listed) continue
-      const before = listed.added
-      for (const group of before.keys()) this.#spellings.get(group)?.nodes.delete(node)
-      listed.held = this.#heldBy(node, listed.list)
-      listed.added = this.#read(node, listed)
+    for (const place of this.#stale) {
+      const before = this.#added.get(place) ?? new Map<Group, ReadonlySet<string>>()
+      for (const group of before.keys()) this.#spellings.get(group)?.places.delete(place)
+      const after = this.#read(place)
       for (const [group, texts] of before)
-        for (const text of texts) if (!listed.added.get(group)?.has(text)) group.delete(text)
-      additions.push(...listed.added)
-      if (listed.list === '') this.#byNode.delete(node)
+        for (const text of texts) if (!after.get(group)?.has(text)) group.delete(text)
+      for (const group of [...before.keys(), ...after.keys()]) concerned.add(group)
+      additions.push(...after)
+      if (after.size > 0) this.#added.set(place, after)
+      else this.#added.delete(place)
     }
     this.#stale.clear()
-    // After all removals, because an address may go from one node to another.
+    // After all removals, because an address may go from one page to another.
     for (const [group, texts] of additions) for (const text of texts) group.add(text)
+    return concerned
   }
 
   #findMoved(): void {
     const hasKeepers = !this.#base.cluster.keepers.isEmpty
-    for (const [node, { list, held }] of this.#byNode) {
-      const isSame = textOf(held) === textOf(this.#heldBy(node, list))
-      if (hasKeepers || this.#hadKeepers || !isSame) this.#stale.add(node)
+    for (const [node, held] of this.#held) {
+      const isSame = textOf(held) === textOf(this.#subnetsOf(node))
+      if (isSame && !hasKeepers && !this.#hadKeepers) continue
+      this.#held.delete(node)
+      for (const place of this.index.placesOfNode(node)) this.#stale.add(place)
     }
     this.#hadKeepers = hasKeepers
     this.#isTouched = false
   }
 
-  #read(node: NodeId, listed: Listed): Map<Group, Set<string>> {
-    const isListExact = isExact(listed.list)
-    const projectsOf = (word: string) =>
-      word.startsWith('@') ? this.#wanted.get(isListExact ? word : `~${word}`) : undefined
-    const namesOf = (word: string) => this.#wanted.get(spellingOf(word).toLowerCase())
-    const isWanted = (word: string) => Boolean(projectsOf(word) ?? namesOf(word))
+  #read(place: Place): Map<Group, Set<string>> {
     const added = new Map<Group, Set<string>>()
-    for (const [word, addresses] of membersIn(listed.list, isWanted)) {
-      const texts = this.#routedTo(node, listed, addresses)
-      if (texts.length === 0) continue
-      for (const group of [...(projectsOf(word) ?? []), ...(namesOf(word) ?? [])]) {
-        const spelling = isListExact ? this.#spellings.get(group) : undefined
-        if (isExactly(word, group.text)) spelling?.nodes.add(node)
-        else if (spelling?.isBinding) continue
-        added.set(group, new Set([...(added.get(group) ?? []), ...texts]))
+    const page = this.index.at(place)
+    if (!page || this.#wanted.size === 0) return added
+    for (const member of linesOf(page.text).map(memberOn)) {
+      for (const word of member.words) {
+        const projects = isProject(word) ? this.#wanted.get(projectKey(word, member)) : undefined
+        const names = this.#wanted.get(nameKey(word))
+        const texts = projects || names ? this.#routedTo(page.node, member.addresses) : []
+        if (texts.length === 0) continue
+        for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {
+          const spelling = member.isExact ? this.#spellings.get(group) : undefined
+          if (isExactly(word, group.text)) spelling?.places.add(place)
+          else if (spelling?.isBinding) continue
+          const all = added.get(group) ?? new Set()
+          for (const text of texts) all.add(text)
+          added.set(group, all)
+        }
       }
     }
     return added
   }
 
   /** A node can list only addresses whose packets go to it. */
-  #routedTo(node: NodeId, { held }: Listed, addresses: readonly Address[]): string[] {
-    const isOwn = (address: Address): boolean =>
-      this.#base.cluster.keepers.isEmpty
+  #routedTo(node: NodeId, texts: readonly string[]): string[] {
+    const held = this.#held.get(node) ?? this.#subnetsOf(node)
+    this.#held.set(node, held)
+    return texts.flatMap((text) => {
+      const address = parseAddress(text)
+      if (!address) return []
+      const isOwn = this.#base.cluster.keepers.isEmpty
         ? held.some((subnet) => holds(subnet, address))
         : ownerOf(this.#base, address) === node
-    return addresses.filter(isOwn).map(({ text }) => text)
+      return isOwn ? address.text : []
+    })
   }
 
-  #heldBy(node: NodeId, list: string): Prefix[] {
+  #subnetsOf(node: NodeId): Prefix[] {
     const { cluster } = this.#base
-    return basesOf(list)
-      .flatMap((base) => (base && cluster.subnetOf(base)) ?? [])
+    return (cluster.records.record(node)?.claims ?? [])
+      .map(({ prefix }) => prefix)
       .filter((subnet) => cluster.holder(subnet)?.origin === node)
   }
 }

@@ -1,9 +1,9 @@
 /** Finds the projects that DNS cannot tell from one of this host's. A lookup may then give a container that admits nobody. */
 
-import type { Lease } from '../../../core/addresses/lease.ts'
-import type { NodeId } from '../../../core/records/record.ts'
-import { dnsProjectWord, isExact, linesIn, membersIn } from './member-list.ts'
-import { projectText, projectWord } from './member-words.ts'
+import { type LineChange, linesOf } from '../../../core/lists/pages.ts'
+import type { Place, WordIndex } from '../../../core/lists/word-index.ts'
+import { isProject, memberOn } from './member-list.ts'
+import { projectText } from './member-words.ts'
 
 export interface Collision {
   readonly name: string
@@ -14,65 +14,68 @@ export interface Collision {
 type Holding = readonly [word: string, project: string]
 
 export class NameCollisions {
-  readonly #lists = new Map<NodeId, string>()
-  readonly #stale = new Set<NodeId>()
-  /** One of this host's projects for each of their DNS words. */
-  #own = new Map<string, string>()
-  /** The nodes that have other projects under those words. */
-  readonly #rivals = new Map<NodeId, readonly Holding[]>()
+  readonly #index: WordIndex
+  readonly #stale = new Set<Place>()
+  /** By DNS word, this host's projects that have it, with the number of their containers. */
+  readonly #own = new Map<string, Map<string, number>>()
+  /** The pages that have other projects under those words. */
+  readonly #rivals = new Map<Place, readonly Holding[]>()
 
-  update(node: NodeId, list = ''): void {
-    if (list === (this.#lists.get(node) ?? '')) return
-    if (list === '') this.#lists.delete(node)
-    else this.#lists.set(node, list)
-    this.#stale.add(node)
+  constructor(index: WordIndex) {
+    this.#index = index
   }
 
-  leased(leases: readonly Lease[]): void {
-    const own = new Map(leases.flatMap(holdingsOf).sort())
-    const words = new Set([...own.keys(), ...this.#own.keys()])
-    const starts = [...words].flatMap((word) =>
-      own.get(word) === this.#own.get(word) ? [] : `\n${word} `,
-    )
-    this.#own = own
-    if (starts.length === 0) return
-    for (const [node, list] of this.#lists)
-      if (starts.some((start) => list.includes(start))) this.#stale.add(node)
+  pagesChanged(places: readonly Place[]): void {
+    for (const place of places) this.#stale.add(place)
+  }
+
+  ownLinesChanged({ added, removed }: LineChange): void {
+    for (const holding of added.flatMap(holdingsOn)) this.#count(holding, 1)
+    for (const holding of removed.flatMap(holdingsOn)) this.#count(holding, -1)
   }
 
   all(): Collision[] {
-    for (const node of this.#stale) {
-      const rivals = this.#rivalsIn(this.#lists.get(node) ?? '')
-      if (rivals.length > 0) this.#rivals.set(node, rivals)
-      else this.#rivals.delete(node)
+    for (const place of this.#stale) {
+      const rivals = this.#own.size > 0 ? this.#rivalsOn(place) : []
+      if (rivals.length > 0) this.#rivals.set(place, rivals)
+      else this.#rivals.delete(place)
     }
     this.#stale.clear()
     const byWord = Map.groupBy([...this.#rivals.values()].flat().sort(), ([word]) => word)
     return [...byWord].map(([word, rivals]) => {
-      const words = new Set([this.#own.get(word) ?? '', ...rivals.map(([, project]) => project)])
+      const own = this.#own.get(word)?.keys() ?? []
+      const words = new Set([...own, ...rivals.map(([, project]) => project)])
       return { name: word.replace(/^@/, ''), projects: [...words].sort().map(projectText) }
     })
   }
 
-  #rivalsIn(list: string): Holding[] {
-    const lines = isExact(list) ? linesIn(list, (word) => this.#own.has(word)) : []
-    if (lines.length === 0) return []
-    const projects = new Map(
-      membersIn(list, (word) => word.startsWith('@')).flatMap(([project, addresses]) =>
-        addresses.map(({ text }) => [text, project] as const),
-      ),
-    )
-    return lines.flatMap(([word, addresses]) =>
-      [...new Set(addresses.flatMap(({ text }) => projects.get(text) ?? []))]
-        .filter((project) => project !== this.#own.get(word))
-        .map((project): Holding => [word, project]),
-    )
+  #count([word, project]: Holding, by: 1 | -1): void {
+    const projects = this.#own.get(word) ?? new Map<string, number>()
+    const count = (projects.get(project) ?? 0) + by
+    if (count === 0 || !projects.has(project)) this.pagesChanged(this.#index.placesOf(word))
+    if (count > 0) projects.set(project, count)
+    else projects.delete(project)
+    if (projects.size > 0) this.#own.set(word, projects)
+    else this.#own.delete(word)
+  }
+
+  #rivalsOn(place: Place): Holding[] {
+    return linesOf(this.#index.at(place)?.text ?? '').flatMap((line) => {
+      const { isExact, words, plain } = memberOn(line)
+      const project = isExact ? words.find(isProject) : undefined
+      const isRival = (word: string) => {
+        const own = this.#own.get(word)
+        return own !== undefined && (own.size > 1 || !own.has(project ?? ''))
+      }
+      return project ? plain.filter(isRival).map((word): Holding => [word, project]) : []
+    })
   }
 }
 
 /** A project without a Latin letter or digit has no DNS name, so its services' own names can collide. */
-function holdingsOf(lease: Lease): Holding[] {
-  const [project, word] = [projectWord(lease.workload ?? {}), dnsProjectWord(lease)]
-  const words = word ? [word] : (lease.naming?.names ?? [])
-  return project ? words.map((each) => [each, project]) : []
+function holdingsOn(line: string): Holding[] {
+  const { words, plain } = memberOn(line)
+  const project = words.find(isProject)
+  const word = plain.find(isProject)
+  return project ? (word ? [word] : plain).map((each) => [each, project]) : []
 }

@@ -8,20 +8,19 @@
 
 import type { Base } from '../../../core/feature-part.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
-import type { PacedField } from '../../../core/records/paced-field.ts'
-import {
-  extensionOf,
-  type NodeId,
-  type NodeRecord,
-  recordIn,
-} from '../../../core/records/record.ts'
+import { plainKind } from '../../../core/lists/list-kind.ts'
+import type { OwnList } from '../../../core/lists/own-list.ts'
+import type { Urgency } from '../../../core/lists/pacing.ts'
+import { allLines, type PagedList } from '../../../core/lists/pages.ts'
+import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import { podsField } from './fields.ts'
-import { ownerOf, pacedList } from './lists.ts'
+import { ownerOf } from './address-owner.ts'
 import type { PodIndex, PodPlace } from './pod-index.ts'
+
+export const podsKind = plainKind({ name: 'pods', bytesMax: 16_384 })
 
 /** Other nodes may get the API server's word later than this one. */
 const lingerMs = 30_000
@@ -42,10 +41,11 @@ export class PodList {
   readonly #context: Context
   readonly #base: Base
   readonly #index: PodIndex
-  readonly #field: PacedField
+  readonly #list: OwnList
   readonly #expiry: Timer
   /** This node's lines, by address. */
   #own = new Map<string, Line>()
+  readonly #lists = new Map<NodeId, PagedList>()
   /** The valid lines of each other node that has a list. */
   readonly #places = new Map<NodeId, Places>()
   readonly #stale = new Set<NodeId>()
@@ -54,12 +54,14 @@ export class PodList {
     this.#context = context
     this.#base = base
     this.#index = index
-    this.#field = pacedList(context, base, podsField)
-    this.#expiry = context.timer('pods-expiry', () => this.#publish('can-wait'))
-  }
-
-  get text(): string {
-    return this.#field.text
+    this.#list = base.lists.own(podsKind)
+    base.lists.follow(podsKind, ({ node, after }) => {
+      if (after.size > 0) this.#lists.set(node, after)
+      else this.#lists.delete(node)
+      this.#stale.add(node)
+      context.wake('host')
+    })
+    this.#expiry = context.timer('pods-expiry', () => this.#publish('cleanup'))
   }
 
   /** Returns when other nodes can be expected to admit the Pod at this address. */
@@ -83,14 +85,12 @@ export class PodList {
       if (isNeeded) this.#own.set(address, { text, sentAt: old?.sentAt })
       else if (old) this.#own.set(address, { agreedAt: this.#context.now, ...old })
     }
-    this.#publish(isUrgent ? 'urgent' : 'can-wait')
+    // A new line also takes the address from the Pod that had it before.
+    this.#publish(isUrgent ? 'stop' : 'cleanup')
   }
 
-  changed({ node, before, after }: RecordChange): void {
-    const list = extensionOf(recordIn(after), podsField)
-    if (node === this.#context.config.self) return this.#sent(list)
-    if (list === extensionOf(recordIn(before), podsField)) return
-    this.#stale.add(node)
+  changed({ node }: RecordChange): void {
+    if (node === this.#context.config.self) this.#sent()
   }
 
   /** Called when addresses may be routed to other nodes than before. */
@@ -109,7 +109,7 @@ export class PodList {
     for (const node of nodes) {
       const record = this.#base.cluster.records.record(node)
       const places = record ? this.#placesIn(record) : []
-      if (extensionOf(record, podsField)) this.#places.set(node, places)
+      if (this.#lists.has(node)) this.#places.set(node, places)
       else this.#places.delete(node)
       for (const [address, place] of places) changes.set(address, place)
     }
@@ -118,8 +118,8 @@ export class PodList {
 
   #placesIn(record: NodeRecord): Places {
     const { name, origin } = record
-    const pods = extensionOf(record, podsField) ?? ''
-    return pods.split('\n').flatMap((line) => {
+    const list = this.#lists.get(origin)
+    return (list ? allLines(list) : []).flatMap((line) => {
       const [text = '', key = '', seconds] = line.split(' ', 3)
       const address = parseAddress(text)
       if (!address || ownerOf(this.#base, address) !== origin) return []
@@ -127,14 +127,14 @@ export class PodList {
     })
   }
 
-  #sent(list = ''): void {
-    const texts = new Set(list.split('\n'))
+  #sent(): void {
+    const texts = new Set(allLines(this.#list.published))
     for (const line of this.#own.values())
       if (texts.has(line.text)) line.sentAt ??= this.#context.now
   }
 
   /** The lines that are still needed come first, in case not all fit. */
-  #publish(urgency: 'urgent' | 'can-wait'): void {
+  #publish(urgency: Urgency): void {
     const [needed, lingering]: [string[], string[]] = [[], []]
     let endsAt: Millis | undefined
     for (const [address, { text, agreedAt }] of this.#own) {
@@ -147,6 +147,7 @@ export class PodList {
     }
     // Waiting for the last line to expire lets one record remove them all.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
-    this.#field.set([...needed, ...lingering], urgency)
+    this.#list.set([...needed, ...lingering])
+    this.#list.publish(urgency)
   }
 }

@@ -4,11 +4,9 @@ import { isFound, type Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { CreatePart } from '../../../core/feature-part.ts'
 import type { Problem } from '../../../core/note.ts'
-import type { ExtensionValue } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { listed } from '../../../core/text/listed.ts'
-import { podsField } from './fields.ts'
 import type { Groups } from './groups.ts'
 import {
   type Attached,
@@ -86,10 +84,6 @@ export class Pods implements Source {
 
   get isAwaited(): boolean {
     return !this.isKnown && this.#late.length === 0
-  }
-
-  extension(): ExtensionValue | undefined {
-    return this.#list?.text ? [podsField.name, this.#list.text] : undefined
   }
 
   handle(event: FeatureEvent): boolean {

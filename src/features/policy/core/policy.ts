@@ -1,22 +1,17 @@
 /** Keeps the kernel's rules equal to what this host's containers admit. */
 
-import { containerKey, type Lease } from '../../../core/addresses/lease.ts'
+import type { Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
-import { isAmong, parseAddress } from '../../../core/ip/address.ts'
 import { contains, holds, outermost, type Prefix } from '../../../core/ip/prefix.ts'
 import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
 import type { Problem } from '../../../core/note.ts'
-import {
-  type ExtensionValue,
-  extensionOf,
-  hasMoved,
-  recordIn,
-} from '../../../core/records/record.ts'
+import { hasMoved, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
+import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import { contentsOf } from './connection-rules.ts'
@@ -24,10 +19,10 @@ import { ContainerProblems } from './container-problems.ts'
 import { membersField } from './fields.ts'
 import { gatewaysOf, type NodeGateway } from './gateways.ts'
 import type { Groups } from './groups.ts'
-import { type Attached, admittedPorts, type Isolation } from './isolation.ts'
-import type { LocalContainer } from './layout.ts'
+import { type Attached, admittedPorts, type Isolation, type Rule } from './isolation.ts'
+import { byAddress, type LocalContainer, localContainer } from './layout.ts'
 import type { Obstacle } from './obstacles.ts'
-import { type Links, newPorts } from './ports.ts'
+import { type Links, newPorts, portsByName } from './ports.ts'
 import { Reuse } from './reuse.ts'
 import { type PolicyState, policyTable } from './table.ts'
 
@@ -48,7 +43,7 @@ declare module '../../../core/view.ts' {
 }
 
 /** Where the rules come from: projects and labels, or Kubernetes. */
-export interface Source extends Pick<FeaturePart, 'extension' | 'touched'> {
+export interface Source extends Pick<FeaturePart, 'touched'> {
   readonly mode: 'projects' | 'policies'
   readonly groups: Groups
   /** Until it is, the rules of the last run stay. */
@@ -87,6 +82,12 @@ export interface PolicyView {
 /** The changes that come meanwhile go into one transaction. */
 const spacingMs = 20
 
+const hasBlocks = memoized(({ peers }: Rule) => peers.some(({ kind }) => kind === 'blocks'))
+
+const hasSideAddresses = memoized((containers: readonly LocalContainer[]) =>
+  containers.some(({ side }) => side.addresses.length > 0),
+)
+
 export class Policy implements FeaturePart, PolicyView {
   readonly view: FeaturePart['view']
   readonly source: Source
@@ -98,6 +99,7 @@ export class Policy implements FeaturePart, PolicyView {
   readonly #problems: ContainerProblems
   readonly #reuse: Reuse
   readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
+  readonly #placed = new WeakMap<Isolation, LocalContainer>()
   #links: Links | undefined
   #gateways = { all: [] as readonly NodeGateway[], isStale: true }
   /** A container admits callers by their addresses. */
@@ -119,9 +121,7 @@ export class Policy implements FeaturePart, PolicyView {
       isolate: source.mode,
       unready,
       admittedPorts: (connection) => {
-        const server = this.containers.find(({ addresses }) =>
-          isAmong(addresses, connection.server),
-        )
+        const server = byAddress(this.containers).get(connection.server.text)
         source.fill()
         if (server && this.isStaged) return 'all'
         return server ? admittedPorts(server.ingress, connection) : []
@@ -147,7 +147,7 @@ export class Policy implements FeaturePart, PolicyView {
       setting: 'isolate',
       value: source.mode,
       isReadyHere: () => this.#isReadyToEnforce,
-      canFollow: (record) => extensionOf(record, membersField) !== undefined,
+      canFollow: (record) => base.lists.has(record, membersField),
       takeEffect: () => this.#reclassify(),
     })
   }
@@ -176,10 +176,6 @@ export class Policy implements FeaturePart, PolicyView {
     const fresh = isStale ? gatewaysOf(this.#base, this.#context.config.self) : all
     this.#gateways = { all: isEqual(all, fresh) ? all : fresh, isStale: false }
     return this.#gateways.all
-  }
-
-  extension(): ExtensionValue | undefined {
-    return this.source.extension()
   }
 
   handle(event: FeatureEvent): void {
@@ -214,10 +210,9 @@ export class Policy implements FeaturePart, PolicyView {
     for (const [{ attachment, address }, port] of found)
       ipam.describe(attachment, address, { port })
     this.#leasesRevision = ipam.revision
-    const attached = [...Map.groupBy(ipam.view().leases(), containerKey).values()] as [Lease][]
+    const attached = ipam.containers
     const isolations = this.source.classify(attached)
-    const rules = new Set(isolations.flatMap(({ ingress }) => ingress.rules ?? []))
-    this.#hasBlocks = [...rules].some(({ peers }) => peers.some(({ kind }) => kind === 'blocks'))
+    this.#hasBlocks = isolations.some(({ ingress }) => ingress.rules?.some(hasBlocks))
     this.#place(isolations.map((isolation, at) => [attached[at] as Attached, isolation]))
     const ports = (this.written && this.#links?.ports) ?? []
     this.#problems.report(this.source.isKnown ? this.containers : [], ports)
@@ -238,30 +233,20 @@ export class Policy implements FeaturePart, PolicyView {
 
   #place(all: readonly (readonly [Attached, Isolation])[]): void {
     this.#reuse.update(all)
-    const seen = new Map(this.#links?.ports.map((port) => [port.name, port]))
+    const seen = portsByName(this.#links?.ports ?? [])
     this.containers = all.map(([leases, isolation]) => {
       const waitsUntil = this.#reuse.waitsUntil(leases, isolation)
       if (waitsUntil !== undefined) this.#timer.dueBy(waitsUntil)
       const isHeld = waitsUntil !== undefined
-      const port = leases.map(({ port }) => port).find((port) => port && seen.has(port.name))
-      // Its packets from a side address would get the held one.
-      const otherAddresses = (port && !isHeld ? leases[0].workload?.sideAddresses : undefined) ?? []
-      const [{ mac }] = leases
-      const isExpected = mac !== '' && !isolation.egress.rules && leases.every(({ port }) => !port)
-      const side = {
-        addresses: otherAddresses.flatMap((text) => parseAddress(text) ?? []),
-        ports: seen.get(port?.name ?? '')?.siblings ?? [],
-      }
-      const addresses = leases.map(({ address }) => address)
-      return {
-        ...isolation,
-        leases,
-        addresses,
-        port,
-        side,
-        isHeld,
-        ...(isExpected && { expectedMac: mac }),
-      }
+      const port = leases.find((each) => each.port && seen.has(each.port.name))?.port
+      const siblings = seen.get(port?.name ?? '')?.siblings ?? []
+      // The rules of a container are derived again only if it is another object.
+      const known = this.#placed.get(isolation)
+      const isSame = known?.leases === leases && known.port === port && known.isHeld === isHeld
+      if (isSame && isEqual(known.side.ports, siblings)) return known
+      const container = localContainer(leases, isolation, { port, siblings, isHeld })
+      this.#placed.set(isolation, container)
+      return container
     })
   }
 
@@ -278,7 +263,7 @@ export class Policy implements FeaturePart, PolicyView {
     source.fill()
     const { containers } = this
     const { name: uplink } = this.#base.own.uplink
-    const hasSides = containers.some(({ side }) => side.addresses.length > 0)
+    const hasSides = hasSideAddresses(containers)
     const reachable = hasSides && this.#base.kernel.router.reachableRevision
     // A claim is in the record before it serves addresses, also after a restart.
     const subnets = recordIn(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
@@ -286,7 +271,7 @@ export class Policy implements FeaturePart, PolicyView {
     const gateways = this.#hasBlocks ? this.gateways : undefined
     const { wanted, host } = this.#base.kernel.router
     const { bridge, pools } = this.#context.config
-    const hostAddresses = (source.mode === 'projects' ? host.addresses() : [])
+    const hostAddresses = (source.mode === 'projects' ? host.routableAddresses() : [])
       .map(({ address }) => address)
       .filter((address) => pools.some(({ prefix }) => holds(prefix, address)))
     const inputs = [
@@ -299,7 +284,7 @@ export class Policy implements FeaturePart, PolicyView {
       mode: source.mode,
       gateways: gateways ?? [],
       pools: pools.map(({ prefix }) => prefix),
-      trusted: links.ports.flatMap(({ name, isVeth }) => (isVeth ? [] : name)),
+      trusted: links.ports.filter(({ isVeth }) => !isVeth).map(({ name }) => name),
       remote: hasSides ? this.#remoteSubnets() : [],
       reserved: hasSides ? wanted.reserved : [],
     })

@@ -2,77 +2,90 @@
 
 import { isFound, type Lease } from '../../../core/addresses/lease.ts'
 import type { Base, CreatePart } from '../../../core/feature-part.ts'
+import { hasList } from '../../../core/lists/list-kind.ts'
+import type { OwnList } from '../../../core/lists/own-list.ts'
+import { allLines, type PagedList } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/note.ts'
-import type { PacedField } from '../../../core/records/paced-field.ts'
-import {
-  type ExtensionValue,
-  extensionOf,
-  type NodeId,
-  recordIn,
-} from '../../../core/records/record.ts'
+import { type NodeId, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
+import { gathered } from '../../../core/step/memoized.ts'
 import { EarlierHosts } from './earlier-hosts.ts'
 import { membersField } from './fields.ts'
 import type { Groups } from './groups.ts'
 import { type Attached, type Isolation, open, type Peer, type Rule } from './isolation.ts'
 import { type Allowed, parseLabels, withoutDomain } from './labels.ts'
-import { pacedList } from './lists.ts'
 import { dnsProjectWord, memberLines, wordsOf } from './member-list.ts'
+import { membersKind } from './member-text.ts'
 import { projectText, projectWord } from './member-words.ts'
-import { Members } from './members.ts'
+import { type GroupUse, Members } from './members.ts'
 import { NameCollisions } from './name-collisions.ts'
 import { Policy, type Source } from './policy.ts'
 
 export const createPart: CreatePart = (context, base) =>
   new Policy(context, base, new Projects(context, base))
 
+interface Classified {
+  readonly isolation: Isolation
+  readonly uses: readonly GroupUse[]
+}
+
+/** Provides the peers that stand for groups of containers. */
+interface GroupPeers {
+  project(word: string, dnsWord: string | undefined): Peer
+  named(name: string): Peer
+}
+
 class Projects implements Source {
   readonly mode = 'projects'
   readonly #context: Context
   readonly #base: Base
   readonly #members: Members
-  readonly #collisions = new NameCollisions()
+  readonly #collisions: NameCollisions
   readonly #earlier = new EarlierHosts()
-  readonly #list: PacedField
-  #leftOut = 0
+  readonly #list: OwnList
+  /** The results of the last classification. A container is classified again only if its leases have changed. */
+  readonly #classified = new Map<Attached, Classified>()
+  #areEarlierHostsChanged = false
   /** The names of the nodes that do not isolate projects. */
   readonly #differing = new Map<NodeId, string>()
   /** The leases of the last run. Undefined once one has come or gone. */
   #firstLeases: string | undefined
 
   constructor(context: Context, base: Base) {
+    const kind = membersKind((address) => base.cluster.subnetOf(address))
     this.#context = context
     this.#base = base
     this.#members = new Members(base)
-    this.#list = pacedList(context, base, membersField)
+    this.#collisions = new NameCollisions(this.#members.index)
+    this.#list = base.lists.own(kind)
+    this.#list.isShownEmpty = true
+    this.#collisions.ownLinesChanged({ added: allLines(this.#list.current), removed: [] })
     this.#firstLeases = leasesText(base.ipam.view().leases())
+    base.lists.follow(kind, ({ node, after }) => {
+      this.#update(node, after)
+      context.wake('leases', 'host')
+    })
   }
 
   get groups(): Groups {
     return this.#members.groups
   }
 
-  /** Stored records may be older than the rules of the last run, which therefore stay unless this host needs new ones. */
+  /** Stored lists may be older than the rules of the last run, which therefore stay unless this host needs new ones. */
   get isKnown(): boolean {
-    return this.#context.isInSync || !this.#firstLeases
-  }
-
-  extension(): ExtensionValue {
-    return [membersField.name, this.#list.text]
+    return this.#base.lists.isInSync || !this.#firstLeases
   }
 
   changed({ node, after }: RecordChange): boolean {
     this.#context.wake('leases')
-    // This host's own list comes from its leases, which may be newer and more.
     if (node === this.#context.config.self) return false
     const record = recordIn(after)
-    const members = extensionOf(record, membersField)
-    this.#members.update(node, members)
-    this.#collisions.update(node, members)
-    if (record && members === undefined) this.#differing.set(node, record.name)
+    if (record && !hasList(record, membersField)) this.#differing.set(node, record.name)
     else this.#differing.delete(node)
-    return this.#earlier.update(node, record)
+    const isChanged = this.#earlier.update(node, record)
+    this.#areEarlierHostsChanged ||= isChanged
+    return isChanged
   }
 
   touched(): void {
@@ -80,9 +93,17 @@ class Projects implements Source {
   }
 
   classify(containers: readonly Attached[]): Isolation[] {
-    this.#listMembers()
-    const isolations = containers.map((leases) => isolationOf(leases, this.#members, this.#earlier))
-    this.#members.settle()
+    this.#listMembers(containers)
+    const present = new Set(this.#areEarlierHostsChanged ? [] : containers)
+    this.#areEarlierHostsChanged = false
+    const ended: GroupUse[] = []
+    for (const [leases, { uses }] of this.#classified)
+      if (!present.has(leases) && this.#classified.delete(leases)) ended.push(...uses)
+    const isolations = containers.map(
+      (leases) => (this.#classified.get(leases) ?? this.#classifyOne(leases)).isolation,
+    )
+    // Last, so that a group that is still needed keeps its elements.
+    for (const use of ended) this.#members.release(use)
     return isolations
   }
 
@@ -97,11 +118,11 @@ class Projects implements Source {
   problems(): Problem[] {
     // While the setting is staged, its own problem names these nodes.
     const nodes = this.#base.staged.isWaiting('isolate') ? [] : [...this.#differing.values()].sort()
-    const own = this.#base.cluster.records.record(this.#context.config.self)
-    const hasDns = own?.extensions?.some(([name]) => name === 'names')
+    const hasDns = this.#base.offered.names !== undefined
+    const { leftOut } = this.#list
     return [
       ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: true } as const] : []),
-      ...(this.#leftOut > 0 ? [{ code: 'members-left-out', names: this.#leftOut } as const] : []),
+      ...(leftOut > 0 ? [{ code: 'members-left-out', names: leftOut } as const] : []),
       ...(hasDns ? this.#collisions.all() : []).map(
         (each) => ({ code: 'names-collide', ...each }) as const,
       ),
@@ -112,23 +133,43 @@ class Projects implements Source {
     return this.#members.find(withoutDomain(name))
   }
 
-  #listMembers(): void {
-    const leases = this.#base.ipam.view().leases()
-    if (this.#firstLeases && this.#firstLeases !== leasesText(leases)) this.#firstLeases = undefined
-    const lines = memberLines(leases)
-    for (const each of [this.#members, this.#collisions])
-      each.update(this.#context.config.self, lines.join('\n'))
-    this.#collisions.leased(leases)
-    this.#leftOut = this.#list.set(lines)
+  #classifyOne(leases: Attached): Classified {
+    const uses: GroupUse[] = []
+    const peerOf = (use: GroupUse): Peer => {
+      uses.push(use)
+      return { kind: 'group', group: use.group }
+    }
+    const isolation = isolationOf(leases, this.#earlier, {
+      project: (word, dnsWord) => peerOf(this.#members.useProject(word, dnsWord)),
+      named: (name) => peerOf(this.#members.useName(name)),
+    })
+    const classified = { isolation, uses }
+    this.#classified.set(leases, classified)
+    return classified
+  }
+
+  #listMembers(containers: readonly Attached[]): void {
+    if (this.#firstLeases && this.#firstLeases !== leasesText(this.#base.ipam.view().leases()))
+      this.#firstLeases = undefined
+    const change = this.#list.set(gathered(containers, memberLines))
+    // Other hosts admit an address for as long as they have its line.
+    this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')
+    this.#update(this.#context.config.self, this.#list.current)
+    this.#collisions.ownLinesChanged(change)
+  }
+
+  #update(node: NodeId, list: PagedList): void {
+    this.#collisions.pagesChanged(this.#members.update(node, list))
   }
 }
 
 const leasesText = (leases: readonly Lease[]): string =>
   leases.map(({ address, sinceMs }) => `${address.text} ${sinceMs}`).join()
 
+const published: Rule = { peers: [{ kind: 'published' }], ports: 'all', by: 'its runtime' }
 const egress = open('projects limit only who calls a container')
 
-function isolationOf(leases: Attached, members: Members, earlier: EarlierHosts): Isolation {
+function isolationOf(leases: Attached, earlier: EarlierHosts, groups: GroupPeers): Isolation {
   const [lease] = leases
   const { workload = {} } = lease
   const name = lease.naming?.names[0] ?? lease.address.text
@@ -140,11 +181,9 @@ function isolationOf(leases: Attached, members: Members, earlier: EarlierHosts):
   const { labels: own = [], imageLabels = [] } = workload
   const ignored = imageLabels.map(([key]) => key)
   const facts = { name, identity: identityOf(lease), egress, ignored }
-  const rules: Rule[] = [{ peers: [{ kind: 'published' }], ports: 'all', by: 'its runtime' }]
+  const rules: Rule[] = [published]
   if (project) {
-    const peers = [
-      { kind: 'group', group: members.project(project, dnsProjectWord(lease)) } as const,
-    ]
+    const peers = [groups.project(project, dnsProjectWord(lease))]
     rules.unshift({ peers, ports: 'all', by: 'its project' })
     if (!dnsProjectWord(lease)) rules.push(...earlier.rules)
   }
@@ -159,7 +198,7 @@ function isolationOf(leases: Attached, members: Members, earlier: EarlierHosts):
   if (!project && !allowed)
     return { ...facts, routes, ingress: open('it has no project, and no label starling.allow') }
   for (const { caller, ports } of allowed ?? [])
-    rules.push({ peers: [peerOf(caller, members)], ports, by: 'its label starling.allow' })
+    rules.push({ peers: [peerOf(caller, groups)], ports, by: 'its label starling.allow' })
   const reason = project
     ? `it belongs to the project ${projectText(project)}`
     : 'it has the label starling.allow'
@@ -174,8 +213,8 @@ function isDescribed(lease: Attached[0]): boolean {
   return lease.workload !== undefined || (door !== 'cni' && door !== 'docker' && !isFound(lease))
 }
 
-function peerOf(caller: Allowed['caller'], members: Members): Peer {
+function peerOf(caller: Allowed['caller'], peers: GroupPeers): Peer {
   if (typeof caller === 'object')
     return { kind: 'blocks', blocks: [{ prefix: caller, except: [] }] }
-  return caller === '*' ? { kind: 'anyone' } : { kind: 'group', group: members.named(caller) }
+  return caller === '*' ? { kind: 'anyone' } : peers.named(caller)
 }

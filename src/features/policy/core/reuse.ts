@@ -9,8 +9,10 @@ import type { Millis } from '../../../core/step/rng.ts'
 import type { Attached, Isolation } from './isolation.ts'
 
 interface Holder {
-  readonly lease: Lease
-  readonly identity: Isolation['identity']
+  lease: Lease
+  identity: Isolation['identity']
+  /** Identifies the last update that had the lease. */
+  seenIn?: object
 }
 
 /** How long other hosts may need to learn that an address was released. */
@@ -24,7 +26,7 @@ export class Reuse {
   readonly #base: Base
   readonly #identityOf: (lease: Lease) => Isolation['identity']
   /** By address. Only the last run's holders are stored, and not those of reserved addresses. */
-  #holders: Map<string, Holder>
+  readonly #holders: Map<string, Holder>
   readonly #released = new Map<string, Holder & { readonly releasedAtMs: number }>()
   #inSyncAt: Millis | undefined
   /** The last run went on at least until then, by the wall clock. */
@@ -49,25 +51,35 @@ export class Reuse {
 
   /** Called with all containers. */
   update(containers: readonly (readonly [Attached, Isolation])[]): void {
-    const holders = new Map(
-      containers.flatMap(([leases, { identity }]) =>
-        leases.map((lease) => [lease.address.text, { lease, identity }] as const),
-      ),
-    )
+    const { wallMs } = this.#context
+    const update = {}
+    for (const [leases, { identity }] of containers) {
+      for (const lease of leases) {
+        const { text } = lease.address
+        const holder = this.#holders.get(text)
+        if (holder?.lease.sinceMs === lease.sinceMs) {
+          holder.lease = lease
+          // A Pod may vanish from the API server before its address is released.
+          holder.identity = identity ?? holder.identity
+          holder.seenIn = update
+          continue
+        }
+        if (holder) this.#released.set(text, { ...holder, releasedAtMs: wallMs })
+        this.#holders.set(text, { lease, identity, seenIn: update })
+      }
+    }
     for (const [address, holder] of this.#holders) {
-      const present = holders.get(address)
-      // A Pod may vanish from the API server before its address is released.
-      if (present?.lease.sinceMs === holder.lease.sinceMs)
-        holders.set(address, { ...present, identity: present.identity ?? holder.identity })
-      else this.#released.set(address, { ...holder, releasedAtMs: this.#context.wallMs })
+      if (holder.seenIn === update) continue
+      this.#holders.delete(address)
+      this.#released.set(address, { ...holder, releasedAtMs: wallMs })
     }
     for (const [address, { releasedAtMs }] of this.#released)
       if (this.#hasSpread(releasedAtMs)) this.#released.delete(address)
-    this.#holders = holders
   }
 
   /** Returns when to ask again, or undefined if the container may use its addresses. Stores that it may. */
   waitsUntil(leases: Attached, { identity }: Isolation): Millis | undefined {
+    if (leases.every(({ former }) => !former)) return undefined
     const untils = leases.flatMap(({ attachment, address, former }) => {
       if (!former) return []
       if (former.identity !== identity && !this.#hasSpread(former.releasedAtMs))
@@ -124,6 +136,8 @@ export class Reuse {
   }
 
   get #spreadMs(): Millis {
-    return spreadMs[this.#base.cluster.records.size > fullMeshMax ? 'large' : 'fullMesh']
+    const { cluster, lists } = this.#base
+    if (cluster.records.size <= fullMeshMax) return spreadMs.fullMesh
+    return Math.max(spreadMs.large, lists.stopDelayMsMax + spreadMs.fullMesh)
   }
 }

@@ -1,7 +1,7 @@
 /** Decides whether a container with new leases may start. */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
-import type { LocalContainer } from './layout.ts'
+import { byAddress, type LocalContainer } from './layout.ts'
 import { obstacleText } from './obstacles.ts'
 import type { PolicyView } from './policy.ts'
 
@@ -16,11 +16,13 @@ export interface Start {
 export function judgeStart(policy: PolicyView, lease: Lease, conntrackError: string): Start {
   const { containers, written, obstacle, source } = policy
   if (policy.isStaged) return { isFinal: true, refusal: '' }
-  const isIt = ({ leases }: LocalContainer): boolean =>
-    leases.some(
-      ({ address, sinceMs }) => address.text === lease.address.text && sinceMs === lease.sinceMs,
-    )
-  const [wanted, inKernel] = [containers.find(isIt), written?.find(isIt)]
+  const among = (all: readonly LocalContainer[]): LocalContainer | undefined => {
+    const found = byAddress(all).get(lease.address.text)
+    const own = found?.leases.find(({ address }) => address.text === lease.address.text)
+    return own?.sinceMs === lease.sinceMs ? found : undefined
+  }
+  const wanted = among(containers)
+  const inKernel = written && among(written)
   const isOpen = wanted !== undefined && !wanted.ingress.rules && !wanted.egress.rules
   if (obstacle && !isOpen) {
     const cause = obstacleText(obstacle.why, obstacle.error)

@@ -1,9 +1,17 @@
 /** Holds the listings of all nodes, and derives each service's addresses from them. Every node comes to the same result. */
 
 import { type Address, compareAddresses } from '../../../core/ip/address.ts'
+import { keyOf, type LineChange } from '../../../core/lists/pages.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { compareTexts } from '../../../core/text/order.ts'
-import { type AddressClaim, type Listing, listingOn } from './listing.ts'
+import { serviceIn } from './list.ts'
+import {
+  type AddressClaim,
+  type Container,
+  containerOn,
+  type Listing,
+  listingOn,
+} from './listing.ts'
 
 export interface Service {
   readonly name: string
@@ -18,10 +26,17 @@ interface Rival extends AddressClaim {
   readonly hasContainers: boolean
 }
 
+/** The parsed lines of one node about one service. Containers count only while the service has its own line. */
+interface Lines {
+  service?: Listing | undefined
+  /** By the keys of their lines. */
+  readonly containers: Map<string, Container>
+}
+
 export class Directory {
   readonly #isUsable: (address: Address) => boolean
-  /** By their lines, so that only changed lines are parsed. */
-  readonly #byNode = new Map<NodeId, Map<string, Listing>>()
+  /** By node and service. */
+  readonly #byNode = new Map<NodeId, Map<string, Lines>>()
   readonly #byService = new Map<string, Map<NodeId, Listing>>()
   /** The services that claim each address. May include some that no longer do, until they are settled. */
   readonly #claimants = new Map<string, Set<string>>()
@@ -51,7 +66,8 @@ export class Directory {
   }
 
   listingsOf(node: NodeId): Listing[] {
-    return [...(this.#byNode.get(node)?.values() ?? [])]
+    const names = [...(this.#byNode.get(node)?.keys() ?? [])]
+    return names.flatMap((name) => this.#byService.get(name)?.get(node) ?? [])
   }
 
   forgetsOf(name: string): number {
@@ -77,30 +93,39 @@ export class Directory {
       .sort((a, b) => a.since - b.since || compareTexts(a.service, b.service))[0]?.service
   }
 
-  update(node: NodeId, text: string): void {
-    const before = this.#byNode.get(node) ?? new Map<string, Listing>()
-    const after = new Map<string, Listing>()
-    const listed = new Set<string>()
-    for (const slice of text.split('\n')) {
-      // A copy, because a slice would keep the whole outdated text in memory.
+  update(node: NodeId, { added, removed }: LineChange): void {
+    const byService = this.#byNode.get(node) ?? new Map<string, Lines>()
+    const changed = new Map<string, Lines>()
+    const linesFor = (key: string): Lines => {
+      const service = serviceIn(key)
+      const lines = changed.get(service) ?? byService.get(service) ?? { containers: new Map() }
+      changed.set(service, lines)
+      return lines
+    }
+    for (const key of removed.map(keyOf)) {
+      const lines = linesFor(key)
+      if (key === serviceIn(key)) lines.service = undefined
+      else lines.containers.delete(key)
+    }
+    for (const slice of added) {
+      // A copy, because a slice would keep the whole outdated page in memory.
       const line = ` ${slice}`.slice(1)
-      const listing = before.get(line) ?? listingOn(line)
-      if (!listing || listed.has(listing.service)) continue
-      listed.add(listing.service)
-      after.set(line, listing)
+      const key = keyOf(line)
+      if (key === serviceIn(key)) linesFor(key).service = listingOn(line)
+      else linesFor(key).containers.set(key, containerOn(line))
     }
-    for (const [line, { service }] of before) {
-      if (after.has(line)) continue
-      this.#byService.get(service)?.delete(node)
-      this.#stale.add(service)
+    for (const [name, lines] of changed) {
+      const { service, containers } = lines
+      if (service || containers.size > 0) byService.set(service?.service ?? name, lines)
+      else byService.delete(name)
+      if (service) {
+        const listing = { ...service, containers: [...containers.values()].sort(byAddress) }
+        const listings = this.#byService.get(name) ?? new Map<NodeId, Listing>()
+        this.#byService.set(service.service, listings.set(node, listing))
+      } else this.#byService.get(name)?.delete(node)
+      this.#stale.add(service?.service ?? name)
     }
-    for (const [line, listing] of after) {
-      if (before.has(line)) continue
-      const { service } = listing
-      this.#byService.set(service, (this.#byService.get(service) ?? new Map()).set(node, listing))
-      this.#stale.add(service)
-    }
-    if (after.size > 0) this.#byNode.set(node, after)
+    if (byService.size > 0) this.#byNode.set(node, byService)
     else this.#byNode.delete(node)
   }
 
@@ -163,7 +188,9 @@ export class Directory {
     const hasContainers = listings.some(({ containers }) => containers.length > 0)
     return listings.flatMap(({ claims, containers }) =>
       claims.map((claim) => ({
-        ...{ ...claim, service, hasContainers },
+        ...claim,
+        service,
+        hasContainers,
         isPinned: claim.isPinned && containers.length > 0,
       })),
     )
@@ -175,4 +202,8 @@ export class Directory {
       ([, { containers, until }]) => containers.length > 0 || until > forgets,
     )
   }
+}
+
+function byAddress({ backends: [a] }: Container, { backends: [b] }: Container): number {
+  return a && b ? compareAddresses(a.address, b.address) : Number(!a) - Number(!b)
 }

@@ -3,15 +3,12 @@
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, CreatePart, FeaturePart } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
-import {
-  type Extension,
-  type ExtensionValue,
-  extensionOf,
-  recordIn,
-} from '../../../core/records/record.ts'
+import { headOf } from '../../../core/lists/replicas.ts'
+import { extensionOf, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { mayServe } from '../../offers.ts'
+import { servicesKind } from './list.ts'
 import { lanTable, servicesTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
@@ -27,15 +24,12 @@ declare module '../../../core/view.ts' {
   }
 }
 
-export const servicesField: Extension = { name: 'services', bytesMax: 12_288 }
-
 export const createPart: CreatePart = (context, base) => new Dormant(context, base)
 
 class Dormant implements FeaturePart {
   readonly view: FeaturePart['view']
   readonly #context: Context
   readonly #base: Base
-  readonly #stored: string
   #part: FeaturePart | undefined
   #isNeeded = false
   #leasesRevision = -1
@@ -43,7 +37,6 @@ class Dormant implements FeaturePart {
   constructor(context: Context, base: Base) {
     this.#context = context
     this.#base = base
-    this.#stored = extensionOf(recordIn(base.own.state.entry), servicesField) ?? ''
     const loaded = () => this.#part?.view.services
     this.view = {
       needsServices: () => this.#isNeeded,
@@ -66,17 +59,13 @@ class Dormant implements FeaturePart {
       base.kernel.keepTable(
         tableResource(context, table, () => (this.#isNeeded ? 'undecided' : undefined)),
       )
-    if (this.#stored !== '') this.#need()
+    // The list of the last run is published until the part is loaded.
+    if (base.lists.own(servicesKind).current.size > 0) this.#need()
     this.flush()
   }
 
   get isPending(): boolean {
     return this.#part?.isPending ?? false
-  }
-
-  extension(): ExtensionValue | undefined {
-    if (this.#part) return this.#part.extension()
-    return this.#stored === '' ? undefined : [servicesField.name, this.#stored]
   }
 
   handle(event: FeatureEvent): void {
@@ -85,7 +74,8 @@ class Dormant implements FeaturePart {
   }
 
   changed(change: RecordChange): void {
-    if (extensionOf(recordIn(change.after), servicesField)) this.#need()
+    const record = recordIn(change.after)
+    if (headOf(record, servicesKind.name)?.root || extensionOf(record, servicesKind)) this.#need()
     this.#part?.changed(change)
   }
 

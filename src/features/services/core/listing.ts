@@ -1,7 +1,8 @@
-/** Writes and reads a listing: the line of a node's record about one service. See docs/internals/protocol.md. */
+/** Writes and reads a listing: the lines of a node's list about one service. See docs/internals/protocol.md. */
 
 import { type PortRange, parsePort, portText } from '../../../core/addresses/label-text.ts'
 import { type Address, parseAddress } from '../../../core/ip/address.ts'
+import { memoized } from '../../../core/step/memoized.ts'
 
 /** Times are in seconds since 1970. */
 export interface Listing {
@@ -78,6 +79,10 @@ export const serviceLengthMax = 400
 /** How long a service without containers counts as being replaced, and keeps its addresses against its rivals. */
 export const graceSeconds = 600
 
+/** Sorts the listings that have containers last, and the others by when they lost theirs. */
+export const byLastUse = (a: Listing, b: Listing): number =>
+  Number(a.containers.length > 0) - Number(b.containers.length > 0) || a.until - b.until
+
 export const emptyListing = (service: string): Listing => ({
   service,
   claims: [],
@@ -88,24 +93,25 @@ export const emptyListing = (service: string): Listing => ({
   forgets: 0,
 })
 
-export const lineOf = ({
-  service,
-  claims,
-  containers,
-  lan,
-  requests,
-  until,
-  forgets,
-}: Listing): string =>
+/** Returns the line of the service, and then those of its containers. */
+export const linesOf = memoized((listing: Listing): string[] => [
+  serviceLine(listing),
+  ...listing.containers.map((container) => containerLine(listing.service, container)),
+])
+
+const containerLine = (service: string, { name, backends }: Container): string =>
+  [
+    `${service},${backends[0]?.address.text}`,
+    `#${name}`,
+    ...backends.map(({ address, unready }) => `+${address.text}${unready && `,${unready}`}`),
+  ].join(' ')
+
+const serviceLine = ({ service, claims, lan, requests, until, forgets }: Listing): string =>
   [
     service,
     ...claims.map(
       ({ address, since, isPinned }) => `${isPinned ? '=' : '@'}${address.text},${since}`,
     ),
-    ...containers.flatMap(({ name, backends }) => [
-      `#${name}`,
-      ...backends.map(({ address, unready }) => `+${address.text}${unready && `,${unready}`}`),
-    ]),
     ...lan.map(({ address, tenure }) =>
       [
         `^${address.text}`,
@@ -117,54 +123,43 @@ export const lineOf = ({
     ...(forgets > 0 ? [`!${forgets}`] : []),
   ].join(' ')
 
-/** Returns how many containers each service may list, at least one, so that a large service crowds out no other. */
-export function containersMaxOf(listings: readonly Listing[], bytesMax: number): number {
-  const serving = listings.filter(({ containers }) => containers.length > 0)
-  const fits = (count: number) => linesOf(serving, count).join('\n').length <= bytesMax
-  let [low, high] = [1, Math.max(1, ...serving.map(({ containers }) => containers.length))]
-  if (fits(high)) return high
-  while (high - low > 1) {
-    const middle = (low + high) >> 1
-    if (fits(middle)) low = middle
-    else high = middle
-  }
-  return low
-}
-
-/** The oldest containers stay, because a container that leaves the list loses its connections. */
-export const linesOf = (listings: readonly Listing[], containersMax?: number): string[] =>
-  listings.map((each) => lineOf({ ...each, containers: each.containers.slice(0, containersMax) }))
-
-/** Skips what it does not understand, which later versions may add. */
+/** Reads the line of a service, which has no containers. Skips what it does not understand, which later versions may add. */
 export function listingOn(line: string): Listing | undefined {
   const [service = '', ...words] = line.split(' ')
   if (service.length > serviceLengthMax || !/^[\w%/.!~*'()-]+$/.test(service)) return undefined
-  const listing = {
-    ...{ service, until: 0, forgets: 0, claims: [] as AddressClaim[], lan: [] as LanOffer[] },
-    requests: [] as LanRequest[],
-    containers: [] as { name: string; backends: Backend[] }[],
-  }
+  const claims: AddressClaim[] = []
+  const lan: LanOffer[] = []
+  const requests: LanRequest[] = []
+  let until = 0
+  let forgets = 0
   for (const word of words) {
-    const [mark, [first = '', second = '', third = '', fourth]] = [
-      word[0],
-      word.slice(1).split(',', 4),
-    ]
-    if (mark === '#') listing.containers.push({ name: first.slice(0, 200), backends: [] })
-    if (mark === '~') listing.until = timeOf(first)
-    if (mark === '!') listing.forgets = timeOf(first)
-    const address = mark === '#' ? undefined : parseAddress(first)
+    const mark = word[0]
+    const [first = '', second = '', third = '', fourth] = word.slice(1).split(',', 4)
+    if (mark === '~') until = timeOf(first)
+    if (mark === '!') forgets = timeOf(first)
+    const address = parseAddress(first)
     if (!address) continue
     const isClaim = mark === '@' || mark === '='
-    if (isClaim && !listing.claims.some((each) => each.address.family === address.family))
-      listing.claims.push({ address, since: timeOf(second), isPinned: mark === '=' })
-    if (mark === '+')
-      listing.containers.at(-1)?.backends.push({ address, unready: second.slice(0, 20) })
-    if (mark === '&') listing.requests.push(requestIn(word, address))
+    if (isClaim && !claims.some((each) => each.address.family === address.family))
+      claims.push({ address, since: timeOf(second), isPinned: mark === '=' })
+    if (mark === '&') requests.push(requestIn(word, address))
     const host = parseAddress(third)
     const tenure = host && { since: timeOf(second), host, wasCutOff: fourth === '1' }
-    if (mark === '^') listing.lan.push({ address, tenure })
+    if (mark === '^') lan.push({ address, tenure })
   }
-  return listing
+  return { service, claims, containers: [], lan, requests, until, forgets }
+}
+
+/** Reads the line of a container. */
+export function containerOn(line: string): Container {
+  const words = line.split(' ', wordsMax).slice(1)
+  const [name = ''] = (words.find((word) => word.startsWith('#')) ?? '').slice(1).split(',', 1)
+  const backends = words.flatMap((word) => {
+    const [text = '', unready = ''] = word.slice(1).split(',', 2)
+    const address = word.startsWith('+') ? parseAddress(text) : undefined
+    return address ? { address, unready: unready.slice(0, 20) } : []
+  })
+  return { name: name.slice(0, 200), backends }
 }
 
 function requestWord(request: LanRequest): string {
@@ -192,8 +187,9 @@ function requestIn(word: string, address: Address): LanRequest {
   }
 }
 
-/** Limits what a forged line can cost. */
+/** Limits on what a forged line can cost. */
 const portsMax = 128
+const wordsMax = 16
 
 const macOf = (text: string): string => (/^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(text) ? text : '')
 

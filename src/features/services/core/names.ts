@@ -3,6 +3,7 @@
 import type { Base } from '../../../core/feature-part.ts'
 import { type Address, isAmong } from '../../../core/ip/address.ts'
 import type { Problem } from '../../../core/note.ts'
+import { memoized } from '../../../core/step/memoized.ts'
 import type { ServiceAnswer } from '../../offers.ts'
 import type { Backends } from './backends.ts'
 import type { Service } from './directory.ts'
@@ -32,8 +33,7 @@ export class ServiceNames {
 
   problems(containers: readonly OwnContainer[]): Problem[] {
     if (!this.#base.offered.names) return []
-    return containers.flatMap(({ name: container, service }): Problem | [] => {
-      if (!isImitation(service)) return []
+    return imitationsIn(containers).flatMap(({ name: container, service }): Problem | [] => {
       const name = dnsNameOf(service)
       const services = this.#backends.named(name)
       const isTaken =
@@ -55,6 +55,10 @@ export class ServiceNames {
 
 /** A service without a project that is called `db.shop` looks like the service `db` of the project `shop`. */
 const isImitation = (service: string): boolean => service.includes('.') && !service.includes('/')
+
+const imitationsIn = memoized((containers: readonly OwnContainer[]) =>
+  containers.filter(({ service }) => isImitation(service)),
+)
 
 const hasContainers = ({ listings }: Service): boolean =>
   listings.some(([, { containers }]) => containers.length > 0)

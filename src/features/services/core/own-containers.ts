@@ -1,9 +1,11 @@
 /** Finds this host's containers that belong to services, and judges which of them are ready. */
 
-import { containerKey, type Lease } from '../../../core/addresses/lease.ts'
+import { type ContainerLeases, type Lease, oldestFirst } from '../../../core/addresses/lease.ts'
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { Problem } from '../../../core/note.ts'
+import { isEqual } from '../../../core/step/equal.ts'
+import { gathered, memoized } from '../../../core/step/memoized.ts'
 import { mayServe } from '../../offers.ts'
 import { type Labels, parseLabels, serviceOf, unknownLabelOf } from './labels.ts'
 import { type Container, serviceLengthMax } from './listing.ts'
@@ -21,47 +23,97 @@ export interface Check {
   readonly port: number
 }
 
-export interface Findings {
+export interface ContainerSettings {
   readonly pools: readonly Prefix[]
   /** Network policy is on. It reports unknown labels, and holds reused addresses back. */
   readonly isolates: boolean
+}
+
+export interface Findings {
   isOpen(lease: Lease, port: number): boolean
   /** The lease has outlived its container, as in a power cut. */
   isAbandoned(lease: Lease): boolean
 }
 
-/** The oldest container comes first. */
-export function ownContainers(
-  leases: readonly Lease[],
-  findings: Findings,
-): { containers: OwnContainer[]; problems: Problem[] } {
-  const containers: OwnContainer[] = []
-  const problems: Problem[] = []
-  const labelled = leases.filter(
-    ({ workload }) => mayServe(workload) && workload?.state !== 'one-off',
-  )
-  for (const all of Map.groupBy(labelled.toSorted(byAge), containerKey).values()) {
-    const [{ workload = {}, naming, address }] = all as [Lease]
-    const name = naming?.names[0] ?? address.text
-    const wrong = (mistake: string) =>
-      problems.push({ code: 'service-label-wrong', container: name, mistake })
-    const [labels, service] = [parseLabels(workload, findings.pools), serviceOf(workload)]
-    const unknown = findings.isolates ? undefined : unknownLabelOf(workload)
-    if (unknown) wrong(unknown)
-    else if (typeof labels === 'string') wrong(labels)
-    else if (labels && (service === '' || service.length > serviceLengthMax))
-      wrong(
-        `starling.address needs a name for the service: give the container ${service ? 'a shorter one' : 'one'}`,
-      )
-    else if (labels) {
-      const backends = all
-        .toSorted((a, b) => a.address.family - b.address.family)
-        .map((lease) => ({ address: lease.address, unready: whyUnready(lease, labels, findings) }))
-      containers.push({ name, service, labels, leases: all, backends })
-    }
-  }
-  return { containers, problems }
+/** A container's address on another network, and its own. */
+export type Side = readonly [side: Address, own: Address]
+
+interface Evaluated {
+  container?: OwnContainer
+  readonly problem?: Problem
+  readonly sides: readonly Side[]
+  /** The findings from which the container's readiness follows. */
+  findings?: Findings
 }
+
+export interface Evaluation {
+  /** Oldest first. A container stays the same object for as long as nothing about it changes. */
+  readonly containers: readonly OwnContainer[]
+  readonly problems: readonly Problem[]
+  readonly sides: readonly Side[]
+}
+
+export class OwnContainers {
+  readonly #settings: ContainerSettings
+  readonly #evaluated = memoized((leases: ContainerLeases) => evaluated(leases, this.#settings))
+
+  constructor(settings: ContainerSettings) {
+    this.#settings = settings
+  }
+
+  /** Readiness is evaluated again only for a new object `findings`. */
+  evaluate(all: readonly ContainerLeases[], findings: Findings): Evaluation {
+    const containers: OwnContainer[] = []
+    const problems: Problem[] = []
+    const sides: Side[] = []
+    for (const leases of all.toSorted(oldestFirst)) {
+      const known = this.#evaluated(leases)
+      if (known.container && known.findings !== findings) {
+        const { labels } = known.container
+        const backends = known.container.leases.map((lease) => ({
+          address: lease.address,
+          unready: whyUnready(lease, { ...this.#settings, labels }, findings),
+        }))
+        if (!isEqual(backends, known.container.backends))
+          known.container = { ...known.container, backends }
+        known.findings = findings
+      }
+      if (known.container) containers.push(known.container)
+      if (known.problem) problems.push(known.problem)
+      for (const side of known.sides) sides.push(side)
+    }
+    return { containers, problems, sides }
+  }
+}
+
+function evaluated(all: ContainerLeases, settings: ContainerSettings): Evaluated {
+  const sides = sidesOf(all, settings)
+  const leases = all.filter(({ workload }) => mayServe(workload) && workload?.state !== 'one-off')
+  const [first] = leases
+  if (!first) return { sides }
+  const { workload = {}, naming, address } = first
+  const name = naming?.names[0] ?? address.text
+  const wrong = (mistake: string): Evaluated => ({
+    sides,
+    problem: { code: 'service-label-wrong', container: name, mistake },
+  })
+  const unknown = settings.isolates ? undefined : unknownLabelOf(workload)
+  if (unknown) return wrong(unknown)
+  const labels = parseLabels(workload, settings.pools)
+  if (typeof labels === 'string') return wrong(labels)
+  if (!labels) return { sides }
+  const service = serviceOf(workload)
+  if (service === '' || service.length > serviceLengthMax) {
+    const fix = service ? 'a shorter one' : 'one'
+    return wrong(`starling.address needs a name for the service: give the container ${fix}`)
+  }
+  return { sides, container: { name, service, labels, leases, backends: [] } }
+}
+
+/** Returns the containers' addresses, ready or not. */
+export const backendsOf = memoized((containers: readonly OwnContainer[]): Address[] =>
+  gathered(containers, ({ backends }) => backends).map(({ address }) => address),
+)
 
 export const readyAddresses = (containers: readonly Container[], family: Family): Address[] =>
   containers
@@ -74,25 +126,23 @@ export const checkOf = ({ address, sinceMs }: Lease, port: number): Check => ({
   port,
 })
 
-/** Pairs each address on another network with the container's own. */
-export const sidesOf = (
-  leases: readonly Lease[],
-  { isolates }: Pick<Findings, 'isolates'>,
-): [Address, Address][] =>
+const sidesOf = (leases: readonly Lease[], { isolates }: ContainerSettings): Side[] =>
   leases.flatMap(({ address, workload, former, port }) =>
     // Until then, network policy does not keep others from sending with that address.
     (isolates && (former || !port) ? [] : (workload?.sideAddresses ?? []))
       .flatMap((text) => parseAddress(text) ?? [])
       .filter(({ family }) => family === address.family)
-      .map((side): [Address, Address] => [side, address]),
+      .map((side): Side => [side, address]),
   )
 
-function whyUnready(lease: Lease, { check }: Labels, findings: Findings): string {
+function whyUnready(
+  lease: Lease,
+  { isolates, labels: { check } }: { isolates: boolean; labels: Labels },
+  findings: Findings,
+): string {
   if (findings.isAbandoned(lease)) return 'ended'
   if (lease.workload?.state) return lease.workload.state
-  if (findings.isolates && lease.former) return 'reused'
+  if (isolates && lease.former) return 'reused'
   const isOpen = check === 0 || findings.isOpen(lease, check)
   return isOpen ? '' : `port-${check}`
 }
-
-const byAge = (a: Lease, b: Lease): number => a.sinceMs - b.sinceMs

@@ -4,8 +4,12 @@ import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Pool } from '../../../core/ip/pool.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
+import type { OwnList } from '../../../core/lists/own-list.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { Context } from '../../../core/step/context.ts'
+import { isEqual } from '../../../core/step/equal.ts'
+import { gathered } from '../../../core/step/memoized.ts'
+import type { Millis } from '../../../core/step/rng.ts'
 import type { Directory } from './directory.ts'
 import { keptText, titleOf } from './labels.ts'
 import { type AddressClaim, emptyListing, graceSeconds, type Listing, linesOf } from './listing.ts'
@@ -13,10 +17,13 @@ import type { OwnContainer } from './own-containers.ts'
 import type { Ranges } from './ranges.ts'
 
 const keptSeconds = 24 * 3_600
+/** Limit on the services without containers that one node remembers. */
+const rememberedMax = 100
 
 export interface ListingWorld {
   readonly base: Base
   readonly directory: Directory
+  readonly list: OwnList
   readonly ranges: Ranges
   /** Brings the directory up to date. */
   settle(): void
@@ -27,65 +34,114 @@ export interface ListingWorld {
 export class OwnListings {
   readonly #context: Context
   readonly #world: ListingWorld
-  #listings: Map<string, Listing>
+  readonly #listings: Map<string, Listing>
+  /** The services that must be reviewed although their containers are the same. */
+  readonly #stale = new Set<string>()
+  readonly #problems = new Map<string, readonly Problem[]>()
+  #isChanged = false
+  /** The most services that have lately had containers at the same time. */
+  #peak: { readonly services: number; readonly at: Millis }
 
   constructor(context: Context, world: ListingWorld) {
     this.#context = context
     this.#world = world
     const stored = world.directory.listingsOf(context.config.self)
     this.#listings = new Map(stored.map((listing) => [listing.service, listing]))
-  }
-
-  /** Listings without containers come last, so a full record drops them first. */
-  get all(): Listing[] {
-    const rank = ({ containers, until, forgets }: Listing) =>
-      containers.length > 0 ? 0 : 1 / (forgets > 0 ? Number.MAX_SAFE_INTEGER : until)
-    return [...this.#listings.values()].sort((a, b) => rank(a) - rank(b))
+    const served = stored.filter(({ containers }) => containers.length > 0).length
+    this.#peak = { services: Math.max(served, stored.length - rememberedMax), at: context.now }
   }
 
   has(service: string): boolean {
     return this.#listings.has(service)
   }
 
+  /** Called with the services whose entries in the directory have changed. Returns true if one is listed here. */
+  touch(services: readonly string[]): boolean {
+    const own = services.filter((service) => this.has(service))
+    for (const service of own) this.#stale.add(service)
+    return own.length > 0
+  }
+
+  touchAll(): void {
+    this.touch([...this.#listings.keys()])
+  }
+
   /** Remembers the addresses of a node that has left. */
   inherit({ service, claims, until }: Listing): void {
     if (!this.has(service) && claims.length > 0)
-      this.#listings.set(service, { ...emptyListing(service), claims, until })
+      this.#set({ ...emptyListing(service), claims, until })
   }
 
   forget(service: string): void {
     const listings = this.#world.directory.get(service)?.listings ?? []
     const forgets = Math.max(0, ...listings.map(([, { until }]) => until))
-    this.#listings.set(service, { ...emptyListing(service), forgets })
+    this.#set({ ...emptyListing(service), forgets })
   }
 
+  /** Reviews the services whose containers have changed, and those that were touched. */
   update(
-    containers: readonly OwnContainer[],
+    byService: ReadonlyMap<string, readonly OwnContainer[]>,
     lanOf: (service: string) => Pick<Listing, 'lan' | 'requests'>,
   ): Problem[] {
-    const byService = Map.groupBy(containers, ({ service }) => service)
-    const before = this.#listings
-    this.#listings = new Map()
-    for (const service of new Set([...before.keys(), ...byService.keys()])) {
-      const old = before.get(service) ?? emptyListing(service)
-      const own = byService.get(service)
-      const listing = own
-        ? { ...old, containers: own, ...lanOf(service), until: 0 }
-        : this.#idle(old)
-      if (listing) this.#listings.set(service, listing)
+    for (const [service, own] of byService) {
+      const old = this.#listings.get(service) ?? emptyListing(service)
+      const isOnLan = old.requests.length > 0 || own.some(({ labels }) => labels.lan.length > 0)
+      const isSame =
+        own.length === old.containers.length && own.every((each, at) => each === old.containers[at])
+      if (isOnLan || !isSame) this.#set({ ...old, containers: own, ...lanOf(service), until: 0 })
     }
+    for (const [service, old] of this.#listings) {
+      const isDue = old.containers.length > 0 || this.#stale.has(service)
+      if (!isDue || byService.has(service)) continue
+      const idle = this.#idle(old)
+      if (idle) this.#set(idle)
+      else this.#delete(service)
+    }
+    this.#forgetOldest(byService.size)
     // Whether a service has containers decides which of its claims count.
     this.#settle()
     const chosen = new Set<string>()
-    for (const [service, listing] of this.#listings) {
-      if (listing.containers.length + listing.until === 0) continue
+    for (const service of this.#stale) {
+      const listing = this.#listings.get(service)
+      if (!listing || listing.containers.length + listing.until === 0) continue
       const claims = this.#context.config.pools.flatMap(
         (pool) => this.#claimOf(listing, { pool, own: byService.get(service), chosen }) ?? [],
       )
-      this.#listings.set(service, { ...listing, claims })
+      if (!isEqual(claims, listing.claims)) this.#set({ ...listing, claims })
     }
     this.#settle()
-    return this.#context.isInSync ? containers.flatMap((each) => this.#problemsOf(each)) : []
+    for (const service of this.#stale) {
+      const problems = byService.get(service)?.flatMap((each) => this.#problemsOf(each)) ?? []
+      if (problems.length > 0) this.#problems.set(service, problems)
+      else this.#problems.delete(service)
+    }
+    this.#stale.clear()
+    return this.#world.base.lists.isInSync ? [...this.#problems.values()].flat() : []
+  }
+
+  #set(listing: Listing): void {
+    this.#listings.set(listing.service, listing)
+    this.#stale.add(listing.service)
+    this.#isChanged = true
+  }
+
+  #delete(service: string): void {
+    this.#listings.delete(service)
+    this.#stale.add(service)
+    this.#isChanged = true
+  }
+
+  /** Ever new names must not pile up. But if all containers of a host stop together, all their services stay. */
+  #forgetOldest(served: number): void {
+    const { now } = this.#context
+    if (served >= this.#peak.services || now > this.#peak.at + 1_000 * graceSeconds)
+      this.#peak = { services: served, at: now }
+    const excess = this.#listings.size - this.#peak.services - rememberedMax
+    if (excess <= 0) return
+    const idle = [...this.#listings.values()].filter(({ containers }) => containers.length === 0)
+    const endOf = ({ until, forgets }: Listing) => Math.max(until, forgets)
+    for (const { service } of idle.sort((a, b) => endOf(a) - endOf(b)).slice(0, excess))
+      this.#delete(service)
   }
 
   #idle(old: Listing): Listing | undefined {
@@ -109,14 +165,18 @@ export class OwnListings {
 
   #claimOf(
     { service, claims }: Listing,
-    { pool, own, chosen }: { pool: Pool; own: OwnContainer[] | undefined; chosen: Set<string> },
+    {
+      pool,
+      own,
+      chosen,
+    }: { pool: Pool; own: readonly OwnContainer[] | undefined; chosen: Set<string> },
   ): AddressClaim | undefined {
     const { directory, ranges, inUse } = this.#world
     const isHere = ({ family }: Address) => family === pool.prefix.family
     const old = claims.find(({ address }) => isHere(address))
     const present = directory.get(service)?.claims.find(({ address }) => isHere(address))
     const pinned = own?.flatMap(({ labels }) => labels.pinned).find(isHere)
-    if (!this.#context.isInSync) return old
+    if (!this.#world.base.lists.isInSync) return old
     if (pinned) {
       const same = [present, old].find((claim) => claim?.address.text === pinned.text)
       // Later than its rivals, whatever their clocks say.
@@ -188,7 +248,12 @@ export class OwnListings {
   }
 
   #settle(): void {
-    this.#world.directory.update(this.#context.config.self, linesOf(this.all).join('\n'))
+    const { directory, list } = this.#world
+    if (this.#isChanged) {
+      const lines = gathered(this.#listings.values(), linesOf)
+      directory.update(this.#context.config.self, list.set(lines))
+    }
+    this.#isChanged = false
     this.#world.settle()
   }
 

@@ -81,7 +81,7 @@ export class Ruleset {
   }
 
   isStale(family: Family, flow: Flow): boolean {
-    if (!this.#context.isInSync || !this.#layout) return false
+    if (!this.#base.lists.isInSync || !this.#layout) return false
     const served = this.#backends.at({ family, value: flow.original.to })
     return isStale({ ...flow, family }, this.#layout, served)
   }
@@ -94,8 +94,9 @@ export class Ruleset {
 
   #desired(): TableState | undefined | 'undecided' {
     const layout = this.#layout
-    const { isInSync, config } = this.#context
-    // Stored records may be older than the rules of the last run.
+    const { config } = this.#context
+    const { isInSync } = this.#base.lists
+    // Stored lists may be older than the rules of the last run.
     if (!layout || (!isInSync && this.#base.kernel.router.mode !== 'purged')) return 'undecided'
     if (!this.#isWanted) return undefined
     const removals = this.#backends.removals + this.#ownRevision

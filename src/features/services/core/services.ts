@@ -1,31 +1,39 @@
 /** Keeps this node's record and this host's rules equal to what the cluster's services need. */
 
+import type { Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, CreatePart, FeaturePart } from '../../../core/feature-part.ts'
 import { type Address, type Family, isAmong } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
+import { hasList } from '../../../core/lists/list-kind.ts'
+import type { ListChange } from '../../../core/lists/lists.ts'
+import type { OwnList } from '../../../core/lists/own-list.ts'
+import { allLines, changedLines } from '../../../core/lists/pages.ts'
 import { isDown } from '../../../core/liveness/observations.ts'
-import { PacedField } from '../../../core/records/paced-field.ts'
-import {
-  type ExtensionValue,
-  extensionOf,
-  type NodeId,
-  recordIn,
-} from '../../../core/records/record.ts'
+import { type NodeId, type NodeRecord, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
+import { gathered } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { ServiceAnswer, ServicesView, ServiceView } from '../../offers.ts'
 import { Backends } from './backends.ts'
 import { Directory } from './directory.ts'
-import { servicesField } from './dormant.ts'
 import { dnsNameOf, titleOf } from './labels.ts'
 import { type AnswerCheck, type Contest, Lan, type LanEvent } from './lan/lan.ts'
-import { containersMaxOf, linesOf } from './listing.ts'
-import { type LocalCall, localCallsOf } from './local-calls.ts'
+import { servicesKind } from './list.ts'
+import type { Listing } from './listing.ts'
+import { type LocalCall, LocalCalls } from './local-calls.ts'
 import { ServiceNames } from './names.ts'
-import { type Check, checkOf, type OwnContainer, ownContainers, sidesOf } from './own-containers.ts'
+import {
+  backendsOf,
+  type Check,
+  checkOf,
+  type Findings,
+  type OwnContainer,
+  OwnContainers,
+  type Side,
+} from './own-containers.ts'
 import { OwnListings } from './own-listings.ts'
 import { isIn, Ranges } from './ranges.ts'
 import { Ruleset } from './ruleset.ts'
@@ -79,9 +87,6 @@ export const partWith =
 const spacingMs = 10
 /** Nothing reports the host's other routes, or that a remembered service expires. */
 const reviewMs = 30_000
-/** Limits on what the cluster sends per second if all hosts change their lists all the time. */
-const perSecond = { records: 50, bytes: 300_000 }
-const publishMsMin = 250
 /** A node answers the first service by publishing its own list. */
 const answerMs = 15_000
 
@@ -90,16 +95,17 @@ class Services implements FeaturePart, ServicesView, Work {
   revision = 1
   readonly #context: Context
   readonly #base: Base
-  readonly #isolates: boolean
+  readonly #ownContainers: OwnContainers
   readonly #ranges: Ranges
   readonly #directory: Directory
   readonly #backends: Backends
   readonly #own: OwnListings
+  readonly #calls: LocalCalls
   readonly #lan: Lan
   readonly #ruleset: Ruleset
   readonly #views: Views
   readonly #names: ServiceNames
-  readonly #list: PacedField
+  readonly #list: OwnList
   readonly #timer: Timer
   /** The nodes without a list, and since when. */
   readonly #unable = new Map<NodeId, Millis>()
@@ -109,14 +115,13 @@ class Services implements FeaturePart, ServicesView, Work {
   #open: ReadonlyMap<string, boolean> = new Map()
   #containers: readonly OwnContainer[] = []
   #localCalls: readonly LocalCall[] = []
-  #sides: ReturnType<typeof sidesOf> = []
+  #sides: readonly Side[] = []
+  #findings = this.#newFindings()
   #reviewed = { at: Number.NEGATIVE_INFINITY, leases: -1, inputs: [] as readonly unknown[] }
   #isStale = { own: true, nodes: true }
   #nodesDueAt: Millis = Number.POSITIVE_INFINITY
   #ownDueAt: Millis = 0
   #expiryAt: Millis = Number.POSITIVE_INFINITY
-  #leftOut = 0
-  #isCrowdedOut = false
 
   constructor(context: Context, base: Base, facts: Parameters<typeof partWith>[0]) {
     const { self } = context.config
@@ -128,18 +133,24 @@ class Services implements FeaturePart, ServicesView, Work {
     }
     this.#context = context
     this.#base = base
-    this.#isolates = facts.isolates
+    const pools = context.config.pools.map(({ prefix }) => prefix)
+    this.#ownContainers = new OwnContainers({ pools, isolates: facts.isolates })
     this.#bridge = facts
     const ranges = new Ranges(context, base)
     const directory = new Directory(ranges.isUsable)
-    directory.update(self, extensionOf(recordIn(base.own.state.entry), servicesField) ?? '')
+    const list = base.lists.own(servicesKind)
+    // An empty list shows that this node can call services.
+    list.isShownEmpty = true
+    directory.update(self, { added: allLines(list.current), removed: [] })
     this.#wereReady = directory
       .listingsOf(self)
       .flatMap(({ containers }) => containers.flatMap(({ backends }) => backends))
       .flatMap(({ address, unready }) => (unready ? [] : address))
+    this.#list = list
     this.#ranges = ranges
     this.#directory = directory
     this.#backends = new Backends(context, base, directory)
+    this.#calls = new LocalCalls(base, directory)
     this.#lan = new Lan(context, base, directory)
     this.#views = new Views({
       base,
@@ -151,24 +162,16 @@ class Services implements FeaturePart, ServicesView, Work {
     this.#own = new OwnListings(context, {
       base,
       directory,
+      list,
       ranges,
       settle: () => this.#settle(),
       inUse: () => this.#backends.subnets,
     })
     this.#ruleset = new Ruleset(context, base, this.#backends, () => this.#checkInputs())
-    this.#list = new PacedField(context, records, {
-      field: servicesField,
-      spacingMs: () =>
-        Math.max(
-          publishMsMin,
-          1_000 *
-            records.size *
-            Math.max(1 / perSecond.records, this.#list.text.length / perSecond.bytes),
-        ),
-    })
     this.#timer = context.timer('services', () => this.#review())
     for (const record of records.records())
-      if (record.origin !== self) this.#receive(record.origin, extensionOf(record, servicesField))
+      if (record.origin !== self) this.#receive(record.origin, record)
+    base.lists.follow(servicesKind, (change) => this.#listChanged(change))
     this.#review()
     context.wake('record')
   }
@@ -188,7 +191,7 @@ class Services implements FeaturePart, ServicesView, Work {
   /** Waits for the rule that hides them from the applications, unless the rule cannot be loaded. */
   get checks(): Check[] {
     if (this.isPending) return []
-    return this.#containers.flatMap(({ leases, labels: { check } }) =>
+    return gathered(this.#containers, ({ leases, labels: { check } }) =>
       check > 0 ? leases.map((lease) => checkOf(lease, check)) : [],
     )
   }
@@ -235,11 +238,6 @@ class Services implements FeaturePart, ServicesView, Work {
     for (const service of this.#directory.all()) yield this.#views.of(service)
   }
 
-  /** An empty list shows that this node can call services. */
-  extension(): ExtensionValue {
-    return [servicesField.name, this.#list.text]
-  }
-
   handle(event: FeatureEvent): void {
     if (event.type === 'bridge-read') this.#bridge = event
     else if (event.type === 'ports-checked') this.#open = event.open
@@ -253,16 +251,12 @@ class Services implements FeaturePart, ServicesView, Work {
       for (const { name } of this.#directory.all())
         if (titleOf(name) === event.name) this.#own.forget(name)
     } else return
+    this.#findings = this.#newFindings()
     this.#reviewSoon('own')
   }
 
   changed({ node, after }: RecordChange): void {
-    const record = recordIn(after)
-    const text = extensionOf(record, servicesField)
-    if (node === this.#context.config.self)
-      this.#isCrowdedOut = record !== undefined && text === undefined
-    else if (record) this.#receive(node, text)
-    else this.#drop(node)
+    if (node !== this.#context.config.self) this.#receive(node, recordIn(after))
     this.#reviewSoon()
   }
 
@@ -278,22 +272,25 @@ class Services implements FeaturePart, ServicesView, Work {
     if (this.#base.ipam.revision !== this.#reviewed.leases) this.#reviewSoon('own')
   }
 
-  #receive(node: NodeId, text: string | undefined): void {
-    this.#directory.update(node, text ?? '')
-    if (text !== undefined) this.#unable.delete(node)
+  #receive(node: NodeId, record: NodeRecord | undefined): void {
+    if (!record || hasList(record, servicesKind)) this.#unable.delete(node)
     else if (!this.#unable.has(node)) this.#unable.set(node, this.#context.now)
   }
 
-  /** The living node with the lowest id inherits what only this one has listed. */
-  #drop(node: NodeId): void {
+  #listChanged({ node, before, after }: ListChange): void {
+    const hasEnded = !this.#base.cluster.records.record(node)
+    const orphans = hasEnded ? this.#directory.listingsOf(node) : []
+    this.#directory.update(node, changedLines(before, after))
+    if (orphans.length > 0) this.#inherit(orphans)
+    this.#reviewSoon()
+  }
+
+  /** The living node with the lowest id inherits what only a node that has ended had listed. */
+  #inherit(listings: readonly Listing[]): void {
     const { cluster, liveness } = this.#base
-    const listings = this.#directory.listingsOf(node)
-    this.#directory.update(node, '')
-    this.#unable.delete(node)
-    if (listings.length === 0) return
     const isBefore = (other: NodeId) =>
       other < this.#context.config.self && !this.#unable.has(other) && !isDown(liveness.of(other))
-    if (cluster.records.records().some(({ origin }) => origin !== node && isBefore(origin))) return
+    if (cluster.records.members.some(isBefore)) return
     this.#settle()
     for (const listing of listings)
       if (!this.#directory.get(listing.service)) this.#own.inherit(listing)
@@ -310,26 +307,35 @@ class Services implements FeaturePart, ServicesView, Work {
     const { host } = this.#base.kernel.router
     return [
       this.#context.isMet('kernel'),
-      this.#context.isInSync,
-      host.addresses(),
+      this.#base.lists.isInSync,
+      host.routableAddresses(),
       this.#base.liveness.missed.size,
     ]
   }
 
+  get #haveInputsChanged(): boolean {
+    return this.#inputs.some((each, at) => each !== this.#reviewed.inputs[at])
+  }
+
   #checkInputs(): void {
-    if (this.#inputs.some((each, at) => each !== this.#reviewed.inputs[at])) this.#reviewSoon('own')
+    if (this.#haveInputsChanged) this.#reviewSoon('own')
   }
 
   #review(): void {
     const { now } = this.#context
-    const { ipam, kernel } = this.#base
+    const { ipam, kernel, lists } = this.#base
     if (this.#isStale.nodes || now >= this.#nodesDueAt) {
       this.#nodesDueAt = this.#backends.checkNodes()
       if (this.#ranges.haveChanged()) this.#directory.touch()
     }
     this.#settle()
-    const isOwnDue = this.#isStale.own || now >= this.#ownDueAt
-    if (isOwnDue || (this.#lan.isRequested && this.#lan.review())) this.#reviewOwn()
+    if (now >= this.#ownDueAt || this.#haveInputsChanged) {
+      this.#own.touchAll()
+      this.#calls.forget()
+      this.#isStale.own = true
+      this.#ownDueAt = now + reviewMs
+    }
+    if (this.#isStale.own || (this.#lan.isRequested && this.#lan.review())) this.#reviewOwn()
     if (now >= this.#expiryAt) this.revision += 1
     this.#expiryAt = this.#lan.requests.expiryAt
     this.#isStale = { own: false, nodes: false }
@@ -337,8 +343,9 @@ class Services implements FeaturePart, ServicesView, Work {
     const { subnets } = this.#backends
     const ranges = this.#ranges.covering(subnets)
     const uncovered = subnets.filter(({ family, first }) => !isIn(ranges, { family, value: first }))
-    const backends = this.#containers.flatMap((each) => each.backends.map(({ address }) => address))
-    kernel.reserve(ranges)
+    const backends = backendsOf(this.#containers)
+    // The route of the last run stays until the lists show that no service needs it.
+    if (lists.isInSync || ranges.length > 0) kernel.reserve(ranges)
     kernel.survey.isBridgeFiltered ||= backends.length > 0
     this.#ruleset.update({
       ranges,
@@ -351,7 +358,7 @@ class Services implements FeaturePart, ServicesView, Work {
       mac: this.#bridge.mac,
     })
     this.#timer.dueAt(Math.min(this.#ownDueAt, this.#nodesDueAt, this.#expiryAt))
-    if (this.#context.isInSync) this.#report(uncovered)
+    if (lists.isInSync) this.#report(uncovered)
   }
 
   #settle(): void {
@@ -360,43 +367,40 @@ class Services implements FeaturePart, ServicesView, Work {
     this.revision += 1
     if (this.#backends.update(names)) this.#ruleset.spreadsChanged()
     for (const name of names) this.#lan.requests.indexed(name)
-    this.#isStale.own ||= names.some((name) => this.#own.has(name))
+    if (this.#own.touch(names)) this.#isStale.own = true
   }
 
-  #reviewOwn(): void {
-    const { config, now, wallMs, startedAt } = this.#context
-    const leases = this.#base.ipam.view().leases()
-    const isOld = ({ sinceMs }: { sinceMs: number }) => sinceMs < wallMs - (now - startedAt)
-    const { containers, problems } = ownContainers(leases, {
-      pools: config.pools.map(({ prefix }) => prefix),
-      isolates: this.#isolates,
+  #newFindings(): Findings {
+    const isOld = ({ sinceMs }: Lease) => {
+      const { now, wallMs, startedAt } = this.#context
+      return sinceMs < wallMs - (now - startedAt)
+    }
+    return {
       isOpen: (lease, port) =>
         this.#open.get(checkOf(lease, port).key) ??
         (isOld(lease) && isAmong(this.#wereReady, lease.address)),
       isAbandoned: (lease) => isOld(lease) && this.#bridge.absent.includes(lease.mac),
-    })
-    const { removals } = this.#backends
-    this.#ownDueAt = now + reviewMs
-    this.#containers = containers
-    this.#sides = sidesOf(leases, { isolates: this.#isolates })
-    // Keep the previous run's list until both the leases and the kernel have been read.
-    if (this.#base.ipam.isUnreadable || !this.#context.isMet('kernel')) {
-      this.#list.text = linesOf(this.#own.all).join('\n')
-      return
     }
+  }
+
+  #reviewOwn(): void {
+    const { containers, problems, sides } = this.#ownContainers.evaluate(
+      this.#base.ipam.containers,
+      this.#findings,
+    )
+    const { removals } = this.#backends
+    this.#containers = containers
+    this.#sides = sides
+    // Keep the previous run's list until both the leases and the kernel have been read.
+    if (this.#base.ipam.isUnreadable || !this.#context.isMet('kernel')) return
     this.#lan.review(containers)
-    problems.push(...this.#own.update(containers, this.#lan.wordsOf))
-    this.#localCalls = localCallsOf(containers, { base: this.#base, directory: this.#directory })
-    this.#context.report('services/containers', ...problems)
-    const { all } = this.#own
-    const containersMax = containersMaxOf(all, servicesField.bytesMax)
-    const lines = linesOf(all, containersMax)
+    const byService = Map.groupBy(containers, ({ service }) => service)
+    const refusals = this.#own.update(byService, this.#lan.wordsOf)
+    this.#localCalls = this.#calls.of(byService)
+    this.#context.report('services/containers', ...problems, ...refusals)
     // A container that stops must not wait for its turn behind those that have started.
     const isUrgent = this.#backends.removals > removals || this.#lan.isRequested
-    const fitting = lines.length - this.#list.set(lines, isUrgent ? 'urgent' : 'can-wait')
-    this.#leftOut = all.filter(
-      (each, at) => each.containers.length > (at < fitting ? containersMax : 0),
-    ).length
+    this.#list.publish(isUrgent ? 'stop' : 'start')
   }
 
   #report(uncovered: readonly Prefix[]): void {
@@ -408,7 +412,7 @@ class Services implements FeaturePart, ServicesView, Work {
         ? cluster.records.nameOf(node)
         : []
     })
-    const leftOut = this.#isCrowdedOut ? this.own.size : this.#leftOut
+    const { leftOut } = this.#list
     this.#context.report(
       'services',
       ...this.#views.unready(),

@@ -10,7 +10,7 @@ import {
   recordIn,
   recordLimits,
 } from '../../../../src/core/records/record.ts'
-import { namesField } from '../../../../src/features/names/core/name-list.ts'
+import { namesKind } from '../../../../src/features/names/core/name-list.ts'
 import { createPart } from '../../../../src/features/names/core/names.ts'
 import { dnsTable } from '../../../../src/features/names/core/table.ts'
 import { requestOf, textOf } from '../../../core/addresses/desk.ts'
@@ -58,9 +58,9 @@ const subnets = new Map([
   [c, '172.21.0.0/22'],
 ])
 
-const named = (list: string): Partial<NodeRecord> => ({ extensions: [[namesField.name, list]] })
+const named = (list: string): Partial<NodeRecord> => ({ extensions: [[namesKind.name, list]] })
 
-const listOf = (host: Parameters<typeof published>[0]) => extensionOf(published(host), namesField)
+const listOf = (host: Parameters<typeof published>[0]) => extensionOf(published(host), namesKind)
 
 /** Lets the host receive a record of b or c. */
 function publish(
@@ -121,28 +121,35 @@ describe('a name', () => {
     run(table, host, 'one', 'db')
     table.pass(5_000)
     assert.deepEqual(host.agent.view().ipam.leases()[0]?.naming?.names, ['db'])
-    assert.equal(listOf(host), undefined)
+    assert.deepEqual([listOf(host), published(host)?.lists], [undefined, []])
   })
 })
 
+/** Starts a host that knows an agent without pages, and therefore puts its names into its record. */
+function besideEarlier(options: HostOptions = dns): [Table, Host] {
+  const [table, host] = started(options)
+  publish(table, host, b, {})
+  return [table, host]
+}
+
 describe('publishing', () => {
-  it('sends a few changes at once, then one record a second, and ends with the last state', () => {
-    const [table, host] = started()
+  it('sends a few changes at once, then five records a second, and ends with the last state', () => {
+    const [table, host] = besideEarlier()
     run(table, host, 'first', 'first')
     table.pass(10_000)
     const before = host.of('publish').length
     for (let count = 0; count < 100; count += 1) {
       run(table, host, `c${count}`, `c${count}`)
-      table.pass(100)
+      table.pass(25)
       if (count === 4) assert.equal(host.of('publish').length - before, 5)
     }
     table.pass(1_000)
-    assert.equal(host.of('publish').length - before, 15)
+    assert.equal(host.of('publish').length - before, 18)
     assert.match(listOf(host) ?? '', / c99$/)
   })
 
-  it('leaves out the newest beyond the budget, which keep their addresses and work on their host', () => {
-    const [table, host] = started()
+  it('leaves the newest out of a text that is full, and they work on their host', () => {
+    const [table, host] = besideEarlier()
     const long = (count: number) => `${'n'.repeat(50)}${count}`
     for (let count = 0; count < 200; count += 1) {
       assert.match(run(table, host, `c${count}`, long(count)), /^172/)
@@ -151,7 +158,7 @@ describe('publishing', () => {
     table.pass(2_000)
     const list = listOf(host) ?? ''
     const lines = list.split('\n')
-    assert.ok(list.length <= namesField.bytesMax && list.length > namesField.bytesMax - 70)
+    assert.ok(list.length <= namesKind.bytesMax && list.length > namesKind.bytesMax - 70)
     assert.ok(lines.every((line, at) => line.endsWith(` ${long(at)}`)))
     assert.deepEqual(host.problems('names-left-out'), [
       { code: 'names-left-out', containers: 200 - lines.length },
@@ -163,7 +170,7 @@ describe('publishing', () => {
   })
 
   it('leaves all names out of a record that would otherwise be refused', () => {
-    const [table, host] = started({
+    const [table, host] = besideEarlier({
       ...dns,
       software: 's'.repeat(recordLimits.recordBytes - 1_000),
     })
@@ -243,7 +250,7 @@ describe('a lookup', () => {
     const [table, host] = started()
     publish(table, host, b, named('172.20.0.2 db2 adb db.x\n172.20.0.3 x db\n172.20.0.22 db'))
     publish(table, host, c, named('172.21.0.2 db'))
-    assert.deepEqual(resolved(host, 'db'), ['172.20.0.3', '172.20.0.22', '172.21.0.2'])
+    assert.deepEqual(resolved(host, 'db')?.sort(), ['172.20.0.22', '172.20.0.3', '172.21.0.2'])
     assert.deepEqual(resolved(host, '172.20.0.3'), [])
     assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), 'db2')
   })

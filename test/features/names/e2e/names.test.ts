@@ -258,14 +258,6 @@ test('names', (t) =>
       assert.ok(!h1.lines.some(({ code }) => code === 'firewall-restored'))
     })
 
-    await t.test('beyond the budget are reported, and cost no address', async () => {
-      const names = Array.from({ length: 70 }, (_, at) => `${'long.'.repeat(35)}${at}`)
-      for (const name of names) assert.equal((await allocate(h1, name)).length, 2)
-      assert.match((await problems(h1)).get('names-left-out') ?? '', /look up \d+ containers/)
-      for (const id of names) await h1.ask('ReleaseLease', { id })
-      await until('h1 is well', () => isWell(h1))
-    })
-
     await t.test('that a firewall drops are reported', async () => {
       await shell(h1, 'iptables -A INPUT -i starling0 -p tcp --dport 53 -j DROP')
       await until('it is reported', async () => (await problems(h1)).has('dns-dropped'))

@@ -2,8 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { extensionOf, recordIn } from '../../../../src/core/records/record.ts'
-import { podsField } from '../../../../src/features/policy/core/fields.ts'
+import { recordIn } from '../../../../src/core/records/record.ts'
 import { createPart, type ObjectChange } from '../../../../src/features/policy/core/pods.ts'
 import { podReader, policyFacts } from '../../../../src/features/policy/kubernetes-facts.ts'
 import type { Host } from '../../../core/agent/harness.ts'
@@ -69,7 +68,7 @@ test('another node admits a Pod before the API server has its address, and the r
   put('web', 'web', nameOf(far), { ip: web })
   put('blog', 'blog', nameOf(far), { ip: blog })
   table.pass(31_000)
-  assert.equal(extensionOf(recordIn(far.of('publish').at(-1)?.entry), podsField), undefined)
+  assert.deepEqual(recordIn(far.of('publish').at(-1)?.entry)?.lists, [])
   assert.ok(isAdmitted(web))
 })
 

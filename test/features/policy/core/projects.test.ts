@@ -69,6 +69,7 @@ test('a node lists only addresses that are routed to it, and none once it has go
 
 test('a full subnet fits into the record by project, and a flood is published within a second', () => {
   const [table, host] = started()
+  host.receive(listing(b, '172.20.0.0/22', 'workloads'))
   for (let at = 0; at < 1_000; at += 1) {
     const described = container({
       name: `a-long-name-for-container-${at}`,

@@ -39,14 +39,4 @@ test('obstacles', (t) =>
         await host.stopAgent()
       })
     }
-
-    await t.test('names that do not fit into the record are reported', async () => {
-      await host.startAgent(options)
-      await ready([host])
-      for (let at = 0; at < 120; at += 1) {
-        const name = `${at}.${Array(3).fill('x'.repeat(60)).join('.')}`
-        await host.ask('AllocateLease', { id: `${at}`, name })
-      }
-      assert.match(await problem('members-left-out'), /cannot admit \d+ names/)
-    })
   }))

@@ -2,9 +2,18 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import {
+  allLines,
+  changedLines,
+  emptyList,
+  type PagedList,
+  withLines,
+} from '../../../../src/core/lists/pages.ts'
 import type { NodeId } from '../../../../src/core/records/record.ts'
 import { Directory } from '../../../../src/features/services/core/directory.ts'
-import { lineOf, listingOn } from '../../../../src/features/services/core/listing.ts'
+import { servicesKind } from '../../../../src/features/services/core/list.ts'
+import { containerOn, linesOf, listingOn } from '../../../../src/features/services/core/listing.ts'
+import { hashText } from '../../../../src/wire/lists.ts'
 import { fc } from '../../../seed.ts'
 
 const small = fc.integer({ min: 1, max: 3 })
@@ -16,7 +25,8 @@ const line = fc
     small,
     fc.constantFrom(
       '#c +10.0.0.1',
-      '#c +10.0.0.1,paused ^10.1.0.9,5,10.1.0.1,1',
+      '#c +10.0.0.1 #d +10.0.0.2,starting +fd00::2',
+      '^10.1.0.9,5,10.1.0.1,1 #c +10.0.0.1,paused',
       '&10.1.0.9,5,1,80/tcp+53-54/udp,02:00:00:00:00:01,7,02:00:00:00:00:02 ~5',
       '~5',
       '~9',
@@ -32,20 +42,27 @@ const update = fc.tuple(small, fc.array(line, { maxLength: 3 }), fc.boolean())
 
 const resultOf = (directory: Directory): string[] =>
   [...directory.all()]
-    .map(({ name, claims }) => `${name} ${claims.map(({ address }) => address.text)}`)
+    .map(({ name, claims, listings }) => {
+      const lines = listings.flatMap(([node, listing]) => [node, ...linesOf(listing)])
+      return `${name} ${claims.map(({ address }) => address.text)} ${lines}`
+    })
     .sort()
 
 test('the directory equals one that is built afresh, and gives each address once', () => {
   fc.assert(
     fc.property(fc.array(update, { maxLength: 12 }), (updates) => {
       const [directory, fresh] = [new Directory(() => true), new Directory(() => true)]
-      const latest = new Map<NodeId, string>()
+      const latest = new Map<NodeId, PagedList>()
       for (const [number, lines, settles] of updates) {
-        latest.set(`n${number}` as NodeId, lines.join('\n'))
-        directory.update(`n${number}` as NodeId, lines.join('\n'))
+        const node = `n${number}` as NodeId
+        const before = latest.get(node) ?? emptyList
+        const after = withLines(before, servicesKind.fromText(lines.join('\n')), hashText)
+        latest.set(node, after)
+        directory.update(node, changedLines(before, after))
         if (settles) directory.settle()
       }
-      for (const [node, text] of [...latest].reverse()) fresh.update(node, text)
+      for (const [node, list] of [...latest].reverse())
+        fresh.update(node, { added: allLines(list), removed: [] })
       for (const each of [directory, fresh]) each.settle()
       assert.deepEqual(resultOf(directory), resultOf(fresh))
       const addresses = [...directory.all()].flatMap(({ claims }) =>
@@ -59,12 +76,22 @@ test('the directory equals one that is built afresh, and gives each address once
 
 test('a line is read as it was written, and no text makes its reader throw', () => {
   fc.assert(
-    fc.property(line, (text) => assert.equal(lineOf(listingOn(text) ?? assert.fail()), text)),
+    fc.property(line, (text) => {
+      const lines = servicesKind.fromText(text)
+      const [first = '', ...others] = lines
+      const listing = {
+        ...(listingOn(first) ?? assert.fail()),
+        containers: others.map(containerOn),
+      }
+      assert.deepEqual(linesOf(listing), lines)
+      assert.equal(servicesKind.toText(lines).text, text)
+    }),
   )
   const word = fc.tuple(fc.constantFrom(...'@=#+^&~!'), fc.string()).map((parts) => parts.join(''))
   fc.assert(
-    fc.property(fc.array(word), (words) =>
-      assert.equal(listingOn(['s', ...words].join(' '))?.service, 's'),
-    ),
+    fc.property(fc.array(word), (words) => {
+      assert.equal(listingOn(['s', ...words].join(' '))?.service, 's')
+      assert.ok(containerOn(['s,1', ...words].join(' ')).backends.length <= words.length)
+    }),
   )
 })

@@ -2,13 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { extensionOf, type NodeRecord } from '../../../../src/core/records/record.ts'
-import {
-  createPart as createDormant,
-  servicesField,
-} from '../../../../src/features/services/core/dormant.ts'
+import { type NodeRecord, recordIn } from '../../../../src/core/records/record.ts'
+import { createPart as createDormant } from '../../../../src/features/services/core/dormant.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { Host, Table } from '../../../core/agent/harness.ts'
+import { storedLines } from '../../../core/lists/stored-lines.ts'
 import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../../../core/specimens.ts'
 import { addressIn, cluster, colliding, createPart, problemsOf, run, targetsIn } from './hosts.ts'
 
@@ -81,13 +79,40 @@ describe('the address of a service', () => {
     assert.deepEqual([a.routes, a.agent.view().own.exclusions, problemsOf(a)], [[], [], []])
   })
 
+  it('is remembered for the last hundred services that have ended, however many there were', () => {
+    const [table, a, b] = cluster(2, slow)
+    for (let number = 0; number < 150; number += 1) {
+      run(table, a, `preview${number}.shop`).stop()
+      table.pass(1_000)
+    }
+    passHours(table, 0.25)
+    assert.deepEqual(
+      [a, b].map(({ agent }) => agent.view().services?.size),
+      [100, 100],
+    )
+    assert.equal(addressIn(b, 'preview49.shop'), undefined)
+    assert.ok(addressIn(b, 'preview50.shop'))
+  })
+
+  it('is remembered for more if their containers have stopped together, while they may be replaced', () => {
+    const [table, a] = cluster(1, slow)
+    const all = Array.from({ length: 150 }, (_, number) => run(table, a, `api${number}.shop`))
+    for (const each of all) each.stop()
+    table.pass(5_000)
+    a.restart()
+    table.pass(300_000)
+    assert.equal(a.agent.view().services?.size, 150)
+    passHours(table, 0.25)
+    assert.equal(a.agent.view().services?.size, 100)
+  })
+
   it('is soon left to the hosts that still have containers', () => {
     const [table, a, b] = cluster(2, slow)
     run(table, b, 'api.shop')
     run(table, a, 'api.shop').stop()
-    const listed = () =>
-      extensionOf(b.agent.view().nodes.find(({ self }) => !self)?.record, servicesField)
-    assert.match(listed() ?? '', /^api\/shop @/)
+    table.pass(2_000)
+    const listed = () => storedLines(a, a, 'services').join()
+    assert.match(listed(), /^api\/shop @/)
     passHours(table, 0.25)
     assert.equal(listed(), '')
   })
@@ -321,8 +346,36 @@ describe('an agent', () => {
     )
   })
 
-  it('lists as many containers of a large service as fit, and keeps room for the other services', () => {
+  it('leads every host to all containers of a service that fills a subnet', () => {
     const [table, a, b] = cluster(2)
+    const all = Array.from({ length: 1_021 }, () => run(table, a, 'api.shop').address)
+    table.pass(1_000)
+    assert.deepEqual(targetsIn(b, addressIn(b, 'api.shop')), all.sort())
+  })
+
+  it('among 1,000 idle nodes, publishes each stop of a rolling update at once', () => {
+    const [table, a] = cluster(1)
+    const others = Array.from({ length: 1_000 }, (_, at) => nodeOf(100 + at))
+    a.receive(...others.map((node) => node.seal(recordOf(node, { addresses: [], lists: [] }))))
+    const old = Array.from({ length: 12 }, (_, at) => run(table, a, `api${at}.shop`))
+    for (const [at, container] of old.entries()) {
+      run(table, a, `api${at}.shop`)
+      container.change({ state: 'stopping' })
+      const { added = '' } = recordIn(a.of('publish').at(-1)?.entry)?.lists?.[0] ?? {}
+      assert.ok(added.includes(`+${container.address},stopping`), `container ${at}`)
+      table.pass(900)
+      container.stop()
+      table.pass(800)
+    }
+  })
+
+  it('gives an older agent as many containers of a large service as fit, the ready ones first, and all other services', () => {
+    const [table, a, b] = cluster(2)
+    b.restart({ isEarlier: true })
+    table.connectAll()
+    table.pass(5_000)
+    const unhealthy = run(table, a, 'api.shop')
+    unhealthy.change({ state: 'unhealthy' })
     const all = Array.from({ length: 500 }, () => run(table, a, 'api.shop'))
     const db = run(table, a, 'db.shop')
     table.pass(5_000)
@@ -334,6 +387,7 @@ describe('an agent', () => {
     assert.deepEqual(targets(b, 'api.shop'), oldest.sort())
     assert.equal(targets(a, 'api.shop').length, 500)
     assert.deepEqual(problemsOf(a), [{ code: 'services-left-out', services: 1 }])
+    assert.ok(!JSON.stringify([...(b.agent.view().services?.all() ?? [])]).includes('health'))
     for (const each of all.slice(0, 100)) each.stop()
     table.pass(5_000)
     assert.deepEqual([targets(b, 'api.shop').length, problemsOf(a)], [400, []])
@@ -349,13 +403,13 @@ describe('an agent', () => {
     table.pass(1_000)
     assert.deepEqual(targetsIn(a, addressIn(a, 'api.shop')), [own.address])
     const written = a.desired(servicesTable).length
+    const listed = recordIn(a.stored.own.entry)?.lists?.[0]?.root ?? assert.fail()
     a.restart()
     table.pass(5_000)
     assert.equal(a.desired(servicesTable).length, written)
     assert.deepEqual(a.routes, ['172.31.192.0/18'])
-    assert.match(
-      extensionOf(a.agent.view().nodes.find(({ self }) => self)?.record, servicesField) ?? '',
-      /^api\/shop /,
-    )
+    const { record } = a.agent.view().nodes.find(({ self }) => self) ?? {}
+    assert.equal(record?.lists?.[0]?.root, listed)
+    assert.match(storedLines(a, a, 'services').join(), /^api\/shop /)
   })
 })

@@ -7,15 +7,7 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runIn } from '../../../../simulations/lab/iproute.ts'
 import { problems, shell, subnetOf, until, withLab } from '../../../e2e/lab.ts'
 import { allWell, pools } from '../../../e2e/pair.ts'
-import {
-  assertProblem,
-  auto,
-  becomes,
-  filterBridges,
-  runtimeOn,
-  spread,
-  start,
-} from '../containers.ts'
+import { assertProblem, auto, becomes, filterBridges, spread, start } from '../containers.ts'
 import { Peer } from '../peer.ts'
 
 const options = ['--seed', '10.1.0.71', ...pools, '--refuse-unclaimed']
@@ -251,20 +243,5 @@ test('a service', (t) =>
           async () => !/services|172\.(31|20)/.test(await state(host)),
         )
       await allWell(lab)
-    })
-
-    await t.test('is reported if the record has no room for it', async () => {
-      const cni = await runtimeOn(h2)
-      const netns = `/run/netns/${web.namespace}`
-      for (let at = 0; at < 22; at += 1) {
-        const args = `IgnoreUnknown=1;NOMAD_JOB_ID=${'j'.repeat(300)};NOMAD_GROUP_NAME=${'g'.repeat(60)}.${'g'.repeat(30)}${at};${auto}`
-        await cni.call('ADD', 'starling-ipam', cni.bridgeConf(), {
-          id: `long${at}`,
-          ifname: `eth${at}`,
-          netns,
-          args,
-        })
-      }
-      await assertProblem(h2, 'services-left-out', /of \d services/)
     })
   }))

@@ -8,7 +8,7 @@ import type { Problem } from '../../../../core/note.ts'
 import type { Context } from '../../../../core/step/context.ts'
 import { isEqual } from '../../../../core/step/equal.ts'
 import type { Directory } from '../directory.ts'
-import { isConfirmed, type Listing } from '../listing.ts'
+import { byLastUse, isConfirmed, type Listing } from '../listing.ts'
 import type { OwnContainer } from '../own-containers.ts'
 import type { Layout } from '../rules.ts'
 import { lanTable, type TableState } from '../table.ts'
@@ -91,7 +91,7 @@ export class Lan {
   /** The LAN addresses that the host has. */
   get held(): HostAddress[] {
     return this.#base.kernel.router.host
-      .addresses()
+      .routableAddresses()
       .filter(({ address }) => this.#added.has(address.text) && !this.#isHosts(address))
   }
 
@@ -246,9 +246,9 @@ const distinct = (all: readonly Address[]): Address[] => [
 
 function outcomesIn(listings: readonly Listing[]): Map<string, Outcome> {
   const outcomes = new Map<string, Outcome>()
-  // Listings with containers come first, and are the latest.
+  // The latest listing of an address counts.
   for (const { address, takenAt, stranger: mac } of listings
-    .toReversed()
+    .toSorted(byLastUse)
     .flatMap(({ requests }) => requests)) {
     const stranger = mac === '' ? undefined : { mac, freeAt: undefined }
     outcomes.set(address.text, { tenure: undefined, takenAt, stranger })

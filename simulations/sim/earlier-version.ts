@@ -1,0 +1,68 @@
+/**
+ * Makes an agent behave like one before 0.3.0, which knows no pages. It sees only the texts in records, publishes its own
+ * lists as texts, and passes records on unchanged.
+ */
+
+import type { Effect, StoredState } from '../../src/core/effect.ts'
+import type { Event } from '../../src/core/event.ts'
+import type { Body, Entry, Seal } from '../../src/core/records/record.ts'
+import type { Carried } from '../../src/core/sync-message.ts'
+
+const originals = new WeakMap<Entry, Entry>()
+
+export const earlierSealer =
+  (seal: Seal): Seal =>
+  (body) =>
+    seal(withoutLists(body))
+
+export const earlierState = ({ own, known, leases }: StoredState): StoredState => ({
+  own: { ...own, entry: own.entry && read(own.entry) },
+  known: eachEntry(known, read),
+  leases,
+})
+
+/** Returns the effects of an event as the earlier agent would have them. */
+export function earlierStep(event: Event, step: (event: Event) => Effect[]): Effect[] {
+  const understood = readEvent(event)
+  return understood ? step(understood).flatMap((effect) => writtenEffect(effect) ?? []) : []
+}
+
+function readEvent(event: Event): Event | undefined {
+  if (event.type === 'gossip-received') return { ...event, entry: read(event.entry) }
+  if (event.type !== 'sync-received') return event
+  const { message } = event
+  if (message.type === 'want-pages' || message.type === 'pages') return undefined
+  if (message.type !== 'delta') return event
+  return { ...event, message: { ...message, carried: eachEntry(message.carried, read) } }
+}
+
+function writtenEffect(effect: Effect): Effect | undefined {
+  if (effect.type === 'persist-lists') return undefined
+  if (effect.type === 'publish') return { ...effect, entry: original(effect.entry) }
+  if (effect.type === 'persist-known')
+    return { ...effect, known: eachEntry(effect.known, original) }
+  if (effect.type === 'persist-own') {
+    const { entry } = effect.own
+    return { ...effect, own: { ...effect.own, entry: entry && original(entry) } }
+  }
+  if (effect.type !== 'send' || effect.message.type !== 'delta') return effect
+  const carried = eachEntry(effect.message.carried, original)
+  return { ...effect, message: { ...effect.message, carried } }
+}
+
+function withoutLists<B extends Body>(body: B): B {
+  if (body.kind !== 'record') return body
+  const { lists: _, ...rest } = body
+  return rest as B
+}
+
+function read(entry: Entry): Entry {
+  const seen = { ...entry, body: withoutLists(entry.body) }
+  originals.set(seen, entry)
+  return seen
+}
+
+const original = (entry: Entry): Entry => originals.get(entry) ?? entry
+
+const eachEntry = (all: readonly Carried[], change: (entry: Entry) => Entry): Carried[] =>
+  all.map((carried) => ({ ...carried, entry: change(carried.entry) }))

@@ -1,0 +1,58 @@
+/** Keeps the lists of each node in a file of its own, so that a change rewrites only that. */
+
+import { mkdir, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { StoredLists } from '../../core/effect.ts'
+import { listLimits } from '../../core/lists/pages.ts'
+import type { NodeId } from '../../core/records/record.ts'
+import { codeOf } from '../../ports/thrown.ts'
+import { listFrom, packedList } from '../../wire/lists.ts'
+import { list } from '../../wire/shape.ts'
+import { isNodeId } from '../../wire/signature.ts'
+import { DurableFile, namesIn, pathOf, readPresent } from './durable-file.ts'
+import { frame, unframe } from './frame.ts'
+import { unwritable } from './store-error.ts'
+
+export const listsDirectory = (stateDirectory: string): string => join(stateDirectory, 'lists')
+
+/** Rejects with a StoreError. */
+export async function writeLists(
+  stateDirectory: string,
+  owner: NodeId,
+  { node, lists }: StoredLists,
+): Promise<void> {
+  const place = { directory: listsDirectory(stateDirectory), name: node }
+  try {
+    if (lists.length === 0) return await rm(pathOf(place), { force: true })
+    // Not recursive, because that would bring back a state directory that `starling down` has removed.
+    await mkdir(place.directory, { mode: 0o700 })
+  } catch (thrown) {
+    if (codeOf(thrown) !== 'EEXIST') throw unwritable(pathOf(place), thrown)
+  }
+  const contents = lists.map(packedList)
+  await new DurableFile(place).replace(() => frame({ kind: 'lists', owner, contents }))
+}
+
+/**
+ * A file that is damaged, too new or another identity's counts as empty, because the lists follow from the leases and
+ * from other nodes. Rejects with a StoreError.
+ */
+export async function readLists(stateDirectory: string, owner: NodeId): Promise<StoredLists[]> {
+  const directory = listsDirectory(stateDirectory)
+  const all: StoredLists[] = []
+  for (const node of (await namesIn(directory)).filter(isNodeId)) {
+    const bytes = await readPresent({ directory, name: node })
+    const unframed = bytes && unframe(bytes, { kind: 'lists', owner })
+    all.push({ node, lists: unframed?.ok ? listsFrom(unframed.contents) : [] })
+  }
+  return all
+}
+
+function listsFrom(contents: unknown): StoredLists['lists'] {
+  try {
+    return list(contents, listLimits.lists, 'lists', listFrom)
+  } catch {
+    // The checksum is right, so a later version wrote it.
+    return []
+  }
+}

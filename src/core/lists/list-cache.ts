@@ -1,0 +1,86 @@
+/** Stores the lists of each node, so that a restart begins with what this run knew. */
+
+import type { StoredLists } from '../effect.ts'
+import type { NodeId } from '../records/record.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
+
+/** The stored record repeats this node's changes of the last two seconds, so a crash loses none. */
+const ownDelayMs = 1_000
+/** Containers come and go all the time in a large cluster. */
+const othersDelayMs = 60_000
+/** Limits the disk's load. A small file counts as `charactersMin`. */
+const pace = { charactersPerMs: 256, charactersMin: 8_192 }
+/** Delay between attempts, because nothing signals that the disk is writable again. */
+const retryMs = 5_000
+
+export class ListCache {
+  readonly #context: Context
+  readonly #read: (node: NodeId) => StoredLists['lists']
+  readonly #timer: Timer
+  readonly #dueAt = new Map<NodeId, Millis>()
+  /** The nodes that have a file. */
+  readonly #stored: Set<NodeId>
+  #writing: StoredLists | undefined
+  #restsUntil: Millis = 0
+
+  constructor(
+    context: Context,
+    stored: readonly StoredLists[],
+    read: (node: NodeId) => StoredLists['lists'],
+  ) {
+    this.#context = context
+    this.#read = read
+    this.#stored = new Set(stored.map(({ node }) => node))
+    this.#timer = context.timer('store-lists', () => this.#writeNext())
+  }
+
+  changed(node: NodeId): void {
+    const { config, now } = this.#context
+    const isEmpty = this.#read(node).length === 0
+    const hasFile = this.#stored.has(node) || this.#writing?.node === node
+    if (isEmpty && !hasFile) return void this.#dueAt.delete(node)
+    const usualMs = hasFile && !isEmpty ? othersDelayMs : config.timing.rememberMs
+    const dueAt = now + (node === config.self ? ownDelayMs : usualMs)
+    this.#dueAt.set(node, Math.min(dueAt, this.#dueAt.get(node) ?? dueAt))
+    this.#timer.dueBy(dueAt)
+  }
+
+  /** Handles the result of a write. An empty error means success. */
+  persisted(error: string): void {
+    const written = this.#writing
+    if (!written) return
+    const { now } = this.#context
+    this.#writing = undefined
+    this.#timer.dueBy(now)
+    const problem = { code: 'store-unwritable', subject: 'lists', reason: error } as const
+    this.#context.report('store-lists', error !== '' && problem)
+    if (error !== '') {
+      this.#restsUntil = now + retryMs
+      this.#dueAt.set(written.node, now + retryMs)
+    } else if (written.lists.length > 0) this.#stored.add(written.node)
+    else this.#stored.delete(written.node)
+  }
+
+  #writeNext(): void {
+    const { config, now } = this.#context
+    if (this.#writing) return
+    let next: { node: NodeId; at: Millis } | undefined
+    for (const [node, dueAt] of this.#dueAt) {
+      // This node's own lists remember services that no other node may know.
+      const at = node === config.self ? dueAt : Math.max(dueAt, this.#restsUntil)
+      if (!next || at < next.at) next = { node, at }
+    }
+    if (!next) return
+    if (next.at > now) return this.#timer.dueBy(next.at)
+    const { node } = next
+    const lists = this.#read(node)
+    const size = lists.reduce((sum, [, list]) => sum + list.size, 0)
+    if (node !== config.self)
+      this.#restsUntil = now + Math.max(size, pace.charactersMin) / pace.charactersPerMs
+    this.#dueAt.delete(node)
+    this.#writing = { node, lists }
+    this.#context.emit({ type: 'persist-lists', ...this.#writing })
+  }
+}

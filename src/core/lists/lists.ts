@@ -1,0 +1,306 @@
+/**
+ * Carries the lists in which nodes describe their containers: names, members of projects, Pods and services.
+ *
+ * A feature sets the lines of this node's list, and is told how the lists of other nodes change. Every node stores and
+ * serves all lists, whether it has the feature or not. Routes never wait for a list.
+ */
+
+import type { StoredLists, StoredState } from '../effect.ts'
+import type { Problem } from '../note.ts'
+import type { Peers } from '../records/peers.ts'
+import {
+  type Extension,
+  isListChange,
+  type NodeId,
+  type NodeRecord,
+  recordIn,
+} from '../records/record.ts'
+import type { RecordChange, RecordMap } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
+import type { ListMessage } from '../sync-message.ts'
+import { ListCache } from './list-cache.ts'
+import { hasList, type ListKind } from './list-kind.ts'
+import type { OwnList } from './own-list.ts'
+import { OwnLists } from './own-lists.ts'
+import { costOf, Pacing, spacingMsMax } from './pacing.ts'
+import { PageExchange } from './page-exchange.ts'
+import { emptyList, type PagedList } from './pages.ts'
+import { type MissingList, Replicas } from './replicas.ts'
+
+export interface ListChange {
+  readonly node: NodeId
+  readonly before: PagedList
+  readonly after: PagedList
+}
+
+export interface ListsDeps {
+  readonly records: RecordMap
+  readonly peers: Peers
+  /** True until the kernel has all routes. */
+  isRouting(): boolean
+  isAlive(node: NodeId): boolean
+}
+
+interface Follower {
+  readonly name: string
+  readonly listener: (change: ListChange) => void
+  /** The lists as the listener knows them. */
+  readonly shown: Map<NodeId, PagedList>
+  readonly stale: Set<NodeId>
+}
+
+/** Features read this many characters in a few milliseconds. */
+const batchSize = 131_072
+/** After a start, the first pages wait for the routes, but not for one that cannot be written. */
+const routesFirst = { withinMs: 3_000, everyMs: 10 }
+/** A list that no peer has sent for this long is not waited for. Its node may have died before passing it on. */
+const awaitedMs = 5_000
+/** How long the last whole list is preferred to a text that may be cut. */
+const textAfterMs = 1_000
+const reportedAfterMs = 30_000
+
+export class Lists {
+  readonly #context: Context
+  readonly #deps: ListsDeps
+  readonly #kinds = new Map<string, ListKind>()
+  readonly #pacing: Pacing
+  readonly #own: OwnLists
+  readonly #replicas: Replicas
+  readonly #exchange: PageExchange
+  readonly #cache: ListCache
+  readonly #followers: Follower[] = []
+  readonly #timer: Timer
+  /** When this node began to fetch pages. */
+  #startedAt: Millis | undefined
+  /** Follows the lists that were missing when the records came in sync. */
+  #joining: { readonly at: Millis; progressAt: Millis; awaited: MissingList[] } | undefined
+  #isInSync = false
+
+  constructor(context: Context, restored: StoredState, deps: ListsDeps) {
+    const { self } = context.config
+    const { records, peers } = deps
+    const { lists: stored = [] } = restored
+    this.#context = context
+    this.#deps = deps
+    this.#timer = context.timer('lists', () => context.wake('lists'))
+    this.#pacing = new Pacing(context.rng)
+    const published = () => this.#cache.changed(self)
+    this.#own = new OwnLists(context, restored, { records, pacing: this.#pacing, published })
+    let isRestored = false
+    const changed = (node: NodeId, name: string) => {
+      if (isRestored) this.#replicaChanged(node, name)
+    }
+    const replicas = new Replicas(context, { records, kinds: this.#kinds, changed })
+    for (const { node, lists } of stored.filter((each) => each.node !== self))
+      for (const [name, list] of lists) replicas.restore(node, name, list)
+    isRestored = true
+    this.#replicas = replicas
+    const whole = (node: NodeId, name: string) =>
+      node === self ? new Map(this.#own.published).get(name) : replicas.whole(node, name)
+    this.#exchange = new PageExchange(context, { records, peers, replicas, whole })
+    this.#cache = new ListCache(context, stored, (node) => this.#toStore(node))
+  }
+
+  // For features
+
+  /**
+   * True once the features have the lists that the cluster had when this node joined. Until then, a line that is absent
+   * may just not have arrived.
+   */
+  get isInSync(): boolean {
+    return this.#isInSync
+  }
+
+  /** The longest that pacing holds back the end of a container, however busy the cluster is. */
+  get stopDelayMsMax(): Millis {
+    return spacingMsMax(this.#deps.records.size)
+  }
+
+  /** Returns this node's list. The first call for a kind must come while the agent is created. */
+  own(kind: ListKind): OwnList {
+    this.#kinds.set(kind.name, kind)
+    return this.#own.open(kind)
+  }
+
+  /** Reports all lists of other nodes with this name, and then their changes. A list that ends becomes empty. */
+  follow({ name }: ListKind, listener: Follower['listener']): void {
+    const follower = { name, listener, shown: new Map(), stale: new Set(this.#replicas.nodes) }
+    this.#followers.push(follower)
+    if (this.#isInSync) this.#show(follower, Number.POSITIVE_INFINITY)
+    else this.#context.wake('lists')
+  }
+
+  /** True if the node publishes the list, and the features have its present version. */
+  has(record: NodeRecord, list: Extension): boolean {
+    const isShown = this.#followers.every(({ stale }) => !stale.has(record.origin))
+    return hasList(record, list) && isShown && !this.#replicas.lacks(record.origin, list.name)
+  }
+
+  // For the base
+
+  /** True while a list is on its way to the features. */
+  get isPending(): boolean {
+    const isAwaited = (missing: MissingList) =>
+      missing.since + awaitedMs > this.#context.now && !this.#replicas.isStandingIn(missing)
+    return !this.#isInSync || this.#hasBacklog || [...this.#replicas.missing].some(isAwaited)
+  }
+
+  /** True if the node changes its lists faster than any agent would. */
+  isFlooding(node: NodeId): boolean {
+    return this.#pacing.isExcessive(node)
+  }
+
+  readonly seal: OwnLists['seal'] = (record) => this.#own.seal(record)
+
+  /** Drops the stored lists whose records were not restored. */
+  start(): void {
+    for (const node of [...this.#replicas.nodes])
+      if (!this.#deps.records.record(node)) this.#replicas.review(node)
+    this.#cache.changed(this.#context.config.self)
+  }
+
+  changed(change: RecordChange): void {
+    const { node, before, after } = change
+    const { config, from, now } = this.#context
+    this.#own.recordChanged(change)
+    if (node === config.self) return
+    if (after && isListChange(change)) this.#pacing.received(node, costOf(after.envelope), now)
+    if (!recordIn(after)) this.#pacing.forget(node)
+    // A joining node gets all records from one peer, and should not get all pages there too.
+    this.#replicas.review(node, this.#context.isInSync ? from : undefined)
+    const isNewSource = recordIn(after)?.lists && !recordIn(before)?.lists
+    if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()
+    this.#context.wake('lists')
+  }
+
+  connected(): void {
+    this.#exchange.retryAll()
+    this.#context.wake('lists')
+  }
+
+  disconnected(peer: NodeId): void {
+    this.#exchange.disconnected(peer)
+    this.#context.wake('lists')
+  }
+
+  handle(peer: NodeId, message: ListMessage): void {
+    this.#exchange.handle(peer, message)
+    this.#context.wake('lists')
+  }
+
+  persisted(error: string): void {
+    this.#cache.persisted(error)
+  }
+
+  flush(): void {
+    if (this.#mayFetch()) {
+      this.#exchange.ask()
+      this.#fallBackOnTexts()
+    }
+    for (const follower of this.#followers) this.#show(follower, batchSize)
+    if (this.#hasBacklog) this.#timer.dueIn(1)
+    else if (!this.#isInSync) this.#reviewSync()
+  }
+
+  /** Only living nodes count, because nothing can be done about the last change of a dead one. */
+  problems(): Problem[] {
+    const { records, isAlive } = this.#deps
+    const late = [...this.#replicas.missing].filter(
+      (missing) =>
+        this.#kinds.has(missing.name) &&
+        Math.max(missing.since, this.#startedAt ?? Number.POSITIVE_INFINITY) + reportedAfterMs <
+          this.#context.now &&
+        isAlive(missing.node) &&
+        !this.#replicas.isStandingIn(missing),
+    )
+    const byCause = Map.groupBy(late, ({ isRefused }) => (isRefused ? 'no-room' : 'not-sent'))
+    return [...byCause].map(([why, all]) => ({
+      code: 'lists-missing',
+      nodes: [...new Set(all.map(({ node }) => records.nameOf(node)))].sort(),
+      why,
+    }))
+  }
+
+  get #hasBacklog(): boolean {
+    return this.#followers.some(({ stale }) => stale.size > 0)
+  }
+
+  #replicaChanged(node: NodeId, name: string): void {
+    for (const follower of this.#followers) if (follower.name === name) follower.stale.add(node)
+    this.#cache.changed(node)
+  }
+
+  /** A list that was made from a text is stored with the record. */
+  #toStore(node: NodeId): StoredLists['lists'] {
+    const fetched = [...this.#replicas.of(node)].flatMap(([name, { list, text }]) =>
+      text === undefined ? [[name, list] as const] : [],
+    )
+    const all = node === this.#context.config.self ? this.#own.published : fetched
+    return all.filter(([, list]) => list.size > 0)
+  }
+
+  #show({ name, listener, shown, stale }: Follower, sizeMax: number): void {
+    let size = 0
+    for (const node of stale) {
+      if (size >= sizeMax) return
+      stale.delete(node)
+      const before = shown.get(node) ?? emptyList
+      const after = this.#replicas.of(node).get(name)?.list ?? emptyList
+      if (after.size > 0) shown.set(node, after)
+      else shown.delete(node)
+      if (after.root === before.root) continue
+      size += Math.abs(after.size - before.size)
+      listener({ node, before, after })
+    }
+  }
+
+  #mayFetch(): boolean {
+    const { now, isInSync } = this.#context
+    if (this.#startedAt !== undefined) return true
+    if (!isInSync) return false
+    const isFirst = !this.#joining
+    this.#joining ??= { at: now, progressAt: now, awaited: [...this.#replicas.missing] }
+    // The routes of the records that have just come are not requested yet.
+    const isRouting = isFirst || this.#deps.isRouting()
+    if (
+      this.#replicas.missing.size > 0 &&
+      isRouting &&
+      now < this.#joining.at + routesFirst.withinMs
+    ) {
+      this.#timer.dueIn(routesFirst.everyMs)
+      return false
+    }
+    this.#startedAt = now
+    this.#joining.progressAt = now
+    return true
+  }
+
+  #fallBackOnTexts(): void {
+    if (this.#replicas.missing.size === 0) return
+    const waitMs = this.#exchange.sources.length > 0 ? textAfterMs : 0
+    for (const missing of this.#replicas.missing) {
+      const dueAt = Math.max(missing.since, this.#startedAt ?? 0) + waitMs
+      if (dueAt <= this.#context.now) this.#replicas.useText(missing)
+      else this.#timer.dueBy(dueAt)
+    }
+  }
+
+  #reviewSync(): void {
+    const joining = this.#joining
+    if (!joining || this.#startedAt === undefined) return
+    const { now } = this.#context
+    const replicas = this.#replicas
+    const awaited = joining.awaited.filter(
+      (missing) => replicas.missing.has(missing) && !replicas.isStandingIn(missing),
+    )
+    if (awaited.length < joining.awaited.length) joining.progressAt = now
+    joining.awaited = awaited
+    const isHopeless = this.#deps.peers.size === 0 || now >= joining.progressAt + awaitedMs
+    if (awaited.length > 0 && !isHopeless) return this.#timer.dueBy(joining.progressAt + awaitedMs)
+    this.#joining = undefined
+    this.#isInSync = true
+    this.#context.wake('leases', 'host')
+  }
+}

@@ -1,0 +1,138 @@
+/** Puts this node's lists into its record, and asks for a record when they have changed. */
+
+import type { StoredState } from '../effect.ts'
+import {
+  type Entry,
+  extensionOf,
+  type NodeId,
+  type NodeRecord,
+  recordIn,
+  recordLimits,
+} from '../records/record.ts'
+import type { RecordChange, RecordMap } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import type { Timer } from '../step/timer.ts'
+import type { ListKind } from './list-kind.ts'
+import { OwnList, withoutChange } from './own-list.ts'
+import { costOf, type Pacing, type Urgency } from './pacing.ts'
+import { emptyList, linesOf, type PagedList, withChange, withLines } from './pages.ts'
+import { headOf } from './replicas.ts'
+
+/** A container's changes often come in several steps. */
+const gatherMs = 10
+
+export interface OwnListsDeps {
+  readonly records: RecordMap
+  readonly pacing: Pacing
+  /** Called when the record names other lists than before. */
+  published(): void
+}
+
+export class OwnLists {
+  readonly #context: Context
+  readonly #deps: OwnListsDeps
+  readonly #timer: Timer
+  /** The most important first. */
+  readonly #lists: OwnList[] = []
+  /** The nodes whose agents know no pages. */
+  readonly #older = new Set<NodeId>()
+  readonly #former: { record: NodeRecord | undefined; lists: ReadonlyMap<string, PagedList> }
+  #hasTexts = false
+
+  constructor(context: Context, { own, lists = [] }: StoredState, deps: OwnListsDeps) {
+    this.#context = context
+    this.#deps = deps
+    this.#timer = context.timer('own-lists', () => this.#requestRecord())
+    const stored = lists.find(({ node }) => node === context.config.self)
+    this.#former = { record: recordIn(own.entry), lists: new Map(stored?.lists) }
+  }
+
+  get published(): [name: string, list: PagedList][] {
+    return this.#lists.map(({ kind, published }) => [kind.name, published])
+  }
+
+  open(kind: ListKind): OwnList {
+    const known = this.#lists.find((each) => each.kind.name === kind.name)
+    if (known) return known
+    const list = new OwnList(kind, this.#restored(kind), {
+      hash: this.#context.config.hash,
+      changed: (urgency) => this.#changed(urgency),
+    })
+    this.#lists.push(list)
+    return list
+  }
+
+  /** Texts are added as soon as an older agent appears. They go with the next record that is published anyway. */
+  recordChanged({ node, after }: RecordChange): void {
+    if (node === this.#context.config.self) return
+    const record = recordIn(after)
+    if (record && !record.lists) this.#older.add(node)
+    else if (this.#older.delete(node) && this.#older.size === 0) this.#reportTexts([])
+    const lacksTexts = this.#older.size > 0 && !this.#hasTexts
+    if (lacksTexts && this.#lists.some(({ isShown }) => isShown)) this.#context.wake('record')
+  }
+
+  /**
+   * Signs the record with the lists. Other nodes would refuse all of a record that is too long, so first the changes give
+   * way, and then the texts of the less important lists.
+   */
+  seal(record: NodeRecord): Entry {
+    const { config, now } = this.#context
+    const isChanged = this.#lists.some(({ isPending }) => isPending)
+    const heads = this.#lists.map((list) => list.takeHead(now))
+    const lists = heads.filter((_, at) => this.#lists[at]?.isShown)
+    this.#hasTexts = this.#older.size > 0
+    let withText = this.#hasTexts ? this.#lists.filter(({ isShown }) => isShown) : []
+    const sealed = (more: Pick<NodeRecord, 'lists'>): Entry => {
+      const extensions = withText.map(({ extension }) => extension)
+      return config.seal({ ...record, ...more, ...(extensions.length > 0 && { extensions }) })
+    }
+    const fits = ({ envelope }: Entry) => envelope.length <= recordLimits.recordBytes
+    let entry = sealed({ lists })
+    if (!fits(entry)) entry = sealed({ lists: lists.map(withoutChange) })
+    while (!fits(entry) && withText.length > 0) {
+      withText = withText.slice(0, -1)
+      entry = sealed({ lists: lists.map(withoutChange) })
+    }
+    this.#reportTexts(withText)
+    this.#timer.dueAt(Number.POSITIVE_INFINITY)
+    if (!isChanged) return entry
+    const { pacing, records, published } = this.#deps
+    pacing.published({ cost: costOf(entry.envelope), nodes: records.size }, now)
+    published()
+    return entry
+  }
+
+  #reportTexts(withText: readonly OwnList[]): void {
+    for (const list of this.#lists) {
+      const before = list.leftOutOfText
+      if (withText.includes(list)) list.leftOutOfText = list.text.leftOut
+      else list.leftOutOfText = this.#older.size > 0 ? list.items : 0
+      if (list.leftOutOfText !== before) this.#context.wake('leases')
+    }
+  }
+
+  #changed(urgency: Urgency): void {
+    const { now, isReady } = this.#context
+    // A node publishes its record anyway once it is ready.
+    if (isReady) this.#timer.dueBy(Math.max(now + gatherMs, this.#deps.pacing.dueAt(urgency)))
+  }
+
+  #requestRecord(): void {
+    if (this.#lists.some(({ isPending }) => isPending)) this.#context.wake('record')
+  }
+
+  /** The record is stored more often than the lists. An older agent may have run since they were. */
+  #restored(kind: ListKind): PagedList {
+    const { hash } = this.#context.config
+    const { record, lists } = this.#former
+    const head = headOf(record, kind.name)
+    const stored = lists.get(kind.name) ?? emptyList
+    if (head?.root === stored.root) return stored
+    const change = head && { added: linesOf(head.added), removed: linesOf(head.removed) }
+    const changed = change ? withChange(stored, change, hash) : emptyList
+    const text = extensionOf(record, kind)
+    const isTextBetter = text !== undefined && changed.root !== head?.root
+    return isTextBetter ? withLines(emptyList, kind.fromText(text), hash) : changed
+  }
+}

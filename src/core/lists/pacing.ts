@@ -1,0 +1,90 @@
+/**
+ * Decides when this node may publish a change of its lists.
+ *
+ * Every node receives every change, so each can measure the cluster's load. In a calm cluster a node may publish five
+ * times a second. As the load nears its limit, that slows to the node's equal share of the limit. A token bucket lets a
+ * few changes pass at once, and keeps its last tokens for containers that stop.
+ */
+
+import type { NodeId } from '../records/record.ts'
+import { Bucket } from '../step/bucket.ts'
+import type { Millis, Rng } from '../step/rng.ts'
+
+/**
+ * `stop`: other hosts lose connections until they know. `start`: they lack something new. `cleanup`: they keep something
+ * that does no harm.
+ */
+export type Urgency = 'stop' | 'start' | 'cleanup'
+
+/** How many changes pass at once. */
+const bursts: Readonly<Record<Urgency, number>> = { stop: 8, start: 5, cleanup: 2 }
+const spacingMsMin = 200
+/** In records a second, for the whole cluster. Nodes forward somewhat more than `most`. */
+const load = { calm: 25, most: 50 }
+/** The load is an exponentially weighted average with this time constant. */
+const averageMs = 2_000
+/** A longer record counts as several. */
+const bytesPerRecord = 6_000
+/** The changes of one node that count as load and are forwarded. Honest nodes stay below that. */
+const allowance = { burst: 48, perMinute: 16 * 60 }
+
+export const costOf = (envelope: Uint8Array): number =>
+  Math.max(1, envelope.length / bytesPerRecord)
+
+/** A little more than a node's share of the limit, for a record of the usual length. */
+export const spacingMsMax = (nodes: number): Millis =>
+  Math.max(spacingMsMin, (1_250 * nodes) / load.most)
+
+export class Pacing {
+  readonly #rng: Rng
+  readonly #origins = new Map<NodeId, { readonly bucket: Bucket; isExcessive: boolean }>()
+  #load = { perSecond: 0, at: 0 }
+  /** The state at the last publication. One token returns in each `spacingMs`. */
+  #last = { at: Number.NEGATIVE_INFINITY, tokens: bursts.stop, spacingMs: spacingMsMin }
+
+  constructor(rng: Rng) {
+    this.#rng = rng
+  }
+
+  /** Called for each record of another node in which only lists have changed. */
+  received(node: NodeId, cost: number, now: Millis): void {
+    const origin = this.#origins.get(node) ?? { bucket: new Bucket(allowance), isExcessive: false }
+    this.#origins.set(node, origin)
+    origin.isExcessive = !origin.bucket.use(cost, now)
+    if (!origin.isExcessive) this.#addLoad(cost, now)
+  }
+
+  /** True if the node's last change was beyond its allowance. */
+  isExcessive(node: NodeId): boolean {
+    return this.#origins.get(node)?.isExcessive ?? false
+  }
+
+  forget(node: NodeId): void {
+    this.#origins.delete(node)
+  }
+
+  dueAt(urgency: Urgency): Millis {
+    const { at, tokens, spacingMs } = this.#last
+    const lacking = bursts.stop - bursts[urgency] + 1 - tokens
+    // No change waits for a long run of stops to be paid off. At half the pace, the bucket still fills.
+    return lacking <= 0 ? at : at + Math.min(lacking, 2) * spacingMs
+  }
+
+  published({ cost, nodes }: { cost: number; nodes: number }, now: Millis): void {
+    const { at, tokens, spacingMs } = this.#last
+    const available = Math.min(bursts.stop, tokens + (now - at) / spacingMs)
+    const perSecond = this.#addLoad(cost, now)
+    const pressure = Math.min(1, Math.max(0, (perSecond - load.calm) / (load.most - load.calm)))
+    const calmMs = spacingMsMin * Math.max(1, cost / 2)
+    const shareMs = spacingMsMax(nodes) * cost
+    // The jitter keeps nodes that were slowed together from resuming together.
+    const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
+    this.#last = { at: now, tokens: available - 1, spacingMs: Math.max(calmMs, extraMs) }
+  }
+
+  #addLoad(cost: number, now: Millis): number {
+    const left = this.#load.perSecond * Math.exp((this.#load.at - now) / averageMs)
+    this.#load = { perSecond: left + (1_000 * cost) / averageMs, at: now }
+    return this.#load.perSecond
+  }
+}

@@ -1,0 +1,245 @@
+/**
+ * Asks peers for the pages of missing lists, and answers their requests.
+ *
+ * A request has the hashes of the pages that the node already has, and one message answers it. So the exchange has no
+ * state that a lost message could break, any peer can continue it, and records never queue behind more than one answer.
+ */
+
+import type { Peers } from '../records/peers.ts'
+import type { NodeId } from '../records/record.ts'
+import type { RecordMap } from '../records/record-map.ts'
+import { backoffMs } from '../step/backoff.ts'
+import { Bucket } from '../step/bucket.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
+import { type ListMessage, syncLimits } from '../sync-message.ts'
+import { bytesOf, listLimits, type Page, type PagedList } from './pages.ts'
+import type { MissingList, Replicas } from './replicas.ts'
+
+type Request = Extract<ListMessage, { type: 'want-pages' }>
+type Answer = Extract<ListMessage, { type: 'pages' }>
+
+const requestsMax = 8
+/** It grows while a peer does not answer, so that even an overloaded one is heard. */
+const timeouts = { minMs: 1_000, maxMs: 8_000 }
+/** The first retries are quick, because the peer is usually fetching the same pages. */
+const retries = { minMs: 25, maxMs: 30_000 }
+/** In bytes for each peer. Both stay below the rate at which a connection is read, so that heartbeats never wait. */
+const rates = {
+  asking: { burst: 16 * 2 ** 20, perMinute: 15 * 2 ** 20 },
+  answering: { burst: 20 * 2 ** 20, perMinute: 20 * 2 ** 20 },
+}
+/** The bytes that a list or a page takes in a message, beside its text. */
+const overheadBytes = { list: 128, page: 8 }
+
+interface Partner {
+  readonly asking: Bucket
+  readonly answering: Bucket
+  /** The next request waits until then. */
+  restsUntil: Millis
+  /** Requests in a row that it has not answered in time. */
+  timeouts: number
+  request?:
+    | { readonly id: number; readonly wants: MissingList[]; readonly until: Millis }
+    | undefined
+}
+
+export interface PageExchangeDeps {
+  readonly records: RecordMap
+  readonly peers: Peers
+  readonly replicas: Replicas
+  /** Returns a list, this node's included, if it is the one that the record names. */
+  whole(node: NodeId, name: string): PagedList | undefined
+}
+
+export class PageExchange {
+  readonly #context: Context
+  readonly #deps: PageExchangeDeps
+  readonly #timer: Timer
+  readonly #partners = new Map<NodeId, Partner>()
+  #lastId = 0
+
+  constructor(context: Context, deps: PageExchangeDeps) {
+    this.#context = context
+    this.#deps = deps
+    this.#timer = context.timer('pages', () => context.wake('lists'))
+  }
+
+  /** The connected nodes whose agents know pages. */
+  get sources(): NodeId[] {
+    const { peers, records } = this.#deps
+    return peers.ids().filter((peer) => peers.isResponsive(peer) && records.record(peer)?.lists)
+  }
+
+  /** A new source may have what the others lack. */
+  retryAll(): void {
+    for (const missing of this.#deps.replicas.missing) {
+      if (!Number.isFinite(missing.dueAt) || missing.isRefused) continue
+      missing.failures = 0
+      missing.dueAt = this.#context.now
+    }
+  }
+
+  disconnected(peer: NodeId): void {
+    for (const missing of this.#partners.get(peer)?.request?.wants ?? []) this.#failed(missing)
+    this.#partners.delete(peer)
+  }
+
+  /** Sends the requests that are due. */
+  ask(): void {
+    const { now, rng } = this.#context
+    const { replicas } = this.#deps
+    const awaited = this.#expireRequests()
+    if (replicas.missing.size === 0) return
+    const sources = this.sources
+    const start = Math.floor(rng() * sources.length)
+    const idle = [...sources.slice(start), ...sources.slice(0, start)].filter((peer) => {
+      const { request, restsUntil } = this.#partnerOf(peer)
+      if (restsUntil > now) this.#timer.dueBy(restsUntil)
+      return !request && restsUntil <= now
+    })
+    const batches = new Map<NodeId, MissingList[]>()
+    const hasRoom = (peer: NodeId): boolean =>
+      batches.has(peer)
+        ? (batches.get(peer)?.length ?? 0) < listLimits.wants
+        : awaited + batches.size < requestsMax
+    for (const missing of replicas.missing) {
+      const dueAt = Math.max(missing.dueAt, replicas.restsUntil(missing.node))
+      if (dueAt > now) {
+        this.#timer.dueBy(dueAt)
+        continue
+      }
+      const likely = likelySource(missing, sources)
+      const peer = idle.find((each) => (likely ?? each) === each && hasRoom(each))
+      if (peer) batches.set(peer, [...(batches.get(peer) ?? []), missing])
+    }
+    for (const [peer, wants] of batches) this.#request(peer, wants)
+  }
+
+  handle(peer: NodeId, message: ListMessage): void {
+    if (!this.#deps.peers.has(peer)) return
+    if (message.type === 'want-pages') this.#answer(peer, message)
+    else this.#answered(peer, message)
+  }
+
+  /** Returns the number of requests that still wait for their answers. */
+  #expireRequests(): number {
+    let awaited = 0
+    for (const partner of this.#partners.values()) {
+      if (!partner.request) continue
+      if (partner.request.until > this.#context.now) {
+        awaited += 1
+        this.#timer.dueBy(partner.request.until)
+        continue
+      }
+      for (const missing of partner.request.wants) this.#failed(missing)
+      partner.request = undefined
+      partner.timeouts += 1
+    }
+    return awaited
+  }
+
+  #request(peer: NodeId, wants: MissingList[]): void {
+    const until = this.#context.now + backoffMs(timeouts, this.#partnerOf(peer).timeouts + 1)
+    this.#lastId += 1
+    this.#partnerOf(peer).request = { id: this.#lastId, wants, until }
+    this.#timer.dueBy(until)
+    for (const missing of wants) missing.dueAt = Number.POSITIVE_INFINITY
+    this.#context.send(peer, {
+      type: 'want-pages',
+      id: this.#lastId,
+      lists: wants.map((missing) => {
+        const { size, hashes } = this.#deps.replicas.draftOf(missing)
+        return { node: missing.node, name: missing.name, hashes: size > 0 ? hashes : [] }
+      }),
+    })
+  }
+
+  #answer(peer: NodeId, request: Request): void {
+    const { now } = this.#context
+    const { answering } = this.#partnerOf(peer)
+    if (answering.owe(0, now) > 0) return
+    const answer = answerPages(request, this.#deps.whole)
+    answering.owe(bytesIn(answer), now)
+    this.#context.send(peer, answer)
+  }
+
+  #answered(peer: NodeId, answer: Answer): void {
+    const { id, lists, isCut } = answer
+    const { now } = this.#context
+    const partner = this.#partnerOf(peer)
+    const { request } = partner
+    if (request?.id !== id) return
+    partner.request = undefined
+    partner.timeouts = 0
+    const bytes = bytesIn(answer)
+    partner.restsUntil = now + partner.asking.owe(bytes, now)
+    for (const [at, missing] of request.wants.entries()) {
+      this.#deps.replicas.addPages(missing, lists[at] ?? [])
+      const isUnfinished = isCut && at >= lists.length - 1 && !missing.isRefused
+      if (isUnfinished) missing.cuts += 1
+      // A peer that never finishes must not keep the list from being asked for elsewhere.
+      if (isUnfinished && missing.cuts % listLimits.pages > 0) missing.dueAt = now
+      else this.#failed(missing)
+    }
+  }
+
+  /** Does no harm to a list that is no longer missing. */
+  #failed(missing: MissingList): void {
+    const { now, rng } = this.#context
+    missing.failures += 1
+    missing.dueAt =
+      now + (missing.isRefused ? retries.maxMs : backoffMs(retries, missing.failures, rng))
+  }
+
+  #partnerOf(peer: NodeId): Partner {
+    const partner = this.#partners.get(peer) ?? {
+      asking: new Bucket(rates.asking),
+      answering: new Bucket(rates.answering),
+      restsUntil: 0,
+      timeouts: 0,
+    }
+    this.#partners.set(peer, partner)
+    return partner
+  }
+}
+
+/** Returns as many of the pages that differ as fit into one message. */
+export function answerPages(
+  { id, lists: wanted }: Request,
+  whole: PageExchangeDeps['whole'],
+): Answer {
+  const lists: Page[][] = []
+  let bytes = 0
+  for (const { node, name, hashes } of wanted) {
+    const list = whole(node, name)
+    const pages: Page[] = []
+    lists.push(pages)
+    bytes += overheadBytes.list
+    for (const [index, text] of list?.pages.entries() ?? []) {
+      if (list?.hashes[index] === (hashes[index] ?? '')) continue
+      bytes += bytesOf(text) + overheadBytes.page
+      if (bytes > syncLimits.targetBytes) return { type: 'pages', id, lists, isCut: true }
+      pages.push([index, text])
+    }
+  }
+  return { type: 'pages', id, lists, isCut: false }
+}
+
+const bytesIn = ({ lists }: Answer): number =>
+  lists
+    .flat()
+    .reduce(
+      (sum, [, text]) => sum + bytesOf(text) + overheadBytes.page,
+      lists.length * overheadBytes.list,
+    )
+
+/** Every other attempt goes to any peer, in case the likely one fails. */
+function likelySource(
+  { node, source, failures }: MissingList,
+  sources: readonly NodeId[],
+): NodeId | undefined {
+  if (failures % 2 === 1) return undefined
+  return [node, source].find((peer) => peer !== undefined && sources.includes(peer))
+}

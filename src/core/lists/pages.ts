@@ -1,0 +1,142 @@
+/**
+ * A list of lines, split into pages so that a change costs the same however long the list is.
+ *
+ * A line's first word is its key, and the hash of the key selects its page. The root is the hash of all pages' hashes.
+ * So equal lines give an equal root whatever their history, and a signed root vouches for every line.
+ */
+
+import { mixedHash } from '../text/fnv1a.ts'
+
+/** A cryptographic hash. */
+export type HashText = (text: string) => string
+
+export const listLimits = {
+  lists: 8,
+  pages: 64,
+  pageBytes: 32_768,
+  pageLines: 256,
+  /** Limit on the change that a record carries for one list. */
+  changeBytes: 16_384,
+  /** Even requests with the hashes of all pages fit into one message. */
+  wants: 24,
+} as const
+
+export interface PagedList {
+  /** Empty for an empty list. */
+  readonly root: string
+  /** The lines of each page, sorted and joined by line feeds. */
+  readonly pages: readonly string[]
+  /** Empty for an empty page. */
+  readonly hashes: readonly string[]
+  /** The number of characters in all pages. */
+  readonly size: number
+}
+
+export type Page = readonly [index: number, text: string]
+
+export interface LineChange {
+  /** Each replaces the line that has the same key. */
+  readonly added: readonly string[]
+  /** Whole lines, or only their keys. */
+  readonly removed: readonly string[]
+}
+
+const blank: readonly string[] = Array.from({ length: listLimits.pages }, () => '')
+
+export const emptyList: PagedList = { root: '', pages: blank, hashes: blank, size: 0 }
+
+export function keyOf(line: string): string {
+  const end = line.indexOf(' ')
+  return end < 0 ? line : line.slice(0, end)
+}
+
+export const linesOf = (text: string): string[] => (text === '' ? [] : text.split('\n'))
+
+export const allLines = ({ pages }: PagedList): string[] => pages.flatMap(linesOf)
+
+/** Returns the same list if no page differs. */
+export function withPages(list: PagedList, replaced: Iterable<Page>, hash: HashText): PagedList {
+  const pages = [...list.pages]
+  const hashes = [...list.hashes]
+  let { size } = list
+  let isChanged = false
+  for (const [index, text] of replaced) {
+    const old = pages[index]
+    if (old === undefined || old === text) continue
+    isChanged = true
+    size += text.length - old.length
+    pages[index] = text
+    hashes[index] = text === '' ? '' : hash(text)
+  }
+  if (!isChanged) return list
+  return size === 0 ? emptyList : { root: hash(hashes.join()), pages, hashes, size }
+}
+
+/** A full page leaves out its last lines. */
+export function withChange(list: PagedList, change: LineChange, hash: HashText): PagedList {
+  const touched = new Map<number, Map<string, string>>()
+  const pageFor = (key: string): Map<string, string> => {
+    const index = pageOf(key)
+    const lines = touched.get(index) ?? byKey(linesOf(list.pages[index] ?? ''))
+    touched.set(index, lines)
+    return lines
+  }
+  for (const key of change.removed.map(keyOf)) pageFor(key).delete(key)
+  for (const line of change.added) pageFor(keyOf(line)).set(keyOf(line), line)
+  const pages = [...touched].map(([index, lines]): Page => [index, pageText(lines.values())])
+  return withPages(list, pages, hash)
+}
+
+/** Replaces all lines. Only the pages that differ are hashed again. */
+export function withLines(list: PagedList, lines: readonly string[], hash: HashText): PagedList {
+  const byPage = Map.groupBy(byKey(lines), ([key]) => pageOf(key))
+  const pages = blank.map(
+    (_, index): Page => [index, pageText(byPage.get(index)?.map(([, line]) => line) ?? [])],
+  )
+  return withPages(list, pages, hash)
+}
+
+/** Returns the indexes of the pages that differ. */
+export function changedPages(before: PagedList, after: PagedList): number[] {
+  const indexes: number[] = []
+  for (const [index, hash] of after.hashes.entries())
+    if (hash !== before.hashes[index]) indexes.push(index)
+  return indexes
+}
+
+/** A line that was replaced is among both the removed and the added ones. */
+export function changedLines(before: PagedList, after: PagedList): LineChange {
+  const added: string[] = []
+  const removed: string[] = []
+  for (const index of changedPages(before, after)) {
+    const old = new Set(linesOf(before.pages[index] ?? ''))
+    for (const line of new Set(linesOf(after.pages[index] ?? '')))
+      if (!old.delete(line)) added.push(line)
+    removed.push(...old)
+  }
+  return { added, removed }
+}
+
+/** Returns as many of the first lines as fit into `bytesMax`, with a line feed between them. */
+export function fittingLines(lines: readonly string[], bytesMax: number): readonly string[] {
+  let bytes = -1
+  const end = lines.findIndex((line) => {
+    bytes += bytesOf(line) + 1
+    return bytes > bytesMax
+  })
+  return end < 0 ? lines : lines.slice(0, end)
+}
+
+/** An upper bound on the length in UTF-8, where no UTF-16 code unit takes more than three bytes. */
+export const bytesOf = (text: string): number =>
+  text.length + 2 * text.replace(/\p{ASCII}+/gu, '').length
+
+const pageOf = (key: string): number => mixedHash(key) % listLimits.pages
+
+const byKey = (lines: readonly string[]): Map<string, string> =>
+  new Map(lines.map((line) => [keyOf(line), line]))
+
+function pageText(lines: Iterable<string>): string {
+  const sorted = [...lines].sort().slice(0, listLimits.pageLines)
+  return fittingLines(sorted, listLimits.pageBytes).join('\n')
+}

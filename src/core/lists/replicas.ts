@@ -1,0 +1,279 @@
+/**
+ * Holds the lists of the other nodes.
+ *
+ * A record names each of its node's lists by the root, and carries the latest changes. They usually turn the replica into
+ * the named list. If not, the list is missing, and its pages must be fetched. Pages go into a draft, which replaces the
+ * replica only once it has the signed root. So a replica is always a whole list that its node has published.
+ */
+
+import { extensionOf, type ListHead, type NodeId, type NodeRecord } from '../records/record.ts'
+import type { RecordMap } from '../records/record-map.ts'
+import { Bucket } from '../step/bucket.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import type { ListKind } from './list-kind.ts'
+import {
+  changedPages,
+  emptyList,
+  linesOf,
+  type Page,
+  type PagedList,
+  withChange,
+  withLines,
+  withPages,
+} from './pages.ts'
+
+/** A node with no more characters than this is exempt from the limit on all lists, so that large lists crowd out no small ones. */
+const smallSize = 36_864
+/** Limit on what one node can make the others fetch, in characters. */
+const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
+const draftsMax = 32
+
+export interface Replica {
+  readonly list: PagedList
+  /** The text for older agents from which it was made, if its pages were not available. */
+  readonly text?: string
+}
+
+export interface MissingList {
+  readonly node: NodeId
+  readonly name: string
+  readonly since: Millis
+  /** The peer that is most likely to have the pages. */
+  source: NodeId | undefined
+  /** When to ask next. Infinite while a request is under way. */
+  dueAt: Millis
+  failures: number
+  /** The number of answers that had no room for all of it. */
+  cuts: number
+  /** True if the list was complete, but there was no room for it. */
+  isRefused: boolean
+}
+
+interface NodeLists {
+  readonly replicas: Map<string, Replica>
+  readonly missing: Map<string, MissingList>
+  fetched?: Bucket
+  /** No pages are requested before then. */
+  restsUntil: Millis
+}
+
+export interface ReplicasDeps {
+  readonly records: RecordMap
+  readonly kinds: ReadonlyMap<string, ListKind>
+  /** Called after a replica was added, replaced or removed. */
+  changed(node: NodeId, name: string): void
+}
+
+export class Replicas {
+  /** Oldest first. */
+  readonly missing = new Set<MissingList>()
+  readonly #context: Context
+  readonly #deps: ReplicasDeps
+  readonly #byNode = new Map<NodeId, NodeLists>()
+  /** Least recently used first. */
+  readonly #drafts = new Map<MissingList, PagedList>()
+  #size = 0
+
+  constructor(context: Context, deps: ReplicasDeps) {
+    this.#context = context
+    this.#deps = deps
+  }
+
+  get nodes(): Iterable<NodeId> {
+    return this.#byNode.keys()
+  }
+
+  of(node: NodeId): ReadonlyMap<string, Replica> {
+    return this.#byNode.get(node)?.replicas ?? none
+  }
+
+  /** Returns the list only if it is the one that the node's record names. */
+  whole(node: NodeId, name: string): PagedList | undefined {
+    const list = this.of(node).get(name)?.list
+    return list && list.root === headOf(this.#deps.records.record(node), name)?.root
+      ? list
+      : undefined
+  }
+
+  lacks(node: NodeId, name: string): boolean {
+    const missing = this.#byNode.get(node)?.missing.get(name)
+    return missing !== undefined && !this.isStandingIn(missing)
+  }
+
+  /** True if the features use the record's text meanwhile. */
+  isStandingIn({ node, name }: MissingList): boolean {
+    return this.of(node).get(name)?.text !== undefined && this.#textOf(node, name) !== undefined
+  }
+
+  restore(node: NodeId, name: string, list: PagedList): void {
+    this.#replace(node, name, { list })
+  }
+
+  /** Brings the node's replicas up to its present record, or removes them if it has none. */
+  review(node: NodeId, source?: NodeId): void {
+    const record = this.#deps.records.record(node)
+    const withText = [...this.#deps.kinds.values()].filter(
+      (kind) => extensionOf(record, kind) !== undefined,
+    )
+    const names = new Set([...(record?.lists ?? []), ...withText].map(({ name }) => name))
+    const known = this.#byNode.get(node)
+    for (const name of [...(known?.replicas.keys() ?? []), ...(known?.missing.keys() ?? [])]) {
+      if (names.has(name)) continue
+      this.#found(node, name)
+      this.#replace(node, name, undefined)
+    }
+    for (const name of names) this.#reviewList(node, name, source)
+    if (!record) this.#byNode.delete(node)
+  }
+
+  /** The list that a request must describe, so that the answer has only the pages that differ. */
+  draftOf(missing: MissingList): PagedList {
+    return this.#drafts.get(missing) ?? this.of(missing.node).get(missing.name)?.list ?? emptyList
+  }
+
+  restsUntil(node: NodeId): Millis {
+    return this.#byNode.get(node)?.restsUntil ?? 0
+  }
+
+  addPages(missing: MissingList, pages: readonly Page[]): void {
+    if (!this.missing.has(missing) || pages.length === 0) return
+    const draft = withPages(this.draftOf(missing), pages, this.#context.config.hash)
+    this.#drafts.delete(missing)
+    this.#drafts.set(missing, draft)
+    const [oldest] = this.#drafts.keys()
+    if (oldest && this.#drafts.size > draftsMax) this.#drafts.delete(oldest)
+    const head = headOf(this.#deps.records.record(missing.node), missing.name)
+    if (head) this.#completeDraft(missing, head)
+  }
+
+  /** Gives up the last whole list for the record's text, which is newer but may be cut. */
+  useText({ node, name }: Pick<MissingList, 'node' | 'name'>): void {
+    const text = this.#textOf(node, name)
+    const kind = this.#deps.kinds.get(name)
+    const replica = this.of(node).get(name)
+    if (!kind || text === undefined || text === replica?.text) return
+    const lines = kind.fromText(text)
+    const list = withLines(replica?.list ?? emptyList, lines, this.#context.config.hash)
+    if (this.#hasRoom(node, name, list)) this.#replace(node, name, { list, text })
+  }
+
+  #reviewList(node: NodeId, name: string, source: NodeId | undefined): void {
+    const head = headOf(this.#deps.records.record(node), name)
+    if (!head) {
+      this.#found(node, name)
+      return this.useText({ node, name })
+    }
+    const replica = this.of(node).get(name)
+    const list = this.#completed(replica?.list ?? emptyList, head)
+    if (list && this.#take(node, name, list)) return
+    const known = this.#byNode.get(node)?.missing.get(name)
+    if (known && this.#completeDraft(known, head)) return
+    const missing = known ?? this.#miss(node, name)
+    missing.source = source
+    missing.isRefused ||= list !== undefined
+    if (!replica || replica.text !== undefined) this.useText(missing)
+    // Behind an older agent, asking is in vain however often the record changes.
+    if (this.isStandingIn(missing) || missing.isRefused) return
+    missing.failures = 0
+    if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, this.#context.now)
+  }
+
+  /** The pages may come from a peer that is a few changes behind. */
+  #completed(list: PagedList, head: ListHead): PagedList | undefined {
+    if (head.root === emptyList.root) return emptyList
+    if (list.root === head.root) return list
+    const change = { added: linesOf(head.added), removed: linesOf(head.removed) }
+    const changed = withChange(list, change, this.#context.config.hash)
+    return changed.root === head.root ? changed : undefined
+  }
+
+  #completeDraft(missing: MissingList, head: ListHead): boolean {
+    const draft = this.#drafts.get(missing)
+    const list = draft && this.#completed(draft, head)
+    if (!list) return false
+    const { node, name } = missing
+    const lists = this.#listsOf(node)
+    const fetched = changedPages(lists.replicas.get(name)?.list ?? emptyList, list).reduce(
+      (sum, index) => sum + (list.pages[index]?.length ?? 0),
+      0,
+    )
+    // Only verified pages count, so that no peer can use up another node's allowance.
+    lists.fetched ??= new Bucket(fetchedRate)
+    lists.restsUntil = this.#context.now + lists.fetched.owe(fetched, this.#context.now)
+    this.#drafts.delete(missing)
+    missing.isRefused = !this.#take(node, name, list)
+    return !missing.isRefused
+  }
+
+  /** Returns false if there is no room. */
+  #take(node: NodeId, name: string, list: PagedList): boolean {
+    if (!this.#hasRoom(node, name, list)) return false
+    const replica = this.of(node).get(name)
+    this.#found(node, name)
+    if (replica?.list !== list || replica.text !== undefined) this.#replace(node, name, { list })
+    return true
+  }
+
+  #hasRoom(node: NodeId, name: string, list: PagedList): boolean {
+    const replicas = this.of(node)
+    const growth = list.size - (replicas.get(name)?.list.size ?? 0)
+    const ofNode = [...replicas.values()].reduce((sum, each) => sum + each.list.size, growth)
+    const isWithinLimit = this.#size + growth <= this.#context.config.limits.listsSize
+    return growth <= 0 || ofNode <= smallSize || isWithinLimit
+  }
+
+  #miss(node: NodeId, name: string): MissingList {
+    const { now } = this.#context
+    const missing = {
+      node,
+      name,
+      since: now,
+      source: undefined,
+      dueAt: now,
+      failures: 0,
+      cuts: 0,
+      isRefused: false,
+    }
+    this.#listsOf(node).missing.set(name, missing)
+    this.missing.add(missing)
+    return missing
+  }
+
+  #found(node: NodeId, name: string): void {
+    const lists = this.#byNode.get(node)
+    const missing = lists?.missing.get(name)
+    if (!missing) return
+    lists?.missing.delete(name)
+    this.missing.delete(missing)
+    this.#drafts.delete(missing)
+  }
+
+  #replace(node: NodeId, name: string, after: Replica | undefined): void {
+    const { replicas } = this.#listsOf(node)
+    this.#size += (after?.list.size ?? 0) - (replicas.get(name)?.list.size ?? 0)
+    if (after) replicas.set(name, after)
+    else replicas.delete(name)
+    this.#deps.changed(node, name)
+  }
+
+  #listsOf(node: NodeId): NodeLists {
+    const lists = this.#byNode.get(node) ?? {
+      replicas: new Map(),
+      missing: new Map(),
+      restsUntil: 0,
+    }
+    this.#byNode.set(node, lists)
+    return lists
+  }
+
+  #textOf(node: NodeId, name: string): string | undefined {
+    const kind = this.#deps.kinds.get(name)
+    return kind && extensionOf(this.#deps.records.record(node), kind)
+  }
+}
+
+const none: ReadonlyMap<string, Replica> = new Map()
+
+export const headOf = (record: NodeRecord | undefined, name: string): ListHead | undefined =>
+  record?.lists?.find((head) => head.name === name)

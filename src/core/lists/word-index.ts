@@ -1,0 +1,102 @@
+/**
+ * Finds the pages on which a word stands, in the lists of all nodes. The pages are then searched as texts, because
+ * objects for a million lines would take ten times the memory.
+ */
+
+import type { NodeId } from '../records/record.ts'
+import { fnv1a } from '../text/fnv1a.ts'
+import { changedPages, emptyList, listLimits, type PagedList } from './pages.ts'
+
+/** The slot of a node and the index of a page, as one integer, which V8 stores without an object. */
+export type Place = number
+
+export interface PlacedPage {
+  readonly node: NodeId
+  readonly text: string
+}
+
+/** A map that grows stops the agent for a time that is proportional to its size. */
+const shardCount = 64
+
+export class WordIndex {
+  readonly #wordsIn: (page: string) => readonly string[]
+  readonly #slots = new Map<NodeId, number>()
+  readonly #lists: ({ readonly node: NodeId; readonly list: PagedList } | undefined)[] = []
+  readonly #freeSlots: number[] = []
+  /** By the hash of a word. The word itself would keep an outdated page in memory, of which it is a slice. */
+  readonly #shards: Map<number, Place | Place[]>[] = []
+
+  constructor(wordsIn: (page: string) => readonly string[]) {
+    this.#wordsIn = wordsIn
+  }
+
+  get nodes(): Iterable<NodeId> {
+    return this.#slots.keys()
+  }
+
+  listOf(node: NodeId): PagedList {
+    return this.#lists[this.#slots.get(node) ?? -1]?.list ?? emptyList
+  }
+
+  /** An empty list removes the node. Returns the places that have changed, which may afterwards be another node's. */
+  update(node: NodeId, after: PagedList): Place[] {
+    const before = this.listOf(node)
+    if (after.root === before.root) return []
+    const slot = this.#slots.get(node) ?? this.#freeSlots.pop() ?? this.#lists.length
+    this.#lists[slot] = after.size > 0 ? { node, list: after } : undefined
+    if (after.size > 0) this.#slots.set(node, slot)
+    else if (this.#slots.delete(node)) this.#freeSlots.push(slot)
+    return changedPages(before, after).map((index) => {
+      const place = slot * listLimits.pages + index
+      const old = this.#hashesIn(before.pages[index] ?? '')
+      for (const hash of this.#hashesIn(after.pages[index] ?? ''))
+        if (!old.delete(hash)) this.#add(hash, place)
+      for (const hash of old) this.#remove(hash, place)
+      return place
+    })
+  }
+
+  /** Returns every page that has the word, and rarely another. */
+  placesOf(word: string): readonly Place[] {
+    const hash = hashOf(word)
+    const found = this.#shardOf(hash).get(hash) ?? []
+    return typeof found === 'number' ? [found] : found
+  }
+
+  placesOfNode(node: NodeId): Place[] {
+    const first = (this.#slots.get(node) ?? 0) * listLimits.pages
+    return this.listOf(node).pages.flatMap((text, index) => (text === '' ? [] : first + index))
+  }
+
+  at(place: Place): PlacedPage | undefined {
+    const found = this.#lists[Math.floor(place / listLimits.pages)]
+    return found && { node: found.node, text: found.list.pages[place % listLimits.pages] ?? '' }
+  }
+
+  #hashesIn(page: string): Set<number> {
+    return new Set(page === '' ? [] : this.#wordsIn(page).map(hashOf))
+  }
+
+  #shardOf(hash: number): Map<number, Place | Place[]> {
+    const shard = this.#shards[(hash >>> 0) % shardCount] ?? new Map()
+    this.#shards[(hash >>> 0) % shardCount] = shard
+    return shard
+  }
+
+  #add(hash: number, place: Place): void {
+    const shard = this.#shardOf(hash)
+    const found = shard.get(hash)
+    if (typeof found === 'object') found.push(place)
+    else shard.set(hash, found === undefined ? place : [found, place])
+  }
+
+  #remove(hash: number, place: Place): void {
+    const shard = this.#shardOf(hash)
+    const found = shard.get(hash)
+    if (typeof found === 'object' && found.length > 1) found.splice(found.indexOf(place), 1)
+    else shard.delete(hash)
+  }
+}
+
+/** Cut to an integer that V8 stores without an object. */
+const hashOf = (word: string): number => fnv1a(word) >> 1

@@ -1,0 +1,110 @@
+/**
+ * The list of members as agents before 0.3.0 carry it in their records:
+ *
+ *     workloads 172.16.8.2 fd00::a
+ *     =@Shop 1 1
+ *     @shop 0,1 0,1
+ *     db.shop 0 0
+ *
+ * The first line has the lowest address in use of each subnet. Every other line has a word, and a column for each of
+ * those addresses, with the distances from it in hex. One build of 0.2.0 knows only DNS names, and begins with `projects`.
+ */
+
+import { type Address, address, compareAddresses, parseAddress } from '../../../core/ip/address.ts'
+import type { Prefix } from '../../../core/ip/prefix.ts'
+import type { ListKind } from '../../../core/lists/list-kind.ts'
+import { fittingLines } from '../../../core/lists/pages.ts'
+import { membersField } from './fields.ts'
+import { inexactMark } from './member-list.ts'
+
+/** One per family, and four lost subnets. */
+const basesMax = 6
+/** Limits what a forged text can cost. No honest word is longer. */
+const wordLengthMax = 2_048
+
+type TextLine = readonly [word: string, addresses: readonly Address[]]
+
+export const membersKind = (subnetOf: (address: Address) => Prefix | undefined): ListKind => ({
+  ...membersField,
+  toText(lines) {
+    const all = textLines(lines, subnetOf)
+    const fitting = fittingLines(all, membersField.bytesMax)
+    return { text: fitting.join('\n'), leftOut: all.length - fitting.length }
+  },
+  fromText(text) {
+    const wordsByAddress = new Map<string, string[]>()
+    for (const [word, addresses] of linesIn(text, ({ length }) => length <= wordLengthMax)) {
+      for (const each of addresses) {
+        const words = wordsByAddress.get(each.text) ?? (isExact(text) ? [] : [inexactMark])
+        wordsByAddress.set(each.text, words)
+        words.push(word)
+      }
+    }
+    return [...wordsByAddress].map(([text, words]) => [text, ...words].join(' '))
+  },
+})
+
+/** False for a text of DNS names, in which one word may stand for several projects. */
+export const isExact = (text: string): boolean => !text.startsWith('projects')
+
+/** Returns the wanted lines as they stand. Skips what it does not understand. */
+export function linesIn(text: string, isWanted: (word: string) => boolean): TextLine[] {
+  const [first = '', ...rest] = text.split('\n')
+  const bases = first
+    .split(' ', basesMax + 1)
+    .slice(1)
+    .map(parseAddress)
+  return rest.flatMap((line): TextLine[] => {
+    const [word = '', ...columns] = line.split(' ', basesMax + 1)
+    if (!isWanted(word)) return []
+    return [[word, columns.flatMap((column, at) => addressesIn(column, bases[at]))]]
+  })
+}
+
+/** The lines that matter most come first: projects, then services, then containers. */
+function textLines(
+  lines: readonly string[],
+  subnetOf: (address: Address) => Prefix | undefined,
+): string[] {
+  const members = lines
+    .flatMap((line) => {
+      const [addresses = '', ...words] = line.split(' ')
+      const parsed = addresses.split(',').flatMap((text) => parseAddress(text) ?? [])
+      return parsed.map((each) => ({ address: each, words }))
+    })
+    .sort((a, b) => compareAddresses(a.address, b.address))
+  const bySubnet = Map.groupBy(members, (each) => subnetOf(each.address)?.text)
+  const subnets = [...bySubnet.values()].slice(0, basesMax)
+  const bases = subnets.flatMap(([first]) => first?.address ?? [])
+  const columnsByWord = new Map<string, string[][]>()
+  for (const [at, base] of bases.entries()) {
+    for (const member of subnets[at] ?? []) {
+      for (const word of member.words) {
+        const columns = columnsByWord.get(word) ?? bases.map(() => [])
+        columnsByWord.set(word, columns)
+        columns[at]?.push((member.address.value - base.value).toString(16))
+      }
+    }
+  }
+  const ofWords = [...columnsByWord]
+    .sort(([a], [b]) => rankOf(a) - rankOf(b))
+    .map(([word, columns]) => [word, ...columns.map((each) => each.join())].join(' '))
+  return [['workloads', ...bases.map(({ text }) => text)].join(' '), ...ofWords]
+}
+
+/** A plain line must not be published without the exact one that corrects it. */
+function rankOf(word: string): number {
+  const isExact = word.startsWith('=')
+  const rest = isExact ? word.slice(1) : word
+  if (rest.startsWith('@')) return isExact ? 0 : 1
+  return isExact ? 2 : rest.includes('.') ? 3 : 4
+}
+
+function addressesIn(column: string, base: Address | undefined): Address[] {
+  if (!base) return []
+  const end = 1n << (base.family === 4 ? 32n : 128n)
+  return column.split(',').flatMap((distance) => {
+    const value = /^[0-9a-f]{1,32}$/.test(distance) ? base.value + BigInt(`0x${distance}`) : end
+    return value < end ? address(base.family, value) : []
+  })
+}

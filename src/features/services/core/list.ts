@@ -1,0 +1,90 @@
+/**
+ * The list of a node's services. Each service has a line, and so has each of its containers:
+ *
+ *     web/shop @172.31.200.7,1798500000
+ *     web/shop,172.16.8.2 #shop-web-1 +172.16.8.2
+ *
+ * Agents before 0.3.0 have the words of the containers on the service's line.
+ */
+
+import type { ListKind, ListText } from '../../../core/lists/list-kind.ts'
+import { fittingLines, keyOf, linesOf } from '../../../core/lists/pages.ts'
+
+const bytesMax = 12_288
+
+/** A node has this list once it has seen a service. */
+export const servicesKind: ListKind = { name: 'services', bytesMax, toText, fromText }
+
+/** Expects the key of a service's or a container's line. */
+export const serviceIn = (key: string): string => key.split(',', 1)[0] ?? ''
+
+interface Service {
+  readonly line: string
+  /** The words of each container. */
+  readonly containers: readonly string[]
+}
+
+/** Every service keeps the same number of containers, at least one, so that a large service crowds out no other. */
+function toText(lines: readonly string[]): ListText {
+  const byService = Map.groupBy(lines, (line) => serviceIn(keyOf(line)))
+  const all = [...byService].map(([name, own]): Service => {
+    const containers = own.flatMap((line) =>
+      keyOf(line) === name ? [] : line.slice(keyOf(line).length + 1),
+    )
+    return {
+      line: own.find((line) => keyOf(line) === name) ?? name,
+      // Among equals the oldest stay, because a container that leaves the list loses its connections.
+      containers: containers.sort((a, b) => Number(isReady(b)) - Number(isReady(a))),
+    }
+  })
+  const serving = all.filter(({ containers }) => containers.length > 0)
+  const idle = all.filter(({ containers }) => containers.length === 0)
+  const ordered = [...serving, ...idle.reverse()]
+  const count = containersMaxOf(serving)
+  const fitting = fittingLines(
+    ordered.map((service) => textLine(service, count)),
+    bytesMax,
+  )
+  const isCut = ({ containers }: Service, at: number) =>
+    containers.length > (at < fitting.length ? count : 0)
+  return { text: fitting.join('\n'), leftOut: serving.filter(isCut).length }
+}
+
+const isReady = (container: string): boolean => / \+[^ ,]+( |$)/.test(container)
+
+const textLine = ({ line, containers }: Service, count: number): string =>
+  [line, ...containers.slice(0, count)].join(' ')
+
+function containersMaxOf(services: readonly Service[]): number {
+  const fits = (count: number) =>
+    services.reduce((sum, each) => sum + textLine(each, count).length + 1, -1) <= bytesMax
+  let low = 1
+  let high = Math.max(1, ...services.map(({ containers }) => containers.length))
+  if (fits(high)) return high
+  while (high - low > 1) {
+    const middle = (low + high) >> 1
+    if (fits(middle)) low = middle
+    else high = middle
+  }
+  return low
+}
+
+/** Only the first line of a service counts. */
+function fromText(text: string): string[] {
+  const byService = Map.groupBy(linesOf(text), keyOf)
+  return [...byService].flatMap(([service, [line = '']]) => {
+    if (serviceIn(service) !== service) return []
+    const others: string[] = []
+    const containers: string[][] = []
+    for (const word of line.split(' ').slice(1)) {
+      if (word.startsWith('#')) containers.push([word])
+      else if (word.startsWith('+')) containers.at(-1)?.push(word)
+      else others.push(word)
+    }
+    const keyFor = ([, first = '']: readonly string[]) => `${service},${serviceIn(first.slice(1))}`
+    return [
+      [service, ...others].join(' '),
+      ...containers.map((words) => [keyFor(words), ...words].join(' ')),
+    ]
+  })
+}

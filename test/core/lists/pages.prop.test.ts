@@ -1,0 +1,94 @@
+/** Tests that a list depends only on its lines, and that its index equals one that is built afresh. */
+
+import assert from 'node:assert/strict'
+import { it } from 'node:test'
+import { plainKind } from '../../../src/core/lists/list-kind.ts'
+import { OwnList } from '../../../src/core/lists/own-list.ts'
+import {
+  allLines,
+  changedLines,
+  emptyList,
+  keyOf,
+  linesOf,
+  listLimits,
+  withChange,
+  withLines,
+} from '../../../src/core/lists/pages.ts'
+import { WordIndex } from '../../../src/core/lists/word-index.ts'
+import type { NodeId } from '../../../src/core/records/record.ts'
+import { hashText } from '../../../src/wire/lists.ts'
+import { fc } from '../../seed.ts'
+
+const words = ['db', 'web', 'größe', 'cache']
+const line = fc
+  .tuple(fc.nat(200), fc.subarray(words))
+  .map(([key, some]) => [`k${key}`, ...some].join(' '))
+const lines = fc.uniqueArray(line, { selector: keyOf, maxLength: 150, size: 'max' })
+const listOf = (all: readonly string[]) => withLines(emptyList, all, hashText)
+const ownList = () =>
+  new OwnList(plainKind({ name: 'test', bytesMax: 100 }), emptyList, {
+    hash: hashText,
+    changed: () => undefined,
+  })
+
+it('a list has the same root however it came about, and other lines give another', () => {
+  fc.assert(
+    fc.property(lines, lines, (first, second) => {
+      const before = listOf(first)
+      const after = listOf(second.toReversed())
+      assert.deepEqual(allLines(after).sort(), second.toSorted())
+      assert.deepEqual(withChange(before, changedLines(before, after), hashText), after)
+      assert.equal(before.root === after.root, `${first.toSorted()}` === `${second.toSorted()}`)
+    }),
+  )
+})
+
+it('the change in a record turns the previous list into the present one', () => {
+  fc.assert(
+    fc.property(fc.array(fc.tuple(lines, fc.nat(1_500))), (versions) => {
+      const own = ownList()
+      let replica = emptyList
+      let now = 0
+      for (const [all, pauseMs] of versions) {
+        now += pauseMs
+        own.set(all)
+        const { root, added, removed } = own.takeHead(now)
+        replica = withChange(
+          replica,
+          { added: linesOf(added), removed: linesOf(removed) },
+          hashText,
+        )
+        assert.deepEqual(replica, listOf(all))
+        assert.equal(root, replica.root)
+      }
+    }),
+  )
+})
+
+it('lines beyond the limit of a page are counted, and return when there is room', () => {
+  const all = Array.from({ length: 20_000 }, (_, at) => `k${at}`)
+  const own = ownList()
+  own.set(all)
+  assert.equal(own.leftOut, all.length - listLimits.pages * listLimits.pageLines)
+  own.set(all.slice(10_000))
+  assert.deepEqual([own.leftOut, own.current], [0, listOf(all.slice(10_000))])
+})
+
+it('after any updates, the places of a word are exactly the pages that have it', () => {
+  const wordsIn = (page: string) => page.split(/[ \n]/)
+  fc.assert(
+    fc.property(fc.array(fc.tuple(fc.nat(3), fc.oneof(lines, fc.constant([])))), (updates) => {
+      const index = new WordIndex(wordsIn)
+      for (const [node, all] of updates) index.update(`n${node}` as NodeId, listOf(all))
+      for (const word of words) {
+        const expected = [...new Map(updates)].flatMap(([node, all]) =>
+          listOf(all).pages.flatMap((text) =>
+            wordsIn(text).includes(word) ? `n${node} ${text}` : [],
+          ),
+        )
+        const found = index.placesOf(word).flatMap((place) => index.at(place) ?? [])
+        assert.deepEqual(found.map(({ node, text }) => `${node} ${text}`).sort(), expected.sort())
+      }
+    }),
+  )
+})

@@ -1,0 +1,10 @@
+/** Reads the lists on a host's disk. */
+
+import { allLines, emptyList } from '../../../src/core/lists/pages.ts'
+import type { Host } from '../agent/harness.ts'
+
+/** Returns the lines of `origin`'s list, as `host` has stored them. */
+export function storedLines(host: Host, origin: Host, name: string): string[] {
+  const stored = host.stored.lists?.find(({ node }) => node === origin.node.id)
+  return allLines(new Map(stored?.lists).get(name) ?? emptyList).sort()
+}

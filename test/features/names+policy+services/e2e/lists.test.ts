@@ -1,0 +1,134 @@
+/** Fills a host's subnet with containers, while a released agent is the only link to another host, and then upgrades that. */
+
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { beforeTransit, buildEarlier } from '../../../../simulations/chaos/earlier-version.ts'
+import { dig } from '../../../../simulations/lab/dns.ts'
+import type { LabHost } from '../../../../simulations/lab/host.ts'
+import { runIn } from '../../../../simulations/lab/iproute.ts'
+import { problems, until, withLab } from '../../../e2e/lab.ts'
+import { pools } from '../../../e2e/pair.ts'
+import {
+  assertProblem,
+  auto,
+  becomes,
+  runtimeOn,
+  spread,
+  start,
+} from '../../services/containers.ts'
+import { Peer } from '../../services/peer.ts'
+
+const full = 1_021
+const startsAtOnce = 32
+const leftOut = ['names-left-out', 'members-left-out', 'services-left-out']
+
+/** Gives a host leases as for groups of Nomad jobs. They have no namespaces, which would take minutes to make. */
+async function fill(host: LabHost, netns: string, count: number): Promise<void> {
+  const cni = await runtimeOn(host)
+  for (let first = 0; first < count; first += startsAtOnce) {
+    const calls = Array.from({ length: Math.min(startsAtOnce, count - first) }, (_, at) => {
+      const job = `NOMAD_JOB_ID=customer-site-${first + at};NOMAD_GROUP_NAME=backend`
+      const args = `IgnoreUnknown=1;${job};${auto}`
+      const attachment = { id: `site${first + at}`, ifname: 'none0', netns, args }
+      // A runtime tries again if the agent is busy.
+      return until(`${attachment.id} has its addresses`, async () => {
+        const { exitCode } = await cni.call('ADD', 'starling-ipam', cni.bridgeConf(), attachment)
+        return exitCode === 0
+      })
+    })
+    await Promise.all(calls)
+  }
+}
+
+/** Returns how many of the filled containers a host knows in both families. */
+async function countsOn(host: LabHost): Promise<Record<'names' | 'members' | 'services', number>> {
+  const { names } = await host.ask('Names')
+  const { services } = await host.ask('Services')
+  const { found: members } = await host.ask('FindContainers', { name: 'backend' })
+  const isWhole = ({ addresses }: { addresses: readonly string[] }) => addresses.length === 2
+  return {
+    names: names.filter((each) => /^backend/.test(each.name) && isWhole(each)).length,
+    members: members.filter(isWhole).length,
+    services: services.filter(
+      (each) => /^backend/.test(each.name) && isWhole(each) && each.containers.some(isWhole),
+    ).length,
+  }
+}
+
+test('the lists of a full host', (t) =>
+  withLab('full-lists', async (lab) => {
+    const released = await buildEarlier(join(lab.directory, 'released'), beforeTransit)
+    if (!released) return t.skip('the released version is not in the history of this clone')
+    const [crowded, link, far] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const options = [
+      ...pools,
+      ...`--seed ${link.address} --dns --dns-resolver none --isolate projects`.split(' '),
+    ]
+    const refusal = `ip saddr ${crowded.address} tcp dport 7871 reject with tcp reset`
+    const apart = `table inet apart { chain input { type filter hook input priority 0; ${refusal}; }; }`
+    await runIn(far.namespace, 'nft', apart)
+    await runIn(crowded.namespace, 'nft', apart.replace(crowded.address, far.address))
+    await link.startAgent(options, released)
+    for (const host of [crowded, far]) await host.startAgent(options)
+    for (const host of lab.hosts) await host.note('claim-confirmed')
+    const db = await start(far, {
+      name: 'db',
+      service: 'db.shop',
+      labels: `${auto};starling.allow=*`,
+    })
+    const web = await start(link, { name: 'web', service: 'web.shop' })
+    const callers = [web.peer, await Peer.start(crowded.namespace, 'host')]
+    const [service = ''] = await spread(lab.hosts, 'db.shop', 1)
+    const lookUp = async (place: { namespace: string }, name: string) =>
+      (await dig(place, '169.254.83.53', `${name}.starling.internal`)).answers
+    /** The calls use one connection each, which nothing may break. */
+    const assertCalls = async () => {
+      for (const peer of callers) assert.equal(await peer.reaches(service, { kept: 'db' }), 'db')
+      assert.deepEqual(await lookUp(web, 'db.shop'), [service])
+      assert.deepEqual(await lookUp(db, 'web.shop'), web.addresses.slice(0, 1))
+    }
+    for (const peer of callers) await becomes(() => peer.reaches(service), 'db')
+    await becomes(async () => `${await lookUp(db, 'web.shop')}`, web.addresses[0] ?? '')
+    await assertCalls()
+    const restart = async (host: LabHost, flags = options, program?: string) => {
+      await host.stopAgent()
+      const after = host.lines.length
+      await host.startAgent(flags, program)
+      await host.note('in-sync', { after })
+    }
+
+    await t.test('are cut for a released agent, and behind it', async () => {
+      // With isolation, each start would wait for its rules, which takes minutes in all.
+      await restart(crowded, options.with(-1, 'off'))
+      await fill(crowded, `/run/netns/${db.namespace}`, full)
+      await restart(crowded)
+      for (const code of leftOut) await assertProblem(crowded, code, /too long for them/)
+      await until('the host behind it knows at least as much', async () => {
+        const [ofLink, ofFar] = await Promise.all([countsOn(link), countsOn(far)])
+        return ofLink.services > 50 && ofLink.services < full && ofFar.services >= ofLink.services
+      })
+      await assertCalls()
+    })
+
+    await t.test('are whole on every host after its upgrade, which breaks no call', async () => {
+      await restart(link)
+      const all = { names: full, members: full, services: full }
+      await until('all hosts know all containers', async () => {
+        await assertCalls()
+        const counts = await Promise.all([countsOn(link), countsOn(far)])
+        return counts.every((each) => JSON.stringify(each) === JSON.stringify(all))
+      })
+      const codes = [...(await problems(crowded)).keys()]
+      assert.deepEqual(
+        codes.filter((code) => leftOut.includes(code)),
+        [],
+      )
+    })
+
+    await t.test('reach the released agent again when it returns', async () => {
+      await restart(link, options, released)
+      await until('it has the texts', async () => (await countsOn(link)).services > 50)
+      for (const peer of callers) await becomes(() => peer.reaches(service), 'db')
+    })
+  }))

@@ -1,0 +1,36 @@
+/** Provides the parts of names, isolation and services for simulated hosts, and containers that use all three. */
+
+import type { LeaseDetails } from '../../../src/core/addresses/lease.ts'
+import { jobNaming } from '../../../src/core/addresses/naming.ts'
+import { nomadWorkload, type Workload } from '../../../src/core/addresses/workload.ts'
+import type { CreatePart } from '../../../src/core/feature-part.ts'
+import { features } from '../../../src/features/features.ts'
+import { createPart as createNames } from '../../../src/features/names/core/names.ts'
+import { createPart as createProjects } from '../../../src/features/policy/core/projects.ts'
+import { partWith } from '../../../src/features/services/core/services.ts'
+import { linksRead } from '../policy/links.ts'
+
+/** No adapter reads the bridge's ports. */
+const withLinks: CreatePart = (context, base) => {
+  const part = createProjects(context, base)
+  context.timer('links', () => part.handle(linksRead())).dueIn(1)
+  return part
+}
+
+export const parts = [withLinks, partWith({ mac: '', absent: [], isolates: true }), createNames]
+
+export const tables = features.flatMap((feature) => feature.tables ?? [])
+
+/** The group `backend` of a Nomad job, with a service address. */
+export function backendOf(
+  job: string,
+  more: Workload = {},
+): Pick<LeaseDetails, 'naming'> & { workload: Workload } {
+  const labels = [['starling.address', 'auto'] as const]
+  const workload = {
+    ...nomadWorkload({ namespace: 'default', job, group: 'backend' }),
+    labels,
+    ...more,
+  }
+  return { workload, naming: jobNaming(workload) }
+}
