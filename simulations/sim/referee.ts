@@ -29,6 +29,7 @@ import {
   Versions,
 } from './checkers.ts'
 import { Expectation } from './expectation.ts'
+import { Floods } from './floods.ts'
 import type { Host, Watcher } from './host.ts'
 import type { PortName } from './host-ports.ts'
 import type { Insider } from './insider.ts'
@@ -86,6 +87,7 @@ export class Referee implements Watcher {
   )
   readonly versions = new Versions()
   readonly #authenticity = new Authenticity()
+  readonly #floods = new Floods()
   readonly allocations = new Allocations()
   readonly insiders: Insider[] = []
   /** For processes that have not published anything yet. */
@@ -229,6 +231,10 @@ export class Referee implements Watcher {
   }
 
   decided(host: Host, effects: readonly Effect[]): void {
+    const { hosts, world } = this.#swarm
+    const floods = this.#floods.check(host, effects, { hosts: hosts.length, now: world.now })
+    this.violations.push(...floods)
+    if (floods.length > 0) throw new NotSettled('flood')
     for (const effect of effects) {
       if (effect.type === 'note' && effect.note.code === 'in-sync') this.#inSync.add(host)
       if (effect.type !== 'apply-routes') continue

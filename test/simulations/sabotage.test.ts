@@ -9,6 +9,7 @@ import type { Violation } from '../../simulations/sim/observed.ts'
 import { onlyFirst, ownedBy, wide } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { forbidPlaintext, spreadOverSites } from '../../simulations/sim/sites.ts'
+import { ownEntry } from '../../simulations/sim/stored.ts'
 import type { Swarm } from '../../simulations/sim/swarm.ts'
 import type { Agent } from '../../src/core/agent.ts'
 import type { Effect } from '../../src/core/effect.ts'
@@ -149,6 +150,17 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
           },
         }),
       })),
+  },
+  'gossips without end': {
+    checker: 'flood',
+    reports: /floods gossip/,
+    story: announcement,
+    harm: (host) =>
+      onEffect(host, (effect) => {
+        const entry = ownEntry(host)
+        const again = entry ? Array<Effect>(100).fill({ type: 'publish', entry }) : []
+        return [effect, ...again]
+      }),
   },
   'gives up its subnet for nobody': {
     checker: 'no-theft',

@@ -1,0 +1,40 @@
+/** Notices an agent that sends without end. The simulation would otherwise just take for ever. */
+
+import type { Effect } from '../../src/core/effect.ts'
+import { Bucket } from '../../src/core/step/bucket.ts'
+import type { Millis } from '../../src/core/step/rng.ts'
+import type { Violation } from './observed.ts'
+
+/** Several times what an agent needs. A seed answers all hosts of a cold start, so bursts grow with the cluster. */
+const ratesFor = (hosts: number) => ({
+  publish: { burst: 200 + hosts, perMinute: 20 * 60 },
+  send: { burst: 2_000 + 200 * hosts, perMinute: (500 + 10 * hosts) * 60 },
+})
+
+export class Floods {
+  readonly #buckets = new Map<object, Record<'publish' | 'send', Bucket>>()
+
+  /** Called with the effects of each step of a host's agent. */
+  check(
+    host: { readonly name: string },
+    effects: readonly Effect[],
+    { hosts, now }: { readonly hosts: number; readonly now: Millis },
+  ): Violation[] {
+    for (const { type } of effects) {
+      if (type !== 'publish' && type !== 'send') continue
+      if (this.#bucketsOf(host, hosts)[type].use(1, now)) continue
+      const what = type === 'publish' ? 'it floods gossip' : 'it floods its peers with messages'
+      return [{ checker: 'flood', host: host.name, what }]
+    }
+    return []
+  }
+
+  #bucketsOf(host: object, hosts: number): Record<'publish' | 'send', Bucket> {
+    const known = this.#buckets.get(host)
+    if (known) return known
+    const { publish, send } = ratesFor(hosts)
+    const buckets = { publish: new Bucket(publish), send: new Bucket(send) }
+    this.#buckets.set(host, buckets)
+    return buckets
+  }
+}
