@@ -1,0 +1,80 @@
+/** Tests that comparing only the new parts of a table gives the same changes as comparing all of it. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '../../../simulations/sim/random.ts'
+import { changesOf } from '../../../src/adapters/firewall/table-script.ts'
+import { joined, withoutCommonParts } from '../../../src/core/kernel/tables/parts.ts'
+import type { TableContents, TableObjects } from '../../../src/core/kernel/tables/table.ts'
+import { policyTable } from '../../../src/features/policy/core/table.ts'
+import { servicesTable } from '../../../src/features/services/core/table.ts'
+import { requestOf } from '../../core/addresses/desk.ts'
+import { Table } from '../../core/agent/harness.ts'
+import { nodeOf } from '../../core/specimens.ts'
+import { linksRead } from '../policy/links.ts'
+import { backendOf, parts, tables } from './parts.ts'
+
+/** Returns the commands of a script, one for each element, in any order. */
+const commandsIn = (script: string): string[] =>
+  script
+    .split('\n')
+    .flatMap((line) => {
+      const [, command, elements] =
+        /^(.*(?:element \S+ \S+|elements =)) \{ (.*?) \}/.exec(line) ?? []
+      return elements?.split(', ').map((element) => `${command} ${element}`) ?? line
+    })
+    .sort()
+
+function assertSameChanges(before: TableObjects, after: TableObjects): void {
+  const whole = joined(after)
+  for (const { name, elements } of whole.sets)
+    assert.equal(new Set(elements).size, elements.length, `${name} has no element twice`)
+  assert.equal(new Set(whole.chains.map(({ name }) => name)).size, whole.chains.length)
+  assert.deepEqual(
+    commandsIn(changesOf('t', ...withoutCommonParts(before, after))),
+    commandsIn(changesOf('t', joined(before), whole)),
+  )
+}
+
+test('while containers come and go, the changed parts give all changes, and most parts stay', () => {
+  const table = new Table()
+  const random = new Random(1)
+  const host = table.running(nodeOf(1), { parts, tables })
+  table.pass(5_000)
+  const running = new Map<string, string>()
+  for (let step = 0; step < 200; step += 1) {
+    const [ended] = step > 100 && random.chance(0.6) ? random.sample([...running.keys()], 1) : []
+    const id = ended ?? `c${step}`
+    const request = requestOf(id, {})
+    const mac = `02:00:00:00:00:${step.toString(16).padStart(2, '0')}`
+    if (running.delete(id))
+      host.command({ type: 'release', attachment: request.attachment, address: undefined })
+    else {
+      running.set(id, mac)
+      host.command({
+        type: 'allocate',
+        request: { ...request, mac, ...backendOf(`job${random.below(60)}`) },
+      })
+    }
+    table.pass(50)
+    const ports = [...running].map(([name, each]) => ({
+      name,
+      mac: each,
+      isVeth: true,
+      siblings: [],
+    }))
+    host.push(linksRead({ ports }))
+    table.pass(50)
+  }
+  for (const kept of [policyTable, servicesTable]) {
+    const all = host.desired(kept).flatMap((state) => state?.contents ?? [])
+    assert.ok(all.length >= 200)
+    all.reduce((before: TableContents, after) => {
+      assertSameChanges(before, after)
+      if (before.frames && after.frames) assertSameChanges(before.frames, after.frames)
+      const fresh = after.parts?.filter((part) => !before.parts?.includes(part)) ?? []
+      assert.ok(fresh.length <= 6, `${fresh.length} new parts`)
+      return after
+    })
+  }
+})
