@@ -6,11 +6,16 @@ import { readdirSync, readFileSync } from 'node:fs'
 const ticksPerSecond = 100
 
 /** Returns user and system time in ms. */
-export function cpuMs(pid: number): number {
+export const cpuMs = (pid: number): number => timesAt(pid, 11)
+
+/** Returns the same for the children whose end the process has waited for. */
+export const cpuMsOfEndedChildren = (pid: number): number => timesAt(pid, 13)
+
+function timesAt(pid: number, index: number): number {
   const text = readFileSync(`/proc/${pid}/stat`, 'utf8')
   // The second field is the name in brackets, which may contain anything.
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
-  return ((Number(fields[11]) + Number(fields[12])) * 1_000) / ticksPerSecond
+  return ((Number(fields[index]) + Number(fields[index + 1])) * 1_000) / ticksPerSecond
 }
 
 /** Returns the CPU time of all threads with a resolution of microseconds, if the kernel supports that. */

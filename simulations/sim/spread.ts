@@ -18,12 +18,18 @@ export interface SpreadOptions extends Pick<SwarmOptions, 'nodes' | 'parts'> {
 const stepMs = 20
 const faults = { lossRate: 0, duplicateRate: 0, latencyMs: [1, 5] } as const
 
-/** Returns the time that the last host took for each container. */
-export function spreadTimes({ samples, knows, ...options }: SpreadOptions): Millis[] {
-  const world = new World(1)
-  const swarm = new Swarm({ ...options, world, faults, pool: wide(), seeds: [0] })
+/** Returns a cluster that has settled, on a network without faults. */
+export function startedSwarm(options: Pick<SwarmOptions, 'nodes' | 'parts'>): Swarm {
+  const swarm = new Swarm({ ...options, world: new World(1), faults, pool: wide(), seeds: [0] })
   swarm.start(swarm.hosts, 500)
   swarm.settle('cold start')
+  return swarm
+}
+
+/** Returns the time that the last host took for each container. */
+export function spreadTimes({ samples, knows, ...options }: SpreadOptions): Millis[] {
+  const swarm = startedSwarm(options)
+  const { world } = swarm
 
   let containers = 0
   /** Returns a function that checks whether all hosts know the new container. */

@@ -1,0 +1,85 @@
+/**
+ * Simulates a rolling update on one host, and how long the others go on calling each container that stops. The simulator
+ * grows with the square of the nodes, so 1,024 need much memory:
+ *
+ *     node --max-old-space-size=18000 --max-semi-space-size=128 bench/run.ts stop-spread --hosts 1024
+ */
+
+import { leaseRequest } from '../simulations/sim/allocations.ts'
+import type { Host } from '../simulations/sim/host.ts'
+import { startedSwarm } from '../simulations/sim/spread.ts'
+import type { Lease } from '../src/core/addresses/lease.ts'
+import { containerNaming } from '../src/core/addresses/naming.ts'
+import { invariant } from '../src/core/step/invariant.ts'
+import { createPart as createNames } from '../src/features/names/core/names.ts'
+import { partWith } from '../src/features/services/core/services.ts'
+import { type Benchmark, figure } from './benchmark.ts'
+
+const services = 12
+const everyMs = 2_000
+const stepMs = 5
+const patienceMs = 60_000
+
+export const stopSpread: Benchmark = async ({ quick, print, hosts = quick ? 4 : 128 }) => {
+  print(`${hosts} simulated hosts, one of which replaces the containers of ${services} services`)
+  const parts = [partWith({ mac: '', absent: [], isolates: false }), createNames]
+  const swarm = startedSwarm({ nodes: hosts, parts })
+  const { world } = swarm
+  const host = swarm.host(hosts - 1)
+  const callers = (service: number, { address }: Lease): Host[] =>
+    swarm.hosts.filter(({ agent }) => {
+      const view = agent?.view()
+      const [called] = view?.services?.addressesOf(`s${service}.shop`) ?? []
+      return (
+        called && view?.translationOf?.(called)?.targets.some(({ text }) => text === address.text)
+      )
+    })
+  const run = (service: number, generation: number): Lease => {
+    const name = `shop-s${service}-${generation}`
+    const labels = [['starling.address', 'auto'] as const]
+    const workload = {
+      name,
+      aliases: [`s${service}`],
+      project: 'shop',
+      service: `s${service}`,
+      labels,
+    }
+    const request = { ...leaseRequest(name), naming: containerNaming(workload), workload }
+    host.command({ type: 'allocate', request })
+    world.runFor(100)
+    const [lease] = host.agent?.view().ipam.of(request.attachment) ?? []
+    invariant(lease !== undefined, 'the container gets an address')
+    return lease
+  }
+  const leases = Array.from({ length: services }, (_, service) => run(service, 1))
+  // Until it has closed the connections of the start, the seed is a shortcut between all hosts.
+  world.runFor(45_000)
+  const takenMs = leases.map((lease, service) => {
+    const startedAt = world.now
+    invariant(callers(service, lease).length === hosts, 'every host calls the container')
+    run(service, 2)
+    const { attachment, address, workload } = lease
+    const stoppedAt = world.now
+    const details = { workload: { ...workload, state: 'stopping' as const } }
+    host.command({ type: 'describe', attachment, address, details })
+    world.runUntil(() => callers(service, lease).length === 0, {
+      withinMs: patienceMs,
+      everyMs: stepMs,
+    })
+    const tookMs = Math.round(world.now - stoppedAt)
+    world.runFor(Math.max(0, stoppedAt + 1_000 - world.now))
+    host.command({ type: 'release', attachment, address: undefined })
+    world.runFor(Math.max(0, startedAt + everyMs - world.now))
+    return tookMs
+  })
+  const what = `stop signal to the last of ${hosts} hosts`
+  return {
+    figures: [
+      figure(what, 'ms', takenMs),
+      figure(`${what}, the slowest of ${services}`, 'ms', [Math.max(...takenMs)], {
+        goal: { medianMax: 500 },
+      }),
+    ],
+    notes: ['messages take 1 to 5 ms, and agents no time'],
+  }
+}
