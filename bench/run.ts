@@ -18,7 +18,6 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   crowd: async () => (await import('./crowd.ts')).crowd,
   'full-host': async () => (await import('./full-host.ts')).fullHost,
   'crowd-names': async () => (await import('./crowd-names.ts')).crowdNames,
-  'stop-spread': async () => (await import('./stop-spread.ts')).stopSpread,
   stalls: async () => (await import('./stalls.ts')).stalls,
   survey: async () => (await import('./survey.ts')).survey,
   'broken-path': async () => (await import('./broken-path.ts')).brokenPath,
@@ -84,7 +83,7 @@ async function main(): Promise<number> {
     return 2
   }
   const hosts = values.hosts === undefined ? undefined : Number(values.hosts)
-  const hostsMax = chosen.every((name) => name.endsWith('-spread')) ? 1_024 : 256
+  const hostsMax = chosen.every((name) => name === 'name-spread') ? 1_024 : 256
   if (hosts !== undefined && !(Number.isInteger(hosts) && hosts >= 2 && hosts <= hostsMax)) {
     console.error(`--hosts ${values.hosts}: write a number from 2 to ${hostsMax}`)
     return 2

@@ -13,7 +13,7 @@ export const longTests: readonly string[] = [
   'test/core/agent/{claiming,comparing,contests,disorder,firewall,identity,paths,scale,*.prop}.test.ts',
   'test/core/gossip/anti-entropy.test.ts',
   'test/core/lists/pacing.test.ts',
-  'test/features/names+services/storms.test.ts',
+  'test/features/names+services/{rolling-update,storms}.test.ts',
   'test/features/names+policy+services/{full-host,storms,table-parts}.test.ts',
   'test/features/policy/core/{pods.prop,storms}.test.ts',
   'test/features/services/core/{election,services}.test.ts',

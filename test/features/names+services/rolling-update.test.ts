@@ -1,27 +1,27 @@
 /**
- * Simulates a rolling update on one host, and how long the others go on calling each container that stops. The simulator
- * grows with the square of the nodes, so 1,024 need much memory:
+ * Simulates a rolling update on one host, and bounds how long the others go on calling each container that stops.
+ * Messages take 1 to 5 ms. `HOSTS` sets the size of the cluster, and the simulator's memory grows with its square:
  *
- *     node --max-old-space-size=18000 --max-semi-space-size=128 bench/run.ts stop-spread --hosts 1024
+ *     HOSTS=1024 node --max-old-space-size=18000 --max-semi-space-size=128 FILE
  */
 
-import { leaseRequest } from '../simulations/sim/allocations.ts'
-import type { Host } from '../simulations/sim/host.ts'
-import { startedSwarm } from '../simulations/sim/spread.ts'
-import type { Lease } from '../src/core/addresses/lease.ts'
-import { containerNaming } from '../src/core/addresses/naming.ts'
-import { invariant } from '../src/core/step/invariant.ts'
-import { createPart as createNames } from '../src/features/names/core/names.ts'
-import { partWith } from '../src/features/services/core/services.ts'
-import { type Benchmark, figure } from './benchmark.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { leaseRequest } from '../../../simulations/sim/allocations.ts'
+import type { Host } from '../../../simulations/sim/host.ts'
+import { startedSwarm } from '../../../simulations/sim/spread.ts'
+import type { Lease } from '../../../src/core/addresses/lease.ts'
+import { containerNaming } from '../../../src/core/addresses/naming.ts'
+import { createPart as createNames } from '../../../src/features/names/core/names.ts'
+import { partWith } from '../../../src/features/services/core/services.ts'
 
+const hosts = Number(process.env.HOSTS ?? 48)
 const services = 12
 const everyMs = 2_000
 const stepMs = 5
-const patienceMs = 60_000
+const timeoutMs = 60_000
 
-export const stopSpread: Benchmark = async ({ quick, print, hosts = quick ? 4 : 128 }) => {
-  print(`${hosts} simulated hosts, one of which replaces the containers of ${services} services`)
+test(`each stop of a rolling update reaches the last of ${hosts} hosts within 500 ms`, (t) => {
   const parts = [partWith({ mac: '', absent: [], isolates: false }), createNames]
   const swarm = startedSwarm({ nodes: hosts, parts })
   const { world } = swarm
@@ -48,7 +48,7 @@ export const stopSpread: Benchmark = async ({ quick, print, hosts = quick ? 4 : 
     host.command({ type: 'allocate', request })
     world.runFor(100)
     const [lease] = host.agent?.view().ipam.of(request.attachment) ?? []
-    invariant(lease !== undefined, 'the container gets an address')
+    assert.ok(lease, 'the container gets an address')
     return lease
   }
   const leases = Array.from({ length: services }, (_, service) => run(service, 1))
@@ -56,14 +56,14 @@ export const stopSpread: Benchmark = async ({ quick, print, hosts = quick ? 4 : 
   world.runFor(45_000)
   const takenMs = leases.map((lease, service) => {
     const startedAt = world.now
-    invariant(callers(service, lease).length === hosts, 'every host calls the container')
+    assert.equal(callers(service, lease).length, hosts, 'every host calls the container')
     run(service, 2)
     const { attachment, address, workload } = lease
     const stoppedAt = world.now
     const details = { workload: { ...workload, state: 'stopping' as const } }
     host.command({ type: 'describe', attachment, address, details })
     world.runUntil(() => callers(service, lease).length === 0, {
-      withinMs: patienceMs,
+      withinMs: timeoutMs,
       everyMs: stepMs,
     })
     const tookMs = Math.round(world.now - stoppedAt)
@@ -72,14 +72,8 @@ export const stopSpread: Benchmark = async ({ quick, print, hosts = quick ? 4 : 
     world.runFor(Math.max(0, startedAt + everyMs - world.now))
     return tookMs
   })
-  const what = `stop signal to the last of ${hosts} hosts`
-  return {
-    figures: [
-      figure(what, 'ms', takenMs),
-      figure(`${what}, the slowest of ${services}`, 'ms', [Math.max(...takenMs)], {
-        goal: { medianMax: 500 },
-      }),
-    ],
-    notes: ['messages take 1 to 5 ms, and agents no time'],
-  }
-}
+  const summary = `milliseconds for each stop: ${takenMs.join(' ')}`
+  t.diagnostic(summary)
+  assert.ok(Math.max(...takenMs) <= 500, summary)
+  assert.deepEqual(swarm.violations, [])
+})
