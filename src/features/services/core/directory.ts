@@ -26,6 +26,12 @@ interface Rival extends AddressClaim {
   readonly hasContainers: boolean
 }
 
+/** All claims on one address. */
+interface Contest {
+  readonly rivals: readonly Rival[]
+  readonly owner: string | undefined
+}
+
 /** The parsed lines of one node about one service. Containers count only while the service has its own line. */
 interface Lines {
   service?: Listing | undefined
@@ -43,6 +49,8 @@ export class Directory {
   readonly #claimed = new Map<string, Set<string>>()
   readonly #services = new Map<string, Service>()
   readonly #stale = new Set<string>()
+  /** Cached by address until the next change, because each of thousands of rivals may ask. */
+  readonly #contests = new Map<string, Contest>()
 
   /** `isUsable`: false for an address outside the pools, or in a subnet that a host holds. */
   constructor(isUsable: (address: Address) => boolean) {
@@ -76,24 +84,16 @@ export class Directory {
   }
 
   /** Includes the claims that lose. */
-  claimsOn({ text }: Address): Rival[] {
-    return [...(this.#claimants.get(text) ?? [])].flatMap((service) =>
-      this.#rivalsOf(service).filter(({ address }) => address.text === text),
-    )
+  claimsOn(address: Address): readonly Rival[] {
+    return this.#contestFor(address).rivals
   }
 
-  /** The older claim wins. A service without containers gives way to a label, so that a renamed one keeps its address. */
   ownerOf(address: Address): string | undefined {
-    const all = this.claimsOn(address)
-    const pinning = all.filter(({ isPinned }) => isPinned).map(({ service }) => service)
-    const counts = (each: Rival) =>
-      each.hasContainers || pinning.every((service) => service === each.service)
-    return all
-      .filter(counts)
-      .sort((a, b) => a.since - b.since || compareTexts(a.service, b.service))[0]?.service
+    return this.#contestFor(address).owner
   }
 
   update(node: NodeId, { added, removed }: LineChange): void {
+    this.#contests.clear()
     const byService = this.#byNode.get(node) ?? new Map<string, Lines>()
     const changed = new Map<string, Lines>()
     const linesFor = (key: string): Lines => {
@@ -140,7 +140,10 @@ export class Directory {
   /** Returns the services that may have changed. */
   settle(): string[] {
     const concerned = new Set(this.#stale)
-    for (const name of this.#stale) for (const other of this.#reindex(name)) concerned.add(other)
+    for (const text of new Set([...this.#stale].flatMap((name) => this.#reindex(name)))) {
+      this.#contests.delete(text)
+      for (const other of this.#claimants.get(text) ?? []) concerned.add(other)
+    }
     this.#stale.clear()
     for (const name of concerned) {
       const listings = this.#listingsOf(name).sort(([a], [b]) => compareTexts(a, b))
@@ -150,21 +153,33 @@ export class Directory {
     return [...concerned]
   }
 
-  /** Returns the services that claim what this one claims or has claimed. */
+  /** Returns the addresses that the service claims or has claimed. */
   #reindex(name: string): string[] {
     const before = this.#claimed.get(name) ?? new Set<string>()
     const after = new Set(this.#rivalsOf(name).map(({ address }) => address.text))
     if (this.#byService.get(name)?.size === 0) this.#byService.delete(name)
     if (after.size > 0) this.#claimed.set(name, after)
     else this.#claimed.delete(name)
-    return [...new Set([...before, ...after])].flatMap((text) => {
+    const all = [...new Set([...before, ...after])]
+    for (const text of all) {
       const claimants = this.#claimants.get(text) ?? new Set()
       if (after.has(text)) claimants.add(name)
       else claimants.delete(name)
       if (claimants.size > 0) this.#claimants.set(text, claimants)
       else this.#claimants.delete(text)
-      return [...claimants]
-    })
+    }
+    return all
+  }
+
+  #contestFor({ text }: Address): Contest {
+    const known = this.#contests.get(text)
+    if (known) return known
+    const rivals = [...(this.#claimants.get(text) ?? [])].flatMap((service) =>
+      this.#rivalsOf(service).filter(({ address }) => address.text === text),
+    )
+    const contest = { rivals, owner: winnerOf(rivals) }
+    if (rivals.length > 1) this.#contests.set(text, contest)
+    return contest
   }
 
   /** A service prefers an address that a running container's label names, and then its oldest. */
@@ -202,6 +217,16 @@ export class Directory {
       ([, { containers, until }]) => containers.length > 0 || until > forgets,
     )
   }
+}
+
+/** The older claim wins. A service without containers gives way to a label, so that a renamed one keeps its address. */
+function winnerOf(rivals: readonly Rival[]): string | undefined {
+  const pinning = new Set(rivals.filter(({ isPinned }) => isPinned).map(({ service }) => service))
+  const counts = ({ hasContainers, service }: Rival) =>
+    hasContainers || pinning.size === 0 || (pinning.size === 1 && pinning.has(service))
+  return rivals
+    .filter(counts)
+    .sort((a, b) => a.since - b.since || compareTexts(a.service, b.service))[0]?.service
 }
 
 function byAddress({ backends: [a] }: Container, { backends: [b] }: Container): number {

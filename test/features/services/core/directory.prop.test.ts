@@ -95,3 +95,17 @@ test('a line is read as it was written, and no text makes its reader throw', () 
     }),
   )
 })
+
+test('thousands of services that claim one address cost work in proportion to their number', (t) => {
+  const lookups = t.mock.method(Directory.prototype, 'forgetsOf')
+  const directory = new Directory(() => true)
+  const added = Array.from({ length: 1_000 }, (_, at) => `s${at} @10.9.0.1,${2_000 - at} ~9`)
+  directory.update('n' as NodeId, { added, removed: [] })
+  directory.settle()
+  const owners = [...directory.all()].filter(({ claims }) => claims.length > 0)
+  assert.deepEqual(
+    owners.map(({ name }) => name),
+    ['s999'],
+  )
+  assert.ok(lookups.mock.callCount() < 10 * added.length)
+})
