@@ -16,8 +16,9 @@ export interface NamedContainer {
   readonly names: readonly string[]
 }
 
-/** Limits what a forged line can cost. */
+/** Limits on what a forged line can cost. */
 const wordsMax = 16
+const suffixesMax = 4
 
 /** Expects the leases of one container. */
 export const nameLines = memoized((leases: readonly Lease[]): string[] => {
@@ -27,16 +28,26 @@ export const nameLines = memoized((leases: readonly Lease[]): string[] => {
   )
 })
 
-/** Returns the names and their parents, such as `shop` for `db.shop`. May include words that are no names. */
-export const wordsIn = (list: string): string[] =>
-  (list.match(/(?<= )\S+/g) ?? []).flatMap((name) => [name, ...parentsOf(name)])
+/** Returns the names and the keys of their parents, such as `.shop` for `db.shop`. May include words that are no names. */
+export function wordsIn(page: string): string[] {
+  const words: string[] = []
+  for (const line of page.split('\n')) {
+    for (const name of line.split(' ', wordsMax + 1).slice(1)) {
+      if (name.length <= nameLengthMax) words.push(name, ...suffixesOf(name))
+    }
+  }
+  return words
+}
 
-function parentsOf(name: string): string[] {
-  const parents: string[] = []
-  if (name.length > nameLengthMax) return parents
-  for (let at = name.indexOf('.'); at >= 0; at = name.indexOf('.', at + 1))
-    parents.push(name.slice(at + 1))
-  return parents
+/** Returns the word that is on every page with a name below `parent`. */
+export const parentKey = (parent: string): string => suffixesOf(`.${parent}`).at(-1) ?? ''
+
+/** Shortest first, each with its leading dot. */
+function suffixesOf(name: string): string[] {
+  const suffixes: string[] = []
+  for (let at = name.length - 1; at >= 0 && suffixes.length < suffixesMax; at -= 1)
+    if (name[at] === '.') suffixes.push(name.slice(at))
+  return suffixes
 }
 
 /** Returns the lines that have this name, or the address with this text. `.shop` finds the names below `shop`. */

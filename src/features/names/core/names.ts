@@ -21,6 +21,7 @@ import {
   linesWith,
   nameLines,
   namesKind,
+  parentKey,
   wordsIn,
 } from './name-list.ts'
 import { Redirect } from './redirect.ts'
@@ -99,7 +100,7 @@ class Names implements FeaturePart, NamesView {
 
   hasBelow(asked: NameQuery): boolean {
     for (const name of scoped(asked)) {
-      for (const place of this.#index.placesOf(name)) {
+      for (const place of this.#index.placesOf(parentKey(name))) {
         const page = this.#index.at(place)
         if (!page || this.#isGone(page.node)) continue
         for (const line of linesWith(page.text, `.${name}`))

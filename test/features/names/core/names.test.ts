@@ -10,7 +10,7 @@ import {
   recordIn,
   recordLimits,
 } from '../../../../src/core/records/record.ts'
-import { namesKind } from '../../../../src/features/names/core/name-list.ts'
+import { namesKind, wordsIn } from '../../../../src/features/names/core/name-list.ts'
 import { createPart } from '../../../../src/features/names/core/names.ts'
 import { dnsTable } from '../../../../src/features/names/core/table.ts'
 import { requestOf, textOf } from '../../../core/addresses/desk.ts'
@@ -375,4 +375,15 @@ describe('the redirect', () => {
     assert.equal(isMissingAfter({ error: 'nft did not end' }), true)
     assert.equal(isMissingAfter({ error: '' }), false)
   })
+})
+
+it('knows each parent of a long name, and looks one up as a name without reading a page', () => {
+  const [table, host] = started()
+  const name = 'a.b.c.d.e.f.shop'
+  run(table, host, 'c1', name)
+  const hasBelow = (parent: string) =>
+    host.agent.view().names?.hasBelow({ name: parent, project: '' })
+  const parents = ['shop', 'e.f.shop', 'd.e.f.shop', 'b.c.d.e.f.shop']
+  assert.deepEqual([...parents, name, 'x.c.d.e.f.shop', 'f'].filter(hasBelow), parents)
+  assert.ok(!wordsIn(`10.0.0.1 ${name}`).includes('shop'))
 })
