@@ -41,6 +41,8 @@ export class Pacing {
   #load = { perSecond: 0, at: 0 }
   /** The state at the last publication. One token returns in each `spacingMs`. */
   #last = { at: Number.NEGATIVE_INFINITY, tokens: bursts.stop, spacingMs: spacingMsMin }
+  /** Isolation holds a reused address back for a fixed time, so a long record must not delay a stop beyond this. */
+  #stopWaitMsMax: Millis = spacingMsMin
 
   constructor(rng: Rng) {
     this.#rng = rng
@@ -67,7 +69,8 @@ export class Pacing {
     const { at, tokens, spacingMs } = this.#last
     const lacking = bursts.stop - bursts[urgency] + 1 - tokens
     // No change waits for a long run of stops to be paid off. At half the pace, the bucket still fills.
-    return lacking <= 0 ? at : at + Math.min(lacking, 2) * spacingMs
+    const waitMs = Math.max(0, Math.min(lacking, 2)) * spacingMs
+    return at + (urgency === 'stop' ? Math.min(waitMs, this.#stopWaitMsMax) : waitMs)
   }
 
   published({ cost, nodes }: { cost: number; nodes: number }, now: Millis): void {
@@ -79,7 +82,10 @@ export class Pacing {
     const shareMs = spacingMsMax(nodes) * cost
     // The jitter keeps nodes that were slowed together from resuming together.
     const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
-    this.#last = { at: now, tokens: available - 1, spacingMs: Math.max(calmMs, extraMs) }
+    // Stops that outrun the pace leave no debt, which would grow without end.
+    const left = Math.max(0, available - 1)
+    this.#last = { at: now, tokens: left, spacingMs: Math.max(calmMs, extraMs) }
+    this.#stopWaitMsMax = Math.max(calmMs, spacingMsMax(nodes))
   }
 
   #addLoad(cost: number, now: Millis): number {

@@ -57,6 +57,13 @@ it('a stop passes at once while starts wait', () => {
   assert.ok(pacing.dueAt('start') > 10_000)
 })
 
+it('a long record delays a stop no more than a short one in a busy cluster', () => {
+  const pacing = new Pacing(() => 0)
+  for (let count = 0; count < 100; count += 1) pacing.received(`n${count}` as NodeId, 6, 0)
+  for (let count = 0; count < 20; count += 1) pacing.published({ cost: 6, nodes }, 0)
+  assert.equal(pacing.dueAt('stop'), spacingMsMax(nodes))
+})
+
 it('a node that floods is recognised, and does not slow the others', () => {
   const pacing = new Pacing(() => 0)
   const hostile = 'hostile' as NodeId
