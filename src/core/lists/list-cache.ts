@@ -36,6 +36,10 @@ export class ListCache {
     this.#timer = context.timer('store-lists', () => this.#writeNext())
   }
 
+  get nodes(): Iterable<NodeId> {
+    return this.#stored
+  }
+
   changed(node: NodeId): void {
     const { config, now } = this.#context
     const isEmpty = this.#read(node).length === 0

@@ -1,6 +1,6 @@
 /** Describes a list that a feature publishes about its host's containers. */
 
-import { type Extension, extensionOf, type NodeRecord } from '../records/record.ts'
+import { type Extension, extensionOf, type ListHead, type NodeRecord } from '../records/record.ts'
 import { fittingLines, linesOf } from './pages.ts'
 
 /**
@@ -32,3 +32,5 @@ export const plainKind = (field: Extension): ListKind => ({
 /** True if the node publishes the list, in either form. */
 export const hasList = (record: NodeRecord | undefined, list: Extension): boolean =>
   record?.lists?.some(({ name }) => name === list.name) || extensionOf(record, list) !== undefined
+
+export const withoutChange = (head: ListHead): ListHead => ({ ...head, added: '', removed: '' })

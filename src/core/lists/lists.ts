@@ -26,7 +26,7 @@ import type { OwnList } from './own-list.ts'
 import { OwnLists } from './own-lists.ts'
 import { costOf, Pacing, spacingMsMax } from './pacing.ts'
 import { PageExchange } from './page-exchange.ts'
-import { emptyList, type PagedList } from './pages.ts'
+import { changedSize, emptyList, type PagedList } from './pages.ts'
 import { type MissingList, Replicas } from './replicas.ts'
 
 export interface ListChange {
@@ -93,7 +93,10 @@ export class Lists {
       if (isRestored) this.#replicaChanged(node, name)
     }
     const replicas = new Replicas(context, { records, kinds: this.#kinds, changed })
-    for (const { node, lists } of stored.filter((each) => each.node !== self))
+    const others = stored.filter(({ node }) => node !== self)
+    // If an agent that knows no pages has run since, the texts in the stored records are newer.
+    const former = recordIn(restored.own.entry)
+    for (const { node, lists } of former && !former.lists ? [] : others)
       for (const [name, list] of lists) replicas.restore(node, name, list)
     isRestored = true
     this.#replicas = replicas
@@ -154,10 +157,12 @@ export class Lists {
 
   readonly seal: OwnLists['seal'] = (record) => this.#own.seal(record)
 
-  /** Drops the stored lists whose records were not restored. */
+  /** Drops the stored lists that are outdated, or whose records were not restored. */
   start(): void {
     for (const node of [...this.#replicas.nodes])
       if (!this.#deps.records.record(node)) this.#replicas.review(node)
+    for (const node of this.#cache.nodes)
+      if (this.#toStore(node).length === 0) this.#cache.changed(node)
     this.#cache.changed(this.#context.config.self)
   }
 
@@ -251,7 +256,7 @@ export class Lists {
       if (after.size > 0) shown.set(node, after)
       else shown.delete(node)
       if (after.root === before.root) continue
-      size += Math.abs(after.size - before.size)
+      size += changedSize(before, after)
       listener({ node, before, after })
     }
   }

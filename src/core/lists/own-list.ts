@@ -2,7 +2,7 @@
 
 import type { ExtensionValue, ListHead } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
-import type { ListKind, ListText } from './list-kind.ts'
+import { type ListKind, type ListText, withoutChange } from './list-kind.ts'
 import type { Urgency } from './pacing.ts'
 import {
   allLines,
@@ -147,8 +147,6 @@ export class OwnList {
     return this.#lines.length
   }
 }
-
-export const withoutChange = (head: ListHead): ListHead => ({ ...head, added: '', removed: '' })
 
 /** Only the lines between the common beginning and the common end are looked at. */
 function difference(before: readonly string[], after: readonly string[]): LineChange {

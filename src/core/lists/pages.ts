@@ -104,6 +104,14 @@ export function changedPages(before: PagedList, after: PagedList): number[] {
   return indexes
 }
 
+/** The number of characters that a reader of the change must look at. */
+export const changedSize = (before: PagedList, after: PagedList): number =>
+  changedPages(before, after).reduce(
+    (sum, index) =>
+      sum + Math.max(before.pages[index]?.length ?? 0, after.pages[index]?.length ?? 0),
+    0,
+  )
+
 /** A line that was replaced is among both the removed and the added ones. */
 export function changedLines(before: PagedList, after: PagedList): LineChange {
   const added: string[] = []

@@ -11,9 +11,9 @@ import type { RecordMap } from '../records/record-map.ts'
 import { Bucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import type { ListKind } from './list-kind.ts'
+import { type ListKind, withoutChange } from './list-kind.ts'
 import {
-  changedPages,
+  changedSize,
   emptyList,
   linesOf,
   type Page,
@@ -27,6 +27,10 @@ import {
 const smallSize = 36_864
 /** Limit on what one node can make the others fetch, in characters. */
 const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
+/** The same for the changes in its records, because one short line makes the features read a whole page again. */
+const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
+/** A change that alters nothing may still touch every page, which costs about this share of reading them. */
+const touchedShare = 1 / 16
 const draftsMax = 32
 
 export interface Replica {
@@ -53,7 +57,8 @@ export interface MissingList {
 interface NodeLists {
   readonly replicas: Map<string, Replica>
   readonly missing: Map<string, MissingList>
-  fetched?: Bucket
+  readonly fetched: Bucket
+  readonly applied: Bucket
   /** No pages are requested before then. */
   restsUntil: Millis
 }
@@ -155,7 +160,9 @@ export class Replicas {
     if (!kind || text === undefined || text === replica?.text) return
     const lines = kind.fromText(text)
     const list = withLines(replica?.list ?? emptyList, lines, this.#context.config.hash)
-    if (this.#hasRoom(node, name, list)) this.#replace(node, name, { list, text })
+    const isWhole = list.root === headOf(this.#deps.records.record(node), name)?.root
+    if (isWhole) this.#take(node, name, list)
+    else if (this.#hasRoom(node, name, list)) this.#replace(node, name, { list, text })
   }
 
   #reviewList(node: NodeId, name: string, source: NodeId | undefined): void {
@@ -165,10 +172,19 @@ export class Replicas {
       return this.useText({ node, name })
     }
     const replica = this.of(node).get(name)
-    const list = this.#completed(replica?.list ?? emptyList, head)
+    const { missing: byName, applied } = this.#listsOf(node)
+    const { now } = this.#context
+    // The pages of a node that changes too much are fetched later.
+    const usable = applied.owe(0, now) > 0 ? withoutChange(head) : head
+    const before = replica?.list ?? emptyList
+    const list = this.#completed(before, usable)
+    const known = byName.get(name)
+    if (usable === head && list !== before) {
+      const touched = touchedShare * (known ? this.draftOf(known) : before).size
+      applied.owe(Math.max(touched, changedSize(before, list ?? before)), now)
+    }
     if (list && this.#take(node, name, list)) return
-    const known = this.#byNode.get(node)?.missing.get(name)
-    if (known && this.#completeDraft(known, head)) return
+    if (known && this.#completeDraft(known, usable)) return
     const missing = known ?? this.#miss(node, name)
     missing.source = source
     missing.isRefused ||= list !== undefined
@@ -176,7 +192,7 @@ export class Replicas {
     // Behind an older agent, asking is in vain however often the record changes.
     if (this.isStandingIn(missing) || missing.isRefused) return
     missing.failures = 0
-    if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, this.#context.now)
+    if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, now)
   }
 
   /** The pages may come from a peer that is a few changes behind. */
@@ -194,12 +210,8 @@ export class Replicas {
     if (!list) return false
     const { node, name } = missing
     const lists = this.#listsOf(node)
-    const fetched = changedPages(lists.replicas.get(name)?.list ?? emptyList, list).reduce(
-      (sum, index) => sum + (list.pages[index]?.length ?? 0),
-      0,
-    )
+    const fetched = changedSize(lists.replicas.get(name)?.list ?? emptyList, list)
     // Only verified pages count, so that no peer can use up another node's allowance.
-    lists.fetched ??= new Bucket(fetchedRate)
     lists.restsUntil = this.#context.now + lists.fetched.owe(fetched, this.#context.now)
     this.#drafts.delete(missing)
     missing.isRefused = !this.#take(node, name, list)
@@ -261,6 +273,8 @@ export class Replicas {
     const lists = this.#byNode.get(node) ?? {
       replicas: new Map(),
       missing: new Map(),
+      fetched: new Bucket(fetchedRate),
+      applied: new Bucket(appliedRate),
       restsUntil: 0,
     }
     this.#byNode.set(node, lists)

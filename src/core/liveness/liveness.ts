@@ -211,7 +211,7 @@ export class LivenessJudge {
   received(peer: NodeId): void {
     const { peers } = this.#world
     this.#watch.received()
-    if (peers.received(peer, this.#context.now)) this.#context.wake('liveness')
+    if (peers.received(peer, this.#context.now)) this.#context.wake('liveness', 'lists')
   }
 
   overdue(peer: NodeId): void {

@@ -129,6 +129,19 @@ describe('a list', () => {
     assert.deepEqual(b.problems('lists-missing'), [])
   })
 
+  it('is asked for again when its only source, which was overdue, answers', () => {
+    const [table, a, b] = chain({}, {})
+    set(table, a, linesFrom(0, 1_000), 5_000)
+    b.loses = ({ type }) => type === 'sync-received' || type === 'digest-received'
+    set(table, a, linesFrom(500, 1_000), 100)
+    b.push({ type: 'peer-overdue', peer: a.node.id })
+    b.loses = ({ type }) => type.endsWith('-received') || type === 'peer-probed'
+    table.pass(1_200)
+    b.loses = () => false
+    table.pass(10_000)
+    assert.deepEqual(known(b, a), linesFrom(500, 1_000).sort())
+  })
+
   it('cannot be forged by the peer that passes it on', () => {
     const [table, a, b, c] = chain({}, {}, {})
     c.loses = (event) => {
@@ -216,6 +229,20 @@ describe('a list', () => {
     table.pass(5_000)
     assert.deepEqual(known(b, a), linesFrom(99 * 4_000, 4_000).sort())
   })
+
+  it('whose short changes touch all of its long pages is read at a limited rate, and in the end whole', () => {
+    const [table, a, b] = chain({}, {})
+    const long = Array.from({ length: 1_000 }, (_, at) => `long${at} ${'x'.repeat(1_000)}`)
+    const linesOf = (round: number) => [
+      ...long,
+      ...Array.from({ length: 200 }, (_, at) => `${at} ${round}`),
+    ]
+    for (let round = 0; round < 100; round += 1) set(table, a, linesOf(round), 200)
+    const { length } = featureOf(b).sizes
+    assert.ok(length < 55, `${length} of 100 versions, each of a megabyte`)
+    table.pass(15_000)
+    assert.deepEqual(known(b, a), linesOf(99).sort())
+  })
 })
 
 it('a member that floods is not forwarded, and takes nothing from the share of the others', () => {
@@ -286,6 +313,27 @@ describe('beside an agent that knows no pages', () => {
     set(table, a, linesFrom(0, 4))
     assert.deepEqual([known(b, a), known(a, b)], [linesFrom(0, 4), linesFrom(3, 3)])
     assert.deepEqual([hasText(a), featureOf(a).sizes], [false, [3]])
+  })
+
+  it('a text that is the whole list needs no request', () => {
+    const [table, , b] = chain({ isEarlier: true }, {})
+    for (const count of [3, 4]) set(table, b, linesFrom(0, count), 5_000)
+    const c = table.running(nodeOf(50), { parts: [createPart], seeded: true })
+    table.connect(b, c)
+    table.pass(10_000)
+    assert.deepEqual([known(c, b), requestsOf(c)], [linesFrom(0, 4), 0])
+  })
+
+  it('a host that is upgraded again prefers its stored records to the pages from before', () => {
+    const [table, a, b] = chain({}, {})
+    set(table, a, linesFrom(0, 3), 5_000)
+    b.restart({ isEarlier: true })
+    table.connect(a, b)
+    table.pass(3_000)
+    for (const first of [10, 20]) set(table, a, linesFrom(first, 3), 70_000)
+    b.restart({ isEarlier: false })
+    table.pass(10)
+    assert.deepEqual(known(b, a), linesFrom(20, 3))
   })
 
   it('records get their texts back when it returns', () => {
