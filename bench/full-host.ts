@@ -12,6 +12,7 @@ import { wellOff } from './crowd-stage.ts'
 
 const options = ['--dns', '--dns-resolver', 'none', '--isolate', 'projects']
 const pools = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10::/40']
+const listBackends = ['list', 'map', 'inet', 'starling-services', 'backends4_0']
 const few = 20
 /** Long enough for both agents to finish, and for the sender to store its lists. */
 const quietMs = 1_200
@@ -56,8 +57,8 @@ async function measure({ hosts }: Cluster, plan: Plan): Promise<Figure[]> {
       await Promise.all(Array.from({ length }, () => containers.start()))
     }
     await until('the other host knows all', async () => {
-      const { services } = await receiver.ask('Services')
-      return services.filter(({ containers }) => containers.length > 0).length === count
+      const map = await runIn(receiver.namespace, 'nft', ...listBackends).catch(() => '')
+      return map.match(/\d : \d/g)?.length === count
     })
     const all: Costs[] = []
     // The first rounds let the compiler warm up.
