@@ -86,8 +86,10 @@ export class Unleased {
     this.#open.splice(0, askedMax)
     if (this.#stage === 'searching') this.#found.push(...answering)
     this.#strangers = silentPorts.filter((port) => this.#strangers?.includes(port) ?? true)
+    // Each question is a broadcast to all containers, so none is sent in vain.
+    if (this.#stage === 'comparing' && this.#strangers.length === 0) return this.#finish()
     if (this.#open.length > 0) return
-    if (this.#stage === 'searching' || this.#strangers.length === 0) return this.#finish()
+    if (this.#stage === 'searching') return this.#finish()
     this.#stage = 'searching'
     this.#open = this.subnets.flatMap((subnet) => this.#unknownIn(subnet))
     this.#report()

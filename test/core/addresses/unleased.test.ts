@@ -46,6 +46,15 @@ describe('the search for containers without a lease', () => {
     assert.equal(desk.ipam.view().subnets[0]?.free, 0n)
   })
 
+  it('stops asking a full subnet once every port has answered', () => {
+    desk = new Desk(['172.16.8.0/22'])
+    unleased = new Unleased(desk.context, desk.ipam)
+    for (let count = 0; count < 500; count += 1) desk.get(`c${count}`)
+    unleased.start([prefixOf('172.16.8.0/22')])
+    unleased.scanned({ answering: asked(), silentPorts: [] })
+    assert.deepEqual([asked(), unleased.subnets], [[], []])
+  })
+
   it('grants an address to its container when that asks for it', () => {
     scan('172.16.8.0/29', '172.16.8.4')
     assert.equal(desk.get('a', { addresses: ['172.16.8.4'] }), '172.16.8.4')
