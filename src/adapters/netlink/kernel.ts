@@ -165,7 +165,8 @@ export class NetlinkKernel implements Kernel {
   }
 
   checkForwarding: Kernel['checkForwarding'] = (families, links) => {
-    const uplinks = async () => uplinkNames(await this.#reader.links(), this.#located)
+    const uplinks = async () =>
+      uplinkNames(this.#links.all ?? (await this.#reader.links()), this.#located)
     return checkForwarding({ families, links, uplinks })
   }
 

@@ -19,8 +19,11 @@ import { routeText } from './route-text.ts'
 
 export class Host {
   readonly #links = new Map<number, Link>()
+  readonly #byName = new Map<string, Link>()
   /** By address, then by interface, since several interfaces may have the same address. */
   readonly #addresses = new PrefixTrie<Map<number, HostAddress>>()
+  /** By interface, then by address. */
+  readonly #byLink = new Map<number, Map<string, HostAddress>>()
   /** Cached, because each route is checked against it. Undefined after a change. */
   #listed: readonly HostAddress[] | undefined
   #routable: readonly HostAddress[] | undefined
@@ -34,8 +37,7 @@ export class Host {
   }
 
   linkNamed(name: string): Link | undefined {
-    for (const link of this.#links.values()) if (link.name === name) return link
-    return undefined
+    return this.#byName.get(name)
   }
 
   /** Returns the notifications that would lead to the links and addresses of the dump. */
@@ -68,14 +70,17 @@ export class Host {
     const isRenamed = this.#links.get(link.ifindex)?.name !== link.name
     if (isRenamed && (isTunnelDevice(link.name) || isTunnelDevice(this.nameOf(link.ifindex))))
       this.#routable = undefined
+    this.#forgetName(link.ifindex)
     this.#links.set(link.ifindex, link)
+    this.#byName.set(link.name, link)
     this.#listed = undefined
   }
 
   dropLink(ifindex: number): void {
+    this.#forgetName(ifindex)
     this.#links.delete(ifindex)
     this.#listed = undefined
-    for (const held of this.addresses()) if (held.ifindex === ifindex) this.dropAddress(held)
+    for (const held of [...(this.#byLink.get(ifindex)?.values() ?? [])]) this.dropAddress(held)
   }
 
   putAddress(held: HostAddress): void {
@@ -83,6 +88,8 @@ export class Host {
     const holders = this.#addresses.get(key) ?? new Map<number, HostAddress>()
     holders.set(held.ifindex, held)
     this.#addresses.set(key, holders)
+    const ofLink = this.#byLink.get(held.ifindex) ?? new Map<string, HostAddress>()
+    this.#byLink.set(held.ifindex, ofLink.set(held.address.text, held))
     if (isRoutable(held)) this.#routable = undefined
     this.#listed = undefined
   }
@@ -94,6 +101,9 @@ export class Host {
     const holders = this.#addresses.get(key)
     holders?.delete(ifindex)
     if (holders?.size === 0) this.#addresses.delete(key)
+    const ofLink = this.#byLink.get(ifindex)
+    ofLink?.delete(address.text)
+    if (ofLink?.size === 0) this.#byLink.delete(ifindex)
     this.#listed = undefined
   }
 
@@ -120,6 +130,12 @@ export class Host {
   }
 
   nameOf = (ifindex: number): string => this.#links.get(ifindex)?.name ?? `if${ifindex}`
+
+  /** Another link may already have taken the name. */
+  #forgetName(ifindex: number): void {
+    const name = this.nameOf(ifindex)
+    if (this.#byName.get(name)?.ifindex === ifindex) this.#byName.delete(name)
+  }
 }
 
 const isRoutable = ({ address }: HostAddress): boolean =>
