@@ -1,6 +1,7 @@
 /** Writes the commands that give an nftables table its contents. `table` is always its family and name. */
 
 import type { TableObjects } from '../../core/kernel/tables/table.ts'
+import { difference } from '../../core/step/difference.ts'
 import { isEqual } from '../../core/step/equal.ts'
 
 type TableSet = TableObjects['sets'][number]
@@ -112,18 +113,9 @@ function declaration(table: string, { sets, chains }: TableObjects): string {
   ].join('\n')
 }
 
-/** Often one element in 100,000 changes, so what both lists begin and end with is not compared again. */
 function changedElements(table: string, before: readonly string[], set: TableSet): string[] {
-  const after = set.elements
-  if (before === after) return []
-  const shared = Math.min(before.length, after.length)
-  let head = 0
-  while (head < shared && before[head] === after[head]) head += 1
-  let tail = 0
-  while (tail < shared - head && before.at(-1 - tail) === after.at(-1 - tail)) tail += 1
-  const old = new Set(before.slice(head, before.length - tail))
-  const added = after.slice(head, after.length - tail).filter((element) => !old.delete(element))
-  const gone = [...old].map((each) => each.split(' : ')[0])
+  const { added, removed } = difference(before, set.elements)
+  const gone = removed.map((each) => each.split(' : ')[0])
   const name = `${table} ${set.name}`
   // For `add element`, nft 1.0.6 reads all interval sets of the host, which takes a second for 100,000 prefixes.
   const adding =

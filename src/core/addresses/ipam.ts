@@ -213,8 +213,8 @@ export class Ipam {
     return this.#book.at(address)
   }
 
-  /** Ascending. A container stays the same object until one of its leases changes. */
-  get containers(): ContainerLeases[] {
+  /** Ascending. The list and each container stay the same objects until a lease in them changes. */
+  get containers(): readonly ContainerLeases[] {
     return this.#book.containers()
   }
 

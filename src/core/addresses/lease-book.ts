@@ -20,6 +20,7 @@ export class LeaseBook {
   readonly #sorted: Lease[] = []
   readonly #byContainer = new Map<string, ContainerLeases>()
   readonly #containers: ContainerLeases[] = []
+  #listed: readonly ContainerLeases[] | undefined
   /** The last address of each name, by family and name. */
   readonly #byName = new Map<string, Address>()
   /** The key in `#byName` by address, so that both are forgotten together. */
@@ -36,9 +37,10 @@ export class LeaseBook {
     return [...this.#sorted]
   }
 
-  /** Ascending by their first addresses. A container stays the same object until one of its leases changes. */
-  containers(): ContainerLeases[] {
-    return [...this.#containers]
+  /** Ascending by their first addresses. The list and each container stay the same objects until a lease in them changes. */
+  containers(): readonly ContainerLeases[] {
+    this.#listed ??= [...this.#containers]
+    return this.#listed
   }
 
   /**
@@ -177,6 +179,7 @@ export class LeaseBook {
   }
 
   #regroup(lease: Lease, change: (leases: readonly Lease[]) => Lease[]): void {
+    this.#listed = undefined
     const key = containerKey(lease)
     const before = this.#byContainer.get(key)
     const placeFor = (first: Lease) => placeOf(first, this.#containers, ([each]) => each)

@@ -1,6 +1,7 @@
 /** One list of this node: the lines that a feature has set, and the version of them that the record names. */
 
 import type { ExtensionValue, ListHead } from '../records/record.ts'
+import { difference } from '../step/difference.ts'
 import type { Millis } from '../step/rng.ts'
 import { type ListKind, type ListText, withoutChange } from './list-kind.ts'
 import type { Urgency } from './pacing.ts'
@@ -146,18 +147,6 @@ export class OwnList {
   get items(): number {
     return this.#lines.length
   }
-}
-
-/** Only the lines between the common beginning and the common end are looked at. */
-function difference(before: readonly string[], after: readonly string[]): LineChange {
-  const shared = Math.min(before.length, after.length)
-  let head = 0
-  while (head < shared && before[head] === after[head]) head += 1
-  let tail = 0
-  while (tail < shared - head && before.at(-1 - tail) === after.at(-1 - tail)) tail += 1
-  const old = new Set(before.slice(head, before.length - tail))
-  const added = after.slice(head, after.length - tail).filter((line) => !old.delete(line))
-  return { added, removed: [...old] }
 }
 
 function countChange(before: PagedList, after: PagedList): number {

@@ -9,11 +9,12 @@ import type { Lease } from '../../core/addresses/lease.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import { holds, type Prefix } from '../../core/ip/prefix.ts'
 import { isNameable } from '../../core/kernel/tables/table.ts'
+import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { LinkFacts } from '../../ports/links.ts'
 import { sharedRun } from '../../ports/shared-run.ts'
 import { reasonOf } from '../../ports/thrown.ts'
-import type { Links } from './core/ports.ts'
+import type { Links, SeenPort } from './core/ports.ts'
 
 const pauseMs = { min: 10, max: 10_000 }
 /** Docker has usually made a container's port by then. */
@@ -62,6 +63,9 @@ export function followLinks(context: DaemonContext): { read(): void; close(): Pr
   }
 }
 
+/** The core looks only at the ports that are other objects than at the last read. */
+const lastSeen = new WeakMap<LinkFacts, SeenPort>()
+
 interface LinkSources {
   readonly socket: RequestSocket
   readonly reader: PortReader
@@ -104,13 +108,17 @@ async function readLinks(
     ports: attached.map((link) => {
       const mac = macs.get(link.ifindex)
       const addresses = behind.get(link.ifindex)
-      return {
+      const port = {
         name: link.name,
         isVeth: link.kind === 'veth',
         siblings: siblings.get(link.peer?.namespaceId)?.map((each) => each.name) ?? [],
         ...(mac && { mac }),
         ...(addresses && { addresses }),
       }
+      const known = lastSeen.get(link)
+      if (known && isEqual(known, port)) return known
+      lastSeen.set(link, port)
+      return port
     }),
     answers:
       bridge && attached.length > 0 ? await askNeighbours(socket, bridge.ifindex, unnamed) : [],

@@ -3,6 +3,7 @@
  * those of all.
  */
 
+import { difference } from '../../step/difference.ts'
 import { isEqual } from '../../step/equal.ts'
 import { gathered, memoized } from '../../step/memoized.ts'
 import { mixedHash } from '../../text/fnv1a.ts'
@@ -28,9 +29,8 @@ export function withoutCommonParts(
   before: TableObjects,
   after: TableObjects,
 ): [before: TableObjects, after: TableObjects] {
-  const removed = new Set(before.parts)
-  const added = (after.parts ?? []).filter((part) => !removed.delete(part))
-  return [joined({ ...before, parts: [...removed] }), joined({ ...after, parts: added })]
+  const { added, removed } = difference(before.parts ?? [], after.parts ?? [])
+  return [joined({ ...before, parts: removed }), joined({ ...after, parts: added })]
 }
 
 /**

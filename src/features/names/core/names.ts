@@ -1,6 +1,6 @@
 /** Publishes the names of this host's containers, and looks up those of the cluster. */
 
-import { oldestFirst } from '../../../core/addresses/lease.ts'
+import { type ContainerLeases, oldestFirst } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
@@ -43,7 +43,7 @@ class Names implements FeaturePart, NamesView {
   /** Caches the holders by the numbers of their subnets. */
   readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
   #revision = 0
-  #leasesRevision = -1
+  #listed: readonly ContainerLeases[] | undefined
 
   constructor(context: Context, world: Base) {
     this.#context = context
@@ -83,8 +83,8 @@ class Names implements FeaturePart, NamesView {
 
   flush(): void {
     const { ipam } = this.#world
-    if (ipam.revision !== this.#leasesRevision) this.#listOwnNames()
-    this.#leasesRevision = ipam.revision
+    if (ipam.containers !== this.#listed) this.#listOwnNames()
+    this.#listed = ipam.containers
     const containers = this.#list.leftOut
     this.#context.report('names', containers > 0 && { code: 'names-left-out', containers })
   }
@@ -181,7 +181,7 @@ class Names implements FeaturePart, NamesView {
   #listOwnNames(): void {
     // A new container must never push an older one out of a list that is cut.
     const { added } = this.#list.set(
-      gathered(this.#world.ipam.containers.sort(oldestFirst), nameLines),
+      gathered(this.#world.ipam.containers.toSorted(oldestFirst), nameLines),
     )
     // Clients wait for a new name, so containers that end must not use up its turn.
     this.#list.publish(added.length > 0 ? 'start' : 'cleanup')

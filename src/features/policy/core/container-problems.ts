@@ -4,7 +4,8 @@ import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { LocalContainer } from './layout.ts'
-import { portsByName, type SeenPort } from './ports.ts'
+import type { Placement } from './placement.ts'
+import type { SeenPort } from './ports.ts'
 
 /** Docker describes a container once it has started. */
 const describedMs = 10_000
@@ -13,17 +14,22 @@ const leasedMs = 15_000
 
 export class ContainerProblems {
   readonly #context: Context
+  readonly #placement: Placement
   readonly #recheck: Timer
   /** When each port or address that has no lease was first seen without one. */
   #unleasedSince = new Map<string, Millis>()
 
   /** `recheck` leads to another `report`. */
-  constructor(context: Context, recheck: Timer) {
+  constructor(context: Context, placement: Placement, recheck: Timer) {
     this.#context = context
+    this.#placement = placement
     this.#recheck = recheck
   }
 
-  report(containers: readonly LocalContainer[], ports: readonly SeenPort[]): void {
+  /** `isKnown`: the source of the rules has been read. `isEnforced`: the kernel has rules. */
+  report({ isKnown, isEnforced }: Record<'isKnown' | 'isEnforced', boolean>): void {
+    const placement = this.#placement
+    const containers = isKnown ? [...placement.unsettled] : []
     const wrong = containers
       .filter(({ mistake }) => mistake)
       .map(
@@ -33,10 +39,9 @@ export class ContainerProblems {
     const fromImages = containers.filter(({ ignored = [] }) => ignored.length > 0)
     const labels = [...new Set(fromImages.flatMap(({ ignored = [] }) => ignored))].sort()
     const undescribed = this.#undescribed(containers)
-    const unleased = this.#unleased(containers, ports)
-    const seen = portsByName(ports)
+    const unleased = this.#unleased(isEnforced ? placement.otherPorts : [])
     const changed = containers
-      .filter(({ port }) => port && (seen.get(port.name)?.mac ?? port.mac) !== port.mac)
+      .filter((container) => isEnforced && placement.hasOtherMac(container))
       .map(({ name }) => name)
     this.#context.report(
       'policy/containers',
@@ -61,13 +66,9 @@ export class ContainerProblems {
     })
   }
 
-  #unleased(containers: readonly LocalContainer[], ports: readonly SeenPort[]): string[] {
-    const leased = new Set<string | undefined>()
-    for (const { leases } of containers) for (const { port } of leases) leased.add(port?.name)
-    const isGranted = (text: string) =>
-      containers.some(({ addresses }) => addresses.some((address) => address.text === text))
-    const others = ports.filter(({ name, isVeth }) => !isVeth || !leased.has(name))
-    const names = others.flatMap(({ name, isVeth, addresses = [] }) =>
+  #unleased(ports: readonly SeenPort[]): string[] {
+    const isGranted = (text: string) => this.#placement.containerAt(text) !== undefined
+    const names = ports.flatMap(({ name, isVeth, addresses = [] }) =>
       isVeth
         ? name
         : addresses.flatMap((text) => (isGranted(text) ? [] : `${text} behind ${name}`)),

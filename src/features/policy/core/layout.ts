@@ -3,7 +3,6 @@
 import type { BridgePort } from '../../../core/addresses/lease.ts'
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import { memoized } from '../../../core/step/memoized.ts'
 import type { NodeGateway } from './gateways.ts'
 import type { Group } from './groups.ts'
 import type { Attached, Isolation } from './isolation.ts'
@@ -56,13 +55,6 @@ export const sidesOf = ({ containers, reserved }: Layout): NodeGateway[] =>
 export interface LocalContainer extends Container {
   readonly leases: Attached
 }
-
-export const byAddress = memoized((containers: readonly LocalContainer[]) => {
-  const found = new Map<string, LocalContainer>()
-  for (const container of containers)
-    for (const { text } of container.addresses) found.set(text, container)
-  return found
-})
 
 /** `siblings`: the container's ports on other bridges. */
 export function localContainer(

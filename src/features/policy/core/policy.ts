@@ -13,16 +13,16 @@ import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import type { Timer } from '../../../core/step/timer.ts'
 import { contentsOf } from './connection-rules.ts'
 import { ContainerProblems } from './container-problems.ts'
 import { membersField } from './fields.ts'
 import { gatewaysOf, type NodeGateway } from './gateways.ts'
 import type { Groups } from './groups.ts'
-import { type Attached, admittedPorts, type Isolation, type Rule } from './isolation.ts'
-import { byAddress, type LocalContainer, localContainer } from './layout.ts'
+import { type Attached, admittedPorts, type Isolation } from './isolation.ts'
+import type { LocalContainer } from './layout.ts'
 import type { Obstacle } from './obstacles.ts'
-import { type Links, newPorts, portsByName } from './ports.ts'
+import { Placement } from './placement.ts'
+import { type Links, newPorts } from './ports.ts'
 import { Reuse } from './reuse.ts'
 import { type PolicyState, policyTable } from './table.ts'
 
@@ -77,12 +77,11 @@ export interface PolicyView {
   /** Why this host cannot isolate. */
   readonly obstacle: { readonly why: Obstacle; readonly error: string } | undefined
   readonly gateways: readonly NodeGateway[]
+  containerAt(address: string): LocalContainer | undefined
 }
 
 /** The changes that come meanwhile go into one transaction. */
 const spacingMs = 20
-
-const hasBlocks = memoized(({ peers }: Rule) => peers.some(({ kind }) => kind === 'blocks'))
 
 const hasSideAddresses = memoized((containers: readonly LocalContainer[]) =>
   containers.some(({ side }) => side.addresses.length > 0),
@@ -91,26 +90,22 @@ const hasSideAddresses = memoized((containers: readonly LocalContainer[]) =>
 export class Policy implements FeaturePart, PolicyView {
   readonly view: FeaturePart['view']
   readonly source: Source
-  containers: readonly LocalContainer[] = []
   written: readonly LocalContainer[] | undefined
   readonly #context: Context
   readonly #base: Base
-  readonly #timer: Timer
+  readonly #placement: Placement
   readonly #problems: ContainerProblems
   readonly #reuse: Reuse
   readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
-  readonly #placed = new WeakMap<Isolation, LocalContainer>()
   #links: Links | undefined
   #gateways = { all: [] as readonly NodeGateway[], isStale: true }
-  /** A container admits callers by their addresses. */
-  #hasBlocks = false
   #readError = ''
   /** True if the bridge may lack its flags, and nobody has been asked to set them. */
   #needsFlags = true
   #failure: PolicyView['obstacle']
   #conntrackLack = ''
-  /** The revision of the leases that `containers` follows from. Undefined if it is outdated for another reason. */
-  #leasesRevision: number | undefined
+  /** The leases that `containers` follows from. Undefined if it is outdated for another reason. */
+  #classified: readonly Attached[] | undefined
   #state: { readonly value: PolicyState; readonly inputs: readonly unknown[] } | undefined
 
   constructor(context: Context, base: Base, source: Source) {
@@ -121,7 +116,7 @@ export class Policy implements FeaturePart, PolicyView {
       isolate: source.mode,
       unready,
       admittedPorts: (connection) => {
-        const server = byAddress(this.containers).get(connection.server.text)
+        const server = this.containerAt(connection.server.text)
         source.fill()
         if (server && this.isStaged) return 'all'
         return server ? admittedPorts(server.ingress, connection) : []
@@ -130,9 +125,10 @@ export class Policy implements FeaturePart, PolicyView {
     this.#context = context
     this.#base = base
     this.source = source
-    this.#timer = context.timer('policy', () => this.#reclassify())
-    this.#problems = new ContainerProblems(context, this.#timer)
+    const recheck = context.timer('policy', () => this.#reclassify())
     this.#reuse = new Reuse(context, base, (lease) => source.identityOf(lease))
+    this.#placement = new Placement(this.#reuse, recheck)
+    this.#problems = new ContainerProblems(context, this.#placement, recheck)
     const resource = tableResource(context, policyTable, () => this.#desired())
     base.kernel.keepTable({
       ...resource,
@@ -150,6 +146,10 @@ export class Policy implements FeaturePart, PolicyView {
       canFollow: (record) => base.lists.has(record, membersField),
       takeEffect: () => this.#reclassify(),
     })
+  }
+
+  get containers(): readonly LocalContainer[] {
+    return this.#placement.containers
   }
 
   get isStaged(): boolean {
@@ -178,6 +178,10 @@ export class Policy implements FeaturePart, PolicyView {
     return this.#gateways.all
   }
 
+  containerAt(address: string): LocalContainer | undefined {
+    return this.#placement.containerAt(address)
+  }
+
   handle(event: FeatureEvent): void {
     if (event.type === 'links-read') this.#linksRead(event.links)
     if (event.type === 'links-unreadable') this.#readError = event.error
@@ -200,54 +204,35 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   flush(): void {
-    if (this.#base.ipam.revision !== this.#leasesRevision) this.#classify()
+    if (this.#base.ipam.containers !== this.#classified) this.#classify()
     this.#context.report('policy/source', ...this.source.problems())
   }
 
   #classify(): void {
     const { ipam } = this.#base
-    const found = this.#links ? newPorts(ipam.view().leases(), this.#links) : []
-    for (const [{ attachment, address }, port] of found)
-      ipam.describe(attachment, address, { port })
-    this.#leasesRevision = ipam.revision
+    const placement = this.#placement
+    if (this.#links && placement.mayLackPorts(ipam.containers))
+      for (const [{ attachment, address }, port] of newPorts(ipam.view().leases(), this.#links))
+        ipam.describe(attachment, address, { port })
     const attached = ipam.containers
-    const isolations = this.source.classify(attached)
-    this.#hasBlocks = isolations.some(({ ingress }) => ingress.rules?.some(hasBlocks))
-    this.#place(isolations.map((isolation, at) => [attached[at] as Attached, isolation]))
-    const ports = (this.written && this.#links?.ports) ?? []
-    this.#problems.report(this.source.isKnown ? this.containers : [], ports)
+    this.#classified = attached
+    placement.update(attached, this.source.classify(attached))
+    this.#problems.report({ isKnown: this.source.isKnown, isEnforced: this.written !== undefined })
     this.#context.wake('host')
   }
 
   #reclassify(): void {
-    this.#leasesRevision = undefined
+    this.#classified = undefined
     this.#context.wake('leases')
   }
 
   #linksRead(links: Links): void {
-    this.#needsFlags ||= links.bridge === 'unfiltered' && links.hasNetfilter
-    if (!isEqual(links, this.#links)) this.#reclassify()
-    this.#links = links
     this.#readError = ''
-  }
-
-  #place(all: readonly (readonly [Attached, Isolation])[]): void {
-    this.#reuse.update(all)
-    const seen = portsByName(this.#links?.ports ?? [])
-    this.containers = all.map(([leases, isolation]) => {
-      const waitsUntil = this.#reuse.waitsUntil(leases, isolation)
-      if (waitsUntil !== undefined) this.#timer.dueBy(waitsUntil)
-      const isHeld = waitsUntil !== undefined
-      const port = leases.find((each) => each.port && seen.has(each.port.name))?.port
-      const siblings = seen.get(port?.name ?? '')?.siblings ?? []
-      // The rules of a container are derived again only if it is another object.
-      const known = this.#placed.get(isolation)
-      const isSame = known?.leases === leases && known.port === port && known.isHeld === isHeld
-      if (isSame && isEqual(known.side.ports, siblings)) return known
-      const container = localContainer(leases, isolation, { port, siblings, isHeld })
-      this.#placed.set(isolation, container)
-      return container
-    })
+    this.#needsFlags ||= links.bridge === 'unfiltered' && links.hasNetfilter
+    if (isEqual(links, this.#links)) return
+    this.#reclassify()
+    this.#links = links
+    this.#placement.portsRead(links.ports)
   }
 
   #desired(): PolicyState | undefined | 'undecided' {
@@ -268,15 +253,20 @@ export class Policy implements FeaturePart, PolicyView {
     // A claim is in the record before it serves addresses, also after a restart.
     const subnets = recordIn(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
     const claimed = subnets.map(({ text }) => text).join()
-    const gateways = this.#hasBlocks ? this.gateways : undefined
+    const gateways = this.#placement.hasBlocks ? this.gateways : undefined
     const { wanted, host } = this.#base.kernel.router
     const { bridge, pools } = this.#context.config
     const hostAddresses = (source.mode === 'projects' ? host.routableAddresses() : [])
       .map(({ address }) => address)
       .filter((address) => pools.some(({ prefix }) => holds(prefix, address)))
+    const trusted = this.#placement.otherPorts.flatMap(({ name, isVeth }) => (isVeth ? [] : name))
     const inputs = [
       ...[containers, source.groups.revision, uplink, reachable, claimed, gateways],
-      ...[hasSides && wanted.reserved, hostAddresses.map(({ text }) => text).join()],
+      ...[
+        hasSides && wanted.reserved,
+        hostAddresses.map(({ text }) => text).join(),
+        trusted.join(),
+      ],
     ]
     if (this.#state?.inputs.every((each, at) => each === inputs[at])) return this.#state.value
     const contents = contentsOf({
@@ -284,7 +274,7 @@ export class Policy implements FeaturePart, PolicyView {
       mode: source.mode,
       gateways: gateways ?? [],
       pools: pools.map(({ prefix }) => prefix),
-      trusted: links.ports.filter(({ isVeth }) => !isVeth).map(({ name }) => name),
+      trusted,
       remote: hasSides ? this.#remoteSubnets() : [],
       reserved: hasSides ? wanted.reserved : [],
     })
@@ -330,7 +320,7 @@ export class Policy implements FeaturePart, PolicyView {
     const isDescribed = this.containers.every(
       ({ identity, port }) => identity !== undefined || !port,
     )
-    const isRead = this.#links !== undefined && this.#leasesRevision !== undefined
+    const isRead = this.#links !== undefined && this.#classified !== undefined
     return isRead && isDescribed && !this.obstacle && !this.#base.ipam.isUnreadable
   }
 

@@ -1,7 +1,6 @@
 /** Finds the port of the bridge that each lease belongs to. A port never changes to another container. */
 
 import { type BridgePort, containerKey, type Lease } from '../../../core/addresses/lease.ts'
-import { memoized } from '../../../core/step/memoized.ts'
 
 export interface Links {
   readonly bridge: 'absent' | 'unfiltered' | 'filtered'
@@ -24,15 +23,11 @@ export interface SeenPort {
   readonly siblings: readonly string[]
 }
 
-export const portsByName = memoized(
-  (ports: readonly SeenPort[]) => new Map(ports.map((port) => [port.name, port])),
-)
-
 export function newPorts(
   leases: readonly Lease[],
   { ports, answers }: Links,
 ): (readonly [Lease, BridgePort])[] {
-  const present = portsByName(ports)
+  const present = new Set(ports.map(({ name }) => name))
   const isBound = ({ port }: Lease): boolean => port !== undefined && present.has(port.name)
   const bound = leases.filter(isBound)
   if (bound.length === leases.length) return []

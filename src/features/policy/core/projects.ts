@@ -9,6 +9,7 @@ import type { Problem } from '../../../core/note.ts'
 import { type NodeId, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
+import { difference } from '../../../core/step/difference.ts'
 import { gathered } from '../../../core/step/memoized.ts'
 import { EarlierHosts } from './earlier-hosts.ts'
 import { membersField } from './fields.ts'
@@ -46,6 +47,7 @@ class Projects implements Source {
   readonly #list: OwnList
   /** The results of the last classification. A container is classified again only if its leases have changed. */
   readonly #classified = new Map<Attached, Classified>()
+  #containers: readonly Attached[] | undefined
   #areEarlierHostsChanged = false
   /** The names of the nodes that do not isolate projects. */
   readonly #differing = new Map<NodeId, string>()
@@ -93,12 +95,13 @@ class Projects implements Source {
   }
 
   classify(containers: readonly Attached[]): Isolation[] {
-    this.#listMembers(containers)
-    const present = new Set(this.#areEarlierHostsChanged ? [] : containers)
+    if (containers !== this.#containers) this.#listMembers(containers)
+    const before = this.#containers ?? []
+    const outdated = this.#areEarlierHostsChanged ? before : difference(before, containers).removed
+    const ended = outdated.flatMap((leases) => this.#classified.get(leases)?.uses ?? [])
+    for (const leases of outdated) this.#classified.delete(leases)
+    this.#containers = containers
     this.#areEarlierHostsChanged = false
-    const ended: GroupUse[] = []
-    for (const [leases, { uses }] of this.#classified)
-      if (!present.has(leases) && this.#classified.delete(leases)) ended.push(...uses)
     const isolations = containers.map(
       (leases) => (this.#classified.get(leases) ?? this.#classifyOne(leases)).isolation,
     )

@@ -5,14 +5,14 @@ import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { fullMeshMax } from '../../../core/records/peers.ts'
 import type { Context } from '../../../core/step/context.ts'
+import type { Difference } from '../../../core/step/difference.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Attached, Isolation } from './isolation.ts'
+import type { LocalContainer } from './layout.ts'
 
 interface Holder {
-  lease: Lease
-  identity: Isolation['identity']
-  /** Identifies the last update that had the lease. */
-  seenIn?: object
+  readonly lease: Lease
+  readonly identity: Isolation['identity']
 }
 
 /** How long other hosts may need to learn that an address was released. */
@@ -27,6 +27,8 @@ export class Reuse {
   readonly #identityOf: (lease: Lease) => Isolation['identity']
   /** By address. Only the last run's holders are stored, and not those of reserved addresses. */
   readonly #holders: Map<string, Holder>
+  /** The addresses of the last run's holders, until the first update. */
+  readonly #restored: string[]
   readonly #released = new Map<string, Holder & { readonly releasedAtMs: number }>()
   #inSyncAt: Millis | undefined
   /** The last run went on at least until then, by the wall clock. */
@@ -41,6 +43,7 @@ export class Reuse {
     this.#holders = new Map(
       leases.map((lease) => [lease.address.text, { lease, identity: identityOf(lease) }]),
     )
+    this.#restored = [...this.#holders.keys()]
     base.ipam.formerOf = (address, rest) => this.#formerOf(address, rest)
   }
 
@@ -49,29 +52,31 @@ export class Reuse {
     if (this.#context.isInSync) this.#inSyncAt ??= this.#context.now
   }
 
-  /** Called with all containers. */
-  update(containers: readonly (readonly [Attached, Isolation])[]): void {
+  /** A container that has changed is among both the removed and the added ones. */
+  update({ added, removed }: Difference<LocalContainer>): void {
     const { wallMs } = this.#context
-    const update = {}
-    for (const [leases, { identity }] of containers) {
+    const ended = new Set([
+      ...this.#restored.splice(0),
+      ...removed.flatMap(({ addresses }) => addresses.map(({ text }) => text)),
+    ])
+    for (const { leases, identity } of added) {
       for (const lease of leases) {
         const { text } = lease.address
         const holder = this.#holders.get(text)
-        if (holder?.lease.sinceMs === lease.sinceMs) {
-          holder.lease = lease
-          // A Pod may vanish from the API server before its address is released.
-          holder.identity = identity ?? holder.identity
-          holder.seenIn = update
-          continue
-        }
-        if (holder) this.#released.set(text, { ...holder, releasedAtMs: wallMs })
-        this.#holders.set(text, { lease, identity, seenIn: update })
+        const isSame = holder?.lease.sinceMs === lease.sinceMs
+        if (holder && !isSame) this.#released.set(text, { ...holder, releasedAtMs: wallMs })
+        // A Pod may vanish from the API server before its address is released.
+        this.#holders.set(text, {
+          lease,
+          identity: isSame ? (identity ?? holder.identity) : identity,
+        })
+        ended.delete(text)
       }
     }
-    for (const [address, holder] of this.#holders) {
-      if (holder.seenIn === update) continue
+    for (const address of ended) {
+      const holder = this.#holders.get(address)
       this.#holders.delete(address)
-      this.#released.set(address, { ...holder, releasedAtMs: wallMs })
+      if (holder) this.#released.set(address, { ...holder, releasedAtMs: wallMs })
     }
     for (const [address, { releasedAtMs }] of this.#released)
       if (this.#hasSpread(releasedAtMs)) this.#released.delete(address)

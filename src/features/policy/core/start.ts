@@ -1,7 +1,8 @@
 /** Decides whether a container with new leases may start. */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
-import { byAddress, type LocalContainer } from './layout.ts'
+import { difference } from '../../../core/step/difference.ts'
+import type { LocalContainer } from './layout.ts'
 import { obstacleText } from './obstacles.ts'
 import type { PolicyView } from './policy.ts'
 
@@ -16,13 +17,15 @@ export interface Start {
 export function judgeStart(policy: PolicyView, lease: Lease, conntrackError: string): Start {
   const { containers, written, obstacle, source } = policy
   if (policy.isStaged) return { isFinal: true, refusal: '' }
-  const among = (all: readonly LocalContainer[]): LocalContainer | undefined => {
-    const found = byAddress(all).get(lease.address.text)
-    const own = found?.leases.find(({ address }) => address.text === lease.address.text)
-    return own?.sinceMs === lease.sinceMs ? found : undefined
-  }
-  const wanted = among(containers)
-  const inKernel = written && among(written)
+  const hasLease = ({ leases }: LocalContainer): boolean =>
+    leases.some(
+      ({ address, sinceMs }) => address.text === lease.address.text && sinceMs === lease.sinceMs,
+    )
+  const atAddress = policy.containerAt(lease.address.text)
+  const wanted = atAddress && hasLease(atAddress) ? atAddress : undefined
+  const unwritten = difference(written ?? [], containers)
+  const inKernel =
+    wanted && !unwritten.added.includes(wanted) ? wanted : unwritten.removed.find(hasLease)
   const isOpen = wanted !== undefined && !wanted.ingress.rules && !wanted.egress.rules
   if (obstacle && !isOpen) {
     const cause = obstacleText(obstacle.why, obstacle.error)

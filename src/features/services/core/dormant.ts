@@ -1,5 +1,6 @@
 /** Stands in for the feature's part until a service exists, so that a cluster without any loads nothing more. */
 
+import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, CreatePart, FeaturePart } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
@@ -7,6 +8,7 @@ import { headOf } from '../../../core/lists/replicas.ts'
 import { extensionOf, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
+import { difference } from '../../../core/step/difference.ts'
 import { mayServe } from '../../offers.ts'
 import { servicesKind } from './list.ts'
 import { lanTable, servicesTable } from './table.ts'
@@ -32,7 +34,7 @@ class Dormant implements FeaturePart {
   readonly #base: Base
   #part: FeaturePart | undefined
   #isNeeded = false
-  #leasesRevision = -1
+  #checked: readonly ContainerLeases[] = []
 
   constructor(context: Context, base: Base) {
     this.#context = context
@@ -90,9 +92,9 @@ class Dormant implements FeaturePart {
   flush(): void {
     const { ipam } = this.#base
     this.#part?.flush()
-    if (this.#isNeeded || ipam.revision === this.#leasesRevision) return
-    this.#leasesRevision = ipam.revision
-    const leases = ipam.view().leases()
+    if (this.#isNeeded) return
+    const leases = difference(this.#checked, ipam.containers).added.flat()
+    this.#checked = ipam.containers
     if (leases.some(({ workload }) => mayServe(workload))) this.#need()
   }
 

@@ -9,7 +9,7 @@ import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { gathered } from '../../../core/step/memoized.ts'
-import type { Directory, Service } from './directory.ts'
+import type { Directory } from './directory.ts'
 import { type OwnContainer, readyAddresses } from './own-containers.ts'
 
 export interface LocalCall {
@@ -21,17 +21,12 @@ export interface LocalCall {
   readonly targets: readonly Address[]
 }
 
-interface Known {
-  readonly service: Service | undefined
-  readonly containers: readonly OwnContainer[]
-  readonly calls: readonly LocalCall[]
-}
-
 export class LocalCalls {
+  /** Stays the same list while no call changes. */
+  all: readonly LocalCall[] = []
   readonly #base: Base
   readonly #directory: Directory
-  /** By the first container of each service. */
-  #known = new WeakMap<OwnContainer, Known>()
+  readonly #byService = new Map<string, readonly LocalCall[]>()
   #hostText = ''
 
   constructor(base: Base, directory: Directory) {
@@ -39,29 +34,28 @@ export class LocalCalls {
     this.#directory = directory
   }
 
-  /** Called when containers may admit other callers although they have not changed. */
-  forget(): void {
-    this.#known = new WeakMap()
-  }
-
-  of(byService: ReadonlyMap<string, readonly OwnContainer[]>): LocalCall[] {
+  /** `reviewed`: the services whose addresses or containers may have changed, or may admit other callers. */
+  update(
+    containersOf: ReadonlyMap<string, readonly OwnContainer[]>,
+    reviewed: readonly string[],
+  ): void {
     const { offered, kernel, own } = this.#base
-    if (!offered.admittedPorts) return []
+    if (!offered.admittedPorts) return
     const hostText = [...kernel.subnets, ...own.underlay.nextHops].map(({ text }) => text).join()
-    if (hostText !== this.#hostText) this.forget()
+    const names = hostText === this.#hostText ? reviewed : [...reviewed, ...containersOf.keys()]
     this.#hostText = hostText
-    return gathered(byService, ([name, containers]) => {
-      const [first] = containers
-      const service = this.#directory.get(name)
-      const known = first && this.#known.get(first)
-      if (known && known.service === service && isEqual(known.containers, containers))
-        return known.calls
-      const calls = (service?.claims ?? []).flatMap(({ address }) =>
+    let isChanged = false
+    for (const name of names) {
+      const containers = containersOf.get(name) ?? []
+      const calls = (this.#directory.get(name)?.claims ?? []).flatMap(({ address }) =>
         this.#callsTo(address, readyAddresses(containers, address.family)),
       )
-      if (first) this.#known.set(first, { service, containers, calls })
-      return calls
-    })
+      if (isEqual(calls, this.#byService.get(name) ?? [])) continue
+      isChanged = true
+      if (calls.length > 0) this.#byService.set(name, calls)
+      else this.#byService.delete(name)
+    }
+    if (isChanged) this.all = gathered(this.#byService.values(), (calls) => calls)
   }
 
   #callsTo(address: Address, targets: readonly Address[]): LocalCall[] {

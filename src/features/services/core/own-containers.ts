@@ -56,6 +56,7 @@ export interface Evaluation {
 export class OwnContainers {
   readonly #settings: ContainerSettings
   readonly #evaluated = memoized((leases: ContainerLeases) => evaluated(leases, this.#settings))
+  #last: { all: readonly ContainerLeases[]; findings: Findings; result: Evaluation } | undefined
 
   constructor(settings: ContainerSettings) {
     this.#settings = settings
@@ -63,6 +64,7 @@ export class OwnContainers {
 
   /** Readiness is evaluated again only for a new object `findings`. */
   evaluate(all: readonly ContainerLeases[], findings: Findings): Evaluation {
+    if (this.#last?.all === all && this.#last.findings === findings) return this.#last.result
     const containers: OwnContainer[] = []
     const problems: Problem[] = []
     const sides: Side[] = []
@@ -82,7 +84,8 @@ export class OwnContainers {
       if (known.problem) problems.push(known.problem)
       for (const side of known.sides) sides.push(side)
     }
-    return { containers, problems, sides }
+    this.#last = { all, findings, result: { containers, problems, sides } }
+    return this.#last.result
   }
 }
 

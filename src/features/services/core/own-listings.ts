@@ -7,6 +7,7 @@ import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { OwnList } from '../../../core/lists/own-list.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { Context } from '../../../core/step/context.ts'
+import { difference } from '../../../core/step/difference.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { gathered } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
@@ -31,13 +32,20 @@ export interface ListingWorld {
   inUse(): Prefix[]
 }
 
+type LanWordsOf = (service: string) => Pick<Listing, 'lan' | 'requests'>
+
 export class OwnListings {
+  /** This host's containers, oldest first. */
+  readonly byService = new Map<string, readonly OwnContainer[]>()
   readonly #context: Context
   readonly #world: ListingWorld
   readonly #listings: Map<string, Listing>
-  /** The services that must be reviewed although their containers are the same. */
+  /** The services that the next update must review. */
   readonly #stale = new Set<string>()
+  /** The services that every update reviews, because their listings follow the LAN. */
+  readonly #onLan = new Set<string>()
   readonly #problems = new Map<string, readonly Problem[]>()
+  #containers: readonly OwnContainer[] = []
   #isChanged = false
   /** The most services that have lately had containers at the same time. */
   #peak: { readonly services: number; readonly at: Millis }
@@ -49,6 +57,7 @@ export class OwnListings {
     this.#listings = new Map(stored.map((listing) => [listing.service, listing]))
     const served = stored.filter(({ containers }) => containers.length > 0).length
     this.#peak = { services: Math.max(served, stored.length - rememberedMax), at: context.now }
+    this.touchAll()
   }
 
   has(service: string): boolean {
@@ -80,22 +89,17 @@ export class OwnListings {
 
   /** Reviews the services whose containers have changed, and those that were touched. */
   update(
-    byService: ReadonlyMap<string, readonly OwnContainer[]>,
-    lanOf: (service: string) => Pick<Listing, 'lan' | 'requests'>,
-  ): Problem[] {
-    for (const [service, own] of byService) {
-      const old = this.#listings.get(service) ?? emptyListing(service)
-      const isOnLan = old.requests.length > 0 || own.some(({ labels }) => labels.lan.length > 0)
-      const isSame =
-        own.length === old.containers.length && own.every((each, at) => each === old.containers[at])
-      if (isOnLan || !isSame) this.#set({ ...old, containers: own, ...lanOf(service), until: 0 })
-    }
-    for (const [service, old] of this.#listings) {
-      const isDue = old.containers.length > 0 || this.#stale.has(service)
-      if (!isDue || byService.has(service)) continue
-      const idle = this.#idle(old)
-      if (idle) this.#set(idle)
-      else this.#delete(service)
+    containers: readonly OwnContainer[],
+    lanOf: LanWordsOf,
+  ): { reviewed: string[]; refusals: Problem[] } {
+    const { byService } = this
+    this.#regroup(containers)
+    for (const service of new Set([...this.#stale, ...this.#onLan])) {
+      const own = byService.get(service)
+      const old = this.#listings.get(service)
+      this.#onLan.delete(service)
+      if (own) this.#serve(old ?? emptyListing(service), own, lanOf)
+      else if (old) this.#remember(old)
     }
     this.#forgetOldest(byService.size)
     // Whether a service has containers decides which of its claims count.
@@ -115,8 +119,39 @@ export class OwnListings {
       if (problems.length > 0) this.#problems.set(service, problems)
       else this.#problems.delete(service)
     }
+    const reviewed = [...this.#stale]
     this.#stale.clear()
-    return this.#world.base.lists.isInSync ? [...this.#problems.values()].flat() : []
+    const refusals = this.#world.base.lists.isInSync ? [...this.#problems.values()].flat() : []
+    return { reviewed, refusals }
+  }
+
+  #regroup(containers: readonly OwnContainer[]): void {
+    const { added, removed } = difference(this.#containers, containers)
+    const changed = new Set([...added, ...removed].map(({ service }) => service))
+    this.#containers = containers
+    if (changed.size === 0) return
+    const concerned = containers.filter(({ service }) => changed.has(service))
+    const byService = Map.groupBy(concerned, ({ service }) => service)
+    for (const service of changed) {
+      const own = byService.get(service)
+      if (own) this.byService.set(service, own)
+      else this.byService.delete(service)
+      this.#stale.add(service)
+    }
+  }
+
+  #serve(old: Listing, own: readonly OwnContainer[], lanOf: LanWordsOf): void {
+    const { service } = old
+    const isOnLan = old.requests.length > 0 || own.some(({ labels }) => labels.lan.length > 0)
+    if (isOnLan) this.#onLan.add(service)
+    if (isOnLan || own !== old.containers)
+      this.#set({ ...old, containers: own, ...lanOf(service), until: 0 })
+  }
+
+  #remember(old: Listing): void {
+    const idle = this.#idle(old)
+    if (idle) this.#set(idle)
+    else this.#delete(old.service)
   }
 
   #set(listing: Listing): void {

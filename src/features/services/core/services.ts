@@ -1,6 +1,6 @@
 /** Keeps this node's record and this host's rules equal to what the cluster's services need. */
 
-import type { Lease } from '../../../core/addresses/lease.ts'
+import type { ContainerLeases, Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, CreatePart, FeaturePart } from '../../../core/feature-part.ts'
 import { type Address, type Family, isAmong } from '../../../core/ip/address.ts'
@@ -23,7 +23,7 @@ import { dnsNameOf, titleOf } from './labels.ts'
 import { type AnswerCheck, type Contest, Lan, type LanEvent } from './lan/lan.ts'
 import { servicesKind } from './list.ts'
 import type { Listing } from './listing.ts'
-import { type LocalCall, LocalCalls } from './local-calls.ts'
+import { LocalCalls } from './local-calls.ts'
 import { ServiceNames } from './names.ts'
 import {
   backendsOf,
@@ -114,10 +114,13 @@ class Services implements FeaturePart, ServicesView, Work {
   #bridge: BridgeFacts
   #open: ReadonlyMap<string, boolean> = new Map()
   #containers: readonly OwnContainer[] = []
-  #localCalls: readonly LocalCall[] = []
   #sides: readonly Side[] = []
   #findings = this.#newFindings()
-  #reviewed = { at: Number.NEGATIVE_INFINITY, leases: -1, inputs: [] as readonly unknown[] }
+  #reviewed = {
+    at: Number.NEGATIVE_INFINITY,
+    leases: [] as readonly ContainerLeases[],
+    inputs: [] as readonly unknown[],
+  }
   #isStale = { own: true, nodes: true }
   #nodesDueAt: Millis = Number.POSITIVE_INFINITY
   #ownDueAt: Millis = 0
@@ -269,7 +272,7 @@ class Services implements FeaturePart, ServicesView, Work {
   }
 
   flush(): void {
-    if (this.#base.ipam.revision !== this.#reviewed.leases) this.#reviewSoon('own')
+    if (this.#base.ipam.containers !== this.#reviewed.leases) this.#reviewSoon('own')
   }
 
   #receive(node: NodeId, record: NodeRecord | undefined): void {
@@ -331,7 +334,6 @@ class Services implements FeaturePart, ServicesView, Work {
     this.#settle()
     if (now >= this.#ownDueAt || this.#haveInputsChanged) {
       this.#own.touchAll()
-      this.#calls.forget()
       this.#isStale.own = true
       this.#ownDueAt = now + reviewMs
     }
@@ -339,7 +341,7 @@ class Services implements FeaturePart, ServicesView, Work {
     if (now >= this.#expiryAt) this.revision += 1
     this.#expiryAt = this.#lan.requests.expiryAt
     this.#isStale = { own: false, nodes: false }
-    this.#reviewed = { at: now, leases: ipam.revision, inputs: this.#inputs }
+    this.#reviewed = { at: now, leases: ipam.containers, inputs: this.#inputs }
     const { subnets } = this.#backends
     const ranges = this.#ranges.covering(subnets)
     const uncovered = subnets.filter(({ family, first }) => !isIn(ranges, { family, value: first }))
@@ -352,7 +354,7 @@ class Services implements FeaturePart, ServicesView, Work {
       backends,
       lan: this.#lan.layout,
       formerlyHeld: this.#lan.formerlyHeld,
-      localCalls: this.#localCalls,
+      localCalls: this.#calls.all,
       sides: this.#sides,
       subnets: kernel.subnets,
       mac: this.#bridge.mac,
@@ -394,9 +396,8 @@ class Services implements FeaturePart, ServicesView, Work {
     // Keep the previous run's list until both the leases and the kernel have been read.
     if (this.#base.ipam.isUnreadable || !this.#context.isMet('kernel')) return
     this.#lan.review(containers)
-    const byService = Map.groupBy(containers, ({ service }) => service)
-    const refusals = this.#own.update(byService, this.#lan.wordsOf)
-    this.#localCalls = this.#calls.of(byService)
+    const { reviewed, refusals } = this.#own.update(containers, this.#lan.wordsOf)
+    this.#calls.update(this.#own.byService, reviewed)
     this.#context.report('services/containers', ...problems, ...refusals)
     // A container that stops must not wait for its turn behind those that have started.
     const isUrgent = this.#backends.removals > removals || this.#lan.isRequested

@@ -1,0 +1,31 @@
+/** Finds what has changed between two versions of a long list, without looking at the items that have kept their place. */
+
+export interface Difference<Item> {
+  readonly added: readonly Item[]
+  readonly removed: readonly Item[]
+}
+
+/** Compares by identity. Only the items between the common beginning and the common end are hashed. */
+export function difference<Item>(
+  before: readonly Item[],
+  after: readonly Item[],
+): Difference<Item> {
+  if (before === after) return { added: [], removed: [] }
+  const { head, tail } = commonEnds(before, after)
+  const old = new Set(before.slice(head, before.length - tail))
+  const added = after.slice(head, after.length - tail).filter((item) => !old.delete(item))
+  return { added, removed: [...old] }
+}
+
+/** Returns how many items both lists begin with, and how many more they end with. */
+export function commonEnds<Item>(
+  before: readonly Item[],
+  after: readonly Item[],
+): { head: number; tail: number } {
+  const shared = Math.min(before.length, after.length)
+  let head = 0
+  while (head < shared && before[head] === after[head]) head += 1
+  let tail = 0
+  while (tail < shared - head && before.at(-1 - tail) === after.at(-1 - tail)) tail += 1
+  return { head, tail }
+}

@@ -1,0 +1,153 @@
+/**
+ * Joins each container's isolation with its port on the bridge.
+ *
+ * Most containers are settled: they have their port, nothing holds them back, and there is nothing to report about them.
+ * A settled container is looked at again only if its leases, its isolation or its port change.
+ */
+
+import { commonEnds, type Difference, difference } from '../../../core/step/difference.ts'
+import { isEqual } from '../../../core/step/equal.ts'
+import { memoized } from '../../../core/step/memoized.ts'
+import type { Timer } from '../../../core/step/timer.ts'
+import type { Attached, Isolation, Rule } from './isolation.ts'
+import { type LocalContainer, localContainer } from './layout.ts'
+import type { SeenPort } from './ports.ts'
+import type { Reuse } from './reuse.ts'
+
+type Holds = Pick<Reuse, 'update' | 'waitsUntil'>
+
+export class Placement {
+  /** Stays the same list while no container changes. */
+  containers: readonly LocalContainer[] = []
+  /** In the order of `containers`. */
+  unsettled: ReadonlySet<LocalContainer> = new Set()
+  /** The ports that are not the veth of a container with a lease. */
+  otherPorts: readonly SeenPort[] = []
+  readonly #reuse: Holds
+  readonly #recheck: Pick<Timer, 'dueBy'>
+  readonly #placed = new WeakMap<Isolation, LocalContainer>()
+  readonly #byAddress = new Map<string, LocalContainer>()
+  readonly #portsByName = new Map<string, SeenPort>()
+  /** The number of leases on each port, by its name. */
+  readonly #leasesOnPort = new Map<string, number>()
+  /** The containers that admit callers by their addresses. */
+  readonly #withBlocks = new Set<LocalContainer>()
+  #attached: readonly Attached[] = []
+  #isolations: readonly Isolation[] = []
+  #ports: readonly SeenPort[] = []
+  /** True if the port of some container has changed since the last update. */
+  #isOutdated = false
+
+  /** `recheck` leads to another `update`. */
+  constructor(reuse: Holds, recheck: Pick<Timer, 'dueBy'>) {
+    this.#reuse = reuse
+    this.#recheck = recheck
+  }
+
+  get hasBlocks(): boolean {
+    return this.#withBlocks.size > 0
+  }
+
+  containerAt(address: string): LocalContainer | undefined {
+    return this.#byAddress.get(address)
+  }
+
+  /** True if the container no longer has the MAC address that its port was found by. */
+  hasOtherMac({ port }: LocalContainer): boolean {
+    return port !== undefined && (this.#portsByName.get(port.name)?.mac ?? port.mac) !== port.mac
+  }
+
+  portsRead(ports: readonly SeenPort[]): void {
+    const { added, removed } = difference(this.#ports, ports)
+    this.#ports = ports
+    for (const { name } of removed) this.#portsByName.delete(name)
+    for (const port of added) this.#portsByName.set(port.name, port)
+    this.#isOutdated ||= [...added, ...removed].some(({ name }) => this.#leasesOnPort.has(name))
+  }
+
+  /** False if all these containers are known to have their ports. */
+  mayLackPorts(attached: readonly Attached[]): boolean {
+    if (this.#isOutdated) return true
+    const { added } = difference(this.#attached, attached)
+    const unsettled = [...this.unsettled].map(({ leases }) => leases)
+    return ![...added, ...unsettled].every((leases) => this.#havePorts(leases))
+  }
+
+  /** Expects all containers, and one isolation for each. */
+  update(attached: readonly Attached[], isolations: readonly Isolation[]): void {
+    const before = this.containers
+    const ofLeases = commonEnds(this.#attached, attached)
+    const ofIsolations = commonEnds(this.#isolations, isolations)
+    const head = Math.min(ofLeases.head, ofIsolations.head)
+    const tail = Math.min(ofLeases.tail, ofIsolations.tail)
+    const unsettled = new Set<LocalContainer>()
+    const after = isolations.map((isolation, at) => {
+      const fromEnd = at - isolations.length
+      const known = at < head ? before[at] : -fromEnd <= tail ? before.at(fromEnd) : undefined
+      if (known && !this.#isOutdated && !this.unsettled.has(known)) return known
+      const container = this.#place(attached[at] as Attached, isolation)
+      if (!this.#isSettled(container)) unsettled.add(container)
+      return container
+    })
+    const change = difference(before, after)
+    if (change.added.length + change.removed.length > 0) this.containers = after
+    this.#index(change)
+    this.#reuse.update(change)
+    this.unsettled = unsettled
+    this.otherPorts = this.#ports.filter(
+      ({ name, isVeth }) => !isVeth || !this.#leasesOnPort.has(name),
+    )
+    this.#attached = attached
+    this.#isolations = isolations
+    this.#isOutdated = false
+  }
+
+  #place(leases: Attached, isolation: Isolation): LocalContainer {
+    const waitsUntil = this.#reuse.waitsUntil(leases, isolation)
+    if (waitsUntil !== undefined) this.#recheck.dueBy(waitsUntil)
+    const isHeld = waitsUntil !== undefined
+    const port = leases.find((each) => each.port && this.#portsByName.has(each.port.name))?.port
+    const siblings = this.#portsByName.get(port?.name ?? '')?.siblings ?? []
+    // The rules of a container are derived again only if it is another object.
+    const known = this.#placed.get(isolation)
+    const isSame = known?.leases === leases && known.port === port && known.isHeld === isHeld
+    if (isSame && isEqual(known.side.ports, siblings)) return known
+    const container = localContainer(leases, isolation, { port, siblings, isHeld })
+    this.#placed.set(isolation, container)
+    return container
+  }
+
+  #havePorts(leases: Attached): boolean {
+    return leases.every(({ port }) => port !== undefined && this.#portsByName.has(port.name))
+  }
+
+  #isSettled(container: LocalContainer): boolean {
+    const { leases, identity, mistake, ignored = [] } = container
+    const isReported =
+      identity === undefined || !!mistake || ignored.length > 0 || this.hasOtherMac(container)
+    return !isReported && this.#havePorts(leases) && leases.every(({ former }) => !former)
+  }
+
+  #index({ added, removed }: Difference<LocalContainer>): void {
+    for (const container of removed) {
+      for (const { text } of container.addresses) this.#byAddress.delete(text)
+      this.#countLeases(container, -1)
+      this.#withBlocks.delete(container)
+    }
+    for (const container of added) {
+      for (const { text } of container.addresses) this.#byAddress.set(text, container)
+      this.#countLeases(container, 1)
+      if (container.ingress.rules?.some(hasBlocks)) this.#withBlocks.add(container)
+    }
+  }
+
+  #countLeases({ leases }: LocalContainer, by: 1 | -1): void {
+    for (const { name } of leases.flatMap(({ port }) => port ?? [])) {
+      const count = (this.#leasesOnPort.get(name) ?? 0) + by
+      if (count > 0) this.#leasesOnPort.set(name, count)
+      else this.#leasesOnPort.delete(name)
+    }
+  }
+}
+
+const hasBlocks = memoized(({ peers }: Rule) => peers.some(({ kind }) => kind === 'blocks'))
