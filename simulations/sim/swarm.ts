@@ -52,6 +52,7 @@ export interface Sizes {
 }
 
 const answerMsMax = 10_000
+const retryMs = 1_000
 
 export class Swarm {
   readonly world: World
@@ -270,12 +271,20 @@ export class Swarm {
 
   /** Revokes a host's certificate and informs all other running hosts. */
   revoke(host: Host): void {
-    const others = this.running.filter((other) => other !== host)
-    if (!this.#operator || others.length === 0) return
+    if (!this.#operator || this.running.every((other) => other === host)) return
     this.mark(`revoke ${host.name}`)
-    const credentials = [this.#operator.revoke(host.config.self)]
-    for (const other of others) other.command({ type: 'install', credentials })
+    this.#installRevocation(this.#operator.revoke(host.config.self), host)
     this.#admissionChanged()
+  }
+
+  /** An agent answers once it has stored the revocation. Like an operator, this tries again until one has answered. */
+  #installRevocation(revocation: Uint8Array, revoked: Host): void {
+    const others = this.running.filter((other) => other !== revoked)
+    const ids = others.map((other) => other.command({ type: 'install', credentials: [revocation] }))
+    this.world.after(retryMs, () => {
+      const isStored = others.some((other, at) => other.replyTo(ids[at] ?? 0)?.ok)
+      if (!isStored) this.#installRevocation(revocation, revoked)
+    })
   }
 
   /** Signs a new certificate. `pinned`: the host's subnets. */
