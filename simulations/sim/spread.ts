@@ -4,9 +4,9 @@ import type { Lease } from '../../src/core/addresses/lease.ts'
 import { containerNaming } from '../../src/core/addresses/naming.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { AgentView } from '../../src/core/view.ts'
+import { prefixOf } from '../literal.ts'
 import { leaseRequest } from './allocations.ts'
 import type { Host } from './host.ts'
-import { wide } from './scenario.ts'
 import { Swarm, type SwarmOptions } from './swarm.ts'
 import { World } from './world.ts'
 
@@ -16,11 +16,13 @@ export interface SpreadOptions extends Pick<SwarmOptions, 'nodes' | 'parts'> {
 }
 
 const stepMs = 20
+/** 1,024 hosts would leave no room for service addresses in the default pool. */
+const pool = { prefix: prefixOf('10.64.0.0/10'), subnetLength: 22 }
 const faults = { lossRate: 0, duplicateRate: 0, latencyMs: [1, 5] } as const
 
 /** Returns a cluster that has settled, on a network without faults. */
 export function startedSwarm(options: Pick<SwarmOptions, 'nodes' | 'parts'>): Swarm {
-  const swarm = new Swarm({ ...options, world: new World(1), faults, pool: wide(), seeds: [0] })
+  const swarm = new Swarm({ ...options, world: new World(1), faults, pool, seeds: [0] })
   swarm.start(swarm.hosts, 500)
   swarm.settle('cold start')
   return swarm
