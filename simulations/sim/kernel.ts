@@ -539,9 +539,9 @@ export class FakeKernel {
 
 const linkOf = ({ kind: _, ...link }: Interface): Link => link
 
-/** True for a route to the trial address or the gateway of a subnet. */
-export const isTestRoute = ({ prefix: { first, last } }: RouteKey): boolean =>
-  first === last && first % 256n < 2n
+/** True for a route to the trial address or the gateway of a subnet. Without the subnets' size, it fits some containers too. */
+export const isTestRoute = ({ prefix: { first, last } }: RouteKey, subnetSize = 256n): boolean =>
+  first === last && first % subnetSize < 2n
 
 const sameHolding = (a: Omit<HostAddress, 'ifindex'>, b: Omit<HostAddress, 'ifindex'>): boolean =>
   a.address.text === b.address.text && a.length === b.length

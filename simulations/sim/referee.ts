@@ -2,7 +2,7 @@
 
 import type { CommandResult, Effect } from '../../src/core/effect.ts'
 import type { Address } from '../../src/core/ip/address.ts'
-import { address } from '../../src/core/ip/address.ts'
+import { address, bitsOf } from '../../src/core/ip/address.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
@@ -339,6 +339,12 @@ export class Referee implements Watcher {
   }
 
   #observe(host: Host): Observed {
+    const isOfTest = (route: KernelRoute): boolean =>
+      host.config.pools.some(
+        ({ prefix: { family }, subnetLength }) =>
+          family === route.prefix.family &&
+          isTestRoute(route, 1n << BigInt(bitsOf(family) - subnetLength)),
+      )
     return {
       name: host.name,
       id: host.config.self,
@@ -346,7 +352,7 @@ export class Referee implements Watcher {
       own: ownRecord(host),
       routes: host.kernel.routes.filter(
         (route) =>
-          !(route.owned && (isReserved(route) || (this.#swarm.isRough && isTestRoute(route)))),
+          !(route.owned && (isReserved(route) || (this.#swarm.isRough && isOfTest(route)))),
       ),
       conditionsAt: (at) => this.#swarm.hostAt(at)?.kernel.conditions,
       ...(this.#swarm.acceptsDetours && { isDetour: (route) => this.#carries(host, route) }),
