@@ -1,8 +1,6 @@
 /**
  * Simulates a rolling update on one host, and bounds how long the others go on calling each container that stops.
- * Messages take 1 to 5 ms. `HOSTS` sets the size of the cluster, and the simulator's memory grows with its square:
- *
- *     HOSTS=1024 node --max-old-space-size=16000 --max-semi-space-size=128 FILE
+ * Messages take 1 to 5 ms. `HOSTS` sets the size of the cluster, and the simulator's memory grows with its square.
  */
 
 import assert from 'node:assert/strict'
