@@ -43,6 +43,9 @@ export async function withCluster<T>(
     for (let index = 0; index < count; index += 1) await lab.addHost()
     observer = await Observer.start(lab.hosts.map(({ namespace }) => namespace))
     return await use({ lab, hosts: lab.hosts, observer })
+  } catch (error) {
+    for (const host of lab.hosts) console.error(host.tail(20))
+    throw error
   } finally {
     // Must stop before the lab, which ends every process in its namespaces.
     await observer?.stop()
@@ -74,12 +77,7 @@ export async function startAgents(
   const startedAt = now()
   for (const host of hosts) await host.startAgent([...seedOptions(hosts), ...options], which)
   const ended = Promise.race(hosts.map((host) => agentEnded(host)))
-  try {
-    return { startedAt, completeAt: await Promise.race([complete, ended]) }
-  } catch (error) {
-    for (const host of hosts) console.error(host.tail(5))
-    throw error
-  }
+  return { startedAt, completeAt: await Promise.race([complete, ended]) }
 }
 
 /** After this time an agent has saved its compiled code. */

@@ -11,6 +11,7 @@ import type {
   RouteKey,
 } from '../../core/kernel/route.ts'
 import type { Kernel, KernelEvent, KernelScope } from '../../ports/kernel.ts'
+import { sharedRun } from '../../ports/shared-run.ts'
 import { ActivityReader } from './activity.ts'
 import { BridgeKeeper } from './bridge.ts'
 import { BridgePorts } from './bridge-ports.ts'
@@ -68,6 +69,7 @@ export class NetlinkKernel implements Kernel {
   readonly #links = new KnownLinks()
   /** Newly watched routes that must be read once more. */
   readonly #unread = new Map<string, RouteKey>()
+  readonly #staleNeighbours = new Map<string, Address>()
   #deliver: ((event: KernelEvent) => void) | undefined
   #located = 0
   #activity: ActivityReader | undefined
@@ -171,11 +173,19 @@ export class NetlinkKernel implements Kernel {
   }
 
   forgetNeighbours: Kernel['forgetNeighbours'] = (addresses) => {
+    for (const address of addresses) this.#staleNeighbours.set(address.text, address)
+    return this.#deleteStaleNeighbours()
+  }
+
+  /** Leases can come faster than the socket takes single requests, and routes would wait behind their queue. */
+  readonly #deleteStaleNeighbours = sharedRun(() => {
     const ifindex = this.#ports.bridge
-    return this.#socket.askEach(ifindex === 0 ? [] : addresses, (writer, address) =>
+    const addresses = ifindex === 0 ? [] : [...this.#staleNeighbours.values()]
+    this.#staleNeighbours.clear()
+    return this.#socket.askEach(addresses, (writer, address) =>
       writeNeighbourRequest(writer, 'delNeighbour', { address, ifindex }),
     )
-  }
+  })
 
   async probeNeighbours(questions: readonly NeighbourQuestion[]): Promise<NeighbourAnswers> {
     // Forgets old entries first, because a neighbour may have gone a moment ago.

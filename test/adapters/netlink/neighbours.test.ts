@@ -118,6 +118,17 @@ function suite(): void {
     assert.equal(await known(), '')
   })
 
+  test('other requests do not wait until a flood of new leases has been handled', async () => {
+    let forgotten = 0
+    const flood = Array.from({ length: 1_000 }, async (_, at) => {
+      await host.kernel.forgetNeighbours([addressOf(`172.16.${8 + (at >> 8)}.${at & 255}`)])
+      forgotten += 1
+    })
+    await host.kernel.dump()
+    assert.ok(forgotten < 100, `the dump waited for ${forgotten} addresses`)
+    await Promise.all(flood)
+  })
+
   test('the last container is silent after it ends, although the bridge has no carrier', async () => {
     const last = await container(11)
     assert.deepEqual(await silent(11), [])
