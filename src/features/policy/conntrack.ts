@@ -14,13 +14,20 @@ import { holds } from '../../core/ip/prefix.ts'
 import { lackText } from '../../core/text/kernel-modules.ts'
 import { codeOf, reasonOf } from '../../ports/thrown.ts'
 
+interface Removal {
+  readonly from: Address
+  readonly which: 'all' | 'unanswered'
+}
+
 export class Conntrack {
   /** By leased address: why its earlier connections could not be removed. */
   readonly #errors = new Map<string, string>()
   readonly #warn: (message: string) => void
   #opened: RequestSocket | undefined
   readonly #pools: readonly Pool[]
-  #pending = 0
+  /** The removals that have not begun. An address is there once, so leases that come faster than that do not pile up. */
+  readonly #waiting = new Map<string, Removal>()
+  #isBusy = false
 
   constructor(pools: readonly Pool[], warn: (message: string) => void) {
     this.#warn = warn
@@ -28,7 +35,7 @@ export class Conntrack {
   }
 
   get isBusy(): boolean {
-    return this.#pending > 0
+    return this.#isBusy
   }
 
   /** Returns why one of these addresses may still have connections of its last holder, or an empty text. */
@@ -51,20 +58,9 @@ export class Conntrack {
    * `all`: for a new lease. The earlier holder's connections would let their servers reach the new one.
    * `unanswered`: for a new side address. Its first calls to other hosts would keep the wrong source.
    */
-  forget(from: Address, which: 'all' | 'unanswered'): void {
-    const isInPools = (to: Address) => this.#pools.some(({ prefix }) => holds(prefix, to))
-    const isMeant = ({ original, isAnswered }: Connection): boolean =>
-      original.from === from.value &&
-      (which === 'all' || (!isAnswered && isInPools(address(from.family, original.to))))
-    this.#pending += 1
-    void this.#remove(from, isMeant)
-      .then(() => '', reasonOf)
-      .then((error) => {
-        if (error) this.#warn(`cannot end the old connections of ${from.text}: ${error}`)
-        if (which === 'all' && error) this.#errors.set(from.text, error)
-        else if (which === 'all') this.#errors.delete(from.text)
-        this.#pending -= 1
-      })
+  forget(from: Address, which: Removal['which']): void {
+    this.#waiting.set(`${from.text} ${which}`, { from, which })
+    if (!this.#isBusy) void this.#removeWaiting()
   }
 
   async close(): Promise<void> {
@@ -81,7 +77,24 @@ export class Conntrack {
     await checkConntrack(this.#socket)
   }
 
-  async #remove(from: Address, isMeant: (connection: Connection) => boolean): Promise<void> {
+  async #removeWaiting(): Promise<void> {
+    this.#isBusy = true
+    for (const [key, removal] of this.#waiting) {
+      this.#waiting.delete(key)
+      const { from, which } = removal
+      const error = await this.#remove(removal).then(() => '', reasonOf)
+      if (error) this.#warn(`cannot end the old connections of ${from.text}: ${error}`)
+      if (which === 'all' && error) this.#errors.set(from.text, error)
+      else if (which === 'all') this.#errors.delete(from.text)
+    }
+    this.#isBusy = false
+  }
+
+  async #remove({ from, which }: Removal): Promise<void> {
+    const isInPools = (to: Address) => this.#pools.some(({ prefix }) => holds(prefix, to))
+    const isMeant = ({ original, isAnswered }: Connection): boolean =>
+      original.from === from.value &&
+      (which === 'all' || (!isAnswered && isInPools(address(from.family, original.to))))
     await removeConnections(this.#socket, { family: from.family, from }, isMeant)
   }
 }
