@@ -5,12 +5,12 @@ import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { addNamespace, runIn } from '../simulations/lab/iproute.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { cpuMsExact, cpuMsOfEndedChildren } from '../simulations/lab/processes.ts'
-import { type Benchmark, type Figure, figure } from './benchmark.ts'
-import { type Cluster, noObserver, seedOptions, withCluster } from './cluster.ts'
+import { cpuMsExact, cpuMsOfEndedChildren, memoryMb } from '../simulations/lab/processes.ts'
+import { type Benchmark, type Figure, figure, type Report } from './benchmark.ts'
+import { noObserver, seedOptions, withCluster } from './cluster.ts'
 import { wellOff } from './crowd-stage.ts'
 
-const options = ['--dns', '--dns-resolver', 'none', '--isolate', 'projects']
+const features = ['--dns', '--dns-resolver', 'none', '--isolate', 'projects']
 const pools = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10::/40']
 const listBackends = ['list', 'map', 'inet', 'starling-services', 'backends4_0']
 const few = 20
@@ -27,61 +27,104 @@ const rows = {
 } as const
 type Costs = Record<keyof typeof rows, number>
 
-interface Plan {
-  readonly program: string
-  readonly full: number
-  readonly rounds: number
-  print(text: string): void
+/** Isolation holds a container back if its address was released less than two seconds ago. */
+const restMs = 1_200
+const note = 'each figure is for the start and the stop of a container of a new service'
+
+export const fullHost: Benchmark = (options) =>
+  withPair(options, async (pair) => {
+    const full = options.quick ? 24 : 1_021
+    await pair.fillTo(few)
+    const onSmall = { what: `container ${few + 1}`, costs: await pair.measure(restMs) }
+    await pair.fillTo(full - 1)
+    // Only one address is free, so without a rest each container is held back, which takes more changes.
+    return [
+      ...compare({ what: `container ${full}`, costs: await pair.measure(restMs) }, onSmall),
+      ...compare({ what: 'the same, held back', costs: await pair.measure(0) }, onSmall),
+      figure('RSS of the sender', 'MB', [memoryMb(pair.senderPid).rss]),
+    ]
+  })
+
+/** The same after many services that have come and gone, as in preview deployments. */
+export const history: Benchmark = (options) =>
+  withPair(options, async (pair) => {
+    const ended = options.quick ? startsAtOnce : 1_000
+    await pair.fillTo(few)
+    const atFirst = { what: 'at first', costs: await pair.measure(restMs) }
+    await pair.churn(ended)
+    return compare({ what: `after ${ended} services`, costs: await pair.measure(restMs) }, atFirst)
+  })
+
+interface Series {
+  readonly what: string
+  readonly costs: readonly Costs[]
 }
 
-export const fullHost: Benchmark = async ({ quick, print, program }) => {
-  const plan = { program, print, full: quick ? 24 : 1_021, rounds: quick ? 1 : 10 }
-  const figures = await withCluster(2, (cluster) => measure(cluster, plan))
-  if (!figures) return { figures: [], notes: [noObserver] }
-  return {
-    figures,
-    notes: ['each figure is for the start and the stop of a container of a new service'],
-  }
-}
-
-async function measure({ hosts }: Cluster, plan: Plan): Promise<Figure[]> {
-  const [sender, receiver] = hosts as [LabHost, LabHost]
-  for (const host of hosts)
-    await host.startAgent([...seedOptions(hosts), ...options, ...pools], plan.program)
-  for (const host of hosts) await wellOff(host)
-  const containers = await Containers.on(sender)
-  const costsAmong = async (count: number): Promise<Costs[]> => {
-    plan.print(`${count} containers`)
-    while (containers.running < count) {
-      const length = Math.min(startsAtOnce, count - containers.running)
-      await Promise.all(Array.from({ length }, () => containers.start()))
-    }
-    await until('the other host knows all', async () => {
-      const map = await runIn(receiver.namespace, 'nft', ...listBackends).catch(() => '')
-      return map.match(/\d : \d/g)?.length === count
-    })
-    const all: Costs[] = []
-    // The first rounds let the compiler warm up.
-    for (let round = -3; round < plan.rounds; round += 1) {
-      const before = await totalsOf(sender, receiver)
-      const stop = await containers.start()
-      await pause(quietMs)
-      await stop()
-      await pause(quietMs)
-      if (round >= 0) all.push(difference(await totalsOf(sender, receiver), before))
-    }
-    return all
-  }
-  const onSmall = await costsAmong(few)
-  const onFull = await costsAmong(plan.full - 1)
+function compare(series: Series, baseline: Series): Figure[] {
   return (Object.keys(rows) as (keyof Costs)[]).map((row) => {
     const [what, unit] = rows[row]
-    const samplesOf = (all: readonly Costs[]) => all.map((costs) => costs[row])
-    return figure(`container ${plan.full}: ${what}`, unit, samplesOf(onFull), {
-      against: { what: `container ${few + 1}`, samples: samplesOf(onSmall) },
+    const samplesOf = ({ costs }: Series) => costs.map((each) => each[row])
+    return figure(`${series.what}: ${what}`, unit, samplesOf(series), {
+      against: { what: baseline.what, samples: samplesOf(baseline) },
       goal: { ratioMin: 0.5 },
     })
   })
+}
+
+/** Two agents, one of which runs the containers. */
+interface Pair {
+  readonly senderPid: number
+  fillTo(count: number): Promise<void>
+  /** Starts and stops this many containers. */
+  churn(count: number): Promise<void>
+  /** `pauseMs`: the time between two rounds. */
+  measure(pauseMs: number): Promise<Costs[]>
+}
+
+async function withPair(
+  { quick, print, program }: Parameters<Benchmark>[0],
+  use: (pair: Pair) => Promise<Figure[]>,
+): Promise<Report> {
+  const figures = await withCluster(2, async ({ hosts }) => {
+    const [sender, receiver] = hosts as [LabHost, LabHost]
+    for (const host of hosts)
+      await host.startAgent([...seedOptions(hosts), ...features, ...pools], program)
+    for (const host of hosts) await wellOff(host)
+    const containers = await Containers.on(sender)
+    const startSome = (count: number) =>
+      Promise.all(Array.from({ length: Math.min(startsAtOnce, count) }, () => containers.start()))
+    return use({
+      senderPid: sender.agentPid ?? 0,
+      async fillTo(count) {
+        print(`${count} containers`)
+        while (containers.running < count) await startSome(count - containers.running)
+        await until('the other host knows all', async () => {
+          const map = await runIn(receiver.namespace, 'nft', ...listBackends).catch(() => '')
+          return map.match(/\d : \d/g)?.length === count
+        })
+      },
+      async churn(count) {
+        print(`${count} containers come and go`)
+        for (let left = count; left > 0; left -= startsAtOnce)
+          await Promise.all((await startSome(left)).map((stop) => stop()))
+      },
+      async measure(pauseMs) {
+        const all: Costs[] = []
+        // The first rounds let the compiler warm up.
+        for (let round = -3; round < (quick ? 1 : 15); round += 1) {
+          await pause(pauseMs)
+          const before = await totalsOf(sender, receiver)
+          const stop = await containers.start()
+          await pause(quietMs)
+          await stop()
+          await pause(quietMs)
+          if (round >= 0) all.push(difference(await totalsOf(sender, receiver), before))
+        }
+        return all
+      },
+    })
+  })
+  return figures ? { figures, notes: [note] } : { figures: [], notes: [noObserver] }
 }
 
 class Containers {

@@ -17,6 +17,7 @@ const benchmarks: Readonly<Record<string, () => Promise<Benchmark>>> = {
   scale: async () => (await import('./scale.ts')).scale,
   crowd: async () => (await import('./crowd.ts')).crowd,
   'full-host': async () => (await import('./full-host.ts')).fullHost,
+  history: async () => (await import('./full-host.ts')).history,
   'crowd-names': async () => (await import('./crowd-names.ts')).crowdNames,
   stalls: async () => (await import('./stalls.ts')).stalls,
   survey: async () => (await import('./survey.ts')).survey,
