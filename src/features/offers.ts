@@ -90,6 +90,8 @@ export interface NamesView {
   nameOf(address: Address): string | undefined
   /** Returns the node to which the address is routed. */
   ownerOf(address: Address): NodeId | undefined
+  /** True for the host's own addresses, and for those on the other bridges of its runtimes. */
+  isLocalClient(address: Address): boolean
   all(): Iterable<NameView>
 }
 

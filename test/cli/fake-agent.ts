@@ -238,6 +238,7 @@ export const fakeInspection: Inspection = {
 export const namesView: NamesView = {
   isInSync: true,
   lacksRedirect: false,
+  isLocalClient: () => false,
   revision: 1,
   resolve: () => [],
   hasBelow: () => false,

@@ -142,6 +142,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
             revision: names.revision,
             isInSync: true,
             lacksRedirect: false,
+            isLocalClient: () => false,
             resolve: () => [],
             hasBelow: () => false,
             nameOf: () => undefined,

@@ -99,9 +99,11 @@ export class SeedSeeker implements RedialTask {
 
   #seek(ip: string): Promise<DialOutcome> | DialOutcome {
     const { port, peer } = this.#seed
+    const met = this.#identities.get(ip)
+    // This comes first, because listing the interfaces of a full host blocks the agent.
+    if (met && !this.#host.needs(met)) return { type: 'connected', peer: met }
     if (this.#host.isOwn(ip, port)) return { type: 'self' }
-    const known =
-      this.#identities.get(ip) ?? peer ?? this.#host.memberAt?.(`${addressOf(ip, port)}`)
+    const known = met ?? peer ?? this.#host.memberAt?.(`${addressOf(ip, port)}`)
     if (known && !this.#host.needs(known)) return { type: 'connected', peer: known }
     return this.#dial(ip)
   }

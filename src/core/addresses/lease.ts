@@ -2,6 +2,7 @@
 
 import type { Address, Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
+import { memoized } from '../step/memoized.ts'
 import type { Naming } from './naming.ts'
 import type { Workload } from './workload.ts'
 
@@ -155,8 +156,10 @@ export const attachmentKey = ({ door, network, id, ifname }: Attachment): string
 /** Equal for the leases of one container. Docker asks for each family separately. */
 export const containerKey = ({ mac, attachment }: Lease): string => mac || attachmentKey(attachment)
 
-export const oldestFirst = (a: ContainerLeases, b: ContainerLeases): number =>
-  a[0].sinceMs - b[0].sinceMs
+export const oldestFirst = memoized(
+  (containers: readonly ContainerLeases[]): readonly ContainerLeases[] =>
+    containers.toSorted((a, b) => a[0].sinceMs - b[0].sinceMs),
+)
 
 export interface ContainerQuestion {
   readonly address: Address

@@ -140,7 +140,8 @@ export class Router {
     if (this.#config.bridge && this.host.linkNamed(this.#config.bridge)) {
       names.push(this.#config.bridge)
     }
-    for (const { name, up } of this.host.links()) if (up && this.isDevice(name)) names.push(name)
+    for (const name of [this.#config.tunnel?.device, this.#config.wireguardDevice])
+      if (name && this.host.linkNamed(name)?.up) names.push(name)
     return [...new Set(names.filter((name) => name !== undefined))].sort()
   }
 

@@ -3,11 +3,18 @@
 export function isEqual(a: unknown, b: unknown): boolean {
   if (a === b) return true
   if (typeof a !== 'object' || typeof b !== 'object' || !a || !b) return false
-  if (Array.isArray(a) && Array.isArray(b))
-    return a.length === b.length && a.every((value, at) => isEqual(value, b[at]))
+  if (Array.isArray(a) && Array.isArray(b)) return haveEqualItems(a, b)
   const names = Object.keys(a)
-  return (
-    names.length === Object.keys(b).length &&
-    names.every((name) => isEqual(Reflect.get(a, name), Reflect.get(b, name)))
-  )
+  if (names.length !== Object.keys(b).length) return false
+  for (const name of names) if (!isEqual((a as Fields)[name], (b as Fields)[name])) return false
+  return true
+}
+
+type Fields = Readonly<Record<string, unknown>>
+
+/** A callback would make V8 allocate at every comparison, even of an object with itself. */
+function haveEqualItems(a: readonly unknown[], b: readonly unknown[]): boolean {
+  if (a.length !== b.length) return false
+  for (let at = 0; at < a.length; at += 1) if (!isEqual(a[at], b[at])) return false
+  return true
 }

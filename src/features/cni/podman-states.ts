@@ -31,6 +31,8 @@ export function followPodman({
   const { ipam } = operator.view()
   /** The settings of the followed containers, by id. They are empty for those of other runtimes. */
   const configs = new Map<string, JsonObject>()
+  /** Leases that are known to belong to other runtimes. */
+  const foreign = new WeakSet<Lease>()
   let polling: ReturnType<typeof repeat> | undefined
   let isWanted = false
 
@@ -60,7 +62,8 @@ export function followPodman({
   const poll = async (): Promise<number | undefined> => {
     if (lacksLabels) await completeLabels()
     isWanted = lacksLabels
-    const leases = Map.groupBy(ipam.leases().filter(isFollowed), ({ attachment }) => attachment.id)
+    const followed = ipam.leases().filter((lease) => !foreign.has(lease) && isFollowed(lease))
+    const leases = Map.groupBy(followed, ({ attachment }) => attachment.id)
     for (const id of configs.keys()) if (!leases.has(id)) configs.delete(id)
     const unread = [...leases.keys()].filter((id) => !configs.has(id))
     const read = await readPodman('ContainerConfig', unread)
@@ -71,9 +74,11 @@ export function followPodman({
     for (const [id, config] of configs) {
       const isKnown = 'id' in config && !(stored instanceof Unreadable)
       const found = isKnown && (await stateOf(id, { config, stored: stored.get(id) ?? {} }))
-      for (const { attachment, address, workload = {} } of leases.get(id) ?? []) {
+      for (const lease of leases.get(id) ?? []) {
+        const { attachment, address, workload = {} } = lease
         const details = changeOf(workload, config, found)
         if (details) await operator.command({ type: 'describe', attachment, address, details })
+        else if (!('id' in config)) foreign.add(lease)
       }
     }
     if (!isWanted) polling = undefined

@@ -11,7 +11,6 @@ import { dnsListenPort } from './core/table.ts'
 import type { Own } from './feature.ts'
 import { Forwarder } from './forwarder.ts'
 import { type Listener, listen } from './listener.ts'
-import { networksOf } from './local-networks.ts'
 import { Resolvers } from './resolvers.ts'
 import { NameResponder } from './responder.ts'
 
@@ -72,7 +71,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
     await follow()
     if (docker && docker.revision !== reportedRevision) {
       reportedRevision = docker.revision
-      deliver({ type: 'dns-clients-changed', clients: networksOf(docker.otherAddresses()) })
+      deliver({ type: 'dns-clients-changed', addresses: docker.otherAddresses() })
     }
     return followMs
   })

@@ -8,7 +8,6 @@ import { type Clock, until } from '../../ports/clock.ts'
 import type { DockerContainer, DockerContainers, NamesView } from '../offers.ts'
 import type { Forwarder } from './forwarder.ts'
 import type { Responder } from './listener.ts'
-import { LocalNetworks } from './local-networks.ts'
 import {
   decodeQuery,
   encodeFailure,
@@ -47,7 +46,6 @@ const cachedMax = 4_096
 export class NameResponder implements Responder {
   readonly #parts: ResponderParts
   readonly #joinedBy: Millis
-  readonly #networks = new LocalNetworks()
   readonly #waiting = new Shares({ each: 32, all: 1_024 })
   /** The caches end with this revision of the names and of Docker's containers, so they are never out of date. */
   #revision = -1
@@ -96,7 +94,7 @@ export class NameResponder implements Responder {
 
   /** Returns undefined for a client that is neither this host nor one of its containers. */
   #clientAt(client: string): Client | undefined {
-    const { view, names, docker, clock } = this.#parts
+    const { view, names, docker } = this.#parts
     const revision = names.revision + (docker?.revision ?? 0)
     if (revision !== this.#revision) {
       this.#revision = revision
@@ -110,7 +108,7 @@ export class NameResponder implements Responder {
     const container = docker?.at(client)
     const lease = view.ipam.at(container?.leased ?? address)
     if (!lease && !container && names.ownerOf(address) !== view.self)
-      return this.#networks.includes(address, clock.now()) ? projectless : undefined
+      return names.isLocalClient(address) ? projectless : undefined
     const { project = '' } = lease?.naming ?? {}
     const found = { project, isOfCompose: lease !== undefined && isOfCompose(lease), container }
     if (this.#clients.size < cachedMax) this.#clients.set(client, found)

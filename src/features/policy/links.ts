@@ -96,7 +96,7 @@ async function readLinks(
   const unbound = leases.filter(({ port }) => !present.has(port?.name ?? ''))
   const unnamed = unbound.flatMap(({ mac, address }) => (mac === '' ? address : []))
   const elsewhere = all.filter(
-    (link) => link.peer && !present.has(link.name) && isNameable(link.name),
+    (link) => link.peer && link.master !== bridge?.ifindex && isNameable(link.name),
   )
   const siblings = Map.groupBy(elsewhere, ({ peer }) => peer?.namespaceId)
   const others = attached.filter(({ kind }) => kind !== 'veth')
@@ -108,15 +108,17 @@ async function readLinks(
     ports: attached.map((link) => {
       const mac = macs.get(link.ifindex)
       const addresses = behind.get(link.ifindex)
+      const siblingNames = siblings.get(link.peer?.namespaceId)?.map((each) => each.name) ?? []
+      const known = lastSeen.get(link)
+      const isSame = known && known.mac === mac && isEqual(known.addresses, addresses)
+      if (isSame && isEqual(known.siblings, siblingNames)) return known
       const port = {
         name: link.name,
         isVeth: link.kind === 'veth',
-        siblings: siblings.get(link.peer?.namespaceId)?.map((each) => each.name) ?? [],
+        siblings: siblingNames,
         ...(mac && { mac }),
         ...(addresses && { addresses }),
       }
-      const known = lastSeen.get(link)
-      if (known && isEqual(known, port)) return known
       lastSeen.set(link, port)
       return port
     }),

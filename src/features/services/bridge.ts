@@ -41,10 +41,10 @@ export class Bridge {
       isSettled: (_, mac) => leased.has(mac),
       expectedMacs: serving.filter((mac) => mac !== ''),
     })
-    const present = new Set(macs.values())
+    const present = new Set(this.#absent.length > 0 ? macs.values() : [])
     this.#absent = this.#absent.filter((mac) => !present.has(mac))
     const isServing = new Set(serving)
-    const wanted = [...macs].filter(([, mac]) => isServing.has(mac)).map(([ifindex]) => ifindex)
+    const wanted = [...macs.keys()].filter((ifindex) => isServing.has(macs.get(ifindex) ?? ''))
     // A port may have gone meanwhile, so errors do not count.
     await this.#socket.askEach(
       wanted.filter((ifindex) => !this.#hairpins.has(ifindex)),

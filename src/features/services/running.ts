@@ -69,14 +69,14 @@ export async function run(context: DaemonContext): Promise<Running> {
   const kernel = new LanKernel({ socket, clock, protocol: config.protocol })
   const lan = runElections(context, { kernel, contests: () => work()?.contests, guarded })
   const answers = checkAnswers(context, () => work()?.answerChecks ?? [], closing.signal)
-  let macs = ''
+  let macs: Work['macs'] = []
   const follow = (): void => {
     void sweep()
     checks.wake()
     lan.wake()
     const before = macs
-    macs = `${work()?.macs}`
-    if (macs !== before) void readBridge()
+    macs = work()?.macs ?? []
+    if (!isEqual(macs, before)) void readBridge()
   }
   const stopWatching = operator.watch(({ code }) => code === 'services-written' && follow())
   const routine = repeat(clock, async () => {

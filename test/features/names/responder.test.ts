@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import packet, { type Packet } from 'dns-packet'
 import { rcode } from '../../../src/features/names/message.ts'
+import { addressOf } from '../../core/specimens.ts'
 import { fc } from '../../seed.ts'
 import { dual, serve, upstream } from './serve.ts'
 
@@ -97,11 +98,30 @@ it('follows the rules of EDNS', async () => {
 })
 
 it("refuses other hosts' containers and strangers, and answers its own host", async () => {
-  const { ask } = serve(dual)
+  const { ask, host, table } = serve(dual)
+  const ifindex = host.kernel.addLink('lo')
+  host.kernel.addAddress({ ifindex, address: addressOf('127.0.0.1'), length: 8 })
+  table.settle()
   assert.deepEqual(await ask('db', 'A', { from: '127.0.0.1' }), ['172.20.0.2'])
   for (const from of ['172.20.0.2', '198.51.100.7', 'fe80::1%eth0'])
     for (const name of ['db', 'example.test'])
       assert.equal(await ask(name, 'A', { from }), rcode.refused)
+})
+
+it("answers on a runtime's bridge while it is up, and on no other network of the host", async () => {
+  const { ask, host, table } = serve(dual)
+  for (const [name, text] of Object.entries({ docker0: '192.168.1.1', office0: '192.168.2.1' })) {
+    const ifindex = host.kernel.addLink(name)
+    host.kernel.addAddress({ ifindex, address: addressOf(text), length: 24 })
+    host.kernel.setLink(name, 'up')
+    host.kernel.setCarrier(name, 'on')
+  }
+  table.settle()
+  assert.deepEqual(await ask('db', 'A', { from: '192.168.1.2' }), ['172.20.0.2'])
+  assert.equal(await ask('db', 'A', { from: '192.168.2.2' }), rcode.refused)
+  host.kernel.setLink('docker0', 'down')
+  table.settle()
+  assert.equal(await ask('db', 'A', { from: '192.168.1.2' }), rcode.refused)
 })
 
 it('changes the order of several answers, and says if they do not fit', async () => {

@@ -14,6 +14,7 @@ import type { NodeId } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { gathered } from '../../../core/step/memoized.ts'
 import type { NameQuery, NamesView, NameView } from '../../offers.ts'
+import { isLocalClient } from './local-networks.ts'
 import {
   addressesOn,
   containerOn,
@@ -87,6 +88,10 @@ class Names implements FeaturePart, NamesView {
     this.#listed = ipam.containers
     const containers = this.#list.leftOut
     this.#context.report('names', containers > 0 && { code: 'names-left-out', containers })
+  }
+
+  isLocalClient(address: Address): boolean {
+    return isLocalClient(this.#world.kernel.router.host, address)
   }
 
   resolve(asked: NameQuery, turn: number): Address[] {
@@ -180,9 +185,7 @@ class Names implements FeaturePart, NamesView {
 
   #listOwnNames(): void {
     // A new container must never push an older one out of a list that is cut.
-    const { added } = this.#list.set(
-      gathered(this.#world.ipam.containers.toSorted(oldestFirst), nameLines),
-    )
+    const { added } = this.#list.set(gathered(oldestFirst(this.#world.ipam.containers), nameLines))
     // Clients wait for a new name, so containers that end must not use up its turn.
     this.#list.publish(added.length > 0 ? 'start' : 'cleanup')
     this.#index.update(this.#context.config.self, this.#list.current)

@@ -6,7 +6,10 @@ import type { HostKernel } from '../../../core/host/kernel.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import type { Inbound } from '../../../core/kernel/resources.ts'
+import type { HostAddress } from '../../../core/kernel/route.ts'
 import type { Context } from '../../../core/step/context.ts'
+import { memoized } from '../../../core/step/memoized.ts'
+import { type ClientNetwork, networksOf } from './local-networks.ts'
 import { dnsTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
@@ -15,13 +18,11 @@ declare module '../../../core/event.ts' {
   }
 }
 
-export type DnsClients = Pick<Inbound, 'bridge' | 'from'>
-
 type RedirectEvent =
   /** `fallbacks`: the host's resolvers to which the kernel can forward a container's query, the best first. */
   | { readonly type: 'resolvers-changed'; readonly fallbacks: readonly Address[] }
-  /** All networks other than starling's from which containers may ask the agent's resolver. */
-  | { readonly type: 'dns-clients-changed'; readonly clients: readonly DnsClients[] }
+  /** The addresses of containers on other networks, from which they may ask the agent's resolver. */
+  | { readonly type: 'dns-clients-changed'; readonly addresses: readonly Address[] }
 
 export class Redirect {
   /** True if the rules are known to be missing, so that no query reaches the agent. */
@@ -29,7 +30,8 @@ export class Redirect {
   readonly #bridge: string
   readonly #kernel: HostKernel
   #fallbacks: readonly Address[] = []
-  #clients: readonly DnsClients[] = []
+  /** Returns the other networks that have clients, and remembers them for each list of the host's addresses. */
+  #clientNetworks: (addresses: readonly HostAddress[]) => ClientNetwork[] = () => []
 
   constructor(context: Context, kernel: HostKernel) {
     const { bridge } = context.config
@@ -56,13 +58,15 @@ export class Redirect {
 
   handle(event: FeatureEvent): void {
     if (event.type === 'resolvers-changed') this.#fallbacks = event.fallbacks
-    if (event.type === 'dns-clients-changed') this.#clients = event.clients
+    if (event.type === 'dns-clients-changed')
+      this.#clientNetworks = memoized(() => networksOf(this.#kernel.router.host, event.addresses))
     this.#kernel.wake()
   }
 
   #queries(): Inbound[] {
+    const others = this.#clientNetworks(this.#kernel.router.host.routableAddresses())
     return this.#kernel.subnets.flatMap((subnet) =>
-      [{ bridge: this.#bridge, from: subnet }, ...this.#clients]
+      [{ bridge: this.#bridge, from: subnet }, ...others]
         .filter(({ from }) => from.family === subnet.family)
         .map((clients) => ({ ...clients, to: gatewayOf(subnet), port: 53 })),
     )

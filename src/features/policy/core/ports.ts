@@ -1,6 +1,7 @@
 /** Finds the port of the bridge that each lease belongs to. A port never changes to another container. */
 
 import { type BridgePort, containerKey, type Lease } from '../../../core/addresses/lease.ts'
+import { memoized } from '../../../core/step/memoized.ts'
 
 export interface Links {
   readonly bridge: 'absent' | 'unfiltered' | 'filtered'
@@ -27,22 +28,29 @@ export function newPorts(
   leases: readonly Lease[],
   { ports, answers }: Links,
 ): (readonly [Lease, BridgePort])[] {
-  const present = new Set(ports.map(({ name }) => name))
+  const present = namesOf(ports)
   const isBound = ({ port }: Lease): boolean => port !== undefined && present.has(port.name)
-  const bound = leases.filter(isBound)
-  if (bound.length === leases.length) return []
-  const taken = new Set(bound.map(({ port }) => port?.name))
-  const free = Map.groupBy(
-    ports.filter(({ name }) => !taken.has(name)),
-    ({ mac }) => mac,
-  )
-  const byMac = new Map(bound.map((lease) => [lease.port?.mac, lease]))
+  const macOf = (lease: Lease) =>
+    lease.mac || answers.find(({ address }) => address === lease.address.text)?.mac
   // The runtime's word counts before that of whoever answers on the bridge.
   const unbound = leases
     .filter((lease) => !isBound(lease))
     .sort((a, b) => b.mac.length - a.mac.length)
+  if (unbound.length === 0) return []
+  // A full host has a thousand ports, so only those with a wanted MAC address are indexed.
+  const wanted = new Set(unbound.map(macOf))
+  const candidates = new Map(
+    ports.filter(({ mac }) => wanted.has(mac)).map((port) => [port.name, port]),
+  )
+  const byMac = new Map<string, Lease>()
+  for (const lease of leases) {
+    if (!lease.port) continue
+    candidates.delete(lease.port.name)
+    if (wanted.has(lease.port.mac) && isBound(lease)) byMac.set(lease.port.mac, lease)
+  }
+  const free = Map.groupBy(candidates.values(), ({ mac }) => mac)
   return unbound.flatMap((lease) => {
-    const mac = lease.mac || answers.find(({ address }) => address === lease.address.text)?.mac
+    const mac = macOf(lease)
     if (!mac) return []
     const holder = byMac.get(mac)
     if (holder) return holder.port && mayShare(holder, lease) ? [[lease, holder.port] as const] : []
@@ -53,6 +61,8 @@ export function newPorts(
     return [[lease, port] as const]
   })
 }
+
+const namesOf = memoized((ports: readonly SeenPort[]) => new Set(ports.map(({ name }) => name)))
 
 /** Leases that no runtime asked for do not show whether they belong together. */
 const mayShare = (a: Lease, b: Lease): boolean =>

@@ -75,7 +75,9 @@ export class Directory {
 
   listingsOf(node: NodeId): Listing[] {
     const names = [...(this.#byNode.get(node)?.keys() ?? [])]
-    return names.flatMap((name) => this.#byService.get(name)?.get(node) ?? [])
+    return names
+      .map((name) => this.#byService.get(name)?.get(node))
+      .filter((listing) => listing !== undefined)
   }
 
   forgetsOf(name: string): number {

@@ -68,16 +68,10 @@ export class OwnContainers {
     const containers: OwnContainer[] = []
     const problems: Problem[] = []
     const sides: Side[] = []
-    for (const leases of all.toSorted(oldestFirst)) {
+    for (const leases of oldestFirst(all)) {
       const known = this.#evaluated(leases)
       if (known.container && known.findings !== findings) {
-        const { labels } = known.container
-        const backends = known.container.leases.map((lease) => ({
-          address: lease.address,
-          unready: whyUnready(lease, { ...this.#settings, labels }, findings),
-        }))
-        if (!isEqual(backends, known.container.backends))
-          known.container = { ...known.container, backends }
+        known.container = this.#withReadiness(known.container, findings)
         known.findings = findings
       }
       if (known.container) containers.push(known.container)
@@ -86,6 +80,15 @@ export class OwnContainers {
     }
     this.#last = { all, findings, result: { containers, problems, sides } }
     return this.#last.result
+  }
+
+  #withReadiness(container: OwnContainer, findings: Findings): OwnContainer {
+    const { labels, leases } = container
+    const backends = leases.map((lease) => ({
+      address: lease.address,
+      unready: whyUnready(lease, { ...this.#settings, labels }, findings),
+    }))
+    return isEqual(backends, container.backends) ? container : { ...container, backends }
   }
 }
 

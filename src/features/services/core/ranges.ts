@@ -55,13 +55,16 @@ export class Ranges {
     const ranges = pools.flatMap((pool) => {
       const own = this.#ownUses(pool)
       const isFree = (range: Prefix) => !own.some((each) => overlaps(each, range))
-      return subnets
-        .filter((subnet) => contains(pool.prefix, subnet))
-        .flatMap((subnet) => {
-          const block = prefix(subnet.family, subnet.first, blockLengthOf(pool))
-          if (isFree(block) && !this.#base.cluster.holder(block)) return block
-          return isFree(subnet) ? subnet : []
-        })
+      const found: Prefix[] = []
+      for (const subnet of subnets.filter((each) => contains(pool.prefix, each))) {
+        // Most subnets lie in the block of the previous subnet.
+        const previous = found.at(-1)
+        if (previous && contains(previous, subnet)) continue
+        const block = prefix(subnet.family, subnet.first, blockLengthOf(pool))
+        if (isFree(block) && !this.#base.cluster.holder(block)) found.push(block)
+        else if (isFree(subnet)) found.push(subnet)
+      }
+      return found
     })
     return outermost(ranges).slice(0, limits.routes)
   }

@@ -13,7 +13,6 @@ import { isDown } from '../../../core/liveness/observations.ts'
 import { type NodeId, type NodeRecord, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
-import { gathered } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { ServiceAnswer, ServicesView, ServiceView } from '../../offers.ts'
@@ -194,9 +193,9 @@ class Services implements FeaturePart, ServicesView, Work {
   /** Waits for the rule that hides them from the applications, unless the rule cannot be loaded. */
   get checks(): Check[] {
     if (this.isPending) return []
-    return gathered(this.#containers, ({ leases, labels: { check } }) =>
-      check > 0 ? leases.map((lease) => checkOf(lease, check)) : [],
-    )
+    return this.#containers
+      .filter(({ labels }) => labels.check > 0)
+      .flatMap(({ leases, labels }) => leases.map((lease) => checkOf(lease, labels.check)))
   }
 
   get macs(): string[] {

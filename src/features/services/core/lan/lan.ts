@@ -7,6 +7,7 @@ import type { HostAddress } from '../../../../core/kernel/route.ts'
 import type { Problem } from '../../../../core/note.ts'
 import type { Context } from '../../../../core/step/context.ts'
 import { isEqual } from '../../../../core/step/equal.ts'
+import { gathered } from '../../../../core/step/memoized.ts'
 import type { Directory } from '../directory.ts'
 import { byLastUse, isConfirmed, type Listing } from '../listing.ts'
 import type { OwnContainer } from '../own-containers.ts'
@@ -141,7 +142,7 @@ export class Lan {
     const isCutOff = 2 * liveness.missed.size >= cluster.records.size && liveness.missed.size > 0
     const { held } = this
     const listed = this.#directory.listingsOf(this.#context.config.self)
-    const all = [...this.#plans, ...held, ...listed.flatMap(({ requests }) => requests)]
+    const all = [...this.#plans, ...held, ...gathered(listed, ({ requests }) => requests)]
     return distinct(all.map(({ address }) => address)).map((address) => {
       const { candidacy } = this.#planAt(address) ?? {}
       const { tenure, takenAt = 0, stranger } = this.#outcomes.get(address.text) ?? {}

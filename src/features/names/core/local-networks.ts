@@ -1,0 +1,34 @@
+/**
+ * Finds the host's networks from which DNS queries may come. It uses the addresses that the core follows anyway, because
+ * listing the interfaces of a host with a thousand containers would hold up all lookups.
+ */
+
+import type { Address } from '../../../core/ip/address.ts'
+import { holds, prefix } from '../../../core/ip/prefix.ts'
+import type { Host } from '../../../core/kernel/networks.ts'
+import type { Inbound } from '../../../core/kernel/resources.ts'
+import type { HostAddress } from '../../../core/kernel/route.ts'
+import { memoized } from '../../../core/step/memoized.ts'
+
+export type ClientNetwork = Pick<Inbound, 'bridge' | 'from'>
+
+/** A container's query takes its default route, which may be on any of its networks. */
+const runtimeBridge = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdctl0|nomad)$/
+
+/** True for the host's own addresses, and for those on the other bridges of its runtimes. */
+export const isLocalClient = (host: Host, client: Address): boolean =>
+  host.has(client) || networksOf(host, [client]).some(({ bridge }) => runtimeBridge.test(bridge))
+
+/** Returns the host's networks that contain one of the clients. */
+export function networksOf(host: Host, clients: readonly Address[]): ClientNetwork[] {
+  return host.routableAddresses().flatMap((held) => {
+    const link = host.link(held.ifindex)
+    const from = networkOf(held)
+    const isUsed = link?.up && clients.some((client) => holds(from, client))
+    return isUsed ? { bridge: link.name, from } : []
+  })
+}
+
+const networkOf = memoized(({ address, length }: HostAddress) =>
+  prefix(address.family, address.value, length),
+)
