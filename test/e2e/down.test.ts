@@ -84,6 +84,16 @@ test('down removes only what belongs to its agent', (t) =>
         )
       })
 
+      await t.test("the operator's files stay in a directory that is called lists", async () => {
+        const node = '12D3KooWLMwgdFhRXS38NhBc8fdLZ3ZGxA2HpbzwLQXozhcBM7Hs'
+        await machine.sh(`mkdir -p /var/lib/second/lists; cd /var/lib/second/lists
+          touch firewall ${node} ${node}.0a1b2c3d.7.tmp`)
+        await down(second)
+        assert.equal(await machine.sh('cd /var/lib/second/lists; ls -A; rm firewall'), 'firewall')
+        await down(second)
+        assert.equal(await machine.sh('ls -A /var/lib/second'), '')
+      })
+
       await t.test("the key beside both agents' settings stays", async () => {
         await machine.sh(`mkdir /etc/starling; cd /etc/starling; touch cluster.key
           echo 'logLevel: info' | tee starling.yaml second.yaml`)

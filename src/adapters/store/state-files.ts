@@ -15,5 +15,9 @@ const lasting = new RegExp(
 
 export const isStateFile = (name: string): boolean => lasting.test(name) || temporary.test(name)
 
+const ofList = new RegExp(`^${nodeId}(?:\\.[0-9a-f.]+\\.tmp)?$`)
+
+export const isListFile = (name: string): boolean => ofList.test(name)
+
 /** Returns the id of the process that has created this temporary file, or NaN for any other file. */
 export const writerOf = (name: string): number => Number(temporary.exec(name)?.[1])

@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
-import { isStateFile } from '../../adapters/store/state-files.ts'
+import { isListFile, isStateFile } from '../../adapters/store/state-files.ts'
 import { ApiError, talkTo } from '../../api/client.ts'
 import { loadConfig } from '../../config/config.ts'
 import type { Config } from '../../config/derived.ts'
@@ -154,7 +154,14 @@ async function keyFilesIn(directory: string): Promise<string[]> {
 
 /** Also removes their directory, if that is starling's and has nothing else. */
 async function removeFiles(paths: readonly string[]): Promise<void> {
-  for (const path of paths) await rm(path, { recursive: basename(path) === 'lists' })
+  for (const path of paths) await (basename(path) === 'lists' ? removeLists(path) : rm(path))
   const directory = dirname(paths[0] ?? '')
   if (directory.endsWith('/starling')) await rmdir(directory).catch(() => undefined)
+}
+
+/** The directory stays if the operator has files in it. */
+async function removeLists(directory: string): Promise<void> {
+  const names = await readdir(directory)
+  for (const name of names.filter(isListFile)) await rm(join(directory, name))
+  if (names.every(isListFile)) await rmdir(directory)
 }
