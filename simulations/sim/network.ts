@@ -253,12 +253,14 @@ export class Network {
   /** Makes a new connection to the peer's address. */
   probe(from: Station, peer: NodeId, addresses: readonly string[]): void {
     const [address] = addresses
+    const before = from.connection(peer)
     const answer = (what: ProbeAnswer['type'], afterMs: Millis) =>
       this.#world.after(afterMs, () => {
         if (!from.isRunning) return
         const connection = from.connection(peer)
         const isUseless = what === 'refused' || what === 'silent' || what === 'displaced'
-        if (isUseless && connection) this.#end(from, connection)
+        // Like the real transport, this keeps a connection that was made during the probe.
+        if (isUseless && connection && connection === before) this.#end(from, connection)
         from.deliver({ type: 'peer-probed', peer, answer: { type: what } })
       })
     const roundTripMs = this.#latency(from) + this.#latency(from)
