@@ -4,7 +4,7 @@ import type { Address } from '../../src/core/ip/address.ts'
 import { address } from '../../src/core/ip/address.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
-import { holds } from '../../src/core/ip/prefix.ts'
+import { holds, overlaps } from '../../src/core/ip/prefix.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { Violation } from './observed.ts'
 import { linkMtu, pathMtu } from './underlay.ts'
@@ -45,8 +45,14 @@ export function noPlaintext(
     )
     return (type === 'via' || type === 'tunnel') && !isCovered(kernel, to) && (!isInPool || isAlien)
   }
+  // With pools, the kill switch forwards decrypted packets only to the prefixes that it lists as the host's own.
+  const isForwarded = (subnet: Prefix) => {
+    const { pools = [], own: listed = [] } = kernel.firewall.killSwitch ?? {}
+    return pools.length === 0 || listed.some((prefix) => overlaps(prefix, subnet))
+  }
   // Decrypted packets for the host's own containers must stay on the host.
   const strays = (subnet: Prefix) =>
+    isForwarded(subnet) &&
     kernel.has(gatewayOf(subnet)) &&
     kernel.routeTo(address(subnet.family, subnet.last - 1n))?.type === 'via' &&
     kernel.linkIndex(deviceName) !== undefined &&
