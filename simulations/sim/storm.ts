@@ -139,6 +139,7 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[], story?: 
   story?.duringAllFaults()
   blow(swarm, drawn)
   story?.afterFaults()
+  world.after(mendedMs / 2, () => evictRevived(swarm))
   swarm.settle('after the storm', mendedMs)
   // Replaced nodes are evicted, and reports about them are withdrawn.
   world.runFor(endedMs)
@@ -146,6 +147,20 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[], story?: 
   swarm.settle('calm', mendedMs)
   swarm.referee.keepTraffic(() => swarm.referee.stayQuiet('calm'))
   swarm.violations.push(...afresh(swarm))
+}
+
+/**
+ * A host that was cut off for longer than tombstones last brings ended nodes back. If an insider's invented nodes then
+ * outnumber the living hosts, agents must not evict any, and ask the operator to do it.
+ */
+function evictRevived(swarm: Swarm): void {
+  const seed = swarm.host(0)
+  const ledger = swarm.referee.ledgers.of(0)
+  for (const problem of seed.agent?.view().problems ?? []) {
+    if (problem.code !== 'reclaim-held') continue
+    for (const node of problem.nodes)
+      if (ledger.get(node)?.body.kind === 'tombstone') seed.command({ type: 'evict', node })
+  }
 }
 
 function blow(swarm: Swarm, drawn: readonly DrawnFault[]): void {
