@@ -14,7 +14,7 @@ export const longTests: readonly string[] = [
   'test/core/gossip/anti-entropy.test.ts',
   'test/core/lists/pacing.test.ts',
   'test/features/names+services/{rolling-update,storms}.test.ts',
-  'test/features/names+policy+services/{full-host,storms,table-parts}.test.ts',
+  'test/features/names+policy+services/{full-host,lock-out,storms,table-parts}.test.ts',
   'test/features/policy/core/{pods.prop,storms}.test.ts',
   'test/features/services/core/{election,services}.test.ts',
   'test/fuzz/*.test.ts',

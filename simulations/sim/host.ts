@@ -302,6 +302,10 @@ export class Host {
     return this.#replies.get(id)
   }
 
+  get replyToLastCommand(): CommandResult | undefined {
+    return this.replyTo(this.#commandIds)
+  }
+
   /** The address that its connections come from. */
   get #source(): string {
     const global = this.#place.find((one) => one.family === 6 && !isPrivate(one))

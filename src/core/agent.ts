@@ -67,6 +67,7 @@ export class Agent {
     const { liveness, comparison, joining, identity, finder, kernel, addresses } = this.#parts
     context.from = undefined
     context.isByGossip = event.type === 'gossip-received'
+    context.isKernelAwaited = false
     switch (event.type) {
       case 'started':
         return this.#start()

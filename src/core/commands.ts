@@ -114,7 +114,6 @@ export class Commands {
         return this.#reply(id, this.#evict(command.node))
       case 'switch-key':
         this.#world.rotation.switchTo(command.keyring)
-        kernel.wake()
         return this.#settle(id, () => agree('the agent has the key of its file'))
       case 'survey':
         return this.#world.survey.ask(id)
@@ -170,6 +169,9 @@ export class Commands {
   }
 
   #settle(id: number, result: Pending['result']): void {
+    this.#context.isKernelAwaited = true
+    this.#context.wake('leases')
+    this.#world.kernel.wake()
     this.#pending = [...this.#pending, { id, until: 'settled', result }]
   }
 

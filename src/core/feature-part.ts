@@ -44,6 +44,9 @@ export interface FeaturePart {
   touched(): void
   /** Called when a path to another host may have fallen silent, or works again. */
   pathsChanged?(): void
-  /** Called when this host's leases may have changed, its lists were cut, or those of the cluster have come in sync. */
+  /**
+   * Called when this host's leases may have changed, its lists were cut, the cluster's lists have come in sync, or a
+   * command begins to wait for the kernel.
+   */
   flush(): void
 }

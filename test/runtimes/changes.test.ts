@@ -154,6 +154,7 @@ test('a running cluster changes with one command on each host', (t) =>
         assert.doesNotMatch(await h1.sh('starling peers; starling claims'), /thief/)
 
         assert.match(await h2.sh(line), /locked out thief/)
+        assert.deepEqual(await tracesOn(h2), [], 'as soon as the command has returned')
         await allAreWell()
         assert.deepEqual(await tracesOn(h2), [])
       })

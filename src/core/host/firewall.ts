@@ -144,7 +144,7 @@ interface Inputs {
   readonly revision: number
 }
 
-/** Caches a value. It follows this host's own state at once, and other nodes every `followMs`. */
+/** Caches a value. It follows this host's own state at once, and other nodes every `followMs` or when a command waits. */
 export function follower<T>(
   context: Context,
   recheck: Timer,
@@ -153,7 +153,8 @@ export function follower<T>(
   let last: (Inputs & { readonly value: T; readonly until: Millis }) | undefined
   return (inputs, compute) => {
     const isStale = inputs.revision !== last?.revision
-    if (!last || !isEqual(inputs.own, last.own) || (isStale && context.now >= last.until)) {
+    const isDue = context.isKernelAwaited || context.now >= (last?.until ?? 0)
+    if (!last || !isEqual(inputs.own, last.own) || (isStale && isDue)) {
       const fresh = compute()
       // The reconciler compares the value in every step, which is free only for the same object.
       const value = last && isEqual(last.value, fresh) ? last.value : fresh

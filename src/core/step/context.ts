@@ -55,6 +55,8 @@ export class Context {
   /** The peer whose message caused this step. */
   from: NodeId | undefined
   isByGossip = false
+  /** True during a step whose command is answered once the kernel has settled. Pacing must not hide work from that wait. */
+  isKernelAwaited = false
   /** True from `starling purge` until the next resync. */
   isPurged = false
   readonly #deadlines: Deadlines = new Map()

@@ -272,6 +272,7 @@ class Services implements FeaturePart, ServicesView, Work {
 
   flush(): void {
     if (this.#base.ipam.containers !== this.#reviewed.leases) this.#reviewSoon('own')
+    if (this.#context.isKernelAwaited && this.#isStale.nodes) this.#review()
   }
 
   #receive(node: NodeId, record: NodeRecord | undefined): void {

@@ -1,0 +1,106 @@
+/** Tests that a locked-out host is gone from the kernel when the command returns, although updates of rules are paced. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { inspect } from 'node:util'
+import { prefixOf } from '../../../simulations/literal.ts'
+import { leaseRequest } from '../../../simulations/sim/allocations.ts'
+import type { Host } from '../../../simulations/sim/host.ts'
+import { giveKey, rotateKey } from '../../../simulations/sim/keys.ts'
+import { placeOf } from '../../../simulations/sim/make-host.ts'
+import { wide } from '../../../simulations/sim/scenario.ts'
+import { gatherInOffice } from '../../../simulations/sim/sites.ts'
+import { Swarm } from '../../../simulations/sim/swarm.ts'
+import { World } from '../../../simulations/sim/world.ts'
+import type { Command } from '../../../src/core/event.ts'
+import { seed as firstSeed } from '../../seed.ts'
+import { backendOf, parts } from './parts.ts'
+
+interface Layout {
+  readonly name: string
+  /** The tables that only this layout has. */
+  readonly tables: readonly string[]
+  arrange(swarm: Swarm): void
+}
+
+const layouts: readonly Layout[] = [
+  {
+    name: 'through the tunnel',
+    tables: ['guard'],
+    arrange(swarm) {
+      for (const lan of [1, 2]) swarm.place(swarm.host(lan), placeOf(lan, lan))
+    },
+  },
+  { name: 'with encryption', tables: ['killSwitch'], arrange: gatherInOffice },
+]
+
+const startContainer = (job: string): Command => ({
+  type: 'allocate',
+  request: { ...leaseRequest(job), ...backendOf(job) },
+})
+
+/** Each makes other hosts update some tables, whose next update then has to wait. */
+const recentChanges: Readonly<Record<string, Command>> = {
+  'announced a prefix': { type: 'announce', prefix: prefixOf('10.99.0.0/24') },
+  'added a service': startContainer('blog'),
+}
+
+function startCluster({ arrange }: Layout, seed: number): Swarm {
+  const swarm = new Swarm({
+    world: new World(seed),
+    nodes: 3,
+    pool: wide(),
+    seeds: [0],
+    timing: {},
+    isSigned: false,
+    faults: { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 },
+    parts,
+  })
+  giveKey(swarm)
+  arrange(swarm)
+  swarm.start(swarm.hosts, 500)
+  swarm.settle('start')
+  for (const host of swarm.hosts) swarm.command(host, startContainer('shop'))
+  swarm.world.runFor(5_000)
+  return swarm
+}
+
+/** Returns the names of the host's tables, and `routes`, that contain one of the strings. */
+function placesWith({ kernel }: Host, traces: readonly string[]): string[] {
+  return Object.entries({ ...kernel.firewall, routes: kernel.routes })
+    .filter(([, state]) => traces.some((trace) => inspect(state, { depth: null }).includes(trace)))
+    .map(([name]) => name)
+    .sort()
+}
+
+function assertLockedOut(layout: Layout, recentChange: Command, seed: number): void {
+  const swarm = startCluster(layout, seed)
+  const host = swarm.host(0)
+  const stolen = swarm.host(2)
+  const runUntil = (isDone: () => boolean): void => {
+    swarm.world.runUntil(isDone, { withinMs: 500, everyMs: 0.1 })
+    assert.ok(isDone(), `seed ${seed}`)
+  }
+  const leases = stolen.agent?.view().ipam.leases() ?? []
+  const traces = [swarm.subnetOf(stolen) ?? '', ...leases.map(({ address }) => address.text)]
+  const everywhere = [...layout.tables, 'masquerade', 'policy', 'routes', 'services']
+  assert.deepEqual(placesWith(host, traces), everywhere)
+
+  const { firewall } = host.kernel
+  stolen.command(recentChange)
+  runUntil(() => host.kernel.firewall !== firewall)
+  swarm.disown(stolen)
+  rotateKey(swarm, host, [stolen])
+  runUntil(() => host.replyToLastCommand?.ok === true)
+  assert.deepEqual(placesWith(host, traces), [], `seed ${seed}`)
+}
+
+for (const layout of layouts) {
+  for (const [change, command] of Object.entries(recentChanges)) {
+    test(`${layout.name}, no rule is left of a host that has just ${change}`, () => {
+      // With some seeds, a slow disk or kernel delays the answer for longer than pacing delays the rules.
+      for (let seed = firstSeed; seed < firstSeed + 5; seed += 1)
+        assertLockedOut(layout, command, seed)
+    })
+  }
+}
