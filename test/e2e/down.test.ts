@@ -94,6 +94,12 @@ test('down removes only what belongs to its agent', (t) =>
         assert.equal(await machine.sh('ls -A /var/lib/second'), '')
       })
 
+      await t.test("the operator's own file called lists stays", async () => {
+        await machine.sh('cd /var/lib/second; touch lists reserve')
+        await down(second)
+        assert.equal(await machine.sh('cd /var/lib/second; ls -A; rm lists'), 'lists')
+      })
+
       await t.test("the key beside both agents' settings stays", async () => {
         await machine.sh(`mkdir /etc/starling; cd /etc/starling; touch cluster.key
           echo 'logLevel: info' | tee starling.yaml second.yaml`)

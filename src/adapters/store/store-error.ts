@@ -97,7 +97,7 @@ const fixes = new Map([
   ['ENOSPC', space],
   ['EDQUOT', space],
   ['EISDIR', 'remove the directory that has its name'],
-  ['ENOTDIR', 'choose a state directory whose path has no file in it'],
+  ['ENOTDIR', 'move the file that is where a directory must be, or choose another state directory'],
   ['ENOENT', 'do not remove the state directory while the agent runs'],
 ])
 

@@ -118,8 +118,7 @@ export async function removeSettings(
   const others = [
     ...new Set([...named, ...(isUsual ? await keyFilesIn(dirname(usualSettings)) : [])]),
   ].filter((each) => existsSync(each) && !written.includes(each))
-  const names = existsSync(stateDir) ? await readdir(stateDir) : []
-  const state = names.filter(isStateFile).map((name) => join(stateDir, name))
+  const state = await stateFilesIn(stateDir)
   const variables =
     hasService && existsSync(variablesFile) ? await readFile(variablesFile, 'utf8') : ''
   const without = variables.replace(/^\s*STARLING_.*\n?/gm, '')
@@ -138,6 +137,14 @@ export async function removeSettings(
   if (written.length > 0) await remove(written.join(' and '), () => removeFiles(written))
   if (others.length > 0)
     steps.print('warning', `kept keys that starling did not write: ${others.join(', ')}`)
+}
+
+/** The agent creates `lists` as a directory, so anything else with that name is the operator's. */
+async function stateFilesIn(directory: string): Promise<string[]> {
+  const entries = existsSync(directory) ? await readdir(directory, { withFileTypes: true }) : []
+  return entries
+    .filter((entry) => (entry.name === 'lists' ? entry.isDirectory() : isStateFile(entry.name)))
+    .map(({ name }) => join(directory, name))
 }
 
 /** A change of the key by hand leaves files that no setting names any more. */
