@@ -1,4 +1,4 @@
-/** Answers a call with a message, or with a failure that has a status, a stable code and a text. */
+/** Adapts async handlers to gRPC. A failed call gets a gRPC status, a stable error code and a message. */
 
 import grpc, {
   type ServerUnaryCall,
@@ -68,7 +68,7 @@ export function serviceError(thrown: unknown): Partial<grpc.ServiceError> & Erro
   })
 }
 
-/** The status of all other codes is FAILED_PRECONDITION. */
+/** The gRPC status for each failure code. Codes that are not listed map to FAILED_PRECONDITION. */
 const statuses: ReadonlyMap<FailureCode, grpc.status> = new Map<FailureCode, grpc.status>([
   ['address-outside', grpc.status.INVALID_ARGUMENT],
   ['address-unusable', grpc.status.INVALID_ARGUMENT],

@@ -23,9 +23,9 @@ export interface ApiClient {
   close(): void
 }
 
-/** `unreachable`: nobody answered. All other codes are from the agent. */
+/** A failed API call. The code is `unreachable` if no agent responded. All other codes come from the agent. */
 export class ApiError extends CodedError<FailureCode> {
-  /** No agent is running, so starting one would help. */
+  /** True if no agent is running, so starting an agent would help. */
   readonly isAbsence: boolean
 
   constructor(code: FailureCode, message: string, isAbsence = false) {
@@ -34,12 +34,15 @@ export class ApiError extends CodedError<FailureCode> {
   }
 }
 
-/** `protos`: the features' calls and fields that the caller needs. Rejects with an ApiError that names the fix. */
+/**
+ * Connects to the agent's socket. `protos` adds the feature calls and fields that the caller needs. Rejects with an
+ * ApiError whose message suggests a fix.
+ */
 export async function connectApi(
   socket: string,
   protos: readonly ProtoPart[] = [],
 ): Promise<ApiClient> {
-  // The kernel's error is faster, and more exact than grpc's.
+  // Try a plain connection first: it fails faster than grpc does, and with a more precise error.
   const error = await connectionError(socket)
   if (error) throw new ApiError('unreachable', unreachableText(error, socket), provesAbsence(error))
   const service = operatorServiceWith(protos)
@@ -75,7 +78,10 @@ export async function connectApi(
   }
 }
 
-/** Returns the result of `talk`, or the ApiError if the agent refused or could not be reached. */
+/**
+ * Connects to the agent, runs `talk` and disconnects. Returns the result of `talk`, or the ApiError if the agent
+ * refused or could not be reached.
+ */
 export async function talkTo<T>(
   socket: string,
   talk: (agent: ApiClient) => Promise<T>,
@@ -105,7 +111,7 @@ function unreachableText({ code = '', message }: NodeJS.ErrnoException, socket: 
 
 function apiError(error: ServiceError, socket: string): ApiError {
   const [code] = error.metadata.get(codeKey)
-  // The agent's own code. A newer agent may have additional ones.
+  // The cast is unchecked: a newer agent may send codes that this version does not know.
   if (typeof code === 'string') return new ApiError(code as FailureCode, error.details)
   if (error.code === grpc.status.DEADLINE_EXCEEDED) {
     return new ApiError('unreachable', `the agent of ${socket} does not answer: is it stopped?`)

@@ -1,4 +1,4 @@
-/** Explains one node, and everything that overlaps a prefix. */
+/** Answers `starling explain` for a node or a prefix. */
 
 import { exclusionsIn } from '../core/claims/subnets.ts'
 import { overlaps, type Prefix } from '../core/ip/prefix.ts'
@@ -11,7 +11,7 @@ import { Refused } from './answer.ts'
 import { timeText } from './lease-views.ts'
 import { claimMessage, type LinkNames, peerMessage, routeMessage } from './views.ts'
 
-/** Limits per list, since a broad prefix overlaps everything. */
+/** The maximum length of each list in a response, because a broad prefix overlaps everything. */
 const listedMax = 64
 const idsMax = 8
 
@@ -68,7 +68,7 @@ export function explainNode(
 }
 
 function nodeNamed(view: AgentView, named: string): NodeView {
-  // Before its first record, this node is missing in the list of known nodes.
+  // This node is not in `view.nodes` until it has published its first record.
   const nodes = view.nodes.some(({ self }) => self) ? view.nodes : [selfOf(view), ...view.nodes]
   const byId = nodes.find(({ record }) => record.origin === named)
   if (byId) return byId

@@ -10,13 +10,19 @@ import type { Flow } from '../ports/inspection.ts'
 import type { ExplainPathResponse, InspectResponse, StepMessage } from '../wire/proto/starling.ts'
 import { asRefused, Refused } from './answer.ts'
 
-/** Asks an agent, possibly this one, about its host's part of the path in both directions. Rejects with a Refused. */
+/**
+ * Asks a node's agent, possibly the local agent, to inspect its host's part of the path in both directions. Rejects
+ * with a `Refused`.
+ */
 export type AskHost = (node: NodeRecord, ends: Flow) => Promise<InspectResponse>
 
-/** Each costs a question to its host, which answers only a few per second. */
+/** How many targets of a translated address are traced. Each target costs a rate-limited query to its host. */
 const targetsMax = 4
 
-/** For a translated address, shows the first path that has a fault. If none has, shows the path to the first target. */
+/**
+ * Traces a flow in both directions. If the destination is translated to several targets, returns the first faulty path,
+ * or the path to the first target if no path is faulty.
+ */
 export async function explainPath(
   view: AgentView,
   ends: Flow,
@@ -84,8 +90,9 @@ async function answerOf(
 }
 
 /**
- * A container with a route to the pool answers the sender's host, but perhaps not the address from which its own host
- * asks. Only the first matters.
+ * Collects each host's steps for one direction. If one `reply` check succeeded, the other `reply` checks are dropped: a
+ * container that only has a route to the pool replies to the sender's host, which is what matters, but may not reply to
+ * its own host's address.
  */
 function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
   const all = hosts.flatMap((host) => host[direction])
@@ -97,7 +104,10 @@ function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
   }))
 }
 
-/** Limits the length of a peer's answer and accepts only known words. */
+/**
+ * Sanitizes the steps that a peer sent: truncates the list and its strings, and maps unrecognized verdicts to
+ * `unknown`.
+ */
 export function boundedSteps(steps: readonly StepMessage[]): StepMessage[] {
   return steps.slice(0, stepsMax).map((step) => ({
     code: step.code.slice(0, wordMax),

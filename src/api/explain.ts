@@ -17,7 +17,9 @@ import { leaseMessages, timeText } from './lease-views.ts'
 import { readLinkNames } from './link-names.ts'
 import { claimMessage, peerMessage, routeMessage } from './views.ts'
 
-/** Asks the node that holds the subnet about an address. Rejects with a readable text. */
+/**
+ * Queries the node that owns an address's subnet for the lease. Rejects with a message that can be shown to the user.
+ */
 export type AskLease = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
 
 type Holding = Pick<ExplainResponse, 'state' | 'lease' | 'last' | 'released' | 'unanswered'>
@@ -25,7 +27,7 @@ type Holding = Pick<ExplainResponse, 'state' | 'lease' | 'last' | 'released' | '
 export async function explainAddress(
   operator: Operator,
   address: Address,
-  /** Undefined if another agent asks. Questions to other agents and to the kernel are then left out. */
+  /** Undefined if the call was forwarded by another agent. In that case, neither peers nor the kernel are queried. */
   asks: { readonly askLease: AskLease; readonly inspection: Inspection } | undefined,
 ): Promise<ExplainResponse> {
   const links = await readLinkNames()
@@ -42,7 +44,7 @@ export async function explainAddress(
   })
   const origin = ownerOf(view, address)?.origin
   const owner = view.nodes.find(({ record }) => record.origin === origin)
-  // Asking the link about an unused address on this host would take seconds for nothing.
+  // Skip neighbour resolution for an on-link address without a lease: it would take seconds and find nothing.
   const translation = view.translationOf?.(address)?.text ?? ''
   const kernel =
     asks && translation === ''
@@ -97,7 +99,10 @@ async function holding(
   }
 }
 
-/** Undefined if this node neither grants nor has granted the address. */
+/**
+ * The state of an address in the local IPAM. Undefined if the address has no lease here and is outside this node's
+ * subnets.
+ */
 function ownHolding(view: AgentView, address: Address): Holding | undefined {
   const { ipam } = view
   const lease = ipam.at(address)

@@ -1,4 +1,4 @@
-/** The slice of a feature that the operator's API needs. */
+/** The hooks through which a feature extends the operator API. */
 
 import type { AgentView } from '../core/view.ts'
 import type { Offers } from '../ports/offers.ts'
@@ -8,10 +8,10 @@ import type { Handlers } from './answer.ts'
 import type { ProtoPart } from './service.ts'
 
 export interface FeatureApi {
-  /** Its part of starling.proto: calls, messages and fields of the status. */
+  /** The feature's part of starling.proto: its calls, messages and status fields. */
   readonly proto: ProtoPart
   calls(agent: { readonly operator: Operator; readonly offers: Offers }): Partial<Handlers<Calls>>
-  /** The calls that the read-only socket refuses. */
+  /** The calls that change state. The read-only socket refuses them. */
   readonly changing?: readonly (keyof Calls)[]
   status(view: AgentView): Partial<StatusResponse>
 }

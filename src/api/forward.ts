@@ -1,4 +1,4 @@
-/** Forwards calls of the API from one agent to another, with the same messages over libp2p. */
+/** Forwards API calls from one agent to another, by sending the gRPC messages over libp2p. */
 
 import grpc, { type ServiceDefinition } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'
@@ -95,7 +95,7 @@ export function answerForwarded(
   })
 }
 
-/** Limited, because each one starts several programs. */
+/** The rate limit for `Inspect` calls from peers. Each inspection spawns several processes. */
 const inspections = { burst: 4, perSecond: 2, waiting: 3 } as const
 
 export function endsOf(request: api.ExplainPathRequest): Flow {
@@ -127,7 +127,7 @@ async function callNode(
   }
 }
 
-/** Limits the length of a peer's answer and treats anything unexpected as a failure. */
+/** Parses the failure that a peer returned, and truncates its strings. Malformed input becomes `node-unreachable`. */
 function refusedBy(node: NodeRecord, text: string): Refused {
   try {
     const [status, code, message] = JSON.parse(text) as unknown[]

@@ -41,11 +41,11 @@ export interface HandlerParts {
   readonly inspection: Inspection
   readonly clock: Clock
   readonly inabilities: () => Promise<readonly api.InabilityMessage[]>
-  /** Secrets are masked. */
+  /** The agent's settings, with secrets masked. */
   readonly settings: readonly api.SettingMessage[]
   /** Returns up to `count` of the latest notes, oldest first. */
   readonly recent: (count: number) => readonly Noted[]
-  /** Reads the key file again. Returns a text if that fails. */
+  /** Reads the key file again. Returns an error message on failure. */
   readonly readKeyring: () => Keyring | string
   readonly describe: Describe
   readonly features: readonly FeatureApi[]
@@ -67,7 +67,7 @@ export function operatorHandlers(
     }
     const view = await statusView(operator.view())
     const [links, lacks] = await Promise.all([
-      // Names of links appear only in routes that differ.
+      // Interface names are only needed to describe routes that differ from the kernel's.
       view.convergence.kernelEqual ? (new Map() as LinkNames) : readLinkNames(),
       inabilities(),
     ])
@@ -84,7 +84,7 @@ export function operatorHandlers(
 
   const watch = lasting.stream(
     (call: ServerWritableStream<api.WatchRequest, api.EventMessage>, { signal }) => {
-      // Sending the headers at once shows the caller that it will not miss any event from now on.
+      // Send the headers immediately, so the caller knows that the subscription is active and no later event is missed.
       call.sendMetadata(new grpc.Metadata())
       signal.addEventListener('abort', streamNotes(parts, call, recent(call.request.last)))
     },
@@ -138,10 +138,10 @@ export function operatorHandlers(
   return { ...answers(Object.fromEntries([...permitted, ...added])), Watch: watch }
 }
 
-/** Limit per call, because each one requires a signature check. */
+/** The maximum number of credentials per call, because each credential requires a signature check. */
 const credentialsMax = 64
 
-/** Limits questions from people and scripts, which may start programs and wait for neighbours. */
+/** The rate limit for local explain calls, which may spawn processes and wait for neighbour resolution. */
 const explaining = { burst: 8, perSecond: 4, waiting: 8 } as const
 
 function explainHandlers({ operator, remote, inspection, clock }: HandlerParts) {
@@ -170,7 +170,7 @@ function explainHandlers({ operator, remote, inspection, clock }: HandlerParts) 
   } satisfies Partial<Handlers>
 }
 
-/** All other unary calls are refused, including those of later versions. */
+/** The unary calls that the read-only socket allows. Any call added later is refused until it is listed here. */
 const reading: ReadonlySet<string> = new Set([
   ...['Status', 'ClusterHealth', 'Claims', 'Routes', 'Peers', 'Leases', 'Events', 'Settings'],
   ...['Explain', 'ExplainPrefix', 'ExplainNode', 'ExplainPath', 'Inspect'],

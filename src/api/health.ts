@@ -1,4 +1,7 @@
-/** gRPC's health service. An agent that answers is serving. The health of the cluster is shown by `starling status`. */
+/**
+ * The standard gRPC health service. It reports SERVING whenever the agent responds. For the health of the cluster, see
+ * `starling status`.
+ */
 
 import type { ServerWritableStream, UntypedServiceImplementation } from '@grpc/grpc-js'
 import { answers, Refused } from './answer.ts'
@@ -12,7 +15,7 @@ interface Response {
   readonly status: 'SERVING' | 'SERVICE_UNKNOWN'
 }
 
-/** `services`: the names that can be queried. The empty name stands for all. */
+/** Creates the handlers. `services` lists the names that can be queried. The empty name means the whole server. */
 export function healthHandlers(
   services: readonly string[],
   lasting: LastingCalls,

@@ -1,4 +1,4 @@
-/** Builds long lists a few milliseconds at a time, so that containers and peers are served meanwhile. */
+/** Collects a long list in batches, yielding to the event loop so that containers and peers are still served. */
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
 

@@ -1,4 +1,6 @@
-/** Determines what this host would do with a packet between two addresses, from its agent and its kernel. */
+/**
+ * Determines what this host would do with a packet between two addresses, based on the agent's state and the kernel's.
+ */
 
 import { attachmentText } from '../core/addresses/lease.ts'
 import { type Address, isLinkLocal } from '../core/ip/address.ts'
@@ -20,14 +22,14 @@ import { routeMessage } from './views.ts'
 
 type Ends = Pick<Flow, 'from' | 'to'>
 
-/** Covers both directions. */
+/** Returns this host's checks for a flow (`there`) and for its replies (`back`). */
 export async function inspectHost(
   live: AgentView,
   inspection: Inspection,
   flow: Flow,
 ): Promise<{ there: Step[]; back: Step[] }> {
   const { from, to } = flow
-  // Copied, because each property is computed when it is read.
+  // Take a snapshot, because the live view recomputes each property on every read.
   const view = { ...live }
   const source = arrivingSource(view, { from, to })
   const [there, back] = await Promise.all([
@@ -39,7 +41,10 @@ export async function inspectHost(
   return { there: [...steps('leaving'), ...there, ...steps('arriving')], back }
 }
 
-/** Returns the source that this host sees. A host behind the tunnel translates it if one end is a host's own address. */
+/**
+ * Returns the source address as it arrives at this host. A sender that uses the tunnel rewrites the source if either
+ * end of the flow is a host address.
+ */
 function arrivingSource(view: AgentView, { from, to }: Ends): Address {
   const sender = ownerOf(view, from)
   if (!sender || sender.origin === view.self) return from
@@ -59,7 +64,8 @@ async function inspectDirection(
 ): Promise<Step[]> {
   const [sender, owner] = [ownerOf(view, from), ownerOf(view, to)]
   const ends = { from: sender?.origin === view.self, to: owner?.origin === view.self }
-  // A packet from another host arrives where that host is, whatever the route back, or through the tunnel.
+  // A packet from another host arrives through the tunnel or on the interface that faces that host, regardless of the
+  // route back to its source. So look up the sender's next hop to find the input interface.
   const isWrapped = isWrapping(routeTo(view.routes, from)?.wanted)
   const hop =
     ends.from || isWrapped
@@ -83,7 +89,7 @@ async function inspectDirection(
       leavesCluster: !owner && view.ipam.subnets.some(({ prefix }) => holds(prefix, from)),
     },
   }
-  // A first judgement without these answers shows which of them are needed.
+  // Evaluate once with placeholders, to find out which of the kernel queries below are needed.
   const asked = judgeHost({ ...known, ...unasked }).map(({ code }) => code)
   const isForwarded = asked.includes('firewall')
   const [inputError, forwarding, firewall, neighbour, reply] = await Promise.all([
@@ -101,8 +107,9 @@ async function inspectDirection(
 }
 
 /**
- * The agent may not enter a container to read its routes, so it asks from outside the container's subnet. The
- * container's own host also asks from the gateway, which tells a wrong route from a container that answers nobody.
+ * Tests whether the destination container can reply to other subnets. The agent may not enter the container to read its
+ * routes, so it probes the container from an address outside its subnet. The container's own host also probes from the
+ * gateway address, to distinguish a missing route from a container that never replies.
  */
 async function replyOf(
   view: AgentView,
@@ -141,7 +148,9 @@ function leaseText(view: AgentView, address: Address): string {
   return lease ? `${address.text} is held by ${attachmentText(lease.attachment)}` : ''
 }
 
-/** Returns why the agent's own route does not lead there: it is unreachable on purpose, or it has a problem. */
+/**
+ * Explains why the agent's route to `to` does not work: the route is deliberately `unreachable`, or it has a problem.
+ */
 async function routingOf(view: AgentView, to: Address): Promise<HostFacts['routing']> {
   const route = routeTo(view.routes, to)
   if (!route) return { reason: '', mend: '' }
@@ -168,7 +177,7 @@ function bars(problem: Problem, node: NodeId | undefined): boolean {
   }
 }
 
-/** Describes what the kernel does with packets to an address. `asks`: decides whether to ask the neighbour too. */
+/** Describes how the kernel routes packets to an address. `asks` decides whether to resolve the neighbour too. */
 export async function lookUpMessage(
   inspection: Inspection,
   address: Address,

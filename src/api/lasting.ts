@@ -10,7 +10,10 @@ const lastingMax = 64
 export class LastingCalls {
   readonly #controllers = new Set<AbortController>()
 
-  /** Returns a controller that aborts when the caller has gone or the server stops. Throws a Refused. */
+  /**
+   * Registers a call, and returns a controller that aborts when the caller disconnects or the server stops. Throws a
+   * `Refused` if too many calls are open.
+   */
   start(call: EventEmitter): AbortController {
     if (this.#controllers.size >= lastingMax) {
       throw new Refused('too-many-callers', 'too many callers wait')
@@ -22,7 +25,7 @@ export class LastingCalls {
     return controller
   }
 
-  /** Serves a stream until its caller has gone, the server stops, or `serve` aborts the controller. */
+  /** Serves a stream until the caller disconnects, the server stops, or `serve` aborts the controller. */
   stream<Call extends EventEmitter & { end(): unknown }>(
     serve: (call: Call, controller: AbortController) => void,
   ): (call: Call) => void {
@@ -48,7 +51,10 @@ export interface Rate {
   readonly waiting: number
 }
 
-/** Admits a burst, then a number per second. The result resolves when a caller may go on, and rejects if too many wait. */
+/**
+ * Creates a token-bucket rate limiter. The returned function resolves when the caller may proceed, and rejects if too
+ * many callers are already waiting.
+ */
 export function rateLimit({ burst, perSecond, waiting }: Rate, clock: Clock): () => Promise<void> {
   let left = burst
   let at = clock.now()

@@ -12,7 +12,7 @@ export function leaseMessages(leases: readonly Lease[], { kept }: Keeping): Leas
   return leases.map((lease) => leaseMessage(lease, lostTo.get(lease.address.text)))
 }
 
-/** `lostTo` is set for leases in lost subnets. */
+/** Converts one lease. `lostTo` is defined only if the lease is in a subnet that this node has lost. */
 const leaseMessage = (lease: Lease, lostTo: string | undefined): LeaseMessage => ({
   address: lease.address.text,
   subnet: lease.subnet.text,
@@ -45,7 +45,9 @@ export function keptMessages({
   })
 }
 
-/** An IPv6 subnet may have more addresses than a number can represent. */
+/**
+ * Converts a subnet's usage. Counts are capped, because the size of an IPv6 subnet may exceed the largest safe integer.
+ */
 export const subnetUseMessage = (view: SubnetView): SubnetUseMessage => ({
   prefix: view.prefix.text,
   gateway: view.gateway.text,
@@ -58,7 +60,9 @@ export const subnetUseMessage = (view: SubnetView): SubnetUseMessage => ({
 
 const rounded = (count: bigint): number => Math.min(Number(count), Number.MAX_SAFE_INTEGER)
 
-/** Returns an empty text for times outside the range of dates. A broken node may publish those. */
+/**
+ * Formats a timestamp as ISO 8601. Returns an empty string if it is out of range, as a broken node's timestamp may be.
+ */
 export function timeText(ms: number): string {
   const date = new Date(ms)
   return Number.isNaN(date.getTime()) ? '' : date.toISOString()

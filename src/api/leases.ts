@@ -62,7 +62,7 @@ function released(
   if (address === '') return { attachment: manual(id), address: undefined }
   const asked = addressOf(address)
   const lease = operator.view().ipam.at(asked)
-  // An unused address counts as released, so it belongs to no attachment.
+  // Releasing an unused address succeeds. It has no attachment, so use a placeholder.
   return { attachment: lease?.attachment ?? manual('nobody'), address: asked }
 }
 
@@ -82,7 +82,7 @@ function heldOf(lease: LeaseMessage): HeldAddress {
   }
 }
 
-/** Throws a Refused. */
+/** Parses an IP address from a request. Throws a `Refused` if it is invalid. */
 export function addressOf(text: string): Address {
   const address = parseAddress(text)
   if (address) return address

@@ -1,10 +1,11 @@
-/** Reads the names of this namespace's interfaces by index from /proc. */
+/** Reads the map from interface index to name for this network namespace from /proc. */
 
 import { readFile } from 'node:fs/promises'
 import type { LinkNames } from './views.ts'
 
 /**
- * The first file lists interfaces with IPv4, the second those with IPv6. Interfaces in neither have no routes of ours.
+ * Combines `igmp`, which lists the IPv4 interfaces, with `if_inet6`, which lists the IPv6 interfaces. An interface in
+ * neither file carries none of our routes.
  */
 export async function readLinkNames(): Promise<LinkNames> {
   const [ipv4, ipv6] = await Promise.all([
@@ -23,6 +24,9 @@ export async function readLinkNames(): Promise<LinkNames> {
   return names
 }
 
-/** The file is missing if the kernel lacks the family. Interfaces are then shown by number. */
+/**
+ * Treats an unreadable file as empty. The file is missing if the kernel lacks the address family, and interfaces are
+ * then shown by index.
+ */
 const readLines = async (path: string): Promise<readonly string[]> =>
   (await readFile(path, 'utf8').catch(() => '')).split('\n')

@@ -1,4 +1,7 @@
-/** Parses a .proto file into the JSON of protobufjs. The build replaces each call with its result, which saves every start that time. */
+/**
+ * Parses a .proto file into a protobufjs JSON descriptor. The build inlines the result of each call, to save the
+ * parsing time at start-up.
+ */
 
 import { readFileSync } from 'node:fs'
 import protobuf from 'protobufjs'

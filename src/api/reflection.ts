@@ -50,7 +50,7 @@ function answerTo(
   }
 }
 
-/** Includes imported files, so that a tool does not have to ask again. */
+/** Responds with a file's descriptor and the descriptors of its imports, which saves the client further requests. */
 function fileAnswer(files: readonly ProtoFile[], name: string | undefined): object {
   const file = files.find((each) => each.name === name)
   if (!file) return failure(grpc.status.NOT_FOUND, 'no .proto file of this server defines it')
@@ -60,10 +60,13 @@ function fileAnswer(files: readonly ProtoFile[], name: string | undefined): obje
   return { fileDescriptorResponse: { fileDescriptorProto } }
 }
 
-/** The numbers of a file's messages and services. */
+/** The field numbers of `message_type` and `service` in a FileDescriptorProto. */
 const namedFields = [4, 6]
 
-/** Protobuf merges the parts of a message that follow each other, so each part of the same name is appended. */
+/**
+ * Merges the parts of a .proto file into one FileDescriptorProto. Protobuf decoders merge concatenated messages, so the
+ * definitions of a message or service with the same name are simply concatenated.
+ */
 export function joinedFile(parts: readonly ProtoFile[]): Buffer {
   if (parts.length === 1) return Buffer.from(parts[0]?.bytes ?? '', 'base64')
   const fields = new Map<string, { tag: number; bytes: Uint8Array }>()
@@ -72,7 +75,7 @@ export function joinedFile(parts: readonly ProtoFile[]): Buffer {
     while (reader.pos < reader.len) {
       const [tag, bytes] = [reader.uint32(), reader.bytes()]
       const isNamed = namedFields.includes(tag >>> 3)
-      // A name is the first field.
+      // The name is the first field of a message or service descriptor.
       const key = `${tag} ${isNamed ? protobuf.Reader.create(bytes).skip(1).string() : bytes}`
       const before = isNamed ? fields.get(key)?.bytes : undefined
       fields.set(key, { tag, bytes: before ? Buffer.concat([before, bytes]) : bytes })

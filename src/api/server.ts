@@ -35,7 +35,7 @@ export interface ApiOptions extends HandlerParts {
   readonly socket: string
   /** The group that may use the socket. Undefined for the agent's own group. */
   readonly group?: string | undefined
-  /** The group that may only read, with a separate socket. Undefined for none. */
+  /** The group that may use a separate, read-only socket. If undefined, that socket is not created. */
   readonly readGroup?: string | undefined
   readonly services?: readonly FeatureService[]
 }
@@ -46,13 +46,16 @@ type Offer = readonly [
   handlers: grpc.UntypedServiceImplementation,
 ]
 
-/** Rejects with a SocketError: `already-running` if another agent answers on the socket. */
+/**
+ * Starts the API server. Rejects with a SocketError, whose code is `already-running` if another agent is listening on
+ * the socket.
+ */
 export async function serveApi(options: ApiOptions): Promise<ApiServer> {
   const { operator, remote, inspection, clock, socket, services = [] } = options
   answerForwarded(remote, services, options)
   const askLease = askLeaseBy(remote)
   const lasting = new LastingCalls()
-  // Readers that wait or watch must not take places from other callers.
+  // The read-only socket has its own limit, so that its waits and watches cannot lock out callers on the main socket.
   const readersLasting = new LastingCalls()
   const protos = options.features.map(({ proto }) => proto)
   const operatorOffer = (calls: LastingCalls, access: 'all' | 'read-only'): Offer => [
@@ -71,7 +74,7 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
   const open = (offers: readonly Offer[], calls: LastingCalls, credentials = insecure): Server => {
     const server = serverOf(offers, files, calls)
     const injector = server.createConnectionInjector(credentials)
-    // grpc itself would create the socket with another mode, and without a limit on connections.
+    // Use our own listener: grpc would create the socket with the wrong file mode and no connection limit.
     const listening = createServer((connection) => injector.injectConnection(connection))
     listening.maxConnections = connectionsMax
     const { close } = gracefully(listening, clock)
@@ -116,7 +119,7 @@ const insecure = grpc.ServerCredentials.createInsecure()
 
 export const readSocketOf = (socket: string): string => socket.replace(/(\.sock)?$/, '-read.sock')
 
-/** Every server also offers health and reflection. */
+/** Creates a gRPC server with the given services, plus health and reflection. */
 function serverOf(
   offers: readonly Offer[],
   files: readonly ProtoFile[],
@@ -128,12 +131,12 @@ function serverOf(
   const standard: readonly Offer[] = [
     [healthName, loadService(health, healthName), healthHandlers(names, lasting)],
     [current, loadService(reflection, current), reflecting],
-    // Evans, grpcui and Postman support only this version.
+    // Evans, grpcui and Postman support only the v1alpha reflection service.
     [former, loadService(reflection, current, former), reflecting],
   ]
   const server = new grpc.Server({
     'grpc.max_receive_message_length': 65_536,
-    // Disables statistics that nobody can query.
+    // Channelz is not served, so do not collect its statistics.
     'grpc.enable_channelz': 0,
   })
   for (const [, definition, handlers] of [...offers, ...standard]) {

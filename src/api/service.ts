@@ -1,4 +1,4 @@
-/** Provides the API's services to grpc. */
+/** Builds gRPC service definitions from protobufjs descriptors. */
 
 import type { Server } from 'node:net'
 import type { ServerCredentials, ServiceDefinition } from '@grpc/grpc-js'
@@ -8,20 +8,20 @@ import { readProto } from './read-proto.ts'
 
 const descriptor = readProto(new URL('../wire/proto/starling.proto', import.meta.url))
 
-/** A service that a feature offers beside the operator's. All its calls are unary. */
+/** A gRPC service that a feature serves in addition to the Operator service. All its calls are unary. */
 export interface FeatureService {
   readonly name: string
   readonly definition: ServiceDefinition
-  /** Its .proto file, and those that it imports. */
+  /** The service's .proto file and its imports. */
   readonly files: readonly ProtoFile[]
   readonly calls: Readonly<Record<string, Perform>>
-  /** The calls that other agents may forward to this one. */
+  /** The calls that other agents may forward to this agent. */
   readonly forwarded: Readonly<Record<string, Perform>>
   /** Offers the service on TCP too. Throws a SocketError. */
   readonly tcp?: (() => TcpOffer) | undefined
 }
 
-/** Rejects with a Refused. */
+/** Handles a unary call. Rejects with a `Refused`. */
 export type Perform = (request: never) => Promise<object>
 
 export interface TcpOffer {
@@ -29,7 +29,7 @@ export interface TcpOffer {
   listen(listener: Server): Promise<void>
 }
 
-/** A compiled .proto file, for reflection. Files of the same name are parts of one. */
+/** A compiled .proto file, for reflection. Entries with the same name are merged into one file. */
 export interface ProtoFile {
   readonly name: string
   readonly package: string
@@ -40,17 +40,20 @@ export interface ProtoFile {
 
 /** A feature's part of starling.proto. */
 export interface ProtoPart {
-  /** JSON of protobufjs. */
+  /** A protobufjs JSON descriptor. */
   readonly descriptor: object
   readonly files: readonly ProtoFile[]
 }
 
-/** `descriptor`: JSON of protobufjs. `name`: includes the package. `servedAs`: the name in the paths of its calls. */
+/**
+ * Builds a service definition from a protobufjs JSON descriptor. `name` is the fully qualified service name, and
+ * `servedAs` is the name used in request paths.
+ */
 export function loadService(descriptor: unknown, name: string, servedAs = name): ServiceDefinition {
   let messages: protobuf.Namespace | undefined
   const type = (typeName: string): (() => protobuf.Type) => {
     let found: protobuf.Type | undefined
-    // Created on first use, because most services are never called.
+    // Resolve the type on first use, because most services are never called.
     return () => {
       messages ??= protobuf.Root.fromJSON(descriptor as protobuf.INamespace).lookupService(name)
         .parent as protobuf.Namespace
@@ -100,7 +103,7 @@ const reader =
   (bytes: Uint8Array): object =>
     type().toObject(type().decode(bytes), { defaults: true, longs: Number, oneofs: true })
 
-/** The metadata key for a failure's stable code. The status details contain its text. */
+/** The metadata key that carries a failure's stable code. The error message is in the status details. */
 export const codeKey = 'starling-code'
 
 export const serviceNames = {

@@ -1,4 +1,4 @@
-/** Listens on a unix socket that one group may use, or reports who already does. */
+/** Listens on a unix socket that is restricted to one group, and detects whether another agent is already listening. */
 
 import { once } from 'node:events'
 import { chownSync, readFileSync } from 'node:fs'
@@ -18,8 +18,8 @@ export class SocketError extends CodedError<
 }
 
 /**
- * Listens with mode 0660, or 0600 for root only. Replaces the socket of a dead server, but fails if a live one answers.
- * `flag`: the setting to mention in errors.
+ * Listens with mode 0660, or 0600 for root only. Replaces a stale socket, but fails if a server is still listening on
+ * it. `flag` is the setting to mention in errors.
  */
 export async function listenOnSocket(
   server: Server,
@@ -41,7 +41,7 @@ export async function listenOnSocket(
   }
 }
 
-/** Removes the socket of a dead server. Rejects with a SocketError if a live one answers. */
+/** Removes a stale socket file. Rejects with a SocketError if a server is still listening on it. */
 export async function clearSocket(path: string): Promise<void> {
   const stats = await lstat(path).catch(unlessAbsent)
   if (!stats) return
@@ -65,7 +65,10 @@ export async function clearSocket(path: string): Promise<void> {
 export const isAnswered = async (path: string): Promise<boolean> =>
   !provesAbsence(await connectionError(path))
 
-/** Only a refused connection proves that nobody listens. A server that is frozen or has a full backlog is alive. */
+/**
+ * Whether a connection error proves that no server is listening. Other errors may come from a live server that is
+ * frozen or has a full backlog.
+ */
 export const provesAbsence = (error: unknown): boolean =>
   ['ECONNREFUSED', 'ENOENT'].includes(codeOf(error))
 
@@ -88,14 +91,14 @@ async function listen(server: Server, path: string, mode: number): Promise<void>
   await once(server, 'listening')
 }
 
-/** Must be called before the server listens. Closing gives its connections a moment to finish. */
+/** Wraps a server so that `close` gives open connections a grace period. Must be called before the server listens. */
 export function gracefully(server: Server, clock: Clock): Listener {
   const connections = new Set<Socket>()
   server.on('connection', (connection) => {
     connections.add(connection)
     connection.once('close', () => connections.delete(connection))
   })
-  // Errors concern single callers, or are reported by `listen`.
+  // Safe to ignore: an error either affects a single client or is reported by `listen`.
   server.on('error', () => {})
   return {
     async close() {
@@ -110,7 +113,7 @@ export function gracefully(server: Server, clock: Clock): Listener {
 
 export const graceMs = 500
 
-/** Accepts a name from /etc/group or a number. Throws a SocketError if the group does not exist. */
+/** Resolves a group name from /etc/group, or a number, to a group id. Throws a SocketError if the name is unknown. */
 export function groupId(
   group: string | undefined,
   flag: '--socket-group' | '--socket-read-group',
@@ -128,7 +131,7 @@ export function groupId(
   )
 }
 
-/** Until now only the owner could open the socket. */
+/** Changes the socket's group, so that the group's members can connect as well as the owner. */
 export function giveToGroup(path: string, group: number): void {
   try {
     chownSync(path, process.geteuid?.() ?? 0, group)

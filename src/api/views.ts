@@ -18,7 +18,10 @@ import { keptMessages, subnetUseMessage, timeText } from './lease-views.ts'
 
 export type LinkNames = ReadonlyMap<number, string>
 
-/** The verdict is that of this moment, which may have ended a wait. Only long lists are finished later. */
+/**
+ * Takes a snapshot of the view for a status response. Convergence is captured synchronously, so that the response shows
+ * the state that ended the caller's wait. Only the long lists are collected asynchronously.
+ */
 export async function statusView(view: AgentView): Promise<AgentView> {
   const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))
   const rest = Object.fromEntries(names.map((name) => [name, Reflect.get(view, name)]))
@@ -53,7 +56,7 @@ export function statusMessage(
     })),
     announced: own.extras.map(({ text }) => text),
     nextHops: own.nextHops.map(({ text }) => text),
-    // Before its first record, this node is missing in the list.
+    // Count this node separately: it is not in `nodes` until it has published its first record.
     nodes: nodes.filter((node) => !node.self).length + 1,
     peersConnected: nodes.filter((node) => node.connected && !node.self).length,
     routes: routeCounts(routes),
@@ -239,7 +242,7 @@ export function eventMessage(
   }
 }
 
-/** Sorts problems by severity. Each refers to its cause by position. */
+/** Converts problems, most severe first. `cause` is the 1-based position of the underlying problem, or 0 for none. */
 function problemMessages(
   { problems: unordered, nodes }: Pick<AgentView, 'problems' | 'nodes'>,
   describe: Describe,
@@ -281,7 +284,7 @@ type Explanation = Pick<Description, 'message' | 'fix'>
 
 const nothingWrong: Explanation = { message: '', fix: '' }
 
-/** Explains why a route is not installed, with the same text as its note. */
+/** Explains why a route is not installed, in the same words as the corresponding log message. */
 function explain(route: RouteView, phase: AgentView['phase']): Explanation {
   const { origin, refusal, refusedFor: by, kind } = route
   const prefix = route.prefix.text
@@ -343,6 +346,6 @@ function targetMessage(target: RouteTarget, links: LinkNames): api.TargetMessage
 const nextHopOf = (target: RouteTarget): Address | undefined =>
   target.type === 'via' ? target.nextHop : target.type === 'tunnel' ? target.far : undefined
 
-/** 0 means that the kernel chooses the interface. */
+/** Returns an interface's name, or an empty string for index 0, which lets the kernel choose the interface. */
 const linkName = (ifindex: number, links: LinkNames): string =>
   ifindex === 0 ? '' : (links.get(ifindex) ?? `if${ifindex}`)

@@ -3,7 +3,10 @@
 import type { Clock } from '../ports/clock.ts'
 import type { Operator } from '../ports/operator.ts'
 
-/** A wait resolves on convergence, at the timeout, or when `signal` aborts. All waits of an agent share their probes. */
+/**
+ * Returns a function that waits until the agent converges, the timeout expires or `signal` aborts. Concurrent waits
+ * share their digest probes.
+ */
 export function convergenceWaits(operator: Operator, clock: Clock) {
   const probe = limitedProbe(operator, clock)
   return (timeoutMs: number, signal: AbortSignal): Promise<void> =>
@@ -30,7 +33,7 @@ export function convergenceWaits(operator: Operator, clock: Clock) {
         signal.removeEventListener('abort', finish)
         resolve()
       }
-      // Combines a burst of notes, because reading the view is expensive in a large cluster.
+      // Check only once per burst of notes, because reading the view is expensive in a large cluster.
       const unwatch = operator.watch(() => tickIn(noteDelayMs))
       signal.addEventListener('abort', finish)
       if (signal.aborted) finish()

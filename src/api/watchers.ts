@@ -18,7 +18,7 @@ export function streamNotes(
   stream: EventStream,
   earlier: readonly Noted[] = [],
 ): () => void {
-  // When the queue is full, the oldest note is dropped. The next one sent contains the number of dropped notes.
+  // When the queue is full, the oldest note is dropped. The next message reports how many notes were dropped.
   const queue = [...earlier]
   const lengthMax = queue.length + queueLengthMax
   let dropped = 0

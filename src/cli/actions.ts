@@ -15,7 +15,7 @@ export const evict = (node: string, shared: Shared): Promise<number> =>
 export async function purge(shared: Shared): Promise<number> {
   const code = await ask(shared, 'Purge', {}, sentence)
   if (code === exitCode.unreachable) {
-    // Without an agent, only the host's own tools can remove just its routes.
+    // No agent is reachable, so show how to remove its routes with `ip`.
     console.error('without an agent, remove its routes by hand:')
     console.error('  ip route flush proto 83; ip -6 route flush proto 83')
     console.error(
